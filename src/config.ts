@@ -60,8 +60,8 @@ export const Limits = {
    */
   topologyHistoryMax: 64,
   /**
-   * Runs that a node remembers. A member that was away for more of its restarts cannot show it a
-   * rollback.
+   * Number of its own past runs that a node remembers. A member that was down for more restarts
+   * than this cannot help the node detect that its disk was rolled back.
    */
   runHistoryMax: 64,
   /** Maximum size of an encoded topology. The largest valid one takes 1.9 MiB. */
@@ -91,35 +91,63 @@ export const Limits = {
   idempotencyMs: 600_000,
   /** A client may repeat a numbered write for this long after its first attempt. */
   repeatMsMax: 30_000,
-  /** Calls of `update` that share one write. The response to it must fit into `storedResponseBytesMax`. */
+  /**
+   * Calls of `update` that share one write. The response to that write must fit into
+   * `storedResponseBytesMax`.
+   */
   sharedUpdatesMax: 64,
-  /** Once the values of such a write have this size, further calls wait for the next one. */
+  /**
+   * Once the values of a shared `update` write reach this size, further calls wait for the next
+   * write.
+   */
   sharedUpdatesBytesMax: 256 * KiB,
   /** Operations of a transaction. More are 413 REQUEST_TOO_LARGE. */
   transactionOperationsMax: 256,
-  /** The latest writers of a strong key. They may have many numbered writes open, and get more space. */
+  /**
+   * Number of a strong key's latest writers that count as recent. Recent writers may have many
+   * numbered writes open, so they get more space in the key's reply cache.
+   */
   recentWritersMax: 16,
-  /** Size of the responses that a key stores for them. A writer that exceeds it alone gets 503 OVERLOADED. */
+  /**
+   * Size of a key's reply cache for its recent writers. A writer that exceeds this size alone gets
+   * 503 OVERLOADED.
+   */
   recentResponsesBytesMax: 256 * KiB,
   /**
-   * Size of the responses that a key stores for all other writers. Beyond either size it forgets those
-   * that wrote longest ago, and their repeats fail with an unknown outcome.
+   * Size of a key's reply cache for all other writers. Beyond this size or
+   * `recentResponsesBytesMax`, the least recent writers are evicted, and their retries fail with an
+   * unknown outcome.
    */
   olderResponsesBytesMax: 4 * KiB,
   /** A larger response to a numbered write is not stored, so a repeat gets 413 RESPONSE_LIMIT. */
   storedResponseBytesMax: 4 * KiB,
-  /** Size of the values that a transaction reads. Beyond it, it fails with 413 RESPONSE_LIMIT. */
+  /**
+   * Size of the values that a transaction reads. A transaction that reads more fails with 413
+   * RESPONSE_LIMIT.
+   */
   transactionResponseBytesMax: 8 * MiB,
-  /** What one transaction may write, unless its bucket allows larger values (`transactionBytesMax`). */
+  /**
+   * Bytes that one transaction may write, unless its bucket allows larger values
+   * (`transactionBytesMax`).
+   */
   transactionBytesDefault: 4 * MiB,
-  /** A hold ends by itself after this time (versions/strong/holds.ts). It covers `scriptMsMax`. */
+  /**
+   * A slot lock expires after this time (versions/strong/holds.ts). The time must exceed
+   * `scriptMsMax`.
+   */
   holdMs: 1_000,
-  /** Held slots of one leader or shard. Further requests run without their hold. */
+  /**
+   * Locked slots of one leader or shard. Further requests run without the lock that they ask for.
+   */
   holdsMax: 4_096,
-  /** Requests that wait for holds in the shard of a single node. Further ones are OVERLOADED. */
+  /**
+   * Size of the requests that wait for slot locks in the shard of a single node. Further ones are
+   * OVERLOADED.
+   */
   shardHeldBytesMax: 4 * MiB,
   /**
-   * Replaced values that a shard keeps for lists of whole transactions (shard/strong/undo-logs.ts).
+   * Size of the replaced values that a shard keeps for lists of whole transactions
+   * (shard/strong/undo-logs.ts).
    */
   undoBytesMax: 32 * MiB,
   /** A write that leaves at least this many siblings counts as a warning. */
@@ -150,14 +178,17 @@ export const Limits = {
    * not wait much longer for late writes (versions/stability.ts). At most `expiryGraceMs`.
    */
   stampAgeMsMax: 60_000,
-  /** Ids of writes that one key keeps. Beyond that, it forgets those that it needs least. */
+  /** Dedup ids of one key. Beyond this number, the key drops the ids that expire first. */
   keptIdsMax: 256,
   /** Buckets of a cluster. Creating one more is 409 TOO_MANY_BUCKETS. */
   bucketsMax: 1000,
   /** Users of a cluster, and tokens of all users together. One more is 409 CONFLICT. */
   usersMax: 200,
   tokensMax: 500,
-  /** Tokens that a user may have and still create one itself, so that it cannot use up all. */
+  /**
+   * A user with this many tokens cannot create more for itself, so that one user cannot use up
+   * `tokensMax`.
+   */
   ownTokensMax: 16,
   /** Buckets that one user can be limited to. */
   userBucketsMax: 16,
@@ -284,7 +315,7 @@ export const Limits = {
   broadcastQueueBytesMax: 4 * MiB,
   /** Broadcasts of one thread that wait for responses. Further ones get OVERLOADED. */
   broadcastsWaitingMax: 16_384,
-  /** Time for which a broadcast waits for responses, per hop. Later ones are left out. */
+  /** Time for which a broadcast waits for responses, per hop. Later responses are left out. */
   broadcastHopMs: 500,
   /**
    * Responses of a shard that can wait for the disk. Near the limit, the shard stops reading its
@@ -342,8 +373,8 @@ export const Limits = {
   diskReserveMemoryShare: 1 / 8,
   diskReserveDiskShare: 1 / 32,
   /**
-   * Share of the disk that must be free in addition: a compaction writes whole partitions, and there are
-   * 1024 of them.
+   * Share of the disk that must be free in addition to the reserve: a compaction writes whole
+   * partitions, and there are 1024 of them.
    */
   diskSlackShare: 1 / 256,
   /**
@@ -361,8 +392,8 @@ export const Limits = {
   backupLogPinMs: 60_000,
   backupLogBytesPerSecond: 64 * MiB,
   /**
-   * A backup that has been silent for this long is aborted, because replaced tables stay on the
-   * disk for it.
+   * A backup that has been silent for this long is aborted, because replaced tables cannot be
+   * removed while it runs.
    */
   backupSilenceMs: 300_000,
   /**
@@ -379,18 +410,23 @@ export const Limits = {
   redisExecMsMax: 10_000,
   /** Name of a Redis connection, or of its library. A longer one is refused. */
   redisNameBytesMax: 256,
-  /** Positions of SCAN that one thread keeps. Beyond it, it forgets the oldest, whose scans repeat some keys. */
+  /**
+   * Memory for the SCAN cursors of one thread. Beyond it, the oldest cursors are dropped, and their
+   * scans return some keys again.
+   */
   redisCursorsBytesMax: 1 * MiB,
   /** Size of the pattern of a Redis scan. A longer one is refused. */
   redisPatternBytesMax: 4096,
   /**
-   * Work of one Redis command, transaction or script, in steps (redis/work.ts). Beyond it, the whole
-   * fails and changes nothing. It is enough to edit any hash or set of the default size.
+   * Work of one Redis command, transaction or script, in steps (redis/work.ts). Beyond it, the
+   * whole request fails and changes nothing. The limit is enough to edit any hash or set of the
+   * default size.
    */
   redisStepsMax: 64_000_000,
   /**
-   * Work that runs at once: about a hundredth of `redisStepsMax`. Heavier commands of one user take turns
-   * (server/redis/heavy-work.ts). Pipelined commands and the requests of a step run together up to this much.
+   * Work that may run without waiting for a turn: about a hundredth of `redisStepsMax`. Heavier
+   * commands of one user take turns (server/redis/heavy-work.ts). Pipelined commands and the
+   * requests of a step run together up to this much.
    */
   redisLightStepsMax: 750_000,
   /** PSUBSCRIBE fails if the patterns of a thread could need more comparisons of bytes for one message. */
@@ -399,13 +435,16 @@ export const Limits = {
   redisChannelBytesMax: 1024,
   /** Memory for the subscriptions of one Redis connection. Further ones are refused. */
   redisSubscriptionBytesMax: 16 * MiB,
-  /** The same for all connections of a thread. */
+  /** Memory for the subscriptions of all connections of a thread. */
   redisSubscriptionBytesAllMax: 64 * MiB,
   /** A Lua script that runs longer is stopped, and changes nothing. */
   scriptMsMax: 700,
   /** Size of a script's text. A larger one is refused. */
   scriptBytesMax: 1 * MiB,
-  /** Scripts that a thread keeps for EVALSHA. Beyond it, the user with the most loses its least recently used. */
+  /**
+   * Size of the scripts that a thread caches for EVALSHA. Beyond it, the user with the most cached
+   * loses the least recently used of these scripts.
+   */
   scriptCacheBytesMax: 8 * MiB,
   /** Size of the messages that one script publishes. Beyond it, PUBLISH fails. */
   scriptMessagesBytesMax: 1 * MiB,
@@ -419,9 +458,9 @@ export const Limits = {
   userShare: 3 / 4,
   /** Connections of one thread. A further one replaces the oldest without a login, or is closed at once. */
   connectionsMax: 10_000,
-  /** Time from the start of a connection to its login. Then it is closed. */
+  /** Time that a new connection has to log in. After that, the connection is closed. */
   loginMs: 10_000,
-  /** Requests of a connection without a login. One more closes it. */
+  /** Requests that a connection may send without a login. One more closes the connection. */
   strangerRequestsMax: 16,
   /** Memory for all connections of a thread without a login. Beyond it, the oldest is closed. */
   strangerBytesMax: 24 * MiB,
@@ -429,7 +468,7 @@ export const Limits = {
   emptyLinesMax: 16,
   /**
    * Share of the memory budget for input that waits to be parsed, and for small responses that wait
-   * to be sent. Beyond its user's part, a connection is closed. See `httpBytesMax`.
+   * to be sent. A connection is closed if its user exceeds that user's share. See `httpBytesMax`.
    */
   connectionBuffersShare: 1 / 4,
   connectionBuffersBytesMin: 48 * MiB,
@@ -439,8 +478,8 @@ export const Limits = {
    */
   requestBodiesShare: 1 / 8,
   /**
-   * The same for responses that wait for slow clients. A read that does not fit gets 503
-   * OVERLOADED.
+   * Share of the memory budget for responses that wait for slow clients. A read that does not fit
+   * gets 503 OVERLOADED.
    */
   responsesWaitingShare: 1 / 8,
   /**
@@ -473,8 +512,8 @@ export const Limits = {
   loginsWaitingMax: 256,
   loginWaitMsMax: 7_000,
   /**
-   * Requests of one thread that share these checks. Further ones get 429 TOO_MANY_LOGINS. As many
-   * refusals can wait for their delay, and further ones are sent at once.
+   * Requests of one thread that wait for password checks. Further ones get 429 TOO_MANY_LOGINS. The
+   * same limit applies to delayed refusals, beyond which refusals are sent at once.
    */
   loginRequestsMax: 1024,
   /** Delay of the response to wrong credentials. It doubles with each failure of the address. */
@@ -520,9 +559,9 @@ export const Limits = {
    * than this limit.
    */
   peerQueueBytesMax: 16 * MiB,
-  /** The same for a probe connection. */
+  /** Bytes that can wait for a probe connection. */
   peerProbeQueueBytesMax: 256 * KiB,
-  /** The same for all peers together. */
+  /** Bytes that can wait for all peers together. */
   peerQueueBytesAllMax: 256 * MiB,
   /**
    * Memory for partly received frames and messages of all peers. A connection is closed if it would
@@ -579,7 +618,7 @@ export const Limits = {
   certificateWarningMs: 14 * 86_400_000,
   /** Repeats of an event are summed up over this time. */
   eventPeriodMs: 60_000,
-  /** Number of different messages of such an event that are written within that time. */
+  /** Number of different messages of one repeating event that are logged per `eventPeriodMs`. */
   eventMessagesMax: 20,
   /** Longer messages of events are cut. */
   eventCharactersMax: 4000,
@@ -589,7 +628,7 @@ export const Limits = {
   workerHangMs: 5_000,
   /** A write or a sync of the log is slow if it takes this long. */
   diskSlowMs: 200,
-  /** The same for a large sync, a new file and a commit of the catalog. */
+  /** Like `diskSlowMs`, for a large sync, a new file and a commit of the catalog. */
   diskSlowBulkMs: 1_000,
   /**
    * This many failures of the shards' storage within `storageFailureWindowMs` end the process. Other
@@ -738,7 +777,7 @@ export function transactionBytesMax(valueBytesMax: number, spareBytes = 0): numb
 }
 
 /**
- * The largest JSON of one key, as a line of an export or with the rest of a page. Its merged
+ * The largest JSON of one key, as a line of an export or with the rest of a page. A key's merged
  * versions can have 1.5 times `versionSetBytesMax`, and JSON at most doubles a value
  * (base/control-characters.ts).
  */

@@ -14,11 +14,16 @@ export type MemberEventsOptions = {
 type Logged = { readonly state: MemberState | undefined; readonly sinceMs: number }
 
 const checkIntervalMs = 200
-/** A member that was down before this node started is never probed. It is down after this time. */
+/**
+ * A member that was down before this node started is never probed. It is logged as down after this
+ * time.
+ */
 const unheardMsMax = 10_000
-/** Nodes that start together miss probes while they warm up. Such a short suspicion gets no line. */
+/**
+ * Nodes that start together miss probes while they warm up. Such a short suspicion is not logged.
+ */
 const warmUp = { periodMs: 10_000, suspicionMsMax: 2_000 }
-/** A longer time between two ticks is a pause of this process that is worth a line. */
+/** A longer time between two ticks is a pause of this process that is logged. */
 const pauseMsMin = 5_000
 
 const labelOf = ({ name, nodeId }: TopologyMember): string => name ?? nodeId

@@ -3,7 +3,10 @@ import { Limits } from '../config.ts'
 
 export const bucketNameRule = `1 to ${Limits.bucketNameBytesMax} of A-Z a-z 0-9 . _ -, without a dot at the end`
 
-/** A name is a segment of a URL path. Proxies resolve `.` and `..`, and some remove a last dot. */
+/**
+ * Whether a bucket name is valid. The name is a segment of a URL path. Proxies resolve `.` and
+ * `..`, and some remove a last dot.
+ */
 export function isBucketName(name: string): boolean {
   return name.length <= Limits.bucketNameBytesMax && /^[A-Za-z0-9._-]*[A-Za-z0-9_-]$/.test(name)
 }
@@ -30,7 +33,10 @@ export type Role = (typeof roles)[number]
 
 export const userNameRule = `1 to ${Limits.userNameBytesMax} of A-Z a-z 0-9 . _ - @, without a dot at the end`
 
-/** A name is a segment of a URL path, and ends at the first colon of `Basic` credentials. */
+/**
+ * Whether a user name is valid. The name is a segment of a URL path, and ends at the first colon of
+ * `Basic` credentials.
+ */
 export function isUserName(name: string): boolean {
   return name.length <= Limits.userNameBytesMax && /^[A-Za-z0-9._@-]*[A-Za-z0-9_@-]$/.test(name)
 }

@@ -12,7 +12,7 @@ export const healthLevels = ['ok', 'busy', 'warning', 'critical'] as const
 export type Health = (typeof healthLevels)[number]
 
 export type Problem = {
-  /** For scripts, such as `down` or `diskFull`. */
+  /** Identifies the problem for scripts, such as `down` or `diskFull`. */
   readonly kind: string
   readonly severity: 'warning' | 'critical'
   /** Name of the node. Undefined for a problem of the whole cluster. */
@@ -32,7 +32,10 @@ export type ImpactOperation = (typeof impactOperations)[number]
 export type Impact = {
   readonly operations: readonly ImpactOperation[]
   readonly buckets: readonly string[]
-  /** The partitions in which they fail, and their share of all, from 0 to 1. */
+  /**
+   * The partitions in which the operations fail. `share` is their share of all partitions, from 0
+   * to 1.
+   */
   readonly partitions: readonly number[]
   readonly share: number
   /** A clause: "reads fail for 25 % of the keys in all buckets". */
@@ -63,9 +66,9 @@ export type Task = {
   readonly total: number
   readonly unit: string
   readonly sinceMs: number
-  /** Time left. Undefined while the task is stalled, or too young for an estimate. */
+  /** Time left. Undefined while the task is stalled, or too new for an estimate. */
   readonly etaMs?: number | undefined
-  /** Why the task makes no progress, as clauses: "n2 is down". Empty while it does. */
+  /** Why the task makes no progress, as clauses: "n2 is down". Empty while the task progresses. */
   readonly waitsOn: readonly string[]
 }
 
@@ -96,7 +99,7 @@ export type NodeFigures = {
   /** Size of the data, without logs and free space in memory. */
   readonly dataBytes: number
   readonly diskBytes: number
-  /** 0 if the file system does not tell. */
+  /** Free disk space, or 0 if the file system does not report it. */
   readonly diskFreeBytes: number
   /** Resident memory of the process. In an embedded store that includes the application. */
   readonly memoryBytes: number
@@ -113,26 +116,31 @@ export type NodeFacts = NodeFigures & {
 
 /** The facts are missing if the node has not responded since the serving node started. */
 export type NodeStatus = Partial<NodeFacts> & {
-  /** The node's id if it has no name. */
+  /** The node's name, or its id if it has no name. */
   readonly name: string
   readonly nodeId: string
   /** `standalone`: outside a cluster. `waiting`: not yet, or no longer, a member. */
   readonly state: 'normal' | 'joining' | 'leaving' | 'standalone' | 'waiting'
-  /** `down`: it does not respond to the serving node. It may be stopped, paused or cut off. */
+  /**
+   * `down`: the node does not respond to the serving node. It may be stopped, paused or cut off.
+   */
   readonly liveness: 'up' | 'down'
   /** Why a node that is up does not serve in full, in a word or two: "disk full". */
   readonly condition?: { readonly text: string; readonly severity: Exclude<Health, 'ok'> } | undefined
-  /** Since when it is up or down. */
+  /** When the node's `liveness` last changed. */
   readonly sinceMs: number
-  /** Where other nodes reach it. */
+  /** The address at which other nodes reach the node. */
   readonly address?: string | undefined
-  /** Empty if it has none. */
+  /** The node's zone, or an empty string if it has none. */
   readonly zone: string
-  /** Number of partitions of which it holds a replica. */
+  /** Number of partitions of which the node holds a replica. */
   readonly partitions: number
-  /** The kinds of its entries in `ClusterStatus.problems`. */
+  /** The kinds of the node's entries in `ClusterStatus.problems`. */
   readonly problems: readonly string[]
-  /** Only with `?since=MS`: those after that time, oldest first. */
+  /**
+   * The node's samples and events after the time in `?since=MS`, oldest first. Absent without that
+   * parameter.
+   */
   readonly samples?: readonly StatusSample[] | undefined
   readonly events?: readonly StatusEvent[] | undefined
 }
@@ -146,9 +154,12 @@ export type ClusterStatus = {
   /** The replicas that a key has if there are enough nodes. */
   readonly replicationFactor: number
   readonly health: Health
-  /** That all is well, or else what fails for clients, why and since when, and what to do. */
+  /**
+   * A text that says that all is well, or else what fails for clients, why and since when, and what
+   * to do.
+   */
   readonly summary: string
-  /** The largest share first. */
+  /** The failing operations, those with the largest share of partitions first. */
   readonly impacts: readonly Impact[]
   /** Worst first. */
   readonly problems: readonly Problem[]

@@ -94,7 +94,10 @@ export function checkProgram(
   return problem ?? checkTransactionBytes(bucket, value.length, programSpareBytes)
 }
 
-/** A program also has its key and its options, and must fit with the largest value. */
+/**
+ * Extra bytes allowed for a Redis command sequence, so that the largest value fits together with
+ * its key and options.
+ */
 const programSpareBytes = 2 * Limits.keyBytesMax
 
 function checkTransactionBytes(bucket: Bucket, bytes: number, spareBytes = 0): SunwiseError | undefined {
@@ -111,7 +114,10 @@ function crossSlot(): SunwiseError {
   return new SunwiseError('CROSS_SLOT', `The keys of a transaction must be stored together: ${advice}`)
 }
 
-/** A single node refuses these too, so that an application does not break when it grows. */
+/**
+ * Refuses writes that need a strong bucket. A single node refuses them too, so that an application
+ * does not break when it moves to a cluster.
+ */
 function checkAvailable(
   bucket: Bucket,
   op: MutationKind,

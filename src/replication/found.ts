@@ -7,7 +7,10 @@ import type { ListPage, Receipt } from './requests.ts'
 export type Found = {
   readonly set: VersionSet
   readonly receipt: Receipt
-  /** After a read with a term: the highest that the replicas have promised. Infinite if they differ. */
+  /**
+   * After a read with a term: the highest term that the replicas have promised. Infinite if they
+   * differ.
+   */
   readonly promised?: number
 }
 

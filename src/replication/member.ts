@@ -103,9 +103,9 @@ export type MemberOptions = {
   readonly directoryId?: string
   /** Added to the log positions of the shards, if the log was rewritten. Default: 0. */
   readonly positionOffset?: number
-  /** The actor that names the writes of this run, until it is replaced. */
+  /** The actor under which this run assigns dots, until the actor is replaced. */
   readonly actor: ActorId
-  /** Called if no other member knows a later write of that actor, so that it can be kept. */
+  /** Called if no other member knows a later write of `actor`, so that the actor can be kept. */
   readonly trustActor: () => void
   /** Whether acknowledged writes may be lost, because they were not durable at the last stop. */
   readonly mayLackWrites?: boolean
@@ -158,7 +158,10 @@ const noDescription: NodeDescription = {
 const noBytes = new Uint8Array(0)
 const incarnationKey = 'incarnation'
 export const incarnationCodec = new Codec(1, uint)
-/** Time in which barred voters get their votes back if all members are up. Changes wait for it. */
+/**
+ * Time in which barred voters get their votes back if all members are up. A change waits this long
+ * before it fails.
+ */
 const barredWaitMs = 10_000
 /** Time that a client's change waits for voters that seem down. They may have just returned. */
 const majorityWaitMs = 1_000
@@ -250,8 +253,8 @@ export class Member {
     this.#memberEvents = new MemberEvents({ self: nodeId, reachability: this.reachability, logger: options.logger })
     const routing = (): TopologyRouting => this.#routing!
     const send = (to: string, bytes: Uint8Array): boolean => {
-      // Asks a member that has not responded to the rollback check. Otherwise its response would be
-      // dropped.
+      // These calls query a member that has not responded to the rollback check or the clock check
+      // yet. Until it has, this node would drop the member's response to this message.
       this.#rollback.admits(to)
       this.clockSync.admits(to)
       return this.#peers.send(to, Channel.data, bytes)
@@ -370,7 +373,8 @@ export class Member {
       isUrgent: (other) => this.#peers.members.has(nodeId) && this.isAlive(other),
       lacksData: () => this.#lacksData(),
       send: (to, bytes) => {
-        // The member's time then arrives before the response that lets this node serve.
+        // Query the member's clock first, so that its time arrives before the rollback response
+        // that lets this node serve.
         this.clockSync.admits(to)
         this.#peers.send(to, Channel.rollback, bytes)
       },
@@ -388,7 +392,8 @@ export class Member {
       store: {
         save: (rows, done) => {
           if (rows.vote === undefined) return store.save(rows, done)
-          // The other members must learn the generation before they learn the vote.
+          // Announce a new generation (rollback-check.ts) before the vote. The other members can
+          // then detect a rollback that makes this node forget the vote.
           this.#rollback.advance((error) => (error === undefined ? store.save(rows, done) : done(error)))
         },
       },
@@ -430,7 +435,8 @@ export class Member {
     if (this.topologyLog.topology !== undefined) this.#noteMembers(this.topologyLog.topology)
     else if (options.founds !== undefined) this.#found(options.founds)
     else if (options.isClusterNew === true) this.topologyLog.follow(options.seeds)
-    // The cluster may already count on data of this node. All of that is lost.
+    // This node starts without a topology, but the cluster may already count on data that it once
+    // had. So all partitions need a resync.
     else this.#resyncList.addAll(() => this.topologyLog.follow(options.seeds))
     const others = [...this.#peers.members.values()].filter((address) => address !== options.address)
     this.membership.join([...new Set([...others, ...options.seeds])], nowMs)
@@ -482,7 +488,7 @@ export class Member {
     return this.#quietTicks >= quietTicksMin
   }
 
-  /** Notes work that is not routine. Call this with each request of a client. */
+  /** Ends the idle state. Call this with each request of a client. */
   wake(): void {
     if (this.isIdle) this.#options.woke?.()
     this.#quietTicks = 0
@@ -556,7 +562,7 @@ export class Member {
         this.#peers.remember(from)
         return this.#rollback.receive(from.nodeId, body)
       case Channel.ping:
-        // The pong takes the same way as a response to a request, so `respond` is not used.
+        // The pong takes the same path as a response to a request, so `respond` is not used.
         this.#peers.remember(from)
         return void this.#peers.send(from.nodeId, Channel.pong, noBytes)
       case Channel.pong:
@@ -584,7 +590,7 @@ export class Member {
   }
 
   /**
-   * Collects the reports of all members that are alive and respond, and of `waiting`, which are no
+   * Collects the reports of all members that are alive and respond, and of `waiting`, which are not
    * members yet. Requires a topology.
    */
   gather(request: ReportRequest, done: (reports: GatheredReports) => void, waiting: readonly Peer[] = []): void {
@@ -679,7 +685,7 @@ export class Member {
     // In that topology the sender may be a member that knows of a rollback.
     const needsEpoch = isAhead && !this.#peers.members.has(from.nodeId)
     if (this.#isChecking || needsEpoch || !this.#rollback.admits(from.nodeId) || !this.clockSync.admits(from.nodeId)) {
-      // The sender tries again.
+      // Refuse the request. The sender will try again.
       const refusal = refusalOf(message, epoch)
       if (refusal !== undefined) this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
     } else if (isRequest(message)) this.#server.receive(from.nodeId, message)

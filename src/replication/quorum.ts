@@ -185,7 +185,7 @@ const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'STORE_FULL',
   'SHARD_UNAVAILABLE',
   'VALUE_TOO_LARGE',
-  // The call did not reach it.
+  // These two mean that the call did not reach the replica.
   'QUORUM_NOT_MET',
   'TIMEOUT',
 ])
@@ -231,7 +231,7 @@ export function waitsForSuspects(
 /** Returns the error with the outcome that its whole request has. */
 export function withOutcome(error: SunwiseError, outcome: Outcome): SunwiseError {
   if (error.outcome === outcome) return error
-  // Such a message may say that nothing was changed.
+  // Replace the message of a timeout, which may wrongly say that nothing was changed.
   const message = error.code === 'TIMEOUT' ? 'The deadline passed before the request was complete' : error.message
   return new SunwiseError(
     error.code,

@@ -23,8 +23,8 @@ export type Bucket = BucketInForce
 export type QuorumLevel = 'one' | 'quorum' | 'all' | number
 
 /**
- * Lower-case hexadecimal digits, without quotes. In an available bucket they are the 16 of a version
- * set's digest. In a strong one there are 32, and they grow with each change of the key.
+ * Lower-case hexadecimal digits, without quotes. In an available bucket there are 16 digits, from a
+ * version set's digest. In a strong one there are 32, and they grow with each change of the key.
  */
 export type ETag = string
 
@@ -62,8 +62,8 @@ export type WriteIdentity = {
    */
   readonly openFrom?: number | undefined
   /**
-   * When the client made its first attempt, by its own clock, in ms since 1970. With it, no clock can
-   * make a repeat count twice in a strong bucket.
+   * When the client made its first attempt, by its own clock, in ms since 1970. If set, a strong
+   * bucket never applies a retry twice, even if clocks are wrong.
    */
   readonly issuedAtMs?: number | undefined
   /** An earlier attempt, at most `Limits.repeatMsMax` ago, may have been applied. */
@@ -74,7 +74,7 @@ export type WriteOptions = {
   readonly w?: QuorumLevel | undefined
   /**
    * Whether other nodes may take the write for replicas that are down. Undefined: the bucket's
-   * default. The receipt Returns whether they did.
+   * default. The receipt says whether they did.
    */
   readonly sloppy?: boolean | undefined
   readonly timeoutMs?: number | undefined
@@ -116,12 +116,15 @@ export type WriteOptions = {
   readonly user?: string | undefined
   /** Ignored for an operation of a batch, which uses the batch's signal. */
   readonly signal?: ClientSignal | undefined
-  /** Set by a batch: when it began, by the monotonic clock of the thread that runs it. */
+  /** Set by a batch: when the batch began, by the monotonic clock of the thread that runs it. */
   readonly beganMs?: number | undefined
 }
 
 export type TransactionOptions = Pick<WriteOptions, 'timeoutMs' | 'signal' | 'identity' | 'idempotencyKey' | 'user'> & {
-  /** Makes other requests for the slot wait from this transaction on, or ends that. */
+  /**
+   * Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is
+   * locked.
+   */
   readonly hold?: Hold | undefined
 }
 
@@ -171,7 +174,10 @@ export type ReadResponse = {
   readonly values: readonly StoredValue[]
   /** Undefined if the key was never written. */
   readonly etag: ETag | undefined
-  /** A key without a value has one, too. Undefined in a strong bucket. */
+  /**
+   * The context for the next write, present even if the key has no value. Undefined in a strong
+   * bucket.
+   */
   readonly context: Uint8Array | undefined
   readonly receipt: Receipt
 }
@@ -218,7 +224,10 @@ export type Check = {
 
 export type TransactionOperation = BatchOperation | Check
 
-/** A program (redis/program.ts) may use `key` and the keys of the checks. It runs only if they hold. */
+/**
+ * A request to run a Redis command sequence (redis/program.ts). The commands may use `key` and the
+ * keys of the checks, and run only if all checks pass.
+ */
 export type ProgramRequest = {
   readonly key: Uint8Array
   readonly checks: readonly Check[]
@@ -231,7 +240,7 @@ export type ProgramRequest = {
 export type TransactionResult = Exclude<BatchResult, { readonly error: SunwiseError }> | { readonly op: 'check' }
 
 export type TransactionResponse = {
-  /** One for each operation, in order. */
+  /** One result for each operation, in order. */
   readonly results: readonly TransactionResult[]
   readonly receipt: Receipt
 }
@@ -251,7 +260,10 @@ export type ListOptions = {
   readonly lt?: Uint8Array | undefined
   readonly lte?: Uint8Array | undefined
   readonly reverse?: boolean | undefined
-  /** From an earlier page. BAD_CURSOR unless the options above, except `r`, and `values` are the same. */
+  /**
+   * The cursor of an earlier page. The list fails with BAD_CURSOR if `values` or any option above
+   * except `r` has changed since.
+   */
   readonly cursor?: Uint8Array | undefined
   /** Where a list without a cursor begins: after a key of a partition, or at its start. Not for whole transactions. */
   readonly start?: { readonly partition: number; readonly after: Uint8Array | undefined } | undefined
@@ -314,7 +326,9 @@ export type DataRequests = {
     options: TransactionOptions,
     done: Callback<TransactionResponse>,
   ): void
-  /** Runs a program like a transaction. Responds with its output, in pooled memory. */
+  /**
+   * Runs a Redis command sequence like a transaction. Responds with its output, in pooled memory.
+   */
   runProgram(bucket: Bucket, request: ProgramRequest, done: Callback<Uint8Array>): void
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void
 }
@@ -323,13 +337,13 @@ export type DataRequests = {
 export type DigestCheck = {
   readonly op: 'confirm'
   readonly bucketId: number
-  /** Encoded (replica/digest-list.ts). */
+  /** The encoded keys and digests (replica/digest-list.ts). */
   readonly digests: Uint8Array
   /** How many replicas must agree, this node's included. */
   readonly needed: number
   /** The epoch in which this node's own replica was read. */
   readonly epoch: number
-  /** Whether all that it showed was on stable storage. */
+  /** Whether all records read from this node's own replica were on stable storage. */
   readonly isDurable: boolean
   readonly options: Pick<ReadOptions, 'timeoutMs'>
 }
@@ -371,7 +385,7 @@ export type DataResponses = Record<WriteKind, WriteResponse> & {
   readonly confirm: Confirmed
 }
 
-/** Queries the node thread of a cluster member to coordinate a request. */
+/** Asks the node thread of a cluster member to coordinate a request. */
 export type Coordinate = <Request extends DataRequest>(
   request: Request,
   done: Callback<DataResponses[Request['op']]>,

@@ -20,7 +20,7 @@ export class StallWatch {
     this.#awakeMs = clock.monotonicMs()
   }
 
-  /** Returns the monotonic time, and notes a stall that has just ended. Call it on every tick. */
+  /** Returns the monotonic time, and detects a stall that has just ended. Call it on every tick. */
   now(): number {
     const nowMs = this.#clock.monotonicMs()
     const stalledMs = nowMs - this.#awakeMs

@@ -38,23 +38,27 @@ const placementShape = v.pick(nodeShape, ['name', 'weight', 'zone'])
 export type FounderPlacement = Infer<typeof placementShape>
 
 /**
- * Random, and returned in the response, so that only a node that was queried can admit this one.
+ * A random value that the response must repeat, so that only a node that was queried can admit this
+ * one.
  */
 const nonceShape = binary(nonceBytes, nonceBytes)
 
 const messageShape = v.pipe(
   v.variant('type', [
-    // Which cluster is this?
+    // Asks a node which cluster it belongs to.
     v.object({ type: v.literal('request'), nonce: nonceShape }),
     v.object({ type: v.literal('welcome'), nonce: nonceShape, ...identityShape.entries }),
-    // May the sender found this cluster?
+    // Asks for a vote that lets the sender found this cluster.
     v.object({ type: v.literal('claim'), nonce: nonceShape, clusterId: hexId }),
     v.object({
       type: v.literal('vote'),
       nonce: nonceShape,
       /** False: another node is founding a cluster. */
       isGranted: flag,
-      /** Only with a granted vote. Undefined: the voter joins later by itself. */
+      /**
+       * The voter's placement as a founding member, sent only with a granted vote. Undefined: the
+       * voter joins later by itself.
+       */
       placement: maybe(placementShape),
     }),
   ]),
@@ -69,7 +73,7 @@ export const admissionCodec = new Codec(4, messageShape)
 const requestIntervalMs = 500
 /** Used while a cluster is being founded. */
 const retrySoonMs = 50
-/** How long the founder waits for votes. A node that is running responses within this time. */
+/** How long the founder waits for votes. A node that is running responds within this time. */
 const claimMs = 3_000
 /** How long a vote is binding. By then the founder has founded its cluster, or has failed. */
 const voteMs = 10_000

@@ -98,7 +98,10 @@ export type Member = {
 export type MembershipOptions = {
   readonly nodeId: string
   readonly address: string
-  /** Must be above every earlier incarnation of this node. `refuted` reports new ones. */
+  /**
+   * This node's incarnation. Must be above every earlier incarnation of this node. `refuted`
+   * reports new ones.
+   */
   readonly incarnation: number
   readonly random: Random
   readonly nowMs: number
@@ -201,7 +204,7 @@ export class Membership {
     this.#members.set(nodeId, this.#self)
     this.#queue = new UpdateQueue(this.#parameters.retransmitMultiplier)
     this.#lastTickMs = nowMs
-    // Random offsets keep members from probing in step.
+    // Random offsets keep members from probing at the same moment.
     this.#nextProbeMs = nowMs + this.#below(this.#parameters.probeIntervalMs)
     this.#nextLostMs = nowMs + this.#below(this.#parameters.probeIntervalMs)
     this.#nextGossipMs = nowMs + this.#below(this.#parameters.gossipIntervalMs)
@@ -310,7 +313,7 @@ export class Membership {
     return this.#options.isWanted?.(nodeId) ?? true
   }
 
-  /** Takes a message and ignores malformed ones. `from` is the address to respond. */
+  /** Takes a message and ignores malformed ones. `from` is the address to respond to. */
   receive(from: string, bytes: Uint8Array, nowMs: number, respond?: Respond): void {
     const message = decodeMessage(bytes)
     if (message === undefined || message.sender === this.#self.nodeId) return
@@ -478,7 +481,7 @@ export class Membership {
     probe.helperCount = Math.max(1, helpers.length)
     const request = { type: 'pingRequest', sequence, target: target.nodeId, address: target.address } as const
     for (const helper of helpers) this.#send(helper.address, request, 'probe')
-    // If the connection of the first ping has stalled, this one gets a new connection.
+    // Ping the target again. If the first ping's connection has stalled, this ping opens a new one.
     this.#ping(target, sequence)
   }
 
@@ -545,7 +548,10 @@ export class Membership {
     }
   }
 
-  /** Responses that came during the pause may still be unread, so their absence proves nothing. */
+  /**
+   * Handles a pause of this process. Responses that came during the pause may still be unread, so
+   * their absence proves nothing.
+   */
   #wasPaused(passedMs: number, nowMs: number): void {
     for (const { suspicion } of this.#suspects) suspicion!.shiftMs += passedMs
     this.#probe = undefined
@@ -632,8 +638,9 @@ export class Membership {
    */
   #respond({ nodeId, address, respond }: Requester, type: 'ack' | 'nack', sequence: number): void {
     const message = { type, sequence, sender: this.#self.nodeId, updates: this.#takeUpdates([]) }
-    // A member that accepts no connections is useless. If it learned of suspicions on its own
-    // connections, it would refute them forever.
+    // Leave out updates about the requester. A member that accepts no connections should be
+    // declared dead. If it learned of suspicions on the connections that it opens, it would refute
+    // them forever.
     const updates = message.updates.filter((update) => update.nodeId !== nodeId)
     if (respond?.(encodeMessage({ ...message, updates })) !== true)
       this.#options.send(address, encodeMessage(message), 'probe')

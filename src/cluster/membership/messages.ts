@@ -1,7 +1,7 @@
 /**
  * Messages between members. Each is followed by updates about members. Full state syncs (`pull`,
- * `state`) use the bulk lane, because the member list may be long. All others use the probe lane.
- * Numbers are little-endian.
+ * `state`) use the bulk priority, because the member list may be long. All others use the probe
+ * priority. Numbers are little-endian.
  *
  *   0 u8 version (1)  1 u8 type  2 u64 sender  then by type:
  *     ping         u32 sequence  u64 target

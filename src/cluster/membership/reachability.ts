@@ -3,7 +3,7 @@
  *
  * Gossip (membership.ts) cannot decide that. Its probes have their own connections and may go
  * through a third node, and its news may come from a node that was itself cut off. So this node
- * trusts what it observes on the bulk lane, which carries its requests and their responses:
+ * trusts what it observes on the bulk connections, which carry its requests and their responses:
  *
  *   response   only a response or a pong shows that both directions work. A request does not
  *   ping       a member is pinged if a response is overdue, or if it has not responded for a while
@@ -20,7 +20,7 @@ export type ReachabilityOptions = {
   readonly self: string
   readonly membership: Pick<Membership, 'stateOf'>
   readonly nowMs: number
-  /** Sends a ping on the bulk lane. It may be lost. */
+  /** Sends a ping on the bulk connection. The ping may be lost. */
   readonly ping: (nodeId: string) => void
 }
 
@@ -30,7 +30,10 @@ export const silenceMs = 1500
 const overdueMs = 250
 /** Time in which a healthy member responds to a ping. */
 const pongMs = 150
-/** Time for which an overdue response is remembered. A slow link gives another one with each idle ping. */
+/**
+ * Time for which an overdue response is remembered. On a slow link, each idle ping is overdue again
+ * and renews the memory.
+ */
 const slowMemoryMs = 3000
 /** Time without a response after which an idle member is pinged. */
 const idleMs = 1000
@@ -42,7 +45,7 @@ const idlePingsMax = 8
  */
 const tickMsMax = 200
 
-/** Times are on the clock of `#awakeMs`. */
+/** What this node has observed of another member. Times are on the clock of `#awakeMs`. */
 type Peer = {
   isSilent: boolean
   respondedMs: number
@@ -107,8 +110,9 @@ export class Reachability {
   }
 
   /**
-   * Returns whether a node has let a request and a ping wait. It may be about to become silent. If
-   * all members have been slow of late, the network or this node is, and each gets that much longer.
+   * Returns whether a node has failed to respond in time to both a request and a ping. Such a node
+   * may be about to become silent. If all members were slow recently, the cause is the network or
+   * this node, so each member gets that much more time.
    */
   isOverdue(nodeId: string): boolean {
     const lateMs = this.#awakeMs - (this.#peers.get(nodeId)?.expectedMs ?? this.#awakeMs) - overdueMs - pongMs
@@ -154,7 +158,7 @@ export class Reachability {
     for (const [nodeId, peer] of this.#peers) {
       const gossiped = this.#options.membership.stateOf(nodeId)
       if (gossiped === 'left' || this.#awakeMs - peer.expectedMs >= silenceMs) peer.isSilent = true
-      // Gossip finds out when a node returns.
+      // Do not ping a node that is down. Gossip detects when it returns.
       const isDown = gossiped === undefined || gossiped === 'left' || (gossiped === 'dead' && peer.isSilent)
       if (isDown || this.#awakeMs < this.#pingDueMs(peer, gossiped)) continue
       peer.pingedMs = this.#awakeMs

@@ -17,7 +17,10 @@ export type StalledDisksOptions = {
 
 const repeatMs = 250
 const expiryMs = 1500
-/** Nodes on shared storage stall together. All of them have sent a notice within this time. */
+/**
+ * Time to wait for the notices of peers before shedding clients. Nodes on shared storage stall
+ * together, and all of them send a notice within this time.
+ */
 const peerNoticeMs = 750
 
 export class StalledDisks {

@@ -63,7 +63,7 @@ export class ClockSync {
     this.#options = options
   }
 
-  /** Milliseconds that the time of the other members is ahead of this machine's clock. */
+  /** Milliseconds by which the time of the other members is ahead of this machine's clock. */
   get offsetMs(): number {
     return this.#peersAheadMs - this.#options.time.clock.deviationMs
   }
@@ -169,7 +169,8 @@ export class ClockSync {
     const wasConfirmed = time.clock.isConfirmed
     const quorum = ((this.#peers.length + Number(this.#counts)) >>> 1) + 1
     time.agree(samples, quorum, this.#counts, isFinal)
-    // The queries announce the new era. After a start, they find out whether one is due.
+    // Begin a round to announce a new era. After a start with a skewed clock, the round also finds
+    // out whether a new era is due.
     if (time.era !== before || (time.clock.isConfirmed && !wasConfirmed && this.isSkewed)) this.#beginRound()
   }
 
@@ -181,7 +182,10 @@ export class ClockSync {
   }
 }
 
-/** Returns the median of `offsets` and of this node's own 0. Of two middle values, the larger in size. */
+/**
+ * Returns the median of `offsets` and of this node's own 0. Of two middle values, returns the one
+ * further from 0.
+ */
 function medianOffset(offsets: readonly number[]): number {
   const sorted = [...offsets, 0].sort((a, b) => a - b)
   const upper = sorted[sorted.length >>> 1]!

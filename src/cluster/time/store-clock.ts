@@ -69,7 +69,10 @@ export class StoreClock implements Clock {
     return (words[Word.isAlone] === 1 ? Math.max(steadyMs, machineMs) : steadyMs) as EpochMs
   }
 
-  /** Returns the time for removing values permanently. 0, which removes nothing, until it is confirmed. */
+  /**
+   * Returns the time for removing values permanently. Returns 0, which removes nothing, until the
+   * clock is confirmed.
+   */
   removalMs(): number {
     return this.isConfirmed ? this.epochMs() : 0
   }
@@ -115,7 +118,10 @@ export class StoreClock implements Clock {
     if (horizonMs > this.horizonMs) this.#words[Word.horizon] = horizonMs
   }
 
-  /** Accepts the drift of the machine time, and cancels a jump. Returns whether it has jumped. */
+  /**
+   * Lets the store time follow a slow drift of the machine time, but not a jump. Returns whether
+   * the machine time has jumped.
+   */
   absorbJump(): boolean {
     const words = this.#words
     const beforeMs = this.#machine.monotonicMs()

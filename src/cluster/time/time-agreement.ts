@@ -15,7 +15,7 @@ import { type Lead, leadMsOf, leadsMax, type StoreClock } from './store-clock.ts
 export type Era = {
   /** The store time at which the era began. It orders eras. */
   readonly sinceMs: number
-  /** How far the wall time was set forward then. Negative: back. */
+  /** How far the wall time was set forward when the era began. Negative if it was set back. */
   readonly jumpMs: number
   readonly leads: readonly Lead[]
 }
@@ -25,23 +25,23 @@ export type ClockReport = {
   readonly era: Era
   readonly isConfirmed: boolean
   readonly storeMs: number
-  /** How far its machine time is ahead of its wall time. */
+  /** How far the node's machine time is ahead of its wall time. */
   readonly deviationMs: number
-  /** The store time has certainly reached this, judging by the node's disk. */
+  /** A lower bound of the store time, known from what the node has on its disk. */
   readonly floorMs: number
 }
 
 /** A report that was made between the monotonic times `sentMs` and `receivedMs`. */
 export type ClockSample = ClockReport & { readonly sentMs: number; readonly receivedMs: number }
 
-/** The limits of a time, in milliseconds ahead of this node's time. */
+/** The lower and upper bound of an uncertain time, in milliseconds ahead of this node's time. */
 type Range = { readonly least: number; readonly most: number }
 
 export const timeRowKey = 'time'
 const firstEra: Era = { sinceMs: 0, jumpMs: 0, leads: [] }
 const toleranceMs = Limits.clockOffsetMsMax
 const saveIntervalMs = 10_000
-/** How far the last run may have got after its last save. */
+/** Maximum time for which the previous run may have continued after it last saved the time. */
 const unsavedMsMax = saveIntervalMs + 1000
 /** How long the status shows that the time was changed. */
 const noticeMs = 600_000
@@ -78,7 +78,10 @@ export class TimeAgreement {
     return this.#era
   }
 
-  /** How far the wall time was set forward or back in the last ten minutes. 0: it was not. */
+  /**
+   * How far the wall time was set forward or back in the last ten minutes. Returns 0 if it was not
+   * changed.
+   */
   get recentJumpMs(): number {
     return this.clock.steadyMs - this.#era.sinceMs < noticeMs ? this.#era.jumpMs : 0
   }
@@ -140,7 +143,8 @@ export class TimeAgreement {
       else this.#start(withOwn(peers), quorum, isFinal)
     }
     if (!clock.isConfirmed) return
-    // Saves can fail, as on a full disk. Then only the horizon shows how far the last run got.
+    // Saves can fail, as on a full disk. Then only the horizon shows which time the previous run
+    // reached.
     const behindMs = clock.horizonMs - clock.steadyMs
     if (behindMs > toleranceMs) {
       clock.shift(behindMs)
@@ -184,7 +188,10 @@ export class TimeAgreement {
     clock.isConfirmed = true
   }
 
-  /** Chooses the time while no running member has one. In doubt it is early, which expires nothing. */
+  /**
+   * Chooses the time while no running member has a confirmed one. If in doubt, chooses the earlier
+   * time, so that no value expires too soon.
+   */
   #start(samples: readonly ClockSample[], quorum: number, isFinal: boolean): void {
     if (samples.length === 0) return
     const { clock } = this

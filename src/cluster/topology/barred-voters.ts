@@ -1,6 +1,6 @@
 /**
- * Explains to operators why barred voters (topology-log.ts) keep the cluster from changing, and
- * what ends that. The status, `/readyz`, the log and the error of a change all use this text.
+ * Explains to operators why barred voters (topology-log.ts) keep the cluster from changing, and how
+ * to fix that. The status, `/readyz`, the log and the error of a change all use this text.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { majorityOf } from './paxos.ts'

@@ -14,7 +14,7 @@ export type NodeShare = {
   readonly nodeId: string
   readonly before: number
   readonly after: number
-  /** Partitions that it must receive from other nodes. */
+  /** Partitions that the node must receive from other nodes. */
   readonly receives: number
 }
 
@@ -168,7 +168,8 @@ function risksOf(
   }
   const [zones, zonesLeft] = [zonesOf(present), zonesOf(left)]
   const isNobodyLeaving = left.length === after.members.length
-  // A second zone is a mistake if the other nodes have none, or if it is too small and only gets renamed.
+  // Losing one of two zones is no risk if the change corrects a mistake: either some nodes had no
+  // zone, or a zone was too small and its nodes only change their zone.
   const isCorrection = zones.size === 2 && (zones.has('') || (isNobodyLeaving && overloadsIn(before).length > 0))
   if (!isCorrection && Math.min(zonesLeft.size, copies) < Math.min(zones.size, copies)) {
     const lost = [...zones].filter((zone) => !zonesLeft.has(zone)).map((zone) => `"${zone}"`)

@@ -22,7 +22,10 @@ import type { Topology } from './topology.ts'
 /** Longest time that a change waits for a member that does not respond. */
 export const waitMs = 2000
 export const catchUpMs = 1000
-/** A longer gap between two ticks is a pause. It is shorter than `waitMs`, so none is missed. */
+/**
+ * A longer gap between two ticks counts as a pause of this process. The gap is shorter than
+ * `waitMs`, so a node notices every pause during which a change could have stopped waiting for it.
+ */
 export const pauseMs = 1000
 
 export type EpochSyncOptions = {
@@ -57,7 +60,7 @@ export class EpochSync {
   readonly #options: EpochSyncOptions
   /** The latest message of each member. */
   readonly #heard = new Map<string, { readonly applied: number; readonly atMs: number }>()
-  /** One for each change in progress. Their callers limit the number. */
+  /** One wait for each change in progress. The callers of `waitForMembers` limit their number. */
   #waits: readonly Wait[] = []
   #round = 0
   /** Set while this node catches up. `epochs` has the responses of this round. */

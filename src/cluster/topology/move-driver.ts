@@ -1,9 +1,9 @@
 /**
  * Advances partition moves from stage to stage, as soon as the nodes are ready. One node drives
  * them: the first voter that responds. If two nodes consider themselves the driver, that does no
- * harm, because each step names the stage that it starts from.
+ * harm, because each transition names the stage that it starts from.
  *
- * Before a step the driver waits for:
+ * Before a transition the driver waits for:
  *
  *   barrier    every affected node that responds uses the epoch of the current stage, and so does a
  *              majority of each group of replicas. From then on no request can succeed two stages
@@ -120,7 +120,7 @@ export class MoveDriver {
     }
   }
 
-  /** Sends the driver this node's progress, if it queried recently. */
+  /** Sends the driver this node's progress, if the driver has asked for it recently. */
   #sendProgress(nowMs: number): void {
     const driver = this.#driver
     if (driver === undefined) return
@@ -271,9 +271,9 @@ export function durationMsOf(partitions: number, eachMs: number): number {
 type Batch = {
   readonly batch: number
   readonly partitions: number
-  /** Undefined: another node started it. */
+  /** When the batch began. Undefined if another node started it. */
   readonly beganMs: number | undefined
-  /** The stage at which it was last seen. */
+  /** The stage at which the batch was last seen. */
   stage: Stage
   hasCopiedMuch: boolean
 }
@@ -282,8 +282,9 @@ type Batch = {
  * Chooses how many partitions move at a time. A batch takes several epochs, however little it
  * moves, and its moves count only at its end. So a small data set should move in few batches. With
  * a large one, a batch should take only a few seconds. The amount of data is not known beforehand.
- * So the first batch is small, and the duration of each one determines the size of the next.
- * A batch with little data counts as fast. If faults delayed it, more batches would only meet more.
+ * So the first batch is small, and the duration of each one determines the size of the next. A
+ * batch with little data counts as fast. If faults delayed such a batch, smaller batches would not
+ * help: more batches would only run into more faults.
  *
  * Only the node that drives the moves knows the durations. A node that takes over starts small
  * again.
@@ -296,7 +297,7 @@ class BatchSize {
   #isBetween = false
   #underWay: Batch | undefined
 
-  /** Notes the moves in progress. */
+  /** Tracks the moves in progress. */
   trackMoves(topology: Topology, partitions: number, hasCopiedMuch: boolean, nowMs: number): void {
     const { batch } = topology
     const stage = stageOfMoves(topology)

@@ -1,13 +1,13 @@
 /**
- * How partitions move to other nodes, as pure functions. Each step takes a topology and returns the
- * next one. move-driver.ts decides when a step is due.
+ * How partitions move to other nodes, as pure functions. Each transition takes a topology and
+ * returns the next one. move-driver.ts decides when a transition is due.
  *
  * Planned moves are carried out in batches. The partitions of a batch go through the stages of
- * topology.ts together. The next batch starts when this one has ended. A step names the batch and
- * the stage that it starts from. So two drivers at once, or a late one, cannot skip a stage.
+ * topology.ts together. The next batch starts when this one has ended. A transition names the batch
+ * and the stage that it starts from. So two drivers at once, or a late one, cannot skip a stage.
  *
- * Before a step, nodes have work to do (`workOf`). If a list only changes its order, no data moves,
- * and the driver waits for no node. At every stage, requests then go to the same nodes.
+ * Before a transition, nodes have work to do (`workOf`). If a list only changes its order, no data
+ * moves, and the driver waits for no node. At every stage, requests then go to the same nodes.
  */
 
 import { assert } from '../../base/assert.ts'
@@ -28,7 +28,7 @@ import {
   type Topology,
 } from './topology.ts'
 
-/** The moves that a step applies to. */
+/** The moves that a transition applies to. */
 export type MoveStep = { readonly batch: number; readonly from: Stage }
 
 /** Returns the stage of the moves in progress, or `stable` if there are none. */
@@ -36,7 +36,7 @@ export function stageOfMoves({ partitions }: Topology): Stage {
   return partitions.find(({ stage }) => stage !== 'stable')?.stage ?? 'stable'
 }
 
-/** Ticks ask for this often, and a topology never changes. */
+/** Caches the results of `unsettledOf`, which ticks call often. A topology never changes. */
 const unsettled = new WeakMap<Topology['partitions'], Topology['partitions']>()
 
 /** Returns the partitions that move or are planned to. */
@@ -229,8 +229,8 @@ export function isAliveOrJoining(before: Topology, isAlive: (nodeId: string) => 
 }
 
 /**
- * Returns the nodes that the moves wait for, without duplicates. If there are none, the next step
- * is due. `reported`: the progress that nodes have reported.
+ * Returns the nodes that the moves wait for, without duplicates. If there are none, the next
+ * transition is due. `reported`: the progress that nodes have reported.
  */
 export function waitsOf(
   topology: Topology,

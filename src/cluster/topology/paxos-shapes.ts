@@ -11,7 +11,7 @@ export const ballotShape = v.object({ counter: integer(0, 2 ** 48 - 1), proposer
 
 export const acceptedShape = v.object({ ballot: ballotShape, value: valueShape })
 
-/** Must be durable: a voter may never forget it. */
+/** A voter's promise and accepted value. They must be durable: a voter may never forget them. */
 export const voterStateShape = v.object({ promised: maybe(ballotShape), accepted: maybe(acceptedShape) })
 
 export const paxosRequestShape = v.variant('type', [

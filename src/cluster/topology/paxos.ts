@@ -161,7 +161,7 @@ export class Proposer<Value> {
     return { counter: this.#begunCounter, proposer: this.#self }
   }
 
-  /** A value that may already be decided must be proposed again. */
+  /** Returns the value to propose. A value that may already be decided must be proposed again. */
   #chosen(): Value {
     let highest: Accepted<Value> | undefined
     for (const accepted of this.#promises.values()) {

@@ -9,9 +9,8 @@
  *    distinct zones first. It skips nodes that have their share (bounded loads: Mirrokni, Thorup,
  *    Zadimoghaddam, 2018).
  * 3. Backfill: a node that was already in most of the incomplete lists may still be below its
- * share.
- *    It gets replicas that the walk has just placed, and that move in any case. They are passed on
- *    along a chain of nodes (an augmenting path, as in bipartite matching).
+ *    share. It gets replicas that the walk has just placed, and that move in any case. They are
+ *    passed on along a chain of nodes (an augmenting path, as in bipartite matching).
  * 4. Level: nodes below their share take replicas from the nodes furthest above theirs. At the end
  *    all are within one replica of their share, as far as zones allow. At first this evens out
  *    the walk. Later it moves data to nodes that join.
@@ -30,7 +29,7 @@ import { countBy, fairShares, type PlacementMember, type ZoneSpread, zoneSpreadO
 export type Placement = readonly (readonly string[])[]
 
 /**
- * A step of a chain: `to` takes the place of `from` in a partition's list. In the step `before`,
+ * A link of a chain: `to` takes the place of `from` in a partition's list. In the link `before`,
  * `to` gives up a place.
  */
 type Link = {

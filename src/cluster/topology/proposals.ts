@@ -59,7 +59,10 @@ export type ChangeOutcome =
 
 export type ChangeDone = (outcome: ChangeOutcome) => void
 
-/** Called at each tick while a change waits. A text ends it, as the message of QUORUM_NOT_MET. */
+/**
+ * Called at each tick while a change waits. If it returns a text, the change fails with
+ * QUORUM_NOT_MET and that message.
+ */
 export type WhyHopeless = () => string | undefined
 
 export type ProposalsOptions = {

@@ -1,4 +1,4 @@
-/** Explains to operators why a change gets no majority, and what ends that. */
+/** Explains to operators why a change gets no majority, and how to fix that. */
 import { majorityOf } from './paxos.ts'
 import { memberLabel, type Topology } from './topology.ts'
 

@@ -22,7 +22,7 @@ const messageShape = v.variant('type', [
   v.object({ ...header, type: v.literal('have'), epoch: u32, digest: hex64 }),
   // A topology, or its difference to an earlier one (topology-codec.ts).
   v.object({ ...header, type: v.picklist(['whole', 'delta']), value: valueShape }),
-  // In both, `epoch` is the one that is being decided.
+  // In a request and in a response, `epoch` is the one that is being decided.
   v.object({ ...header, type: v.literal('request'), epoch: u32, request: paxosRequestShape }),
   v.object({ ...header, type: v.literal('response'), epoch: u32, response: paxosResponseShape }),
 ])

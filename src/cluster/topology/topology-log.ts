@@ -89,7 +89,10 @@ export const topologyLogDefaults: TopologyLogParameters = {
  */
 export const forcedEpochStep = 10_000
 
-/** A term has 23 bits for its epoch (replication/strong/term.ts). The rest is for decided epochs. */
+/**
+ * Highest epoch that can be forced. A term has 23 bits for its epoch (replication/strong/term.ts),
+ * and the epochs above this one are left for ordinary changes.
+ */
 const forcedEpochMax = 8_000_000
 
 /**
@@ -239,7 +242,10 @@ export class TopologyLog {
     this.#nextSyncMs = this.#nowMs
   }
 
-  /** Notes that another node uses this epoch, and requests it if it is newer than this node's. */
+  /**
+   * Call when another node turns out to use this epoch. Requests the epoch if it is newer than this
+   * node's.
+   */
   noteEpoch(epoch: number, address: string): void {
     if (epoch <= Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0) || this.#nowMs < this.#nextQueryMs) return
     this.#nextQueryMs = this.#nowMs + this.#parameters.queryIntervalMs
@@ -266,7 +272,8 @@ export class TopologyLog {
     const nobody = topology.members.map((member) => ({ ...member, acceptor: undefined }))
     const { nodeId } = this.#options
     const members = withAcceptor(nobody, nodeId, this.#acceptor).map((member) =>
-      // Joining and leaving members cannot vote, and then there would be no voter.
+      // Make this node a normal member. Joining and leaving members cannot vote, so there might
+      // otherwise be no voter.
       member.nodeId === nodeId ? { ...member, state: 'normal' as const, replaces: undefined } : member,
     )
     this.#force(members, apply, done)
@@ -279,7 +286,8 @@ export class TopologyLog {
   recover(done: ChangeDone): void {
     assert(this.#epoch !== undefined, 'Only a node with a topology knows of barred voters')
     const members = this.#epoch.topology.members.map((member) => ({ ...member, acceptor: this.#acceptorOf(member) }))
-    // A discarded epoch may have created buckets. Their data must not appear in later ones.
+    // A discarded epoch may have created buckets. Skip the ids that they may have had, so that
+    // their data does not appear in later buckets.
     this.#force(members, (before) => nextOf(before, { nextBucketId: before.nextBucketId + Limits.bucketsMax }), done)
   }
 
@@ -313,7 +321,7 @@ export class TopologyLog {
 
   /**
    * Takes a message, and ignores malformed ones and those of other clusters. `from` is the address
-   * to respond.
+   * to respond to.
    */
   receive(from: string, bytes: Uint8Array, nowMs: number): void {
     this.#nowMs = nowMs
@@ -412,7 +420,7 @@ export class TopologyLog {
   }
 
   #sync(): void {
-    // A random interval keeps nodes from sending in step.
+    // A random interval keeps nodes from sending at the same moment.
     const share = 0.5 + this.#options.random.u32() / 2 ** 32
     this.#nextSyncMs = this.#nowMs + share * this.#parameters.syncIntervalMs
     const others = this.#epoch?.topology.members.filter(({ nodeId }) => nodeId !== this.#options.nodeId) ?? []

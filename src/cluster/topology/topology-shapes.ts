@@ -15,12 +15,12 @@ const isWeight = (weight: unknown): boolean =>
 export const nodeShape = v.object({
   nodeId: hexId,
   address: text(1, Limits.memberAddressBytesMax),
-  /** Its share of the data, relative to other members: a whole number of hundredths. */
+  /** The node's share of the data, relative to other members: a whole number of hundredths. */
   weight: v.custom<number>(isWeight, 'it must be 0.01 to 100, in hundredths'),
   zone: text(0, Limits.zoneBytesMax),
   /**
-   * The id under which it votes and proposes (topology-log.ts). A member that may have forgotten its votes
-   * takes a new one. Undefined: it has not announced one yet.
+   * The id under which the node votes and proposes (topology-log.ts). A member that may have
+   * forgotten its votes takes a new one. Undefined: it has not announced one yet.
    */
   acceptor: maybe(hexId),
   /** A name for people. Unique among the members that are not leaving. */
@@ -29,14 +29,14 @@ export const nodeShape = v.object({
 
 export const memberShape = v.object({
   ...nodeShape.entries,
-  /** The epoch in which it became a member. */
+  /** The epoch in which the node became a member. */
   joinedAt: u32,
   /**
    * A member is `joining` until all data planned for it has moved. A `leaving` member is removed
    * after its data has moved.
    */
   state: oneOf(['joining', 'normal', 'leaving']),
-  /** The leaving member whose replicas it takes over. */
+  /** The leaving member whose replicas this member takes over. */
   replaces: maybe(hexId),
 })
 
@@ -63,11 +63,14 @@ export const bucketPropertiesShape = v.object({
   conflict: v.optional(oneOf(['siblings', 'lww']), 'siblings'),
   /** Undefined: the server's default. */
   durability: maybe(oneOf(['sync', 'interval', 'os'])),
-  /** Default time to live of its values. Undefined: they do not expire. */
+  /** Default time to live of the bucket's values. Undefined: they do not expire. */
   ttlMs: maybe(integer(1, Limits.ttlMsMax)),
   /** Undefined: the server's default. */
   valueBytesMax: maybe(integer(1, Limits.valueBytesMax)),
-  /** A Redis `MULTI` that cannot be atomic runs command by command. Otherwise it is refused. */
+  /**
+   * If true, a Redis `MULTI` that cannot be atomic runs command by command. Otherwise it is
+   * refused.
+   */
   nonAtomicMulti: v.optional(flag, false),
 })
 
@@ -88,7 +91,7 @@ export const userShape = v.object({
 
 /** A token has the rights of its user. */
 export const tokenShape = v.object({
-  /** Not secret: it names the token in lists, and to revoke it. */
+  /** Identifies the token in lists and when it is revoked. The id is not secret. */
   id: hex64,
   user: userName,
   description: maybe(

@@ -194,7 +194,7 @@ export type RefusalCode =
   | 'NOTHING_TO_MOVE'
   | 'MOVES_LEFT'
   | 'NOTHING_TO_FINISH'
-  /** The batch has ended, or has left the stage that the step starts from. */
+  /** The batch has ended, or has left the stage that the transition starts from. */
   | 'STAGE_PASSED'
 
 export type Refusal = { readonly refused: RefusalCode; readonly why: string }

@@ -111,9 +111,9 @@ export function foundedWith(founded: Topology, others: readonly NewMember[]): To
 }
 
 /**
- * Lets members join, leave, replace one another or change, all in one step and with one plan.
- * Waiting nodes that join no longer wait. A cancelled join or removal also rolls back the
- * moves in progress, unless their new replicas already serve reads. Such moves finish first.
+ * Lets members join, leave, replace one another or change, all in one transition and with one plan.
+ * Waiting nodes that join no longer wait. A cancelled join or removal also rolls back the moves in
+ * progress, unless their new replicas already serve reads. Such moves finish first.
  */
 export function changeMembers(topology: Topology, changes: readonly MemberChange[]): Topology | Refusal {
   const members = membersAfter(topology, changes)

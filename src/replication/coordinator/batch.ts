@@ -167,7 +167,8 @@ class Batch {
   }
 
   #read(response: ReadResponse): BatchResult {
-    // The siblings of one key can exceed the limit, and must still be readable.
+    // The first read is exempt from the limit. The siblings of one key can exceed it, and must
+    // still be readable.
     const isFirst = this.#valueBytes === 0
     for (const { value } of response.values) this.#valueBytes += value.length
     return !isFirst && this.#valueBytes > Limits.responseBytesMax

@@ -73,7 +73,10 @@ export type CoordinatorOptions = {
   readonly random: Random
   readonly localShards: LocalShards
   readonly sharedRouting: SharedRouting
-  /** Without it, reads form no groups. */
+  /**
+   * Delays reads so that those that arrive together form a group. If undefined, reads are not
+   * grouped.
+   */
   readonly defer?: Defer | undefined
   /** Durability for buckets that set none. */
   readonly durability: Durability
@@ -92,7 +95,7 @@ export class Coordinator implements DataRequests {
   readonly #responses: ResponseBuilder
   readonly #mutations: Mutations
   readonly #readGroups: ReadGroups | undefined
-  /** Undefined on the threads that leave such requests to the node thread. */
+  /** Undefined on the threads that leave requests to strong buckets to the node thread. */
   readonly #strong: StrongRequests | undefined
 
   constructor(options: CoordinatorOptions) {
@@ -223,9 +226,11 @@ export class Coordinator implements DataRequests {
     const needed = this.#mayReadHere(routeWord, bucket, options) ? 1 : this.#neededInGroup(routeWord, bucket, options)
     if (needed === undefined) return false
     const set = localShards.readNow(partition, bucket.id, key, this.#responses.allocate, loaded)
-    // In a full read, all replicas wait for their disks at the same time.
+    // Load the block here only if one replica is enough. Otherwise fall back to a full read, in
+    // which all replicas wait for their disks in parallel.
     if (set === needsBlock) return needed === 1 && set
-    // The shared routing changes before a partition is dropped.
+    // Check the routing again. It changes before a partition is dropped, so an unchanged word
+    // proves that the read saw the partition's data.
     if (set === undefined || sharedRouting.at(partition) !== routeWord) return false
     const reader = localShards.readerOf(partition)
     const linearizable = isLinearizable(bucket, options)
@@ -238,7 +243,7 @@ export class Coordinator implements DataRequests {
       done(undefined, response)
       return true
     }
-    // Only a record of an available bucket may have the term 0.
+    // The term 0 marks a read that is not linearizable, so a linearizable read sends at least 1.
     const term = linearizable ? Math.max(1, termOfRecord(set)) : 0
     const digest = readDigest(set, reader.actors, linearizable)
     const read = { key: pooledCopyOf(key), digest, term, response, r: options.r, done }
@@ -256,7 +261,8 @@ export class Coordinator implements DataRequests {
 
   #mayReadHere(routeWord: number, bucket: Bucket, options: ReadOptions): boolean {
     const replicas = replicasInRoute(routeWord)
-    // Other holders may be taking over, even if they are no readers yet.
+    // A linearizable read needs a sole holder. Other holders may be taking over the partition, even
+    // if they serve no reads yet.
     if (isLinearizable(bucket, options) && !isSoleHolder(routeWord)) return false
     return replicas > 0 && (acksNeeded(options.r ?? bucket.r, replicas) === 1 || isLinearizable(bucket, options))
   }
@@ -368,7 +374,7 @@ export class Coordinator implements DataRequests {
   coordinate(bucket: Bucket, request: DataRequest, done: Callback<unknown>): void {
     switch (request.op) {
       case 'get':
-        // That thread has tried the shorter paths.
+        // The sending thread has already tried its own replica and the read groups.
         return this.#readReplicas(bucket, request.key, request.options, done)
       case 'confirm':
         return this.#options.quorums!.confirm(bucket, request, done)

@@ -17,7 +17,10 @@ import type { Bucket, Callback } from '../requests.ts'
 /** The response of one replica. With an `error`, the other fields are unknown. */
 export type InspectedReplica = {
   readonly nodeId: string
-  /** The digest of all its versions. Undefined if it has none, not even a tombstone. */
+  /**
+   * The digest of all versions on the replica. Undefined if the replica has none, not even a
+   * tombstone.
+   */
   readonly etag?: string | undefined
   /** Number of live values. Several are siblings. 0 with an etag: deleted or expired. */
   readonly values?: number

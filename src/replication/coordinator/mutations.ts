@@ -22,7 +22,10 @@ export type MutationsOptions = {
 
 /** Every hash of a write's id starts with this word: 'WRID'. */
 const idDomain = 0x44495257
-/** Far longer than a client may repeat a write (`Limits.repeatMsMax`). */
+/**
+ * A retry uses the clock's lead from this long ago, which predates the first attempt. The time is
+ * far longer than a client may retry a write (`Limits.repeatMsMax`).
+ */
 const earlierLeadAgeMs = 600_000
 const noBytes = new Uint8Array(0)
 const noOptions: WriteOptions = {}
@@ -45,9 +48,9 @@ export class Mutations {
   }
 
   /**
-   * Returns the mutation for a sole replica, which needs no stamp to order writes. It gets one only
-   * if it has a context. A retry finds the write by it, and a read knows that the value had a context
-   * (versions/version-set.ts: shownVersions).
+   * Returns the mutation for a sole replica, which needs no stamp to order writes. The mutation
+   * gets a stamp only if it has a context. A retry then finds the write by the stamp's id, and a
+   * read knows that the value had a context (versions/version-set.ts: shownVersions).
    */
   alone(bucket: Bucket, write: WriteOperation): Mutation | SunwiseError {
     return this.#mutationOf(bucket, write, false)
@@ -89,9 +92,9 @@ export class Mutations {
       return { id: fingerprint, recordKey, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
     }
     const { id, sequence = 0, openFrom = 0, issuedAtMs: clientMs } = identity!
-    // No repeat has a later time than the first attempt, whichever clocks the nodes have. So a key
-    // that has forgotten that attempt refuses the repeat.
-    // The lead may have grown since the first attempt, so a repeat uses the earlier one.
+    // A retry must never get a later time than its first attempt, whatever the nodes' clocks show.
+    // A key that has evicted the first attempt from its reply cache then refuses the retry. The
+    // clock's lead may have grown since the first attempt, so a retry uses the earlier lead.
     const earlierLeadMs = isRepeat ? clock.leadMsAt?.(nowMs - earlierLeadAgeMs) : undefined
     const leadMs = Math.min(leadMsOf(clock), earlierLeadMs ?? Number.POSITIVE_INFINITY)
     const issuedAtMs = Math.min(clientMs === undefined ? nowMs : clientMs + leadMs, timeMsMax / 2)
@@ -106,7 +109,8 @@ export class Mutations {
     const context = bucket.conflict === 'lww' ? undefined : given
     const needsStamp = isReplicated || (context !== undefined && (op === 'put' || options.identity !== undefined))
     const stamp = needsStamp ? this.#stampOf(options, context && options.context) : undefined
-    // The first attempt of a repeated write may still arrive. If it is blind, its stamp makes it lose.
+    // The first attempt of a retried write may still arrive, so the key needs a dedup id. A blind
+    // write needs none, because the earlier stamp of its first attempt loses anyway.
     const mayHaveCopies = isReplicated && options.identity?.isRepeat === true && context !== undefined
     return {
       kind: op,
@@ -133,14 +137,16 @@ export class Mutations {
     const { random } = this.#options
     if (identity === undefined) return idOfHash({ low: random.u32(), high: random.u32() })
     const { id, sequence = 0 } = identity
-    // The difference wraps around, so that it is a safe integer above 0 for any numbers of a client.
+    // The difference wraps around, so that it is a safe integer above 0 for any `id` and `sequence`
+    // that a client sends.
     return this.#scopedId(id - sequence + (id > sequence ? 0 : Number.MAX_SAFE_INTEGER), user, context)
   }
 
   /**
-   * Returns the id under which a key knows a client's id. Writes with the same id are treated as one.
-   * So the id depends on the user, whose writes no other user may suppress. It also depends on the
-   * context: a client that uses an id twice must not make a write disappear with what it replaced.
+   * Returns the id under which a key knows a client's id. Writes with the same id are treated as
+   * one. So the id depends on the user, whose writes no other user may suppress. It also depends on
+   * the context: otherwise a client that uses an id twice could lose both the second write and the
+   * versions that it replaced.
    */
   #scopedId(id: number, user: string, context?: Uint8Array): number {
     if (user === '' && context === undefined) return id

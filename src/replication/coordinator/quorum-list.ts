@@ -66,7 +66,7 @@ export type QuorumListOptions = {
 /** A partition of a round. */
 type PartitionRead = {
   readonly partition: number
-  /** From the topology at the beginning of the round. */
+  /** The quorum, replica count and epoch, from the topology at the beginning of the round. */
   readonly needed: number
   readonly replicas: number
   readonly epoch: number
@@ -333,7 +333,8 @@ export class QuorumList {
     const timeoutMs = Math.max(1, Math.ceil(list.deadlineMs - sentMs))
     const isAlone = node === this.#options.self && reads.every(({ replicas }) => replicas === 1)
     const wanted = list.limit - list.keys.length
-    // After dead keys, more are likely. A small limit would need a round for each.
+    // Raise the limit by the dead keys seen so far, because more are likely to follow. With a small
+    // limit, every few dead keys would cost a round.
     const limit = isAlone ? wanted : Math.min(keysPerRequest, wanted + list.dead)
     const requested = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues: list.withValues }
     const request = isAlone
@@ -355,7 +356,8 @@ export class QuorumList {
     const pages = response instanceof SunwiseError ? response : (readPages(range, response) ?? unreadable(node))
     if (pages instanceof SunwiseError) return this.#queryOthers(list, reads, pages)
     if (node !== this.#options.self) this.#latency.record(this.#options.clock.monotonicMs() - sentMs)
-    // Otherwise a silent node would rank no lower than one that was late once.
+    // A node that responds is no longer slow. Otherwise a node that was late once would rank as low
+    // as a node that never responds.
     list.slow.delete(node)
     for (let index = 0; index < pages.length; index++) {
       reads[index]!.nodes.push(node)
@@ -399,7 +401,7 @@ export class QuorumList {
     this.#query(list, lacking)
   }
 
-  /** Once all partitions of the round get responses, moves their keys to the page. */
+  /** Once all partitions of the round have enough responses, moves their keys to the page. */
   #endRoundIfComplete(list: List): void {
     const { round } = list
     if (list.isEnded || !round.every((read) => isEnough(read))) return
@@ -521,7 +523,10 @@ export class QuorumList {
   }
 }
 
-/** `prefix` has a tag if the list has bounds, so it has an end. */
+/**
+ * Returns the bounds of a range list. Such a list has a tag in its `prefix`, so the prefix always
+ * has an upper bound.
+ */
 function boundsOf(prefix: Uint8Array, options: ListOptions): ListBounds | undefined {
   if (!isRangeList(options)) return undefined
   const { gt, gte, lt, lte, reverse } = options

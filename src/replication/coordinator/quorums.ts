@@ -64,7 +64,10 @@ export type QuorumsOptions = {
   readonly routing: () => Routing
   /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
   readonly bucketOf?: (id: number) => Bucket | undefined
-  /** Without it, writes form no groups. */
+  /**
+   * Delays writes so that those that arrive together form a group. If undefined, writes are not
+   * grouped.
+   */
   readonly defer?: Defer
   /** See `PostponedOptions`. */
   readonly isCatchingUp?: () => boolean
@@ -147,8 +150,9 @@ export class Quorums implements Majorities {
   }
 
   /**
-   * Reads a key of a strong bucket from a majority. Returns nothing, and no error, unless a later
-   * leader is sure to start from what it shows (strong-requests.ts).
+   * Reads a key of a strong bucket from a majority. Passes the record to `done` only if every later
+   * leader is sure to start from it (strong-requests.ts). Otherwise `done` gets neither a record
+   * nor an error, and the caller must ask the leader.
    */
   readMajority(bucket: Bucket, key: Uint8Array, deadlineMs: number, done: Callback<Found>): void {
     const { routing } = this.#options
@@ -157,12 +161,14 @@ export class Quorums implements Majorities {
     this.#postponed.whenReachable(
       { groups, fallbacks: () => [], level: 'quorum', heldBytes: key.length, deadlineMs },
       () => {
-        // During a move, the next leader may read only the other group.
+        // During a move there are two groups of replicas, and the next leader may read only the
+        // group that this read would skip.
         if (groups().length > 1) return done(undefined, undefined)
         const stageEpoch = routing().changedAt(partition)
         const inTerm = { term: firstTerm(stageEpoch), group: routing().readersOf(partition) }
         const responded: Callback<Found> = (error, found) => {
-          // The leader waits for replicas that are not ready, and follows the topology meanwhile.
+          // After a transient error, leave the read to the leader. The leader waits for replicas
+          // that are not ready, and follows the topology meanwhile.
           if (found === undefined) return done(isTransientForRead(error) ? undefined : error, undefined)
           const { set, promised = Number.POSITIVE_INFINITY } = found
           const isChosen = promised <= termOfRecord(set) && routing().changedAt(partition) === stageEpoch
@@ -230,7 +236,7 @@ export class Quorums implements Majorities {
     const { routing } = this.#options
     const partition = partitionOfKey(key)
     const groups = (): readonly (readonly string[])[] => routing().writersOf(partition)
-    // Fallbacks are of no use without a replica that names the write.
+    // Fallbacks are of no use without a replica that assigns the write its dot.
     const fallbacks = (): readonly string[] =>
       sloppy && groups().some((group) => group.some((node) => routing().isAlive(node)))
         ? routing().fallbacksOf(partition, groups()[0]![0]!)

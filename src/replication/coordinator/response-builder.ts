@@ -51,7 +51,10 @@ export class ResponseBuilder {
     this.allocate = options.allocate ?? ((bytes) => new Uint8Array(bytes))
   }
 
-  /** Created on first use, because a joining node learns the cluster's key after its start. */
+  /**
+   * The hash under the cluster's key. Created on first use, because a joining node learns the
+   * cluster's key after its start.
+   */
   get mac(): SipHash {
     this.#knownMac ??= new SipHash(this.#options.sharedRouting.clusterKey)
     return this.#knownMac
@@ -162,7 +165,10 @@ export class ResponseBuilder {
     }))
   }
 
-  /** Returns the versions to show, winner first. Reads the clock only if a version can expire. */
+  /**
+   * Returns the versions for a response, winner first. Reads the clock only if a version can
+   * expire.
+   */
   #shownVersions({ conflict }: Bucket, set: VersionSet, actors: ActorTable): readonly Version[] {
     const canExpire = set.versions.some(({ expiresAtMs }) => expiresAtMs !== 0)
     return shownVersions(set, canExpire ? this.#options.clock.epochMs() : 0, actors, conflict === 'lww')
@@ -186,7 +192,7 @@ export class ResponseBuilder {
     return receipt
   }
 
-  /** Returns the context for the next write of a client that was shown `set`. */
+  /** Returns the context for the next write of a client that has received `set`. */
   contextOf(bucketId: number, key: Uint8Array, partition: number, set: ShownSet, actors: ActorTable): Uint8Array {
     const into = this.#contextScratch
     const vector = contextVectorOf(set)

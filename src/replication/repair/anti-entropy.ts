@@ -94,9 +94,15 @@ const routineEvery = 8
 /** Retry delays for dirty and wanted pairs: after none could begin, and after one failed. */
 const urgentPauseMs = 100
 const failedPauseMs = 1000
-/** A group counts for at least this share of its size, so that a node with little data sleeps too. */
+/**
+ * The pause after a group of routine exchanges is at least this share of the pause after a full
+ * group, so that a node with little data sleeps too.
+ */
 const groupShareMin = 0.25
-/** Exchanges that close gaps, for each routine one. Purging waits for them, but no request does. */
+/**
+ * Maximum exchanges that close gaps in dot sets, per routine exchange. Purging waits for these
+ * exchanges, but no client request does.
+ */
 const gapsPerRoutine = 4
 
 export class AntiEntropy {
@@ -120,7 +126,10 @@ export class AntiEntropy {
   #wantedAt = 0
   /** Pairs whose dot sets have a gap, the oldest first. At most one entry for each pair. */
   readonly #gaps = new Map<string, Pair>()
-  /** Exchanges that ended, that left something out, and that found differences. Keys repaired. */
+  /**
+   * Counters of exchanges that ended, that left something out and that found differences, and of
+   * repaired keys.
+   */
   ended = 0
   partial = 0
   differing = 0
@@ -200,7 +209,8 @@ export class AntiEntropy {
     const { partitions, routing } = this.#options
     const group = this.#group
     if (group.waiting.length === 0) this.#chooseGroup()
-    // A pair waits only for the group's own exchanges. The next round has the pairs that are left out.
+    // Drop the pairs that cannot begin now, unless they only wait for another exchange of this
+    // group. The dropped pairs get their turn in the next round.
     group.waiting = group.waiting.filter(
       ({ partition, peer }) =>
         this.#underWay.get(partition)?.isUrgent !== true &&
@@ -258,7 +268,8 @@ export class AntiEntropy {
     for (const pair of tracker.dirtyPairs) {
       if (left-- === 0) break
       const { partition, peer } = pair
-      // Keep its place. Otherwise other pairs of the partition might always come first.
+      // The pair keeps its place in the queue. Otherwise other pairs of the partition might always
+      // come first.
       if (this.#underWay.has(partition)) continue
       const isHeld = partitions.othersOf(partition).includes(peer)
       // A peer that no longer holds the partition hands over its data, which includes a comparison.
@@ -388,7 +399,8 @@ export class AntiEntropy {
       // This direction may be all that a move waits for.
       if (exchange.hasSucceeded) return this.#beginSome(nowMs)
     }
-    // Continue after a cut. The repaired keys no longer differ.
+    // An exchange that stopped early but repaired some keys continues without a backoff. The next
+    // one gets further, because those keys no longer differ.
     const continues = isCut && repaired > 0
     if (continues || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
     if (!continues) this.#backoff.failed(partition, peer, nowMs, isPartial ? failedPauseMs : urgentPauseMs)

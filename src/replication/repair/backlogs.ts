@@ -32,7 +32,10 @@ type Count = Pick<Backlog, 'kind' | 'target' | 'left' | 'blocked' | 'waitsFor'>
 type Tracked = Backlog & { readonly steady: { readonly atMs: number; readonly left: number } }
 
 const countIntervalMs = 1_000
-/** Under load, a few hints come and go all the time. The log has only those that stay. */
+/**
+ * Hints are logged only once they have waited this long. Under load, a few hints come and go all
+ * the time.
+ */
 const loggedHintsMsMin = 5_000
 /** An estimate needs steady progress for this time, and over this share of the work. */
 const estimateAfter = { ms: 5_000, share: 0.1 }
@@ -71,7 +74,7 @@ export class Backlogs {
   list(): readonly Backlog[] {
     const { clock, budget } = this.#options
     const nowMs = clock.epochMs()
-    // A large partition takes long, but its bytes show that it moves.
+    // A large partition takes long to move, so transferred bytes also count as progress.
     const isCopying = budget.used.moves !== this.#movedBytes
     this.#movedBytes = budget.used.moves
     const counts = this.#count().filter(({ left }) => left > 0)
@@ -153,13 +156,14 @@ export class Backlogs {
     const { topology } = routing()
     const isAlive = (nodeId: string): boolean => routing().isAlive(nodeId)
     const unsettled = unsettledOf(topology)
-    // Partitions that only reorder their replicas count last, so the total is that of the plan and the ring.
+    // Count the partitions that only reorder their replicas after all others have moved. The total
+    // then matches what the change plan and the ring show.
     const moving = unsettled.filter(({ old, new: planned }) => !isSameSet(old, planned)).length
     const leftBefore = this.#tracked.find(({ kind }) => kind === 'moves')?.left ?? unsettled.length
     const left = moving > 0 ? moving : Math.min(unsettled.length, leftBefore)
     const count = { kind: 'moves', target: undefined, left, blocked: 0, waitsFor: [] } as const
     if (left === 0) return count
-    // Without a majority of the voters, no step of a move can be decided.
+    // Without a majority of the voters, no transition of a move can be decided.
     const lacking = topology.voters.filter((voter) => !isAlive(voter))
     if (lacking.length * 2 >= topology.voters.length) return { ...count, blocked: left, waitsFor: lacking }
     const blocked = blockedMovesOf(topology, isAlive)

@@ -7,7 +7,7 @@ const peerFailuresMax = 8
 
 type PeerState = {
   failures: number
-  /** When the last of its pauses ends. */
+  /** When the last of the peer's pauses ends. */
   untilMs: number
   readonly untilMsByPartition: Map<number, number>
 }

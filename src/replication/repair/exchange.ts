@@ -39,7 +39,9 @@ export type ExchangeOptions = {
   readonly actors: ActorRegistry
   /** Number of keys that all exchanges of this node are repairing. */
   readonly underWay: { keys: number }
-  /** Limits that number. Each exchange may always repair one key, so that none waits for others. */
+  /**
+   * Limits `underWay.keys`. Each exchange may always repair one key, so that none waits for others.
+   */
   readonly window: Pick<RepairWindow, 'size' | 'note'>
   /** Called when many keys differ. Returns true if a transfer brings them, which ends the exchange. */
   readonly leaveToTransfer: (partition: number, peer: string) => boolean

@@ -89,7 +89,10 @@ const skipsMax = 64
 const sweptMax = 256
 
 type Hint = HintKey & {
-  /** Known size of the set in the record. Counts towards the limit, though not in memory. */
+  /**
+   * Known size of the set in the record. It counts towards the size limit of all hints, although
+   * the set is not in memory.
+   */
   setBytes: number
   /** Incremented by each new write for the hint, because data read before is then incomplete. */
   revision: number
@@ -334,7 +337,7 @@ export class HintStore implements HintSink {
     const to = replicaNodes.includes(self)
       ? self
       : replicaNodes.find((replica) => replica !== hint.target && routing().isAlive(replica))
-    // The set in its record may not have been loaded yet.
+    // The set in the hint's record may not have been loaded yet.
     if (hint.setBytes === 0 && this.isLoading) return
     // Only this node has the data, so the hint stays.
     if (bucket !== undefined && to === undefined && hint.setBytes > 0) return
@@ -587,7 +590,8 @@ export class HintStore implements HintSink {
         dropped()
         this.#forget(hint)
       }
-      // If the shard refuses everything, the next hint fails at once, and thousands would recurse.
+      // Continue only after a success. If the shard refuses everything, the next hint fails at
+      // once, and thousands would recurse.
       if (error === undefined) this.#deliverTo(hint.target, nowMs)
     })
   }

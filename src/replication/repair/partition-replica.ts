@@ -16,9 +16,9 @@
  *   gone      no               no                 is being deleted
  *
  * A replica fills for one of two reasons. If it is new, the topology keeps readers away until the
- * move has filled it. If it lost data, readers still come, so it resyncs: it responds to only
+ * move has filled it. If it lost data, readers still come, so it resyncs: it responds only to
  * repair requests, attests no writes, and does not count toward a move. The shard starts the
- * resync, because it must empty the dot set in the same step
+ * resync, because it must empty the dot set at the same moment
  * (storage/partitions/shard-partitions.ts).
  *
  * Once a compaction has removed damaged blocks, the damage is handled like any other loss: see
@@ -191,7 +191,7 @@ export class PartitionReplica {
     this.#handOverSince(before.stage === 'cleanUp' ? before.since : this.#topology.epoch)
   }
 
-  /** Notes that the shard has a dot set: one from a track command, or one from an earlier run. */
+  /** Call when the shard has a dot set: one from a track command, or one from an earlier run. */
   noteDotSet(started?: InitialDotSet): void {
     if (this.#state === 'gone') return
     // The loss became known after the shard was queried, so the shard has started no resync yet.
@@ -241,7 +241,8 @@ export class PartitionReplica {
   }
 
   /**
-   * Notes the generation of the shard's resync. Returns true if it is new: the resync starts over.
+   * Records the generation of the shard's resync. Returns true if it is new: the resync starts
+   * over.
    */
   beginResync(generation: number): boolean {
     if (this.#resync?.generation === generation) return false
@@ -250,14 +251,17 @@ export class PartitionReplica {
   }
 
   /**
-   * Notes an exchange that brought all data of a peer here. A resyncing peer counts too. Otherwise
-   * two resyncing replicas would wait for each other forever.
+   * Records an exchange that brought all data of a peer here. A resyncing peer counts too.
+   * Otherwise two resyncing replicas would wait for each other forever.
    */
   noteSource(generation: number, peer: string, source: Source): void {
     if (this.#resync?.generation === generation) this.#resync.sources.set(peer, source)
   }
 
-  /** Ignores exchanges from before the replicas last changed: a new replica had no data then. */
+  /**
+   * Whether the resync has received all data of a peer. Ignores exchanges from before the replicas
+   * last changed: a new replica had no data then.
+   */
   hasResyncedFrom(peer: string): boolean {
     const source = this.#resync?.sources.get(peer)
     return source !== undefined && source.epoch >= this.#assignment.since

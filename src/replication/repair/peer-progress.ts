@@ -32,7 +32,7 @@ export class PeerProgress {
     return this.#seen.get(nodeId) ?? noRunProgress
   }
 
-  /** Notes a later generation of a member. Another run replaces all that was seen before. */
+  /** Records a later generation of a member. Another run replaces all that was seen before. */
   noteGeneration(nodeId: string, run: number, generation: number): void {
     const before = this.of(nodeId)
     if (generation <= before.generation) return
@@ -40,7 +40,7 @@ export class PeerProgress {
     this.#isChanged = true
   }
 
-  /** Notes the position in a member's message. Ignores runs that the member has not announced. */
+  /** Records the position in a member's message. Ignores runs that the member has not announced. */
   notePosition(nodeId: string, run: number, position: number): void {
     const seen = this.#seen.get(nodeId)
     if (seen === undefined || seen.run !== run || position <= seen.position) return

@@ -85,7 +85,7 @@ export class RepairTracker {
     return this.#dirtyPairs.size
   }
 
-  /** Notes that a peer missed a write for which there is a hint. */
+  /** Records that a peer missed a write for which there is a hint. */
   missed(partition: number, peer: string): void {
     this.#entryOf(nameOf(partition, peer)).missed = ++this.#number
   }

@@ -19,7 +19,7 @@ export class RepairWindow {
     return Math.min(Limits.repairWindowKeysMax, Math.ceil(Limits.repairWindowBytes / this.#bytesPerKey))
   }
 
-  /** Notes the size of a key's versions. */
+  /** Updates the estimate with the size of a key's versions. */
   note(bytes: number): void {
     this.#bytesPerKey = Math.max(1, bytes, this.#bytesPerKey * decay)
   }

@@ -51,7 +51,7 @@ export class ReplicaManager implements ComparedPartitions {
   #leftOver: readonly PartitionReplica[] = []
   /** Requests to the shards from before the last `adopt` that have not ended. */
   #before: ReadonlySet<object> = new Set()
-  /** Commands that the shards have not responded yet. */
+  /** Commands that the shards have not responded to yet. */
   #isTracking = false
   #isDropping = false
   #isScanning = false
@@ -80,7 +80,7 @@ export class ReplicaManager implements ComparedPartitions {
     )
   }
 
-  /** Switches to another epoch. Everything after this call belongs to it. */
+  /** Switches to another epoch. Everything after this call belongs to the new epoch. */
   adopt(topology: Topology): void {
     const { localShards } = this.#options
     this.#topology = topology

@@ -20,7 +20,7 @@ const backlogShape = v.object({
   blocked: uint,
   waitsFor: v.array(hex64),
   sinceMs: uint,
-  /** When it last made progress. */
+  /** When the work last made progress. */
   progressMs: uint,
   etaMs: maybe(uint),
 })

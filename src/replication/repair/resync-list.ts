@@ -38,7 +38,7 @@ export class ResyncList {
     return this.#partitions.has(partition)
   }
 
-  /** In any order. Partitions may be deleted during the iteration. */
+  /** The listed partitions, in any order. Partitions may be deleted during the iteration. */
   get all(): ReadonlySet<number> {
     return this.#partitions
   }

@@ -43,7 +43,10 @@ export type RollbackCheckOptions = {
   readonly self: string
   /** The actor that this run began with. */
   readonly actor: ActorId
-  /** This run created the actor. It writes under it at once, so later counters prove nothing. */
+  /**
+   * This run created the actor and writes under it at once. So a member that reports higher
+   * counters of the actor is no sign of a rollback.
+   */
   readonly isActorNew: boolean
   /** The files have no topology, so the node has nobody to query before it serves. */
   readonly isNew: boolean
@@ -78,7 +81,7 @@ export type RollbackCheckOptions = {
 const shardTimeoutMs = 1000
 /** Time limit for a member's response. The query is repeated meanwhile. */
 const responseTimeoutMs = 10_000
-/** Interval between two queries, and the same for those that are not urgent. */
+/** Interval between two urgent queries. `lateIntervalMs` applies to the other queries. */
 const requestIntervalMs = 100
 const lateIntervalMs = 1000
 /** The node serves without the responses of members that are silent for this long. */
@@ -200,7 +203,8 @@ export class RollbackCheck {
     const queriesAll = this.#verdict === undefined || nowMs >= this.#lateRequestAtMs
     if (queriesAll) this.#lateRequestAtMs = nowMs + lateIntervalMs
     this.#advanceIfBehind()
-    // Read them at once: a shard that restarts later may have dropped those of a replaced actor.
+    // Read this node's own counters early. A shard that restarts later may have dropped the
+    // counters of a replaced actor.
     this.#withOwn(() => {})
     for (const other of this.#others) {
       const isBehind = (this.#checked.get(other) ?? -1) < this.#history.storedGeneration
@@ -221,7 +225,7 @@ export class RollbackCheck {
     this.#advanceIfBehind()
   }
 
-  /** Stores a generation of this run that the members take for later than all they have seen. */
+  /** Stores a generation of this run that is higher than any that the members have seen. */
   #advanceIfBehind(): void {
     if (!this.#hasHistory || this.#isAdvancing || this.#history.storedGeneration > this.#generationSeen) return
     this.#isAdvancing = true
@@ -234,12 +238,16 @@ export class RollbackCheck {
   #announce(to: string): void {
     if (!this.#hasHistory) return
     const { run, storedGeneration: generation } = this.#history
-    // After a crash, the evidence of a rollback would be needed again.
+    // The member must keep its evidence of a rollback until the loss is stored here. After a crash,
+    // this node would need the evidence again.
     const isChecked = this.#checked.has(to) && !this.#isStoringLoss
     this.#options.send(to, rollbackCodec.encode({ type: 'announce', run, generation, isChecked }))
   }
 
-  /** Responds to any node, because a member that this node does not know yet waits for that. */
+  /**
+   * Responds to any node, because a member that this node does not know yet also waits for the
+   * response.
+   */
   #onAnnouncement(from: string, { run, generation, isChecked }: Announcement): void {
     if (this.#others.has(from)) {
       const { run: before } = this.peers.of(from)
@@ -291,7 +299,8 @@ export class RollbackCheck {
   #compare(from: string, reported: Counters): void {
     this.#withOwn((own) => {
       this.#sentCounters.add(from)
-      // After `current`, this run has written under the actor itself.
+      // After `current`, this run has written under the actor itself, so higher counters are no
+      // evidence.
       const isEvidence = !this.#options.isActorNew && this.#verdict !== 'current'
       if (isEvidence && reported.some(([partition, counter]) => counter > own[partition]!)) this.#reportRollback()
       this.#evaluate()

@@ -9,14 +9,17 @@ import { runProgressShape } from './run-history.ts'
 const countersShape = list(v.tuple([integer(0, Limits.partitions - 1), uint]), Limits.partitions)
 export type Counters = Infer<typeof countersShape>
 
-/** Far below the limit of the stored generation, which grows from the one that a peer reports. */
+/**
+ * The bound is far below that of the stored generation, because a node continues counting from the
+ * generation that a peer reports.
+ */
 const generationShape = integer(0, 2 ** 48 - 1)
 
 const announcementShape = v.object({
   run: u32,
-  /** 0 if none is stored yet. */
+  /** The sender's stored generation, or 0 if none is stored yet. */
   generation: generationShape,
-  /** Whether the sender has checked what the receiver had seen of it. */
+  /** Whether the sender has checked what the receiver had seen of the sender. */
   isChecked: flag,
 })
 export type Announcement = Infer<typeof announcementShape>

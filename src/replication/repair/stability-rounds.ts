@@ -54,7 +54,10 @@ export class StabilityRounds {
   /** By partition: a time that becomes its horizon once some dots are stable. */
   readonly #pending = new Map<number, Stable | undefined>()
   #nextPartition = 0
-  /** When the last round ended. Infinite during a round, because `stableOf` needs them in order. */
+  /**
+   * When the last round ended. Infinite during a round, because `stableOf` needs the rounds in
+   * order.
+   */
   #endedMs: number
 
   constructor(options: StabilityRoundsOptions) {

@@ -84,7 +84,7 @@ export const transfersCodec = new Codec(2, list(storedShape, Limits.partitions))
 type Transfer = {
   readonly partition: number
   readonly since: number
-  /** False: it is part of a resync. */
+  /** Whether the transfer is part of a move. Otherwise it is part of a resync. */
   readonly isMove: boolean
   cursor: TransferCursor | undefined
   isUnderWay: boolean
@@ -101,7 +101,9 @@ type Transfer = {
 type Stream = {
   /** Names the ingest in the shard. */
   readonly id: number
-  /** Ascending, and of one shard. */
+  /**
+   * The stream's transfers in ascending order of their partitions, which all belong to one shard.
+   */
   readonly transfers: readonly Transfer[]
   /** Index of the transfer that is being fetched. */
   at: number
@@ -109,7 +111,7 @@ type Stream = {
   readonly reached: Map<Transfer, TransferCursor | undefined>
   /** The transfers of which a chunk did not arrive, or was not stored. */
   readonly failed: Set<Transfer>
-  /** Those of them whose replica was only unavailable for now. */
+  /** The failed transfers whose source replica was only temporarily unavailable. */
   readonly unavailable: Set<Transfer>
   chunks: number
   readonly untilMs: number
@@ -200,7 +202,8 @@ export class Transfers {
    */
   fill(partition: number, since: number): void {
     if (this.#transfers.get(partition)?.since === since) return
-    // Resyncs begin one by one. Those that start together share their tables.
+    // Resyncs begin one by one. Round the start time up, so that several start together and share
+    // their tables.
     const notBeforeMs = Math.ceil(this.#options.clock.monotonicMs() / pauseMs) * pauseMs
     this.#add(partition, since, false, beginning, notBeforeMs)
   }
@@ -452,7 +455,7 @@ export class Transfers {
       this.#transfers.size === 0
         ? ({ op: 'delete', key: rowKey } as const)
         : ({ op: 'put', key: rowKey, value } as const)
-    // If this is lost, the next run fetches some chunks again.
+    // If this commit is lost, the next run fetches some chunks again.
     this.#options.catalog.commit([edit], () => {
       this.#isSaving = false
     })
@@ -465,7 +468,9 @@ function undo({ reached, failed }: Stream, transfer: Transfer): void {
   failed.add(transfer)
 }
 
-/** A chunk that ends where it began would be requested forever. */
+/**
+ * Whether a chunk advances the cursor. A chunk that ends where it began would be requested forever.
+ */
 function isProgress(after: Uint8Array | undefined, end: Uint8Array | undefined): boolean {
   return after === undefined || end === undefined || compareKeys(end, after) > 0
 }

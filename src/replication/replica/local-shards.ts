@@ -70,9 +70,9 @@ export type LocalShardsOptions = {
    */
   readonly isResyncPending?: (partition: number) => boolean
   /**
-   * Whether the node is in no cluster. Its shards still start a resync of damaged partitions if it
-   * was restored from a member's backup. No replica can complete it, so requests ignore it.
-   * Default: false.
+   * Whether the node is in no cluster. Its shards still start a resync of damaged partitions if the
+   * node was restored from a member's backup. No replica can complete such a resync, so requests
+   * ignore it. Default: false.
    */
   readonly isStandalone?: boolean
   /** Called when a request is refused because the partition must be compared first. */
@@ -110,7 +110,7 @@ export type Merged = {
    * was sent (version-set.ts: agreesWith).
    */
   readonly outline?: Uint8Array | undefined
-  /** Only with an outline: the key had a live value before the merge. */
+  /** Only with a causal context: the key had a live value before the merge. */
   readonly hadValue?: boolean | undefined
   /** The replica may have forgotten tombstones with stamps before this time. Milliseconds since 1970. */
   readonly closedMs?: number | undefined
@@ -212,7 +212,7 @@ export class LocalShards {
     return this.#pending.requests()
   }
 
-  /** Fails requests that the shards did not respond in time. */
+  /** Fails requests that the shards did not respond to in time. */
   tick(): void {
     this.#pending.sweep(this.#options.clock.monotonicMs(), (request) => {
       const message = `The ${request.kind === 'load' ? 'disk' : 'shard'} did not respond before the deadline`
@@ -356,7 +356,10 @@ export class LocalShards {
     this.load(partition, timeoutMs, resume, this.#unlessLost(partition, isForRepair, done))
   }
 
-  /** Makes a read that waits fail if its partition loses data meanwhile. The key might seem absent. */
+  /**
+   * Wraps `done` so that a waiting read fails if its partition loses data meanwhile. Otherwise the
+   * key might wrongly seem absent.
+   */
   #unlessLost(partition: number, isForRepair: boolean, done: Done<StoredSet>): Done<StoredSet> {
     const drops = this.#drops
     return (error, stored) => {
@@ -467,7 +470,8 @@ export class LocalShards {
         const loss = this.#lossOf(partitions[index]!, drops, index >= page.covered)
         if (loss !== undefined) return done(loss, undefined)
       }
-      // A sole replica is on this node, and gives each shard a whole response.
+      // A sole replica does not continue in the next shard. Its caller is on this node, and sends
+      // each shard its own request with the full limits.
       if (page === undefined || request.sole !== undefined) return done(error, page)
       const { entries, covered, end } = page
       const isShardDone = end === undefined && covered < partitions.length && shardAt(covered) !== shardAt(0)

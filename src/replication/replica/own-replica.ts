@@ -57,7 +57,7 @@ export class OwnReplica implements Replica {
     })
   }
 
-  /** Always returns the set. */
+  /** Reads a key. Unlike a remote replica, it returns the set even if the digest would do. */
   read(
     request: ReadRequest,
     { purpose, timeoutMs }: Call,
@@ -78,7 +78,8 @@ export class OwnReplica implements Replica {
     promises.prepare(partition, term, (problem) => {
       if (problem !== undefined) return done(withOutcome(problem, 'none'), undefined)
       this.#shards.read(bucketId, key, timeoutMs, (error, held) => {
-        // Read after the record, the promise is at least the one under which that was shown.
+        // Read the promise after the record. The reported promise is then at least the one that
+        // held when the record was read.
         const promised = promises.of(partition)
         done(error, held && { set: held.set, isDurable: held.isDurable, promised })
       })
@@ -86,9 +87,9 @@ export class OwnReplica implements Replica {
   }
 
   /**
-   * Merges a leader's record. A later leader may have read the key before the record became visible,
-   * so the promise is checked again at the end. A record that is refused then stays, like one that
-   * repair has brought.
+   * Merges a leader's record. A later leader may have read the key before the record became
+   * visible, so the promise is checked again at the end. If that check fails, the record still
+   * stays, like one that repair has brought.
    */
   #accept(request: MergeRequest, term: number, timeoutMs: number, done: Callback<MergeResponse>): void {
     const { partition, bucketId, key, set } = request

@@ -24,7 +24,7 @@
  *   20 u32 bucketId   24 digests (digest-list.ts)
  * 14 confirmResponse
  *   20 failure | u8 flags: 1 durable | verdicts: for each key u8, 1 if it is the same
- * 11 write    name this write
+ * 11 write    apply this write, and assign it a dot
  *   20 u32 bucketId   24 u32 versionSetBytesMax   28 u8 durability   29 key | mutation
  * 12 writeResponse
  *   20 failure | u8 flags: 1 durable, 2 resyncing, 4 had a value | u64 closedMs | set
@@ -168,7 +168,7 @@ export type MergeResponseMessage = Head & {
    * none for a while, or the write was not a hint.
    */
   readonly credit: number
-  /** One for each entry. */
+  /** One result for each entry. */
   readonly results: readonly (MergedEntry | PeerFailure)[]
 }
 export type ReadResponseMessage = Head & {
@@ -239,7 +239,7 @@ export type AttestMessage = Head & { readonly type: 'attest'; readonly partition
 export type AttestResponseMessage = Head & {
   readonly type: 'attestResponse'
   readonly failure: PeerFailure | undefined
-  /** One for each partition of the request. */
+  /** One attestation for each partition of the request. */
   readonly attested: readonly Uint8Array[]
 }
 export type ListMessage = Head & {
@@ -741,12 +741,15 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
   }
 }
 
-/** Reads at least one partition. They must be in ascending order. */
+/** Returns the flags of a list message for its bounds. */
 const flagsOfBounds = (bounds: ListBounds | undefined): number => (bounds === undefined ? 0 : bounds.isReverse ? 12 : 4)
 
-/** The successor of a key has one more byte. */
+/**
+ * Whether a bound has a valid length. It may be the successor of a key, which has one more byte.
+ */
 const isBound = ({ length }: Uint8Array): boolean => length >= 1 && length <= Limits.keyBytesMax + 1
 
+/** Reads a list of at least one partition. The partitions must be in ascending order. */
 function readPartitions(reader: ByteReader): readonly number[] | undefined {
   const count = reader.u16()
   if (count === 0 || count > Limits.partitions) return undefined

@@ -131,7 +131,10 @@ export class RemoteReplica implements Replica {
     calls.request(this.#node, { ...request, type: 'list', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
-  /** A replica that lost data lost its promises, too. It takes those of the replicas that refill it. */
+  /**
+   * A replica that lost data lost its promises, too. So it adopts the promises of the replicas that
+   * refill it.
+   */
   compare(request: CompareRequest, call: Call, done: Callback<CompareResponse>): void {
     const { calls, routing, localShards, promises } = this.#options
     const { partition } = request

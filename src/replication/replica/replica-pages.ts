@@ -58,9 +58,9 @@ export function mergePages(
   }
 }
 
-/** The keys that a replica was requested. */
+/** The range of keys that was requested from a replica. */
 export type PageRange = KeySelection & {
-  /** In ascending order. `after` applies to the first one. */
+  /** The partitions in ascending order. `after` applies to the first one. */
   readonly partitions: readonly number[]
 }
 

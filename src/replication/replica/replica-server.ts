@@ -163,13 +163,14 @@ export class ReplicaServer {
     const partition = partitionOfKey(key)
     const refusal = this.#refusal(message, partition)
     if (refusal !== undefined) return done(refusal, undefined)
-    // The key of a late hint may have been deleted long ago. A replica that lost data cannot tell.
+    // The key of a late hint may have been deleted long ago. A resyncing replica cannot tell, so it
+    // refuses the hint.
     if (call.purpose === 'handoff' && replicas.own.isResyncing(partition)) {
       this.#options.repairFirst(partition)
       return done(notCompared(partition), undefined)
     }
-    // A move has copied every strong record that a majority accepted. What else a former replica
-    // has may be older than a tombstone that is gone.
+    // Ignore strong records from a former replica. The move has copied every record that a majority
+    // accepted. Any other record may be older than a tombstone that was purged since.
     if (term === undefined && hasNote(set) && !nodesOf(routing().writersOf(partition)).includes(from)) {
       return done(undefined, { isDurable: true })
     }
@@ -216,7 +217,10 @@ export class ReplicaServer {
     })
   }
 
-  /** Never waits for the shard or for a slow disk. Such keys are left to full reads. */
+  /**
+   * Compares digests with this replica's. Never waits for the shard or for a slow disk: keys that
+   * would need that are left to full reads.
+   */
   #confirm(from: string, { requestId, epoch, bucketId, digests }: ConfirmMessage): void {
     const { self, localShards, promises } = this.#options
     const routing = this.#options.routing()
@@ -276,10 +280,6 @@ export class ReplicaServer {
     })
   }
 
-  /**
-   * Fails if data was lost between reading the dot set and the tree, because the peer would treat
-   * the missing keys as deleted. If data is lost later, the next response has another `bootId`.
-   */
   #attest(from: string, message: AttestMessage, call: Call): void {
     this.#options.replicas.own.attest(message.partitions, call, (error, all) => {
       if (all === undefined) return this.#fail(from, message, error!)
@@ -288,6 +288,10 @@ export class ReplicaServer {
     })
   }
 
+  /**
+   * Fails if data was lost between reading the dot set and the tree, because the peer would treat
+   * the missing keys as deleted. If data is lost later, the next response has another `bootId`.
+   */
   #compare(from: string, message: CompareMessage, call: Call): void {
     const { partition, wantsDotSet, timeoutMs } = message
     const { own } = this.#options.replicas

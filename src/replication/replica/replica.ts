@@ -1,5 +1,5 @@
 /**
- * The calls that every replica responds. Coordinators, hints, exchanges and transfers get a replica
+ * The calls that every replica serves. Coordinators, hints, exchanges and transfers get a replica
  * from `replicas.of(node)` and need not know where it is:
  *
  *   this node      own-replica.ts -> shards
@@ -19,8 +19,8 @@ import type { Purpose } from './peer-message.ts'
 
 export type Replica = {
   /**
-   * Names a client's write: applies the mutation with a dot of this replica, and returns the key's
-   * versions. The caller sends them to the other replicas.
+   * Applies a client's mutation, assigns it a dot of this replica, and returns the key's versions.
+   * The caller sends them to the other replicas.
    */
   write(request: WriteRequest, call: Call, done: Callback<ReplicaWriteResponse>): void
   /** Reads a key. Fails with RESYNCING if the partition lost data, unless the purpose is repair. */
@@ -63,7 +63,7 @@ export function clientCall(clock: Clock, deadlineMs: number): Call {
 type ReplicaKey = { readonly partition: number; readonly bucketId: number; readonly key: Uint8Array }
 
 export type WriteRequest = ReplicaKey & {
-  /** Encoded (versions/mutation-codec.ts). */
+  /** The encoded mutation (versions/mutation-codec.ts). */
   readonly mutation: Uint8Array
   /** Maximum combined size of the key's versions, in bytes. */
   readonly versionSetBytesMax: number
@@ -79,8 +79,8 @@ export type ReadRequest = ReplicaKey & {
   /** If false, the replica may return only the digest. */
   readonly wantsSet: boolean
   /**
-   * In a strong bucket (term.ts). The replica first promises the term, or fails with NOT_LEADER. A
-   * term without a leader only asks what it has promised.
+   * Set only in a strong bucket (term.ts). The replica first promises the term, or fails with
+   * NOT_LEADER. A term without a leader only asks what the replica has promised.
    */
   readonly term?: number | undefined
 }
@@ -100,12 +100,15 @@ export type ConfirmRequest = {
   /** A replica at another epoch fails with WRONG_EPOCH. */
   readonly epoch: number
   readonly bucketId: number
-  /** Encoded (digest-list.ts). */
+  /** The encoded keys and digests (digest-list.ts). */
   readonly digests: Uint8Array
 }
 
 export type ConfirmResponse = {
-  /** One byte for each key: 1 if the replica serves its reads, and has the same digest at hand. */
+  /**
+   * One byte for each key: 1 if the replica serves reads of the key, and found the same digest
+   * without waiting.
+   */
   readonly areSame: Uint8Array
   readonly isDurable: boolean
 }
@@ -117,7 +120,10 @@ export type MergeRequest = ReplicaKey & {
   readonly isChecked?: boolean | undefined
   /** If set, the node is a fallback: it stores the versions as a hint for this replica. */
   readonly hintFor?: string | undefined
-  /** Set by a leader. The merge fails with NOT_LEADER if the replica has promised a later term by its end. */
+  /**
+   * Set by a leader. The merge fails with NOT_LEADER if the replica has promised a later term
+   * before the merge ends.
+   */
   readonly term?: number | undefined
 }
 
@@ -129,7 +135,7 @@ export type MergeResponse = Merged & {
 }
 
 export type MergeGroupRequest = Pick<MergeRequest, 'bucketId' | 'durability' | 'isChecked' | 'hintFor'> & {
-  /** 1 to `mergeEntriesMax`. */
+  /** The keys to merge: at least 1, at most `mergeEntriesMax`. */
   readonly entries: readonly Pick<MergeRequest, 'partition' | 'key' | 'set' | 'term'>[]
 }
 
@@ -155,7 +161,7 @@ export function mergeEach<Entry>(
 export type LeadRequest = {
   readonly partition: number
   readonly bucketId: number
-  /** Encoded (versions/strong/step-codec.ts). */
+  /** The encoded request (versions/strong/step-codec.ts). */
   readonly request: Uint8Array
   /** The highest term that the sender knows. It may have reached no other live replica. */
   readonly term: number
@@ -200,8 +206,8 @@ export type HintSink = {
    */
   missed(target: string, bucketId: number, key: Uint8Array): void
   /**
-   * For a write that this node's own shard missed, which could not store a hint either: an exchange
-   * with `holder` repairs the key soon.
+   * For a write that this node's own shard missed, and for which that shard could not store a hint
+   * either: an exchange with `holder` repairs the key soon.
    */
   missedHere(holder: string, key: Uint8Array): void
   /**

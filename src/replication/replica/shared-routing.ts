@@ -68,8 +68,8 @@ export class SharedRouting {
   }
 
   /**
-   * Returns a number that is equal for partitions with the same replicas. It only serves to
-   * group reads, and may be outdated or equal for others, too.
+   * Returns a number that is equal for partitions with the same replicas. It only serves to group
+   * reads, and may be outdated or also be equal for partitions with different replicas.
    */
   readersAt(partition: number): number {
     return this.#readers[partition]! | 0

@@ -1,14 +1,15 @@
 /**
- * Keeps replicas from displacing each other without end. If a network or a machine is so slow that
+ * Keeps replicas from displacing each other forever. If a network or a machine is so slow that
  * every leader seems silent, none would finish its first step. So each time that the leader of a
- * partition changes again soon, this node waits twice as long before it calls the next one silent.
+ * partition changes again soon, this node waits twice as long before it treats the next leader as
+ * silent.
  */
 import { hasLeader } from './term.ts'
 
 type Change = { readonly term: number; readonly atMs: number; readonly graceMs: number }
 
 const graceMs = { least: 200, most: 3200 } as const
-/** After a term that lasted this long, the next leader gets no grace. */
+/** After a term that lasted this long, the next leader gets no grace period. */
 const calmMs = 10_000
 
 export class Backoff {

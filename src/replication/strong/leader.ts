@@ -5,26 +5,30 @@
  *
  * One **step** at a time runs the waiting requests of a bucket in a partition:
  *
- * 1. A majority promises the term, and shows the keys whose records here are not of this term.
- * 2. The shard runs the requests on the latest records, and names the new ones
+ * 1. A majority promises the term, and returns its records of the keys whose local records are not
+ *    of this term.
+ * 2. The shard runs the requests on the latest records, and assigns dots to the new records
  *    (shard/strong/steps.ts).
- * 3. A majority accepts them. If nothing was written, it only confirms the term.
+ * 3. A majority accepts the new records. If nothing was written, the majority only confirms the
+ *    term.
  *
- * While a partition moves, a majority is one of the old replicas and one of the new. A step that
- * fails after 2 ends the term. So a majority has accepted every record of the current term that a
- * step finds.
+ * While a partition moves, a step needs a majority of the old replicas and a majority of the new. A
+ * step that fails after the shard has run it ends the term. So a majority has accepted every record
+ * of the current term that a step finds.
  *
  * **Transactions.** A majority may accept some keys of a step and not others. So a step with a
  * transaction writes one record, the **intent**, which holds all its keys. The next steps write the
- * keys and delete the intent. Only then do the requests get their responses. Readers leave such keys
- * to the leader (versions/strong/step.ts: isSettled). A term begins by completing the intent that a
- * majority shows, or by writing a tombstone that defeats any which it does not show.
+ * keys and delete the intent. The requests get their responses only once the keys are written.
+ * Readers leave such keys to the leader (versions/strong/step.ts: isSettled). A term begins by
+ * completing the intent that a majority returns. If there is none, the leader writes a tombstone,
+ * which defeats any intent that only a minority has.
  *
  * **Large records of small requests.** A `touch` may send a megabyte to each replica. Each bucket has a
  * window for such records, so that they cannot fill the connections that all buckets share.
  *
- * **A new term** is taken only for a request: if the last term was this node's, or if the sender says
- * that its leader is silent. Any other request is told the term. Safety never depends on this rule.
+ * **A new term** is taken only for a request: if the last term was this node's, or if the sender
+ * says that the last term's leader is silent. Any other request gets NOT_LEADER with the current
+ * term. Safety never depends on this rule.
  */
 import { assert } from '../../base/assert.ts'
 import type { ByteBudget } from '../../base/byte-budget.ts'
@@ -87,7 +91,7 @@ type Term = {
   readonly number: number
   nextSequence: number
   hasEnded: boolean
-  /** The term before ended while waiting for the disk, and no other replica did better. */
+  /** Disables the disk timeout, because this node's previous term already ended with one. */
   readonly isPatient: boolean
   hasHung: boolean
 }
@@ -104,24 +108,27 @@ type Queue = {
   bucket: Bucket
   readonly partition: number
   waiting: Waiting[]
-  /** The term in which the intent was completed. */
+  /** The term in which this queue has claimed the intent. Requests run only in that term. */
   openIn: Term | undefined
   running: Run | undefined
 }
 
-/** The steps for some requests, or those that begin a term. */
+/** A sequence of steps that either serves some requests or begins a term. */
 type Run = {
   readonly queue: Queue
   readonly term: Term
   readonly deadlineMs: number
-  /** Those without a response. */
+  /** The requests of the run that have no response yet. */
   requests: readonly Waiting[]
-  /** The shard may have named records. */
+  /** The shard may have written records for this run, so a failure has an unknown outcome. */
   mayHaveWritten: boolean
-  /** How long it has waited for this node's disk. Undefined while it waits for other nodes. */
+  /** How long the run has waited for this node's disk. Undefined while it waits for other nodes. */
   diskMs: number | undefined
   round: Round | undefined
-  /** Its part of the bucket's window, and the call that sends its records if they still wait for that. */
+  /**
+   * Bytes that the run's records take in the bucket's window. `sendRecords` is set while the
+   * records wait for space in the window.
+   */
   windowBytes: number
   sendRecords: (() => void) | undefined
 }
@@ -145,7 +152,10 @@ const stepBytesMax = 1024 * 1024
 const windowBytesMax = 2 * 1024 * 1024
 /** Records that exceed their requests by at most this need no window. */
 const smallRecordsBytesMax = 16 * 1024
-/** A leader whose disk takes longer leaves its requests to the others, if they are a majority. */
+/**
+ * If a run waits longer than this for the leader's disk, it fails, so that another replica can
+ * lead. This applies only if the other replicas can form a majority.
+ */
 const diskMsMax = 2000
 /** A longer gap between two ticks is a pause of this node, which says nothing about its disk. */
 const tickMsMax = 200
@@ -201,7 +211,10 @@ export class Leader {
     this.#runNext(queue)
   }
 
-  /** Queues the requests whose holds have ended. Those of one queue share a step. */
+  /**
+   * Queues the requests that waited for a slot lock and may run now. Requests in the same queue
+   * share a step.
+   */
   #resumeHeld(nowMs: number): void {
     const queues = new Set<Queue>()
     for (let held = this.#holds.next(nowMs); held !== undefined; held = this.#holds.next(nowMs)) {
@@ -211,7 +224,10 @@ export class Leader {
     for (const queue of queues) this.#runNext(queue)
   }
 
-  /** Ends the steps that wait in vain, so that their requests can go to another replica. */
+  /**
+   * Expires slot locks and repeats overdue calls. Fails the runs that cannot succeed, so that their
+   * requests can go to another replica.
+   */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     const awakeMs = Math.min(nowMs - this.#tickMs, tickMsMax)
@@ -318,7 +334,8 @@ export class Leader {
   /** Begins a term in a queue. */
   #open(run: Run): void {
     const { queue, term } = run
-    // Otherwise this node could take the same term again after a restart.
+    // Store this node's own promise first. Otherwise it could take the same term again after a
+    // restart.
     run.diskMs = 0
     this.#options.promises.promise(queue.partition, term.number, (error) => {
       run.diskMs = undefined
@@ -349,7 +366,10 @@ export class Leader {
     )
   }
 
-  /** Ends a run. If its step wrote an intent, first writes the keys of that. Then it calls `applied`. */
+  /**
+   * Calls `applied` and ends the run. If the run's step wrote an intent, writes the intent's keys
+   * before `applied`, and deletes the intent afterwards.
+   */
   #completeIntent(run: Run, written: readonly KeyedSet[], applied: () => void): void {
     const [first] = written
     const isIntent = written.length === 1 && isSameBytes(first!.key, intentKeyOf(run.queue.partition))
@@ -367,7 +387,10 @@ export class Leader {
     })
   }
 
-  /** Reads majorities for the keys that need it, and passes on what may be newer than this replica. */
+  /**
+   * Reads from a majority each key whose local record is not of this term. Passes the records that
+   * may be newer than this replica's to `next`.
+   */
   #prepare(run: Run, keys: readonly Uint8Array[], next: (known: readonly KeyedSet[]) => void): void {
     const { localShards, majorities } = this.#options
     const { bucket, partition } = run.queue
@@ -393,7 +416,10 @@ export class Leader {
     )
   }
 
-  /** Has the shard run a step with this many operations, and majorities accept its records. */
+  /**
+   * Runs a step in the shard, then has a majority of each group accept the step's records.
+   * `operations` is the number of sequences to reserve for the requests.
+   */
   #step(
     run: Run,
     kind: number,
@@ -416,7 +442,7 @@ export class Leader {
     localShards.step(bucket.id, key, step, versionSetBytesMax(bucket.valueBytesMax), timeoutMs, (error, result) => {
       run.diskMs = undefined
       if (error?.outcome === 'none') run.mayHaveWritten = hadWritten
-      // This is also the check of this replica's own promise.
+      // `#continues` also checks that this node's own replica has not promised a later term.
       if (!this.#continues(run, error)) return
       const records = result!.written.length > 0 ? result!.written : [{ key, set: emptySet }]
       const send = (): void =>

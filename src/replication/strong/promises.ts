@@ -1,7 +1,7 @@
 /**
- * The highest term that this node knows for each partition (term.ts). Its replica
- * refuses lower terms. Before it shows a leader what it holds, it promises that durably, as an
- * acceptor does in Paxos (Lamport, "Paxos Made Simple", 2001).
+ * The highest term that this node knows for each partition (term.ts). Its replica refuses lower
+ * terms. Before the replica returns a record to a leader, it stores the promise of that leader's
+ * term durably, as an acceptor does in Paxos (Lamport, "Paxos Made Simple", 2001).
  *
  *   catalog row `promises`: u8 version (2) | u64 term for each partition, little-endian
  *   No row: nothing was promised.
@@ -32,7 +32,10 @@ export class Promises implements Acceptor {
   /** The highest term by partition: in memory, and in the catalog. */
   readonly #known: Float64Array
   #stored: Float64Array
-  /** Each is a call of a peer or a step, so their limits bound this list. */
+  /**
+   * Callbacks that wait for the next commit. Each belongs to a peer's call or to a step, so the
+   * limits on those bound this list.
+   */
   #waiting: Done[] = []
   #isStoring = false
 
@@ -51,10 +54,11 @@ export class Promises implements Acceptor {
 
   /**
    * Returns whether the next leader is sure to start from a record of this term, if a majority
-   * shows it. Call this after reading the record.
+   * returns the record. Call this after reading the record.
    */
   isLatest(partition: number, term: number): boolean {
-    // During a move, the next leader may read only the other group.
+    // During a move there are two groups of replicas, and the next leader may read only the group
+    // that did not return the record.
     return this.of(partition) <= term && this.#options.routing().writersOf(partition).length === 1
   }
 
@@ -63,12 +67,12 @@ export class Promises implements Acceptor {
     return this.#known[partition]!
   }
 
-  /** Notes that a term exists. This node may forget that in a restart. */
+  /** Records in memory that a term exists. Unlike a promise, this may be lost in a restart. */
   learn(partition: number, term: number): void {
     if (term > this.#known[partition]!) this.#known[partition] = term
   }
 
-  /** Learns a term, unless there is a later one. Then it returns NOT_LEADER with that one. */
+  /** Learns a term. If this node knows a later term, returns NOT_LEADER with that term. */
   admit(partition: number, term: number): SunwiseError | undefined {
     this.learn(partition, term)
     const promised = this.of(partition)

@@ -2,9 +2,10 @@
  * Runs writes, transactions and linearizable reads in strong buckets. A single node gives them to
  * its shard. A member gives them to their leader (./forwards.ts), except for most reads.
  *
- * A read needs no leader if a majority lacks the key, or if it has one record and none of its
- * replicas has promised a later term. Every later leader then starts from that record. A record that
- * only repair has spread could otherwise still lose to one that a minority holds.
+ * A read needs no leader if a majority lacks the key, or if the replicas of a majority have the
+ * same record and none of them has promised a later term. Every later leader then starts from that
+ * record. A record that only repair has spread could otherwise still lose to one that a minority
+ * holds.
  */
 
 import { pooledCopyOf } from '../../base/byte-pool.ts'
@@ -148,7 +149,7 @@ export class StrongRequests {
     )
   }
 
-  /** Sends a request to an undo log of a partition, in the order of its transactions. */
+  /** Sends a request to an undo log of a partition, ordered with the partition's transactions. */
   undo(bucket: Bucket, partition: number, request: UndoRequest, deadlineMs: number, done: Callback<Undone>): void {
     const mutation = bareMutation('undo', encodeUndoRequest(request))
     const operations = [{ key: intentKeyOf(partition), mutation }]
@@ -237,7 +238,10 @@ function errorOf({ code, isFinal, operation, etag, closedMs }: Failure, mayHaveA
   return new SunwiseError(code, refusalTexts[code] ?? messageOf(code), { outcome: mayHaveApplied ? 'unknown' : 'none' })
 }
 
-/** The index of the failed operation would mislead for a single write, and within a batch. */
+/**
+ * Removes the index of the failed operation from an error. The index would mislead for a single
+ * write, and within a batch.
+ */
 function withoutOperation(error: SunwiseError): SunwiseError {
   const { operation, ...extra } = error.extra ?? {}
   return operation === undefined
@@ -254,7 +258,10 @@ const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
   OVERLOADED: 'Too many writes to the key wait for their responses; try again',
 }
 
-/** A stored response can be that of another request with the same id and sequence. */
+/**
+ * Whether the results fit the operations of a request. A cached response may belong to another
+ * request with the same id and sequence.
+ */
 function fitsRequest(results: readonly OperationResult[], { operations }: StepRequest): boolean {
   if (results.length !== operations.length) return false
   for (let index = 0; index < results.length; index++) {

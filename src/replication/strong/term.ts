@@ -37,7 +37,10 @@ export function positionOf(term: number): number {
   return term % roundUnit
 }
 
-/** Returns a term above those of all leaders in the round of `term`. No replica has its position. */
+/**
+ * Returns a term above those of all leaders in the round of `term`. The result has a position that
+ * no replica has.
+ */
 export function endOfRound(term: number): number {
   return term - positionOf(term) + roundUnit - 1
 }

@@ -49,17 +49,20 @@ export type WholeTransactionListOptions = {
   }
 }
 
-/** Where a page begins. It has a token if it has `after`. */
+/** Where a page begins. Within a partition, `token` identifies the partition's open undo log. */
 type Start = CursorPosition & { readonly window: number; readonly token?: Uint8Array | undefined }
 
-/** What a partition adds to a page. With `after`, the list continues within it. */
+/** What a partition adds to a page. With `after`, the list continues within the partition. */
 type Part = { readonly keys: readonly ListedKey[]; readonly bytes: number; readonly after: Uint8Array | undefined }
 
-/** The partitions of a page. Each needs two steps, which are wasted if the page ends before it. */
+/**
+ * Number of partitions in the first page. Each partition needs two steps of its leader, which are
+ * wasted if the page ends before that partition.
+ */
 const firstWindow = 16
 const windowMax = 64
 
-/** One page. */
+/** Builds one page of the list. */
 export class WholeTransactionList {
   readonly #options: WholeTransactionListOptions
   readonly #bucket: Bucket
@@ -111,7 +114,8 @@ export class WholeTransactionList {
     const { prefix } = this.#scope
     const { limit, values, r } = this.#request
     const { partition: first, after } = this.#start
-    // The list may use up its time, and the logs must still be read.
+    // Give the ordinary list only part of the remaining time, because the undo logs must be read
+    // afterwards.
     const timeoutMs = Math.max(1, Math.floor((this.#deadlineMs - clock.monotonicMs()) * 0.75))
     const options = { prefix, limit, values, timeoutMs, r: r === 'all' ? r : ('quorum' as const) }
     const listed: Callback<FoundPage> = (error, found) => {
@@ -161,7 +165,10 @@ export class WholeTransactionList {
     this.#done(undefined, { ...page, keys: parts.flatMap(({ keys }) => keys), cursor })
   }
 
-  /** Undoes the transactions in the listed keys of a partition. Returns undefined without its log. */
+  /**
+   * Undoes the transactions in the listed keys of a partition. Returns undefined if the partition's
+   * undo log could not be read.
+   */
   #partOf(
     listed: readonly ListedKey[],
     upTo: Uint8Array | undefined,
@@ -222,7 +229,10 @@ export class WholeTransactionList {
     settle()
   }
 
-  /** Runs the next part of the page. All its state belongs to this request, so a bug in it fails no other. */
+  /**
+   * Runs the next part of the page. An unexpected exception fails only this request, which is safe
+   * because the page shares no state with other requests.
+   */
   #continue(part: () => void): void {
     try {
       part()
@@ -232,7 +242,7 @@ export class WholeTransactionList {
     }
   }
 
-  /** Closes the logs from an index on. One that stays open is dropped when it is idle. */
+  /** Closes the logs from an index on. A log that stays open is dropped when it is idle. */
   #close(from: number): void {
     const requests = this.#tokens.map((token, at) =>
       token && at >= from ? { kind: UndoKind.close, token } : undefined,
@@ -240,10 +250,13 @@ export class WholeTransactionList {
     this.#ask(requests, () => {})
   }
 
-  /** Fails the page because of its first partition. Without an error, its log was lost. */
+  /**
+   * Fails the page because of its first partition. If `cause` is not a SunwiseError, that
+   * partition's undo log was lost.
+   */
   #fail(cause: unknown): void {
     const { partition, token } = this.#start
-    // The client may repeat the page, and then needs the log of its cursor.
+    // Keep the undo log that the cursor names open, because the client may request this page again.
     this.#close(token === undefined ? 0 : 1)
     if (cause instanceof SunwiseError)
       return this.#done(
@@ -251,7 +264,7 @@ export class WholeTransactionList {
         undefined,
       )
     const bytes = this.#cursorOf({ partition, after: undefined, window: 1 })
-    // As base64url, the form in which a client sends it back.
+    // Encode the cursor as base64url, the form in which a client sends it back.
     const cursor = btoa(keyText(bytes)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '')
     const message =
       `Cannot list whole transactions in partition ${partition}: its leader changed, the list paused, or ` +
