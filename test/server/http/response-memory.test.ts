@@ -104,6 +104,8 @@ testEveryPath(
     await harness.call('PUT', '/v1/kv/default/key', { body: Buffer.alloc(valueBytes, 'x') })
     // More than the socket buffers hold.
     const socket = await pipeline(harness, ['GET /v1/kv/large/large'])
+    // A small read that overtook the large one would make the large one fail.
+    await within('the first bytes of the large response', once(socket, 'readable'))
     const isFull = async (): Promise<boolean> => (await harness.call('GET', '/v1/kv/default/key')).status === 503
     await until('the budget is full', isFull)
     const operations = [
