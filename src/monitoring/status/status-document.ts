@@ -191,8 +191,12 @@ function taskOf(parts: readonly Backlog[], view: ClusterView, findings: readonly
   const idleMs = atMs - progressMsOf(parts)
   const isHopeless = amountOf('blocked') >= amountOf('left') || (refusing.length > 0 && !isOpenToAll)
   const unexplained = awaited.length === 0 ? 'the cause is unknown' : `it waits for ${listOf(awaited)}`
+  // A busy receiver may miss one report, and only its report shows that data moves.
+  const mayBeBusy = kind === 'moves' && amountOf('blocked') === 0 && causes.length === down.length
   const isStalled =
-    causes.length > 0 ? isHopeless || idleMs >= stalledAfterMs.explained : idleMs >= stalledAfterMs.unexplained
+    causes.length > 0 && !mayBeBusy
+      ? isHopeless || idleMs >= stalledAfterMs.explained
+      : idleMs >= stalledAfterMs.unexplained
   const etas = parts.flatMap(({ etaMs }) => etaMs ?? [])
   const hasEta = !isStalled && causes.length === 0 && etas.length >= (kind === 'moves' ? 1 : parts.length)
   const [node] = namesOf((nodeId) => nodeId === target)

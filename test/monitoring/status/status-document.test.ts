@@ -105,6 +105,7 @@ test('A task that makes no progress says why, and has no time left', () => {
   assert.deepEqual(waitsOf({ db1: working({ blocked: 9, waitsFor }), db2: 'down' }), [])
   const idle = { blocked: 9, waitsFor, progressMs: nowMs - 5000 }
   assert.deepEqual(waitsOf({ db1: working(idle), db2: 'down' }), ['db2 is down'])
+  assert.deepEqual(waitsOf({ db1: working({ ...idle, blocked: 0 }), db2: 'down' }), [], 'db2 only missed a report')
   assert.deepEqual(waitsOf({ db1: working(), db3: having('diskFull') }), ['the disk is full on db3'])
   assert.deepEqual(waitsOf({ db1: working(), db3: having('memoryFull') }), ['memory is used up on db3'])
   assert.deepEqual(waitsOf({ db1: working({ waitsFor, progressMs: sinceMs }) }), ['it waits for db2'])
