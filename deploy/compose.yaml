@@ -25,7 +25,7 @@ x-node: &node
       condition: service_completed_successfully
   # More than SUNWISE_DRAIN_TIMEOUT: after the drain, the node writes to disk.
   stop_grace_period: 40s
-  # At least 1.1 x SUNWISE_MEMORY + 220 MB.
+  # At least 1.1 x SUNWISE_MEMORY + 220 MB, and a tenth more in a cluster.
   mem_limit: 640m
   read_only: true
   cap_drop:
