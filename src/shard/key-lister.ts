@@ -56,7 +56,7 @@ export type KeyPage = {
   readonly stoppedAt: Uint8Array | undefined
 }
 
-/** A record of a page. Valid until the end of the iteration. */
+/** A record of a page. Valid until the end of the iteration, or until `releasePages`. */
 export type ListedRecord = { readonly u8: Uint8Array; readonly i32: Int32Array; readonly at: number }
 
 /** Records of a range in memory, including dead ones if wanted. */
@@ -69,8 +69,8 @@ type Resident = {
 
 /** Maximum records from memory per page, which keeps the sorting short. */
 const residentMax = 1024
-/** Size of the blocks into which records of tables are copied. */
-const copiesBytes = 64 * 1024
+/** Size of the blocks into which records of tables are copied. One holds a chunk of a transfer. */
+const copiesBytes = 256 * 1024
 /** Memory for reading tables that is kept between pages. */
 const buffersBytesKept = 256 * 1024
 
@@ -103,6 +103,11 @@ export class KeyLister {
       // A page holds copies of the records from tables.
       this.#buffers.end()
     }
+  }
+
+  /** Lets the next pages reuse the memory of all earlier ones. */
+  releasePages(): void {
+    this.#copies.rewind()
   }
 
   #search(partition: number, range: KeySearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
@@ -326,6 +331,11 @@ class RecordCopies {
   #u8 = new Uint8Array(0)
   #i32 = new Int32Array(0)
   #end = 0
+
+  /** Reuses the current block, unless it was made for one large record. */
+  rewind(): void {
+    if (this.#u8.length === copiesBytes) this.#end = 0
+  }
 
   copyOf({ i32, at }: MergingIterator): ListedRecord {
     const bytes = recordBytesAt(i32, at)

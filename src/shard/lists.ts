@@ -7,13 +7,13 @@
  * (sorted-keys-cache.ts) and for table blocks from a slow disk (storage/tables/page-reads.ts).
  */
 
-import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteWriter, pad4 } from '../base/bytes.ts'
 import { errorNumberOf, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { writeEntry } from '../storage/page-entries.ts'
 import {
+  asViews,
   decodeRecord,
   RecordFlag,
   recordBytesAt,
@@ -190,6 +190,7 @@ export class Lists {
     const { store, monotonicMs } = this.#options
     const { partitions, bucketId, limit, prefix, bounds, nowMs, isMerged } = wanted
     const usedMs = monotonicMs()
+    this.#lister.releasePages()
     let { after } = wanted
     // Reuse one search object for all partitions. Most partitions may need only a seek, so an
     // allocation for each would be a large part of the cost.
@@ -360,7 +361,7 @@ export class Lists {
       const set =
         needsOnlyKeys && (u8[at + 12]! & RecordFlag.simple) !== 0
           ? emptyBytes
-          : encodeSet(decodeRecord(u8, i32, at, withValues ? pooledBytes : withoutValues), this.#options.actors)
+          : encodeSet(decodeRecord(u8, i32, at, withValues ? asViews : withoutValues), this.#options.actors)
       writeEntry(entries, u8, at + recordHeaderBytes, keyBytes, set)
     }
     return entries.written
