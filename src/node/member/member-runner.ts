@@ -121,12 +121,12 @@ const tickMs = 25
  */
 const responseTimeoutMs = 2_000
 const hearMs = 50
-/** Tick interval while partitions move. It is shorter, because moves advance only on ticks. */
-const movingTickMs = 5
 /**
- * Interval for querying nodes about their progress with a move. It affects only the speed of moves.
+ * Tick interval at the start of each stage of a move, and how long it applies. Most stages only wait
+ * for a few ticks. A stage that copies data gains nothing from more ticks.
  */
-const moveRequestIntervalMs = 50
+const stageTickMs = 5
+const stageStartMs = 200
 /** Pause between two exchanges with other replicas, in milliseconds. */
 const exchangePauseMsDefault = 100
 /** Routine exchanges that an idle node runs together. */
@@ -175,6 +175,7 @@ export class MemberRunner {
   #isClosed = false
   #isStopAnnounced = false
   #isMoving = false
+  #adoptedMs = 0
   #joined: () => void = () => {}
   #failed: (error: SunwiseError) => void = () => {}
   /** Resolves when the node is a member of its cluster. Rejects if it cannot become one. */
@@ -520,7 +521,6 @@ export class MemberRunner {
     this.#member = new Member({
       exchangePauseMs: exchangePauseMsDefault,
       idleExchangeGroup,
-      moves: { requestIntervalMs: moveRequestIntervalMs },
       ...this.#options.tuning,
       nodeId: node.identity.nodeId,
       address: this.#peers!.address,
@@ -572,6 +572,7 @@ export class MemberRunner {
   /** Uses a new epoch of the topology, and updates the metadata of the workers. */
   #adopt(topology: Topology): void {
     this.#isMoving = !isAtRest(topology)
+    this.#adoptedMs = this.#runtime.clock.monotonicMs()
     this.#lifecycle.adopt(topology)
     const { metadata, logger, identity } = this.#options.node
     logger.identify(this.#lifecycle.ownIn(topology)?.name ?? identity.nodeId)
@@ -690,7 +691,7 @@ export class MemberRunner {
     // Frames that a tick sends schedule an iteration themselves.
     if (isSettled && this.#member?.isIdle === true) return idleTickMs
     this.#loop.schedule()
-    return this.#isMoving ? movingTickMs : tickMs
+    return this.#isMoving && nowMs < this.#adoptedMs + stageStartMs ? stageTickMs : tickMs
   }
 
   // Incoming messages.

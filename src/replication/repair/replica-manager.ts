@@ -162,9 +162,10 @@ export class ReplicaManager implements ComparedPartitions {
 
   /** Whether ticks have nothing to do but look for new damage. */
   get isAtRest(): boolean {
-    const left =
-      this.#untracked.length + this.#moving.length + this.#leftOver.length + this.#options.resyncList.all.size
-    return left === 0 && this.hasScanned && this.epoch === this.#topology?.epoch
+    const left = this.#untracked.length + this.#moving.length + this.#leftOver.length
+    if (left > 0 || !this.hasScanned || this.epoch !== this.#topology?.epoch) return false
+    // A node that joined lists all partitions, and those of other nodes stay on the list.
+    return !this.#options.resyncList.all.values().some((partition) => this.replicaOf(partition).isHeld)
   }
 
   get progress(): Pick<MoveProgress, 'epoch' | 'isDone'> {
@@ -283,11 +284,10 @@ export class ReplicaManager implements ComparedPartitions {
 
   /** Removes partitions from the resync list when their data is back, or when a move fills them. */
   #pruneResyncList(): void {
-    const { resyncList, localShards } = this.#options
-    for (const partition of resyncList.all) {
+    for (const partition of this.#options.resyncList.all) {
       if (this.#requested.size >= checksPerTick) return
       const each = this.replicaOf(partition)
-      if (each.isTracked && !each.isResyncing && !localShards.isDamaged(partition))
+      if (each.isTracked && !each.isResyncing && !this.isBusy(partition))
         this.#sendRequest(partition, ResyncStep.none, true)
     }
   }
