@@ -265,8 +265,11 @@ export const Limits = {
   /** Size of a received table: this share of a shard's memory, at most `ingestBytesMax`. */
   ingestShare: 1 / 64,
   ingestBytesMax: 16 * MiB,
-  /** Size of one chunk of a transfer, unless it has only one key. */
-  transferChunkBytesMax: 256 * KiB,
+  /**
+   * Size of one chunk of a transfer, unless it has only one key. A chunk fits in one frame
+   * (`peerFrameBytesMax`), because joining the pieces of a longer message copies them twice.
+   */
+  transferChunkBytesMax: 224 * KiB,
   /** Keys of a received table that are merged at a time, because the replica holds them already. */
   transferMergesMax: 256,
   /**

@@ -6,7 +6,7 @@ import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as delay } from 'node:timers/promises'
-import { residentBytesMax } from '../../src/config.ts'
+import { Limits, residentBytesMax } from '../../src/config.ts'
 import { describeEnvironment } from '../harness/machine.ts'
 import { rounded } from '../harness/statistics.ts'
 import { Histogram } from '../load/histogram.ts'
@@ -45,7 +45,7 @@ export async function runSoak(options: SoakOptions): Promise<Recording> {
   const flags = [
     `--shards=${options.shards}`,
     `--memory=${options.memoryMiB}mb`,
-    `--repair-rate=${repairMiBPerSecond(options)}mb`,
+    `--repair-rate=${Limits.repairBytesPerSecondDefault / 2 ** 20}mb`,
   ]
   const cluster = await Cluster.foundBuilt(options.directory, flags)
   try {
@@ -64,14 +64,6 @@ export async function runSoak(options: SoakOptions): Promise<Recording> {
   } finally {
     await cluster.processes.close()
   }
-}
-
-/**
- * Returns a rate that copies the records in a quarter of the run. The default rate is meant for a
- * machine per node. Here it would take the cores that the requests need.
- */
-function repairMiBPerSecond({ records, durationMs }: SoakOptions): number {
-  return Math.ceil((records * recordBytes) / 2 ** 20 / (durationMs / 4000))
 }
 
 function saveLog(cluster: Cluster, index: number, output: string): void {

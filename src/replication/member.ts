@@ -353,7 +353,8 @@ export class Member {
     this.#bootId = random.u32()
     const bootId = (): number => this.#bootId
     const lead: Leader['lead'] = (...request) => leader.lead(...request)
-    this.#server = new ReplicaServer({ ...common, lead, bootId, localShards, credit, repairFirst, dropsOf })
+    const { congestion } = this.calls
+    this.#server = new ReplicaServer({ ...common, lead, bootId, localShards, credit, congestion, repairFirst, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
     const isOnResyncList = (partition: number): boolean => this.#resyncList.has(partition)
     this.transfers = new Transfers({ ...common, localShards, isOnResyncList, buckets: liveBuckets })

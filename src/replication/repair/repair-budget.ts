@@ -93,6 +93,12 @@ export class RepairBudget {
     this.used[kind] += bytes
   }
 
+  /** Gives up tokens without using them, so that the next requests wait. */
+  forfeit(bytes: number): void {
+    this.#fill()
+    this.#tokens -= bytes
+  }
+
   tick(): void {
     this.#fill()
     while (this.#tokens > 0) {

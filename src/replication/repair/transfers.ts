@@ -18,8 +18,10 @@
  * with another replica or after a restart. If no replica returns a chunk, the exchange does the
  * rest. It skips what cannot be read.
  *
- * Each chunk waits for the repair budget. Has no thread of its own: the caller drives it with
- * `adopt` and `tick`.
+ * Each chunk waits for the repair budget. A chunk from a congested replica (replica/congestion.ts)
+ * costs many times its size, so transfers yield to the requests of clients, but never stop.
+ *
+ * The class has no thread: `adopt` and `tick` drive it.
  */
 import * as v from 'valibot'
 import { ByteWriter, copyOf, u32At } from '../../base/bytes.ts'
@@ -134,6 +136,8 @@ const unavailableWeight = 1 / 8
 const avoidMs = 5000
 /** Less data than this does not explain a slow batch of moves, unless the repair rate is low. */
 const muchBytes = 8 * 1024 * 1024
+/** Congestion divides the rate by this factor. One chunk adds a pause of at most `secondsMax`. */
+const slowdown = { factor: 32, secondsMax: 0.25 }
 const saveIntervalMs = 1000
 const noBytes = new Uint8Array(0)
 const beginning: TransferCursor = { bucketId: 0, after: undefined }
@@ -146,6 +150,8 @@ export class Transfers {
   readonly #stored: Map<number, StoredTransfer>
   /** The replica that last left a request without a response. */
   #avoided = { node: '', untilMs: 0 }
+  /** Holds each chunk until it is copied into the shard's ring buffer. */
+  readonly #chunk = new ByteWriter()
   #bytesInEpoch = 0
   #streams = 0
   #lastId = 0
@@ -316,7 +322,7 @@ export class Transfers {
   }
 
   #request(stream: Stream, from: string, { bucketId, after }: TransferCursor): void {
-    const { replicas, localShards, clock } = this.#options
+    const { replicas, localShards, clock, budget } = this.#options
     const transfer = stream.transfers[stream.at]!
     const { partition } = transfer
     const size = { withValues: true, limit: keysPerChunk, bytesMax: Limits.transferChunkBytesMax }
@@ -334,8 +340,11 @@ export class Transfers {
       const next = end === undefined ? { bucketId: bucketId + 1, after: undefined } : { bucketId, after: copyOf(end) }
       stream.reached.set(transfer, next)
       this.#bytesInEpoch += entries.length
+      if (page.isCongested)
+        budget.forfeit(Math.min((slowdown.factor - 1) * entries.length, slowdown.secondsMax * budget.bytesPerSecond))
       if (entries.length === 0 || this.#transfers.get(partition) !== transfer) return this.#fetch(stream)
-      const chunk = new ByteWriter(16 + entries.length)
+      const chunk = this.#chunk
+      chunk.clear(2 * Limits.transferChunkBytesMax)
       for (const word of [stream.id, stream.chunks++, bucketId, checksum]) chunk.u32(word)
       chunk.raw(entries)
       localShards.touch(partition)

@@ -101,6 +101,8 @@ export type StoredPage = {
   readonly isDurable: boolean
   /** The CRC-32 of `entries`. Set by other nodes, if the purpose is repair. */
   readonly checksum?: number | undefined
+  /** Whether transfers slow down the clients of the node that sent the page (congestion.ts). */
+  readonly isCongested?: boolean
 }
 
 export type Merged = {

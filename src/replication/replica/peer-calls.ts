@@ -14,6 +14,7 @@ import type { Clock, Random } from '../../env.ts'
 import { messageOf } from '../checks.ts'
 import { refusalsText } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
+import { Congestion } from './congestion.ts'
 import {
   type AttestResponseMessage,
   type CompareResponseMessage,
@@ -29,7 +30,7 @@ import {
   type Unnumbered,
   type WriteResponseMessage,
 } from './peer-message.ts'
-import type { Call, Throttle } from './replica.ts'
+import type { Call } from './replica.ts'
 
 type RequestType = RequestMessage['type']
 type Responses = {
@@ -86,7 +87,8 @@ type PendingCall = {
   /** The type of the response, or the `SideCalls` that expects it. */
   readonly expects: ResponseMessage['type'] | object
   readonly deadlineMs: number
-  readonly throttle: Throttle | undefined
+  /** Undefined for side calls. */
+  readonly options: Call | undefined
   readonly done: Callback<never>
 }
 
@@ -110,6 +112,7 @@ const responseTypes = {
 const idMask = 0x3fff_ffff
 
 export class PeerCalls {
+  readonly congestion = new Congestion()
   readonly #options: PeerCallsOptions
   readonly #calls = new IntMap<PendingCall>()
   /** Reused, because every request to a dead node fails this way, and stack traces are slow. */
@@ -147,7 +150,7 @@ export class PeerCalls {
       request: (to, timeoutMs, send, done) => {
         const requestId = this.#nextId()
         const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
-        this.#calls.set(requestId | 0, { to, expects: side, deadlineMs, throttle: undefined, done })
+        this.#calls.set(requestId | 0, { to, expects: side, deadlineMs, options: undefined, done })
         send(requestId)
       },
       receive: (from, requestId, response) => this.#take(from, requestId, side)?.done(undefined, response as never),
@@ -163,9 +166,8 @@ export class PeerCalls {
   #send(to: string, type: RequestType, requestId: number, bytes: Uint8Array, call: Call, done: Callback<never>): void {
     const { clock, send } = this.#options
     if (!send(to, bytes)) return done(this.#cannotReach(to), undefined)
-    const { timeoutMs, throttle } = call
-    const deadlineMs = clock.monotonicMs() + timeoutMs
-    this.#calls.set(requestId | 0, { to, expects: responseTypes[type], deadlineMs, throttle, done })
+    const deadlineMs = clock.monotonicMs() + call.timeoutMs
+    this.#calls.set(requestId | 0, { to, expects: responseTypes[type], deadlineMs, options: call, done })
   }
 
   #cannotReach(to: string): CallError {
@@ -180,7 +182,12 @@ export class PeerCalls {
   receive(from: string, response: ResponseMessage): boolean {
     const call = this.#take(from, response.requestId, response.type)
     if (call === undefined) return false
-    call.throttle?.charge(sizeOf(response))
+    const { purpose, timeoutMs, throttle } = call.options!
+    throttle?.charge(sizeOf(response))
+    if (purpose === 'client') {
+      const nowMs = this.#options.clock.monotonicMs()
+      this.congestion.recordLatency(nowMs - (call.deadlineMs - timeoutMs), nowMs)
+    }
     const { failure } = response
     if (failure === undefined) call.done(undefined, response as never)
     else call.done(refusedBy(from, failure), undefined)

@@ -52,7 +52,8 @@
  *   21 u8 0   22 u32 bucketId   26 u32 limit   30 u32 bytesMax
  *   34 u16 count, count x u16 partition, ascending | prefix | (2) after | (4) from | (4) to
  * 10 listResponse: keys in the order of partitions and keys, including dead keys
- *   20 failure | u16 number of partitions covered | u8 flags: 1 an end, 2 durable, 4 checksum
+ *   20 failure | u16 number of partitions covered | u8 flags: 1 an end, 2 durable, 4 checksum,
+ *      8 congested
  *      | (1) end | (4) u32 CRC-32 of the entries, in responses to repairs
  *      | entries without gaps { u16 keyBytes, u32 setBytes, key, set }
  *      The last covered partition is covered up to the end, all others completely. Sets have
@@ -265,6 +266,8 @@ export type ListResponseMessage = Head & {
   readonly end: Uint8Array | undefined
   readonly entries: Uint8Array
   readonly checksum?: number | undefined
+  /** Whether transfers slow down the clients of the node that sent the page (congestion.ts). */
+  readonly isCongested?: boolean
 }
 export type RequestMessage =
   | WriteMessage
@@ -504,7 +507,10 @@ export function encodeNumbered(
       writeFailure(writer, message.failure)
       writer.u16(message.covered)
       writer.u8(
-        (message.end === undefined ? 0 : 1) | (message.isDurable ? 2 : 0) | (message.checksum === undefined ? 0 : 4),
+        (message.end === undefined ? 0 : 1) |
+          (message.isDurable ? 2 : 0) |
+          (message.checksum === undefined ? 0 : 4) |
+          (message.isCongested ? 8 : 0),
       )
       if (message.end !== undefined) writer.bytes(message.end)
       if (message.checksum !== undefined) writer.u32(message.checksum)
@@ -705,7 +711,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const failure = readFailure(reader)
       const covered = reader.u16()
       const flags = reader.u8()
-      if (failure === null || flags > 7) return undefined
+      if (failure === null || flags > 15) return undefined
       const end = (flags & 1) !== 0 ? reader.view() : undefined
       if (end !== undefined && !isKey(end)) return undefined
       return {
@@ -716,6 +722,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         covered,
         end,
         ...((flags & 4) !== 0 && { checksum: reader.u32() }),
+        ...((flags & 8) !== 0 && { isCongested: true }),
         entries: reader.view(),
       }
     }

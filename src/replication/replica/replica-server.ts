@@ -15,6 +15,7 @@ import { isSameDigest, readDigest } from '../../versions/version-set.ts'
 import { bucketNotHere, decodedSet, isTransient, nodesOf, type ReplicaRefusal, tooLate, wrongEpoch } from '../quorum.ts'
 import type { Bucket, Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
+import type { Congestion } from './congestion.ts'
 import { decodeDigestList } from './digest-list.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalShards, needsBlock, upTo } from './local-shards.ts'
@@ -53,6 +54,7 @@ export type ReplicaServerOptions = {
   readonly localShards: Pick<LocalShards, 'compare' | 'readNow' | 'readerOf'>
   /** Limits the hints that this node accepts from others. */
   readonly credit: HintCredit
+  readonly congestion: Congestion
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
   readonly repairFirst: (partition: number) => void
   /** Learns of partitions with a key that is too large for this node. */
@@ -274,9 +276,12 @@ export class ReplicaServer {
     const partitions = upTo(message.partitions, (partition) => this.#refusal(message, partition) !== undefined)
     this.#options.replicas.own.page({ ...message, partitions }, call, (error, page) => {
       if (page === undefined) return this.#fail(from, message, error!)
-      const { entries } = page
-      const checksum = call.purpose === 'repair' ? this.#options.crc32(entries, 0, entries.length) : undefined
-      this.#respond(from, { ...this.#headOf(message), type: 'listResponse', ...page, checksum })
+      const { crc32, congestion, clock } = this.#options
+      const ofChunk = call.purpose === 'repair' && {
+        checksum: crc32(page.entries, 0, page.entries.length),
+        isCongested: congestion.recordChunk(clock.monotonicMs()),
+      }
+      this.#respond(from, { ...this.#headOf(message), type: 'listResponse', ...page, ...ofChunk })
     })
   }
 

@@ -435,8 +435,8 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     expected('0a', '00 0200 03 01000000 aa 02000000 ccdd'),
   )
   const page = { failure: undefined, isDurable: false, covered: 1, end: undefined, entries }
-  const checked = { ...common, ...page, type: 'listResponse', checksum: 0x0403_0201 } as const
-  assert.equal(hexOf(checked), expected('0a', '00 0100 04 01020304 02000000 ccdd'))
+  const checked = { ...common, ...page, type: 'listResponse', checksum: 0x0403_0201, isCongested: true } as const
+  assert.equal(hexOf(checked), expected('0a', '00 0100 0c 01020304 02000000 ccdd'))
   assert.deepEqual(decodePeerMessage(encodePeerMessage(checked)), checked)
   const write = { bucketId: 7, key: Uint8Array.of(0xaa), mutation: Uint8Array.of(0xbb), durability: 'sync' } as const
   assert.equal(

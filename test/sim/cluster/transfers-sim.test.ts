@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
+import { Limits } from '../../../src/config.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
@@ -174,4 +175,44 @@ test('Transfers: a resync merges the tables with what the replica holds (slow)',
   assertMerged(last)
   fixture.until(() => !last.resyncing.includes(partition))
   for (const node of sim.nodes) assertMerged(node)
+})
+
+/**
+ * Returns the duration of a transfer. Messages between the old members take `lagMs`: its first value
+ * before the transfer, and its second one from the first chunk on.
+ */
+function transferMs(lagMs: readonly [number, number], hasClients = true): number {
+  const fixture = new Fixture('congestion', { ...slow, repairBytesPerSecond: 1_000_000 })
+  const { sim, client, chunks } = fixture
+  const members = sim.nodes.slice(0, 2)
+  const pass = (durationMs: number): void => {
+    for (const [index, member] of members.entries()) {
+      sim.network.lag(member.name, members[1 - index]!.name, lagMs[chunks.length === 0 ? 0 : 1])
+      if (hasClients) client.begin(member, `key of ${member.name}`, 'value')
+    }
+    sim.pass(durationMs)
+  }
+  for (let round = 0; round < 30; round++) pass(200)
+  fixture.join()
+  for (let round = 0; round < 1000 && fixture.bytesSent < dataBytes; round++) pass(50)
+  assert.ok(fixture.bytesSent >= dataBytes, `${fixture.bytesSent} bytes were sent: ${sim.explain()}`)
+  return chunks.at(-1)!.atMs - chunks[0]!.atMs
+}
+
+test('Transfers: slow down only if requests have become slower since they began (slow)', () => {
+  const fullSpeedMs = transferMs([0, 0])
+  const ratios = [transferMs([0, 40]), transferMs([40, 40]), transferMs([0, 40], false)].map((ms) => ms / fullSpeedMs)
+  assert.deepEqual(
+    ratios.map((ratio) => ratio > 1.3),
+    [true, false, false],
+    ratios.join(),
+  )
+})
+
+test('Transfers: a new node becomes idle although it holds only some partitions (slow)', () => {
+  const fixture = new Fixture('idle', { nodes: 4, members: 3 }, 10)
+  fixture.join()
+  fixture.client.settle()
+  fixture.until(() => fixture.last.node.isIdle)
+  assert.ok(fixture.last.node.replicaManager.held.length < Limits.partitions)
 })
