@@ -388,17 +388,17 @@ export const Limits = {
   /** Connections to the control socket of a node. Further ones are closed at once. */
   controlConnectionsMax: 8,
   /**
-   * How long a backup may pin the logs, whose memory cannot be reused meanwhile. After that, the
-   * backup fails with OVERLOADED. For large logs, the limit is their size divided by
-   * `backupLogBytesPerSecond`.
+   * How long a checkpoint may pin the logs, whose memory cannot be reused meanwhile. After that,
+   * the checkpoint fails with OVERLOADED. For large logs, the limit is their size divided by
+   * `checkpointLogBytesPerSecond`.
    */
-  backupLogPinMs: 60_000,
-  backupLogBytesPerSecond: 64 * MiB,
+  checkpointLogPinMs: 60_000,
+  checkpointLogBytesPerSecond: 64 * MiB,
   /**
-   * A backup that has been silent for this long is aborted, because replaced tables cannot be
-   * removed while it runs.
+   * A checkpoint or `verify` that has been silent for this long is aborted, because replaced tables
+   * stay on the disk while they are pinned.
    */
-  backupSilenceMs: 300_000,
+  pinSilenceMs: 300_000,
   /**
    * Share of the process's file descriptors that clients must leave for files and other nodes. A
    * connection that would take one of them is closed at once. Connections from other nodes may use

@@ -16,18 +16,17 @@ import type { BucketInfo, BucketProperties, Store } from './api/store.ts'
 import { Updates } from './api/updates.ts'
 import { roundMs } from './base/duration.ts'
 import { SunwiseError } from './base/errors.ts'
-import { backupsKeptDefault, ConfigDefaults, Limits } from './config.ts'
-import type { BackupSummary } from './data-directory/backup.ts'
+import { ConfigDefaults, Limits } from './config.ts'
+import type { CheckpointOptions, CheckpointSummary } from './data-directory/checkpoint.ts'
 import { httpOf } from './embedded/embedded-http.ts'
 import { memberOf } from './embedded/embedded-member.ts'
 import { EmbeddedStore } from './embedded/embedded-store.ts'
 import { LocalBucket } from './embedded/local-bucket.ts'
 import { LocalTransport } from './embedded/local-transport.ts'
 import {
-  type BackupOptions,
   eventWriterOf,
   type OpenOptions,
-  optionsOfBackup,
+  optionsOfCheckpoint,
   optionsOfOpen,
   timeLimitOf,
 } from './embedded/open-options.ts'
@@ -38,10 +37,11 @@ import type { Bucket as BucketRow } from './replication/requests.ts'
 export type * from './api/store.ts'
 export type { Outcome } from './base/errors.ts'
 export type { Durability } from './config.ts'
-export type { BackupProgress, BackupSummary } from './data-directory/backup.ts'
+export type { CheckpointOptions, CheckpointSummary } from './data-directory/checkpoint.ts'
+export type { FileProgress } from './data-directory/pinned-files.ts'
 export type { HttpOptions } from './embedded/embedded-http.ts'
 export type { MemberOptions } from './embedded/embedded-member.ts'
-export type { ApplicationLogger, BackupOptions, OpenOptions } from './embedded/open-options.ts'
+export type { ApplicationLogger, OpenOptions } from './embedded/open-options.ts'
 export type { QuorumLevel, Receipt } from './replication/requests.ts'
 export { LocalBucket, SunwiseError }
 
@@ -90,8 +90,8 @@ export type Member = {
 }
 
 /**
- * A store in this process. It can also read on the calling thread, make backups, and be a member of
- * a cluster.
+ * A store in this process. It can also read on the calling thread, make checkpoints, and be a
+ * member of a cluster.
  */
 export class LocalStore extends LocalBucket implements Store {
   readonly #embedded: EmbeddedStore
@@ -147,28 +147,23 @@ export class LocalStore extends LocalBucket implements Store {
   }
 
   /**
-   * Adds a backup of this node's files to `directory`. It contains everything acknowledged before
-   * the call. Tables from earlier backups are not copied again.
+   * Copies the store's files into `directory`, which must not exist yet. The copy is a data
+   * directory that `open` accepts. It contains every write that was acknowledged before the call,
+   * and it appears only when it is complete.
    *
-   * Rejects with OVERLOADED if another backup is running, with TABLE_CORRUPT if a table is damaged,
-   * and with DISK_FULL or DISK_FAILED. Earlier backups are not affected. Use `sunwise backup` to
-   * list, verify and restore backups.
+   * Rejects with DIRECTORY_UNUSABLE if `directory` exists or the store is in a cluster, with
+   * OVERLOADED if another checkpoint is running, with TABLE_CORRUPT if a table is damaged, and with
+   * DISK_FULL or DISK_FAILED.
    */
-  async backup(directory: string, options: BackupOptions = {}): Promise<BackupSummary> {
+  async checkpoint(directory: string, options: CheckpointOptions = {}): Promise<CheckpointSummary> {
     if (this.#embedded.failure !== undefined) throw this.#embedded.failure
-    optionsOfBackup.check(options)
+    optionsOfCheckpoint.check(options)
     // Before the first `await`, during which the caller may change its working directory.
     const target = realPathOf(directory)
-    const { createBackup } = await import('./data-directory/backup-source.ts')
+    const { createCheckpoint } = await import('./data-directory/checkpoint.ts')
     const moved = checkPinned(this.#embedded.directory)
     if (moved !== undefined) throw moved
-    return await createBackup({
-      dataDirectory: this.#embedded.directory.path,
-      directory: target,
-      keep: options.keep ?? backupsKeptDefault,
-      onProgress: options.onProgress ?? (() => {}),
-      signal: options.signal,
-    })
+    return await createCheckpoint(this.#embedded.directory.path, target, options)
   }
 
   /** Address at which other nodes reach this one. Undefined if the store is not in a cluster. */

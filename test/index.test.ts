@@ -1098,8 +1098,8 @@ test('Store behaves like a map of version sets across restarts with any number o
 
 test('An unknown option is refused with the correct name', async () => {
   const unknown = (options: object): object => options
-  const kept = await rejectsWith(store.backup(temporaryPath(), unknown({ kept: 1 })), 'BAD_REQUEST')
-  assert.match(kept.message, /'kept'; did you mean 'keep'/)
+  const typo = await rejectsWith(store.checkpoint(temporaryPath(), unknown({ signl: 1 })), 'BAD_REQUEST')
+  assert.match(typo.message, /'signl'; did you mean 'signal'/)
   const memory = await rejectsWith(openAt(temporaryPath(), unknown({ memory: '5mb' })), 'BAD_CONFIG')
   assert.match(memory.message, /'memory'; use 'memoryBytes' instead/)
 })

@@ -313,9 +313,10 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   jobsMax: undefined,
   catalogCommitsPendingMax: undefined,
   controlConnectionsMax: undefined,
-  backupLogPinMs: 'Time for a backup to copy the logs of a running node; large logs get more. After it: `OVERLOADED`',
-  backupLogBytesPerSecond: undefined,
-  backupSilenceMs: undefined,
+  checkpointLogPinMs:
+    'Time for a checkpoint to copy the logs of a running node; large logs get more. After it: `OVERLOADED`',
+  checkpointLogBytesPerSecond: undefined,
+  pinSilenceMs: undefined,
   descriptorsKeptShare: "Share of the file descriptors (`ulimit -n`) that is reserved for the store's files",
   turnMs: 'Time for which the connections of a thread start work, before its shard and its timers run',
   userShare: 'The part of [a shared limit](#limits-that-users-share) that one user can get',

@@ -94,7 +94,7 @@ export const ErrorTable = {
   TABLE_CORRUPT: row(500, 'A table file is damaged', 'none', false, 1),
   TABLE_TOO_LARGE: row(500, 'A table file would exceed its maximum size', 'none', false, 1),
   CATALOG_CORRUPT: row(500, 'The catalog is damaged', 'none', false, 1),
-  BACKUP_CORRUPT: row(500, 'A backup is damaged or belongs to another node', 'none', false, 1),
+  BACKUP_CORRUPT: row(500, 'A backup is damaged', 'none', false, 1),
   SOURCE_FAILED: row(500, 'The Redis server of an import cannot be read', 'none', true, 1),
   DIRECTORY_LOCKED: row(500, 'Another process uses the data directory', 'none', true, 1),
   DIRECTORY_UNUSABLE: row(500, 'The data directory cannot be used', 'none', false, 1),

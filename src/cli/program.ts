@@ -80,6 +80,7 @@ const ofBuckets = commandsOf(() => import('./data/bucket-commands.ts'))
 const ofChanges = commandsOf(() => import('./cluster/cluster-changes.ts'))
 const ofClusters = commandsOf(() => import('./cluster/cluster-commands.ts'))
 const ofData = commandsOf(() => import('./data/data-commands.ts'))
+const ofDirectories = commandsOf(() => import('./node/directory-commands.ts'))
 const ofUsers = commandsOf(() => import('./users/user-commands.ts'))
 
 function addSettings(command: Command, names: readonly SettingName[]): void {
@@ -343,9 +344,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'create <directory>',
     'add a backup of all buckets and users to a directory',
     ofBackups('backupCreateCommand'),
-  )
-    .option('--keep <count>', `backups to keep; older ones are removed (default: ${backupsKeptDefault})`)
-    .option('--files', 'copy the files of the one node in --data-dir instead. It may be stopped')
+  ).option('--keep <count>', `backups to keep; older ones are removed (default: ${backupsKeptDefault})`)
   add('list <directory>', 'list the backups in a directory', [], {}, ofBackups('backupListCommand'), backup)
   const number = ['--number <number>', 'number of the backup in "backup list" (default: the latest)'] as const
   add('verify <directory>', 'check a backup for damage', [], {}, ofBackups('backupVerifyCommand'), backup).option(
@@ -359,13 +358,19 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option(...number)
     .option('--overwrite', 'restore although the store has keys, and replace those that are in the backup')
     .option('--no-users', 'leave out users and tokens')
-    .option('--files', 'create the data directory --data-dir from a backup that was made with --files')
+  add(
+    'checkpoint <directory>',
+    'copy the store in --data-dir to a new data directory, also while it runs. Not for members of a cluster',
+    ['dataDir'],
+    devDirectory,
+    ofDirectories('checkpointCommand'),
+  )
   add(
     'verify',
     'check all tables and logs of a data directory for damage',
     ['dataDir'],
     devDirectory,
-    commandsOf<'verifyCommand'>(() => import('./backup/file-backup-commands.ts'))('verifyCommand'),
+    ofDirectories('verifyCommand'),
   )
   const bucket = program.command('bucket').description('list, create, change and delete buckets')
   bucket.showHelpAfterError('(use --help to see all commands and options)')

@@ -6,7 +6,7 @@
  *   request   one line of JSON, at most 8 KiB:
  *               { "op": "pin" | "releaseLogs" | "check" | "damage" | "serveApi" }
  *   response    one line of JSON:
- *               { "protocol": 4, "format": of the data directory, "result": ... }
+ *               { "protocol": 5, "format": of the data directory, "result": ... }
  *               or with "error": { code, message, outcome } instead of "result"
  *
  * A connection has at most one open request. A pin belongs to its connection and ends with it,
@@ -26,10 +26,10 @@ import type { PinnedShard } from '../storage/file-pin.ts'
 import type { ErrorMessage } from '../threads/messages.ts'
 import { errorOf } from '../threads/thread-errors.ts'
 import { shortPathOf } from './directory-lock.ts'
-import { directoryFormatVersion, type LogRow } from './node-record.ts'
+import { directoryFormatVersion, type Identity, type LogRow } from './node-record.ts'
 import { listenAtName, socketNames } from './socket-file.ts'
 
-const protocolVersion = 4
+const protocolVersion = 5
 const requestBytesMax = 8 * 1024
 /** Enough for the catalog rows of very many tables. */
 const responseBytesMax = 256 * 1024 * 1024
@@ -37,13 +37,13 @@ const newline = 10
 /** Long enough for a pin, which syncs every log. */
 const responseTimeoutMs = 60_000
 
-/** The parts of a node that a backup copies. */
+/** The parts of a node that a checkpoint copies. */
 export type PinnedNode = {
-  readonly nodeId: string
+  readonly identity: Identity
   readonly log: LogRow
-  /** The node is a cluster member, so it may hold only part of the cluster's data. */
+  /** Whether the node is in a cluster, or is joining one. */
   readonly isMember: boolean
-  /** Catalog rows that describe the node, its buckets and its users. */
+  /** The catalog rows with the buckets, the users and the store time. */
   readonly rows: readonly (readonly [string, Uint8Array])[]
   readonly shards: readonly PinnedShard[]
 }
@@ -152,7 +152,7 @@ class ControlConnection {
   }
 
   async #handle(request: string): Promise<unknown> {
-    // A backup reads by path. It must not mix the files of two stores.
+    // A checkpoint reads by path. It must not mix the files of two stores.
     const moved = checkPinned(this.#pinned)
     if (moved !== undefined) throw moved
     const { op } = fieldsOf(request)

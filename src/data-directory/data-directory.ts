@@ -84,7 +84,7 @@ export function newClusterId(): string {
 /** Identifies the files of a data directory. A copy of the directory gives a different result. */
 export function directoryIdOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
   const { dev, ino } = statSync(directory)
-  // A backup restored into the same directory brings new files, but they may reuse the old inode
+  // A copy restored into the same directory brings new files, but they may reuse the old inode
   // numbers.
   const file = statSync(join(directory, 'catalog', catalogFileName))
   return { device: dev, inode: ino, catalogInode: file.ino, catalogBornMs: file.birthtimeMs }

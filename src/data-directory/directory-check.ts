@@ -12,9 +12,8 @@ import { readTableMeta } from '../storage/tables/sstable-meta.ts'
 import { tableFileName } from '../storage/tables/table-catalog.ts'
 import { checkTable, checkWithin } from '../storage/tables/table-check.ts'
 import type { TableRow, TableStats } from '../storage/tables/table-manifest.ts'
-import type { BackupProgress, BackupSource } from './backup.ts'
-import { openSource } from './backup-source.ts'
 import { checkLogsOf, type LogFinding } from './log-check.ts'
+import { type FileProgress, type PinnedFiles, pinFiles, tablesOf } from './pinned-files.ts'
 import { tablesDirectory } from './reshard.ts'
 
 export type DirectoryCheck = {
@@ -32,15 +31,16 @@ export type DirectoryCheck = {
  */
 export async function checkDirectory(
   dataDirectory: string,
-  onProgress: (progress: BackupProgress) => void,
+  onProgress: (progress: FileProgress) => void,
   signal?: AbortSignal,
 ): Promise<DirectoryCheck> {
-  const opened = await openSource(dataDirectory)
+  const opened = await pinFiles(dataDirectory)
   try {
-    const { source, isOffline, cleanEnds, missingLogs } = opened
+    const { source, isOffline, missingLogs } = opened
+    const ends = source.shards.map(({ syncedEnd }) => syncedEnd)
     const inTables = await checkTables(source, onProgress, signal)
     const findings = [...inTables.findings]
-    const logs = isOffline ? await checkLogsOf(source.directory, source.log, cleanEnds, missingLogs) : undefined
+    const logs = isOffline ? await checkLogsOf(source.directory, source.log, ends, missingLogs) : undefined
     for (const { shard, error } of logs ?? [])
       if (error !== undefined) findings.push(`log of shard ${shard}: ${error.message}`)
     return { ...inTables, logs, findings }
@@ -54,14 +54,14 @@ export async function checkDirectory(
  * the node would release them after a timeout. A table that it then removed would look damaged.
  */
 export async function checkTables(
-  source: BackupSource,
-  onProgress: (progress: BackupProgress) => void,
+  source: PinnedFiles,
+  onProgress: (progress: FileProgress) => void,
   signal?: AbortSignal,
-  checkIntervalMs: number = Limits.backupSilenceMs / 10,
+  checkIntervalMs: number = Limits.pinSilenceMs / 10,
 ): Promise<Omit<DirectoryCheck, 'logs'>> {
   await source.releaseLogs()
   const disk = new HostDisk(source.directory)
-  const tables = statsOf(source.shards)
+  const tables = tablesOf(source.shards)
   const rows = source.shards.flatMap((shard) => shard.rows)
   const bytesTotal = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
   const findings: string[] = []
@@ -94,10 +94,10 @@ export async function checkTables(
  * knows of. No node may run on `directory`.
  */
 export async function checkTablesQuickly(directory: string): Promise<{ tables: number; findings: readonly string[] }> {
-  const opened = await openSource(directory)
+  const opened = await pinFiles(directory)
   try {
     const disk = new HostDisk(opened.source.directory)
-    const tables = statsOf(opened.source.shards)
+    const tables = tablesOf(opened.source.shards)
     const findings = tables.flatMap((stats) => {
       const path = pathOf(stats)
       try {
@@ -145,11 +145,6 @@ function checkOne(
     if (error instanceof SunwiseError && error.code === 'ABORTED') throw error
     return { records: 0, findings: [`${path}: ${messageOf(error)}`] }
   }
-}
-
-/** Returns each table once. Several shards may use parts of the same table. */
-function statsOf(shards: readonly { readonly stats: readonly TableStats[] }[]): TableStats[] {
-  return [...new Map(shards.flatMap(({ stats }) => stats.map((each) => [each.tableId, each] as const))).values()]
 }
 
 const pathOf = ({ tableId }: TableStats): string => `${tablesDirectory}/${tableFileName(tableId)}`

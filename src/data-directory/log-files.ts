@@ -99,7 +99,7 @@ export class ShardDisk extends HostDisk {
     this.#commit([{ op: 'delete', key: prefix + path }], (failed) => {
       if (failed !== undefined) return done(failed)
       try {
-        // On this thread, so that the file cannot vanish while a backup lists the directory.
+        // On this thread, so that the file cannot vanish while a pin lists the directory.
         this.removeNow(path)
       } catch (error) {
         return done(error as SunwiseError)

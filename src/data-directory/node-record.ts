@@ -11,16 +11,15 @@
  *   unsynced      { since }
  *                 present while acknowledged writes may not be on stable storage
  *   ends          { generation, ends: [{ sequence, bytes } ...] }
- *                 the end of each shard's log, present from a clean stop to the next start
+ *                 the end of each shard's log, from a clean stop or a checkpoint to the next start
  *   file/PATH     a file of the log: log-files.ts
  *   row/, table/, flushed/
  *                 tables: storage/tables/table-manifest.ts, storage/tables/table-catalog.ts
  *   buckets/NAME  { id, consistency, r, w, ... }
- *                 on a cluster member a copy of the topology's buckets, for backups
+ *                 on a cluster member a copy of the topology's buckets
  *   bucketId      { next }
  *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
  *                 on a cluster member a copy, like the buckets. It has hashes, but no secrets
- *   restored      { firstEpoch, mayHaveIntents }   present if the files come from a member's backup
  *   joining       {}   present once the node was configured to join a cluster
  *   member        {}   present once the node was a member of its cluster
  *   lost          partitions that may lack data: replication/repair/resync-list.ts
@@ -39,8 +38,8 @@ import type { Catalog, CatalogEdit } from '../env.ts'
 import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
 
 /**
- * Format version of data directories and their backups. Raise it with any format on disk, so that
- * data of another version is refused before anything reads or changes it.
+ * Format version of data directories. Raise it with any format on disk, so that data of another
+ * version is refused before anything reads or changes it.
  */
 export const directoryFormatVersion = 13
 
@@ -77,17 +76,7 @@ export type ActorRow = {
   readonly catalogBornMs: number
 }
 
-export type RestoredRow = {
-  /**
-   * Above the epochs of the old cluster. The terms of strong records begin with an epoch, so later
-   * writes and a new cluster must start there.
-   */
-  readonly firstEpoch: number
-  /** The node has not started yet (./finish-intents.ts). */
-  readonly mayHaveIntents: boolean
-}
-
-export const topologyRowKey = 'topology/topology'
+const topologyRowKey = 'topology/topology'
 
 const encode = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
 
@@ -153,14 +142,6 @@ export class NodeRecord {
     return this.#catalog.get(topologyRowKey) !== undefined
   }
 
-  get restored(): RestoredRow | undefined {
-    return this.#read<RestoredRow>('restored')
-  }
-
-  putRestored(row: RestoredRow): Promise<void> {
-    return this.#commit([{ op: 'put', key: 'restored', value: encode(row) }])
-  }
-
   get isJoining(): boolean {
     return this.#catalog.get('joining') !== undefined
   }
@@ -219,6 +200,23 @@ export class NodeRecord {
     ])
   }
 
+  /**
+   * Fills the catalog of a checkpoint in one commit. Without `ends`, recovery would take damage at
+   * the end of a log for an interrupted write, and drop it silently.
+   */
+  putCheckpoint(
+    identity: Identity,
+    log: LogRow,
+    ends: readonly LogPosition[],
+    edits: readonly CatalogEdit[],
+  ): Promise<void> {
+    return this.putLog(log, [
+      ...edits,
+      { op: 'put', key: 'identity', value: encode(identity) },
+      { op: 'put', key: 'ends', value: encode({ generation: log.generation, ends }) },
+    ])
+  }
+
   clearEnds(): Promise<void> {
     return this.#commit([{ op: 'delete', key: 'ends' }])
   }
@@ -243,13 +241,7 @@ export class NodeRecord {
   }
 }
 
-/**
- * Whether a backup copies this row unchanged. Rows that identify an incarnation are left out, and
- * table rows come from the shards. A restore takes only the epoch from the topology.
- */
-export function isOwnRow(key: string): boolean {
-  return (
-    ['identity', 'log', 'bucketId', 'users', 'restored', timeRowKey, topologyRowKey].includes(key) ||
-    key.startsWith('buckets/')
-  )
+/** Whether a checkpoint copies this row unchanged. */
+export function isCopiedRow(key: string): boolean {
+  return ['bucketId', 'users', timeRowKey].includes(key) || key.startsWith('buckets/')
 }

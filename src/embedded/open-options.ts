@@ -1,8 +1,8 @@
-/** Options of `open` and `backup`, and the checks of their names. */
+/** Options of `open` and `checkpoint`, and the checks of their names. */
 import { SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
 import type { Compression, Durability } from '../config.ts'
-import type { BackupProgress } from '../data-directory/backup.ts'
+import type { CheckpointOptions } from '../data-directory/checkpoint.ts'
 import type { LoggedEvent } from '../monitoring/event-log.ts'
 import type { HttpOptions } from './embedded-http.ts'
 import type { MemberOptions } from './embedded-member.ts'
@@ -58,15 +58,7 @@ export type OpenOptions = MemberOptions &
     readonly signal?: AbortSignal
   }
 
-export type BackupOptions = {
-  /** Number of backups to keep in the directory, including this one. Default 7. */
-  readonly keep?: number
-  readonly onProgress?: (progress: BackupProgress) => void
-  /** Aborts the backup. */
-  readonly signal?: AbortSignal
-}
-
-export const optionsOfBackup = new OptionValidator<BackupOptions>({ keep: true, onProgress: true, signal: true })
+export const optionsOfCheckpoint = new OptionValidator<CheckpointOptions>({ onProgress: true, signal: true })
 export const optionsOfOpen = new OptionValidator<OpenOptions>(
   {
     dir: true,

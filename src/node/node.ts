@@ -20,8 +20,6 @@ import { StoreClock } from '../cluster/time/store-clock.ts'
 import { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
 import { type Config, residentBytesMax, shardHeapBytesMax } from '../config.ts'
-import { BackupLease } from '../data-directory/backup-lease.ts'
-import { refuseBackups } from '../data-directory/backup-manifest.ts'
 import { type ControlSocket, openControlSocket } from '../data-directory/control-socket.ts'
 import {
   loadActor,
@@ -36,7 +34,8 @@ import {
 } from '../data-directory/data-directory.ts'
 import { acquireDirectoryLock, type DirectoryLock } from '../data-directory/directory-lock.ts'
 import { listedLogFiles, missingLog } from '../data-directory/log-files.ts'
-import { type ActorRow, type Identity, isOwnRow, type LogRow, NodeRecord } from '../data-directory/node-record.ts'
+import { type ActorRow, type Identity, isCopiedRow, type LogRow, NodeRecord } from '../data-directory/node-record.ts'
+import { PinLease } from '../data-directory/pin-lease.ts'
 import { logDirectoryOf, partitionsOf, tablesDirectory } from '../data-directory/reshard.ts'
 import { RunActor } from '../data-directory/run-actor.ts'
 import { checkTableMemory } from '../data-directory/table-memory-check.ts'
@@ -149,7 +148,7 @@ export class Node {
   /** Resolves when all commits of table rows so far have ended. */
   #tablesCommitted: Promise<void> = Promise.resolve()
   #control: ControlSocket | undefined
-  #backupLease: BackupLease | undefined
+  #pinLease: PinLease | undefined
   #isFatal = false
   #mayLackWrites = false
   /** Version of the metadata that the application of a member uses. Undefined: there is none. */
@@ -218,7 +217,6 @@ export class Node {
   static async start(options: NodeOptions): Promise<Node> {
     const { config } = options
     makeDirectory(config.directory)
-    refuseBackups(config.directory)
     const lock = await acquireDirectoryLock(config.directory)
     const threads = new ShardThreads({
       maxYoungGenerationSizeMb: youngHeapMiB(config, options.serving !== undefined && options.listensItself !== true),
@@ -256,7 +254,6 @@ export class Node {
       if (config.durability !== 'sync') await node.#actor.noteUnsynced()
       await node.#startWorkers()
       if (wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
-      if (record.restored?.mayHaveIntents) await record.putRestored({ ...record.restored, mayHaveIntents: false })
       await record.clearEnds()
       node.#control = await node.#openControl()
       return node
@@ -416,11 +413,6 @@ export class Node {
   }
 
   /** Whether the node was ever configured to join a cluster. It may not have joined yet. */
-  /** The epoch in which a cluster begins if this node founds it. */
-  get firstEpoch(): number {
-    return this.#record.restored?.firstEpoch ?? 1
-  }
-
   get isJoining(): boolean {
     return this.#record.isJoining
   }
@@ -476,7 +468,7 @@ export class Node {
 
   #openControl(): Promise<ControlSocket> {
     const node = this
-    const lease = new BackupLease({
+    const lease = new PinLease({
       get problem() {
         return node.problems[0]
       },
@@ -490,14 +482,14 @@ export class Node {
       // Shards that are down pin nothing, and neither do their restarted workers.
       releaseShards: (what) => this.#workers.sendToWorkers({ type: 'release', what }),
       describe: () => ({
-        nodeId: this.identity.nodeId,
+        identity: this.identity,
         log: this.#logRow,
-        isMember: this.#record.isMember,
-        rows: this.#catalog.scan('').filter(([key]) => isOwnRow(key)),
+        isMember: this.#member !== undefined,
+        rows: this.#catalog.scan('').filter(([key]) => isCopiedRow(key)),
       }),
       damage: () => notedDamage(this.#catalog),
     })
-    this.#backupLease = lease
+    this.#pinLease = lease
     return openControlSocket(this.directory, {
       pin: () => lease.pin(),
       damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...lease.damage()],
@@ -570,7 +562,7 @@ export class Node {
       catalogTimer: this.#catalog.timer,
       probe: () => this.#workers.sendToWorkers({ type: 'probeDisk' }),
       becameFull: () => {
-        this.#backupLease?.diskIsFull()
+        this.#pinLease?.diskIsFull()
         // The disk may be full from the start, before there is a status.
         if (this.#supervisor !== undefined) this.status.tick()
       },
@@ -613,7 +605,6 @@ export class Node {
         memoryBytes: config.memoryBytes,
         compactionThreads: compactionThreads(),
         actor: { low: this.#actor.row.low, high: this.#actor.row.high },
-        restored: this.#record.restored,
         syncIntervalMs: config.syncIntervalMs,
         compression: config.compression,
         scrubBytesPerSecond: config.scrubBytesPerSecond / this.shards,

@@ -10,7 +10,6 @@ import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { stackOf } from '../base/events.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
-import { finishIntents } from '../data-directory/finish-intents.ts'
 import { ShardDisk } from '../data-directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from '../data-directory/reshard.ts'
 import type { Logger } from '../env.ts'
@@ -23,7 +22,6 @@ import { HostRandom } from '../os/random.ts'
 import { runDelayFile } from '../os/run-delay.ts'
 import { idleTickMs, Ticker } from '../os/ticker.ts'
 import { runProgram } from '../redis/program.ts'
-import { firstTerm } from '../replication/strong/term.ts'
 import { protocols } from '../server/protocols.ts'
 import { Shard } from '../shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
@@ -104,7 +102,6 @@ const shard = new Shard(
     crc32: nativeCrc32,
     logSecret: own.logSecret,
     hashSeed: init.hashSeed,
-    firstTerm: own.restored && firstTerm(own.restored.firstEpoch),
     shard: own.shard,
     shards: init.shards,
     actor: own.actor,
@@ -245,13 +242,7 @@ shard.store.recover(
     Atomics.store(control, ControlWord.state, ShardState.up)
     beginService()
     const { records, bytes, droppedBytes } = log
-    const ready = (): void => post({ type: 'ready', records, logBytes: bytes, droppedBytes })
-    if (own.restored?.mayHaveIntents !== true) return ready()
-    const { firstPartition, endPartition } = partitionsOf(own.shard, init.shards)
-    const partitions = Array.from({ length: endPartition - firstPartition }, (_, index) => firstPartition + index)
-    finishIntents(runtime.localShards, init.buckets, partitions).then(ready, (failure) =>
-      post({ type: 'failed', error: describe(failure) }),
-    )
+    post({ type: 'ready', records, logBytes: bytes, droppedBytes })
   },
 )
 

@@ -1,11 +1,12 @@
 /**
- * Pins the files that a backup copies from one shard. They hold the state that a crash at one
+ * Pins the files that a checkpoint copies from one shard. They hold the state that a crash at one
  * moment would leave. While a shard is pinned, no segment of its log is retired and no table file
  * is removed. Everything named here therefore stays as it is.
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { Disk } from '../env.ts'
 import { type CommitLog, segmentFileName } from './log/commit-log.ts'
+import type { LogPosition } from './log/log-group.ts'
 import { listSegments } from './log/log-recovery.ts'
 import { flushedEdit } from './tables/table-catalog.ts'
 import {
@@ -19,7 +20,7 @@ import {
 } from './tables/table-manifest.ts'
 import type { Tables } from './tables/tables.ts'
 
-/** A log file as the backup must contain it. */
+/** A log file as the checkpoint must contain it. */
 export type PinnedSegment = {
   /** Number of the segment, and so its file name. */
   readonly segment: number
@@ -38,6 +39,8 @@ export type PinnedSegment = {
  */
 export type PinnedShard = {
   readonly segments: readonly PinnedSegment[]
+  /** A copy of the log that ends before this position is damaged. */
+  readonly syncedEnd: LogPosition
   readonly rows: readonly TableRow[]
   readonly stats: readonly TableStats[]
   readonly flushedThrough: number
@@ -56,7 +59,7 @@ export type PinnableStore = {
   whenSynced(done: (error: SunwiseError | undefined) => void): void
 }
 
-/** Keeps the files of a shard as they are while a backup copies them. */
+/** Keeps the files of a shard as they are while a checkpoint copies them. */
 export class FilePin {
   readonly #store: PinnableStore
 
@@ -84,9 +87,8 @@ export class FilePin {
       return done(error as SunwiseError, undefined)
     }
     const { rows, stats, flushedThrough } = tables.snapshot
-    store.whenSynced((error) =>
-      error === undefined ? done(undefined, { segments, rows, stats, flushedThrough }) : done(error, undefined),
-    )
+    const pinned = { segments, syncedEnd: log.writtenEnd, rows, stats, flushedThrough }
+    store.whenSynced((error) => (error === undefined ? done(undefined, pinned) : done(error, undefined)))
   }
 
   /**

@@ -73,11 +73,6 @@ export type StoreOptions = {
   readonly crc32: Crc32
   readonly logSecret: LogSecret
   readonly hashSeed: HashSeed
-  /**
-   * Set if the files were restored from a cluster member: a term above all terms of that cluster
-   * (shard/strong/steps.ts).
-   */
-  readonly firstTerm?: number | undefined
   readonly shard: number
   readonly shards: number
   /** The actor under which this run writes. */

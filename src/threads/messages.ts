@@ -73,8 +73,6 @@ export type ShardInit = {
   /** Number of threads that compact for all shards. */
   readonly compactionThreads: number
   readonly actor: { readonly low: number; readonly high: number }
-  /** Undefined unless the files were restored from a member (../data-directory/node-record.ts). */
-  readonly restored: { readonly firstEpoch: number; readonly mayHaveIntents: boolean } | undefined
   readonly syncIntervalMs: number
   readonly compression: Compression
   /** This shard's part of the node's rate. */
@@ -159,7 +157,7 @@ export type ToThread =
   | { readonly type: 'certificate'; readonly certificate: ServerCertificate }
   | { readonly type: 'drain'; readonly graceMs: number }
   | { readonly type: 'close' }
-  /** Pin the files that a backup copies. The response is `pinned`. */
+  /** Pin the files that a checkpoint copies. The response is `pinned`. */
   | { readonly type: 'pin' }
   /** Asks a shard to time one write and sync (disk-probe.ts). */
   | { readonly type: 'probeDisk' }

@@ -182,7 +182,7 @@ export class ShardWorkers {
   }
 
   /**
-   * Makes every shard pin its files for a backup. A shard that has pinned files already reports the
+   * Makes every shard pin its files. A shard that has pinned files already reports the
    * current ones. Rejects if a shard is down or crashes.
    */
   async pin(): Promise<readonly PinnedShard[]> {

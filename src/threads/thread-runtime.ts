@@ -96,7 +96,7 @@ export class ThreadRuntime {
     // On the node thread the ring buffers belong to the `Member`, which gets all their responses.
     const shards = nodeCall === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
     const readerOf = (shard: number): ShardReader => this.readers[shard]!
-    this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf, isStandalone: member === undefined })
+    this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf })
     const own = { clock, random: new HostRandom(), localShards: this.localShards, durability, allocate }
     if (member === undefined) {
       const single = standalone({ ...own, clusterKey })

@@ -321,7 +321,7 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'reuses segments during a backup',
+    name: 'reuses segments during a checkpoint',
     plant: () => wrap(CommitLog, 'pin', () => {}),
     test: pinnedShards,
   },

@@ -5,7 +5,7 @@ import { stateOf } from '../../src/api/update-write.ts'
 import { HttpConnection } from '../../src/client/http-connection.ts'
 import { WriteNumbers } from '../../src/client/write-numbers.ts'
 import { loadActor } from '../../src/data-directory/data-directory.ts'
-import { isOwnRow } from '../../src/data-directory/node-record.ts'
+import { isCopiedRow } from '../../src/data-directory/node-record.ts'
 import { FrameDecoder, frameHeaderBytes, writeU32 } from '../../src/transport/frame.ts'
 import { isCertificateFor } from '../../src/transport/peer-certificates.ts'
 import type { Bug } from './bug.ts'
@@ -69,14 +69,14 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'keeps the actor of the original in a backup',
+    name: 'keeps the actor of the original in a checkpoint',
     plant() {
-      wrapFunction(isOwnRow, (original, key) => key === 'actor' || original(key))
+      wrapFunction(isCopiedRow, (original, key) => key === 'actor' || original(key))
       wrapFunction(loadActor, async (original, record, ...rest) => record.actor ?? original(record, ...rest))
     },
     test: {
-      file: 'test/data-directory/backup.test.ts',
-      name: 'Store.backup() contains every write acknowledged before it, despite concurrent writes',
+      file: 'test/data-directory/checkpoint.test.ts',
+      name: 'Store.checkpoint() contains every write acknowledged before it, despite concurrent writes',
     },
   },
   {

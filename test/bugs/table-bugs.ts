@@ -260,7 +260,7 @@ export const bugs: readonly Bug[] = [
     test: beyondMemory,
   },
   {
-    name: 'removes tables during a backup',
+    name: 'removes tables during a checkpoint',
     plant: () => wrap(Tables, 'pin', () => {}),
     test: pinnedShards,
   },

@@ -4,9 +4,9 @@
  * them.
  */
 import { SunwiseError } from '../../src/base/errors.ts'
-import { openSource } from '../../src/data-directory/backup-source.ts'
 import { makeDirectory } from '../../src/data-directory/data-directory.ts'
 import { holderOf } from '../../src/data-directory/directory-lock.ts'
+import { pinFiles } from '../../src/data-directory/pinned-files.ts'
 
 const nobody = 65_534
 if (process.getuid?.() === 0) {
@@ -15,7 +15,7 @@ if (process.getuid?.() === 0) {
   process.setuid?.(nobody)
 }
 
-const openings = { makeDirectory, openSource, holderOf }
+const openings = { makeDirectory, pinFiles, holderOf }
 const [opening, ...directories] = process.argv.slice(2)
 for (const directory of directories) {
   try {

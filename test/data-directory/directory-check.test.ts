@@ -7,8 +7,9 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { deepCheck } from '../../src/cli/node/deep-check.ts'
 import { examine, type Verdict } from '../../src/cli/node/doctor-command.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
-import { createBackup, openSource } from '../../src/data-directory/backup-source.ts'
+import { createCheckpoint } from '../../src/data-directory/checkpoint.ts'
 import { checkDirectory, checkTables } from '../../src/data-directory/directory-check.ts'
+import { pinFiles } from '../../src/data-directory/pinned-files.ts'
 import { open } from '../../src/index.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -72,14 +73,8 @@ test('checkDirectory() and doctor report damaged files, and nothing if all is in
   assert.equal(verdict?.state, 'bad')
   assert.match(verdict.detail, /2 damaged/)
 
-  // A damaged copy must not replace a backup.
-  const backups = join(root, 'backups')
-  const options = { dataDirectory: damaged, directory: backups, keep: 3, onProgress: nothing }
-  await assert.rejects(createBackup(options), (error: Error) => /damaged|ENOENT/.test(error.message))
-  assert.deepEqual(
-    readdirSync(backups).filter((name) => name.endsWith('.json')),
-    [],
-  )
+  await assert.rejects(createCheckpoint(damaged, join(root, 'checkpoints', 'first')), { code: 'TABLE_CORRUPT' })
+  assert.deepEqual(readdirSync(join(root, 'checkpoints')), [])
 })
 
 test('doctor reports table damage that the node has found, also after the node stopped (slow)', async () => {
@@ -112,7 +107,7 @@ test('doctor reports table damage that the node has found, also after the node s
 test('checkTables() stops if the node no longer holds the tables', async () => {
   const data = join(root, 'pinned')
   await makeData(data)
-  const opened = await openSource(data)
+  const opened = await pinFiles(data)
   try {
     let requested = 0
     const source = { ...opened.source, check: async () => void requested++ }
@@ -145,7 +140,7 @@ test('checkDirectory() reports a damaged log', async () => {
   assert.match(findings[0]!, /^log of shard 0: .*00000\.wal/)
 })
 
-test('a missing log is reported by checkDirectory() and fails a backup', async () => {
+test('a missing log is reported by checkDirectory() and fails a checkpoint', async () => {
   const data = join(root, 'logless')
   await (await open({ dir: data, shards: 1, memoryBytes: 72 * MiB })).close()
   rmSync(join(data, 'log'), { recursive: true })
@@ -153,8 +148,7 @@ test('a missing log is reported by checkDirectory() and fails a backup', async (
   assert.match(findings.join(), /^log of shard 0: Cannot find the commit log: .* restore a backup, or/)
   const verdict = (await deepCheck(data)).find(({ check }) => check === 'log of shard 0')
   assert.deepEqual([verdict?.state, verdict?.advice], ['bad', undefined])
-  const options = { dataDirectory: data, directory: join(root, 'none'), keep: 1, onProgress: nothing }
-  await assert.rejects(createBackup(options), /"log\/1\/0" in .* is missing/)
+  await assert.rejects(createCheckpoint(data, join(root, 'none')), /"log\/1\/0" in .* is missing/)
 })
 
 test('checkDirectory() explains why a path is not a data directory', async () => {

@@ -5,8 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { deepCheck } from '../../src/cli/node/deep-check.ts'
 import { examine } from '../../src/cli/node/doctor-command.ts'
-import { restoreBackup } from '../../src/data-directory/backup.ts'
-import { createBackup } from '../../src/data-directory/backup-source.ts'
+import { createCheckpoint } from '../../src/data-directory/checkpoint.ts'
 import { checkDirectory } from '../../src/data-directory/directory-check.ts'
 import { open } from '../../src/index.ts'
 import { startServer } from '../../src/node/server.ts'
@@ -35,16 +34,14 @@ async function isDoctorContent(dataDir: string): Promise<boolean> {
   return verdicts.every(({ state }) => state !== 'bad')
 }
 
-/** Checks that verify, doctor and backup report the loss. */
+/** Checks that verify, doctor and checkpoint report the loss. */
 async function assertReported(dataDirectory: string, code: string): Promise<void> {
   const isIntact = await checkDirectory(dataDirectory, ignore).then(
     ({ findings }) => findings.length === 0,
     (error) => error.code !== code,
   )
   assert.deepEqual([isIntact, await isDoctorContent(dataDirectory)], [false, false])
-  await assert.rejects(createBackup({ dataDirectory, directory: temporaryPath(), keep: 1, onProgress: ignore }), {
-    code,
-  })
+  await assert.rejects(createCheckpoint(dataDirectory, temporaryPath()), { code })
 }
 
 async function assertRefused(dir: string, code: string, shards = 1): Promise<void> {
@@ -73,11 +70,11 @@ test('A store that crashed is refused without its log files', async () => {
 })
 
 test('Each missing or emptied log file is noticed: after a crash, a restore and a change of shards (slow)', async () => {
-  const [dir, backups, restored] = [temporaryPath(), temporaryPath(), temporaryPath()]
+  const [dir, restored] = [temporaryPath(), temporaryPath()]
   const two = { shards: 2, memoryBytes: 160 * 2 ** 20, durability: 'os' } as const
   await using store = await open({ ...two, dir })
   for (let key = 0; key < 12; key++) await store.put(`key ${key}`, new Uint8Array(1_000_000))
-  await store.backup(backups)
+  await store.checkpoint(restored)
   const crashed = copyOf(dir)
   assert.ok(await isDoctorContent(crashed))
   const files = filesOf(crashed, '.wal')
@@ -95,7 +92,6 @@ test('Each missing or emptied log file is noticed: after a crash, a restore and 
   rmSync(join(dir, files[0]!))
   await assertReported(dir, 'LOG_CORRUPT')
 
-  await restoreBackup(backups, 1, restored, ignore)
   await assertReported(
     copyOf(restored, (path) => !path.endsWith('.wal')),
     'LOG_CORRUPT',
@@ -143,7 +139,7 @@ test('A log that has shrunk can be backed up, recovered and filled again (slow)'
     await overwrite(200)
     assert.ok(filesOf(dir, '.wal').length > 6)
     await until('a smaller log', () => filesOf(dir, '.wal').length <= 5, { limitMs: 120_000 })
-    await createBackup({ dataDirectory: dir, directory: temporaryPath(), keep: 1, onProgress: ignore })
+    await createCheckpoint(dir, temporaryPath())
     await overwrite(70)
   } finally {
     await store.close()

@@ -7,7 +7,7 @@ import { cpSync, lstatSync, readdirSync, readFileSync, unlinkSync, writeFileSync
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { ConfigDefaults } from '../../src/config.ts'
-import { createBackup } from '../../src/data-directory/backup-source.ts'
+import { createCheckpoint } from '../../src/data-directory/checkpoint.ts'
 import { checkDirectory } from '../../src/data-directory/directory-check.ts'
 import { NodeRecord } from '../../src/data-directory/node-record.ts'
 import { open } from '../../src/index.ts'
@@ -117,9 +117,8 @@ test('a damaged block affects only its own keys, and salvage drops its partition
   const { findings } = await checkDirectory(directory, () => {})
   // The file remains for the other partitions. No partition uses its damaged part any more.
   assert.deepEqual(findings, [])
-  // The damage does not prevent a backup.
-  const backups = { dataDirectory: directory, directory: join(root, 'backups'), keep: 1, onProgress: () => {} }
-  assert.equal((await createBackup(backups)).number, 1)
+  // The damage does not prevent a checkpoint.
+  await createCheckpoint(directory, join(root, 'checkpoint'))
 })
 
 test('a missing table file is reported at startup, and salvage continues without it (slow)', async () => {

@@ -1,14 +1,12 @@
-/** Everything that opens a data directory or a backup refuses another format, and changes nothing. */
+/** Everything that opens a data directory refuses another format, and changes nothing. */
 import assert from 'node:assert/strict'
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { examine } from '../../src/cli/node/doctor-command.ts'
 import { ConfigDefaults } from '../../src/config.ts'
-import { restoreBackup, verifyBackup } from '../../src/data-directory/backup.ts'
-import { decodeManifest, encodeManifest, manifestName } from '../../src/data-directory/backup-manifest.ts'
-import { createBackup } from '../../src/data-directory/backup-source.ts'
+import { createCheckpoint } from '../../src/data-directory/checkpoint.ts'
 import { checkDirectory } from '../../src/data-directory/directory-check.ts'
 import { directoryFormatVersion, NodeRecord } from '../../src/data-directory/node-record.ts'
 import { open } from '../../src/index.ts'
@@ -70,9 +68,9 @@ test('A data directory of an older or newer format is refused everywhere, and st
     await assert.rejects(Node.start({ ...start, isMember: true }), refusal)
     await assert.rejects(open({ dir: directory }), refusal)
     await assert.rejects(checkDirectory(directory, onProgress), refusal)
-    const backups = join(root, 'never')
-    await assert.rejects(createBackup({ dataDirectory: directory, directory: backups, keep: 1, onProgress }), refusal)
-    assert.equal(existsSync(backups), false)
+    const checkpoint = join(root, 'never')
+    await assert.rejects(createCheckpoint(directory, checkpoint), refusal)
+    assert.equal(existsSync(checkpoint), false)
     const settings = { dataDir: directory, http: { host: '127.0.0.1', port: 0 }, memory, shards: 1 }
     const verdict = (await examine(settings, () => assert.fail('The logs must not be read'))).at(-1)!
     assert.equal(verdict.state, 'bad')
@@ -81,29 +79,11 @@ test('A data directory of an older or newer format is refused everywhere, and st
   }
 })
 
-test('A backup of an older or newer format is not restored, verified or pruned', async () => {
-  const directory = join(root, 'backups')
-  const backup = { dataDirectory: await newDataDirectory('source'), directory, keep: 1, onProgress }
-  await createBackup(backup)
-  const path = join(directory, manifestName(1))
-  const manifest = decodeManifest(readFileSync(path, 'utf8'), path)
-  for (const format of otherFormats) {
-    writeFileSync(path, encodeManifest(Object.assign({ format }, manifest)))
-    const before = contentOf(directory)
-    const restored = join(root, 'restored')
-    await assert.rejects(restoreBackup(directory, 1, restored, onProgress), refusalOf(format))
-    await assert.rejects(verifyBackup(directory, 1, onProgress), refusalOf(format))
-    await assert.rejects(createBackup(backup), refusalOf(format))
-    assert.equal(existsSync(restored), false)
-    assert.deepEqual(contentOf(directory), before)
-  }
-})
-
 test('The format version of the data directory is raised with the version of any of its files', () => {
   const parts = [logFormatVersion, tableFormatVersion, rowFormatVersion, statsFormatVersion]
   assert.deepEqual(
     { directory: directoryFormatVersion, parts: [...parts, setFormatVersion, dotSetFormatVersion] },
-    { directory: 12, parts: [6, 6, 1, 5, 4, 1] },
+    { directory: 13, parts: [6, 6, 1, 5, 4, 1] },
     'Raise directoryFormatVersion too, then update both here',
   )
 })

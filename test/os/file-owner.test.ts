@@ -2,8 +2,7 @@ import assert from 'node:assert/strict'
 import { chownSync, lstatSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { restoreBackup } from '../../src/data-directory/backup.ts'
-import { createBackup } from '../../src/data-directory/backup-source.ts'
+import { createCheckpoint } from '../../src/data-directory/checkpoint.ts'
 import { checkDirectory } from '../../src/data-directory/directory-check.ts'
 import { open } from '../../src/index.ts'
 import { makeDirectories } from '../../src/os/make-directory.ts'
@@ -14,7 +13,7 @@ const skip = process.getuid?.() !== 0 && 'only root can create files in the name
 
 test("What root creates in another user's directories belongs to that user (slow)", { skip }, async (t) => {
   const home = temporaryDirectory(t)
-  const [dir, backups] = [join(home, 'data'), join(home, 'backups')]
+  const dir = join(home, 'data')
   mkdirSync(dir)
   for (const path of [home, dir]) chownSync(path, nobody, nobody)
   const ofOthers = (): string[] =>
@@ -26,7 +25,7 @@ test("What root creates in another user's directories belongs to that user (slow
 
   await using store = await open({ dir, shards: 1, memoryBytes: 96 * 2 ** 20, durability: 'os' })
   await store.put('key', 'value')
-  await store.backup(backups)
+  await store.checkpoint(join(home, 'running'))
   assert.deepEqual(ofOthers(), [], "Files have the directory's owner as soon as they exist")
   for (let key = 0; key < 70; key++) await store.put(`key ${key}`, new Uint8Array(1_000_000), { timeoutMs: 60_000 })
   await store.close()
@@ -34,8 +33,7 @@ test("What root creates in another user's directories belongs to that user (slow
   // A mount point often stays with root.
   chownSync(dir, 0, 0)
   await checkDirectory(dir, ignore)
-  await createBackup({ dataDirectory: dir, directory: backups, keep: 2, onProgress: ignore })
-  await restoreBackup(backups, 2, join(home, 'restored'), ignore)
+  await createCheckpoint(dir, join(home, 'stopped'))
   await (await open({ dir, shards: 2, memoryBytes: 160 * 2 ** 20 })).close()
   assert.deepEqual(ofOthers(), ['data'])
 })

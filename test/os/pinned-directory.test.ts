@@ -76,7 +76,7 @@ test('A disk whose directory was replaced touches no file of the new one', async
   assert.deepEqual(contentOf(path), before)
 })
 
-test('A store and its backup follow neither chdir nor a re-pointed link (slow)', async (t) => {
+test('A store and its checkpoint follow neither chdir nor a re-pointed link (slow)', async (t) => {
   const [first, second, elsewhere] = [made('app', 'first'), made('app', 'second'), made('elsewhere')]
   const current = join(root, 'app', 'current')
   symlinkSync(first, current)
@@ -90,12 +90,12 @@ test('A store and its backup follow neither chdir nor a re-pointed link (slow)',
   await using store = await opening
   assert.equal(await fill(store), 100)
   process.chdir(first)
-  const backup = store.backup('./backups')
+  const checkpoint = store.checkpoint('./checkpoint')
   process.chdir(elsewhere)
-  await backup
+  await checkpoint
   await store.close()
   assert.deepEqual([contentOf(second), contentOf(elsewhere)], [[], []])
-  assert.ok(existsSync(join(first, 'backups', 'manifest-000001.json')))
+  assert.ok(existsSync(join(first, 'checkpoint', 'catalog')))
   assert.notDeepEqual(readdirSync(join(first, 'data', 'tables')), [])
 })
 
@@ -110,7 +110,7 @@ test('A store whose directory is swapped stops, keeps its writes, and leaves the
   await store.put('key', 'own')
   renameSync(own, moved)
   renameSync(other, own)
-  await assert.rejects(store.backup(join(root, 'mixed')), { code: 'DIRECTORY_UNUSABLE' })
+  await assert.rejects(store.checkpoint(join(root, 'mixed')), { code: 'DIRECTORY_UNUSABLE' })
   const acknowledged = await fill(store)
   await until('the store stops', () => logged.some((line) => line.startsWith('The data directory')))
   await assert.rejects(store.get('key'), { code: 'DIRECTORY_UNUSABLE', message: /was moved or replaced/ })

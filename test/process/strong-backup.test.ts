@@ -100,7 +100,7 @@ for (const nodes of [1, 3]) {
   })
 }
 
-test('Strong keys from the files of a member stay writable, alone and in a new cluster, and ETags grow (slow)', {
+test('Strong keys from a checkpoint stay writable, alone and in a new cluster, and ETags grow (slow)', {
   timeout: 300_000,
 }, async (t) => {
   const root = temporaryDirectory(t)
@@ -108,16 +108,14 @@ test('Strong keys from the files of a member stay writable, alone and in a new c
   const strongAt = (server: ServerProcess): Bucket =>
     held.use(connect({ endpoints: [endpointOf(server)], timeoutMs: 30_000 })).bucket('strong')
   const asMember = ['--peer', '127.0.0.1:0']
-  const member = await startAlone(held, join(root, 'member'), asMember)
-  const old = strongAt(member)
+  const original = await startAlone(held, join(root, 'original'))
+  const old = strongAt(original)
   await old.put('kept', 'old')
   const etags = [(await old.put('lock', 'old')).etag!]
-  await succeed(`backup create ${join(root, 'files')} --files --data-dir ${join(root, 'member')}`)
-  await member.kill()
+  const directory = join(root, 'checkpoint')
+  await succeed(`checkpoint ${directory} --data-dir ${join(root, 'original')}`)
+  await original.kill()
 
-  const directory = join(root, 'restored')
-  const { errors } = await succeed(`backup restore ${join(root, 'files')} --files --data-dir ${directory}`)
-  assert.match(errors, /files of one member.*parts of transactions/)
   const alone = await startAlone(held, directory)
   etags.push((await strongAt(alone).put('another lock', 'alone')).etag!)
   etags.push((await strongAt(alone).put('lock', 'alone', { ifMatch: etags[0]! })).etag!)

@@ -21,7 +21,7 @@ async function statusAt(server: ServerProcess, authorization?: string): Promise<
 
 test('Users: the control socket adds the first admin and resets a password, and both last (slow)', async () => {
   await using held = new AsyncDisposableStack()
-  const [directory, backups, restored] = ['data', 'backups', 'restored'].map((name) => join(temporaryDirectory(), name))
+  const [directory, restored] = ['data', 'restored'].map((name) => join(temporaryDirectory(), name))
   const local = `--data-dir ${directory}`
   const start = async (at: string, ...flags: string[]): Promise<ServerProcess> =>
     held.use(await ServerProcess.start(at, { flags: ['--shards', '1', ...flags] }))
@@ -40,7 +40,7 @@ test('Users: the control socket adds the first admin and resets a password, and 
   const assertLogins = async (): Promise<void> =>
     assert.deepEqual(await Promise.all(logins.map((login) => statusAt(server, login))), [401, 401, 404, 404])
   await assertLogins()
-  await succeed(`backup create ${backups} --files ${local}`)
+  await succeed(`checkpoint ${restored} ${local}`)
   await server.kill()
   const files = readdirSync(join(directory!, 'catalog')).map((name) => readFileSync(join(directory!, 'catalog', name)))
   for (const secret of ['sesame', token.slice(-43)]) assert.ok(!`${files}${server.stderr}`.includes(secret))
@@ -51,8 +51,7 @@ test('Users: the control socket adds the first admin and resets a password, and 
   server = await start(directory!, '--admin-file', adminFile)
   await assertLogins()
 
-  // The restored node also founds a cluster.
-  await succeed(`backup restore ${backups} --files --data-dir ${restored}`)
+  // A node on the checkpoint also founds a cluster.
   server = await start(restored!, '--peer', '127.0.0.1:0')
   await assertLogins()
 })

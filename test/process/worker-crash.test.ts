@@ -9,7 +9,7 @@ import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
-import { createBackup } from '../../src/data-directory/backup-source.ts'
+import { createCheckpoint } from '../../src/data-directory/checkpoint.ts'
 import { Load } from '../support/load.ts'
 import { RespClient } from '../support/redis.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -114,7 +114,7 @@ for (const [fault, message] of [
   })
 }
 
-test('A disk error as a backup starts fails the backup, and the shard restarts without data loss (slow)', {
+test('A disk error as a checkpoint starts fails the checkpoint, and the shard restarts without data loss (slow)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
@@ -122,13 +122,8 @@ test('A disk error as a backup starts fails the backup, and the shard restarts w
   const [key] = keysOf(0, 1)
   assert.equal((await server.request('PUT', pathOf(key!), 'before')).status, 204)
   await giveOrder(paths.orders, 0, 'fail fdatasync EIO')
-  const backup = createBackup({
-    dataDirectory: paths.data,
-    directory: join(paths.data, '..', 'backups'),
-    keep: 1,
-    onProgress: () => {},
-  })
-  await assert.rejects(backup, { code: 'DISK_FAILED' })
+  const checkpoint = createCheckpoint(paths.data, join(paths.data, '..', 'checkpoint'))
+  await assert.rejects(checkpoint, { code: 'DISK_FAILED' })
   await until('the shard is rebuilt', () => /Shard 0 crashed: .*EIO/.test(server.stderr))
   await until('the shard is back', isReady(server))
   assert.equal((await requestOnNewConnection(server, 'GET', pathOf(key!)))?.body.toString(), 'before')

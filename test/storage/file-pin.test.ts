@@ -1,5 +1,5 @@
 /**
- * A pin allows a backup while the shards keep running. Files copied in any order form an image
+ * A pin allows a checkpoint while the shards keep running. Files copied in any order form an image
  * that recovers. In it, each key has its last value acknowledged before the pin, or a later one.
  */
 import assert from 'node:assert/strict'
@@ -31,7 +31,7 @@ type Key = {
 
 type Tally = {
   inRetirement: number
-  backups: number
+  checkpoints: number
   retirementsDeferred: number
   removalsDeferred: number
   tables: number
@@ -68,7 +68,13 @@ class PinRun {
     this.fixture = this.open(this.disk, this.catalog, this.jobs, 1)
   }
 
-  open(disk: SimDisk, catalog: SimCatalog, jobs: SimJobs, actor: number): ShardFixture {
+  open(
+    disk: SimDisk,
+    catalog: SimCatalog,
+    jobs: SimJobs,
+    actor: number,
+    pinned: readonly PinnedShard[] = [],
+  ): ShardFixture {
     const fixture = new ShardFixture({
       disk,
       clock: this.clock,
@@ -78,6 +84,7 @@ class PinRun {
       budgetBytes: 8 * 16384,
       actor: { low: actor, high: 9 },
       unsyncedNoted: true,
+      syncedEnds: pinned.map(({ syncedEnd }) => syncedEnd),
       tables: { catalog, jobs, random: this.random.fork('tables') },
     })
     return fixture.open(() => disk.drain(this.random))
@@ -174,8 +181,8 @@ class PinRun {
     }
   }
 
-  /** Makes a backup in small steps while the shards run, then opens a node on the copy. */
-  backup(): void {
+  /** Makes a checkpoint in small steps while the shards run, then opens a node on the copy. */
+  checkpoint(): void {
     const { random, tally, disk } = this
     const before = this.keys.map(({ states }) => states.length - 1)
     const pinned = this.isQueued && random.chance(1, 2) ? this.pinInRetirement() : this.pinTwice()
@@ -213,8 +220,8 @@ class PinRun {
       const edits = pinnedRows(each, shard, range).map(([key, value]) => ({ op: 'put', key, value }) as const)
       catalog.commit(edits, (error) => assert.equal(error, undefined))
     }
-    this.compare(this.open(image, catalog, new SimJobs(image, tableJobs), 2), before)
-    tally.backups++
+    this.compare(this.open(image, catalog, new SimJobs(image, tableJobs), 2, pinned), before)
+    tally.checkpoints++
   }
 
   compare(restored: ShardFixture, before: readonly number[]): void {
@@ -234,9 +241,9 @@ class PinRun {
 
   run(): void {
     this.live(2500)
-    for (let backups = 0; backups < 4; backups++) {
+    for (let checkpoints = 0; checkpoints < 4; checkpoints++) {
       this.live(this.random.below(1200))
-      this.backup()
+      this.checkpoint()
     }
   }
 }
@@ -255,7 +262,7 @@ for (const [shards, completions] of [
   test(`Store.pin(): a copy made while ${shards} shards write recovers to a consistent state (${completions} disk) (slow)`, (t) => {
     const tally: Tally = {
       inRetirement: 0,
-      backups: 0,
+      checkpoints: 0,
       retirementsDeferred: 0,
       removalsDeferred: 0,
       tables: 0,

@@ -19,6 +19,7 @@ import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import type { Bucket, ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import type { ActorId } from '../../src/storage/log/log-control.ts'
+import type { LogPosition } from '../../src/storage/log/log-group.ts'
 import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
@@ -68,6 +69,8 @@ export type ShardFixtureOptions = {
   readonly preallocate?: boolean
   readonly durability?: Durability
   readonly retiredBuckets?: ReadonlySet<number>
+  /** For each shard, the position that its log must reach. */
+  readonly syncedEnds?: readonly LogPosition[]
   /** Maximum number of bytes queued for one shard. More are refused, as by a full ring buffer. */
   readonly queueBytesMax?: number
   /**
@@ -166,7 +169,7 @@ export class ShardFixture {
       this.#queuedBytes.push(0)
       this.shards.push(
         new Shard(
-          { ...all, runProgram },
+          { ...all, runProgram, syncedEnd: options.syncedEnds?.[shard] },
           clock,
           {
             beginResponse: (thread, bytes) => {

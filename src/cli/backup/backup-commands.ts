@@ -1,46 +1,19 @@
-/**
- * `backup create|list|verify|restore DIRECTORY`. A backup holds a whole store, read through its API.
- * With `--files`, it holds the files of one node instead (file-backup-commands.ts). A directory has
- * backups of only one kind, and `create` and `restore` refuse the other kind. So `--data-dir` never
- * changes its meaning unless the command line says so.
- */
+/** `backup create|list|verify|restore DIRECTORY`. A backup holds a store, read through its API. */
 import { SunwiseError } from '../../base/errors.ts'
 import { backupsKeptDefault } from '../../config.ts'
-import { backupNumbers as fileBackupNumbers } from '../../data-directory/backup-manifest.ts'
 import { type CommandContext, integerFrom, parsedOption } from '../command-context.ts'
 import type { ExitCode } from '../failure.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { note, print } from '../terminal.ts'
 import { backupNumbers, type Manifest, readBackup, readBackups, totalsOf } from './backup-directory.ts'
 import { createBackup } from './create-backup.ts'
-import { createFileBackup, listFileBackups, restoreFileBackup, verifyFileBackup } from './file-backup-commands.ts'
 import { restoreBackup, verifyBackup } from './restore-backup.ts'
 
-const hasFileBackups = (directory: string): boolean => fileBackupNumbers(directory).length > 0
 const counted = (count: number, noun: string): string => `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`
-
-/** Returns whether the command has `--files`. @throws BAD_CONFIG if the directory has the other kind */
-function wantsFiles({ options }: CommandContext, directory: string): boolean {
-  const isWanted = options['files'] === true
-  if (!isWanted && hasFileBackups(directory)) {
-    const advice = 'Add --files, or use another directory'
-    throw new SunwiseError('BAD_CONFIG', `"${directory}" has backups of the files of one node. ${advice}`)
-  }
-  if (isWanted && backupNumbers(directory).length > 0) {
-    const advice = 'Leave out --files, or use another directory'
-    throw new SunwiseError('BAD_CONFIG', `"${directory}" has backups of a whole store. ${advice}`)
-  }
-  if (isWanted && (options['endpoint'] !== undefined || options['overwrite'] === true || options['users'] === false))
-    throw new SunwiseError(
-      'BAD_CONFIG',
-      '--files works on --data-dir alone: leave out --endpoint, --overwrite, --no-users',
-    )
-  return isWanted
-}
 
 /** Returns the backup number of --number, or the latest one. @throws BAD_CONFIG */
 function numberOf(context: CommandContext, directory: string): number {
-  const numbers = hasFileBackups(directory) ? fileBackupNumbers(directory) : backupNumbers(directory)
+  const numbers = backupNumbers(directory)
   const wanted = parsedOption(context, 'number', '--number', integerFrom(1), 'a backup number from "backup list"')
   const number = wanted ?? numbers.at(-1)
   if (number !== undefined && numbers.includes(number)) return number
@@ -93,7 +66,6 @@ export async function backupCreateCommand(context: CommandContext, directory: st
   })
   const release = terminal.onSignal(() => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort(aborted)))
   try {
-    if (wantsFiles(context, directory)) return await createFileBackup(context, directory, keep, aborting.signal)
     const startedMs = performance.now()
     const { number, manifest } = await createBackup(context, directory, keep, aborting.signal)
     const warning = warningOf(manifest)
@@ -107,7 +79,6 @@ export async function backupCreateCommand(context: CommandContext, directory: st
 
 /** Lists the backups in `directory`, oldest first. Returns 1 if one of them is unusable. */
 export async function backupListCommand(context: CommandContext, directory: string): Promise<ExitCode> {
-  if (hasFileBackups(directory)) return await listFileBackups(context, directory)
   const backups = readBackups(directory)
   for (const backup of backups) {
     const { number } = backup
@@ -129,7 +100,6 @@ const replicasText: Readonly<Record<string, string>> = { all: 'all replicas', qu
 /** Checks all files of a backup. Returns 1 if something is damaged. */
 export async function backupVerifyCommand(context: CommandContext, directory: string): Promise<ExitCode> {
   const number = numberOf(context, directory)
-  if (hasFileBackups(directory)) return await verifyFileBackup(context, directory, number)
   const startedMs = performance.now()
   const findings = (await verifyBackup(context, readBackup(directory, number))).map(({ message }) => message)
   const ok = findings.length === 0
@@ -140,12 +110,7 @@ export async function backupVerifyCommand(context: CommandContext, directory: st
 
 /** Restores a backup. Returns 1 if the store has refused a key. */
 export async function backupRestoreCommand(context: CommandContext, directory: string): Promise<ExitCode> {
-  const isOfFiles = wantsFiles(context, directory)
   const number = numberOf(context, directory)
-  if (isOfFiles) {
-    await restoreFileBackup(context, directory, number)
-    return 0
-  }
   const startedMs = performance.now()
   const backup = readBackup(directory, number)
   const counts = await restoreBackup(context, backup)

@@ -14,7 +14,6 @@ import { join, resolve } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { messageOf } from '../../base/events.ts'
 import { ConfigDefaults, httpBytesMax, Limits, residentBytesMax } from '../../config.ts'
-import { refuseBackups } from '../../data-directory/backup-manifest.ts'
 import { accessError, checkAccess } from '../../data-directory/directory-access.ts'
 import { holderOf } from '../../data-directory/directory-lock.ts'
 import { NodeRecord } from '../../data-directory/node-record.ts'
@@ -96,7 +95,6 @@ function checkContent(directory: string): Verdict {
   if (!existsSync(directory)) return { check, state: 'ok', detail: 'no data yet' }
   const names = readdirSync(directory)
   if (names.length === 0) return { check, state: 'ok', detail: 'empty' }
-  refuseBackups(directory)
   const nodes = devNodeDirectories(directory)
   if (nodes.length > 0) {
     const advice = `check each node separately: sunwise doctor --data-dir ${nodes[0]}`

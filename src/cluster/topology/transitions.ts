@@ -60,8 +60,6 @@ export type Creation = Partial<Omit<Metadata, 'replicationFactor'>> & {
   readonly member: NewMember
   /** A power of two up to 16384. */
   readonly partitions?: number
-  /** Default: 1. */
-  readonly epoch?: number
 }
 
 /** Returns the topology of a cluster of one node. */
@@ -71,7 +69,7 @@ export function create(creation: Creation): Topology | Refusal {
     Number.isInteger(Math.log2(partitions)) && partitions <= Limits.partitionsMax,
     'A topology must have 2^k partitions',
   )
-  const { epoch = 1 } = creation
+  const epoch = 1
   const member = memberOf(creation.member, epoch, undefined)
   const problem = memberProblem(member)
   if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot create a cluster with invalid node ${problem}`)

@@ -498,7 +498,6 @@ export class MemberRunner {
     const topology = create({
       clusterId: node.identity.clusterId,
       member: { ...this.#self(), ...(name === undefined ? {} : { name }) },
-      epoch: node.firstEpoch,
       ...node.metadata.stored,
     })
     if ('refused' in topology) throw new SunwiseError('BAD_CONFIG', topology.why)

@@ -69,12 +69,6 @@ export type LocalShardsOptions = {
    * Whether a partition lost its data here and its shard does not know this yet. Default: none did.
    */
   readonly isResyncPending?: (partition: number) => boolean
-  /**
-   * Whether the node is in no cluster. Its shards still start a resync of damaged partitions if the
-   * node was restored from a member's backup. No replica can complete such a resync, so requests
-   * ignore it. Default: false.
-   */
-  readonly isStandalone?: boolean
   /** Called when a request is refused because the partition must be compared first. */
   readonly refused?: (partition: number) => void
 }
@@ -327,7 +321,6 @@ export class LocalShards {
 
   /** Whether a partition lost data that is not restored yet. A missing key then proves nothing. */
   isResyncing(partition: number): boolean {
-    if (this.#options.isStandalone === true) return false
     if (this.#options.isResyncPending?.(partition) === true) return true
     const reader = this.#options.readerOf(shardOfPartition(partition, this.#options.shards.count))
     return reader.isResyncing?.(partition) === true

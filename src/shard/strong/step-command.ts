@@ -17,8 +17,6 @@ export const StepKind = {
   /** Writes the keys of the intent that is the only item. */
   installIntent: 3,
   deleteIntent: 4,
-  /** On a single node: writes the keys that still lack the partition's intent, and deletes it. */
-  finishIntent: 5,
 } as const
 
 /** A key and its encoded version set. */

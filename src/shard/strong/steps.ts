@@ -124,10 +124,7 @@ export class Steps {
     }
     if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
     const requests = kind === StepKind.run ? items.map(decodeRequest) : []
-    const missing = kind === StepKind.finishIntent ? this.#load(step, [intentKeyOf(partition)]) : undefined
-    if (missing !== undefined) return missing
-    const intent = kind === StepKind.finishIntent ? contentOf(intentSetOf(step))?.value : undefined
-    const installed = decodeIntent((kind === StepKind.installIntent ? items[0] : intent) ?? noBytes)
+    const installed = decodeIntent((kind === StepKind.installIntent ? items[0] : undefined) ?? noBytes)
     if (installed === undefined || !requests.every((request) => request !== undefined)) return malformed()
     const obstacle = this.#load(step, keysOf(step, requests, installed))
     if (obstacle !== undefined) return obstacle
@@ -191,8 +188,7 @@ export class Steps {
     // The record may be purged, so the clock and the log keep the ETags growing.
     this.#sequence ??= 1000 * this.#store.times.current.etagsUntilMs
     const id = Math.max(this.#sequence + 1, 1000 * Math.floor(this.#clock.epochMs()), (latest?.id ?? 0) + 1)
-    // Files that were restored from a cluster have terms.
-    return { timeUs: Math.max(latest?.timeUs ?? 0, this.#store.options.firstTerm ?? 0), id }
+    return { timeUs: latest?.timeUs ?? 0, id }
   }
 
   #run(step: Step, requests: readonly StepRequest[], nextETag: () => Stamp, bytesMax: number): StepOutput {
@@ -306,14 +302,7 @@ function keysOf(step: Step, requests: readonly StepRequest[], installed: readonl
 
 function ofIntent(step: Step, installed: readonly KeyState[]): StepOutput {
   if (step.kind === StepKind.installIntent) return { responses: [], writes: installed, isAtomic: true }
-  const set = intentSetOf(step)
-  if (step.kind === StepKind.finishIntent) {
-    const isOlder = ({ key }: KeyState): boolean =>
-      compareStamps(step.keys.get(keyText(key))!.set.cutoff, set.cutoff) < 0
-    const writes = installed.length === 0 ? [] : [...installed.filter(isOlder), intentState(step, undefined)]
-    return { responses: [], writes, isAtomic: false }
-  }
-  const intent = step.kind === StepKind.claimIntent ? contentOf(set) : undefined
+  const intent = step.kind === StepKind.claimIntent ? contentOf(intentSetOf(step)) : undefined
   return { responses: [], writes: [intentState(step, intent)], isAtomic: false }
 }
 

@@ -211,16 +211,6 @@ test('backup restore names a key that the store refuses, restores the others, an
   assert.match(errors, /key "k0".*TOO_MANY_SIBLINGS.*1 key, 1 more FAILED/s)
 })
 
-test('backup create and restore refuse a directory with the other kind of backups', async (t) => {
-  const [ofStore, ofFiles] = [temporaryDirectory(t), temporaryDirectory(t)]
-  mkdirSync(join(ofStore, 'backup-000001'))
-  writeFileSync(join(ofFiles, 'manifest-000001.json'), '')
-  for (const command of ['create', 'restore']) {
-    assert.match((await sunwise(`backup ${command} ${ofFiles} --data-dir d`)).errors, /Add --files/)
-    assert.match((await sunwise(`backup ${command} ${ofStore} --files --data-dir d`)).errors, /Leave out --files/)
-  }
-})
-
 test('A backup that this user may not read is called not readable, and not damaged (slow)', async (t) => {
   await using member = await startMember(1)
   const root = temporaryDirectory(t)

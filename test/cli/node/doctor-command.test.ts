@@ -6,7 +6,6 @@ import { test } from 'node:test'
 import { writePeerPorts } from '../../../src/cli/node/dev-ports.ts'
 import { examine, type Verdict } from '../../../src/cli/node/doctor-command.ts'
 import { runCommandLine } from '../../../src/cli/program.ts'
-import { restoringName } from '../../../src/data-directory/backup-manifest.ts'
 import { acquireDirectoryLock } from '../../../src/data-directory/directory-lock.ts'
 import { directoryFormatVersion, NodeRecord } from '../../../src/data-directory/node-record.ts'
 import { HostCatalog } from '../../../src/os/catalog.ts'
@@ -93,11 +92,6 @@ test('doctor reports a data directory that is a file, has foreign content or is 
     verdictOf(await examine({ ...settings, dataDir: logless }, undefined), 'format').detail,
     /data\.mdb": it is missing; restore a backup/,
   )
-  // After an interrupted restore, doctor reports the same error as `start`.
-  writeFileSync(join(logless, restoringName), '')
-  const { state, detail } = verdictOf(await examine({ ...settings, dataDir: logless }, undefined), 'content')
-  assert.equal(state, 'bad')
-  assert.match(detail, /did not finish; run the restore again/)
 })
 
 test('doctor reports an unsupported format and a damaged catalog', async () => {

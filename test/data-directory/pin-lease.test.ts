@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { mock, test } from 'node:test'
 import { Limits } from '../../src/config.ts'
-import { BackupLease } from '../../src/data-directory/backup-lease.ts'
 import type { LogRow } from '../../src/data-directory/node-record.ts'
+import { PinLease } from '../../src/data-directory/pin-lease.ts'
 
 function fixture(): {
-  lease: BackupLease
+  lease: PinLease
   node: { problem: string | undefined; crashes: number; fails: boolean; response: Promise<void>; logBytes: number }
   released: string[]
 } {
@@ -13,7 +13,8 @@ function fixture(): {
   const up = { crashes: 0, fails: false, response: Promise.resolve(), logBytes: 0 }
   const node = { problem: undefined as string | undefined, ...up }
   const log: LogRow = { generation: 1, shards: 1, segmentBytes: 1, secret: { low: 1, high: 2 }, retired: [] }
-  const lease = new BackupLease(
+  const identity = { format: 1, nodeId: 'n', clusterId: 'c', clusterKey: '' }
+  const lease = new PinLease(
     {
       get problem() {
         return node.problem
@@ -25,10 +26,10 @@ function fixture(): {
         await node.response
         if (node.fails) throw new Error('a shard is gone')
         const segments = [{ segment: 1, bytes: node.logBytes, head: undefined }]
-        return [{ segments, rows: [], stats: [], flushedThrough: 0 }]
+        return [{ segments, syncedEnd: { sequence: 1, bytes: node.logBytes }, rows: [], stats: [], flushedThrough: 0 }]
       },
       releaseShards: (what) => released.push(what),
-      describe: () => ({ nodeId: 'n', log, isMember: false, rows: [] }),
+      describe: () => ({ identity, log, isMember: false, rows: [] }),
       damage: () => [],
     },
     1000,
@@ -37,7 +38,7 @@ function fixture(): {
   return { lease, node, released }
 }
 
-test('BackupLease: a log that is pinned for too long is released, and the backup fails', async () => {
+test('PinLease: a log that is pinned for too long is released, and the checkpoint fails', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     const { lease, released } = fixture()
@@ -66,11 +67,11 @@ test('BackupLease: a log that is pinned for too long is released, and the backup
   }
 })
 
-test('BackupLease: the time limit grows with the size of the logs', async () => {
+test('PinLease: the time limit grows with the size of the logs', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     const { lease, node, released } = fixture()
-    node.logBytes = 10 * Limits.backupLogBytesPerSecond
+    node.logBytes = 10 * Limits.checkpointLogBytesPerSecond
     const pin = await lease.pin()
     mock.timers.tick(9_999)
     pin.check()
@@ -82,7 +83,7 @@ test('BackupLease: the time limit grows with the size of the logs', async () => 
   }
 })
 
-test('BackupLease: a pin that takes too long to start is released on all shards', async () => {
+test('PinLease: a pin that takes too long to start is released on all shards', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     const { lease, node, released } = fixture()
@@ -102,7 +103,7 @@ test('BackupLease: a pin that takes too long to start is released on all shards'
   }
 })
 
-test('BackupLease: a shard crash breaks a pin, and a node that is not ready refuses one', async () => {
+test('PinLease: a shard crash breaks a pin, and a node that is not ready refuses one', async () => {
   const { lease, node, released } = fixture()
   const pin = await lease.pin()
   node.crashes++
@@ -121,7 +122,7 @@ test('BackupLease: a shard crash breaks a pin, and a node that is not ready refu
   next.release('all')
 })
 
-test('BackupLease: tables are released if the backup goes silent or the disk is full', async () => {
+test('PinLease: tables are released if the checkpoint goes silent or the disk is full', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     const { lease, released } = fixture()
@@ -131,7 +132,7 @@ test('BackupLease: tables are released if the backup goes silent or the disk is 
     assert.deepEqual(released, ['log'])
     mock.timers.tick(1)
     assert.deepEqual(released, ['log', 'all'])
-    assert.throws(() => silent.check(), { code: 'OVERLOADED', message: /the backup process was silent for 5 s/ })
+    assert.throws(() => silent.check(), { code: 'OVERLOADED', message: /the reading process was silent for 5 s/ })
     const next = await lease.pin()
     next.release('log')
     lease.diskIsFull()

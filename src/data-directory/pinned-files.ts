@@ -1,6 +1,7 @@
 /**
- * Opens the source of a backup. A running node is asked over its control socket to pin its files.
- * If no node is running, this process takes the directory lock instead.
+ * Keeps the files of a data directory unchanged while a checkpoint or a check reads them. A running
+ * node is asked over its control socket to pin its files. If no node is running, this process takes
+ * the directory lock instead.
  */
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,53 +11,30 @@ import { HostDisk } from '../os/disk.ts'
 import { checkPinned, realPathOf } from '../os/pinned-directory.ts'
 import type { PinnedSegment, PinnedShard } from '../storage/file-pin.ts'
 import { segmentFileName } from '../storage/log/commit-log.ts'
-import type { LogPosition } from '../storage/log/log-group.ts'
 import { listSegments } from '../storage/log/log-recovery.ts'
 import { loadTables, notedDamage } from '../storage/tables/table-catalog.ts'
-import { type BackupProgress, type BackupSource, type BackupSummary, writeBackup } from './backup.ts'
-import { refuseBackups } from './backup-manifest.ts'
-import { ControlClient } from './control-socket.ts'
+import type { TableStats } from '../storage/tables/table-manifest.ts'
+import { ControlClient, type PinnedNode } from './control-socket.ts'
 import { missingLogParts, refuseLostCatalog } from './data-directory.ts'
 import { checkAccess } from './directory-access.ts'
 import { acquireDirectoryLock, holderOf } from './directory-lock.ts'
-import { missingLog } from './log-files.ts'
-import { isOwnRow, NodeRecord } from './node-record.ts'
+import { isCopiedRow, NodeRecord } from './node-record.ts'
 import { logDirectoryOf, partitionsOf } from './reshard.ts'
 
-export type CreateBackupOptions = {
-  readonly dataDirectory: string
-  /** Directory for backups. Created if it does not exist. */
+export type PinnedFiles = PinnedNode & {
+  /** The data directory. */
   readonly directory: string
-  /** Number of backups to keep, including the new one. */
-  readonly keep: number
-  readonly onProgress: (progress: BackupProgress) => void
-  readonly signal?: AbortSignal | undefined
+  /** Lets the node reuse its log files. Rejects if the files are no longer pinned. */
+  releaseLogs(): Promise<void>
+  /** Rejects if the files are no longer pinned. */
+  check(): Promise<void>
 }
 
-/**
- * Adds a backup of a data directory, whether or not a node runs on it. Rejects with NOT_READY or
- * OVERLOADED if the node cannot pin its files, with TABLE_CORRUPT if a table is damaged, and with
- * DISK_FULL or DISK_FAILED. Earlier backups are unchanged after an error.
- */
-export async function createBackup(options: CreateBackupOptions): Promise<BackupSummary> {
-  const { dataDirectory, keep, onProgress, signal } = options
-  const directory = realPathOf(options.directory)
-  const pinned = await openSource(dataDirectory)
-  try {
-    if (pinned.missingLogs.length > 0) throw missingLog(dataDirectory, pinned.missingLogs)
-    return await writeBackup(pinned.source, directory, { keep, onProgress, signal })
-  } finally {
-    await pinned.close()
-  }
-}
+/** How much of a data directory has been copied or checked. */
+export type FileProgress = { readonly bytes: number; readonly bytesTotal: number; readonly files: number }
 
-export type OpenSource = {
-  readonly source: BackupSource
-  /**
-   * Positions up to which the logs were synced at the last clean stop. Undefined if a node is
-   * running.
-   */
-  readonly cleanEnds: readonly LogPosition[] | undefined
+export type DirectoryPin = {
+  readonly source: PinnedFiles
   /** Missing files and directories of the log. A running node refuses to pin such a log. */
   readonly missingLogs: readonly string[]
   /** Known damage, one line each. Empty if a node is running. */
@@ -66,19 +44,26 @@ export type OpenSource = {
   close(): Promise<void>
 }
 
-/** Keeps the files of a data directory unchanged until `close`. Rejects as `createBackup` does. */
-export async function openSource(path: string): Promise<OpenSource> {
+/** Returns each table once. Several shards may use parts of the same table. */
+export function tablesOf(shards: readonly PinnedShard[]): TableStats[] {
+  return [...new Map(shards.flatMap(({ stats }) => stats.map((each) => [each.tableId, each] as const))).values()]
+}
+
+/**
+ * Pins the files until `close`. Rejects with DIRECTORY_UNUSABLE if `path` is no data directory, and
+ * with NOT_READY or OVERLOADED if its node cannot pin them now.
+ */
+export async function pinFiles(path: string): Promise<DirectoryPin> {
   const dataDirectory = realPathOf(path)
   const found = statSync(dataDirectory, { throwIfNoEntry: false })
   if (found === undefined) throw noData(dataDirectory, 'it does not exist')
   if (!found.isDirectory()) throw noData(dataDirectory, 'it is not a directory')
   checkAccess(dataDirectory)
-  refuseBackups(dataDirectory)
   const holder = await holderOf(dataDirectory)
   return holder === undefined ? openOffline(dataDirectory) : openRunning(dataDirectory, holder)
 }
 
-async function openRunning(dataDirectory: string, holder: string): Promise<OpenSource> {
+async function openRunning(dataDirectory: string, holder: string): Promise<DirectoryPin> {
   const client = await ControlClient.connect(dataDirectory)
   if (client === undefined) {
     const message = `Cannot read "${dataDirectory}": process ${holder} uses it and does not respond; try again when it is ready`
@@ -86,7 +71,7 @@ async function openRunning(dataDirectory: string, holder: string): Promise<OpenS
   }
   try {
     const pinned = await client.pin()
-    const source: BackupSource = {
+    const source: PinnedFiles = {
       ...pinned,
       directory: dataDirectory,
       releaseLogs: () => client.releaseLogs(),
@@ -95,7 +80,6 @@ async function openRunning(dataDirectory: string, holder: string): Promise<OpenS
     return {
       source,
       isOffline: false,
-      cleanEnds: undefined,
       missingLogs: [],
       noted: [],
       close: async () => client.close(),
@@ -106,7 +90,7 @@ async function openRunning(dataDirectory: string, holder: string): Promise<OpenS
   }
 }
 
-async function openOffline(dataDirectory: string): Promise<OpenSource> {
+async function openOffline(dataDirectory: string): Promise<DirectoryPin> {
   const disk = new HostDisk(dataDirectory)
   if (!disk.listNow('').includes('catalog')) {
     refuseLostCatalog(disk, dataDirectory, true)
@@ -117,21 +101,23 @@ async function openOffline(dataDirectory: string): Promise<OpenSource> {
   try {
     catalog = await HostCatalog.open(join(dataDirectory, 'catalog'))
     const record = NodeRecord.open(catalog, dataDirectory)
-    const { identity, log, isMember } = record
+    const { identity, log } = record
     if (identity === undefined || log === undefined) {
       throw noData(dataDirectory, 'no server has finished its first start in it')
     }
     const shards = Array.from({ length: log.shards }, (_, shard) => {
       const { rows, stats, flushedThrough } = loadTables(catalog!, shard, partitionsOf(shard, log.shards))
       const segments = offlineSegments(disk, logDirectoryOf(log.generation, shard))
-      return { segments, rows: rows.rows, stats: [...stats.values()], flushedThrough } satisfies PinnedShard
+      // After a crash, only the log itself tells how far it was synced.
+      const syncedEnd = record.cleanEnds(log.generation)?.[shard] ?? { sequence: 0, bytes: 0 }
+      return { segments, syncedEnd, rows: rows.rows, stats: [...stats.values()], flushedThrough } satisfies PinnedShard
     })
-    const source: BackupSource = {
+    const source: PinnedFiles = {
       directory: dataDirectory,
-      nodeId: identity.nodeId,
+      identity,
       log,
-      isMember,
-      rows: catalog.scan('').filter(([key]) => isOwnRow(key)),
+      isMember: record.isMember || record.isJoining,
+      rows: catalog.scan('').filter(([key]) => isCopiedRow(key)),
       shards,
       releaseLogs: async () => {},
       check: async () => {
@@ -143,7 +129,6 @@ async function openOffline(dataDirectory: string): Promise<OpenSource> {
     return {
       source,
       isOffline: true,
-      cleanEnds: record.cleanEnds(log.generation),
       missingLogs: missingLogParts(opened, disk, log),
       noted: notedDamage(opened),
       close: async () => {

@@ -1,12 +1,12 @@
 /**
- * Pins a node's files for a backup. There is one pin at a time, and it covers all shards. A
- * crashed shard forgets its pin, so a crash breaks it. The node also aborts a pin in these cases:
+ * Pins a node's files for a checkpoint or a check. There is one pin at a time, and it covers all
+ * shards. A crashed shard forgets its pin, so a crash breaks it. The node also aborts a pin if:
  *
  * - The logs are pinned too long. Their memory cannot be reused meanwhile.
  * - The copying process has been silent for too long.
  * - The disk is full, and the pin may prevent obsolete files from being removed.
  *
- * All files are then released, and another backup may begin. The copying process regularly checks
+ * All files are then released, and another pin may begin. The copying process regularly checks
  * that the pin is still valid, and again before it relies on its copies.
  */
 import { SunwiseError } from '../base/errors.ts'
@@ -26,13 +26,13 @@ export type PinnableNode = {
    */
   pinShards(): Promise<readonly PinnedShard[]>
   releaseShards(what: 'log' | 'all'): void
-  /** Returns what a backup contains about the node itself. */
+  /** Returns what a checkpoint contains about the node itself. */
   describe(): Omit<PinnedNode, 'shards'>
   /** Returns known damage, one line each. */
   damage(): readonly string[]
 }
 
-export class BackupLease implements Pick<ControlNode, 'pin' | 'damage'> {
+export class PinLease implements Pick<ControlNode, 'pin' | 'damage'> {
   readonly #node: PinnableNode
   readonly #logPinMs: number
   readonly #silenceMs: number
@@ -40,8 +40,8 @@ export class BackupLease implements Pick<ControlNode, 'pin' | 'damage'> {
 
   constructor(
     node: PinnableNode,
-    logPinMs: number = Limits.backupLogPinMs,
-    silenceMs: number = Limits.backupSilenceMs,
+    logPinMs: number = Limits.checkpointLogPinMs,
+    silenceMs: number = Limits.pinSilenceMs,
   ) {
     this.#node = node
     this.#logPinMs = logPinMs
@@ -50,11 +50,11 @@ export class BackupLease implements Pick<ControlNode, 'pin' | 'damage'> {
 
   /**
    * Called when the disk has become full. Compactions free space only if the tables that they
-   * replace can be removed. A backup that begins later is allowed.
+   * replace can be removed. A pin that begins later is allowed.
    */
   diskIsFull(): void {
     this.#present?.cut(
-      'the disk of the node is full, and the backup prevented the removal of old files; free some space',
+      'the disk of the node is full, and reading them prevented the removal of old files; free some space',
     )
   }
 
@@ -67,10 +67,10 @@ export class BackupLease implements Pick<ControlNode, 'pin' | 'damage'> {
     if (this.#present !== undefined) {
       throw new SunwiseError(
         'OVERLOADED',
-        'Cannot start a backup: another backup or verify is running on this directory; wait until it finishes',
+        'Cannot read the files: another checkpoint or verify is running on this directory; wait until it finishes',
       )
     }
-    if (node.problem !== undefined) throw new SunwiseError('NOT_READY', `Cannot start a backup: ${node.problem}`)
+    if (node.problem !== undefined) throw new SunwiseError('NOT_READY', `Cannot read the files: ${node.problem}`)
     let cutFor: string | undefined
     const own = {
       cut: (why: string): void => {
@@ -89,21 +89,18 @@ export class BackupLease implements Pick<ControlNode, 'pin' | 'damage'> {
     }
     const cutAfter = (ms: number, why: string): NodeJS.Timeout => setTimeout(() => own.cut(why), ms).unref()
     const cutLogsAfter = (ms: number): NodeJS.Timeout =>
-      cutAfter(
-        ms,
-        `the logs were not copied within ${ms / 1000} s, and their memory is needed; back up to a faster disk`,
-      )
+      cutAfter(ms, `the logs were not copied within ${ms / 1000} s, and their memory is needed; copy to a faster disk`)
     let timer = cutLogsAfter(this.#logPinMs)
     let isLogPinned = true
     const awaitSign = (): void => {
       isLogPinned = false
       clearTimeout(timer)
-      timer = cutAfter(this.#silenceMs, `the backup process was silent for ${this.#silenceMs / 1000} s; try again`)
+      timer = cutAfter(this.#silenceMs, `the reading process was silent for ${this.#silenceMs / 1000} s; try again`)
     }
     const check = (): void => {
-      if (cutFor !== undefined) throw new SunwiseError('OVERLOADED', `Cannot back up: ${cutFor}`)
+      if (cutFor !== undefined) throw new SunwiseError('OVERLOADED', `Cannot read the files: ${cutFor}`)
       if (node.crashes !== crashesBefore) {
-        throw new SunwiseError('SHARD_UNAVAILABLE', 'Cannot back up: a shard crashed during the backup; try again')
+        throw new SunwiseError('SHARD_UNAVAILABLE', 'Cannot read the files: a shard crashed meanwhile; try again')
       }
       if (!isLogPinned && this.#present === own) awaitSign()
     }
@@ -114,7 +111,7 @@ export class BackupLease implements Pick<ControlNode, 'pin' | 'damage'> {
       const shards = await node.pinShards()
       check()
       const logBytes = shards.reduce((sum, { segments }) => sum + bytesOf(segments), 0)
-      const copyMs = Math.ceil(logBytes / Limits.backupLogBytesPerSecond) * 1000
+      const copyMs = Math.ceil(logBytes / Limits.checkpointLogBytesPerSecond) * 1000
       if (copyMs > this.#logPinMs) {
         clearTimeout(timer)
         timer = cutLogsAfter(copyMs)

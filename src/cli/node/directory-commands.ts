@@ -1,0 +1,100 @@
+/**
+ * `checkpoint` and `verify`, which read the files of a data directory. The engine is loaded only
+ * when one of them runs, because client commands do not need it.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import type { FileProgress } from '../../data-directory/pinned-files.ts'
+import type { CommandContext } from '../command-context.ts'
+import type { ExitCode } from '../failure.ts'
+import { ProgressBar, type ProgressState } from '../progress.ts'
+import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { note, print } from '../terminal.ts'
+import { devNodeDirectories } from './dev-ports.ts'
+
+/** Shows progress while `work` runs. Returns its result and its duration. */
+async function followed<Result>(
+  { terminal }: CommandContext,
+  label: string,
+  work: (onProgress: (progress: FileProgress) => void) => Promise<Result>,
+): Promise<{ readonly result: Result; readonly elapsedMs: number }> {
+  const started = performance.now()
+  let present: FileProgress | undefined
+  const state = (): ProgressState => ({
+    label,
+    count: present?.files ?? 0,
+    unit: 'files',
+    bytes: present?.bytes ?? 0,
+    bytesTotal: present?.bytesTotal,
+    failures: 0,
+    elapsedMs: performance.now() - started,
+  })
+  const progress = new ProgressBar(terminal, state)
+  try {
+    const result = await work((next) => {
+      present = next
+    })
+    return { result, elapsedMs: performance.now() - started }
+  } finally {
+    progress.stop()
+  }
+}
+
+function directoryOf({ settings }: CommandContext): string {
+  const { dataDir } = settings
+  const [first, ...others] = dataDir === undefined ? [] : devNodeDirectories(dataDir)
+  if (first !== undefined) {
+    const nodes = [first, ...others].join(', ')
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      `"${dataDir}" has the data of several nodes: name one of ${nodes} with --data-dir`,
+    )
+  }
+  if (dataDir !== undefined) return dataDir
+  throw new SunwiseError('BAD_CONFIG', 'Name the data directory with --data-dir')
+}
+
+/** Copies --data-dir to `directory`. SIGINT aborts the copy, and a second one ends the process. */
+export async function checkpointCommand(context: CommandContext, directory: string): Promise<void> {
+  const { terminal, output } = context
+  const dataDirectory = directoryOf(context)
+  const { createCheckpoint } = await import('../../data-directory/checkpoint.ts')
+  const aborting = new AbortController()
+  const release = terminal.onSignal(() => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort()))
+  const { result, elapsedMs } = await followed(context, 'checkpoint', (onProgress) =>
+    createCheckpoint(dataDirectory, directory, { onProgress, signal: aborting.signal }),
+  ).finally(release)
+  if (output === 'json') {
+    await print(terminal.stdout, `${JSON.stringify({ ...result, elapsedMs: Math.round(elapsedMs) })}\n`)
+    return
+  }
+  const size = `${formatCount(result.files)} files, ${formatBytes(result.bytes)}`
+  note(terminal, `checkpoint "${directory}": ${size} in ${formatDuration(elapsedMs)}`)
+}
+
+/** Checks all tables and logs of the data directory. Returns 1 if something is damaged. */
+export async function verifyCommand(context: CommandContext): Promise<ExitCode> {
+  const { terminal, output } = context
+  const dataDirectory = directoryOf(context)
+  const { checkDirectory } = await import('../../data-directory/directory-check.ts')
+  const aborting = new AbortController()
+  const release = terminal.onSignal(() => aborting.abort())
+  const { result, elapsedMs } = await followed(context, 'verify', (onProgress) =>
+    checkDirectory(dataDirectory, onProgress, aborting.signal),
+  ).finally(release)
+  const { tables, records, bytes, logs, findings } = result
+  const isWell = findings.length === 0
+  if (output === 'json') {
+    const logRecords = logs?.reduce((sum, log) => sum + log.records, 0)
+    await print(terminal.stdout, `${JSON.stringify({ ok: isWell, tables, records, bytes, logRecords, findings })}\n`)
+    return isWell ? 0 : 1
+  }
+  for (const finding of findings) await print(terminal.stdout, `${finding}\n`)
+  const inTables = `${formatCount(tables)} tables with ${formatCount(records)} records, ${formatBytes(bytes)}`
+  const inLogs =
+    logs === undefined
+      ? 'its logs are in use'
+      : `${formatCount(logs.reduce((sum, log) => sum + log.records, 0))} records in ${formatCount(logs.length)} logs`
+  const verdict = isWell ? 'no damage' : 'damage found'
+  note(terminal, `${verdict}; checked ${inTables}; ${inLogs}; read in ${formatDuration(elapsedMs)}`)
+  return isWell ? 0 : 1
+}
