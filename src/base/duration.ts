@@ -26,7 +26,8 @@ export function parseDurationMs(text: string): number | undefined {
  * only ends the request early. So a bare number is allowed here, unlike in a time to live.
  */
 export function parseTimeoutMs(text: string): number | undefined {
-  return parseDurationMs(/^\d+$/.test(text) ? `${text}ms` : text)
+  // The client sends whole milliseconds with every request, so this form avoids the general parser.
+  return /^\d{1,15}(?:ms)?$/.test(text) ? Number.parseInt(text, 10) : parseDurationMs(text)
 }
 
 /** Formats whole milliseconds in the largest unit that needs no fraction: 5400000 is `90m`. */

@@ -239,7 +239,8 @@ export function parseQuery(target: string, questionMark: number, allowed: readon
       )
     }
     const { option, parse } = queryParameters.get(known)!
-    if (query[option] !== noQuery[option])
+    // The first parameter cannot be a duplicate, and many requests have only one.
+    if (start > questionMark + 1 && query[option] !== noQuery[option])
       throw new SunwiseError('BAD_REQUEST', `The query parameter ${quote(name)} is given twice`)
     query[option] = parse(known, nameEnd === end ? '' : target.slice(nameEnd + 1, end))
     start = end + 1
