@@ -38,7 +38,7 @@ import { decodeMutation, MutationAt } from '../versions/mutation-codec.ts'
 import { decodeSet } from '../versions/set-codec.ts'
 import { noId, type Stamp } from '../versions/stamp.ts'
 import { decodeNoteHead } from '../versions/strong/note.ts'
-import { contentOf, needsMoreSpace } from '../versions/strong/step.ts'
+import { contentOf } from '../versions/strong/step.ts'
 import {
   type ActorIndex,
   agreesWith,
@@ -66,6 +66,7 @@ import {
   ShardResponses,
 } from './shard-responses.ts'
 import { publishStatistics } from './shard-statistics.ts'
+import { needsMoreSpace } from './strong/growth.ts'
 import { HeldSteps } from './strong/held-steps.ts'
 import { type RunProgram, Steps } from './strong/steps.ts'
 import { WaitingCommands } from './waiting-commands.ts'
@@ -732,7 +733,8 @@ export class Shard {
     const isNeeded =
       next.note !== undefined &&
       theirs === undefined &&
-      (decodeNoteHead(next.note).isInTransaction || !needsMoreSpace(local, contentOf(next)))
+      (decodeNoteHead(next.note).isInTransaction ||
+        !needsMoreSpace(u8.subarray(keyStart, keyStart + keyBytes), local, contentOf(next)))
     const purpose = bytes <= oldBytes || (isNeeded && old !== 0) ? 'delete' : 'grow'
     const address = this.store.allocate(bytes, isNeeded ? 0 : bytes - oldBytes, purpose)
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)

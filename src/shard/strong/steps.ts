@@ -20,14 +20,7 @@ import { type Content, versionOf } from '../../versions/mutation.ts'
 import { decodeSet, encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../../versions/stamp.ts'
 import { decodeNote, emptyNote, encodeNote } from '../../versions/strong/note.ts'
-import {
-  contentOf,
-  needsMoreSpace,
-  type ProgramOutput,
-  runStep,
-  type StepInput,
-  type StepOutput,
-} from '../../versions/strong/step.ts'
+import { contentOf, type ProgramOutput, runStep, type StepInput, type StepOutput } from '../../versions/strong/step.ts'
 import {
   decodeIntent,
   decodeRequest,
@@ -39,6 +32,7 @@ import {
 import { covers, joinVectors, noKeptIds, sync, syncWithDotSet, type VersionSet } from '../../versions/version-set.ts'
 import { CommandAt, CommandWord, writeCommandBytes } from '../command.ts'
 import { noOrdinal, type ShardClock, type ShardResponses } from '../shard-responses.ts'
+import { needsMoreSpace } from './growth.ts'
 import { intentKeyOf, isReservedKey } from './reserved-keys.ts'
 import { decodeStepCommand, encodeStepResult, type StepCommand, StepKind } from './step-command.ts'
 import { UndoLogs } from './undo-logs.ts'
@@ -257,7 +251,7 @@ export class Steps {
     }
     // A full store must go on with reads and deletes, although they write notes.
     const grows =
-      step.kind === StepKind.run && writes.some(({ content }, at) => needsMoreSpace(loaded[at]!.set, content))
+      step.kind === StepKind.run && writes.some(({ key, content }, at) => needsMoreSpace(key, loaded[at]!.set, content))
     const growthBytes = bytes - loaded.reduce((sum, each) => sum + each.bytes, 0)
     const isNew = loaded.some((each) => each.bytes === 0)
     let address = store.allocate(bytes, grows ? growthBytes : 0, grows || isNew ? 'grow' : 'delete')

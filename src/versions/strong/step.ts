@@ -128,14 +128,6 @@ export function contentOf({ versions }: VersionSet): Content | undefined {
   return versions[0]?.tombstone === false ? versions[0] : undefined
 }
 
-/**
- * Whether a key's next value needs more space. A full disk refuses only such writes, although other
- * writes may grow the key metadata.
- */
-export function needsMoreSpace(set: VersionSet, next: Content | undefined): boolean {
-  return next !== undefined && next.value.length > (contentOf(set)?.value.length ?? -1)
-}
-
 class Step {
   isAtomic = false
   /** Total work of the Redis command sequences in this step. */

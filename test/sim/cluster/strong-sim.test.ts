@@ -258,7 +258,7 @@ test('Strong buckets: reads and deletes go on after a majority with full disks h
 
 test('Strong buckets: with a full majority a Redis MSET tries no other leader, and a DEL goes on', () => {
   const { sim, client, leader, second, third } = simCluster('two full')
-  client.put(leader, '{key}other', 'other')
+  for (const each of ['{key}other', '{key}a', '{key}b']) client.put(leader, each, 'other')
   sim.pass(100)
   for (const node of [second, third]) node.reportFullDisk()
   let forwarded = 0
@@ -286,6 +286,14 @@ test('Strong buckets: with a full majority a Redis MSET tries no other leader, a
   assert.match(run('mset', key, 'x'.repeat(500), '{key}new', 'value'), /has a full disk/)
   assert.equal(forwarded, 0)
   assert.equal(run('del', '{key}other'), 'applied')
+  // The leader is now a full replica. A DEL of several keys must still be able to write its intent.
+  for (const areAllFull of [false, true]) {
+    if (areAllFull) leader.reportFullDisk()
+    const keys = areAllFull ? ['{key}a', '{key}b'] : [key, '{key}new']
+    assert.equal(run('del', ...keys), 'applied')
+    for (const each of keys) assert.deepEqual(client.values(third, each), [])
+  }
+  assert.match(run('mset', key, 'value', '{key}new', 'value'), /full/)
 })
 
 test('Strong buckets: a batch that its client repeated elsewhere does not go on after a long pause', () => {
