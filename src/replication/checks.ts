@@ -7,8 +7,8 @@ import { plainETag } from '../base/etag.ts'
 import { slotOfKey, slotOfTag, tagOrKeyOf } from '../cluster/slots.ts'
 import { Limits, transactionBytesMax } from '../config.ts'
 import { isReservedKey } from '../shard/strong/reserved-keys.ts'
+import type { Ballot } from '../versions/ballot.ts'
 import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
-import type { Stamp } from '../versions/stamp.ts'
 import { etagOfText } from '../versions/strong/note.ts'
 import { acksNeeded, checkLevel } from './quorum.ts'
 import type {
@@ -282,7 +282,7 @@ function checkIfMatch(ifMatch: readonly ETag[] | '*' | undefined): SunwiseError 
 }
 
 /** Parses a checked If-Match list. Drops ETags of another format, since they match nothing. */
-export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Stamp[] | '*' | undefined {
+export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Ballot[] | '*' | undefined {
   if (ifMatch === undefined || ifMatch === '*') return ifMatch
   return ifMatch.flatMap((etag) => etagOfText(plainETag(etag)) ?? [])
 }

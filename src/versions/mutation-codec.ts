@@ -14,13 +14,14 @@
  *      32 its dot        one such entry
  *      64 ifNoneMatch    -
  *     128 ifMatch any    -
- *     256 ifMatch        u8 count, count x ETag as a stamp (strong/note.ts)
+ *     256 ifMatch        u8 count, count x ETag (ballot.ts)
  *
  * The decoder never throws, because a peer's bytes are not trusted.
  */
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter, copyBytes, putU16, putU32, putU64 } from '../base/bytes.ts'
+import { ballotBytes, readBallot, writeBallot } from './ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
 import { type Condition, type Mutation, type MutationKind, MutationKinds } from './mutation.ts'
@@ -68,7 +69,7 @@ export function mutationBytes({ operand, contentType, stamp, context, condition 
   if (context !== undefined) bytes += 2 + entryBytes * context.vector.length
   if (context?.cutoff !== undefined) bytes += stampBytes
   if (context?.dot !== undefined) bytes += entryBytes
-  return typeof condition?.ifMatch === 'object' ? bytes + 1 + stampBytes * condition.ifMatch.length : bytes
+  return typeof condition?.ifMatch === 'object' ? bytes + 1 + ballotBytes * condition.ifMatch.length : bytes
 }
 
 /** Writes `mutationBytes` bytes to `into` at `at`. Without flags it allocates nothing. */
@@ -126,7 +127,7 @@ function optionalPartsOf({ stamp, context, condition }: Mutation): Uint8Array {
   }
   if (typeof condition?.ifMatch === 'object') {
     writer.u8(condition.ifMatch.length)
-    for (const etag of condition.ifMatch) writeStamp(writer, etag)
+    for (const etag of condition.ifMatch) writeBallot(writer, etag)
   }
   return writer.written
 }
@@ -192,7 +193,7 @@ function readCondition(reader: ByteReader, flags: number): Condition {
   const ifNoneMatch = (flags & Flag.ifNoneMatch) !== 0
   if ((flags & Flag.ifMatch) === 0) return { ifMatch: flags & Flag.ifMatchAny ? '*' : undefined, ifNoneMatch }
   return {
-    ifMatch: Array.from({ length: reader.u8() }, () => readStamp(reader)),
+    ifMatch: Array.from({ length: reader.u8() }, () => readBallot(reader)),
     ifNoneMatch,
   }
 }

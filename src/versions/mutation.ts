@@ -14,6 +14,7 @@
  *   no       no       all that the replica holds. Only for a sole replica
  */
 import type { ErrorCode } from '../base/errors.ts'
+import type { Ballot } from './ballot.ts'
 import { ContentTypes, DefaultType } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
 import { incremented } from './counter.ts'
@@ -54,7 +55,7 @@ export type Mutation = {
 
 export type Condition = {
   /** The key must have a live value. With a list, its ETag must be in the list, too. */
-  readonly ifMatch: readonly Stamp[] | '*' | undefined
+  readonly ifMatch: readonly Ballot[] | '*' | undefined
   /** The key must have no live value. */
   readonly ifNoneMatch: boolean
 }

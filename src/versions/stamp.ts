@@ -10,7 +10,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.ts'
 
 export type Stamp = {
-  /** Microseconds since 1970. */
+  /** Microseconds since 1970. Read the stamp of a strong record through ballot.ts instead. */
   readonly timeUs: number
   /** Identifies the write: a random number below 2^53. */
   readonly id: number

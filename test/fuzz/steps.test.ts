@@ -1,5 +1,6 @@
 /** Fuzzes what peers send about strong buckets. A step must run on all that the decoders accept. */
 import assert from 'node:assert/strict'
+import { stampOfBallot } from '../../src/versions/ballot.ts'
 import { decodeNote, emptyNote, encodeNote, type Note } from '../../src/versions/strong/note.ts'
 import { refusal } from '../../src/versions/strong/responses.ts'
 import { runStep } from '../../src/versions/strong/step.ts'
@@ -17,7 +18,7 @@ import { setOf, versionOf } from '../versions/sets.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'
 import { fuzz } from './fuzzing.ts'
 
-const etag = { timeUs: 1, id: 1 }
+const etag = { term: 1, sequence: 1 }
 const content = { expiresAtMs: nowMs + 1, contentType: 'a/b', value: Uint8Array.of(1) }
 const response = encodeResponse([{ existed: true, etag, modifiedAtMs: nowMs, expiresAtMs: 1, shown: content }]).slice()
 const note: Note = {
@@ -35,7 +36,11 @@ const requests: readonly StepRequest[] = [
 ]
 
 function run(request: StepRequest, held: Uint8Array): void {
-  const set = { ...setOf([versionOf(0, 1)], [{ actor: 0, counter: 1 }]), cutoff: etag, note: held }
+  const set = {
+    ...setOf([versionOf(0, 1)], [{ actor: 0, counter: 1 }]),
+    cutoff: stampOfBallot(etag.term, etag.sequence),
+    note: held,
+  }
   const input = { term: 1, nextETag: () => etag, nowMs, closedMs: 0, bytesMax: 1 << 20, setOf: () => set }
   const { responses, writes } = runStep(input, [request])
   assert.equal(responses.length, 1)

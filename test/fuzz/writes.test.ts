@@ -27,7 +27,7 @@ const mutations = [
   mutationOf({ stamp, isBlind: true, contentType: 'text/plain' }),
   mutationOf({ kind: 'delete', operand: new Uint8Array(0), stamp, isBlind: true, context }),
   mutationOf({ stamp, isIdKept: true, context: { ...context, dot: { low: 3, high: 0, counter: 1 } } }),
-  mutationOf({ stamp, condition: { ifMatch: [stamp], ifNoneMatch: false } }),
+  mutationOf({ stamp, condition: { ifMatch: [{ term: 1, sequence: 7 }], ifNoneMatch: false } }),
   mutationOf({ stamp, condition: { ifMatch: undefined, ifNoneMatch: true } }),
 ].map((mutation) => encodeMutation(mutation).slice())
 

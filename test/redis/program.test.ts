@@ -7,6 +7,7 @@ import { encodeSet } from '../../src/redis/collection-json.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
 import { encodeProgram, runProgram } from '../../src/redis/program.ts'
 import { setContentType } from '../../src/redis/values.ts'
+import { stampOfBallot } from '../../src/versions/ballot.ts'
 import { bareMutation, versionOf } from '../../src/versions/mutation.ts'
 import { encodeNote } from '../../src/versions/strong/note.ts'
 import { runStep, type StepOutput } from '../../src/versions/strong/step.ts'
@@ -32,7 +33,7 @@ function requestOf(keys: string, ...lines: string[]): StepRequest {
 
 function step(request: StepRequest, set: VersionSet = emptyVersionSet): StepOutput & { readonly said: string } {
   let id = 0
-  const nextETag = () => ({ timeUs: 1, id: ++id })
+  const nextETag = () => ({ term: 1, sequence: ++id })
   const input = { term: 1, nowMs, bytesMax: 1 << 20, closedMs: 0, nextETag, setOf: () => set, program: runProgram }
   const output = runStep(input, [request])
   const response = decodeResponse(output.responses[0]!)!
@@ -79,10 +80,7 @@ test('Program: cannot use a key that its request lacks', () => {
 test('Program: a repeat gets the first output, and counts once', () => {
   const request = { ...requestOf('a', 'incr a'), writer: writerOf() }
   const { content, note } = step(request).writes[0]!
-  const [dot, cutoff] = [
-    { actor: 0, counter: 1 },
-    { timeUs: 1, id: 9 },
-  ]
+  const [dot, cutoff] = [{ actor: 0, counter: 1 }, stampOfBallot(1, 9)]
   const set = {
     versions: [versionOf(content, dot, cutoff, true)],
     vector: [dot],
@@ -100,9 +98,16 @@ test('Program: after much work, a step leaves the other requests to the next', (
     contentType: setContentType,
     expiresAtMs: 0,
   }
-  const cutoff = { timeUs: 1, id: 1 }
+  const cutoff = stampOfBallot(1, 1)
   const set = { ...emptyVersionSet, versions: [versionOf(content, { actor: 0, counter: 1 }, cutoff, true)], cutoff }
-  const input = { term: 1, nowMs, bytesMax: 1 << 30, closedMs: 0, nextETag: () => cutoff, setOf: () => set }
+  const input = {
+    term: 1,
+    nowMs,
+    bytesMax: 1 << 30,
+    closedMs: 0,
+    nextETag: () => ({ term: 1, sequence: 1 }),
+    setOf: () => set,
+  }
   const requests = Array(5).fill(requestOf('a', 'scard a'))
   assert.equal(runStep({ ...input, program: runProgram }, requests).responses.length, 2)
 })

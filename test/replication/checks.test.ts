@@ -70,6 +70,6 @@ test('checkTransaction() limits the number of operations and the size of their v
 
 test('parseETags() takes quoted and plain ETags of strong keys, and drops all others', () => {
   const text = `${'0'.repeat(15)}1${'0'.repeat(15)}2`
-  const etag = { timeUs: 1, id: 2 }
+  const etag = { term: 1, sequence: 2 }
   assert.deepEqual(parseETags([text, '0123456789abcdef', `"${text}"`, 'nonsense']), [etag, etag])
 })

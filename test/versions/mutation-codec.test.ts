@@ -45,7 +45,7 @@ const golden: readonly (readonly [mutation: Mutation, hex: string])[] = [
   [
     mutationOf({
       context: { vector: [], cutoff: undefined, dot: undefined },
-      condition: { ifMatch: [{ timeUs: 7, id: 8 }], ifNoneMatch: false },
+      condition: { ifMatch: [{ term: 7, sequence: 8 }], ifNoneMatch: false },
     }),
     '01 00 0801 03000000 0000000000000000 00 010203 0000 01 0700000000000000 0800000000000000',
   ],

@@ -24,13 +24,13 @@ import type {
   voterStateShape,
 } from './paxos-shapes.ts'
 
-export type Ballot = Infer<typeof ballotShape>
+export type PaxosBallot = Infer<typeof ballotShape>
 export type Accepted<Value> = Infer<typeof acceptedShape, Value>
 export type VoterState<Value> = Infer<typeof voterStateShape, Value>
 export type PaxosRequest<Value> = Infer<typeof paxosRequestShape, Value>
 export type PaxosResponse<Value> = Infer<typeof paxosResponseShape, Value>
 
-export function compareBallots(a: Ballot, b: Ballot): number {
+export function comparePaxosBallots(a: PaxosBallot, b: PaxosBallot): number {
   return a.counter - b.counter || (a.proposer < b.proposer ? -1 : a.proposer > b.proposer ? 1 : 0)
 }
 
@@ -48,7 +48,7 @@ export function vote<Value>(
 ): { readonly state: VoterState<Value>; readonly response: PaxosResponse<Value> } {
   const { ballot } = request
   const { promised, accepted } = state
-  const order = promised === undefined ? 1 : compareBallots(ballot, promised)
+  const order = promised === undefined ? 1 : comparePaxosBallots(ballot, promised)
   // A repeated ballot gets the same response again.
   if (order < 0) return { state, response: { type: 'refused', ballot, promised: promised! } }
   if (request.type === 'prepare') {
@@ -138,10 +138,10 @@ export class Proposer<Value> {
     if (this.#phase === 'decided') return false
     if (response.type === 'refused') {
       this.#counter = Math.max(this.#counter, response.promised.counter)
-      if (compareBallots(response.ballot, this.#ballot()) === 0) this.#phase = 'idle'
+      if (comparePaxosBallots(response.ballot, this.#ballot()) === 0) this.#phase = 'idle'
       return false
     }
-    if (compareBallots(response.ballot, this.#ballot()) !== 0) return false
+    if (comparePaxosBallots(response.ballot, this.#ballot()) !== 0) return false
     if (response.type === 'promised') {
       if (this.#phase !== 'preparing') return false
       this.#promises.set(voter, response.accepted)
@@ -157,7 +157,7 @@ export class Proposer<Value> {
     return true
   }
 
-  #ballot(): Ballot {
+  #ballot(): PaxosBallot {
     return { counter: this.#begunCounter, proposer: this.#self }
   }
 
@@ -166,7 +166,7 @@ export class Proposer<Value> {
     let highest: Accepted<Value> | undefined
     for (const accepted of this.#promises.values()) {
       if (accepted === undefined) continue
-      if (highest === undefined || compareBallots(accepted.ballot, highest.ballot) > 0) highest = accepted
+      if (highest === undefined || comparePaxosBallots(accepted.ballot, highest.ballot) > 0) highest = accepted
     }
     return highest === undefined ? this.#own : highest.value
   }

@@ -8,7 +8,7 @@
  */
 
 import { assert } from '../../base/assert.ts'
-import { compareBallots, newVoter, type VoterState, vote } from './paxos.ts'
+import { comparePaxosBallots, newVoter, type VoterState, vote } from './paxos.ts'
 import type { TopologyLogRequest, TopologyLogResponse } from './topology-log-messages.ts'
 import { type StoredVote, type TopologyLogStore, voteCodec } from './topology-log-store.ts'
 
@@ -53,7 +53,10 @@ export class TopologyLogVoter {
     if (response.type === 'refused' || state === this.#durable) return respond(response)
     if (this.#saves >= savesMax) return
     const { promised } = this.#state
-    assert(promised === undefined || compareBallots(state.promised!, promised) >= 0, 'A promise must never decrease')
+    assert(
+      promised === undefined || comparePaxosBallots(state.promised!, promised) >= 0,
+      'A promise must never decrease',
+    )
     this.#state = state
     this.#saves++
     this.#store.save({ vote: voteCodec.encode({ epoch: this.#epoch, state }) }, (error) => {

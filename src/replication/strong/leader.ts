@@ -41,6 +41,7 @@ import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
 import { type KeyedSet, StepKind, type StepResult } from '../../shard/strong/step-command.ts'
 import { withoutValues } from '../../storage/record.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
+import { termOfStamp } from '../../versions/ballot.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, type Stamp } from '../../versions/stamp.ts'
 import { Holds, holdKeyOf } from '../../versions/strong/holds.ts'
@@ -400,7 +401,7 @@ export class Leader {
     for (const key of keys.length === 1 ? keys : new Map(keys.map((each) => [keyText(each), each])).values()) {
       const set = localShards.readNow(partition, bucket.id, key, withoutValues)
       const own = set === needsBlock ? undefined : set?.cutoff
-      if (own?.timeUs !== run.term.number) for (const group of groups) reads.push({ key, group, own })
+      if (termOfStamp(own) !== run.term.number) for (const group of groups) reads.push({ key, group, own })
     }
     if (reads.length === 0) return next([])
     this.#callAll<KeyRead, VersionSet>(

@@ -15,6 +15,7 @@ import { slabWordMask, wordsPerSlabBits } from '../../storage/memory/arena.ts'
 import { asViews, encodeRecord, recordBytesOf } from '../../storage/record.ts'
 import type { Store } from '../../storage/store.ts'
 import type { LoadedBlock } from '../../storage/tables/loaded-blocks.ts'
+import { type Ballot, sequenceOfStamp, stampOfBallot, termOfStamp } from '../../versions/ballot.ts'
 import { ContentTypes } from '../../versions/content-types.ts'
 import { type Content, versionOf } from '../../versions/mutation.ts'
 import { decodeSet, encodeSet } from '../../versions/set-codec.ts'
@@ -124,14 +125,16 @@ export class Steps {
     if (obstacle !== undefined) return obstacle
     const first = this.#firstStamp(step)
     if (first instanceof SunwiseError) return first
-    let sequence = first.id
-    const nextETag = (): Stamp => ({ timeUs: first.timeUs, id: sequence++ })
+    const ballotTerm = termOfStamp(first)
+    let sequence = sequenceOfStamp(first)
+    const nextETag = (): Ballot => ({ term: ballotTerm, sequence: sequence++ })
     const bytesMax = Math.min(
       i32[word + CommandWord.versionSetBytesMax]! >>> 0,
       this.#store.recordBytesMax - spareBytes,
     )
     const output = kind === StepKind.run ? this.#run(step, requests, nextETag, bytesMax) : ofIntent(step, installed)
-    return this.#write(thread, i32[word + CommandWord.requestId]! >>> 0, step, output, nextETag())
+    const stamp = stampOfBallot(ballotTerm, sequence)
+    return this.#write(thread, i32[word + CommandWord.requestId]! >>> 0, step, output, stamp)
   }
 
   tick(): void {
@@ -176,16 +179,16 @@ export class Steps {
     let latest: Stamp | undefined
     for (const { set } of keys.values()) latest = laterStamp(latest, set.cutoff)
     if (term > 0) {
-      const first = { timeUs: term, id: firstSequence }
+      const first = stampOfBallot(term, firstSequence)
       return compareStamps(first, latest) > 0 ? first : new SunwiseError('NOT_LEADER', 'A later leader wrote the key')
     }
     // The record may be purged, so the clock and the log keep the ETags growing.
     this.#sequence ??= 1000 * this.#store.times.current.etagsUntilMs
-    const id = Math.max(this.#sequence + 1, 1000 * Math.floor(this.#clock.epochMs()), (latest?.id ?? 0) + 1)
-    return { timeUs: latest?.timeUs ?? 0, id }
+    const sequence = Math.max(this.#sequence + 1, 1000 * Math.floor(this.#clock.epochMs()), sequenceOfStamp(latest) + 1)
+    return stampOfBallot(termOfStamp(latest), sequence)
   }
 
-  #run(step: Step, requests: readonly StepRequest[], nextETag: () => Stamp, bytesMax: number): StepOutput {
+  #run(step: Step, requests: readonly StepRequest[], nextETag: () => Ballot, bytesMax: number): StepOutput {
     const { horizonMs } = this.#store.times.current
     const input = {
       term: step.term === 0 ? undefined : step.term,
@@ -246,8 +249,8 @@ export class Steps {
     if (bytes > store.recordBytesMax)
       return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
     if (term === 0) {
-      this.#sequence = stamp.id
-      store.times.noteETag(stamp.id / 1000)
+      this.#sequence = sequenceOfStamp(stamp)
+      store.times.noteETag(this.#sequence / 1000)
     }
     // A full store must go on with reads and deletes, although they write notes.
     const grows =

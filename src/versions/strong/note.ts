@@ -4,7 +4,7 @@
  * wins every merge, together with its metadata. The version of the set format (../set-codec.ts)
  * covers this layout. Little-endian:
  *
- *     0 u64 keptUntilMs   8 stamp etag   24 u64 modifiedAtMs   32 u64 forgottenMs
+ *     0 u64 keptUntilMs   8 ballot etag  24 u64 modifiedAtMs   32 u64 forgottenMs
  *    40 u8 1: in a transaction
  *    41 writers, each { u64 id, u8 1: keyed, u64 openFrom, u64 timeMs, u16 count,
  *                       count x { u64 sequence, u32 responseBytes, response (step-codec.ts) } }
@@ -16,7 +16,7 @@
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
-import { readStamp, type Stamp, writeStamp } from '../stamp.ts'
+import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
 import { digestText, noteHeadBytes } from '../version-set.ts'
 
 export type NoteHead = {
@@ -24,7 +24,7 @@ export type NoteHead = {
    * The term and the sequence of the last change. A step that only rewrites the record leaves the
    * ETag unchanged.
    */
-  readonly etag: Stamp
+  readonly etag: Ballot
   readonly modifiedAtMs: number
   /** The responses to requests of this time or earlier may be forgotten. */
   readonly forgottenMs: number
@@ -49,7 +49,7 @@ export type WriterResponses = {
 export type Note = NoteHead & { readonly writers: readonly WriterResponses[] }
 
 export const emptyNote: Note = {
-  etag: { timeUs: 0, id: 0 },
+  etag: { term: 0, sequence: 0 },
   modifiedAtMs: 0,
   forgottenMs: 0,
   isInTransaction: false,
@@ -82,7 +82,7 @@ export function writerBytes({ responses }: WriterResponses): number {
 export function encodeNote({ etag, modifiedAtMs, forgottenMs, isInTransaction, writers }: Note): Uint8Array {
   writer.clear(writerBytesKept)
   writer.u64(writers.reduce((latest, each) => Math.max(latest, neededUntilMs(each)), forgottenMs))
-  writeStamp(writer, etag)
+  writeBallot(writer, etag)
   writer.u64(modifiedAtMs)
   writer.u64(forgottenMs)
   writer.u8(isInTransaction ? 1 : 0)
@@ -115,7 +115,7 @@ export function notePurgeTimeMs(bytes: Uint8Array, at = 0): number {
 
 export function decodeNoteHead(note: Uint8Array): NoteHead {
   const reader = new ByteReader(note, 8)
-  const etag = readStamp(reader)
+  const etag = readBallot(reader)
   return { etag, modifiedAtMs: reader.u64(), forgottenMs: reader.u64(), isInTransaction: reader.u8() === 1 }
 }
 
@@ -142,8 +142,8 @@ export function decodeNote(note: Uint8Array): Note {
 export const timeMsMax = 2 ** 50
 
 /** Returns an ETag as 32 lower-case hexadecimal digits, which sort as the ETags do. */
-export function etagText({ timeUs, id }: Stamp): string {
-  return hexOf(timeUs) + hexOf(id)
+export function etagText({ term, sequence }: Ballot): string {
+  return hexOf(term) + hexOf(sequence)
 }
 
 function hexOf(value: number): string {
@@ -151,7 +151,7 @@ function hexOf(value: number): string {
 }
 
 /** Returns the ETag that `etagText` wrote, or undefined for any other text. */
-export function etagOfText(text: string): Stamp | undefined {
+export function etagOfText(text: string): Ballot | undefined {
   if (!/^(00[01][0-9a-f]{13}){2}$/.test(text)) return undefined
-  return { timeUs: Number.parseInt(text.slice(0, 16), 16), id: Number.parseInt(text.slice(16), 16) }
+  return { term: Number.parseInt(text.slice(0, 16), 16), sequence: Number.parseInt(text.slice(16), 16) }
 }

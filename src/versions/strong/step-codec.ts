@@ -7,9 +7,9 @@
  *              | (1) u64 id, u64 sequence, u64 openFrom, u64 timeMs | (2) bytes record key
  *              | operations, each { bytes key, bytes mutation (../mutation-codec.ts) }
  *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
- *                (2) stamp, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
+ *                (2) ballot, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
  *   failure    u8 codeBytes, code | u8 flags: 1 final, 2 ETag | u16 operation | u64 closedMs
- *              | (2) stamp
+ *              | (2) ballot
  *   intent     keys, each { bytes key, bytes note (note.ts), u8 1: live,
  *                (live) u64 expiresAtMs, bytes type, bytes value }
  *
@@ -20,9 +20,9 @@ import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
 import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
 import { decodeMutation, encodeMutation } from '../mutation-codec.ts'
-import { readStamp, type Stamp, writeStamp } from '../stamp.ts'
 import { noteHeadBytes } from '../version-set.ts'
 import type { Hold } from './holds.ts'
 import { decodeNote, encodeNote, type Note, timeMsMax } from './note.ts'
@@ -56,7 +56,7 @@ export type StepRequest = {
 export type OperationResult = {
   readonly existed: boolean
   /** Undefined if the key had no value and has none. */
-  readonly etag: Stamp | undefined
+  readonly etag: Ballot | undefined
   /** Undefined if the key has no value. */
   readonly modifiedAtMs: number | undefined
   readonly expiresAtMs: number
@@ -71,7 +71,7 @@ export type Failure = {
   /** Index of the operation that failed. */
   readonly operation: number
   /** Of that operation's key, if it has a value. */
-  readonly etag: Stamp | undefined
+  readonly etag: Ballot | undefined
   /** If not 0, the key may have forgotten requests of this time or earlier. */
   readonly closedMs: number
 }
@@ -172,14 +172,14 @@ export function encodeResponse(response: StepResponse): Uint8Array {
     writer.u8((isFinal ? 1 : 0) | (etag === undefined ? 0 : 2))
     writer.u16(operation)
     writer.u64(closedMs)
-    if (etag !== undefined) writeStamp(writer, etag)
+    if (etag !== undefined) writeBallot(writer, etag)
     return finish()
   }
   writer.u8(0)
   for (const { existed, etag, modifiedAtMs, expiresAtMs, shown } of response) {
     const isLive = modifiedAtMs !== undefined
     writer.u8((existed ? 1 : 0) | (etag ? 2 : 0) | (isLive ? 4 : 0) | (expiresAtMs > 0 ? 8 : 0) | (shown ? 16 : 0))
-    if (etag !== undefined) writeStamp(writer, etag)
+    if (etag !== undefined) writeBallot(writer, etag)
     if (isLive) writer.u64(modifiedAtMs)
     if (expiresAtMs > 0) writer.u64(expiresAtMs)
     if (shown === undefined) continue
@@ -202,7 +202,7 @@ function readResults(reader: ByteReader): readonly OperationResult[] {
     const flags = reader.u8()
     results.push({
       existed: (flags & 1) !== 0,
-      etag: flags & 2 ? readStamp(reader) : undefined,
+      etag: flags & 2 ? readBallot(reader) : undefined,
       modifiedAtMs: flags & 4 ? reader.u64() : undefined,
       expiresAtMs: flags & 8 ? reader.u64() : 0,
       shown: flags & 16 ? { contentType: readType(reader), value: reader.view() } : undefined,
@@ -219,7 +219,7 @@ function readFailure(reader: ByteReader, codeBytes: number): Failure {
     isFinal: (flags & 1) !== 0,
     operation: reader.u16(),
     closedMs: Math.min(reader.u64(), timeMsMax - 1),
-    etag: flags & 2 ? readStamp(reader) : undefined,
+    etag: flags & 2 ? readBallot(reader) : undefined,
   }
 }
 

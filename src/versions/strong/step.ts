@@ -10,8 +10,8 @@
 import { keyText } from '../../base/bytes.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import { type Ballot, compareBallots, termOfStamp } from '../ballot.ts'
 import { type Condition, type Content, MutationKinds } from '../mutation.ts'
-import { compareStamps, type Stamp } from '../stamp.ts'
 import type { VersionSet } from '../version-set.ts'
 import { decodeNote, decodeNoteHead, emptyNote, type Note, noteBytes } from './note.ts'
 import { earlierResponse, refusal, withoutExcessResponses, withoutOldResponses, withResponse } from './responses.ts'
@@ -29,7 +29,7 @@ export type StepInput = {
   /** The leader's term. Undefined on a single node, which needs none. */
   readonly term: number | undefined
   /** Returns an ETag above all earlier ones. */
-  readonly nextETag: () => Stamp
+  readonly nextETag: () => Ballot
   /** The time that decides which values have expired, in milliseconds since 1970. */
   readonly nowMs: number
   /**
@@ -120,7 +120,7 @@ export function isSettled({ versions, note }: VersionSet, nowMs: number): boolea
  * later leader can find an older state of the key.
  */
 export function termOfRecord({ versions, cutoff }: VersionSet): number {
-  return versions.length === 0 ? Number.MAX_SAFE_INTEGER : (cutoff?.timeUs ?? 0)
+  return versions.length === 0 ? Number.MAX_SAFE_INTEGER : termOfStamp(cutoff)
 }
 
 /** Returns the value of a strong record, even if it has expired. */
@@ -187,7 +187,7 @@ class Step {
     const held = contentOf(set)
     const isExpired = held !== undefined && hasExpired(held, nowMs)
     const note = set.note === undefined ? emptyNote : withoutOldResponses(decodeNote(set.note), nowMs)
-    const isStale = term !== undefined && set.cutoff !== undefined && set.cutoff.timeUs !== term
+    const isStale = term !== undefined && set.cutoff !== undefined && termOfStamp(set.cutoff) !== term
     const entry = {
       state: { key, content: isExpired ? undefined : held, note },
       isStale,
@@ -332,11 +332,11 @@ function hasExpired({ expiresAtMs }: Content, nowMs: number): boolean {
 }
 
 /** Whether a key matches a precondition. `etag` is undefined if the key has no value. */
-function holds(condition: Condition | undefined, etag: Stamp | undefined): boolean {
+function holds(condition: Condition | undefined, etag: Ballot | undefined): boolean {
   if (condition === undefined) return true
   const { ifMatch, ifNoneMatch } = condition
   if (etag === undefined) return ifMatch === undefined
-  return !ifNoneMatch && (typeof ifMatch !== 'object' || ifMatch.some((each) => compareStamps(each, etag) === 0))
+  return !ifNoneMatch && (typeof ifMatch !== 'object' || ifMatch.some((each) => compareBallots(each, etag) === 0))
 }
 
 function failure(code: ErrorCode, operation: number, { content, note }: KeyState): Failure {

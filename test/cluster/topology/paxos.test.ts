@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import {
-  compareBallots,
+  comparePaxosBallots,
   majorityOf,
   newVoter,
   type PaxosRequest,
@@ -126,7 +126,7 @@ for (const [name, voting] of [
 test('Paxos: a voter responds to each kind of request', () => {
   const first = { counter: 1, proposer: 'a' }
   const second = { counter: 1, proposer: 'b' }
-  assert.ok(compareBallots(first, second) < 0)
+  assert.ok(comparePaxosBallots(first, second) < 0)
   const promised = vote(newVoter<string>(), { type: 'prepare', ballot: second })
   assert.deepEqual(promised.response, { type: 'promised', ballot: second, accepted: undefined })
   const refused = vote(promised.state, { type: 'accept', ballot: first, value: 'x' })

@@ -11,7 +11,7 @@ import assert from 'node:assert/strict'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
-import { type Ballot, compareBallots } from '../../../src/cluster/topology/paxos.ts'
+import { comparePaxosBallots, type PaxosBallot } from '../../../src/cluster/topology/paxos.ts'
 import type { ChangeOutcome } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import {
@@ -327,12 +327,12 @@ export class TopologyLogSim {
     const isPromised =
       vote?.epoch === epoch &&
       vote.state.promised !== undefined &&
-      compareBallots(vote.state.promised, response.ballot) >= 0
+      comparePaxosBallots(vote.state.promised, response.ballot) >= 0
     assert.ok(isPromised, `${nodeId} responses about ${epoch} before its promise is stored`)
     const reported = response.type === 'accepted' ? response.ballot : response.accepted?.ballot
     if (reported === undefined) return
     const stored = vote!.state.accepted?.ballot
-    const isAccepted = stored !== undefined && compareBallots(stored, reported) >= 0
+    const isAccepted = stored !== undefined && comparePaxosBallots(stored, reported) >= 0
     assert.ok(isAccepted, `${nodeId} reports its accepted value for ${epoch} before it is stored`)
   }
 
@@ -406,7 +406,7 @@ export class EpochBook {
   }
 
   /** Records a proposed value. */
-  proposed(epoch: number, { counter, proposer }: Ballot, value: Uint8Array): void {
+  proposed(epoch: number, { counter, proposer }: PaxosBallot, value: Uint8Array): void {
     const key = `${epoch} ${counter} ${proposer}`
     const digest = digestOfBytes(value)
     const known = this.#proposals.get(key)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import { compareStamps } from '../../../src/versions/stamp.ts'
+import { compareBallots } from '../../../src/versions/ballot.ts'
 import {
   decodeNote,
   emptyNote,
@@ -16,7 +16,7 @@ import { toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 
 const note: Note = {
-  etag: { timeUs: 2 ** 32 + 1, id: 2 },
+  etag: { term: 2 ** 32 + 1, sequence: 2 },
   modifiedAtMs: 3,
   forgottenMs: 4,
   isInTransaction: true,
@@ -53,14 +53,14 @@ test('A note is kept until the horizon refuses the requests that it has forgotte
 
 test('etagText() sorts as the ETags do, and etagOfText() reverses it', () => {
   const part = fc.oneof(fc.nat(3), fc.constantFrom(2 ** 32 - 1, 2 ** 32, 2 ** 53 - 1), fc.maxSafeNat())
-  const etag = fc.record({ timeUs: part, id: part }, { noNullPrototype: true })
+  const etag = fc.record({ term: part, sequence: part }, { noNullPrototype: true })
   fc.assert(
     fc.property(etag, etag, (a, b) => {
       assert.deepEqual(etagOfText(etagText(a)), a)
-      assert.equal(etagText(a) < etagText(b), compareStamps(a, b) < 0)
+      assert.equal(etagText(a) < etagText(b), compareBallots(a, b) < 0)
     }),
   )
-  const text = etagText({ timeUs: 2 ** 32 + 10, id: 11 })
+  const text = etagText({ term: 2 ** 32 + 10, sequence: 11 })
   assert.equal(text, '000000010000000a000000000000000b')
   for (const other of ['', text.slice(16), `${text}0`, `${text}\n`, text.toUpperCase(), `002${text.slice(3)}`]) {
     assert.equal(etagOfText(other), undefined, other)

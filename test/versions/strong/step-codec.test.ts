@@ -14,7 +14,7 @@ import {
 import { bytesOf, toHex } from '../../support/bytes.ts'
 import { operationOf, requestOf, writerOf } from './requests.ts'
 
-const etag = { timeUs: 1, id: 2 }
+const etag = { term: 1, sequence: 2 }
 const etagHex = '0100000000000000 0200000000000000'
 const get = operationOf('get', 'k')
 const getHex = '01000000 6b 11000000 04 00 0000 00000000 0000000000000000 00'

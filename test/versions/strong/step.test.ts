@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
+import { type Ballot, compareBallots, stampOfBallot } from '../../../src/versions/ballot.ts'
 import { type Condition, versionOf } from '../../../src/versions/mutation.ts'
-import { compareStamps, type Stamp } from '../../../src/versions/stamp.ts'
 import { encodeNote } from '../../../src/versions/strong/note.ts'
 import { isSettled, runStep } from '../../../src/versions/strong/step.ts'
 import {
@@ -32,11 +32,11 @@ class Keys {
 
   step(...requests: StepRequest[]): { responses: StepResponse[]; written: string; isAtomic: boolean } {
     const { term, nowMs, bytesMax } = this
-    const nextETag = (): Stamp => ({ timeUs: term ?? 0, id: ++this.#sequence })
+    const nextETag = (): Ballot => ({ term: term ?? 0, sequence: ++this.#sequence })
     const setOf = (key: Uint8Array): VersionSet => this.sets.get(textOf(key)) ?? emptyVersionSet
     const { responses, writes, isAtomic } = runStep({ term, nowMs, bytesMax, closedMs: 0, nextETag, setOf }, requests)
     for (const { key, content, note } of writes) {
-      const cutoff = nextETag()
+      const cutoff = stampOfBallot(term ?? 0, ++this.#sequence)
       const dot = { actor: 0, counter: cutoff.id }
       const parts = { cutoff, keptIds: [], note: encodeNote({ ...note, isInTransaction: isAtomic }) }
       this.sets.set(textOf(key), { versions: [versionOf(content, dot, cutoff, true)], vector: [dot], ...parts })
@@ -58,7 +58,7 @@ function summaryOf(response: StepResponse): string {
   return 'code' in response ? response.code : response.map(({ shown }) => (shown ? textOf(shown.value) : '-')).join('')
 }
 
-type Held = { readonly text: string; readonly expiresAtMs: number; readonly modifiedAtMs: number; etag: Stamp }
+type Held = { readonly text: string; readonly expiresAtMs: number; readonly modifiedAtMs: number; etag: Ballot }
 
 /** Asserts that a response is what a map gives, and returns the map after the request. */
 function verified(
@@ -66,7 +66,7 @@ function verified(
   { operations }: StepRequest,
   response: StepResponse,
   atMs: number,
-  latest: { etag?: Stamp },
+  latest: { etag?: Ballot },
 ) {
   const map = new Map(before)
   const liveIn = (from: ReadonlyMap<string, Held>, key: string): Held | undefined =>
@@ -75,7 +75,7 @@ function verified(
     const { kind, operand, expiresAtMs, condition } = operation.mutation
     const key = textOf(operation.key)
     const held = liveIn(map, key)
-    const isMatch = (etag: Stamp): boolean => compareStamps(etag, held?.etag) === 0
+    const isMatch = (etag: Ballot): boolean => held !== undefined && compareBallots(etag, held.etag) === 0
     const { ifMatch, ifNoneMatch = false } = condition ?? {}
     if (held ? ifNoneMatch || (typeof ifMatch === 'object' && !ifMatch.some(isMatch)) : ifMatch !== undefined) {
       const { etag } = liveIn(before, key) ?? {}
@@ -85,7 +85,7 @@ function verified(
     // The ETags of a failed request are unknown, and no condition names them.
     const result = 'code' in response ? undefined : response[index]!
     const changes = kind === 'put' || (held !== undefined && (kind === 'delete' || kind === 'touch'))
-    const etag = changes ? (result?.etag ?? { timeUs: 0, id: 0 }) : held?.etag
+    const etag = changes ? (result?.etag ?? { term: 0, sequence: 0 }) : held?.etag
     let next = held
     if (kind === 'put') next = { text: textOf(operand), expiresAtMs, modifiedAtMs: atMs, etag: etag! }
     else if (changes) next = kind === 'touch' ? { ...held!, expiresAtMs, etag: etag! } : undefined
@@ -103,8 +103,8 @@ function verified(
       },
     )
     if (!changes) continue
-    assert.ok(compareStamps(etag, latest.etag) > 0, 'ETags grow')
-    latest.etag = etag!
+    assert.ok(etag !== undefined && (latest.etag === undefined || compareBallots(etag, latest.etag) > 0), 'ETags grow')
+    latest.etag = etag
   }
   assert.ok(!('code' in response), `All conditions hold, but the response is ${summaryOf(response)}`)
   return map
@@ -122,7 +122,11 @@ test('runStep() equals a map that runs each request once, through new terms, exp
     const responded = new Map<StepRequest, StepResponse>()
     const drawOperation = (): Operation => {
       const key = random.pick(['a', 'b', 'c'])
-      const ifMatch = random.pick<Condition['ifMatch']>([undefined, '*', [map.get(key)?.etag ?? { timeUs: 9, id: 0 }]])
+      const ifMatch = random.pick<Condition['ifMatch']>([
+        undefined,
+        '*',
+        [map.get(key)?.etag ?? { term: 9, sequence: 0 }],
+      ])
       const condition = random.chance(1, 4) ? { ifMatch, ifNoneMatch: ifMatch === undefined } : undefined
       const parts = { condition, expiresAtMs: random.chance(1, 3) ? keys.nowMs + random.below(300) : 0 }
       const kind = random.pick(['put', 'put', 'delete', 'touch', 'get', 'check'] as const)
