@@ -179,7 +179,7 @@ export const Limits = {
    */
   stampAgeMsMax: 60_000,
   /** Dedup ids of one key. Beyond this number, the key drops the ids that expire first. */
-  keptIdsMax: 256,
+  dedupIdsMax: 256,
   /** Buckets of a cluster. Creating one more is 409 TOO_MANY_BUCKETS. */
   bucketsMax: 1000,
   /** Users of a cluster, and tokens of all users together. One more is 409 CONFLICT. */

@@ -241,7 +241,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   joinTimeoutMsDefault: undefined,
   ttlMsMax: 'Time to live. Above it: `BAD_TTL`',
   stampAgeMsMax: undefined,
-  keptIdsMax: undefined,
+  dedupIdsMax: undefined,
   expiryGraceMs: 'Time after which an expired value becomes a deletion. It is invisible at once',
   bucketsMax: 'Buckets of a cluster. Above it: `TOO_MANY_BUCKETS`',
   usersMax: 'Users of a cluster. Above it: `CONFLICT`',

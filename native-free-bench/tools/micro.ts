@@ -44,7 +44,7 @@ const versions: VersionSet = {
   ],
   vector: [{ actor: 0, counter: 12_345 }],
   cutoff: undefined,
-  keptIds: [],
+  dedupIds: [],
 }
 const slot = slotOfKey(keys, 0, keyBytes)
 const recordWords = new Int32Array(1024)

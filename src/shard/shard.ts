@@ -44,7 +44,7 @@ import {
   agreesWith,
   counterOf,
   covers,
-  forgetIds,
+  forgetDedupIds,
   hasValue,
   liveVersions,
   syncWithDotSet,
@@ -623,9 +623,9 @@ export class Shard {
 
   /** Removes the dedup ids that no late write or retry needs any longer. */
   #withoutOldIds(set: VersionSet, partition: number): VersionSet {
-    if (set.keptIds.length === 0) return set
+    if (set.dedupIds.length === 0) return set
     const beforeMs = this.store.partitions.stableMsOf(partition) ?? this.#clock.epochMs()
-    return forgetIds(set, 1000 * beforeMs, Limits.keptIdsMax)
+    return forgetDedupIds(set, 1000 * beforeMs, Limits.dedupIdsMax)
   }
 
   /**
@@ -717,7 +717,7 @@ export class Shard {
     const form = knowsMore ? ResponseForm.outline | formFlag : ResponseForm.nothing
     // A set with dedup ids is stored even if it has no versions. Otherwise a repeated delete would
     // remove newer values.
-    const isNothingToDo = next === local || (old === 0 && next.versions.length === 0 && next.keptIds.length === 0)
+    const isNothingToDo = next === local || (old === 0 && next.versions.length === 0 && next.dedupIds.length === 0)
     if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + CommandAt.durability]!)) {
       const isDurable = old === 0 || this.store.isDurableOncePublished
       return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, form)

@@ -14,9 +14,9 @@ import {
   purgeTimeMs,
   RecordFlag,
   recordBucket,
+  recordDedupIdCount,
   recordFlags,
   recordHasNote,
-  recordKeptIdCount,
   simpleActor,
   simpleCounter,
   simpleExpiry,
@@ -48,9 +48,12 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
 /** Whether a record of a partition without other replicas may be purged at `nowMs`. */
 export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
   if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) return false
-  if (recordKeptIdCount(u8, at) === 0 && !recordHasNote(u8, at)) return true
-  const { keptIds, note } = decodeRecord(u8, i32, at, withoutValues)
-  return keptIds.every(({ timeUs }) => timeUs < 1000 * nowMs) && (note === undefined || keptUntilMsOf(note) <= nowMs)
+  if (recordDedupIdCount(u8, at) === 0 && !recordHasNote(u8, at)) return true
+  const { dedupIds, note } = decodeRecord(u8, i32, at, withoutValues)
+  return (
+    dedupIds.every(({ expiresAtUs }) => expiresAtUs < 1000 * nowMs) &&
+    (note === undefined || keptUntilMsOf(note) <= nowMs)
+  )
 }
 
 /**

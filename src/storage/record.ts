@@ -27,10 +27,10 @@
  * `tombstone` that no version is live. Their fields from 13 on are:
  *
  *     13 u8 1: has a cutoff that no version has as its stamp   14 u16 versionCount
- *     16 u16 vectorCount   18 u16 keptIdCount   20 u32 noteBytes
+ *     16 u16 vectorCount   18 u16 dedupIdCount   20 u32 noteBytes
  *     24 key, padded to 4
  *        vectorCount  x { u16 actor, u16 counterHigh, u32 counterLow }
- *        (cutoff) stamp | keptIdCount x stamp
+ *        (cutoff) stamp | dedupIdCount x { u64 expiresAtUs, u64 id }
  *        versionCount x { u16 actor, u16 counterHigh, u32 counterLow, u8 flags,
  *                         u8 contentTypeCode, u16 contentTypeBytes, u32 valueBytes,
  *                         expiry, stamp, content type padded, value padded }
@@ -46,7 +46,14 @@ import { copyBytes, pad4, u16At, u32At, u64At } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
 import { notePurgeTimeMs } from '../versions/strong/note.ts'
-import { hasValue, noKeptIds, type VectorEntry, type Version, type VersionSet } from '../versions/version-set.ts'
+import {
+  type DedupId,
+  hasValue,
+  noDedupIds,
+  type VectorEntry,
+  type Version,
+  type VersionSet,
+} from '../versions/version-set.ts'
 
 /** Bits of the flags byte. They are stored on disk: never change these values. */
 export const RecordFlag = {
@@ -178,7 +185,7 @@ export function recordFlags(u8: Uint8Array, at: number): number {
 }
 
 /** Returns the number of dedup ids in the record at `at`. */
-export function recordKeptIdCount(u8: Uint8Array, at: number): number {
+export function recordDedupIdCount(u8: Uint8Array, at: number): number {
   return recordFlags(u8, at) & RecordFlag.simple ? 0 : u8[at + 18]! | (u8[at + 19]! << 8)
 }
 
@@ -298,7 +305,7 @@ function isSimpleSet(set: VersionSet): boolean {
   if (set.versions.length !== 1 || set.vector.length !== 1) return false
   const version = set.versions[0]!
   const entry = set.vector[0]!
-  if (set.keptIds.length > 0 || set.note !== undefined || ownCutoffOf(set) !== undefined) return false
+  if (set.dedupIds.length > 0 || set.note !== undefined || ownCutoffOf(set) !== undefined) return false
   return version.actor === entry.actor && version.counter === entry.counter
 }
 
@@ -309,18 +316,22 @@ function ownCutoffOf({ versions, cutoff }: VersionSet): Stamp | undefined {
 
 /** Writes a stamp at `word`, and returns the next word. */
 function putStamp(i32: Int32Array, word: number, { timeUs, id }: Stamp): number {
-  i32[word] = timeUs
-  i32[word + 1] = Math.floor(timeUs / 0x1_0000_0000)
-  i32[word + 2] = id
-  i32[word + 3] = Math.floor(id / 0x1_0000_0000)
-  return word + 4
+  return putTwoWords(i32, putTwoWords(i32, word, timeUs), id)
 }
 
 function stampAt(i32: Int32Array, word: number): Stamp {
-  return {
-    timeUs: (i32[word]! >>> 0) + i32[word + 1]! * 0x1_0000_0000,
-    id: (i32[word + 2]! >>> 0) + i32[word + 3]! * 0x1_0000_0000,
-  }
+  return { timeUs: twoWordsAt(i32, word), id: twoWordsAt(i32, word + 2) }
+}
+
+/** Writes a u64 at `word`, and returns the next word. */
+function putTwoWords(i32: Int32Array, word: number, value: number): number {
+  i32[word] = value
+  i32[word + 1] = Math.floor(value / 0x1_0000_0000)
+  return word + 2
+}
+
+function twoWordsAt(i32: Int32Array, word: number): number {
+  return (i32[word]! >>> 0) + i32[word + 1]! * 0x1_0000_0000
 }
 
 function versionFlags(version: Version): number {
@@ -350,7 +361,7 @@ export function recordBytesOf(set: VersionSet, keyBytes: number): number {
     return simpleRecordBytes(simpleFlags(version), keyBytes, typeBytesOf(version), version.value.length)
   }
   let bytes = recordHeaderBytes + pad4(keyBytes) + 8 * set.vector.length + pad4(set.note?.length ?? 0)
-  bytes += stampBytes * (set.keptIds.length + (ownCutoffOf(set) === undefined ? 0 : 1))
+  bytes += stampBytes * (set.dedupIds.length + (ownCutoffOf(set) === undefined ? 0 : 1))
   for (const version of set.versions) {
     const optional = (version.expiresAtMs > 0 ? 8 : 0) + (version.stamp === undefined ? 0 : stampBytes)
     bytes += versionHeaderBytes + optional + pad4(typeBytesOf(version)) + pad4(version.value.length)
@@ -410,7 +421,7 @@ export function encodeRecord(
     (set.versions.every((version) => version.tombstone) ? RecordFlag.tombstone : 0)
   const cutoff = ownCutoffOf(set)
   i32[word + 3] = flags | (cutoff === undefined ? 0 : 1 << 8) | (set.versions.length << 16)
-  i32[word + 4] = set.vector.length | (set.keptIds.length << 16)
+  i32[word + 4] = set.vector.length | (set.dedupIds.length << 16)
   i32[word + 5] = set.note?.length ?? 0
   word = (at + recordHeaderBytes + pad4(keyBytes)) >>> 2
   for (const entry of set.vector) {
@@ -418,7 +429,7 @@ export function encodeRecord(
     i32[word++] = entry.counter
   }
   if (cutoff !== undefined) word = putStamp(i32, word, cutoff)
-  for (const kept of set.keptIds) word = putStamp(i32, word, kept)
+  for (const { expiresAtUs, id } of set.dedupIds) word = putTwoWords(i32, putTwoWords(i32, word, expiresAtUs), id)
   for (const version of set.versions) {
     const typeBytes = typeBytesOf(version)
     i32[word++] = version.actor | (Math.floor(version.counter / 0x1_0000_0000) << 16)
@@ -485,8 +496,8 @@ export function decodeRecord(
   }
   let cutoff = u8[at + 13] === 1 ? stampAt(i32, word) : undefined
   if (cutoff !== undefined) word += 4
-  const keptIds = keptIdsAt(i32, word, recordKeptIdCount(u8, at))
-  word += 4 * keptIds.length
+  const dedupIds = dedupIdsAt(i32, word, recordDedupIdCount(u8, at))
+  word += 4 * dedupIds.length
   const versions: Version[] = []
   for (let index = 0; index < versionCount; index++) {
     const head = i32[word]!
@@ -520,9 +531,9 @@ export function decodeRecord(
     word += pad4(valueBytes) >>> 2
   }
   const noteBytes = i32[(at >>> 2) + 5]!
-  if (noteBytes === 0) return { versions, vector, cutoff, keptIds }
+  if (noteBytes === 0) return { versions, vector, cutoff, dedupIds }
   const note = copyOf(u8, word << 2, noteBytes, allocate === withoutValues ? pooledBytes : allocate)
-  return { versions, vector, cutoff, keptIds, note }
+  return { versions, vector, cutoff, dedupIds, note }
 }
 
 /**
@@ -538,7 +549,7 @@ export function purgeTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number
   if (flags & RecordFlag.simple) return purgeTimeOfVersion(u8, field, flags)
   let latestMs = 0
   field += 8 * u16At(u8, at + 16)
-  for (let stamps = u8[at + 13]! + recordKeptIdCount(u8, at); stamps > 0; stamps--, field += stampBytes) {
+  for (let stamps = u8[at + 13]! + recordDedupIdCount(u8, at); stamps > 0; stamps--, field += stampBytes) {
     latestMs = Math.max(latestMs, Math.floor(u64At(u8, field) / 1000))
   }
   for (let versions = recordVersionCount(u8, at); versions > 0; versions--) {
@@ -558,8 +569,12 @@ function purgeTimeOfVersion(u8: Uint8Array, field: number, flags: number): numbe
   return expires ? Math.max(cutoffMs, u64At(u8, field)) : Number.POSITIVE_INFINITY
 }
 
-function keptIdsAt(i32: Int32Array, word: number, count: number): readonly Stamp[] {
-  return count === 0 ? noKeptIds : Array.from({ length: count }, (_, index) => stampAt(i32, word + 4 * index))
+function dedupIdsAt(i32: Int32Array, word: number, count: number): readonly DedupId[] {
+  if (count === 0) return noDedupIds
+  return Array.from({ length: count }, (_, index) => ({
+    id: twoWordsAt(i32, word + 4 * index + 2),
+    expiresAtUs: twoWordsAt(i32, word + 4 * index),
+  }))
 }
 
 /** Returns the content type of the simple record at `at`. */
@@ -598,7 +613,12 @@ function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, allocate: All
     contentType: simpleContentType(u8, at),
     value,
   }
-  return { versions: [version], vector: [{ actor, counter }], cutoff: isBlind ? stamp : undefined, keptIds: noKeptIds }
+  return {
+    versions: [version],
+    vector: [{ actor, counter }],
+    cutoff: isBlind ? stamp : undefined,
+    dedupIds: noDedupIds,
+  }
 }
 
 /**

@@ -42,7 +42,7 @@ export const MutationAt = {
 const Flag = {
   stamp: 1,
   blind: 2,
-  keepsId: 4,
+  needsDedupId: 4,
   context: 8,
   cutoff: 16,
   dot: 32,
@@ -100,11 +100,11 @@ function typeCodeOf(contentType: string): number {
   return contentType === '' ? 0 : contentTypeCodeOf(contentType)
 }
 
-function flagsOf({ stamp, isBlind, isIdKept, context, condition }: Mutation): number {
+function flagsOf({ stamp, isBlind, needsDedupId, context, condition }: Mutation): number {
   return (
     (stamp === undefined ? 0 : Flag.stamp) |
     (isBlind ? Flag.blind : 0) |
-    (isIdKept ? Flag.keepsId : 0) |
+    (needsDedupId ? Flag.needsDedupId : 0) |
     (context === undefined ? 0 : Flag.context) |
     (context?.cutoff === undefined ? 0 : Flag.cutoff) |
     (context?.dot === undefined ? 0 : Flag.dot) |
@@ -154,11 +154,11 @@ export function decodeMutation(bytes: Uint8Array, start = 0, end: number = bytes
   const operand = reader.view(operandBytes)
   const stamp = flags & Flag.stamp ? readStamp(reader) : undefined
   const isBlind = (flags & Flag.blind) !== 0
-  const isIdKept = (flags & Flag.keepsId) !== 0
+  const needsDedupId = (flags & Flag.needsDedupId) !== 0
   const context = flags & Flag.context ? readContext(reader, flags) : undefined
   const condition = flags & conditionFlags ? readCondition(reader, flags) : undefined
   if (reader.failed || reader.remaining !== 0 || kind === undefined || contentType === undefined) return undefined
-  const mutation = { kind, operand, contentType, expiresAtMs, stamp, isBlind, context, condition, isIdKept }
+  const mutation = { kind, operand, contentType, expiresAtMs, stamp, isBlind, context, condition, needsDedupId }
   const isCanonical =
     flagsOf(mutation) === flags && typeCodeOf(contentType) === typeCode && mutationBytes(mutation) === end - start
   return isCanonical && isValid(mutation) ? mutation : undefined
@@ -176,8 +176,8 @@ function readEntry(reader: ByteReader): ContextEntry {
   return { high: reader.u32(), low, counter: reader.u64() }
 }
 
-function isValid({ stamp, isBlind, isIdKept, context }: Mutation): boolean {
-  if (isIdKept && stamp === undefined) return false
+function isValid({ stamp, isBlind, needsDedupId, context }: Mutation): boolean {
+  if (needsDedupId && stamp === undefined) return false
   // A blind write without a stamp, or whose stamp is not after the last blind stamp of its context,
   // would replace versions and add none.
   if (isBlind && compareStamps(stamp, context?.cutoff) <= 0) return false

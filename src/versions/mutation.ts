@@ -22,8 +22,8 @@ import type { ActorIndexer } from './dot-set.ts'
 import type { Stamp } from './stamp.ts'
 import {
   add,
-  keepId,
-  keepsId,
+  addDedupId,
+  hasDedupId,
   replace,
   type Seen,
   type VectorEntry,
@@ -50,7 +50,7 @@ export type Mutation = {
    * Whether the key keeps the stamp's id as a dedup id, until the horizon has passed the stamp.
    * Meanwhile a write with that id changes nothing.
    */
-  readonly isIdKept: boolean
+  readonly needsDedupId: boolean
 }
 
 export type Condition = {
@@ -140,7 +140,7 @@ export function bareMutation(kind: MutationKind, operand: Uint8Array = deleted.v
     isBlind: false,
     context: undefined,
     condition: undefined,
-    isIdKept: false,
+    needsDedupId: false,
   }
 }
 
@@ -198,13 +198,13 @@ export function hasApplied(set: VersionSet, mutation: Mutation): boolean {
   if (stamp === undefined) return false
   const isCopy = (held: Version): boolean =>
     held.stamp?.id === stamp.id && (!isBlind || held.stamp.timeUs === stamp.timeUs)
-  return set.versions.some(isCopy) || keepsId(set, stamp.id)
+  return set.versions.some(isCopy) || hasDedupId(set, stamp.id)
 }
 
-function withId(set: VersionSet, { stamp, isIdKept }: Mutation): VersionSet {
+function withId(set: VersionSet, { stamp, needsDedupId }: Mutation): VersionSet {
   // A retry must not extend the life of the dedup id, or a client could keep the id stored forever.
-  if (stamp === undefined || !isIdKept || keepsId(set, stamp.id)) return set
-  return keepId(set, stamp)
+  if (stamp === undefined || !needsDedupId || hasDedupId(set, stamp.id)) return set
+  return addDedupId(set, stamp)
 }
 
 /** Returns a context with actors by their indices. Undefined if the actor table is full. */

@@ -4,7 +4,7 @@
  * sets have equal bytes. Little-endian, version 3:
  *
  *     0 u8  format version  1 u8 flags: 1 cutoff, 2 note  2 u16 vectorCount
- *     4 u16 versionCount  6 u16 keptIdCount
+ *     4 u16 versionCount  6 u16 dedupIdCount
  *     8 vector, ascending by actor id as unsigned 64-bit numbers, each
  *         0 u32 actorLow  4 u32 actorHigh  8 u32 counterLow  12 u16 counterHigh
  *       versions, ascending by (actor id, counter), each
@@ -13,7 +13,7 @@
  *         9 u8  typeBytes  10 u16 0  12 u32 valueBytes
  *        16 (expiry) u64 expiresAtMs | (stamp) stamp | content type | value
  *       (cutoff) stamp, left out if a version is blind: then it is that version's stamp
- *       kept ids, ascending by id, each a stamp (stamp.ts)
+ *       dedup ids, ascending by id, each u64 expiresAtUs, u64 id
  *       (note) u32 noteBytes, note (strong/note.ts)
  *
  * The vector contains the actor of every version, because it covers the dots of its set. The
@@ -27,7 +27,8 @@ import type { ActorIndexer } from './dot-set.ts'
 import { compareStamps, readStamp, type Stamp, stampBytes, writeStamp } from './stamp.ts'
 import {
   type ActorTable,
-  noKeptIds,
+  type DedupId,
+  noDedupIds,
   noteHeadBytes,
   type VectorEntry,
   type Version,
@@ -71,7 +72,7 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
   writer.u8((cutoff === undefined ? 0 : SetFlag.cutoff) | (set.note === undefined ? 0 : SetFlag.note))
   writer.u16(set.vector.length)
   writer.u16(set.versions.length)
-  writer.u16(set.keptIds.length)
+  writer.u16(set.dedupIds.length)
   // Indices of actors differ between nodes, so the format is sorted by their ids.
   const byId = (a: VectorEntry, b: VectorEntry): number =>
     (actors.highOf(a.actor) >>> 0) - (actors.highOf(b.actor) >>> 0) ||
@@ -86,7 +87,10 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
     )
   }
   if (cutoff !== undefined) writeStamp(writer, cutoff)
-  for (const kept of set.keptIds) writeStamp(writer, kept)
+  for (const { expiresAtUs, id } of set.dedupIds) {
+    writer.u64(expiresAtUs)
+    writer.u64(id)
+  }
   if (set.note !== undefined) writer.bytes(set.note)
   const bytes = pooledCopyOf(writer.written)
   writer.clear(scratchBytesMax)
@@ -154,11 +158,11 @@ export function decodeSet(
   const flags = reader.u8()
   const vectorCount = reader.u16()
   const versionCount = reader.u16()
-  const keptIdCount = reader.u16()
+  const dedupIdCount = reader.u16()
   if (reader.failed) return 'length'
   if (formatVersion !== setFormatVersion) return 'version'
   if (flags > SetFlag.cutoff + SetFlag.note) return 'form'
-  if (vectorCount * entryBytes + versionCount * versionBytes + keptIdCount * stampBytes > reader.remaining)
+  if (vectorCount * entryBytes + versionCount * versionBytes + dedupIdCount * stampBytes > reader.remaining)
     return 'length'
   const ids: (Id & { readonly counter: number })[] = []
   for (let position = 0; position < vectorCount; position++) {
@@ -186,12 +190,12 @@ export function decodeSet(
   }
   const blind = versions.find(({ isBlind }) => isBlind)
   const cutoff = flags & SetFlag.cutoff ? readStamp(reader) : blind?.stamp
-  const keptIds = keptIdCount === 0 ? noKeptIds : Array.from({ length: keptIdCount }, () => readStamp(reader))
+  const dedupIds = dedupIdCount === 0 ? noDedupIds : Array.from({ length: dedupIdCount }, () => readDedupId(reader))
   const note = flags & SetFlag.note ? pooledCopyOf(reader.view()) : undefined
   if (reader.failed || reader.remaining !== 0) return 'length'
   if (note !== undefined && (cutoff === undefined || note.length < noteHeadBytes)) return 'form'
   if (blind !== undefined && (flags & SetFlag.cutoff || !areAllAt(versions, cutoff))) return 'form'
-  if (keptIdCount > 1 && keptIds.some(({ id }, at) => at > 0 && id <= keptIds[at - 1]!.id)) return 'order'
+  if (dedupIdCount > 1 && dedupIds.some(({ id }, at) => at > 0 && id <= dedupIds[at - 1]!.id)) return 'order'
   const actors: number[] = []
   for (const { low, high } of ids) {
     const actor = actorIndex(low, high)
@@ -200,7 +204,7 @@ export function decodeSet(
   }
   for (const version of versions) version.actor = actors[version.actor]!
   const vector = ids.map(({ counter }, position): VectorEntry => ({ actor: actors[position]!, counter }))
-  const set = { versions: sorted(versions, byDot), vector: sorted(vector, byDot), cutoff, keptIds }
+  const set = { versions: sorted(versions, byDot), vector: sorted(vector, byDot), cutoff, dedupIds }
   return note === undefined ? set : { ...set, note }
 }
 
@@ -228,6 +232,11 @@ export function vectorOf(bytes: Uint8Array): readonly (Id & { readonly counter: 
     const counterLow = reader.u32()
     return { low, high, counter: reader.u16() * 0x1_0000_0000 + counterLow }
   })
+}
+
+function readDedupId(reader: ByteReader): DedupId {
+  const expiresAtUs = reader.u64()
+  return { id: reader.u64(), expiresAtUs }
 }
 
 function readVersion(reader: ByteReader): Draft | SetFault {

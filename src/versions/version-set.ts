@@ -18,9 +18,9 @@
  * **Duplicates.** If a replica is slow, or a client repeats a write, two replicas may each give the
  * same write a dot. These duplicates are returned once and replaced together. A duplicate may also
  * arrive after the others were replaced. The set recognizes it by its last blind stamp or, if the
- * write had a context, by `keptIds`. If no replica kept the id, the order of merges decides whether
- * such a duplicate stays as a sibling. Replicas still converge, because a dot that one of them
- * dropped is dropped by all.
+ * write had a context, by `dedupIds`. If no replica kept the id, the order of merges decides
+ * whether such a duplicate stays as a sibling. Replicas still converge, because a dot that one of
+ * them dropped is dropped by all.
  *
  * Invariants:
  *
@@ -80,6 +80,14 @@ export type Version = {
   readonly value: Uint8Array
 }
 
+/** The id of a write that may arrive again. A set that has the id recognizes the duplicate. */
+export type DedupId = {
+  /** The id in the write's stamp. */
+  readonly id: number
+  /** The set keeps the id until the horizon has passed this time. Microseconds since 1970. */
+  readonly expiresAtUs: number
+}
+
 /** What is stored for a key. */
 export type VersionSet = {
   /** Sorted by (actor, counter). */
@@ -88,9 +96,10 @@ export type VersionSet = {
   /** The latest stamp of a blind write that the set has seen. */
   readonly cutoff: Stamp | undefined
   /**
-   * Ids of writes that may arrive again, sorted by id. Each is kept at least until its `timeUs`.
+   * Ids of writes that may arrive again, sorted by id. Each is kept at least until its
+   * `expiresAtUs`.
    */
-  readonly keptIds: readonly Stamp[]
+  readonly dedupIds: readonly DedupId[]
   /**
    * The encoded key metadata (strong/note.ts), only in strong buckets. It belongs to the write with
    * the last blind stamp, outlives that write's value, and is replaced by the next blind write.
@@ -120,14 +129,14 @@ export type Digest = { readonly low: number; readonly high: number }
 /** The encoded size of key metadata with an empty reply cache. */
 export const noteHeadBytes = 41
 
-export const noKeptIds: readonly Stamp[] = Object.freeze([])
+export const noDedupIds: readonly DedupId[] = Object.freeze([])
 
 /** A key that was never written. */
 export const emptyVersionSet: VersionSet = Object.freeze({
   versions: Object.freeze([]),
   vector: Object.freeze([]),
   cutoff: undefined,
-  keptIds: noKeptIds,
+  dedupIds: noDedupIds,
 })
 
 /** Content type of a version whose value has expired. */
@@ -204,15 +213,15 @@ export function areCopies(a: Version, b: Version): boolean {
 }
 
 /** Whether the id of a write is among the set's dedup ids. */
-export function keepsId({ keptIds }: VersionSet, id: number): boolean {
-  return keptIds.some((kept) => kept.id === id)
+export function hasDedupId({ dedupIds }: VersionSet, id: number): boolean {
+  return dedupIds.some((kept) => kept.id === id)
 }
 
 /** Whether the set has replaced the write that made `version`, under any dot. */
 function hasReplaced(set: VersionSet, version: Version): boolean {
   const { stamp } = version
   if (stamp === undefined) return false
-  const isKnown = version.isBlind ? compareStamps(set.cutoff, stamp) >= 0 : keepsId(set, stamp.id)
+  const isKnown = version.isBlind ? compareStamps(set.cutoff, stamp) >= 0 : hasDedupId(set, stamp.id)
   return isKnown && !set.versions.some((held) => areCopies(held, version))
 }
 
@@ -232,7 +241,7 @@ export function replace(set: VersionSet, { vector, cutoff, dot }: Seen): Version
     versions: set.versions.filter((held) => !seen.some((other) => areCopies(other, held))),
     vector: joinVectors(set.vector, vector),
     cutoff: laterStamp(set.cutoff, cutoff),
-    keptIds: set.keptIds,
+    dedupIds: set.dedupIds,
   }
   return seen.length === 0 && next.vector === set.vector && next.cutoff === set.cutoff ? set : next
 }
@@ -251,30 +260,30 @@ export function add(set: VersionSet, version: Version): VersionSet {
   versions.push(version)
   if (versions.length > 1) versions.sort(compareDots)
   const vector = joinVectors(set.vector, [{ actor, counter }])
-  return { versions, vector, cutoff: isBlind ? stamp : set.cutoff, keptIds: set.keptIds }
+  return { versions, vector, cutoff: isBlind ? stamp : set.cutoff, dedupIds: set.dedupIds }
 }
 
-/** Returns the set with one more dedup id. */
-export function keepId(set: VersionSet, kept: Stamp): VersionSet {
-  const keptIds = joinKeptIds(set.keptIds, [kept])
-  return keptIds === set.keptIds ? set : { ...set, keptIds }
+/** Returns the set with the id of a stamp as a dedup id, which expires at the time of the stamp. */
+export function addDedupId(set: VersionSet, stamp: Stamp): VersionSet {
+  const dedupIds = joinDedupIds(set.dedupIds, [{ id: stamp.id, expiresAtUs: stamp.timeUs }])
+  return dedupIds === set.dedupIds ? set : { ...set, dedupIds }
 }
 
 /**
  * Returns the set without the dedup ids that expire before `beforeUs`. Keeps at most the latest
  * `countMax` of the other ids.
  */
-export function forgetIds(set: VersionSet, beforeUs: number, countMax: number): VersionSet {
-  if (set.keptIds.length === 0) return set
-  const latest = set.keptIds.toSorted((a, b) => compareStamps(b, a)).slice(0, countMax)
-  const keptIds = latest.filter(({ timeUs }) => timeUs >= beforeUs).sort((a, b) => a.id - b.id)
-  return keptIds.length === set.keptIds.length ? set : { ...set, keptIds }
+export function forgetDedupIds(set: VersionSet, beforeUs: number, countMax: number): VersionSet {
+  if (set.dedupIds.length === 0) return set
+  const latest = set.dedupIds.toSorted((a, b) => b.expiresAtUs - a.expiresAtUs || b.id - a.id).slice(0, countMax)
+  const dedupIds = latest.filter(({ expiresAtUs }) => expiresAtUs >= beforeUs).sort((a, b) => a.id - b.id)
+  return dedupIds.length === set.dedupIds.length ? set : { ...set, dedupIds }
 }
 
-function joinKeptIds(a: readonly Stamp[], b: readonly Stamp[]): readonly Stamp[] {
+function joinDedupIds(a: readonly DedupId[], b: readonly DedupId[]): readonly DedupId[] {
   if (b.length === 0) return a
   const known = new Map(a.map((kept) => [kept.id, kept]))
-  const later = b.filter((kept) => compareStamps(kept, known.get(kept.id)) > 0)
+  const later = b.filter(({ id, expiresAtUs }) => expiresAtUs > (known.get(id)?.expiresAtUs ?? -1))
   if (later.length === 0) return a
   for (const kept of later) known.set(kept.id, kept)
   return [...known.values()].sort((first, second) => first.id - second.id)
@@ -387,13 +396,13 @@ function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, their
   )
   const vector = joinVectors(a.vector, b.vector)
   const cutoff = laterStamp(a.cutoff, b.cutoff)
-  const keptIds = joinKeptIds(a.keptIds, b.keptIds)
+  const dedupIds = joinDedupIds(a.dedupIds, b.dedupIds)
   const hasSameVersions = versions.length === a.versions.length && versions.every((each, at) => each === a.versions[at])
-  const isUnchanged = hasSameVersions && vector === a.vector && cutoff === a.cutoff && keptIds === a.keptIds
+  const isUnchanged = hasSameVersions && vector === a.vector && cutoff === a.cutoff && dedupIds === a.dedupIds
   if (isUnchanged) return a
   assertInvariants(versions, vector, cutoff)
   const { note } = cutoff === a.cutoff ? a : b
-  return note === undefined ? { versions, vector, cutoff, keptIds } : { versions, vector, cutoff, keptIds, note }
+  return note === undefined ? { versions, vector, cutoff, dedupIds } : { versions, vector, cutoff, dedupIds, note }
 }
 
 /** Asserts the invariants on which later merges and the encoded forms of a set rely. */

@@ -17,10 +17,10 @@ import { decodeMutation, encodeMutation } from '../../src/versions/mutation-code
 import { stableOf } from '../../src/versions/stability.ts'
 import { compareStamps } from '../../src/versions/stamp.ts'
 import {
+  addDedupId,
   agreesWith,
-  forgetIds,
+  forgetDedupIds,
   isLive,
-  keepId,
   liveVersions,
   shownToWriter,
   sync,
@@ -200,15 +200,15 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   },
   {
     name: 'keeps no id of a write that two replicas may have named',
-    plant: () => wrapFunction(keepId, (_, set) => set),
+    plant: () => wrapFunction(addDedupId, (_, set) => set),
     test: copies('a replica does not name a hedged write that reaches it after it was replaced'),
   },
   {
     name: 'forgets the id of a write that has no version left',
     plant: () =>
-      wrapFunction(forgetIds, (original, set, ...rest) => {
-        const keptIds = set.keptIds.filter(({ id }) => set.versions.some(({ stamp }) => stamp?.id === id))
-        return original(keptIds.length === set.keptIds.length ? set : { ...set, keptIds }, ...rest)
+      wrapFunction(forgetDedupIds, (original, set, ...rest) => {
+        const dedupIds = set.dedupIds.filter(({ id }) => set.versions.some(({ stamp }) => stamp?.id === id))
+        return original(dedupIds.length === set.dedupIds.length ? set : { ...set, dedupIds }, ...rest)
       }),
     foundBySeed: 5,
   },

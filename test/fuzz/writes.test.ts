@@ -14,7 +14,7 @@ import { counterOf, emptyVersionSet, sync, type VersionSet } from '../../src/ver
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
-import { mutationOf, plainActors, setOf, versionOf } from '../versions/sets.ts'
+import { dedupIdOf, mutationOf, plainActors, setOf, versionOf } from '../versions/sets.ts'
 import { fuzz } from './fuzzing.ts'
 
 const nowUs = 1000 * new SimClock().epochMs()
@@ -26,7 +26,7 @@ const mutations = [
   mutationOf({ contentType: 'a/b', expiresAtMs: 2 ** 42 }),
   mutationOf({ stamp, isBlind: true, contentType: 'text/plain' }),
   mutationOf({ kind: 'delete', operand: new Uint8Array(0), stamp, isBlind: true, context }),
-  mutationOf({ stamp, isIdKept: true, context: { ...context, dot: { low: 3, high: 0, counter: 1 } } }),
+  mutationOf({ stamp, needsDedupId: true, context: { ...context, dot: { low: 3, high: 0, counter: 1 } } }),
   mutationOf({ stamp, condition: { ifMatch: [{ term: 1, sequence: 7 }], ifNoneMatch: false } }),
   mutationOf({ stamp, condition: { ifMatch: undefined, ifNoneMatch: true } }),
 ].map((mutation) => encodeMutation(mutation).slice())
@@ -42,7 +42,7 @@ const sets: readonly VersionSet[] = [
     ),
     cutoff: stamp,
   },
-  { ...setOf([versionOf(1, 4, { stamp }), versionOf(2, 2, { stamp })], vector), cutoff, keptIds: [stamp] },
+  { ...setOf([versionOf(1, 4, { stamp }), versionOf(2, 2, { stamp })], vector), cutoff, dedupIds: [dedupIdOf(stamp)] },
   {
     ...setOf([versionOf(2, 5, { stamp, isBlind: true })], [{ actor: 2, counter: 5 }]),
     cutoff: stamp,

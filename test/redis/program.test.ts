@@ -85,7 +85,7 @@ test('Program: a repeat gets the first output, and counts once', () => {
     versions: [versionOf(content, dot, cutoff, true)],
     vector: [dot],
     cutoff,
-    keptIds: [],
+    dedupIds: [],
     note: encodeNote(note),
   }
   assert.deepEqual([step(request, set).said, step(request, set).writes], [':1', []])

@@ -1,4 +1,4 @@
-/** What a shard does for writes that other replicas also get: closed time, checks, kept ids. */
+/** What a shard does for writes that other replicas also get: closed time, checks, dedup ids. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
@@ -16,6 +16,7 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
+import { dedupIdOf } from '../versions/sets.ts'
 import { writeCommand } from './write-commands.ts'
 
 const key = bytesOf('key')
@@ -185,7 +186,7 @@ test('Shard: a blind tombstone defeats late writes until the horizon has passed 
   assert.deepEqual(replica.held, emptyVersionSet)
 })
 
-test('Shard: a merge stores a kept id even if all versions of the key were purged', () => {
+test('Shard: a merge stores a dedup id even if all versions of the key were purged', () => {
   const replica = new Replica()
   const nowMs = replica.clock.epochMs()
   const deleted = setOf(0, '')
@@ -193,8 +194,8 @@ test('Shard: a merge stores a kept id even if all versions of the key were purge
   replica.joinStable(nowMs - Limits.expiryGraceMs)
   replica.recycle()
   assert.deepEqual(replica.held, emptyVersionSet)
-  const keptIds = [stampAt(nowMs + 600_000, 7)]
-  replica.merge({ ...deleted, keptIds })
+  const dedupIds = [dedupIdOf(stampAt(nowMs + 600_000, 7))]
+  replica.merge({ ...deleted, dedupIds })
   replica.restart()
   replica.write({ operand: bytesOf('newer') })
   replica.write({ kind: 'delete', stamp: stampAt(nowMs, 7) })
@@ -207,14 +208,16 @@ test('Shard: a merge stores a kept id even if all versions of the key were purge
 test('Shard: the ids of repeated writes are bounded, never refuse a write, and go with the horizon', () => {
   const replica = new Replica()
   const nowMs = replica.clock.epochMs()
-  const ahead = stampAt(nowMs + 600_000, 0)
-  const repeats = Array.from({ length: Limits.keptIdsMax + 10 }, (_, index) => stampAt(nowMs - index, 1000 + index))
-  replica.merge({ ...setOf(0, 'value'), keptIds: [ahead, ...repeats] })
-  assert.deepEqual(replica.held.keptIds, [ahead, ...repeats.slice(0, Limits.keptIdsMax - 1)], 'The latest ids stay')
-  for (const id of [1, 2, 3]) replica.write({ stamp: stampAt(nowMs, id), isIdKept: true })
-  assert.equal(replica.held.keptIds.length, Limits.keptIdsMax + 1)
+  const ahead = dedupIdOf(stampAt(nowMs + 600_000, 0))
+  const repeats = Array.from({ length: Limits.dedupIdsMax + 10 }, (_, index) =>
+    dedupIdOf(stampAt(nowMs - index, 1000 + index)),
+  )
+  replica.merge({ ...setOf(0, 'value'), dedupIds: [ahead, ...repeats] })
+  assert.deepEqual(replica.held.dedupIds, [ahead, ...repeats.slice(0, Limits.dedupIdsMax - 1)], 'The latest ids stay')
+  for (const id of [1, 2, 3]) replica.write({ stamp: stampAt(nowMs, id), needsDedupId: true })
+  assert.equal(replica.held.dedupIds.length, Limits.dedupIdsMax + 1)
   replica.clock.advance(2 * Limits.expiryGraceMs)
   replica.joinStable(nowMs + 1)
   replica.write({})
-  assert.deepEqual(replica.held.keptIds, [ahead])
+  assert.deepEqual(replica.held.dedupIds, [ahead])
 })

@@ -24,7 +24,7 @@ export function writeCommand(
     isBlind: false,
     context: undefined,
     condition: undefined,
-    isIdKept: false,
+    needsDedupId: false,
     ...parts,
   })
   return { bucketId: 1, key, mutation, versionSetBytesMax, durability }

@@ -9,6 +9,7 @@ import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { emptyNote, encodeNote } from '../../src/versions/strong/note.ts'
 import type { Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
+import { dedupIdOf } from '../versions/sets.ts'
 
 const key = new TextEncoder().encode('key')
 const stable = { vector: [{ actor: 0, counter: 5 }], horizonMs: 0 }
@@ -21,7 +22,7 @@ function recordOf(
 ): { readonly u8: Uint8Array; readonly i32: Int32Array } {
   const content = { tombstone: true, expiresAtMs: 0, contentType: '', value: new Uint8Array(0) }
   const version = { actor: 0, counter: 3, stamp: undefined, isBlind: false, ...content, ...own }
-  const set: VersionSet = { vector, versions: [version], cutoff: undefined, keptIds: [], ...parts }
+  const set: VersionSet = { vector, versions: [version], cutoff: undefined, dedupIds: [], ...parts }
   const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)
   const i32 = new Int32Array(u8.buffer)
   encodeRecord(u8, i32, 0, 0, 1, key, 0, key.length, set)
@@ -52,13 +53,13 @@ const ownDot = [{ actor: 0, counter: 3 }]
 const stamp = { timeUs: 60_000_000, id: 1 }
 const blind = { stamp, isBlind: true }
 
-test('isPurgeable(): a record waits until the horizon has passed its cutoff and its kept ids', () => {
+test('isPurgeable(): a record waits until the horizon has passed its cutoff and its dedup ids', () => {
   const records = {
     'blind delete': recordOf(ownDot, { cutoff: stamp }, blind),
     'blind value that has expired': recordOf(ownDot, { cutoff: stamp }, { ...blind, tombstone: false, expiresAtMs: 5 }),
     'delete of a blind value': recordOf(ownDot, { cutoff: stamp }),
-    'kept ids': recordOf(ownDot, { keptIds: [{ timeUs: 1, id: 0 }, stamp] }),
-    'kept id without versions': recordOf(ownDot, { versions: [], keptIds: [stamp] }),
+    'dedup ids': recordOf(ownDot, { dedupIds: [{ expiresAtUs: 1, id: 0 }, dedupIdOf(stamp)] }),
+    'dedup id without versions': recordOf(ownDot, { versions: [], dedupIds: [dedupIdOf(stamp)] }),
   }
   for (const [name, { u8, i32 }] of Object.entries(records)) {
     assert.equal(isPurgeable(u8, i32, 0, { ...stable, horizonMs: 60_000 }), false, name)
@@ -67,12 +68,12 @@ test('isPurgeable(): a record waits until the horizon has passed its cutoff and 
   }
 })
 
-test('isPurgeableAlone(): a tombstone waits only for its kept ids', () => {
+test('isPurgeableAlone(): a tombstone waits only for its dedup ids', () => {
   const isGone = ({ u8, i32 }: ReturnType<typeof recordOf>, nowMs: number) => isPurgeableAlone(u8, i32, 0, nowMs)
   assert.equal(isGone(recordOf(ownDot, { cutoff: stamp }), 0), true)
-  assert.equal(isGone(recordOf(ownDot, { keptIds: [stamp] }), 60_000), false)
-  assert.equal(isGone(recordOf(ownDot, { keptIds: [stamp] }), 60_001), true)
-  assert.equal(isGone(recordOf(ownDot, { keptIds: [stamp] }, { tombstone: false }), 60_001), false)
+  assert.equal(isGone(recordOf(ownDot, { dedupIds: [dedupIdOf(stamp)] }), 60_000), false)
+  assert.equal(isGone(recordOf(ownDot, { dedupIds: [dedupIdOf(stamp)] }), 60_001), true)
+  assert.equal(isGone(recordOf(ownDot, { dedupIds: [dedupIdOf(stamp)] }, { tombstone: false }), 60_001), false)
 })
 
 test('A deleted or expired strong key stays in trees and tables until its note is not needed', () => {
@@ -107,20 +108,20 @@ test('purgeTimeMs() is the latest time that any part of a record waits for', () 
     contents: fc.array(content, { minLength: 1, maxLength: 3 }),
     cutoff: fc.option(stamp, { nil: undefined, freq: 2 }),
     isFirstBlind: fc.boolean(),
-    keptIds: fc.array(stamp, { maxLength: 2 }),
+    dedupIds: fc.array(stamp.map(dedupIdOf), { maxLength: 2 }),
     forgottenMs: fc.option(timeMs, { nil: 0, freq: 2 }),
   })
   fc.assert(
-    fc.property(parts, ({ contents, cutoff, isFirstBlind, keptIds, forgottenMs }) => {
+    fc.property(parts, ({ contents, cutoff, isFirstBlind, dedupIds, forgottenMs }) => {
       const versions = contents.map((each, actor): Version => {
         const isBlind = actor === 0 && isFirstBlind && cutoff !== undefined
         const expiresAtMs = each.tombstone ? 0 : each.expiresAtMs
         return { ...each, actor, counter: 1, isBlind, expiresAtMs, stamp: isBlind ? cutoff : each.stamp }
       })
       const note = forgottenMs === 0 ? {} : { note: encodeNote({ ...emptyNote, forgottenMs }) }
-      const { u8, i32 } = recordOf(versions, { versions, cutoff, keptIds, ...note })
+      const { u8, i32 } = recordOf(versions, { versions, cutoff, dedupIds, ...note })
       const ends = versions.map(({ tombstone, expiresAtMs }) => (tombstone ? 0 : expiresAtMs || Infinity))
-      const stamps = [cutoff, ...keptIds].map((each) => (each?.timeUs ?? 0) / 1000)
+      const stamps = [cutoff?.timeUs ?? 0, ...dedupIds.map(({ expiresAtUs }) => expiresAtUs)].map((us) => us / 1000)
       assert.equal(purgeTimeMs(u8, i32, 0), Math.max(forgottenMs, ...ends, ...stamps))
     }),
   )

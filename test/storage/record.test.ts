@@ -8,8 +8,8 @@ import {
   recordBucket,
   recordBytesAt,
   recordBytesOf,
+  recordDedupIdCount,
   recordHeaderBytes,
-  recordKeptIdCount,
   recordKeyBytes,
   recordSlot,
   simpleActor,
@@ -26,6 +26,7 @@ import { counterMax, type Version, type VersionSet } from '../../src/versions/ve
 import { hex, toHex } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
+import { dedupIdOf } from '../versions/sets.ts'
 
 const ascii = (text: string): Uint8Array => new TextEncoder().encode(text)
 
@@ -46,7 +47,7 @@ const simpleSet = (parts: Partial<Version>): VersionSet => {
     versions: [only],
     vector: [{ actor: only.actor, counter: only.counter }],
     cutoff: only.isBlind ? only.stamp : undefined,
-    keptIds: [],
+    dedupIds: [],
   }
 }
 
@@ -158,7 +159,7 @@ test('Record: siblings have exactly these bytes', () => {
       { actor: 3, counter: 9 },
     ],
     cutoff: undefined,
-    keptIds: [],
+    dedupIds: [],
   }
   assert.equal(
     toHex(encoded(set, ascii('ke'), 1, 1)),
@@ -179,13 +180,13 @@ test('Record: siblings have exactly these bytes', () => {
   )
 })
 
-test('Record: a cutoff and kept ids have exactly these bytes', () => {
+test('Record: a cutoff and dedup ids have exactly these bytes', () => {
   const set: VersionSet = {
     ...simpleSet({ counter: 3, value: ascii('v') }),
     cutoff: { timeUs: 0x1_0000_0004, id: 5 },
-    keptIds: [
-      { timeUs: 6, id: 7 },
-      { timeUs: 8, id: 0x2_0000_0009 },
+    dedupIds: [
+      { expiresAtUs: 6, id: 7 },
+      { expiresAtUs: 8, id: 0x2_0000_0009 },
     ],
   }
   assert.equal(
@@ -193,11 +194,11 @@ test('Record: a cutoff and kept ids have exactly these bytes', () => {
     hex(
       '68000000 0100 0100 01000000', // bytes, slot, bytes of the key, bucket
       '00 01 0100', // no flags; has its own cutoff; versions
-      '0100 0200 00000000', // entries of the vector, kept ids
+      '0100 0200 00000000', // entries of the vector, dedup ids
       '6b 000000',
       '0000 0000 03000000',
       '04000000 01000000 05000000 00000000', // cutoff
-      '06000000 00000000 07000000 00000000', // kept ids
+      '06000000 00000000 07000000 00000000', // dedup ids
       '08000000 00000000 09000000 02000000',
       '0000 0000 03000000 00 00 0000 01000000 76 000000',
     ),
@@ -210,7 +211,7 @@ test('Record: a note has exactly these bytes', () => {
     toHex(encoded(set, ascii('k'), 1, 1)),
     hex(
       '40000000 0100 0100 01000000',
-      '00 00 0100 0100 0000 05000000', // not simple; versions, entries, kept ids, bytes of the note
+      '00 00 0100 0100 0000 05000000', // not simple; versions, entries, dedup ids, bytes of the note
       '6b 000000',
       '0000 0000 03000000',
       '0000 0000 03000000 00 00 0000 01000000 76 000000',
@@ -242,7 +243,7 @@ test('Record: siblings that are all deleted are marked as a tombstone', () => {
       { actor: 1, counter: 1 },
     ],
     cutoff: undefined,
-    keptIds: [],
+    dedupIds: [],
   }
   assert.equal(encoded(set, ascii('k'))[12], RecordFlag.tombstone)
 })
@@ -340,14 +341,14 @@ const anySet = fc
       selector: ({ actor }) => actor,
     }),
     fc.option(stamps, { nil: undefined }),
-    fc.array(stamps, { maxLength: 3 }),
+    fc.array(stamps.map(dedupIdOf), { maxLength: 3 }),
     fc.option(fc.uint8Array({ minLength: 1, maxLength: 9 })),
   )
-  .map(([drawn, vector, ownCutoff, keptIds, note]): VersionSet => {
+  .map(([drawn, vector, ownCutoff, dedupIds, note]): VersionSet => {
     // The stamp of every blind version is the cutoff.
     const cutoff = drawn.find(({ isBlind }) => isBlind)?.stamp ?? ownCutoff
     const versions = drawn.map((each) => (each.isBlind ? { ...each, stamp: cutoff } : each))
-    return { versions, vector, cutoff, keptIds, ...(note && { note }) }
+    return { versions, vector, cutoff, dedupIds, ...(note && { note }) }
   })
 
 test('Record: encoded version sets decode to the same values', () => {
@@ -365,7 +366,7 @@ test('Record: encoded version sets decode to the same values', () => {
       assert.equal(recordBucket(i32, 0), bucketId)
       assert.equal(recordKeyBytes(bytes, 0), key.length)
       assert.deepEqual(bytes.slice(24, 24 + key.length), Uint8Array.from(key))
-      assert.equal(recordKeptIdCount(bytes, 0), set.keptIds.length)
+      assert.equal(recordDedupIdCount(bytes, 0), set.dedupIds.length)
       assert.deepEqual(decoded(bytes), set)
     }),
     { numRuns: 1000 * scale },

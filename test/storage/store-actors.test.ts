@@ -45,7 +45,10 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
     { actor: own, counter },
     { actor: foreign, counter: 3 },
   ]
-  assert.equal(typeof fixture.putSet('kept', { versions: [version], vector, cutoff: undefined, keptIds: [] }), 'number')
+  assert.equal(
+    typeof fixture.putSet('kept', { versions: [version], vector, cutoff: undefined, dedupIds: [] }),
+    'number',
+  )
   fixture.store.flush()
   assert.equal(fixture.value('kept'), 'value')
   disk.kill(new SeededRandom(1))

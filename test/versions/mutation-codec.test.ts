@@ -28,7 +28,7 @@ const golden: readonly (readonly [mutation: Mutation, hex: string])[] = [
   [
     mutationOf({
       stamp,
-      isIdKept: true,
+      needsDedupId: true,
       context: { vector: [entry], cutoff: { timeUs: 4, id: 5 }, dot: { ...entry, counter: 6 } },
     }),
     `01 00 3d00 03000000 0000000000000000 00 010203 ${stampHex} 0100 ${entryHex}
@@ -85,7 +85,7 @@ test('decodeMutation() rejects mutations that break a rule', () => {
   const contextOf = (vector: ContextEntry[], dot?: ContextEntry) => ({ context: { vector, cutoff: undefined, dot } })
   const invalid: Record<string, Partial<Mutation>> = {
     'blind without a stamp': { isBlind: true },
-    'a kept id without a stamp': { isIdKept: true },
+    'a dedup id without a stamp': { needsDedupId: true },
     'blind at its own cutoff': { stamp, isBlind: true, context: { vector: [], cutoff: stamp, dot: undefined } },
     'an actor twice': contextOf([entry, { ...entry, low: 9 }, { ...entry, counter: 1 }]),
     'a counter of 0': contextOf([{ ...entry, counter: 0 }]),

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { apply, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
 import {
+  addDedupId,
   agreesWith,
   emptyVersionSet,
-  forgetIds,
-  keepId,
+  forgetDedupIds,
   liveVersions,
   type Seen,
   shownToWriter,
@@ -14,7 +14,7 @@ import {
   syncWithDotSet,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
-import { contextOf, dotsOf, mutationOf, plainActors } from './sets.ts'
+import { contextOf, dedupIdOf, dotsOf, mutationOf, plainActors } from './sets.ts'
 
 const blind = (timeUs: number, id = timeUs, change: Partial<Mutation> = {}): Mutation =>
   mutationOf({ stamp: { timeUs, id }, isBlind: true, ...change })
@@ -84,18 +84,18 @@ test('apply() refuses a context whose actors do not fit into the actor table', (
   assert.equal(apply(emptyVersionSet, mutation, { actor: 0, counter: 1 }, full), 'OVERLOADED')
 })
 
-test('apply() counts a write with a kept id once, even after it was replaced', () => {
-  const write = mutationOf({ stamp: { timeUs: 1, id: 7 }, isIdKept: true })
+test('apply() counts a write with a dedup id once, even after it was replaced', () => {
+  const write = mutationOf({ stamp: { timeUs: 1, id: 7 }, needsDedupId: true })
   const replaced = named(first('0.1', write), '0.2', mutationOf())
-  assert.deepEqual(replaced.keptIds, [write.stamp])
+  assert.deepEqual(replaced.dedupIds, [dedupIdOf(write.stamp!)])
   assert.equal(named(replaced, '0.3', { ...write, stamp: { timeUs: 9, id: 7 } }), replaced)
 })
 
 test('apply() adds only the id if a repeat finds the version of the first attempt', () => {
   const set = first('0.1', create(7))
   assert.equal(named(set, '0.2', create(7)), set)
-  const repeated = named(set, '0.2', create(7, { isIdKept: true }))
-  assert.deepEqual(repeated, { ...set, keptIds: [create(7).stamp] })
+  const repeated = named(set, '0.2', create(7, { needsDedupId: true }))
+  assert.deepEqual(repeated, { ...set, dedupIds: [dedupIdOf(create(7).stamp!)] })
 })
 
 test('Cutoff: a merge drops earlier blind versions, but never one that was written with a context', () => {
@@ -123,20 +123,20 @@ test('Copies are replaced together, whichever of them the client saw', () => {
   assert.deepEqual(dotsOf(syncWithDotSet(emptyVersionSet, both, { covers: (actor) => actor === 0 })), [])
 })
 
-test('A copy that arrives after its write was replaced is recognized by the cutoff or the kept id', () => {
+test('A copy that arrives after its write was replaced is recognized by the cutoff or the dedup id', () => {
   const withLateCopy = (write: Mutation): string[] => {
     const set = first('0.1', write)
-    return mergedDots(named(set, '0.2', after(set, 8)), first('1.1', { ...write, isIdKept: false }))
+    return mergedDots(named(set, '0.2', after(set, 8)), first('1.1', { ...write, needsDedupId: false }))
   }
   assert.deepEqual(withLateCopy(blind(5)), ['0.2'])
-  assert.deepEqual(withLateCopy(create(7, { isIdKept: true })), ['0.2'])
+  assert.deepEqual(withLateCopy(create(7, { needsDedupId: true })), ['0.2'])
   assert.deepEqual(withLateCopy(create(7)), ['0.2', '1.1'])
 })
 
 test('A copy goes with its write, however far apart the clocks are', () => {
   const copy = first('1.1', mutationOf({ stamp: { timeUs: 5 * 3_600_000_000, id: 6 } }))
-  const replacedWith = (isIdKept: boolean): VersionSet[] => {
-    const set = first('0.1', mutationOf({ stamp: { timeUs: 1, id: 6 }, isIdKept }))
+  const replacedWith = (needsDedupId: boolean): VersionSet[] => {
+    const set = first('0.1', mutationOf({ stamp: { timeUs: 1, id: 6 }, needsDedupId }))
     return [set, named(set, '0.2', after(set, 8))]
   }
   const [original, replaced] = replacedWith(false)
@@ -149,18 +149,18 @@ test('A blind write is no copy of a write with the same id that was not blind', 
   assert.deepEqual(mergedDots(first('0.1', blind(5, 7)), other), ['1.1', '2.1'])
 })
 
-test('Kept ids merge to the later time, and the earliest are forgotten first', () => {
+test('Dedup ids merge to the later time, and the earliest are forgotten first', () => {
   const keeping = (...ids: [id: number, timeUs: number][]): VersionSet =>
-    ids.map(([id, timeUs]) => ({ timeUs, id })).reduce(keepId, emptyVersionSet)
+    ids.map(([id, timeUs]) => ({ timeUs, id })).reduce(addDedupId, emptyVersionSet)
   const set = sync(keeping([3, 10], [1, 30]), keeping([2, 20], [3, 40], [1, 5]))
   assert.deepEqual(
-    set.keptIds.map(({ id, timeUs }) => `${id}@${timeUs}`),
+    set.dedupIds.map(({ id, expiresAtUs }) => `${id}@${expiresAtUs}`),
     ['1@30', '2@20', '3@40'],
   )
   assert.equal(sync(set, keeping([1, 30], [2, 1])), set)
-  assert.equal(forgetIds(set, 20, 3), set)
-  assert.deepEqual(forgetIds(set, 31, 3), keeping([3, 40]))
-  assert.deepEqual(forgetIds(set, 0, 2), keeping([1, 30], [3, 40]))
+  assert.equal(forgetDedupIds(set, 20, 3), set)
+  assert.deepEqual(forgetDedupIds(set, 31, 3), keeping([3, 40]))
+  assert.deepEqual(forgetDedupIds(set, 0, 2), keeping([1, 30], [3, 40]))
 })
 
 test('shownToWriter() shows the whole set if there are only copies of the write, and tombstones', () => {

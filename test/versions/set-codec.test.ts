@@ -5,7 +5,7 @@ import type { ActorTable, Vector, Version, VersionSet } from '../../src/versions
 import { counterMax, emptyVersionSet, noteHeadBytes } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
-import { setOf, versionOf } from './sets.ts'
+import { dedupIdOf, setOf, versionOf } from './sets.ts'
 
 /** Two nodes with different indices for the same actors. */
 const idHigh = (actor: number): number => 0xa000_0000 - actor
@@ -33,9 +33,9 @@ const arbitrarySet: fc.Arbitrary<VersionSet> = fc
       maxLength: 12,
     }),
     fc.option(arbitraryStamp, { nil: undefined }),
-    fc.uniqueArray(arbitraryStamp, { selector: ({ id }) => id, maxLength: 3 }),
+    fc.uniqueArray(arbitraryStamp.map(dedupIdOf), { selector: ({ id }) => id, maxLength: 3 }),
   )
-  .map(([dots, cutoff, keptIds]) => {
+  .map(([dots, cutoff, dedupIds]) => {
     const sorted = [...dots].sort((a, b) => a[0] - b[0] || a[1] - b[1])
     const vector: Vector = [...new Map(sorted.map(([actor, counter]) => [actor, counter]))].map(([actor, counter]) => ({
       actor,
@@ -49,7 +49,7 @@ const arbitrarySet: fc.Arbitrary<VersionSet> = fc
         { actor, counter, ...parts, isBlind, stamp: isBlind ? cutoff : parts.stamp, ...(parts.tombstone ? none : {}) },
       ]
     })
-    return { versions, vector, cutoff, keptIds: keptIds.toSorted((a, b) => a.id - b.id) }
+    return { versions, vector, cutoff, dedupIds: dedupIds.toSorted((a, b) => a.id - b.id) }
   })
 
 test('decodeSet() restores an encoded set and maps its actors to local indices', () => {
@@ -140,9 +140,9 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
       { actor: 2, counter: 2 ** 32 + 9 },
     ],
     cutoff: { timeUs: 7, id: 8 },
-    keptIds: [
-      { timeUs: 11, id: 6 },
-      { timeUs: 10, id: 2 ** 52 },
+    dedupIds: [
+      { expiresAtUs: 11, id: 6 },
+      { expiresAtUs: 10, id: 2 ** 52 },
     ],
   }
   assert.equal(
@@ -202,8 +202,8 @@ test('decodeSet() rejects sets that break the rules of stamps', () => {
   assert.equal(faultOf(encodeSet(setOf([{ ...blindAt(3, 7), stamp: undefined }], vector), here)), 'form', 'no stamp')
   const withCutoff = Uint8Array.of(...encodeSet(setOf([blindAt(3, 7)], vector), here).with(1, 1), ...new Uint8Array(16))
   assert.equal(faultOf(withCutoff), 'form', 'a second cutoff')
-  const keptIds = [1, 2].map((timeUs) => ({ timeUs, id: 5 }))
-  assert.equal(faultOf(encodeSet({ ...emptyVersionSet, keptIds }, here)), 'order', 'an id twice')
+  const dedupIds = [1, 2].map((expiresAtUs) => ({ expiresAtUs, id: 5 }))
+  assert.equal(faultOf(encodeSet({ ...emptyVersionSet, dedupIds }, here)), 'order', 'an id twice')
 })
 
 function hex(bytes: Uint8Array): string {

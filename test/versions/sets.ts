@@ -1,8 +1,10 @@
 /** Builds versions, sets and mutations for tests. */
 import type { Context } from '../../src/versions/context.ts'
 import type { Mutation } from '../../src/versions/mutation.ts'
+import type { Stamp } from '../../src/versions/stamp.ts'
 import {
   add,
+  type DedupId,
   emptyVersionSet,
   replace,
   type Seen,
@@ -53,7 +55,7 @@ export function mutationOf(change: Partial<Mutation> = {}): Mutation {
     isBlind: false,
     context: undefined,
     condition: undefined,
-    isIdKept: false,
+    needsDedupId: false,
     ...change,
   }
 }
@@ -66,4 +68,9 @@ export function contextOf({ vector, cutoff, dot }: Seen): Context {
 
 export function dotsOf({ versions }: Pick<VersionSet, 'versions'>): string[] {
   return versions.map(({ actor, counter }) => `${actor}.${counter}`)
+}
+
+/** Returns what a set keeps to recognize duplicates of the write with this stamp. */
+export function dedupIdOf({ timeUs, id }: Stamp): DedupId {
+  return { id, expiresAtUs: timeUs }
 }

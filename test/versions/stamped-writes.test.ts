@@ -1,5 +1,5 @@
 /**
- * A reference model for blind writes, copies and kept ids. Three replicas apply real mutations and
+ * A reference model for blind writes, copies and dedup ids. Three replicas apply real mutations and
  * merge real sets. Any replica may name any pass at any time, also one that has been named or
  * replaced already, and stamps follow no clock. The model knows only which passes each replica has
  * seen, and which passes each writer had seen. It uses no vectors and no dots.
@@ -70,9 +70,9 @@ class StampedWrites {
     const stamp = { timeUs: 1 + (choice % 20), id: 1 + this.#passes.length }
     if (kind === 'read') this.#lastRead = this.#viewOf(state)
     else if (kind === 'put' || kind === 'goOn') {
-      const isIdKept = this.#keepsAllIds || choice % 2 === 0
+      const needsDedupId = this.#keepsAllIds || choice % 2 === 0
       const view = kind === 'put' ? this.#lastRead : this.#lastResponse
-      this.#start(replica, view, stamp, { isIdKept, kind: choice % 5 === 0 ? 'delete' : 'put' })
+      this.#start(replica, view, stamp, { needsDedupId, kind: choice % 5 === 0 ? 'delete' : 'put' })
     } else if (kind === 'firstPass') {
       this.#start(replica, nothingSeen, stamp, { isBlind: true, kind: choice % 7 === 0 ? 'delete' : 'put' })
     } else if (kind === 'secondPass') this.#secondPass(replica, this.#joined(state, other), choice)
@@ -192,11 +192,11 @@ function isReplaced(pass: Pass, history: ReadonlySet<Pass>): boolean {
 
 /** Whether every copy of a pass can be recognized after the others were replaced. */
 function isRecognized({ mutation }: Pass): boolean {
-  return mutation.isBlind || mutation.isIdKept
+  return mutation.isBlind || mutation.needsDedupId
 }
 
-function keeps({ keptIds }: VersionSet, { stamp }: Pass): boolean {
-  return keptIds.some(({ id }) => id === stamp.id)
+function keeps({ dedupIds }: VersionSet, { stamp }: Pass): boolean {
+  return dedupIds.some(({ id }) => id === stamp.id)
 }
 
 /** Returns the latest blind stamp that these passes or their writers knew. */
@@ -207,7 +207,7 @@ function floorOf(history: ReadonlySet<Pass>): Stamp | undefined {
 }
 
 function form(set: VersionSet): string {
-  return JSON.stringify([dotsOf(set), set.vector, set.cutoff, set.keptIds])
+  return JSON.stringify([dotsOf(set), set.vector, set.cutoff, set.dedupIds])
 }
 
 const arbitraryOperations = fc.array(fc.tuple(fc.constantFrom(...kinds), fc.nat(2), fc.nat(419)), {
@@ -261,12 +261,12 @@ const bugs: readonly (readonly [name: string, change: Partial<Components>, shows
   ],
   [
     'a write does not keep its id',
-    { apply: (set, mutation, ...rest) => apply(set, { ...mutation, isIdKept: false }, ...rest) },
+    { apply: (set, mutation, ...rest) => apply(set, { ...mutation, needsDedupId: false }, ...rest) },
     /a replaced write stays/,
   ],
   [
-    'a merge ignores kept ids',
-    { sync: (a, b) => ({ ...sync({ ...a, keptIds: [] }, { ...b, keptIds: [] }), keptIds: sync(a, b).keptIds }) },
+    'a merge ignores dedup ids',
+    { sync: (a, b) => ({ ...sync({ ...a, dedupIds: [] }, { ...b, dedupIds: [] }), dedupIds: sync(a, b).dedupIds }) },
     /a replaced write returns/,
   ],
   [

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import {
   type ActorTable,
   add,
+  addDedupId,
   counterMax,
   counterOf,
   covers,
@@ -14,7 +15,6 @@ import {
   expire,
   isLive,
   joinVectors,
-  keepId,
   liveVersions,
   sync,
   syncWithDotSet,
@@ -289,10 +289,10 @@ test('digestText() has 16 digits, the high half first', () => {
 test('Two copies of a write stay one value, however far apart the clocks of their nodes are', () => {
   const dayUs = 86_400_000_000
   const copyAt = (actor: number, timeUs: number) =>
-    keepId(add(emptyVersionSet, versionOf(actor, 1, { stamp: { timeUs, id: 7 } })), { timeUs, id: 7 })
+    addDedupId(add(emptyVersionSet, versionOf(actor, 1, { stamp: { timeUs, id: 7 } })), { timeUs, id: 7 })
   const [early, late] = [copyAt(0, dayUs), copyAt(1, 2 * dayUs)]
   // A third attempt finds the first copy, and keeps its id for longer.
-  const confirmed = keepId(early, { timeUs: 3 * dayUs, id: 7 })
+  const confirmed = addDedupId(early, { timeUs: 3 * dayUs, id: 7 })
   assert.equal(liveVersions(sync(early, late), 0).length, 1)
   assert.equal(liveVersions(sync(sync(late, early), confirmed), 0).length, 1)
 })

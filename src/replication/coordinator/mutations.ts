@@ -68,7 +68,7 @@ export class Mutations {
       isBlind: false,
       context: undefined,
       condition: conditionOf(options),
-      isIdKept: false,
+      needsDedupId: false,
     }
   }
 
@@ -121,7 +121,7 @@ export class Mutations {
       isBlind: isReplicated && context === undefined,
       context,
       condition: undefined,
-      isIdKept: mayHaveCopies,
+      needsDedupId: mayHaveCopies,
     }
   }
 

@@ -67,7 +67,10 @@ export type QuorumReadsOptions = {
   readonly budget: ByteBudget
   /** Returns why a request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined
-  /** Whether the reads precede writes. Every replica then sends its set, so the result has all kept ids. */
+  /**
+   * Whether the reads precede writes. Every replica then sends its set, so the result has all dedup
+   * ids.
+   */
   readonly isForWrites?: boolean
 }
 

@@ -29,12 +29,12 @@ import { decodeMutation, encodeMutation } from '../../versions/mutation-codec.ts
 import { encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../../versions/stamp.ts'
 import {
+  addDedupId,
   covers,
   emptyVersionSet,
+  hasDedupId,
   hasValue,
   joinVectors,
-  keepId,
-  keepsId,
   replace,
   type Seen,
   sync,
@@ -63,7 +63,7 @@ import { WriteNaming, type WriteNamingOptions } from './write-naming.ts'
 export type QuorumWritesOptions = WriteNamingOptions &
   WriteAcksOptions & {
     readonly actors: ActorRegistry
-    /** Must fetch all sets, because digests do not include the kept ids. */
+    /** Must fetch all sets, because digests do not include the dedup ids. */
     readonly reads: Pick<QuorumReads, 'read'>
     readonly postponed: Pick<Postponed, 'add'>
     /** Returns why a request of this size is refused, or undefined if it is accepted. */
@@ -166,7 +166,7 @@ export class QuorumWrites {
       write.outcome = 'partial'
       // A value that is there now came after the earlier attempt.
       write.hadValue = false
-      this.#finish(write, withKeptId(set, mutation))
+      this.#finish(write, withDedupId(set, mutation))
     })
   }
 
@@ -229,7 +229,7 @@ export class QuorumWrites {
     if (!isApplied && (stamp.timeUs < 1000 * response.closedMs || !(isFirstPass || hasLost))) {
       return this.#stampAgain(write, undefined, response.closedMs, node)
     }
-    const set = write.outcome === 'unknown' ? withKeptId(named, mutation) : named
+    const set = write.outcome === 'unknown' ? withDedupId(named, mutation) : named
     if (isApplied || !isFirstPass) write.outcome = 'partial'
     if (isFirstPass) return this.#checkFirstPass(write, set, node, response)
     const dot = context?.dot && seenIn(context, this.#options.actors)?.dot
@@ -343,12 +343,12 @@ export class QuorumWrites {
 
 /** Whether a blind write has replaced all that came before it, or is known to have done so. */
 function isComplete(set: VersionSet, id: number): boolean {
-  return keepsId(set, id) || (set.versions.length > 0 && set.versions.every(({ stamp }) => stamp?.id === id))
+  return hasDedupId(set, id) || (set.versions.length > 0 && set.versions.every(({ stamp }) => stamp?.id === id))
 }
 
 /** Returns the set that recognizes further copies of a write. For a blind one, its cutoff does. */
-function withKeptId(set: VersionSet, { isBlind, stamp }: Write['mutation']): VersionSet {
-  return isBlind ? set : keepId(set, stamp)
+function withDedupId(set: VersionSet, { isBlind, stamp }: Write['mutation']): VersionSet {
+  return isBlind ? set : addDedupId(set, stamp)
 }
 
 /** Returns why a write must not take a stamp: its client may have written the key again since. */

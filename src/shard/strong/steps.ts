@@ -30,7 +30,7 @@ import {
   keysOfRequest,
   type StepRequest,
 } from '../../versions/strong/step-codec.ts'
-import { covers, joinVectors, noKeptIds, sync, syncWithDotSet, type VersionSet } from '../../versions/version-set.ts'
+import { covers, joinVectors, noDedupIds, sync, syncWithDotSet, type VersionSet } from '../../versions/version-set.ts'
 import { CommandAt, CommandWord, writeCommandBytes } from '../command.ts'
 import { noOrdinal, type ShardClock, type ShardResponses } from '../shard-responses.ts'
 import { needsMoreSpace } from './growth.ts'
@@ -241,7 +241,7 @@ export class Steps {
         versions: [versionOf(content, dot, stamp, true)],
         vector: joinVectors(loaded[index]!.set.vector, [dot]),
         cutoff: stamp,
-        keptIds: noKeptIds,
+        dedupIds: noDedupIds,
         note: encodeNote(note.isInTransaction === isAtomic ? note : { ...note, isInTransaction: isAtomic }),
       }
     })

@@ -8,7 +8,7 @@
  * tombstones. If the iterator covers all older data, it drops tombstones too, because nothing older
  * can reappear. It removes expired dedup ids, and keeps a tombstone that still has unexpired ones.
  */
-import { expire, forgetIds, type VersionSet } from '../../versions/version-set.ts'
+import { expire, forgetDedupIds, type VersionSet } from '../../versions/version-set.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import {
@@ -18,8 +18,8 @@ import {
   recordBucket,
   recordBytesAt,
   recordBytesOf,
+  recordDedupIdCount,
   recordHeaderBytes,
-  recordKeptIdCount,
   recordKeyBytes,
   recordSlot,
   simpleExpiry,
@@ -191,9 +191,9 @@ export class MergingIterator {
       return false
     }
     const stable = replicated?.get(this.partition)
-    if (recordKeptIdCount(u8, at) > 0) {
+    if (recordDedupIdCount(u8, at) > 0) {
       const set = decodeRecord(u8, i32, at)
-      const after = forgetIds(set, 1000 * (stable?.horizonMs ?? nowMs), set.keptIds.length)
+      const after = forgetDedupIds(set, 1000 * (stable?.horizonMs ?? nowMs), set.dedupIds.length)
       if (after !== set) this.#show(after)
       ;({ u8, i32, at } = this)
     }

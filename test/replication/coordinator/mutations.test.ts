@@ -97,7 +97,7 @@ test('Mutations keeps the id of a repeat with a context, and no other', () => {
     { identity: { id: 5, isRepeat: true }, context },
   ]
   assert.deepEqual(
-    options.map((each) => replicated(each).isIdKept),
+    options.map((each) => replicated(each).needsDedupId),
     [false, false, true],
   )
 })

@@ -24,7 +24,7 @@ class Fixture extends WriteFixture {
   put(changes: Partial<QuorumWrite> = {}): void {
     const stamp = { timeUs: 1000 * this.clock.epochMs(), id: 7 }
     const value = { kind: 'put', operand: Uint8Array.of(1), contentType: '', expiresAtMs: 0 } as const
-    const blind = { stamp, isBlind: true, context: undefined, condition: undefined, isIdKept: false }
+    const blind = { stamp, isBlind: true, context: undefined, condition: undefined, needsDedupId: false }
     const mutation = encodeMutation({ ...value, ...blind })
     this.coordinator.write({ ...this.target(), mutation, isRepeat: false, signal: this.signal, ...changes }, (error) =>
       this.results.push(error === undefined ? 'ok' : `${error.code} ${error.outcome}`),

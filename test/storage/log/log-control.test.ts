@@ -177,7 +177,7 @@ test('LogControl: isControl() is false for the record of a key', () => {
     ],
     vector: [{ actor: 0, counter: 1 }],
     cutoff: { timeUs: 1, id: 1 },
-    keptIds: [],
+    dedupIds: [],
   }
   encodeRecord(u8, words(u8), 0, 1, 1, Uint8Array.of(1), 0, 1, set)
   assert.equal(isControl(u8, 0), false)

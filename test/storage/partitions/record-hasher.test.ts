@@ -36,7 +36,7 @@ test('RecordHasher: hashes are invertible, so different dots of a key never coll
       vector: [{ actor, counter }],
       versions: [{ ...version, value: new Uint8Array(0) }],
       cutoff: undefined,
-      keptIds: [],
+      dedupIds: [],
     }
     const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)
     const i32 = new Int32Array(u8.buffer)

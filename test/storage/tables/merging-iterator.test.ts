@@ -129,13 +129,13 @@ function model(
     )
     .map(({ set, ...entry }) => {
       const beforeUs = 1000 * (replicated.includes(entry.partition) ? horizonMs : nowMs)
-      return { ...entry, set: { ...set, keptIds: set.keptIds.filter(({ timeUs }) => timeUs >= beforeUs) } }
+      return { ...entry, set: { ...set, dedupIds: set.dedupIds.filter(({ expiresAtUs }) => expiresAtUs >= beforeUs) } }
     })
     .filter(({ bucketId }) => !retired.includes(bucketId))
     .filter(
       ({ set, partition }) =>
         !dropsTombstones ||
-        set.keptIds.length > 0 ||
+        set.dedupIds.length > 0 ||
         !set.versions.every((version) => version.tombstone) ||
         (replicated.includes(partition) && !descends(stable, set.vector)),
     )
@@ -173,7 +173,7 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
       versions,
       vector: seen,
       cutoff: undefined,
-      keptIds: keptUntilMs.map((ms, id) => ({ timeUs: 1000 * ms, id })),
+      dedupIds: keptUntilMs.map((ms, id) => ({ expiresAtUs: 1000 * ms, id })),
     }
   })
 

@@ -132,7 +132,7 @@ test('TableView: remaps the actor indices of a table with 60,000 actors', () => 
       versions: [{ ...versions[0]!, actor }],
       vector: [{ actor, counter: 1 }],
       cutoff: undefined,
-      keptIds: [],
+      dedupIds: [],
     }
     const { u8, i32 } = recordOf({ partition: partitionOfTables, bucketId: 1, key: keys[position]!, set })
     writer.add(partitionOfTables, u8, i32, 0)

@@ -38,7 +38,7 @@ class Keys {
     for (const { key, content, note } of writes) {
       const cutoff = stampOfBallot(term ?? 0, ++this.#sequence)
       const dot = { actor: 0, counter: cutoff.id }
-      const parts = { cutoff, keptIds: [], note: encodeNote({ ...note, isInTransaction: isAtomic }) }
+      const parts = { cutoff, dedupIds: [], note: encodeNote({ ...note, isInTransaction: isAtomic }) }
       this.sets.set(textOf(key), { versions: [versionOf(content, dot, cutoff, true)], vector: [dot], ...parts })
     }
     const written = writes.map(({ key }) => textOf(key)).join('')
