@@ -43,7 +43,7 @@ const versions: VersionSet = {
     },
   ],
   vector: [{ actor: 0, counter: 12_345 }],
-  cutoff: undefined,
+  lastBlindStamp: undefined,
   dedupIds: [],
 }
 const slot = slotOfKey(keys, 0, keyBytes)

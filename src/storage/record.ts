@@ -305,13 +305,13 @@ function isSimpleSet(set: VersionSet): boolean {
   if (set.versions.length !== 1 || set.vector.length !== 1) return false
   const version = set.versions[0]!
   const entry = set.vector[0]!
-  if (set.dedupIds.length > 0 || set.note !== undefined || ownCutoffOf(set) !== undefined) return false
+  if (set.dedupIds.length > 0 || set.note !== undefined || ownLastBlindStampOf(set) !== undefined) return false
   return version.actor === entry.actor && version.counter === entry.counter
 }
 
 /** Returns the last blind stamp of a set, unless it is the stamp of one of its versions. */
-function ownCutoffOf({ versions, cutoff }: VersionSet): Stamp | undefined {
-  return cutoff === undefined || versions.some(({ isBlind }) => isBlind) ? undefined : cutoff
+function ownLastBlindStampOf({ versions, lastBlindStamp }: VersionSet): Stamp | undefined {
+  return lastBlindStamp === undefined || versions.some(({ isBlind }) => isBlind) ? undefined : lastBlindStamp
 }
 
 /** Writes a stamp at `word`, and returns the next word. */
@@ -361,7 +361,7 @@ export function recordBytesOf(set: VersionSet, keyBytes: number): number {
     return simpleRecordBytes(simpleFlags(version), keyBytes, typeBytesOf(version), version.value.length)
   }
   let bytes = recordHeaderBytes + pad4(keyBytes) + 8 * set.vector.length + pad4(set.note?.length ?? 0)
-  bytes += stampBytes * (set.dedupIds.length + (ownCutoffOf(set) === undefined ? 0 : 1))
+  bytes += stampBytes * (set.dedupIds.length + (ownLastBlindStampOf(set) === undefined ? 0 : 1))
   for (const version of set.versions) {
     const optional = (version.expiresAtMs > 0 ? 8 : 0) + (version.stamp === undefined ? 0 : stampBytes)
     bytes += versionHeaderBytes + optional + pad4(typeBytesOf(version)) + pad4(version.value.length)
@@ -419,8 +419,8 @@ export function encodeRecord(
   const flags =
     (set.versions.some((version) => version.expiresAtMs > 0) ? RecordFlag.expiry : 0) |
     (set.versions.every((version) => version.tombstone) ? RecordFlag.tombstone : 0)
-  const cutoff = ownCutoffOf(set)
-  i32[word + 3] = flags | (cutoff === undefined ? 0 : 1 << 8) | (set.versions.length << 16)
+  const lastBlindStamp = ownLastBlindStampOf(set)
+  i32[word + 3] = flags | (lastBlindStamp === undefined ? 0 : 1 << 8) | (set.versions.length << 16)
   i32[word + 4] = set.vector.length | (set.dedupIds.length << 16)
   i32[word + 5] = set.note?.length ?? 0
   word = (at + recordHeaderBytes + pad4(keyBytes)) >>> 2
@@ -428,7 +428,7 @@ export function encodeRecord(
     i32[word++] = entry.actor | (Math.floor(entry.counter / 0x1_0000_0000) << 16)
     i32[word++] = entry.counter
   }
-  if (cutoff !== undefined) word = putStamp(i32, word, cutoff)
+  if (lastBlindStamp !== undefined) word = putStamp(i32, word, lastBlindStamp)
   for (const { expiresAtUs, id } of set.dedupIds) word = putTwoWords(i32, putTwoWords(i32, word, expiresAtUs), id)
   for (const version of set.versions) {
     const typeBytes = typeBytesOf(version)
@@ -494,8 +494,8 @@ export function decodeRecord(
     vector.push({ actor: i32[word]! & 0xffff, counter: (i32[word]! >>> 16) * 0x1_0000_0000 + (i32[word + 1]! >>> 0) })
     word += 2
   }
-  let cutoff = u8[at + 13] === 1 ? stampAt(i32, word) : undefined
-  if (cutoff !== undefined) word += 4
+  let lastBlindStamp = u8[at + 13] === 1 ? stampAt(i32, word) : undefined
+  if (lastBlindStamp !== undefined) word += 4
   const dedupIds = dedupIdsAt(i32, word, recordDedupIdCount(u8, at))
   word += 4 * dedupIds.length
   const versions: Version[] = []
@@ -510,7 +510,7 @@ export function decodeRecord(
     const stamp = kinds & RecordFlag.stamp ? stampAt(i32, word) : undefined
     if (stamp !== undefined) word += 4
     const isBlind = (kinds & RecordFlag.blind) !== 0
-    if (isBlind) cutoff = stamp
+    if (isBlind) lastBlindStamp = stamp
     const typeBytes = kinds >>> 16
     const code = (kinds >>> 8) & 0xff
     const contentType =
@@ -531,9 +531,9 @@ export function decodeRecord(
     word += pad4(valueBytes) >>> 2
   }
   const noteBytes = i32[(at >>> 2) + 5]!
-  if (noteBytes === 0) return { versions, vector, cutoff, dedupIds }
+  if (noteBytes === 0) return { versions, vector, lastBlindStamp, dedupIds }
   const note = copyOf(u8, word << 2, noteBytes, allocate === withoutValues ? pooledBytes : allocate)
-  return { versions, vector, cutoff, dedupIds, note }
+  return { versions, vector, lastBlindStamp, dedupIds, note }
 }
 
 /**
@@ -564,9 +564,9 @@ export function purgeTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number
 /** Like `purgeTimeMs`, for one version, whose expiry and stamp start at `field`. */
 function purgeTimeOfVersion(u8: Uint8Array, field: number, flags: number): number {
   const expires = (flags & RecordFlag.expiry) !== 0
-  const cutoffMs = flags & RecordFlag.blind ? Math.floor(u64At(u8, field + (expires ? 8 : 0)) / 1000) : 0
-  if (flags & RecordFlag.tombstone) return cutoffMs
-  return expires ? Math.max(cutoffMs, u64At(u8, field)) : Number.POSITIVE_INFINITY
+  const blindStampMs = flags & RecordFlag.blind ? Math.floor(u64At(u8, field + (expires ? 8 : 0)) / 1000) : 0
+  if (flags & RecordFlag.tombstone) return blindStampMs
+  return expires ? Math.max(blindStampMs, u64At(u8, field)) : Number.POSITIVE_INFINITY
 }
 
 function dedupIdsAt(i32: Int32Array, word: number, count: number): readonly DedupId[] {
@@ -616,7 +616,7 @@ function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, allocate: All
   return {
     versions: [version],
     vector: [{ actor, counter }],
-    cutoff: isBlind ? stamp : undefined,
+    lastBlindStamp: isBlind ? stamp : undefined,
     dedupIds: noDedupIds,
   }
 }

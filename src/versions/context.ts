@@ -33,7 +33,7 @@ import type { SipHash } from '../base/siphash.ts'
 import { type Stamp, stampBytes } from './stamp.ts'
 import type { ActorTable, Seen, ShownSet, Vector } from './version-set.ts'
 
-const Flag = { always: 1, cutoff: 2, dot: 4 } as const
+const Flag = { always: 1, lastBlindStamp: 2, dot: 4 } as const
 
 /** A longer token is refused unread. Equals `Limits.contextBytesMax`, which a test checks. */
 export const contextTokenBytesMax = 940
@@ -50,7 +50,7 @@ const macDomain = 0x32585443
 
 /** Maximum number of actors in the vector of a token, whatever else it has: 64. */
 export const contextEntriesMax = Math.floor(
-  (contextTokenBytesMax - contextBytes(0, Flag.cutoff | Flag.dot)) / entryBytes,
+  (contextTokenBytesMax - contextBytes(0, Flag.lastBlindStamp | Flag.dot)) / entryBytes,
 )
 
 /**
@@ -66,7 +66,7 @@ export type ContextEntry = {
 /** What a client has seen of a key. Like `Seen`, but with actors by their ids. */
 export type Context = {
   readonly vector: readonly ContextEntry[]
-  readonly cutoff: Stamp | undefined
+  readonly lastBlindStamp: Stamp | undefined
   /** Covers only this write, not those before it. */
   readonly dot: ContextEntry | undefined
 }
@@ -80,7 +80,7 @@ export type ContextFault = 'length' | 'flags' | 'form' | 'partition' | 'code'
 
 /** Returns the size of a token with `entryCount` actors in its vector, by its flags. */
 export function contextBytes(entryCount: number, flags: number = Flag.always): number {
-  const extraBytes = (flags & Flag.cutoff ? stampBytes : 0) + (flags & Flag.dot ? entryBytes : 0)
+  const extraBytes = (flags & Flag.lastBlindStamp ? stampBytes : 0) + (flags & Flag.dot ? entryBytes : 0)
   return headerBytes + extraBytes + entryCount * entryBytes + macBytes
 }
 
@@ -117,19 +117,20 @@ export function encodeContext(
   key: Uint8Array,
   keyStart: number,
   keyEnd: number,
-  { vector, cutoff, dot }: Seen,
+  { vector, lastBlindStamp, dot }: Seen,
   actors: ActorTable,
 ): number {
-  const flags = Flag.always | (cutoff === undefined ? 0 : Flag.cutoff) | (dot === undefined ? 0 : Flag.dot)
+  const flags =
+    Flag.always | (lastBlindStamp === undefined ? 0 : Flag.lastBlindStamp) | (dot === undefined ? 0 : Flag.dot)
   const bytes = contextBytes(vector.length, flags)
   if (bytes > contextTokenBytesMax || start + bytes > into.length) return 0
   into[start] = flags
   putU16(into, start + 1, partition)
   putU16(into, start + 3, vector.length)
   const entriesStart = start + bytes - macBytes - vector.length * entryBytes
-  if (cutoff !== undefined) {
-    putU64(into, start + headerBytes, cutoff.timeUs)
-    putU64(into, start + headerBytes + 8, cutoff.id)
+  if (lastBlindStamp !== undefined) {
+    putU64(into, start + headerBytes, lastBlindStamp.timeUs)
+    putU64(into, start + headerBytes + 8, lastBlindStamp.id)
   }
   if (dot !== undefined) {
     putEntry(into, entriesStart - entryBytes, actors.lowOf(dot.actor), actors.highOf(dot.actor), dot.counter)
@@ -172,7 +173,7 @@ export function decodeContext(
   const length = end - start
   if (length < headerBytes + macBytes || length > contextTokenBytesMax) return 'length'
   const flags = bytes[start]!
-  if ((flags & ~(Flag.cutoff | Flag.dot)) !== Flag.always) return 'flags'
+  if ((flags & ~(Flag.lastBlindStamp | Flag.dot)) !== Flag.always) return 'flags'
   const count = u16At(bytes, start + 3)
   if (length !== contextBytes(count, flags)) return 'length'
   if (u16At(bytes, start + 1) !== partition) return 'partition'
@@ -191,10 +192,13 @@ export function decodeContext(
     }
     entries.push(entry)
   }
-  const cutoffAt = start + headerBytes
-  const cutoff = flags & Flag.cutoff ? { timeUs: u64At(bytes, cutoffAt), id: u64At(bytes, cutoffAt + 8) } : undefined
+  const lastBlindStampAt = start + headerBytes
+  const lastBlindStamp =
+    flags & Flag.lastBlindStamp
+      ? { timeUs: u64At(bytes, lastBlindStampAt), id: u64At(bytes, lastBlindStampAt + 8) }
+      : undefined
   const dot = flags & Flag.dot ? entryAt(bytes, entriesStart - entryBytes) : undefined
-  return dot?.counter === 0 ? 'form' : { vector: entries, cutoff, dot }
+  return dot?.counter === 0 ? 'form' : { vector: entries, lastBlindStamp, dot }
 }
 
 /**

@@ -44,7 +44,7 @@ const Flag = {
   blind: 2,
   needsDedupId: 4,
   context: 8,
-  cutoff: 16,
+  lastBlindStamp: 16,
   dot: 32,
   ifNoneMatch: 64,
   ifMatchAny: 128,
@@ -67,7 +67,7 @@ export function mutationBytes({ operand, contentType, stamp, context, condition 
   if (typeCodeOf(contentType) === contentTypeSpelledOut) bytes += contentType.length
   if (stamp !== undefined) bytes += stampBytes
   if (context !== undefined) bytes += 2 + entryBytes * context.vector.length
-  if (context?.cutoff !== undefined) bytes += stampBytes
+  if (context?.lastBlindStamp !== undefined) bytes += stampBytes
   if (context?.dot !== undefined) bytes += entryBytes
   return typeof condition?.ifMatch === 'object' ? bytes + 1 + ballotBytes * condition.ifMatch.length : bytes
 }
@@ -106,7 +106,7 @@ function flagsOf({ stamp, isBlind, needsDedupId, context, condition }: Mutation)
     (isBlind ? Flag.blind : 0) |
     (needsDedupId ? Flag.needsDedupId : 0) |
     (context === undefined ? 0 : Flag.context) |
-    (context?.cutoff === undefined ? 0 : Flag.cutoff) |
+    (context?.lastBlindStamp === undefined ? 0 : Flag.lastBlindStamp) |
     (context?.dot === undefined ? 0 : Flag.dot) |
     (condition?.ifNoneMatch === true ? Flag.ifNoneMatch : 0) |
     (condition?.ifMatch === undefined ? 0 : condition.ifMatch === '*' ? Flag.ifMatchAny : Flag.ifMatch)
@@ -122,7 +122,7 @@ function optionalPartsOf({ stamp, context, condition }: Mutation): Uint8Array {
   if (context !== undefined) {
     writer.u16(context.vector.length)
     for (const entry of context.vector) writeEntry(entry)
-    if (context.cutoff !== undefined) writeStamp(writer, context.cutoff)
+    if (context.lastBlindStamp !== undefined) writeStamp(writer, context.lastBlindStamp)
     if (context.dot !== undefined) writeEntry(context.dot)
   }
   if (typeof condition?.ifMatch === 'object') {
@@ -167,8 +167,8 @@ export function decodeMutation(bytes: Uint8Array, start = 0, end: number = bytes
 function readContext(reader: ByteReader, flags: number): Context {
   const vector: ContextEntry[] = []
   for (let left = reader.u16(); left > 0 && !reader.failed; left--) vector.push(readEntry(reader))
-  const cutoff = flags & Flag.cutoff ? readStamp(reader) : undefined
-  return { vector, cutoff, dot: flags & Flag.dot ? readEntry(reader) : undefined }
+  const lastBlindStamp = flags & Flag.lastBlindStamp ? readStamp(reader) : undefined
+  return { vector, lastBlindStamp, dot: flags & Flag.dot ? readEntry(reader) : undefined }
 }
 
 function readEntry(reader: ByteReader): ContextEntry {
@@ -180,7 +180,7 @@ function isValid({ stamp, isBlind, needsDedupId, context }: Mutation): boolean {
   if (needsDedupId && stamp === undefined) return false
   // A blind write without a stamp, or whose stamp is not after the last blind stamp of its context,
   // would replace versions and add none.
-  if (isBlind && compareStamps(stamp, context?.cutoff) <= 0) return false
+  if (isBlind && compareStamps(stamp, context?.lastBlindStamp) <= 0) return false
   if (context === undefined) return true
   const isDot = ({ counter }: ContextEntry): boolean => counter > 0 && counter <= counterMax
   const byActor = (a: ContextEntry, b: ContextEntry): number => a.high - b.high || a.low - b.low

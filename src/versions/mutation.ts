@@ -208,9 +208,12 @@ function withId(set: VersionSet, { stamp, needsDedupId }: Mutation): VersionSet 
 }
 
 /** Returns a context with actors by their indices. Undefined if the actor table is full. */
-export function seenIn({ vector, cutoff, dot }: Context, actors: { readonly indexOf: ActorIndexer }): Seen | undefined {
+export function seenIn(
+  { vector, lastBlindStamp, dot }: Context,
+  actors: { readonly indexOf: ActorIndexer },
+): Seen | undefined {
   const indexed = ({ low, high, counter }: ContextEntry): VectorEntry => ({ actor: actors.indexOf(low, high), counter })
   const entries = vector.map(indexed).sort((a, b) => a.actor - b.actor)
   // If there is no index left for the actor of the dot, no version has that dot.
-  return entries[0]?.actor === -1 ? undefined : { vector: entries, cutoff, dot: dot && indexed(dot) }
+  return entries[0]?.actor === -1 ? undefined : { vector: entries, lastBlindStamp, dot: dot && indexed(dot) }
 }

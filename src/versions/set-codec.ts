@@ -40,7 +40,7 @@ export const setFormatVersion = 4
 const entryBytes = 14
 const versionBytes = 16
 const typeBytesMax = 0xff
-const SetFlag = { cutoff: 1, note: 2 } as const
+const SetFlag = { lastBlindStamp: 1, note: 2 } as const
 const Flag = { tombstone: 1, expiry: 2, stamp: 4, blind: 8 } as const
 const flagsKnown = Flag.tombstone | Flag.expiry | Flag.stamp | Flag.blind
 /** Encoded as an empty content type. */
@@ -66,10 +66,10 @@ const writer = new ByteWriter(scratchBytesMax)
 const contentTypes = new AsciiStringCache()
 
 export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
-  const cutoff = set.versions.some(({ isBlind }) => isBlind) ? undefined : set.cutoff
+  const lastBlindStamp = set.versions.some(({ isBlind }) => isBlind) ? undefined : set.lastBlindStamp
   writer.clear(scratchBytesMax)
   writer.u8(setFormatVersion)
-  writer.u8((cutoff === undefined ? 0 : SetFlag.cutoff) | (set.note === undefined ? 0 : SetFlag.note))
+  writer.u8((lastBlindStamp === undefined ? 0 : SetFlag.lastBlindStamp) | (set.note === undefined ? 0 : SetFlag.note))
   writer.u16(set.vector.length)
   writer.u16(set.versions.length)
   writer.u16(set.dedupIds.length)
@@ -86,7 +86,7 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
       vector.findIndex(({ actor }) => actor === version.actor),
     )
   }
-  if (cutoff !== undefined) writeStamp(writer, cutoff)
+  if (lastBlindStamp !== undefined) writeStamp(writer, lastBlindStamp)
   for (const { expiresAtUs, id } of set.dedupIds) {
     writer.u64(expiresAtUs)
     writer.u64(id)
@@ -161,7 +161,7 @@ export function decodeSet(
   const dedupIdCount = reader.u16()
   if (reader.failed) return 'length'
   if (formatVersion !== setFormatVersion) return 'version'
-  if (flags > SetFlag.cutoff + SetFlag.note) return 'form'
+  if (flags > SetFlag.lastBlindStamp + SetFlag.note) return 'form'
   if (vectorCount * entryBytes + versionCount * versionBytes + dedupIdCount * stampBytes > reader.remaining)
     return 'length'
   const ids: (Id & { readonly counter: number })[] = []
@@ -189,12 +189,12 @@ export function decodeSet(
     versions.push(version)
   }
   const blind = versions.find(({ isBlind }) => isBlind)
-  const cutoff = flags & SetFlag.cutoff ? readStamp(reader) : blind?.stamp
+  const lastBlindStamp = flags & SetFlag.lastBlindStamp ? readStamp(reader) : blind?.stamp
   const dedupIds = dedupIdCount === 0 ? noDedupIds : Array.from({ length: dedupIdCount }, () => readDedupId(reader))
   const note = flags & SetFlag.note ? pooledCopyOf(reader.view()) : undefined
   if (reader.failed || reader.remaining !== 0) return 'length'
-  if (note !== undefined && (cutoff === undefined || note.length < noteHeadBytes)) return 'form'
-  if (blind !== undefined && (flags & SetFlag.cutoff || !areAllAt(versions, cutoff))) return 'form'
+  if (note !== undefined && (lastBlindStamp === undefined || note.length < noteHeadBytes)) return 'form'
+  if (blind !== undefined && (flags & SetFlag.lastBlindStamp || !areAllAt(versions, lastBlindStamp))) return 'form'
   if (dedupIdCount > 1 && dedupIds.some(({ id }, at) => at > 0 && id <= dedupIds[at - 1]!.id)) return 'order'
   const actors: number[] = []
   for (const { low, high } of ids) {
@@ -204,7 +204,7 @@ export function decodeSet(
   }
   for (const version of versions) version.actor = actors[version.actor]!
   const vector = ids.map(({ counter }, position): VectorEntry => ({ actor: actors[position]!, counter }))
-  const set = { versions: sorted(versions, byDot), vector: sorted(vector, byDot), cutoff, dedupIds }
+  const set = { versions: sorted(versions, byDot), vector: sorted(vector, byDot), lastBlindStamp, dedupIds }
   return note === undefined ? set : { ...set, note }
 }
 
@@ -213,9 +213,9 @@ export function hasNote(bytes: Uint8Array): boolean {
   return (bytes[1]! & SetFlag.note) !== 0
 }
 
-/** Whether every blind version has the stamp `cutoff`. */
-function areAllAt(versions: readonly Version[], cutoff: Stamp | undefined): boolean {
-  return versions.every(({ isBlind, stamp }) => !isBlind || compareStamps(stamp, cutoff) === 0)
+/** Whether every blind version has the stamp `lastBlindStamp`. */
+function areAllAt(versions: readonly Version[], lastBlindStamp: Stamp | undefined): boolean {
+  return versions.every(({ isBlind, stamp }) => !isBlind || compareStamps(stamp, lastBlindStamp) === 0)
 }
 
 /** Returns the vector of an encoded set without reading the versions. Empty for other bytes. */

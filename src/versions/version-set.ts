@@ -11,9 +11,9 @@
  * merging two sets needs no clock and no coordination.
  *
  * **Blind versions.** A write without a context cannot name what it replaces. Such writes are
- * ordered by their stamps instead (stamp.ts). The `cutoff` of a set is the latest stamp of a blind
- * write that it has seen, and blind versions before it are dropped. A stamp never removes a version
- * that was written with a context. Only dots do that.
+ * ordered by their stamps instead (stamp.ts). The `lastBlindStamp` of a set is the latest stamp of
+ * a blind write that it has seen, and blind versions before it are dropped. A stamp never removes a
+ * version that was written with a context. Only dots do that.
  *
  * **Duplicates.** If a replica is slow, or a client repeats a write, two replicas may each give the
  * same write a dot. These duplicates are returned once and replaced together. A duplicate may also
@@ -94,7 +94,7 @@ export type VersionSet = {
   readonly versions: readonly Version[]
   readonly vector: Vector
   /** The latest stamp of a blind write that the set has seen. */
-  readonly cutoff: Stamp | undefined
+  readonly lastBlindStamp: Stamp | undefined
   /**
    * Ids of writes that may arrive again, sorted by id. Each is kept at least until its
    * `expiresAtUs`.
@@ -112,7 +112,7 @@ export type VersionSet = {
  */
 export type Seen = {
   readonly vector: Vector
-  readonly cutoff: Stamp | undefined
+  readonly lastBlindStamp: Stamp | undefined
   /**
    * One more write that was seen. It is kept outside the vector, where it would also cover earlier
    * writes of the same actor.
@@ -135,7 +135,7 @@ export const noDedupIds: readonly DedupId[] = Object.freeze([])
 export const emptyVersionSet: VersionSet = Object.freeze({
   versions: Object.freeze([]),
   vector: Object.freeze([]),
-  cutoff: undefined,
+  lastBlindStamp: undefined,
   dedupIds: noDedupIds,
 })
 
@@ -221,7 +221,7 @@ export function hasDedupId({ dedupIds }: VersionSet, id: number): boolean {
 function hasReplaced(set: VersionSet, version: Version): boolean {
   const { stamp } = version
   if (stamp === undefined) return false
-  const isKnown = version.isBlind ? compareStamps(set.cutoff, stamp) >= 0 : hasDedupId(set, stamp.id)
+  const isKnown = version.isBlind ? compareStamps(set.lastBlindStamp, stamp) >= 0 : hasDedupId(set, stamp.id)
   return isKnown && !set.versions.some((held) => areCopies(held, version))
 }
 
@@ -230,20 +230,20 @@ function hasReplaced(set: VersionSet, version: Version): boolean {
  * those that it never held. The exception is `seen.dot`: a vector cannot name it without all
  * earlier writes of its actor.
  */
-export function replace(set: VersionSet, { vector, cutoff, dot }: Seen): VersionSet {
+export function replace(set: VersionSet, { vector, lastBlindStamp, dot }: Seen): VersionSet {
   const seen = set.versions.filter(
     (held) =>
       covers(vector, held.actor, held.counter) ||
       (dot !== undefined && compareDots(dot, held) === 0) ||
-      (held.isBlind && compareStamps(held.stamp, cutoff) <= 0),
+      (held.isBlind && compareStamps(held.stamp, lastBlindStamp) <= 0),
   )
   const next = {
     versions: set.versions.filter((held) => !seen.some((other) => areCopies(other, held))),
     vector: joinVectors(set.vector, vector),
-    cutoff: laterStamp(set.cutoff, cutoff),
+    lastBlindStamp: laterStamp(set.lastBlindStamp, lastBlindStamp),
     dedupIds: set.dedupIds,
   }
-  return seen.length === 0 && next.vector === set.vector && next.cutoff === set.cutoff ? set : next
+  return seen.length === 0 && next.vector === set.vector && next.lastBlindStamp === set.lastBlindStamp ? set : next
 }
 
 /**
@@ -255,12 +255,12 @@ export function add(set: VersionSet, version: Version): VersionSet {
   assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')
   assert(!covers(set.vector, actor, counter), 'A new write must have an unseen dot')
   assert(!isBlind || stamp !== undefined, 'A blind version must have a stamp')
-  if (isBlind && compareStamps(stamp, set.cutoff) <= 0) return set
+  if (isBlind && compareStamps(stamp, set.lastBlindStamp) <= 0) return set
   const versions = set.versions.filter((held) => !(isBlind && held.isBlind))
   versions.push(version)
   if (versions.length > 1) versions.sort(compareDots)
   const vector = joinVectors(set.vector, [{ actor, counter }])
-  return { versions, vector, cutoff: isBlind ? stamp : set.cutoff, dedupIds: set.dedupIds }
+  return { versions, vector, lastBlindStamp: isBlind ? stamp : set.lastBlindStamp, dedupIds: set.dedupIds }
 }
 
 /** Returns the set with the id of a stamp as a dedup id, which expires at the time of the stamp. */
@@ -321,10 +321,10 @@ export function shownToWriter(set: VersionSet, written: Version | undefined, rep
   // The vector covers what an unseen blind version replaced, so the context's last blind stamp is
   // just before that version's stamp.
   const blind = others.find(({ isBlind }) => isBlind)?.stamp
-  const below = blind === undefined ? set.cutoff : stampBefore(blind)
-  const cutoff = compareStamps(below, replaced.cutoff) <= 0 ? below : replaced.cutoff
+  const below = blind === undefined ? set.lastBlindStamp : stampBefore(blind)
+  const lastBlindStamp = compareStamps(below, replaced.lastBlindStamp) <= 0 ? below : replaced.lastBlindStamp
   const isBeside = written !== undefined && !covers(vector, written.actor, written.counter)
-  return { versions: own, vector, cutoff, dot: isBeside ? written : undefined }
+  return { versions: own, vector, lastBlindStamp, dot: isBeside ? written : undefined }
 }
 
 /**
@@ -395,23 +395,29 @@ function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, their
       !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areCopies(version, other)),
   )
   const vector = joinVectors(a.vector, b.vector)
-  const cutoff = laterStamp(a.cutoff, b.cutoff)
+  const lastBlindStamp = laterStamp(a.lastBlindStamp, b.lastBlindStamp)
   const dedupIds = joinDedupIds(a.dedupIds, b.dedupIds)
   const hasSameVersions = versions.length === a.versions.length && versions.every((each, at) => each === a.versions[at])
-  const isUnchanged = hasSameVersions && vector === a.vector && cutoff === a.cutoff && dedupIds === a.dedupIds
+  const isUnchanged =
+    hasSameVersions && vector === a.vector && lastBlindStamp === a.lastBlindStamp && dedupIds === a.dedupIds
   if (isUnchanged) return a
-  assertInvariants(versions, vector, cutoff)
-  const { note } = cutoff === a.cutoff ? a : b
-  return note === undefined ? { versions, vector, cutoff, dedupIds } : { versions, vector, cutoff, dedupIds, note }
+  assertInvariants(versions, vector, lastBlindStamp)
+  const { note } = lastBlindStamp === a.lastBlindStamp ? a : b
+  return note === undefined
+    ? { versions, vector, lastBlindStamp, dedupIds }
+    : { versions, vector, lastBlindStamp, dedupIds, note }
 }
 
 /** Asserts the invariants on which later merges and the encoded forms of a set rely. */
-function assertInvariants(versions: readonly Version[], vector: Vector, cutoff: Stamp | undefined): void {
+function assertInvariants(versions: readonly Version[], vector: Vector, lastBlindStamp: Stamp | undefined): void {
   for (let at = 0; at < versions.length; at++) {
     const version = versions[at]!
     assert(at === 0 || compareDots(versions[at - 1]!, version) < 0, 'Versions must be sorted by dot, each once')
     assert(covers(vector, version.actor, version.counter), 'The vector must cover the dot of every version')
-    assert(!version.isBlind || compareStamps(version.stamp, cutoff) === 0, 'Only the latest blind write may remain')
+    assert(
+      !version.isBlind || compareStamps(version.stamp, lastBlindStamp) === 0,
+      'Only the latest blind write may remain',
+    )
   }
 }
 
@@ -424,7 +430,7 @@ export function agreesWith(merged: VersionSet, sent: VersionSet): boolean {
     merged.versions.length === sent.versions.length &&
     merged.versions.every((version, at) => compareDots(version, sent.versions[at]!) === 0) &&
     descends(sent.vector, merged.vector) &&
-    compareStamps(sent.cutoff, merged.cutoff) >= 0
+    compareStamps(sent.lastBlindStamp, merged.lastBlindStamp) >= 0
   )
 }
 

@@ -55,15 +55,15 @@ const copies = (name: string) => ({ file: 'test/sim/cluster/write-copies.test.ts
 const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   // The order of blind writes.
   {
-    name: 'ignores the cutoff in a merge',
-    plant: () => changeMerges((set) => ({ ...set, cutoff: undefined })),
+    name: 'ignores the last blind stamp in a merge',
+    plant: () => changeMerges((set) => ({ ...set, lastBlindStamp: undefined })),
     foundBySeed: 15,
   },
   {
     name: 'lets a stamp replace a write that had a context',
     plant: () =>
       changeMerges((set) => {
-        const versions = set.versions.filter(({ stamp }) => compareStamps(stamp, set.cutoff) >= 0)
+        const versions = set.versions.filter(({ stamp }) => compareStamps(stamp, set.lastBlindStamp) >= 0)
         return versions.length === set.versions.length ? set : { ...set, versions }
       }),
     foundBySeed: 1,
@@ -73,12 +73,12 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     plant: () =>
       wrapFunction(apply, (original, set, mutation, ...rest) => {
         const { isBlind, context, stamp } = mutation
-        const wins = isBlind && context === undefined && compareStamps(stamp, set.cutoff) > 0
+        const wins = isBlind && context === undefined && compareStamps(stamp, set.lastBlindStamp) > 0
         return original(wins && !hasApplied(set, mutation) ? { ...set, versions: [] } : set, mutation, ...rest)
       }),
     test: {
       file: 'test/versions/mutation.test.ts',
-      name: 'apply() stores a first pass only if it is later than the cutoff and has no siblings',
+      name: 'apply() stores a first pass only if it is later than the last blind stamp and has no siblings',
     },
   },
   {
@@ -106,7 +106,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     foundBySeed: 29,
   },
   {
-    name: 'stamps a second pass above the cutoff of one replica only',
+    name: 'stamps a second pass above the last blind stamp of one replica only',
     plant: () =>
       wrap(WriteAcks, 'collect', (original, target, bytes, node, response, check, done) =>
         original(target, bytes, node, response, check, (error, acked) =>
@@ -181,9 +181,12 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     foundBySeed: 57,
   },
   {
-    name: 'covers a blind sibling by the cutoff in the response to a write',
+    name: 'covers a blind sibling by the last blind stamp in the response to a write',
     plant: () =>
-      wrapFunction(shownToWriter, (original, set, written) => ({ ...original(set, written), cutoff: set.cutoff })),
+      wrapFunction(shownToWriter, (original, set, written) => ({
+        ...original(set, written),
+        lastBlindStamp: set.lastBlindStamp,
+      })),
     foundBySeed: 1,
   },
 

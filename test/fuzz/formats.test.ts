@@ -50,7 +50,7 @@ fuzz('a context is accepted only as it was given out', () => {
   const key = bytesOf('user:42')
   const tokenOf = (vector: Vector, dot?: VectorEntry): Uint8Array => {
     const into = new Uint8Array(contextBytes(vector.length, dot === undefined ? 1 : 7))
-    const seen = { vector, dot, cutoff: dot && { timeUs: 1.7e15, id: 5 } }
+    const seen = { vector, dot, lastBlindStamp: dot && { timeUs: 1.7e15, id: 5 } }
     assert.ok(encodeContext(siphash, into, 0, 12, 3, key, 0, key.length, seen, actors) > 0)
     return into
   }

@@ -38,7 +38,7 @@ const requests: readonly StepRequest[] = [
 function run(request: StepRequest, held: Uint8Array): void {
   const set = {
     ...setOf([versionOf(0, 1)], [{ actor: 0, counter: 1 }]),
-    cutoff: stampOfBallot(etag.term, etag.sequence),
+    lastBlindStamp: stampOfBallot(etag.term, etag.sequence),
     note: held,
   }
   const input = { term: 1, nextETag: () => etag, nowMs, closedMs: 0, bytesMax: 1 << 20, setOf: () => set }

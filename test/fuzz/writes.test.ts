@@ -19,8 +19,8 @@ import { fuzz } from './fuzzing.ts'
 
 const nowUs = 1000 * new SimClock().epochMs()
 const stamp = { timeUs: nowUs + 1, id: 7 }
-const cutoff = { timeUs: nowUs, id: 7 }
-const context = { vector: [1, 2].map((low) => ({ low, high: 0, counter: 3 })), cutoff, dot: undefined }
+const lastBlindStamp = { timeUs: nowUs, id: 7 }
+const context = { vector: [1, 2].map((low) => ({ low, high: 0, counter: 3 })), lastBlindStamp, dot: undefined }
 
 const mutations = [
   mutationOf({ contentType: 'a/b', expiresAtMs: 2 ** 42 }),
@@ -34,18 +34,22 @@ const mutations = [
 const vector = [1, 2].map((actor) => ({ actor, counter: 4 }))
 const sets: readonly VersionSet[] = [
   emptyVersionSet,
-  { ...setOf([versionOf(1, 3, { stamp: cutoff, isBlind: true })], vector.slice(0, 1)), cutoff },
+  { ...setOf([versionOf(1, 3, { stamp: lastBlindStamp, isBlind: true })], vector.slice(0, 1)), lastBlindStamp },
   {
     ...setOf(
       [versionOf(2, 4, { stamp, isBlind: true }), versionOf(3, 1, { stamp })],
       [...vector, { actor: 3, counter: 1 }],
     ),
-    cutoff: stamp,
+    lastBlindStamp: stamp,
   },
-  { ...setOf([versionOf(1, 4, { stamp }), versionOf(2, 2, { stamp })], vector), cutoff, dedupIds: [dedupIdOf(stamp)] },
+  {
+    ...setOf([versionOf(1, 4, { stamp }), versionOf(2, 2, { stamp })], vector),
+    lastBlindStamp,
+    dedupIds: [dedupIdOf(stamp)],
+  },
   {
     ...setOf([versionOf(2, 5, { stamp, isBlind: true })], [{ actor: 2, counter: 5 }]),
-    cutoff: stamp,
+    lastBlindStamp: stamp,
     note: encodeNote(emptyNote),
   },
 ]
@@ -59,7 +63,7 @@ function decoded(bytes: Uint8Array, actors: ActorRegistry): VersionSet {
 
 /** Asserts that a set keeps its invariants, so that peers can read it. */
 function assertValid(set: VersionSet, actors: ActorRegistry): void {
-  assert.deepEqual(decoded(encodeSet(set, actors), actors).cutoff, set.cutoff)
+  assert.deepEqual(decoded(encodeSet(set, actors), actors).lastBlindStamp, set.lastBlindStamp)
 }
 
 fuzz('a mutation has one form in bytes, and applying it leaves a valid set', () => ({

@@ -80,11 +80,11 @@ test('Program: cannot use a key that its request lacks', () => {
 test('Program: a repeat gets the first output, and counts once', () => {
   const request = { ...requestOf('a', 'incr a'), writer: writerOf() }
   const { content, note } = step(request).writes[0]!
-  const [dot, cutoff] = [{ actor: 0, counter: 1 }, stampOfBallot(1, 9)]
+  const [dot, lastBlindStamp] = [{ actor: 0, counter: 1 }, stampOfBallot(1, 9)]
   const set = {
-    versions: [versionOf(content, dot, cutoff, true)],
+    versions: [versionOf(content, dot, lastBlindStamp, true)],
     vector: [dot],
-    cutoff,
+    lastBlindStamp,
     dedupIds: [],
     note: encodeNote(note),
   }
@@ -98,8 +98,12 @@ test('Program: after much work, a step leaves the other requests to the next', (
     contentType: setContentType,
     expiresAtMs: 0,
   }
-  const cutoff = stampOfBallot(1, 1)
-  const set = { ...emptyVersionSet, versions: [versionOf(content, { actor: 0, counter: 1 }, cutoff, true)], cutoff }
+  const lastBlindStamp = stampOfBallot(1, 1)
+  const set = {
+    ...emptyVersionSet,
+    versions: [versionOf(content, { actor: 0, counter: 1 }, lastBlindStamp, true)],
+    lastBlindStamp,
+  }
   const input = {
     term: 1,
     nowMs,

@@ -315,7 +315,7 @@ test('Shard: a put that leaves siblings above the size limit is refused, a delet
     const parts = {
       kind: isDelete ? 'delete' : 'put',
       operand: Buffer.alloc(valueBytes),
-      context: context && { vector: context, cutoff: undefined, dot: undefined },
+      context: context && { vector: context, lastBlindStamp: undefined, dot: undefined },
     } as const
     const command = writeCommand(key, node.clock.epochMs(), parts, { versionSetBytesMax: 1000 })
     node.act(({ localShards }) =>

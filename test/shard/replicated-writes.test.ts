@@ -109,7 +109,7 @@ function setOf(actor: number, text: string, stamp?: Stamp): VersionSet {
     value: bytesOf(text),
   }
   const version = { actor, counter: 1, stamp, isBlind: stamp !== undefined, ...content }
-  return { ...emptyVersionSet, versions: [version], vector: [{ actor, counter: 1 }], cutoff: stamp }
+  return { ...emptyVersionSet, versions: [version], vector: [{ actor, counter: 1 }], lastBlindStamp: stamp }
 }
 
 test('Shard: a stamp before the closed time is not applied, and the response has that time', () => {
@@ -119,7 +119,7 @@ test('Shard: a stamp before the closed time is not applied, and the response has
   assert.equal(late.closedMs, closedMs)
   assert.deepEqual([replica.decoded(late.set), replica.held], [emptyVersionSet, emptyVersionSet])
   const inTime = replica.write({ isBlind: true, stamp: stampAt(closedMs) })
-  assert.deepEqual(replica.decoded(inTime.set).cutoff, stampAt(closedMs))
+  assert.deepEqual(replica.decoded(inTime.set).lastBlindStamp, stampAt(closedMs))
 })
 
 test('Shard: the horizon stays closed after a restart with the clock set back', () => {
@@ -166,7 +166,7 @@ test('Shard: a checked merge returns the set without values only if the replica 
   assert.equal(outlineAfter(setOf(1, 'sibling'), false), undefined)
   const valueBytes = outlineAfter(setOf(1, 'sibling'))?.versions.map(({ value }) => value.length)
   assert.deepEqual(valueBytes, [0, 0])
-  assert.deepEqual(outlineAfter(setOf(1, 'later', stampAt(nowMs + 1)))?.cutoff, stampAt(nowMs + 1))
+  assert.deepEqual(outlineAfter(setOf(1, 'later', stampAt(nowMs + 1)))?.lastBlindStamp, stampAt(nowMs + 1))
   assert.equal(outlineAfter(setOf(1, 'earlier', stampAt(nowMs - 1)))?.vector.length, 2, 'A greater vector counts')
 })
 

@@ -22,7 +22,7 @@ function recordOf(
 ): { readonly u8: Uint8Array; readonly i32: Int32Array } {
   const content = { tombstone: true, expiresAtMs: 0, contentType: '', value: new Uint8Array(0) }
   const version = { actor: 0, counter: 3, stamp: undefined, isBlind: false, ...content, ...own }
-  const set: VersionSet = { vector, versions: [version], cutoff: undefined, dedupIds: [], ...parts }
+  const set: VersionSet = { vector, versions: [version], lastBlindStamp: undefined, dedupIds: [], ...parts }
   const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)
   const i32 = new Int32Array(u8.buffer)
   encodeRecord(u8, i32, 0, 0, 1, key, 0, key.length, set)
@@ -53,11 +53,15 @@ const ownDot = [{ actor: 0, counter: 3 }]
 const stamp = { timeUs: 60_000_000, id: 1 }
 const blind = { stamp, isBlind: true }
 
-test('isPurgeable(): a record waits until the horizon has passed its cutoff and its dedup ids', () => {
+test('isPurgeable(): a record waits until the horizon has passed its last blind stamp and its dedup ids', () => {
   const records = {
-    'blind delete': recordOf(ownDot, { cutoff: stamp }, blind),
-    'blind value that has expired': recordOf(ownDot, { cutoff: stamp }, { ...blind, tombstone: false, expiresAtMs: 5 }),
-    'delete of a blind value': recordOf(ownDot, { cutoff: stamp }),
+    'blind delete': recordOf(ownDot, { lastBlindStamp: stamp }, blind),
+    'blind value that has expired': recordOf(
+      ownDot,
+      { lastBlindStamp: stamp },
+      { ...blind, tombstone: false, expiresAtMs: 5 },
+    ),
+    'delete of a blind value': recordOf(ownDot, { lastBlindStamp: stamp }),
     'dedup ids': recordOf(ownDot, { dedupIds: [{ expiresAtUs: 1, id: 0 }, dedupIdOf(stamp)] }),
     'dedup id without versions': recordOf(ownDot, { versions: [], dedupIds: [dedupIdOf(stamp)] }),
   }
@@ -70,7 +74,7 @@ test('isPurgeable(): a record waits until the horizon has passed its cutoff and 
 
 test('isPurgeableAlone(): a tombstone waits only for its dedup ids', () => {
   const isGone = ({ u8, i32 }: ReturnType<typeof recordOf>, nowMs: number) => isPurgeableAlone(u8, i32, 0, nowMs)
-  assert.equal(isGone(recordOf(ownDot, { cutoff: stamp }), 0), true)
+  assert.equal(isGone(recordOf(ownDot, { lastBlindStamp: stamp }), 0), true)
   assert.equal(isGone(recordOf(ownDot, { dedupIds: [dedupIdOf(stamp)] }), 60_000), false)
   assert.equal(isGone(recordOf(ownDot, { dedupIds: [dedupIdOf(stamp)] }), 60_001), true)
   assert.equal(isGone(recordOf(ownDot, { dedupIds: [dedupIdOf(stamp)] }, { tombstone: false }), 60_001), false)
@@ -78,8 +82,8 @@ test('isPurgeableAlone(): a tombstone waits only for its dedup ids', () => {
 
 test('A deleted or expired strong key stays in trees and tables until its note is not needed', () => {
   const note = encodeNote({ ...emptyNote, forgottenMs: 90_000 })
-  const deleted = recordOf(ownDot, { cutoff: stamp, note }, blind)
-  const expired = recordOf(ownDot, { cutoff: stamp, note }, { ...blind, tombstone: false, expiresAtMs: 5 })
+  const deleted = recordOf(ownDot, { lastBlindStamp: stamp, note }, blind)
+  const expired = recordOf(ownDot, { lastBlindStamp: stamp, note }, { ...blind, tombstone: false, expiresAtMs: 5 })
   for (const { u8, i32 } of [deleted, expired]) {
     for (const isGone of [isLeftOut, isPurgeable]) {
       assert.deepEqual(
@@ -106,22 +110,24 @@ test('purgeTimeMs() is the latest time that any part of a record waits for', () 
   })
   const parts = fc.record({
     contents: fc.array(content, { minLength: 1, maxLength: 3 }),
-    cutoff: fc.option(stamp, { nil: undefined, freq: 2 }),
+    lastBlindStamp: fc.option(stamp, { nil: undefined, freq: 2 }),
     isFirstBlind: fc.boolean(),
     dedupIds: fc.array(stamp.map(dedupIdOf), { maxLength: 2 }),
     forgottenMs: fc.option(timeMs, { nil: 0, freq: 2 }),
   })
   fc.assert(
-    fc.property(parts, ({ contents, cutoff, isFirstBlind, dedupIds, forgottenMs }) => {
+    fc.property(parts, ({ contents, lastBlindStamp, isFirstBlind, dedupIds, forgottenMs }) => {
       const versions = contents.map((each, actor): Version => {
-        const isBlind = actor === 0 && isFirstBlind && cutoff !== undefined
+        const isBlind = actor === 0 && isFirstBlind && lastBlindStamp !== undefined
         const expiresAtMs = each.tombstone ? 0 : each.expiresAtMs
-        return { ...each, actor, counter: 1, isBlind, expiresAtMs, stamp: isBlind ? cutoff : each.stamp }
+        return { ...each, actor, counter: 1, isBlind, expiresAtMs, stamp: isBlind ? lastBlindStamp : each.stamp }
       })
       const note = forgottenMs === 0 ? {} : { note: encodeNote({ ...emptyNote, forgottenMs }) }
-      const { u8, i32 } = recordOf(versions, { versions, cutoff, dedupIds, ...note })
+      const { u8, i32 } = recordOf(versions, { versions, lastBlindStamp, dedupIds, ...note })
       const ends = versions.map(({ tombstone, expiresAtMs }) => (tombstone ? 0 : expiresAtMs || Infinity))
-      const stamps = [cutoff?.timeUs ?? 0, ...dedupIds.map(({ expiresAtUs }) => expiresAtUs)].map((us) => us / 1000)
+      const stamps = [lastBlindStamp?.timeUs ?? 0, ...dedupIds.map(({ expiresAtUs }) => expiresAtUs)].map(
+        (us) => us / 1000,
+      )
       assert.equal(purgeTimeMs(u8, i32, 0), Math.max(forgottenMs, ...ends, ...stamps))
     }),
   )

@@ -46,7 +46,7 @@ const simpleSet = (parts: Partial<Version>): VersionSet => {
   return {
     versions: [only],
     vector: [{ actor: only.actor, counter: only.counter }],
-    cutoff: only.isBlind ? only.stamp : undefined,
+    lastBlindStamp: only.isBlind ? only.stamp : undefined,
     dedupIds: [],
   }
 }
@@ -158,7 +158,7 @@ test('Record: siblings have exactly these bytes', () => {
       { actor: 2, counter: 0x1_0000_0002 },
       { actor: 3, counter: 9 },
     ],
-    cutoff: undefined,
+    lastBlindStamp: undefined,
     dedupIds: [],
   }
   assert.equal(
@@ -180,10 +180,10 @@ test('Record: siblings have exactly these bytes', () => {
   )
 })
 
-test('Record: a cutoff and dedup ids have exactly these bytes', () => {
+test('Record: a last blind stamp and dedup ids have exactly these bytes', () => {
   const set: VersionSet = {
     ...simpleSet({ counter: 3, value: ascii('v') }),
-    cutoff: { timeUs: 0x1_0000_0004, id: 5 },
+    lastBlindStamp: { timeUs: 0x1_0000_0004, id: 5 },
     dedupIds: [
       { expiresAtUs: 6, id: 7 },
       { expiresAtUs: 8, id: 0x2_0000_0009 },
@@ -193,11 +193,11 @@ test('Record: a cutoff and dedup ids have exactly these bytes', () => {
     toHex(encoded(set, ascii('k'), 1, 1)),
     hex(
       '68000000 0100 0100 01000000', // bytes, slot, bytes of the key, bucket
-      '00 01 0100', // no flags; has its own cutoff; versions
+      '00 01 0100', // no flags; has its own last blind stamp; versions
       '0100 0200 00000000', // entries of the vector, dedup ids
       '6b 000000',
       '0000 0000 03000000',
-      '04000000 01000000 05000000 00000000', // cutoff
+      '04000000 01000000 05000000 00000000', // last blind stamp
       '06000000 00000000 07000000 00000000', // dedup ids
       '08000000 00000000 09000000 02000000',
       '0000 0000 03000000 00 00 0000 01000000 76 000000',
@@ -220,7 +220,7 @@ test('Record: a note has exactly these bytes', () => {
   )
 })
 
-test('Record: a cutoff that is the stamp of a blind version is stored once', () => {
+test('Record: a last blind stamp that is the stamp of a blind version is stored once', () => {
   const blind = simpleSet({ stamp: { timeUs: 4, id: 5 }, isBlind: true })
   const set = { ...blind, vector: [...blind.vector, { actor: 1, counter: 2 }] }
   const bytes = encoded(set, ascii('k'), 1, 1)
@@ -242,7 +242,7 @@ test('Record: siblings that are all deleted are marked as a tombstone', () => {
       { actor: 0, counter: 1 },
       { actor: 1, counter: 1 },
     ],
-    cutoff: undefined,
+    lastBlindStamp: undefined,
     dedupIds: [],
   }
   assert.equal(encoded(set, ascii('k'))[12], RecordFlag.tombstone)
@@ -344,11 +344,11 @@ const anySet = fc
     fc.array(stamps.map(dedupIdOf), { maxLength: 3 }),
     fc.option(fc.uint8Array({ minLength: 1, maxLength: 9 })),
   )
-  .map(([drawn, vector, ownCutoff, dedupIds, note]): VersionSet => {
-    // The stamp of every blind version is the cutoff.
-    const cutoff = drawn.find(({ isBlind }) => isBlind)?.stamp ?? ownCutoff
-    const versions = drawn.map((each) => (each.isBlind ? { ...each, stamp: cutoff } : each))
-    return { versions, vector, cutoff, dedupIds, ...(note && { note }) }
+  .map(([drawn, vector, ownLastBlindStamp, dedupIds, note]): VersionSet => {
+    // The stamp of every blind version is the last blind stamp.
+    const lastBlindStamp = drawn.find(({ isBlind }) => isBlind)?.stamp ?? ownLastBlindStamp
+    const versions = drawn.map((each) => (each.isBlind ? { ...each, stamp: lastBlindStamp } : each))
+    return { versions, vector, lastBlindStamp, dedupIds, ...(note && { note }) }
   })
 
 test('Record: encoded version sets decode to the same values', () => {

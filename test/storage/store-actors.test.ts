@@ -46,7 +46,7 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
     { actor: foreign, counter: 3 },
   ]
   assert.equal(
-    typeof fixture.putSet('kept', { versions: [version], vector, cutoff: undefined, dedupIds: [] }),
+    typeof fixture.putSet('kept', { versions: [version], vector, lastBlindStamp: undefined, dedupIds: [] }),
     'number',
   )
   fixture.store.flush()

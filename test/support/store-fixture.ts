@@ -97,7 +97,7 @@ export class StoreFixture {
     }
     return this.putSet(
       key,
-      { versions: [version], vector: [{ actor: this.store.actor, counter }], cutoff: undefined, dedupIds: [] },
+      { versions: [version], vector: [{ actor: this.store.actor, counter }], lastBlindStamp: undefined, dedupIds: [] },
       {
         sync,
         purpose,

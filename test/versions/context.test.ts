@@ -48,15 +48,19 @@ const entries: ContextEntry[] = [
   { high: 0x80000000, low: 0x11223344, counter: 1 },
 ]
 
-const cutoff = { timeUs: 2 ** 50 + 3, id: 2 ** 53 - 1 }
+const lastBlindStamp = { timeUs: 2 ** 50 + 3, id: 2 ** 53 - 1 }
 
-const seenOf = (vector: Vector, dot?: VectorEntry, cutoff?: Stamp): Seen => ({ vector, cutoff, dot })
-const contextOf = (vector: ContextEntry[], dot?: ContextEntry, cutoff?: Stamp): Context => ({ vector, cutoff, dot })
+const seenOf = (vector: Vector, dot?: VectorEntry, lastBlindStamp?: Stamp): Seen => ({ vector, lastBlindStamp, dot })
+const contextOf = (vector: ContextEntry[], dot?: ContextEntry, lastBlindStamp?: Stamp): Context => ({
+  vector,
+  lastBlindStamp,
+  dot,
+})
 
-function encoded(shown: Vector, dot?: VectorEntry, cutoff?: Stamp): Uint8Array {
+function encoded(shown: Vector, dot?: VectorEntry, lastBlindStamp?: Stamp): Uint8Array {
   const into = new Uint8Array(contextTokenBytesMax)
   const requested = [partition, bucketId, key, 0, key.length] as const
-  const bytes = encodeContext(siphash, into, 0, ...requested, seenOf(shown, dot, cutoff), actors)
+  const bytes = encodeContext(siphash, into, 0, ...requested, seenOf(shown, dot, lastBlindStamp), actors)
   assert.equal(bytes, contextBytes(shown.length, into[0]))
   return into.slice(0, bytes)
 }
@@ -163,9 +167,9 @@ test('encodeContext() writes nothing if the token does not fit or has too many a
   const many = Array.from({ length: contextEntriesMax + 1 }, (_, index) => ({ actor: index, counter: 1 }))
   const dot = { actor: 0, counter: 2 }
   const requested = [partition, bucketId, key, 0, key.length] as const
-  assert.equal(encodeContext(siphash, large, 0, ...requested, seenOf(many, dot, cutoff), actors), 0)
+  assert.equal(encodeContext(siphash, large, 0, ...requested, seenOf(many, dot, lastBlindStamp), actors), 0)
   assert.ok(large.every((byte) => byte === 0))
-  const largest = encoded(many.slice(1), dot, cutoff)
+  const largest = encoded(many.slice(1), dot, lastBlindStamp)
   assert.ok(largest.length <= contextTokenBytesMax && largest.length > contextTokenBytesMax - 14)
   assert.equal((decodedAs(largest) as Context).vector.length, contextEntriesMax)
 })
@@ -185,7 +189,12 @@ test('decodeContext() refuses the token of another key, bucket, partition or clu
 
 test('decodeContext() rejects truncated, extended and bit-flipped tokens', () => {
   const dot = { actor: 1, counter: 7 }
-  for (const token of [encoded(vector), encoded(vector.slice(0, 1)), encoded([]), encoded(vector, dot, cutoff)]) {
+  for (const token of [
+    encoded(vector),
+    encoded(vector.slice(0, 1)),
+    encoded([]),
+    encoded(vector, dot, lastBlindStamp),
+  ]) {
     for (let length = 0; length < token.length; length++) {
       assert.equal(decodedAs(token.subarray(0, length)), 'length', `cut to ${length}`)
     }
@@ -249,7 +258,7 @@ test('decodeContext() rejects correctly signed tokens that are not in canonical 
   assert.equal(decodedAs(sign(`05ff030000${entryOf(low, '000000000000')}`)), 'form', 'a dot with a counter of 0')
 })
 
-test('encodeContext() writes the cutoff before the dot', () => {
+test('encodeContext() writes the last blind stamp before the dot', () => {
   const expected = [
     '07 ff03 0100',
     '03000000 00000400 ffffffff ffff1f00',
@@ -257,10 +266,10 @@ test('encodeContext() writes the cutoff before the dot', () => {
     '02000000 01000000 ffffffff ffff',
     '9fa31eb6c8d645ba',
   ]
-  const token = encoded(vector.slice(2), { actor: 0, counter: 9 }, cutoff)
+  const token = encoded(vector.slice(2), { actor: 0, counter: 9 }, lastBlindStamp)
   assert.equal(toHex(token), expected.join('').replaceAll(' ', ''))
-  assert.deepEqual(decodedAs(token), contextOf(entries.slice(0, 1), { ...entries[2]!, counter: 9 }, cutoff))
-  assert.deepEqual(decodedAs(encoded(vector, undefined, cutoff)), contextOf(entries, undefined, cutoff))
+  assert.deepEqual(decodedAs(token), contextOf(entries.slice(0, 1), { ...entries[2]!, counter: 9 }, lastBlindStamp))
+  assert.deepEqual(decodedAs(encoded(vector, undefined, lastBlindStamp)), contextOf(entries, undefined, lastBlindStamp))
 })
 
 test('The context of a key with a long history is bounded, and replaces exactly what was read', () => {

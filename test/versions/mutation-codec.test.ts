@@ -29,7 +29,7 @@ const golden: readonly (readonly [mutation: Mutation, hex: string])[] = [
     mutationOf({
       stamp,
       needsDedupId: true,
-      context: { vector: [entry], cutoff: { timeUs: 4, id: 5 }, dot: { ...entry, counter: 6 } },
+      context: { vector: [entry], lastBlindStamp: { timeUs: 4, id: 5 }, dot: { ...entry, counter: 6 } },
     }),
     `01 00 3d00 03000000 0000000000000000 00 010203 ${stampHex} 0100 ${entryHex}
      0400000000000000 0500000000000000 01000000 02000080 0600000000000000`,
@@ -44,7 +44,7 @@ const golden: readonly (readonly [mutation: Mutation, hex: string])[] = [
   ],
   [
     mutationOf({
-      context: { vector: [], cutoff: undefined, dot: undefined },
+      context: { vector: [], lastBlindStamp: undefined, dot: undefined },
       condition: { ifMatch: [{ term: 7, sequence: 8 }], ifNoneMatch: false },
     }),
     '01 00 0801 03000000 0000000000000000 00 010203 0000 01 0700000000000000 0800000000000000',
@@ -82,11 +82,17 @@ test('encodeMutation() stores a common content type as a code', () => {
 })
 
 test('decodeMutation() rejects mutations that break a rule', () => {
-  const contextOf = (vector: ContextEntry[], dot?: ContextEntry) => ({ context: { vector, cutoff: undefined, dot } })
+  const contextOf = (vector: ContextEntry[], dot?: ContextEntry) => ({
+    context: { vector, lastBlindStamp: undefined, dot },
+  })
   const invalid: Record<string, Partial<Mutation>> = {
     'blind without a stamp': { isBlind: true },
     'a dedup id without a stamp': { needsDedupId: true },
-    'blind at its own cutoff': { stamp, isBlind: true, context: { vector: [], cutoff: stamp, dot: undefined } },
+    'blind at its own last blind stamp': {
+      stamp,
+      isBlind: true,
+      context: { vector: [], lastBlindStamp: stamp, dot: undefined },
+    },
     'an actor twice': contextOf([entry, { ...entry, low: 9 }, { ...entry, counter: 1 }]),
     'a counter of 0': contextOf([{ ...entry, counter: 0 }]),
     'a counter above the maximum': contextOf([{ ...entry, counter: counterMax + 1 }]),
@@ -99,6 +105,6 @@ test('decodeMutation() rejects mutations that break a rule', () => {
   assert.equal(decodeMutation(plain.with(0, 99)), undefined, 'an unknown kind')
   assert.equal(decodeMutation(plain.with(1, 1)), undefined, 'an empty content type that is spelled out')
   assert.equal(decodeMutation(plain.with(1, ContentTypes.length)), undefined, 'an unknown content type')
-  assert.equal(decodeMutation(plain.with(2, 16)), undefined, 'a cutoff without a context')
+  assert.equal(decodeMutation(plain.with(2, 16)), undefined, 'a last blind stamp without a context')
   assert.equal(decodeMutation(plain.with(3, 2)), undefined, 'an unknown flag')
 })

@@ -60,13 +60,13 @@ test('apply() replaces what the context covers, or everything on a sole replica'
   assert.deepEqual(dotsOf(named(siblings, '2.1', mutationOf())), ['2.1'])
 })
 
-test('apply() stores a first pass only if it is later than the cutoff and has no siblings', () => {
+test('apply() stores a first pass only if it is later than the last blind stamp and has no siblings', () => {
   const set = first('0.1', blind(5))
   assert.deepEqual(dotsOf(named(set, '1.1', blind(6))), ['1.1'])
   assert.deepEqual(dotsOf(named(set, '1.1', blind(5, 6))), ['1.1'], 'the id breaks a tie')
   assert.equal(named(set, '1.1', blind(4)), set)
   const withContext = named(set, '0.2', after(set, 1))
-  assert.deepEqual(withContext.cutoff, { timeUs: 5, id: 5 })
+  assert.deepEqual(withContext.lastBlindStamp, { timeUs: 5, id: 5 })
   assert.equal(named(withContext, '1.1', blind(6)), withContext)
 })
 
@@ -98,12 +98,12 @@ test('apply() adds only the id if a repeat finds the version of the first attemp
   assert.deepEqual(repeated, { ...set, dedupIds: [dedupIdOf(create(7).stamp!)] })
 })
 
-test('Cutoff: a merge drops earlier blind versions, but never one that was written with a context', () => {
+test('Last blind stamp: a merge drops earlier blind versions, but never one that was written with a context', () => {
   const later = first('0.1', blind(6))
   assert.deepEqual(mergedDots(later, first('1.1', blind(5))), ['0.1'])
   assert.deepEqual(mergedDots(later, first('1.1', create(1))), ['0.1', '1.1'])
   const replaced = named(later, '0.2', after(later, 1))
-  assert.deepEqual(mergedDots(replaced, first('1.1', blind(5))), ['0.2'], 'the cutoff outlasts its version')
+  assert.deepEqual(mergedDots(replaced, first('1.1', blind(5))), ['0.2'], 'the last blind stamp outlasts its version')
 })
 
 test('Copies are shown once, and every node shows the same one', () => {
@@ -123,7 +123,7 @@ test('Copies are replaced together, whichever of them the client saw', () => {
   assert.deepEqual(dotsOf(syncWithDotSet(emptyVersionSet, both, { covers: (actor) => actor === 0 })), [])
 })
 
-test('A copy that arrives after its write was replaced is recognized by the cutoff or the dedup id', () => {
+test('A copy that arrives after its write was replaced is recognized by the last blind stamp or the dedup id', () => {
   const withLateCopy = (write: Mutation): string[] => {
     const set = first('0.1', write)
     return mergedDots(named(set, '0.2', after(set, 8)), first('1.1', { ...write, needsDedupId: false }))
@@ -195,7 +195,7 @@ test('agreesWith() is true only if a replica holds the sent versions and knows n
   assert.equal(agrees(first('1.1', create(1))), false, 'a sibling')
   assert.equal(agrees(first('1.1', blind(6))), false, 'a later blind write')
   assert.equal(agrees(first('1.1', blind(3))), false, 'a greater vector')
-  assert.equal(agreesWith({ ...sent, cutoff: { timeUs: 6, id: 1 } }, sent), false, 'a later cutoff')
+  assert.equal(agreesWith({ ...sent, lastBlindStamp: { timeUs: 6, id: 1 } }, sent), false, 'a later last blind stamp')
   const purged = syncWithDotSet(emptyVersionSet, sent, { covers: () => true })
   assert.equal(agreesWith(purged, sent), false, 'the version lost to a tombstone that was purged')
 })

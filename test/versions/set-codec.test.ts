@@ -35,7 +35,7 @@ const arbitrarySet: fc.Arbitrary<VersionSet> = fc
     fc.option(arbitraryStamp, { nil: undefined }),
     fc.uniqueArray(arbitraryStamp.map(dedupIdOf), { selector: ({ id }) => id, maxLength: 3 }),
   )
-  .map(([dots, cutoff, dedupIds]) => {
+  .map(([dots, lastBlindStamp, dedupIds]) => {
     const sorted = [...dots].sort((a, b) => a[0] - b[0] || a[1] - b[1])
     const vector: Vector = [...new Map(sorted.map(([actor, counter]) => [actor, counter]))].map(([actor, counter]) => ({
       actor,
@@ -44,12 +44,19 @@ const arbitrarySet: fc.Arbitrary<VersionSet> = fc
     const versions = sorted.flatMap(([actor, counter, parts]): Version[] => {
       if (parts === null) return []
       const none = { expiresAtMs: 0, contentType: 'application/octet-stream', value: new Uint8Array(0) }
-      const isBlind = parts.isBlind && cutoff !== undefined
+      const isBlind = parts.isBlind && lastBlindStamp !== undefined
       return [
-        { actor, counter, ...parts, isBlind, stamp: isBlind ? cutoff : parts.stamp, ...(parts.tombstone ? none : {}) },
+        {
+          actor,
+          counter,
+          ...parts,
+          isBlind,
+          stamp: isBlind ? lastBlindStamp : parts.stamp,
+          ...(parts.tombstone ? none : {}),
+        },
       ]
     })
-    return { versions, vector, cutoff, dedupIds: dedupIds.toSorted((a, b) => a.id - b.id) }
+    return { versions, vector, lastBlindStamp, dedupIds: dedupIds.toSorted((a, b) => a.id - b.id) }
   })
 
 test('decodeSet() restores an encoded set and maps its actors to local indices', () => {
@@ -139,7 +146,7 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
       { actor: 1, counter: 4 },
       { actor: 2, counter: 2 ** 32 + 9 },
     ],
-    cutoff: { timeUs: 7, id: 8 },
+    lastBlindStamp: { timeUs: 7, id: 8 },
     dedupIds: [
       { expiresAtUs: 11, id: 6 },
       { expiresAtUs: 10, id: 2 ** 52 },
@@ -167,9 +174,9 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
 const blindAt = (counter: number, timeUs: number): Version =>
   versionOf(0, counter, { stamp: { timeUs, id: 8 }, isBlind: true, contentType: 'application/octet-stream' })
 
-test('encodeSet() stores the cutoff only once if a version is blind', () => {
+test('encodeSet() stores the last blind stamp only once if a version is blind', () => {
   const version = blindAt(3, 7)
-  const set = { ...setOf([version], [{ actor: 0, counter: 3 }]), cutoff: version.stamp }
+  const set = { ...setOf([version], [{ actor: 0, counter: 3 }]), lastBlindStamp: version.stamp }
   const expected = [
     '0400010001000000',
     '00000000000000a0030000000000',
@@ -180,9 +187,9 @@ test('encodeSet() stores the cutoff only once if a version is blind', () => {
   assert.equal(hex(encodeSet(set, here)), expected.join(''))
 })
 
-test('encodeSet() ends with the note, which needs a cutoff and a whole head', () => {
+test('encodeSet() ends with the note, which needs a last blind stamp and a whole head', () => {
   const version = blindAt(3, 7)
-  const plain = { ...setOf([version], [{ actor: 0, counter: 3 }]), cutoff: version.stamp }
+  const plain = { ...setOf([version], [{ actor: 0, counter: 3 }]), lastBlindStamp: version.stamp }
   const note = new Uint8Array(noteHeadBytes).fill(0xab)
   const bytes = encodeSet({ ...plain, note }, here)
   assert.equal(hex(bytes), `${hex(encodeSet(plain, here).with(1, 2))}29000000${hex(note)}`)
@@ -200,8 +207,11 @@ test('decodeSet() rejects sets that break the rules of stamps', () => {
   const faultOf = (bytes: Uint8Array) => decodeSet(bytes, 0, bytes.length, indexHere)
   assert.equal(faultOf(encodeSet(setOf([blindAt(2, 6), blindAt(3, 7)], vector), here)), 'form', 'two blind writes')
   assert.equal(faultOf(encodeSet(setOf([{ ...blindAt(3, 7), stamp: undefined }], vector), here)), 'form', 'no stamp')
-  const withCutoff = Uint8Array.of(...encodeSet(setOf([blindAt(3, 7)], vector), here).with(1, 1), ...new Uint8Array(16))
-  assert.equal(faultOf(withCutoff), 'form', 'a second cutoff')
+  const withLastBlindStamp = Uint8Array.of(
+    ...encodeSet(setOf([blindAt(3, 7)], vector), here).with(1, 1),
+    ...new Uint8Array(16),
+  )
+  assert.equal(faultOf(withLastBlindStamp), 'form', 'a second last blind stamp')
   const dedupIds = [1, 2].map((expiresAtUs) => ({ expiresAtUs, id: 5 }))
   assert.equal(faultOf(encodeSet({ ...emptyVersionSet, dedupIds }, here)), 'order', 'an id twice')
 })

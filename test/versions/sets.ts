@@ -41,7 +41,7 @@ export function setOf(versions: readonly Version[], vector: Vector): VersionSet 
 
 /** Adds a version that replaces what `vector` and `dot` cover. Without a vector it replaces all. */
 export function update(set: VersionSet, vector: Vector | undefined, version: Version, dot?: VectorEntry): VersionSet {
-  return add(replace(set, vector === undefined ? set : { vector, cutoff: undefined, dot }), version)
+  return add(replace(set, vector === undefined ? set : { vector, lastBlindStamp: undefined, dot }), version)
 }
 
 /** Returns a put without any optional part, except for those in `change`. */
@@ -61,9 +61,9 @@ export function mutationOf(change: Partial<Mutation> = {}): Mutation {
 }
 
 /** Returns what a client has seen, with the ids of `plainActors`. */
-export function contextOf({ vector, cutoff, dot }: Seen): Context {
+export function contextOf({ vector, lastBlindStamp, dot }: Seen): Context {
   const entryOf = ({ actor, counter }: VectorEntry) => ({ low: actor, high: 0, counter })
-  return { vector: vector.map(entryOf), cutoff, dot: dot && entryOf(dot) }
+  return { vector: vector.map(entryOf), lastBlindStamp, dot: dot && entryOf(dot) }
 }
 
 export function dotsOf({ versions }: Pick<VersionSet, 'versions'>): string[] {

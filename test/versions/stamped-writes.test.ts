@@ -112,7 +112,7 @@ class StampedWrites {
   #secondPass(replica: number, state: State, choice: number): void {
     const first = this.#passes.findLast(({ mutation }) => mutation.isBlind)
     if (first === undefined) return
-    const timeUs = Math.max(first.stamp.timeUs, state.set.cutoff?.timeUs ?? 0) + 1 + (choice % 3)
+    const timeUs = Math.max(first.stamp.timeUs, state.set.lastBlindStamp?.timeUs ?? 0) + 1 + (choice % 3)
     this.#start(replica, this.#viewOf(state), { timeUs, id: first.stamp.id }, first.mutation)
   }
 
@@ -177,8 +177,9 @@ class StampedWrites {
     const heldBefore = this.#passesIn(before.set.versions)
     for (const pass of held) {
       const { isBlind } = pass.mutation
-      if (isBlind) assert.equal(compareStamps(pass.stamp, set.cutoff), 0, 'a blind version is not at the cutoff')
-      const isKnown = isBlind ? compareStamps(before.set.cutoff, pass.stamp) >= 0 : keeps(before.set, pass)
+      if (isBlind)
+        assert.equal(compareStamps(pass.stamp, set.lastBlindStamp), 0, 'a blind version is not at the last blind stamp')
+      const isKnown = isBlind ? compareStamps(before.set.lastBlindStamp, pass.stamp) >= 0 : keeps(before.set, pass)
       assert.ok(!isKnown || heldBefore.includes(pass), 'a replaced write returns')
     }
     const live = this.#passesIn(liveVersions(set, 0))
@@ -207,7 +208,7 @@ function floorOf(history: ReadonlySet<Pass>): Stamp | undefined {
 }
 
 function form(set: VersionSet): string {
-  return JSON.stringify([dotsOf(set), set.vector, set.cutoff, set.dedupIds])
+  return JSON.stringify([dotsOf(set), set.vector, set.lastBlindStamp, set.dedupIds])
 }
 
 const arbitraryOperations = fc.array(fc.tuple(fc.constantFrom(...kinds), fc.nat(2), fc.nat(419)), {
@@ -247,15 +248,19 @@ const bugs: readonly (readonly [name: string, change: Partial<Components>, shows
     'a first pass replaces by dots',
     {
       apply: (set, mutation, ...rest) =>
-        apply(set, { ...mutation, context: mutation.context ?? contextOf({ ...set, cutoff: undefined }) }, ...rest),
+        apply(
+          set,
+          { ...mutation, context: mutation.context ?? contextOf({ ...set, lastBlindStamp: undefined }) },
+          ...rest,
+        ),
     },
     /lost write|no version is left/,
   ],
   [
-    'a write ignores the cutoff of its context',
+    'a write ignores the last blind stamp of its context',
     {
       apply: (set, { context, ...mutation }, ...rest) =>
-        apply(set, { ...mutation, context: context && { ...context, cutoff: undefined } }, ...rest),
+        apply(set, { ...mutation, context: context && { ...context, lastBlindStamp: undefined } }, ...rest),
     },
     /a replaced write stays/,
   ],
@@ -270,8 +275,8 @@ const bugs: readonly (readonly [name: string, change: Partial<Components>, shows
     /a replaced write returns/,
   ],
   [
-    'the response to a write covers a blind sibling by its cutoff',
-    { shownToWriter: (set, written) => ({ ...shownToWriter(set, written), cutoff: set.cutoff }) },
+    'the response to a write covers a blind sibling by its last blind stamp',
+    { shownToWriter: (set, written) => ({ ...shownToWriter(set, written), lastBlindStamp: set.lastBlindStamp }) },
     /lost write/,
   ],
 ]

@@ -129,11 +129,11 @@ test('sync() keeps the tombstone if one side has already expired the version', (
   assert.equal(sync(dead, live), dead)
 })
 
-test('sync() keeps the note of the later cutoff, and expire() keeps it without the value', () => {
+test('sync() keeps the note of the later blind stamp, and expire() keeps it without the value', () => {
   const [earlier, later] = [1, 2].map((actor): VersionSet => {
-    const cutoff = { timeUs: actor, id: 0 }
-    const version = versionOf(actor, 1, { stamp: cutoff, isBlind: true, expiresAtMs: 5 })
-    return { ...setOf([version], [{ actor, counter: 1 }]), cutoff, note: Uint8Array.of(actor) }
+    const lastBlindStamp = { timeUs: actor, id: 0 }
+    const version = versionOf(actor, 1, { stamp: lastBlindStamp, isBlind: true, expiresAtMs: 5 })
+    return { ...setOf([version], [{ actor, counter: 1 }]), lastBlindStamp, note: Uint8Array.of(actor) }
   }) as [VersionSet, VersionSet]
   const expired = expire(later, 5, 0)
   assert.equal(expired.versions[0]!.tombstone, true)

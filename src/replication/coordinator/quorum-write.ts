@@ -224,7 +224,7 @@ export class QuorumWrites {
     write.hadValue ??= response.hadValue === true
     const isApplied = hasApplied(named, mutation)
     const isFirstPass = isBlind && context === undefined
-    const hasLost = isBlind && compareStamps(named.cutoff, stamp) >= 0
+    const hasLost = isBlind && compareStamps(named.lastBlindStamp, stamp) >= 0
     // The closed time alone does not tell: the replica's clock may have stepped back before it responded.
     if (!isApplied && (stamp.timeUs < 1000 * response.closedMs || !(isFirstPass || hasLost))) {
       return this.#stampAgain(write, undefined, response.closedMs, node)
@@ -252,7 +252,7 @@ export class QuorumWrites {
   }
 
   #secondPass(write: Write, set: VersionSet, { disputes }: Acked, node: string): void {
-    let { vector, cutoff } = set
+    let { vector, lastBlindStamp } = set
     let closedMs = 0
     // Replicas with an outline have seen writes that the naming replica has missed.
     const informed = disputes.filter(({ outline }) => outline !== undefined)
@@ -262,9 +262,9 @@ export class QuorumWrites {
       const outline = response.outline === undefined ? set : decodedSet(response.outline, this.#options.actors)
       if (outline instanceof SunwiseError) return this.#fail(write, outline)
       vector = joinVectors(vector, outline.vector)
-      cutoff = laterStamp(cutoff, outline.cutoff)
+      lastBlindStamp = laterStamp(lastBlindStamp, outline.lastBlindStamp)
     }
-    this.#stampAgain(write, { vector, cutoff }, closedMs, node)
+    this.#stampAgain(write, { vector, lastBlindStamp }, closedMs, node)
   }
 
   /**
@@ -284,7 +284,7 @@ export class QuorumWrites {
     const { stamp, context } = write.mutation
     // A replica's closed time moves on while the write is on its way.
     const openMs = closedMs + Limits.stampAgeMsMax / 2
-    const afterUs = Math.max(stamp.timeUs, seen?.cutoff?.timeUs ?? 0)
+    const afterUs = Math.max(stamp.timeUs, seen?.lastBlindStamp?.timeUs ?? 0)
     const timeUs = Math.max(1000 * Math.floor(Math.max(clock.epochMs(), openMs)), afterUs + 1)
     const vector = seen?.vector.map(({ actor, counter }) => ({
       high: actors.highOf(actor),
@@ -295,7 +295,7 @@ export class QuorumWrites {
       ...write.mutation,
       // The cutoff and the closed time come from peers, so they may be any number.
       stamp: { timeUs: Math.min(timeUs, Number.MAX_SAFE_INTEGER), id: stamp.id },
-      context: vector === undefined ? context : { vector, cutoff: seen?.cutoff, dot: undefined },
+      context: vector === undefined ? context : { vector, lastBlindStamp: seen?.lastBlindStamp, dot: undefined },
     }
     write.bytes = encodeMutation(write.mutation)
     this.#name(write, preferred)
@@ -311,7 +311,7 @@ export class QuorumWrites {
     this.#read(write, halfMs, (error, found) => {
       // Without it a value only gets a sibling, but a delete would not delete.
       if (found === undefined && set.versions.some(({ tombstone }) => tombstone)) return this.#fail(write, error!)
-      this.#finish(write, replace(sync(set, found?.set ?? set), { vector: [], cutoff: undefined, dot }))
+      this.#finish(write, replace(sync(set, found?.set ?? set), { vector: [], lastBlindStamp: undefined, dot }))
     })
   }
 
@@ -328,7 +328,7 @@ export class QuorumWrites {
   #resultOf({ mutation, hadValue }: Write, set: VersionSet, { receipt }: Acked): WriteResult {
     const { stamp, kind, context, isBlind } = mutation
     const seen = (context && seenIn(context, this.#options.actors)) ?? emptyVersionSet
-    const replaced = { vector: seen.vector, cutoff: isBlind ? stamp : seen.cutoff }
+    const replaced = { vector: seen.vector, lastBlindStamp: isBlind ? stamp : seen.lastBlindStamp }
     return { set, receipt, id: stamp.id, replaced, existed: kind === 'delete' ? hadValue === true : undefined }
   }
 

@@ -134,7 +134,7 @@ class SummaryResponse implements WriteResponse {
       highOf: (index: number) => entries[index * 4 + 1]! >>> 0,
     }
     const { responses, bucketId, key } = this.#write
-    const visible = { versions: [], vector, cutoff: undefined, dot }
+    const visible = { versions: [], vector, lastBlindStamp: undefined, dot }
     return responses.contextOf(bucketId, key, partitionOfKey(key), visible, actors)
   }
 }

@@ -400,7 +400,7 @@ export class Leader {
     const reads: KeyRead[] = []
     for (const key of keys.length === 1 ? keys : new Map(keys.map((each) => [keyText(each), each])).values()) {
       const set = localShards.readNow(partition, bucket.id, key, withoutValues)
-      const own = set === needsBlock ? undefined : set?.cutoff
+      const own = set === needsBlock ? undefined : set?.lastBlindStamp
       if (termOfStamp(own) !== run.term.number) for (const group of groups) reads.push({ key, group, own })
     }
     if (reads.length === 0) return next([])
@@ -411,7 +411,9 @@ export class Leader {
       (sets) =>
         next(
           reads.flatMap(({ key, own }, at) =>
-            compareStamps(sets[at]!.cutoff, own) > 0 ? { key, set: encodeSet(sets[at]!, majorities.actors) } : [],
+            compareStamps(sets[at]!.lastBlindStamp, own) > 0
+              ? { key, set: encodeSet(sets[at]!, majorities.actors) }
+              : [],
           ),
         ),
     )

@@ -177,7 +177,7 @@ export class Steps {
   /** Returns the first stamp of a step, which must be later than the records that it replaces. */
   #firstStamp({ term, firstSequence, keys }: Step): Stamp | SunwiseError {
     let latest: Stamp | undefined
-    for (const { set } of keys.values()) latest = laterStamp(latest, set.cutoff)
+    for (const { set } of keys.values()) latest = laterStamp(latest, set.lastBlindStamp)
     if (term > 0) {
       const first = stampOfBallot(term, firstSequence)
       return compareStamps(first, latest) > 0 ? first : new SunwiseError('NOT_LEADER', 'A later leader wrote the key')
@@ -240,7 +240,7 @@ export class Steps {
       return {
         versions: [versionOf(content, dot, stamp, true)],
         vector: joinVectors(loaded[index]!.set.vector, [dot]),
-        cutoff: stamp,
+        lastBlindStamp: stamp,
         dedupIds: noDedupIds,
         note: encodeNote(note.isInTransaction === isAtomic ? note : { ...note, isInTransaction: isAtomic }),
       }

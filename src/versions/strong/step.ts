@@ -119,8 +119,8 @@ export function isSettled({ versions, note }: VersionSet, nowMs: number): boolea
  * Returns the term of a record. An absent record counts as having the highest term, because no
  * later leader can find an older state of the key.
  */
-export function termOfRecord({ versions, cutoff }: VersionSet): number {
-  return versions.length === 0 ? Number.MAX_SAFE_INTEGER : termOfStamp(cutoff)
+export function termOfRecord({ versions, lastBlindStamp }: VersionSet): number {
+  return versions.length === 0 ? Number.MAX_SAFE_INTEGER : termOfStamp(lastBlindStamp)
 }
 
 /** Returns the value of a strong record, even if it has expired. */
@@ -187,7 +187,7 @@ class Step {
     const held = contentOf(set)
     const isExpired = held !== undefined && hasExpired(held, nowMs)
     const note = set.note === undefined ? emptyNote : withoutOldResponses(decodeNote(set.note), nowMs)
-    const isStale = term !== undefined && set.cutoff !== undefined && termOfStamp(set.cutoff) !== term
+    const isStale = term !== undefined && set.lastBlindStamp !== undefined && termOfStamp(set.lastBlindStamp) !== term
     const entry = {
       state: { key, content: isExpired ? undefined : held, note },
       isStale,

@@ -176,7 +176,7 @@ test('LogControl: isControl() is false for the record of a key', () => {
       },
     ],
     vector: [{ actor: 0, counter: 1 }],
-    cutoff: { timeUs: 1, id: 1 },
+    lastBlindStamp: { timeUs: 1, id: 1 },
     dedupIds: [],
   }
   encodeRecord(u8, words(u8), 0, 1, 1, Uint8Array.of(1), 0, 1, set)

@@ -147,7 +147,7 @@ class Run {
       kind: kind >= 7 ? 'delete' : 'put',
       operand: new Uint8Array(kind >= 7 ? 0 : random.below(40)),
       expiresAtMs: Math.floor(expiresAtMs),
-      // Records with a cutoff or dedup ids stay longer than the trees count them.
+      // Records with a last blind stamp or dedup ids stay longer than the trees count them.
       isBlind: random.chance(1, 2),
       needsDedupId: random.chance(1, 10),
     } as const
@@ -173,7 +173,7 @@ class Run {
       value: new Uint8Array(isDelete ? 0 : random.below(40)),
     }
     const vector = [{ actor, counter }, ...(actor < 2 && random.chance(1, 2) ? [{ actor: 2, counter: 1 }] : [])]
-    const set = encodeSet({ versions: [version], vector, cutoff: undefined, dedupIds: [] }, others)
+    const set = encodeSet({ versions: [version], vector, lastBlindStamp: undefined, dedupIds: [] }, others)
     this.tally.merges++
     this.fixture.replica.merge(1, random.pick(this.keys), set, false, 'os', 60_000, okOrRefused)
   }

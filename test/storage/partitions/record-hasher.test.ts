@@ -35,7 +35,7 @@ test('RecordHasher: hashes are invertible, so different dots of a key never coll
     const set: VersionSet = {
       vector: [{ actor, counter }],
       versions: [{ ...version, value: new Uint8Array(0) }],
-      cutoff: undefined,
+      lastBlindStamp: undefined,
       dedupIds: [],
     }
     const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)

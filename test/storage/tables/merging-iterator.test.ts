@@ -172,7 +172,7 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
     return {
       versions,
       vector: seen,
-      cutoff: undefined,
+      lastBlindStamp: undefined,
       dedupIds: keptUntilMs.map((ms, id) => ({ expiresAtUs: 1000 * ms, id })),
     }
   })

@@ -65,7 +65,7 @@ export function valueSet(
     contentType: 'application/octet-stream',
     value,
   }
-  return { versions: [version], vector: [{ actor: 0, counter }], cutoff: undefined, dedupIds: [] }
+  return { versions: [version], vector: [{ actor: 0, counter }], lastBlindStamp: undefined, dedupIds: [] }
 }
 
 export function recordOf(entry: Entry): { u8: Uint8Array; i32: Int32Array } {

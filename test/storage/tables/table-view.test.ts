@@ -131,7 +131,7 @@ test('TableView: remaps the actor indices of a table with 60,000 actors', () => 
     const set = {
       versions: [{ ...versions[0]!, actor }],
       vector: [{ actor, counter: 1 }],
-      cutoff: undefined,
+      lastBlindStamp: undefined,
       dedupIds: [],
     }
     const { u8, i32 } = recordOf({ partition: partitionOfTables, bucketId: 1, key: keys[position]!, set })

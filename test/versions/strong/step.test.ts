@@ -36,10 +36,10 @@ class Keys {
     const setOf = (key: Uint8Array): VersionSet => this.sets.get(textOf(key)) ?? emptyVersionSet
     const { responses, writes, isAtomic } = runStep({ term, nowMs, bytesMax, closedMs: 0, nextETag, setOf }, requests)
     for (const { key, content, note } of writes) {
-      const cutoff = stampOfBallot(term ?? 0, ++this.#sequence)
-      const dot = { actor: 0, counter: cutoff.id }
-      const parts = { cutoff, dedupIds: [], note: encodeNote({ ...note, isInTransaction: isAtomic }) }
-      this.sets.set(textOf(key), { versions: [versionOf(content, dot, cutoff, true)], vector: [dot], ...parts })
+      const lastBlindStamp = stampOfBallot(term ?? 0, ++this.#sequence)
+      const dot = { actor: 0, counter: lastBlindStamp.id }
+      const parts = { lastBlindStamp, dedupIds: [], note: encodeNote({ ...note, isInTransaction: isAtomic }) }
+      this.sets.set(textOf(key), { versions: [versionOf(content, dot, lastBlindStamp, true)], vector: [dot], ...parts })
     }
     const written = writes.map(({ key }) => textOf(key)).join('')
     return { responses: responses.map((bytes) => decodeResponse(bytes)!), written, isAtomic }
