@@ -23,7 +23,7 @@ import { equalBytes } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
 import { decodeSet, encodeSet } from '../versions/set-codec.ts'
-import { sync } from '../versions/version-set.ts'
+import { join } from '../versions/version-set.ts'
 
 /** The key that a hint is about, and the node that missed it. */
 export type HintKey = { readonly target: string; readonly bucketId: number; readonly key: Uint8Array }
@@ -72,7 +72,7 @@ export function mergeHintValues(existing: Uint8Array, incoming: Uint8Array): Uin
   const b = decodeSet(incoming, 0, incoming.length, actors.indexOf)
   if (typeof b === 'string') return existing
   if (typeof a === 'string') return incoming
-  const merged = encodeSet(sync(a, b), actors)
+  const merged = encodeSet(join(a, b), actors)
   const isSame = merged.length === existing.length && equalBytes(merged, 0, existing, 0, existing.length)
   return isSame ? existing : merged
 }

@@ -46,9 +46,9 @@ import {
   covers,
   forgetDedupIds,
   hasValue,
+  joinWithDotSet,
+  joinWithDotSets,
   liveVersions,
-  syncWithDotSet,
-  syncWithDotSets,
   type VersionSet,
 } from '../versions/version-set.ts'
 import { Backlog } from './backlog.ts'
@@ -665,7 +665,7 @@ export class Shard {
 
   /**
    * Merges another replica's versions of a key. Versions that were replaced here do not return: see
-   * syncWithDotSet.
+   * joinWithDotSet.
    */
   #merge(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
@@ -710,7 +710,7 @@ export class Shard {
     const local = this.store.setAt(old)
     const sent = this.#withoutOldIds(incoming, partition)
     const merged =
-      theirs === undefined ? syncWithDotSet(local, sent, dotSet) : syncWithDotSets(local, sent, dotSet, theirs)
+      theirs === undefined ? joinWithDotSet(local, sent, dotSet) : joinWithDotSets(local, sent, dotSet, theirs)
     const next = merged === local ? local : this.#withoutOldIds(merged, partition)
     const knowsMore = (u8[start + CommandAt.flags]! & CommandFlag.checked) !== 0 && !agreesWith(next, sent)
     const formFlag = knowsMore && hasValue(local, this.#clock.epochMs()) ? hadValueFlag : 0

@@ -7,7 +7,7 @@
  *
  * If the dot set covers a dot but the replica lacks its version, that version has been replaced. So
  * a replica can forget deleted keys entirely and still refuse their versions when these arrive late
- * (`syncWithDotSet`). The difference of two dot sets names the writes that one replica has and the
+ * (`joinWithDotSet`). The difference of two dot sets names the writes that one replica has and the
  * other lacks.
  *
  * The rule for callers: **a dot set is never ahead of the data.** Add a dot only in the group

@@ -331,8 +331,8 @@ export function shownToWriter(set: VersionSet, written: Version | undefined, rep
  * Merges the sets that two replicas hold for one key. Keeps the versions that both hold, and those
  * of each that the other has not seen. Sets may arrive late, twice and in any order.
  */
-export function sync(a: VersionSet, b: VersionSet): VersionSet {
-  return merge(a, b, undefined)
+export function join(a: VersionSet, b: VersionSet): VersionSet {
+  return joinSets(a, b, undefined)
 }
 
 /**
@@ -344,25 +344,25 @@ export function sync(a: VersionSet, b: VersionSet): VersionSet {
  * `dotSet` must not contain the dots of `incoming` yet. The result may have no versions at all. If
  * `local` had none either, there is nothing to store.
  */
-export function syncWithDotSet(local: VersionSet, incoming: VersionSet, dotSet: DotCover): VersionSet {
-  return merge(local, incoming, dotSet)
+export function joinWithDotSet(local: VersionSet, incoming: VersionSet, dotSet: DotCover): VersionSet {
+  return joinSets(local, incoming, dotSet)
 }
 
 /**
- * Like `syncWithDotSet`, but also uses the dot set that the other replica had before it sent
+ * Like `joinWithDotSet`, but also uses the dot set that the other replica had before it sent
  * `incoming`. A dot that this dot set covers and `incoming` lacks was replaced or deleted there. So
  * it is dropped here, too, even if the other replica has nothing left of the key.
  */
-export function syncWithDotSets(
+export function joinWithDotSets(
   local: VersionSet,
   incoming: VersionSet,
   dotSet: DotCover,
   theirDotSet: DotCover,
 ): VersionSet {
-  return merge(local, incoming, dotSet, theirDotSet)
+  return joinSets(local, incoming, dotSet, theirDotSet)
 }
 
-function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, theirDotSet?: DotCover): VersionSet {
+function joinSets(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, theirDotSet?: DotCover): VersionSet {
   if (a === b) return a
   const unseen: Version[] = []
   const replaced: Version[] = []

@@ -3,7 +3,7 @@
 import { ByteReader } from '../../src/base/bytes.ts'
 import { decodeContext } from '../../src/versions/context.ts'
 import { stableOf } from '../../src/versions/stability.ts'
-import { joinVectors, replace, sync, syncWithDotSet, syncWithDotSets } from '../../src/versions/version-set.ts'
+import { join, joinVectors, joinWithDotSet, joinWithDotSets, replace } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { allFaults, responses } from './catchers.ts'
 import { overriding, wrapFunction } from './inject.ts'
@@ -32,10 +32,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'overwrites local versions with those of another replica',
     plant() {
-      wrapFunction(syncWithDotSet, (original, local, incoming, dotSet) =>
+      wrapFunction(joinWithDotSet, (original, local, incoming, dotSet) =>
         local.versions.length > 0 ? incoming : original(local, incoming, dotSet),
       )
-      wrapFunction(syncWithDotSets, (original, local, incoming, ...rest) =>
+      wrapFunction(joinWithDotSets, (original, local, incoming, ...rest) =>
         local.versions.length > 0 ? incoming : original(local, incoming, ...rest),
       )
     },
@@ -52,7 +52,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'forgets the vector of the losing side of a merge',
     plant: () =>
-      wrapFunction(sync, (original, a, b) => {
+      wrapFunction(join, (original, a, b) => {
         if (a.vector.length === 0) return b
         const merged = original(a, b)
         return {

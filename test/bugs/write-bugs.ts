@@ -21,10 +21,10 @@ import {
   agreesWith,
   forgetDedupIds,
   isLive,
+  join,
+  joinWithDotSet,
   liveVersions,
   shownToWriter,
-  sync,
-  syncWithDotSet,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
@@ -46,8 +46,8 @@ function changeMutations(change: (mutation: Mutation) => Partial<Mutation>): voi
 
 /** Changes the sets that reads and replicas merge. */
 function changeMerges(change: (set: VersionSet) => VersionSet): void {
-  wrapFunction(sync, (original, a, b) => original(change(a), change(b)))
-  wrapFunction(syncWithDotSet, (original, local, incoming, dotSet) => original(change(local), change(incoming), dotSet))
+  wrapFunction(join, (original, a, b) => original(change(a), change(b)))
+  wrapFunction(joinWithDotSet, (original, local, incoming, dotSet) => original(change(local), change(incoming), dotSet))
 }
 
 const copies = (name: string) => ({ file: 'test/sim/cluster/write-copies.test.ts', name: `Copies: ${name}` })

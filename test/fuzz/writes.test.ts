@@ -10,7 +10,7 @@ import { apply, needsStrongBucket } from '../../src/versions/mutation.ts'
 import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
 import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
 import { emptyNote, encodeNote } from '../../src/versions/strong/note.ts'
-import { counterOf, emptyVersionSet, sync, type VersionSet } from '../../src/versions/version-set.ts'
+import { counterOf, emptyVersionSet, join, type VersionSet } from '../../src/versions/version-set.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
@@ -90,8 +90,8 @@ fuzz('merging any version set that is accepted leaves a valid set', () => ({
     const incoming = decodeSet(input, 0, input.length, actors.indexOf)
     if (typeof incoming === 'string') return false
     const local = decoded(encodedSets[random.below(sets.length)]!, actors)
-    assertValid(sync(local, incoming), actors)
-    assertValid(sync(incoming, local), actors)
+    assertValid(join(local, incoming), actors)
+    assertValid(join(incoming, local), actors)
     return true
   },
 }))

@@ -5,10 +5,10 @@ import {
   covers,
   descends,
   emptyVersionSet,
+  join,
   joinVectors,
+  joinWithDotSet,
   shownToWriter,
-  sync,
-  syncWithDotSet,
   type Vector,
   type Version,
   type VersionSet,
@@ -70,8 +70,8 @@ function vectorPlus(vector: Vector, version: Version): Vector {
 const byDot = (a: Version, b: Version): number => a.actor - b.actor || a.counter - b.counter
 const sameDot = (a: Version) => (b: Version) => byDot(a, b) === 0
 
-/** Returns a `sync` with another rule for versions that only one side holds. */
-function syncBy(keep: (version: Version, other: VersionSet) => boolean): typeof sync {
+/** Returns a `join` with another rule for versions that only one side holds. */
+function syncBy(keep: (version: Version, other: VersionSet) => boolean): typeof join {
   return (a, b) => ({
     ...a,
     versions: [
@@ -165,25 +165,25 @@ const bugs: readonly Bug[] = [
     shows: ['lost write'],
   },
   {
-    name: 'sync() keeps all versions of both sides',
-    change: { sync: syncBy(() => true) },
+    name: 'join() keeps all versions of both sides',
+    change: { join: syncBy(() => true) },
     shows: ['false sibling', 'resurrection'],
   },
   {
-    name: 'sync() keeps only versions that both sides hold',
-    change: { sync: syncBy(() => false) },
+    name: 'join() keeps only versions that both sides hold',
+    change: { join: syncBy(() => false) },
     shows: ['lost write'],
   },
   {
-    name: 'sync() takes a version for seen where its actor is known at all',
-    change: { sync: syncBy((version, other) => counterOf(other.vector, version.actor) === 0) },
+    name: 'join() takes a version for seen where its actor is known at all',
+    change: { join: syncBy((version, other) => counterOf(other.vector, version.actor) === 0) },
     shows: ['lost write'],
   },
   {
-    name: 'sync() drops what the other vector covers even if both hold it',
+    name: 'join() drops what the other vector covers even if both hold it',
     change: {
-      sync: (a, b) => {
-        const merged = sync(a, b)
+      join: (a, b) => {
+        const merged = join(a, b)
         return {
           ...merged,
           versions: merged.versions.filter((version) => a === b || !covers(b.vector, version.actor, version.counter)),
@@ -193,26 +193,26 @@ const bugs: readonly Bug[] = [
     shows: ['lost write'],
   },
   {
-    name: 'sync() does not join the vectors',
-    change: { sync: (a, b) => ({ ...sync(a, b), vector: a.vector }) },
+    name: 'join() does not join the vectors',
+    change: { join: (a, b) => ({ ...join(a, b), vector: a.vector }) },
     shows: ['false sibling', 'resurrection'],
   },
   {
-    name: 'sync() lets the side with the newer vector win',
-    change: { sync: (a, b) => (descends(a.vector, b.vector) || a.vector.length > b.vector.length ? a : b) },
+    name: 'join() lets the side with the newer vector win',
+    change: { join: (a, b) => (descends(a.vector, b.vector) || a.vector.length > b.vector.length ? a : b) },
     shows: ['lost write'],
   },
   {
-    name: 'syncWithDotSet() does not query the dot set',
-    change: { syncWithDotSet: (local, incoming) => sync(local, incoming) },
+    name: 'joinWithDotSet() does not query the dot set',
+    change: { joinWithDotSet: (local, incoming) => join(local, incoming) },
     hasDotSets: true,
     shows: ['resurrection'],
   },
   {
-    name: 'syncWithDotSet() drops what the dot set covers though it is held',
+    name: 'joinWithDotSet() drops what the dot set covers though it is held',
     change: {
-      syncWithDotSet: (local, incoming, dotSet) => {
-        const merged = syncWithDotSet(local, incoming, dotSet)
+      joinWithDotSet: (local, incoming, dotSet) => {
+        const merged = joinWithDotSet(local, incoming, dotSet)
         return { ...merged, versions: merged.versions.filter(({ actor, counter }) => !dotSet.covers(actor, counter)) }
       },
     },
@@ -297,8 +297,8 @@ test('Two clients on two rarely synced replicas never create more than two sibli
     const context = sets[replica]!.vector
     sets[replica] = update(sets[replica]!, context, versionOf(replica, Math.floor(write / 2) + 1, numbered(write)))
     if (write % 14 === 13) {
-      sets[0] = sync(sets[0], sets[1])
-      sets[1] = sync(sets[1], sets[0])
+      sets[0] = join(sets[0], sets[1])
+      sets[1] = join(sets[1], sets[0])
       assert.equal(form(sets[0]), form(sets[1]))
     }
     siblingsMost = Math.max(siblingsMost, sets[0].versions.length, sets[1].versions.length)

@@ -17,9 +17,9 @@ import {
   digest,
   digestText,
   emptyVersionSet,
+  join,
+  joinWithDotSet,
   shownToWriter,
-  sync,
-  syncWithDotSet,
   type Vector,
   type Version,
   type VersionSet,
@@ -29,8 +29,8 @@ import { update, versionOf } from './sets.ts'
 /** The functions under test. A planted bug replaces one member. */
 export type Components = {
   readonly update: typeof update
-  readonly sync: typeof sync
-  readonly syncWithDotSet: typeof syncWithDotSet
+  readonly join: typeof join
+  readonly joinWithDotSet: typeof joinWithDotSet
   readonly shownToWriter: typeof shownToWriter
   /** Whether a replica that lost its state keeps its old actor and restarts its counters at 1. */
   readonly reusesDots: boolean
@@ -42,8 +42,8 @@ export type Components = {
 
 export const productComponents: Components = {
   update,
-  sync,
-  syncWithDotSet,
+  join,
+  joinWithDotSet,
   shownToWriter,
   reusesDots: false,
   collectsEarly: false,
@@ -75,7 +75,7 @@ export type ViolationKind =
   | 'false sibling'
   | 'wrong form'
   | 'divergence'
-  | 'unlawful sync'
+  | 'unlawful join'
   | 'assertion'
 
 export class Violation extends Error {
@@ -245,9 +245,9 @@ export class CausalHistories {
 
   /** Checks the laws of a join on states of this run. */
   #checkLaws(): void {
-    const merge = this.#components.sync
+    const merge = this.#components.join
     const equal = (law: string, left: VersionSet, right: VersionSet): void => {
-      if (form(left) !== form(right)) throw new Violation('unlawful sync', `${law}: ${form(left)}, ${form(right)}`)
+      if (form(left) !== form(right)) throw new Violation('unlawful join', `${law}: ${form(left)}, ${form(right)}`)
     }
     // After collection, sets can only be merged with a dot set. The laws apply to plain sets.
     const sets = this.#hasDotSets ? [] : this.#messages.map((message) => message.set)
@@ -313,8 +313,8 @@ export class CausalHistories {
   #merge(replica: Replica, message: Message): void {
     const held = replica.keys[message.key]!
     const merged = this.#hasDotSets
-      ? this.#components.syncWithDotSet(held.set, message.set, replica.dotSet)
-      : this.#components.sync(held.set, message.set)
+      ? this.#components.joinWithDotSet(held.set, message.set, replica.dotSet)
+      : this.#components.join(held.set, message.set)
     const isNothing = this.#hasDotSets && merged.versions.length === 0
     held.set = isNothing ? emptyVersionSet : merged
     held.history |= message.history

@@ -18,8 +18,8 @@ import {
   type ActorTable,
   counterMax,
   emptyVersionSet,
+  join,
   type Seen,
-  sync,
   type Vector,
   type VectorEntry,
 } from '../../src/versions/version-set.ts'
@@ -282,7 +282,7 @@ test('The context of a key with a long history is bounded, and replaces exactly 
   const unseen = update(read, [], versionOf(499, 2))
   assert.deepEqual(dotsOf(update(unseen, context, versionOf(500, 1))), ['499.2', '500.1'])
   // A replica that missed the whole history ends with the same versions after a repair.
-  assert.deepEqual(dotsOf(sync(update(stale, context, versionOf(500, 1)), unseen)), ['499.2', '500.1'])
+  assert.deepEqual(dotsOf(join(update(stale, context, versionOf(500, 1)), unseen)), ['499.2', '500.1'])
 })
 
 test('Siblings of more actors than a context holds are merged in two rounds', () => {

@@ -7,11 +7,11 @@ import {
   agreesWith,
   emptyVersionSet,
   forgetDedupIds,
+  join,
+  joinWithDotSet,
   liveVersions,
   type Seen,
   shownToWriter,
-  sync,
-  syncWithDotSet,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
 import { contextOf, dedupIdOf, dotsOf, mutationOf, plainActors } from './sets.ts'
@@ -36,8 +36,8 @@ const create = (id: number, change: Partial<Mutation> = {}): Mutation => after(e
 
 /** Merges in both directions, and returns the dots that remain. */
 function mergedDots(a: VersionSet, b: VersionSet): string[] {
-  assert.deepEqual(sync(a, b), sync(b, a))
-  return dotsOf(sync(a, b))
+  assert.deepEqual(join(a, b), join(b, a))
+  return dotsOf(join(a, b))
 }
 
 test('apply() stores the content of a put, and none for a delete', () => {
@@ -72,7 +72,7 @@ test('apply() stores a first pass only if it is later than the last blind stamp 
 
 test('apply() lets a second pass replace its first pass and what the replicas reported', () => {
   const [reported, unseen] = [first('1.1', create(1)), first('2.1', create(2))]
-  const all = [first('0.1', blind(5, 9)), reported, unseen].reduce(sync)
+  const all = [first('0.1', blind(5, 9)), reported, unseen].reduce(join)
   const second = blind(6, 9, { context: contextOf(reported) })
   assert.equal(hasApplied(all, second), false)
   assert.deepEqual(dotsOf(named(all, '0.2', second)), ['0.2', '2.1'])
@@ -109,18 +109,18 @@ test('Last blind stamp: a merge drops earlier blind versions, but never one that
 test('Copies are shown once, and every node shows the same one', () => {
   const [early, late] = [create(7), create(7, { stamp: { timeUs: 2, id: 7 } })]
   const shown = (a: Mutation, b: Mutation) =>
-    dotsOf({ versions: liveVersions(sync(first('0.1', a), first('1.1', b)), 0) })
+    dotsOf({ versions: liveVersions(join(first('0.1', a), first('1.1', b)), 0) })
   assert.deepEqual([shown(early, late), shown(late, early), shown(blind(5), blind(5))], [['0.1'], ['1.1'], ['0.1']])
 })
 
 test('Copies are replaced together, whichever of them the client saw', () => {
   for (const write of [create(7), blind(5)]) {
     const [seen, other] = [first('0.1', write), first('1.1', write)]
-    assert.deepEqual(dotsOf(named(sync(seen, other), '2.1', after(seen, 8))), ['2.1'])
+    assert.deepEqual(dotsOf(named(join(seen, other), '2.1', after(seen, 8))), ['2.1'])
     assert.deepEqual(mergedDots(named(other, '1.2', after(seen, 8)), seen), ['1.2'])
   }
-  const both = sync(first('0.1', create(7)), first('1.1', create(7)))
-  assert.deepEqual(dotsOf(syncWithDotSet(emptyVersionSet, both, { covers: (actor) => actor === 0 })), [])
+  const both = join(first('0.1', create(7)), first('1.1', create(7)))
+  assert.deepEqual(dotsOf(joinWithDotSet(emptyVersionSet, both, { covers: (actor) => actor === 0 })), [])
 })
 
 test('A copy that arrives after its write was replaced is recognized by the last blind stamp or the dedup id', () => {
@@ -140,24 +140,24 @@ test('A copy goes with its write, however far apart the clocks are', () => {
     return [set, named(set, '0.2', after(set, 8))]
   }
   const [original, replaced] = replacedWith(false)
-  assert.deepEqual(mergedDots(replaced!, sync(original!, copy)), ['0.2'])
+  assert.deepEqual(mergedDots(replaced!, join(original!, copy)), ['0.2'])
   assert.deepEqual(mergedDots(replacedWith(true)[1]!, copy), ['0.2'])
 })
 
 test('A blind write is no copy of a write with the same id that was not blind', () => {
-  const other = sync(first('1.1', create(7, { stamp: { timeUs: 5, id: 7 } })), first('2.1', blind(6)))
+  const other = join(first('1.1', create(7, { stamp: { timeUs: 5, id: 7 } })), first('2.1', blind(6)))
   assert.deepEqual(mergedDots(first('0.1', blind(5, 7)), other), ['1.1', '2.1'])
 })
 
 test('Dedup ids merge to the later time, and the earliest are forgotten first', () => {
   const keeping = (...ids: [id: number, timeUs: number][]): VersionSet =>
     ids.map(([id, timeUs]) => ({ timeUs, id })).reduce(addDedupId, emptyVersionSet)
-  const set = sync(keeping([3, 10], [1, 30]), keeping([2, 20], [3, 40], [1, 5]))
+  const set = join(keeping([3, 10], [1, 30]), keeping([2, 20], [3, 40], [1, 5]))
   assert.deepEqual(
     set.dedupIds.map(({ id, expiresAtUs }) => `${id}@${expiresAtUs}`),
     ['1@30', '2@20', '3@40'],
   )
-  assert.equal(sync(set, keeping([1, 30], [2, 1])), set)
+  assert.equal(join(set, keeping([1, 30], [2, 1])), set)
   assert.equal(forgetDedupIds(set, 20, 3), set)
   assert.deepEqual(forgetDedupIds(set, 31, 3), keeping([3, 40]))
   assert.deepEqual(forgetDedupIds(set, 0, 2), keeping([1, 30], [3, 40]))
@@ -165,7 +165,7 @@ test('Dedup ids merge to the later time, and the earliest are forgotten first', 
 
 test('shownToWriter() shows the whole set if there are only copies of the write, and tombstones', () => {
   const set = [first('0.1', create(7)), first('1.1', create(7)), first('2.1', create(8, { kind: 'delete' }))].reduce(
-    sync,
+    join,
   )
   assert.equal(shownToWriter(set, set.versions[0]), set)
 })
@@ -180,7 +180,7 @@ test('shownToWriter() covers the write, but not an earlier sibling of the same a
 test('shownToWriter() covers a blind write that lost, but not the winner', () => {
   for (const id of [0, 9]) {
     const [lost, winner] = [first('0.1', blind(5)), first('1.1', blind(6, id))]
-    const next = after(shownToWriter(sync(lost, winner), undefined), 3)
+    const next = after(shownToWriter(join(lost, winner), undefined), 3)
     assert.deepEqual(dotsOf(named(winner, '1.2', next)), ['1.1', '1.2'])
     const elsewhere = named(first('2.1', blind(5)), '2.2', next)
     assert.deepEqual(mergedDots(elsewhere, winner), ['1.1', '2.2'])
@@ -190,12 +190,12 @@ test('shownToWriter() covers a blind write that lost, but not the winner', () =>
 test('agreesWith() is true only if a replica holds the sent versions and knows nothing beyond them', () => {
   const old = first('0.1', blind(4))
   const sent = named(old, '0.2', blind(5))
-  const agrees = (local: VersionSet): boolean => agreesWith(sync(local, sent), sent)
+  const agrees = (local: VersionSet): boolean => agreesWith(join(local, sent), sent)
   assert.deepEqual([emptyVersionSet, old, sent].map(agrees), [true, true, true])
   assert.equal(agrees(first('1.1', create(1))), false, 'a sibling')
   assert.equal(agrees(first('1.1', blind(6))), false, 'a later blind write')
   assert.equal(agrees(first('1.1', blind(3))), false, 'a greater vector')
   assert.equal(agreesWith({ ...sent, lastBlindStamp: { timeUs: 6, id: 1 } }, sent), false, 'a later last blind stamp')
-  const purged = syncWithDotSet(emptyVersionSet, sent, { covers: () => true })
+  const purged = joinWithDotSet(emptyVersionSet, sent, { covers: () => true })
   assert.equal(agreesWith(purged, sent), false, 'the version lost to a tombstone that was purged')
 })

@@ -11,9 +11,9 @@ import { apply, hasApplied, type Mutation } from '../../src/versions/mutation.ts
 import { compareStamps, laterStamp, type Stamp } from '../../src/versions/stamp.ts'
 import {
   emptyVersionSet,
+  join,
   liveVersions,
   shownToWriter,
-  sync,
   type Version,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
@@ -41,7 +41,7 @@ const kinds = [
 ]
 type Operation = readonly [kind: (typeof kinds)[number], replica: number, choice: number]
 
-const components = { apply, sync, shownToWriter }
+const components = { apply, join, shownToWriter }
 type Components = typeof components
 
 const nothingSeen: View = { context: undefined, past: new Set(), shown: [], floor: undefined }
@@ -99,7 +99,7 @@ class StampedWrites {
     for (const { shown } of history) {
       assert.ok(!shown.some((pass) => isRecognized(pass) && held.includes(pass)), 'a replaced write stays')
     }
-    const merge = this.#components.sync
+    const merge = this.#components.join
     const sets = states.map((state) => state.set)
     for (const [index, a] of sets.entries()) {
       const [b, c] = [sets.at(index - 1)!, sets.at(index - 2)!]
@@ -154,7 +154,7 @@ class StampedWrites {
   }
 
   #joined(a: State, b: State): State {
-    return { set: this.#components.sync(a.set, b.set), history: a.history.union(b.history) }
+    return { set: this.#components.join(a.set, b.set), history: a.history.union(b.history) }
   }
 
   #passesIn(versions: readonly Version[]): Pass[] {
@@ -271,7 +271,7 @@ const bugs: readonly (readonly [name: string, change: Partial<Components>, shows
   ],
   [
     'a merge ignores dedup ids',
-    { sync: (a, b) => ({ ...sync({ ...a, dedupIds: [] }, { ...b, dedupIds: [] }), dedupIds: sync(a, b).dedupIds }) },
+    { join: (a, b) => ({ ...join({ ...a, dedupIds: [] }, { ...b, dedupIds: [] }), dedupIds: join(a, b).dedupIds }) },
     /a replaced write returns/,
   ],
   [

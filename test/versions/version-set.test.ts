@@ -14,10 +14,10 @@ import {
   emptyVersionSet,
   expire,
   isLive,
+  join,
   joinVectors,
+  joinWithDotSet,
   liveVersions,
-  sync,
-  syncWithDotSet,
   type Vector,
   type Version,
   type VersionSet,
@@ -100,36 +100,36 @@ test('add() accepts the maximum counter and throws on a reused or out-of-range d
   }
 })
 
-test('sync() keeps versions that both sides hold or that the other side has not seen', () => {
+test('join() keeps versions that both sides hold or that the other side has not seen', () => {
   const a = setOf([versionOf(0, 1), versionOf(1, 2)], vectorOf([0, 1], [1, 2]))
   const b = setOf([versionOf(0, 1), versionOf(2, 8)], vectorOf([0, 1], [1, 2], [2, 8]))
-  assert.deepEqual(sync(a, b), b)
-  assert.deepEqual(sync(b, a), b)
+  assert.deepEqual(join(a, b), b)
+  assert.deepEqual(join(b, a), b)
   const c = setOf([versionOf(3, 1)], vectorOf([3, 1]))
-  assert.deepEqual(dotsOf(sync(b, c)), ['0.1', '2.8', '3.1'])
+  assert.deepEqual(dotsOf(join(b, c)), ['0.1', '2.8', '3.1'])
 })
 
-test('sync() returns its first argument, not a copy, if the second adds nothing', () => {
+test('join() returns its first argument, not a copy, if the second adds nothing', () => {
   const old = update(emptyVersionSet, undefined, versionOf(0, 1))
   const now = update(old, undefined, versionOf(1, 1))
   const copy = setOf([...now.versions], [...now.vector])
-  assert.equal(sync(now, old), now)
-  assert.equal(sync(now, copy), now)
-  assert.equal(sync(now, now), now)
-  assert.equal(sync(now, emptyVersionSet), now)
-  assert.notEqual(sync(old, now), old)
+  assert.equal(join(now, old), now)
+  assert.equal(join(now, copy), now)
+  assert.equal(join(now, now), now)
+  assert.equal(join(now, emptyVersionSet), now)
+  assert.notEqual(join(old, now), old)
   const wider = setOf(now.versions, vectorOf([0, 1], [1, 1], [2, 1]))
-  assert.deepEqual(sync(now, wider).vector, wider.vector, 'a larger vector alone is a change')
+  assert.deepEqual(join(now, wider).vector, wider.vector, 'a larger vector alone is a change')
 })
 
-test('sync() keeps the tombstone if one side has already expired the version', () => {
+test('join() keeps the tombstone if one side has already expired the version', () => {
   const live = update(emptyVersionSet, undefined, versionOf(0, 1, { expiresAtMs: 100 }))
   const dead = expire(live, 100, 0)
-  assert.equal(sync(live, dead).versions[0]!.tombstone, true)
-  assert.equal(sync(dead, live), dead)
+  assert.equal(join(live, dead).versions[0]!.tombstone, true)
+  assert.equal(join(dead, live), dead)
 })
 
-test('sync() keeps the note of the later blind stamp, and expire() keeps it without the value', () => {
+test('join() keeps the note of the later blind stamp, and expire() keeps it without the value', () => {
   const [earlier, later] = [1, 2].map((actor): VersionSet => {
     const lastBlindStamp = { timeUs: actor, id: 0 }
     const version = versionOf(actor, 1, { stamp: lastBlindStamp, isBlind: true, expiresAtMs: 5 })
@@ -138,26 +138,26 @@ test('sync() keeps the note of the later blind stamp, and expire() keeps it with
   const expired = expire(later, 5, 0)
   assert.equal(expired.versions[0]!.tombstone, true)
   for (const set of [
-    sync(earlier, later),
-    sync(later, earlier),
+    join(earlier, later),
+    join(later, earlier),
     expired,
-    sync(later, expired),
-    sync(earlier, expired),
+    join(later, expired),
+    join(earlier, expired),
   ]) {
     assert.equal(set.note, later.note)
   }
 })
 
-test('syncWithDotSet() drops an incoming version that the dot set covers and the key no longer holds', () => {
+test('joinWithDotSet() drops an incoming version that the dot set covers and the key no longer holds', () => {
   const dotSet = { covers: (actor: number, counter: number) => actor === 0 && counter <= 5 }
   const incoming = setOf([versionOf(0, 5), versionOf(0, 6), versionOf(1, 1)], vectorOf([0, 6], [1, 1]))
-  assert.deepEqual(dotsOf(syncWithDotSet(emptyVersionSet, incoming, dotSet)), ['0.6', '1.1'])
+  assert.deepEqual(dotsOf(joinWithDotSet(emptyVersionSet, incoming, dotSet)), ['0.6', '1.1'])
   const holding = setOf([versionOf(0, 5)], vectorOf([0, 5]))
-  assert.deepEqual(dotsOf(syncWithDotSet(holding, incoming, dotSet)), ['0.5', '0.6', '1.1'])
+  assert.deepEqual(dotsOf(joinWithDotSet(holding, incoming, dotSet)), ['0.5', '0.6', '1.1'])
   const seen = setOf([versionOf(2, 1)], vectorOf([1, 1], [2, 1]))
-  assert.deepEqual(dotsOf(syncWithDotSet(seen, incoming, dotSet)), ['0.6', '2.1'], 'the vector still counts')
+  assert.deepEqual(dotsOf(joinWithDotSet(seen, incoming, dotSet)), ['0.6', '2.1'], 'the vector still counts')
   const deleted = setOf([versionOf(0, 4)], vectorOf([0, 4]))
-  assert.deepEqual(syncWithDotSet(emptyVersionSet, deleted, dotSet).versions, [])
+  assert.deepEqual(joinWithDotSet(emptyVersionSet, deleted, dotSet).versions, [])
 })
 
 test('liveVersions() excludes tombstones and versions that expire at the given millisecond', () => {
@@ -293,6 +293,6 @@ test('Two copies of a write stay one value, however far apart the clocks of thei
   const [early, late] = [copyAt(0, dayUs), copyAt(1, 2 * dayUs)]
   // A third attempt finds the first copy, and keeps its id for longer.
   const confirmed = addDedupId(early, { timeUs: 3 * dayUs, id: 7 })
-  assert.equal(liveVersions(sync(early, late), 0).length, 1)
-  assert.equal(liveVersions(sync(sync(late, early), confirmed), 0).length, 1)
+  assert.equal(liveVersions(join(early, late), 0).length, 1)
+  assert.equal(liveVersions(join(join(late, early), confirmed), 0).length, 1)
 })

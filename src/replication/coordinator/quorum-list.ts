@@ -39,7 +39,7 @@ import type { Clock } from '../../env.ts'
 import { endOfPrefix, greaterKey, type ListBounds, lesserKey, successorOf } from '../../shard/key-range.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
-import { liveVersions, sync, type VersionSet } from '../../versions/version-set.ts'
+import { join, liveVersions, type VersionSet } from '../../versions/version-set.ts'
 import { badCursor, isRangeList } from '../checks.ts'
 import { CursorCodec, type CursorScope } from '../cursor.ts'
 import type { Found, FoundPage } from '../found.ts'
@@ -476,7 +476,7 @@ export class QuorumList {
       before = bytes
       const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
       if (typeof set === 'string') return undefined
-      merged = merged === undefined ? set : sync(merged, set)
+      merged = merged === undefined ? set : join(merged, set)
     }
     return merged
   }

@@ -34,8 +34,8 @@ import {
   digest,
   emptyVersionSet,
   isSameDigest,
+  join,
   readDigest,
-  sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
 import type { Found } from '../found.ts'
@@ -409,7 +409,7 @@ export class QuorumReads {
   #repair(id: number, read: Read): void {
     const { bucket, key, responses, deadlineMs } = read
     let merged = emptyVersionSet
-    for (const { set } of responses.values()) merged = sync(merged, set!)
+    for (const { set } of responses.values()) merged = join(merged, set!)
     if (read.inTerm !== undefined) return this.#respond(id, read, merged, Number.POSITIVE_INFINITY)
     read.merged = merged
     read.hedgeAtMs = this.#options.clock.monotonicMs() + repairMs
@@ -481,7 +481,7 @@ export class QuorumReads {
       return read.done(undefined, { set, receipt, promised: highest })
     }
     const others = this.#options.isForWrites === true ? responses.values() : []
-    read.done(undefined, { set: others.reduce((merged, other) => sync(merged, other.set ?? merged), set), receipt })
+    read.done(undefined, { set: others.reduce((merged, other) => join(merged, other.set ?? merged), set), receipt })
   }
 
   #end(id: number, read: Read, error: SunwiseError): void {

@@ -34,10 +34,10 @@ import {
   emptyVersionSet,
   hasDedupId,
   hasValue,
+  join,
   joinVectors,
   replace,
   type Seen,
-  sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
 import type { Found } from '../found.ts'
@@ -311,7 +311,7 @@ export class QuorumWrites {
     this.#read(write, halfMs, (error, found) => {
       // Without it a value only gets a sibling, but a delete would not delete.
       if (found === undefined && set.versions.some(({ tombstone }) => tombstone)) return this.#fail(write, error!)
-      this.#finish(write, replace(sync(set, found?.set ?? set), { vector: [], lastBlindStamp: undefined, dot }))
+      this.#finish(write, replace(join(set, found?.set ?? set), { vector: [], lastBlindStamp: undefined, dot }))
     })
   }
 

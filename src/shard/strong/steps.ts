@@ -30,7 +30,7 @@ import {
   keysOfRequest,
   type StepRequest,
 } from '../../versions/strong/step-codec.ts'
-import { covers, joinVectors, noDedupIds, sync, syncWithDotSet, type VersionSet } from '../../versions/version-set.ts'
+import { covers, join, joinVectors, joinWithDotSet, noDedupIds, type VersionSet } from '../../versions/version-set.ts'
 import { CommandAt, CommandWord, writeCommandBytes } from '../command.ts'
 import { noOrdinal, type ShardClock, type ShardResponses } from '../shard-responses.ts'
 import { needsMoreSpace } from './growth.ts'
@@ -169,7 +169,7 @@ export class Steps {
       if (known === 'actor') return new SunwiseError('OVERLOADED', 'Cannot register the actors of the versions now')
       const loaded = step.keys.get(keyText(key))
       if (typeof known === 'string' || loaded === undefined) return malformed()
-      loaded.set = dotSet === undefined ? sync(loaded.set, known) : syncWithDotSet(loaded.set, known, dotSet)
+      loaded.set = dotSet === undefined ? join(loaded.set, known) : joinWithDotSet(loaded.set, known, dotSet)
     }
     return undefined
   }

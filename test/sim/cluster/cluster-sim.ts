@@ -32,7 +32,7 @@ import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-ne
 import type { Bucket, ReadResponse } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
-import { shownVersions, sync, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
+import { join, shownVersions, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/step-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
@@ -653,7 +653,7 @@ export class ClusterSim {
         if (sets.size === 0) this.#noteDots(ofBucket, key, bytes)
         const set = decodeSet(bytes, 0, bytes.length, this.#actors.indexOf)
         if (typeof set === 'string' || !node.isUp || !isStable(node) || mayBeOld(node)) return
-        for (const [name, other] of sets) record(sync(set, other), `${name} and ${node.name}`, node.clock.epochMs())
+        for (const [name, other] of sets) record(join(set, other), `${name} and ${node.name}`, node.clock.epochMs())
         sets.set(node.name, set)
       })
     }
