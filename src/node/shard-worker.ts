@@ -161,7 +161,7 @@ const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
   const { openRecords, mustSync } = shard.store
   const mayStayOpen = shard.canAccept && closing === undefined
   if (mayStayOpen && groupCommit.staysOpen(messages, openRecords, mustSync, performance.now())) return 'worked'
-  shard.flush()
+  shard.commit()
   // Writers wait for a free segment, so recycle now instead of at the next tick.
   if (!shard.canAccept && !shard.waitsForOthers) shard.tick()
   Atomics.add(control, ControlWord.heartbeat, 1)

@@ -1,7 +1,7 @@
 /**
  * A shard is the only writer of its partitions. It applies the command frames of each key in order,
  * and responds when the records are as durable as requested. It has no thread of its own: a worker
- * calls `receive` for each frame, `flush` at the end of an iteration, and `tick`.
+ * calls `receive` for each frame, `commit` at the end of an iteration, and `tick`.
  *
  * A write takes these steps: find the newest version set, including staged ones. Apply the mutation
  * with the next dot (versions/mutation.ts). Dots are assigned only here. Encode the record into the
@@ -164,7 +164,7 @@ export class Shard {
     this.#waiting = new WaitingCommands(this.store, {
       apply: ({ thread, u8, i32 }) => this.#apply(thread, u8, i32, 0, u8.length),
       resumed: () => {
-        this.#flush()
+        this.#commit()
         events.resumed()
       },
     })
@@ -184,7 +184,7 @@ export class Shard {
     this.#unsyncedNoted = isNoted
   }
 
-  /** Whether the shard accepts frames. If not, call `flush` and try again in a later iteration. */
+  /** Whether the shard accepts frames. If not, call `commit` and try again in a later iteration. */
   get canAccept(): boolean {
     return (
       !this.#waiting.hasParked &&
@@ -307,21 +307,21 @@ export class Shard {
    * Ends an iteration: writes everything staged to the disk, and publishes and acknowledges what is
    * durable.
    */
-  flush(): void {
+  commit(): void {
     // Run the backlog only here, right after the ring buffers were read. If `tick` ran it too, the
     // backlog would take all space that becomes free, and starve new commands.
     this.#backlog.runTurn()
     this.store.keepPace()
-    this.#flush()
+    this.#commit()
   }
 
-  #flush(): void {
+  #commit(): void {
     this.#resumeHeld()
-    this.store.flush()
+    this.store.commit()
     this.store.ingests.advance()
     this.#partitions.respondToTrack()
     this.#isDelayed = this.store.budget.isDelayed(this.#clock.monotonicMs())
-    if (this.#waiting.retryParked()) this.store.flush()
+    if (this.#waiting.retryParked()) this.store.commit()
     this.#lists.step()
     this.store.passes.advance(this.#events.resumed)
     if (this.#backlog.mayContinue) this.#events.resumed()
@@ -341,7 +341,7 @@ export class Shard {
       this.store.partitions.wantsActor = false
       this.#events.actorIsStale()
     }
-    this.#flush()
+    this.#commit()
     publishStatistics(this.#control, this.store)
   }
 

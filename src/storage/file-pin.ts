@@ -55,7 +55,7 @@ export type PinnableStore = {
   readonly hasRecovered: boolean
   readonly log: CommitLog
   readonly tables: Tables
-  flush(): void
+  commit(): void
   whenSynced(done: (error: SunwiseError | undefined) => void): void
 }
 
@@ -76,7 +76,7 @@ export class FilePin {
     if (!store.hasRecovered)
       return done(new SunwiseError('NOT_READY', 'Cannot pin the files: the log is being read'), undefined)
     const { log, tables } = store
-    store.flush()
+    store.commit()
     if (log.failure !== undefined) return done(log.failure, undefined)
     log.pin()
     tables.pin()

@@ -3,7 +3,7 @@
  * and the tables.
  *
  * To write, the shard thread finds the key, allocates space for the new record, encodes the record
- * there and stages it. `flush` writes the open group to the log, syncs if a staged record requires
+ * there and stages it. `commit` writes the open group to the log, syncs if a staged record requires
  * it, and publishes the records in order.
  *
  *   ordinals of staged records:   published <= written <= staged
@@ -216,7 +216,7 @@ export class Store {
     return this.staged.end
   }
 
-  /** Number of records in the open group, which `flush` would write. */
+  /** Number of records in the open group, which `commit` would write. */
   get openRecords(): number {
     return this.staged.end - this.#written
   }
@@ -585,7 +585,7 @@ export class Store {
    * Writes the open group and publishes what is durable enough: see the file header. Call it at the
    * end of an iteration.
    */
-  flush(): void {
+  commit(): void {
     const log = this.log
     this.#flusher.sweep()
     log.prepare()
@@ -655,7 +655,7 @@ export class Store {
         this.recycler.retireIfDurable(through)
       }
       // A sync on the thread pool ends in a later iteration, so continue from here.
-      if (isLate && failure === undefined) this.flush()
+      if (isLate && failure === undefined) this.commit()
       if (isLate) this.ingests.advance()
     })
     finished = true
@@ -816,7 +816,7 @@ export class Store {
 
   /**
    * Does background work in small slices: interval syncs, expiry, recycling, retries after a full
-   * disk. Call `flush` afterwards. Versions that expired before `removalMs` are removed
+   * disk. Call `commit` afterwards. Versions that expired before `removalMs` are removed
    * permanently.
    */
   step(monotonicMs: number, epochMs: number, removalMs: number = epochMs): void {
@@ -849,7 +849,10 @@ export class Store {
     this.#freeMemory()
   }
 
-  /** Frees memory as fast as clients fill it, however rare the calls of `step` are. Call `flush` afterwards. */
+  /**
+   * Frees memory as fast as clients fill it, however rare the calls of `step` are. Call `commit`
+   * afterwards.
+   */
   keepPace(): void {
     const isDue = this.log.position - this.#paced.position >= pacingShare * this.arena.segmentBytes
     if (isDue && this.log.failure === undefined) this.#freeMemory()

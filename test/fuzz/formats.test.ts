@@ -220,7 +220,7 @@ fuzz('a log of any bytes gives records that were written, in their order, or LOG
   const fixture = new StoreFixture(source).open()
   for (let write = 0; write < 24; write++) {
     fixture.put(`key${write % 5}`, bytesOf(`value ${write}`), { sync: write % 3 === 0 })
-    if (write % 2 === 0) fixture.store.flush()
+    if (write % 2 === 0) fixture.store.commit()
   }
   fixture.close()
   const [name] = source.listNow(logDirectory)

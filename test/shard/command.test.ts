@@ -257,7 +257,7 @@ function openShard(): { readonly shard: Shard; readonly responses: SentResponse[
 
 function report(shard: Shard, frame: SentFrame): void {
   shard.receive(3, frame.u8, frame.i32, 0, frame.u8.length)
-  shard.flush()
+  shard.commit()
 }
 
 test('Command: responses of a shard have a fixed encoding', () => {

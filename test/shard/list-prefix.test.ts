@@ -147,7 +147,7 @@ test('A replica does not list a partition as empty that it drops during the list
     const fixture = new ShardFixture({ disk, clock: new SimClock(), shards: 3 }).open()
     const puts = [{ op: 'put' as const, key, value: key }]
     fixture.wait<readonly BatchResult[]>((done) => fixture.coordinator.batch(bucketOf(), puts, {}, done))
-    const stalled = t.mock.method(fixture.shards[0]!, 'flush', () => {})
+    const stalled = t.mock.method(fixture.shards[0]!, 'commit', () => {})
     const result = send<StoredPage>((done) => fixture.replica.list(request, 10_000, done))
     fixture.replica.drop([dropped], 10_000, () => {})
     for (let round = 0; round < 20; round++) {

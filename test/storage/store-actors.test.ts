@@ -22,11 +22,11 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
   const disk = newDisk()
   const fixture = new StoreFixture(disk).open()
   fixture.put('first', bytesOf('value'))
-  fixture.store.flush()
+  fixture.store.commit()
   const foreign = fixture.store.actors.indexOf(7, 8)
   disk.fail({ kind: 'write', error: 'ENOSPC' })
   assert.equal(typeof fixture.put('dropped', bytesOf('value')), 'number')
-  fixture.store.flush()
+  fixture.store.commit()
   assert.equal(fixture.failures.length, 1)
   // The next group refers to the actor, too, so the log must define it again.
   const own = fixture.store.actor
@@ -49,7 +49,7 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
     typeof fixture.putSet('kept', { versions: [version], vector, lastBlindStamp: undefined, dedupIds: [] }),
     'number',
   )
-  fixture.store.flush()
+  fixture.store.commit()
   assert.equal(fixture.value('kept'), 'value')
   disk.kill(new SeededRandom(1))
 
@@ -68,13 +68,13 @@ test('Store.changeActor() works with a full log, and the next record uses the ne
   const disk = newDisk()
   const fixture = new StoreFixture(disk, { segments: 8 }).open()
   fixture.put('old', bytesOf('value'))
-  fixture.store.flush()
+  fixture.store.commit()
   disk.fail({ kind: 'create', error: 'ENOSPC', times: Number.POSITIVE_INFINITY })
   let filled = 0
   for (const bytes of [500, 1]) {
     while (typeof fixture.put(`fill-${filled}`, new Uint8Array(bytes)) === 'number') filled++
   }
-  fixture.store.flush()
+  fixture.store.commit()
   assert.ok(filled > 0)
   fixture.store.changeActor({ low: 9, high: 9 })
   disk.heal()

@@ -68,9 +68,9 @@ test('Store: a write that a full disk refused with outcome none stays absent whe
     disk.makeDirectoryNow(logDirectory)
     const fixture = new StoreFixture(disk, options).open()
     fixture.put('first', bytesOf(value))
-    fixture.store.flush()
+    fixture.store.commit()
     fixture.put('zeros', new Uint8Array(100 * 1024))
-    fixture.store.flush()
+    fixture.store.commit()
     const { code, outcome } = fixture.failures[0]!.error
     assert.equal(code, 'DISK_FULL')
     // The next group extends the file with zeros before it overwrites the refused one.
@@ -78,7 +78,7 @@ test('Store: a write that a full disk refused with outcome none stays absent whe
     fixture.store.log.retrySpace()
     fixture.put('next', new Uint8Array(300 * 1024).fill(1))
     disk.crashAtChange(change)
-    fixture.store.flush()
+    fixture.store.commit()
     disk.kill(new SeededRandom(change))
     const isStored = new StoreFixture(disk, options).open().get('zeros') !== undefined
     assert.ok(outcome === 'unknown' || !isStored, `Killed at change ${change}`)

@@ -25,7 +25,7 @@ const options = { segments: 12, budgetBytes: 15 * 8192 }
 function put(fixture: StoreFixture, key: string, version: number, sync: boolean, bytes = 600): void {
   const ordinal = fixture.put(key, bytesOf(`${version}:${'x'.repeat(bytes)}`), { sync })
   assert.equal(typeof ordinal, 'number', `Version ${version} of ${key} is staged`)
-  fixture.store.flush()
+  fixture.store.commit()
   assert.equal(fixture.published, (ordinal as number) + 1, 'The record is published at once')
 }
 
@@ -52,7 +52,7 @@ for (const copies of [0, 1]) {
         assert.ok(version < 400, 'Memory is recycled')
         for (const key of keys) put(fixture, key, version, false, random.between(100, 1500))
         fixture.store.step(0, 1)
-        if (random.chance(1, 2)) fixture.store.flush()
+        if (random.chance(1, 2)) fixture.store.commit()
       }
       recycled += fixture.store.recycler.segments
       disk.crash(random)
@@ -210,7 +210,7 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
     const sync = version % syncEvery === 0
     const ordinal = fixture.put(key, bytesOf(`${version}:${'y'.repeat(version % 3 === 0 ? 600 : 60)}`), { sync })
     assert.equal(typeof ordinal, 'number')
-    fixture.store.flush()
+    fixture.store.commit()
     if (sync) synced.set(key, version)
     return { before, after: imagesOf(disk) }
   }
@@ -286,7 +286,7 @@ test('Store: segments are retired oldest first, so a restart loses no value and 
       assert.ok(version < 1000, 'Segments fill up and are recycled')
       put(fixture, '{one}other', version, true)
       recycler.step(1, 0, 0)
-      fixture.store.flush()
+      fixture.store.commit()
     }
   }
   overwriteUntil(() => log.segmentsUsed === 2)

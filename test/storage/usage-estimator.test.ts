@@ -28,7 +28,7 @@ function opened(disk = new SimDisk(), catalog = new SimCatalog()) {
       for (let index = 0; index < count; index++) {
         const bytes: Uint8Array = options.tombstone ? new Uint8Array(0) : value
         assert.equal(typeof fixture.put(`{${index % 16}}${index}`, bytes, options), 'number')
-        store.flush()
+        store.commit()
         if (index % 8 === 0) store.step(++monotonicMs, nowMs)
         jobs.runNext(random)
       }

@@ -309,7 +309,7 @@ export class ShardFixture {
 
   /**
    * Runs one iteration of every shard, like the loop of its thread: takes batches of frames while
-   * the shard accepts them, then flushes. A batch is taken whole, even if the shard stops accepting
+   * the shard accepts them, then commits. A batch is taken whole, even if the shard stops accepting
    * in its middle. Returns the number of frames taken.
    */
   iterateShards(): number {
@@ -326,7 +326,7 @@ export class ShardFixture {
           taken++
         }
       }
-      shard.flush()
+      shard.commit()
       if (!shard.canAccept) shard.tick()
     }
     return taken

@@ -161,7 +161,7 @@ export class StoreFixture {
 
   /** Syncs and closes; throws the error. */
   close(): void {
-    this.store.flush()
+    this.store.commit()
     const error = closeStore(this.store)
     if (error !== undefined) throw error
   }

@@ -59,7 +59,7 @@ export type IngestingStore = {
   /** Whether a flush is in progress or about to begin. */
   readonly wantsFlush: boolean
   logControl(encode: () => Uint8Array): boolean
-  flush(): void
+  commit(): void
   sync(): void
   announcePosition(): void
 }
@@ -303,10 +303,10 @@ export class Ingests {
     const store = this.#store
     const { log, staged, times } = store
     if (ingest.syncTarget === undefined) {
-      store.flush()
+      store.commit()
       const before = log.position
       if (!store.logControl(() => encodeTimes(times.current))) return false
-      store.flush()
+      store.commit()
       if (log.position <= before) return false
       ingest.syncTarget = { position: log.position, ordinal: staged.end }
     }

@@ -913,7 +913,7 @@ export class SimNode {
       assert.ok(round < 10_000, "The shard's loop ends")
       run.links.publish(0)
       const isMoved = run.links.step()
-      run.thread.shard?.flush()
+      run.thread.shard?.commit()
       run.links.publish(1)
       if (!isMoved && run.links.pending === 0) return
       if (!isMoved) {

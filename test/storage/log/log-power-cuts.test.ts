@@ -77,7 +77,7 @@ class LogHistory {
     const number = ++this.#number
     const value = bytesOf(`${number} ${'x'.repeat(this.#random.between(this.#valueBytes >> 1, this.#valueBytes))}`)
     assert.equal(typeof fixture.put(`{one}${number}`, value, { sync }), 'number')
-    fixture.store.flush()
+    fixture.store.commit()
     this.#writes.push({ number, sequence: fixture.store.log.writtenEnd.sequence })
     if (sync) this.#synced = this.#writes.length
   }

@@ -93,7 +93,7 @@ function sampleLog(sync: 'each' | 'sometimes' | 'never', preallocate = false): S
       assert.equal(typeof fixture.put(key, bytesOf(value), { sync: isSynced }), 'number')
       written.push(`${key}=${value}`)
     }
-    fixture.store.flush()
+    fixture.store.commit()
   }
   const groups = groupsOf(disk)
   assert.ok(new Set(groups.map(({ path }) => path)).size >= 3, 'The log has several segments')
@@ -349,7 +349,7 @@ test('Log recovery: records dropped after a torn group stay dropped across resta
         const key = `{one}${write}`
         const value = `start ${start} ${'w'.repeat(200)}`
         assert.equal(typeof fixture.put(key, bytesOf(value), { sync: write % 3 === 0 }), 'number')
-        fixture.store.flush()
+        fixture.store.commit()
         expected = [...expected, `${key}=${value}`]
       }
       fixture.close()
@@ -372,9 +372,9 @@ test('Log recovery: old groups in a recycled file are ignored', () => {
       }),
       'number',
     )
-    fixture.store.flush()
+    fixture.store.commit()
     fixture.store.step(iteration * 1000, 0)
-    fixture.store.flush()
+    fixture.store.commit()
   }
   while (fixture.store.recycler.segments < 30) write()
   // The file of the newest segment still has complete groups of its previous segment.
@@ -409,7 +409,7 @@ for (const { files, recycled } of [
         typeof fixture.put(`{one}${iteration % 4}`, bytesOf(`${iteration} ${'x'.repeat(700)}`), { sync }),
         'number',
       )
-      fixture.store.flush()
+      fixture.store.commit()
     }
     while (recycler.segments < recycled) {
       write(true)
@@ -449,7 +449,7 @@ function partlySyncedLog({ segments, syncedUntil }: { segments: number; syncedUn
   for (let iteration = 0; log.segmentsUsed < segments; iteration++) {
     assert.ok(iteration < 1000, `The log must grow to ${segments} segments`)
     fixture.put(`{one}${iteration}`, new Uint8Array(700), { sync: log.segmentsUsed < syncedUntil })
-    fixture.store.flush()
+    fixture.store.commit()
   }
   return { disk, paths: new Map(groupsOf(disk).map(({ sequence, path }) => [sequence, path])) }
 }
@@ -482,7 +482,7 @@ function logWithTornSegment(): { disk: SimDisk; torn: Group; intact: number; com
   const fixture = new StoreFixture(disk, { segments: 12 }).open()
   for (let iteration = 0; fixture.store.log.segmentsUsed < 2; iteration++) {
     fixture.put(`{one}${iteration}`, new Uint8Array(700), { sync: true })
-    fixture.store.flush()
+    fixture.store.commit()
   }
   const torn = groupsOf(disk).at(-1)!
   assert.equal(torn.start, 0)
@@ -573,7 +573,7 @@ test('Commit log: if the first segment cannot be synced when it is full, the log
   const fixture = new StoreFixture(disk, { segments: 12 }).open()
   disk.fail({ kind: 'sync', error: 'EIO' })
   assert.equal(typeof fixture.put('{one}written', new Uint8Array(3000)), 'number')
-  fixture.store.flush()
+  fixture.store.commit()
   assert.equal(typeof fixture.put('{one}staged', new Uint8Array(3000)), 'number')
   assert.equal((fixture.put('{one}refused', new Uint8Array(3000)) as SunwiseError).code, 'DISK_FAILED')
   assert.equal(fixture.store.log.failure?.code, 'DISK_FAILED')
@@ -633,12 +633,12 @@ for (const { who, secret, code } of [
     for (let iteration = 0; fixture.store.recycler.segments < 12; iteration++) {
       assert.ok(iteration < 100, 'Files are used again')
       fixture.put('planted', value, { sync: true })
-      fixture.store.flush()
+      fixture.store.commit()
       fixture.store.step(iteration * 20, 1)
     }
     for (const key of ['a', 'b', 'c']) {
       fixture.put(key, bytesOf('small'), { sync: true })
-      fixture.store.flush()
+      fixture.store.commit()
     }
     disk.kill(new SeededRandom(2))
     assert.equal(readLog(disk).error?.code, code)

@@ -13,7 +13,7 @@ const pathOf = (segment: number): string => `${logDirectory}/${segmentFileName(s
 /** Writes one group. */
 function write(fixture: StoreFixture, key: string, value: string, sync = false): void {
   assert.equal(typeof fixture.put(key, bytesOf(value), { sync }), 'number')
-  fixture.store.flush()
+  fixture.store.commit()
 }
 
 /**

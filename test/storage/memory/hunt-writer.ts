@@ -171,12 +171,12 @@ class HuntedStore {
   }
 
   #iterate(): void {
-    this.store.flush()
+    this.store.commit()
     for (const key of this.#batch) Atomics.store(this.#published, key, this.#staged[key]!)
     this.#batch.length = 0
     // `Store.step` would also flush to tables, which these readers do not read.
     this.store.recycler.step(1, 0, 0)
-    this.store.flush()
+    this.store.commit()
   }
 
   #write(key: number): boolean {

@@ -95,9 +95,9 @@ test('Purger: keeps a tombstone until it is on stable storage', () => {
   const fixture = new StoreFixture(disk).open()
   const { store } = fixture
   fixture.put('key', value, { sync: true })
-  store.flush()
+  store.commit()
   fixture.put('key', new Uint8Array(0), { tombstone: true })
-  store.flush()
+  store.commit()
   for (const nowMs of [100_000, 150_000]) store.purger.step(nowMs, nowMs)
   assert.equal(store.live.tombstones, 1)
   store.sync()

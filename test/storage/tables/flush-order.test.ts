@@ -76,7 +76,7 @@ class SlowStore {
     const { u8, i32, at } = this.#locationOf(address)
     encodeRecord(u8, i32, at, slot, 1, key, 0, key.length, named)
     this.store.stage(address, this.#hash.low, false)
-    this.store.flush()
+    this.store.commit()
     this.settleDisk()
     this.#model.set(name, text)
   }
@@ -94,7 +94,7 @@ class SlowStore {
   step(): void {
     this.#nowMs += 20
     this.store.step(this.#nowMs, 1)
-    this.store.flush()
+    this.store.commit()
   }
 
   /** Completes one disk operation. */

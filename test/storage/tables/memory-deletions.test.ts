@@ -29,9 +29,9 @@ function storeOfKeys(): StoreFixture {
     if (!isDeleted(index) && !isOverwritten(index)) continue
     const ordinal = fixture.put(key, bytesOf('new'), { tombstone: isDeleted(index) })
     assert.equal(typeof ordinal, 'number', String(ordinal))
-    if (index % 100 === 0) fixture.store.flush()
+    if (index % 100 === 0) fixture.store.commit()
   }
-  fixture.store.flush()
+  fixture.store.commit()
   return fixture
 }
 
