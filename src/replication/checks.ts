@@ -9,7 +9,7 @@ import { Limits, transactionBytesMax } from '../config.ts'
 import { isReservedKey } from '../shard/strong/reserved-keys.ts'
 import type { Ballot } from '../versions/ballot.ts'
 import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
-import { etagOfText } from '../versions/strong/note.ts'
+import { etagOfText } from '../versions/strong/key-metadata.ts'
 import { acksNeeded, checkLevel } from './quorum.ts'
 import type {
   Bucket,

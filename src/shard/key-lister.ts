@@ -17,7 +17,7 @@ import {
   isLiveRecord,
   recordBucket,
   recordBytesAt,
-  recordHasNote,
+  recordHasMetadata,
   recordHeaderBytes,
   recordKeyBytes,
 } from '../storage/record.ts'
@@ -308,7 +308,7 @@ function mergePage(
  */
 function isIdempotencyRecord({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): boolean {
   const keyStart = at + recordHeaderBytes
-  return isIdempotencyRecordKey(u8, keyStart, keyStart + recordKeyBytes(u8, at)) && recordHasNote(u8, at)
+  return isIdempotencyRecordKey(u8, keyStart, keyStart + recordKeyBytes(u8, at)) && recordHasMetadata(u8, at)
 }
 
 /** Returns a copy of the record's key. */

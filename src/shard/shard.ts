@@ -37,7 +37,7 @@ import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } fr
 import { decodeMutation, MutationAt } from '../versions/mutation-codec.ts'
 import { decodeSet } from '../versions/set-codec.ts'
 import { noId, type Stamp } from '../versions/stamp.ts'
-import { decodeNoteHead } from '../versions/strong/note.ts'
+import { decodeKeyMetadataHead } from '../versions/strong/key-metadata.ts'
 import { contentOf } from '../versions/strong/step.ts'
 import {
   type ActorIndex,
@@ -658,7 +658,7 @@ export class Shard {
     encodeRecord(arena.u8[slab]!, arena.i32[slab]!, at, slot, bucketId, u8, start + writeCommandBytes, keyBytes, set)
     // Always sync a strong record. A reader counts every replica that returns the record towards
     // its majority, so a crash must not undo the record.
-    const sync = set.note !== undefined || this.#mustSync(u8[start + CommandAt.durability]!)
+    const sync = set.metadata !== undefined || this.#mustSync(u8[start + CommandAt.durability]!)
     const ordinal = this.store.stage(address, i32[word + CommandWord.hash]! >>> 0, sync)
     this.#responses.whenPublished(thread, requestId, ordinal, address, 0, sync, form, writer)
   }
@@ -731,9 +731,9 @@ export class Shard {
     // Even a full disk must accept a strong record that belongs to a transaction, or whose value
     // does not grow. Reads and deletes cannot finish until such records are replicated.
     const isNeeded =
-      next.note !== undefined &&
+      next.metadata !== undefined &&
       theirs === undefined &&
-      (decodeNoteHead(next.note).isInTransaction ||
+      (decodeKeyMetadataHead(next.metadata).isInTransaction ||
         !needsMoreSpace(u8.subarray(keyStart, keyStart + keyBytes), local, contentOf(next)))
     const purpose = bytes <= oldBytes || (isNeeded && old !== 0) ? 'delete' : 'grow'
     const address = this.store.allocate(bytes, isNeeded ? 0 : bytes - oldBytes, purpose)

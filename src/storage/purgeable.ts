@@ -7,7 +7,7 @@
  */
 import { hintBucketId } from '../config.ts'
 import type { Stable } from '../versions/stability.ts'
-import { keptUntilMsOf, notePurgeTimeMs } from '../versions/strong/note.ts'
+import { keptUntilMsOf, metadataPurgeTimeMs } from '../versions/strong/key-metadata.ts'
 import { counterOf, descends, joinVectors, type Vector, type VersionSet } from '../versions/version-set.ts'
 import {
   decodeRecord,
@@ -16,7 +16,7 @@ import {
   recordBucket,
   recordDedupIdCount,
   recordFlags,
-  recordHasNote,
+  recordHasMetadata,
   simpleActor,
   simpleCounter,
   simpleExpiry,
@@ -48,11 +48,11 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
 /** Whether a record of a partition without other replicas may be purged at `nowMs`. */
 export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
   if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) return false
-  if (recordDedupIdCount(u8, at) === 0 && !recordHasNote(u8, at)) return true
-  const { dedupIds, note } = decodeRecord(u8, i32, at, withoutValues)
+  if (recordDedupIdCount(u8, at) === 0 && !recordHasMetadata(u8, at)) return true
+  const { dedupIds, metadata } = decodeRecord(u8, i32, at, withoutValues)
   return (
     dedupIds.every(({ expiresAtUs }) => expiresAtUs < 1000 * nowMs) &&
-    (note === undefined || keptUntilMsOf(note) <= nowMs)
+    (metadata === undefined || keptUntilMsOf(metadata) <= nowMs)
   )
 }
 
@@ -93,10 +93,10 @@ export function purgeConditionOf(u8: Uint8Array, i32: Int32Array, at: number): P
   return purgeConditionOfSet(decodeRecord(u8, i32, at, withoutValues))
 }
 
-function purgeConditionOfSet({ versions, note }: VersionSet): PurgeCondition | undefined {
+function purgeConditionOfSet({ versions, metadata }: VersionSet): PurgeCondition | undefined {
   const values = versions.filter(({ tombstone }) => !tombstone)
   if (values.some(({ expiresAtMs }) => expiresAtMs === 0)) return undefined
   const vector = versions.reduce<Vector>((dots, { actor, counter }) => joinVectors(dots, [{ actor, counter }]), [])
-  const keptUntilMs = note === undefined ? 0 : notePurgeTimeMs(note)
+  const keptUntilMs = metadata === undefined ? 0 : metadataPurgeTimeMs(metadata)
   return { vector, expiresAtMs: values.reduce((latest, { expiresAtMs }) => Math.max(latest, expiresAtMs), keptUntilMs) }
 }

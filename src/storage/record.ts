@@ -27,14 +27,14 @@
  * `tombstone` that no version is live. Their fields from 13 on are:
  *
  *     13 u8 1: has a cutoff that no version has as its stamp   14 u16 versionCount
- *     16 u16 vectorCount   18 u16 dedupIdCount   20 u32 noteBytes
+ *     16 u16 vectorCount   18 u16 dedupIdCount   20 u32 metadataBytes
  *     24 key, padded to 4
  *        vectorCount  x { u16 actor, u16 counterHigh, u32 counterLow }
  *        (cutoff) stamp | dedupIdCount x { u64 expiresAtUs, u64 id }
  *        versionCount x { u16 actor, u16 counterHigh, u32 counterLow, u8 flags,
  *                         u8 contentTypeCode, u16 contentTypeBytes, u32 valueBytes,
  *                         expiry, stamp, content type padded, value padded }
- *        note (versions/strong/note.ts), padded to 4
+ *        note (versions/strong/key-metadata.ts), padded to 4
  *
  * A control record (flag `control`) holds metadata about the log itself: see log-control.ts. The
  * format version is logFormatVersion in log-group.ts. Records have no checksums of their own, only
@@ -45,7 +45,7 @@ import { pooledBytes } from '../base/byte-pool.ts'
 import { copyBytes, pad4, u16At, u32At, u64At } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
-import { notePurgeTimeMs } from '../versions/strong/note.ts'
+import { metadataPurgeTimeMs } from '../versions/strong/key-metadata.ts'
 import {
   type DedupId,
   hasValue,
@@ -194,7 +194,7 @@ export function recordVersionCount(u8: Uint8Array, at: number): number {
 }
 
 /** Whether the record at `at` has key metadata, which only records of strong buckets have. */
-export function recordHasNote(u8: Uint8Array, at: number): boolean {
+export function recordHasMetadata(u8: Uint8Array, at: number): boolean {
   return (recordFlags(u8, at) & RecordFlag.simple) === 0 && u32At(u8, at + 20) !== 0
 }
 
@@ -305,7 +305,7 @@ function isSimpleSet(set: VersionSet): boolean {
   if (set.versions.length !== 1 || set.vector.length !== 1) return false
   const version = set.versions[0]!
   const entry = set.vector[0]!
-  if (set.dedupIds.length > 0 || set.note !== undefined || ownLastBlindStampOf(set) !== undefined) return false
+  if (set.dedupIds.length > 0 || set.metadata !== undefined || ownLastBlindStampOf(set) !== undefined) return false
   return version.actor === entry.actor && version.counter === entry.counter
 }
 
@@ -360,7 +360,7 @@ export function recordBytesOf(set: VersionSet, keyBytes: number): number {
     const version = set.versions[0]!
     return simpleRecordBytes(simpleFlags(version), keyBytes, typeBytesOf(version), version.value.length)
   }
-  let bytes = recordHeaderBytes + pad4(keyBytes) + 8 * set.vector.length + pad4(set.note?.length ?? 0)
+  let bytes = recordHeaderBytes + pad4(keyBytes) + 8 * set.vector.length + pad4(set.metadata?.length ?? 0)
   bytes += stampBytes * (set.dedupIds.length + (ownLastBlindStampOf(set) === undefined ? 0 : 1))
   for (const version of set.versions) {
     const optional = (version.expiresAtMs > 0 ? 8 : 0) + (version.stamp === undefined ? 0 : stampBytes)
@@ -422,7 +422,7 @@ export function encodeRecord(
   const lastBlindStamp = ownLastBlindStampOf(set)
   i32[word + 3] = flags | (lastBlindStamp === undefined ? 0 : 1 << 8) | (set.versions.length << 16)
   i32[word + 4] = set.vector.length | (set.dedupIds.length << 16)
-  i32[word + 5] = set.note?.length ?? 0
+  i32[word + 5] = set.metadata?.length ?? 0
   word = (at + recordHeaderBytes + pad4(keyBytes)) >>> 2
   for (const entry of set.vector) {
     i32[word++] = entry.actor | (Math.floor(entry.counter / 0x1_0000_0000) << 16)
@@ -452,10 +452,10 @@ export function encodeRecord(
       word += pad4(version.value.length) >>> 2
     }
   }
-  if (set.note !== undefined) {
-    i32[word + (pad4(set.note.length) >>> 2) - 1] = 0
-    u8.set(set.note, word << 2)
-    word += pad4(set.note.length) >>> 2
+  if (set.metadata !== undefined) {
+    i32[word + (pad4(set.metadata.length) >>> 2) - 1] = 0
+    u8.set(set.metadata, word << 2)
+    word += pad4(set.metadata.length) >>> 2
   }
   assert(word << 2 === at + recordBytes, 'An encoded record must have its computed length')
   return recordBytes
@@ -530,10 +530,10 @@ export function decodeRecord(
     })
     word += pad4(valueBytes) >>> 2
   }
-  const noteBytes = i32[(at >>> 2) + 5]!
-  if (noteBytes === 0) return { versions, vector, lastBlindStamp, dedupIds }
-  const note = copyOf(u8, word << 2, noteBytes, allocate === withoutValues ? pooledBytes : allocate)
-  return { versions, vector, lastBlindStamp, dedupIds, note }
+  const metadataBytes = i32[(at >>> 2) + 5]!
+  if (metadataBytes === 0) return { versions, vector, lastBlindStamp, dedupIds }
+  const metadata = copyOf(u8, word << 2, metadataBytes, allocate === withoutValues ? pooledBytes : allocate)
+  return { versions, vector, lastBlindStamp, dedupIds, metadata }
 }
 
 /**
@@ -558,7 +558,7 @@ export function purgeTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number
     const timesBytes = (kinds & RecordFlag.expiry ? 8 : 0) + (kinds & RecordFlag.stamp ? stampBytes : 0)
     field += versionHeaderBytes + timesBytes + pad4(kinds >>> 16) + pad4(u32At(u8, field + 12))
   }
-  return recordHasNote(u8, at) ? Math.max(latestMs, notePurgeTimeMs(u8, field)) : latestMs
+  return recordHasMetadata(u8, at) ? Math.max(latestMs, metadataPurgeTimeMs(u8, field)) : latestMs
 }
 
 /** Like `purgeTimeMs`, for one version, whose expiry and stamp start at `field`. */

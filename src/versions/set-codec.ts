@@ -14,7 +14,7 @@
  *        16 (expiry) u64 expiresAtMs | (stamp) stamp | content type | value
  *       (cutoff) stamp, left out if a version is blind: then it is that version's stamp
  *       dedup ids, ascending by id, each u64 expiresAtUs, u64 id
- *       (note) u32 noteBytes, note (strong/note.ts)
+ *       (note) u32 metadataBytes, note (strong/key-metadata.ts)
  *
  * The vector contains the actor of every version, because it covers the dots of its set. The
  * transport is responsible for a checksum. The decoder accepts only this form and never throws,
@@ -28,8 +28,8 @@ import { compareStamps, readStamp, type Stamp, stampBytes, writeStamp } from './
 import {
   type ActorTable,
   type DedupId,
+  metadataHeadBytes,
   noDedupIds,
-  noteHeadBytes,
   type VectorEntry,
   type Version,
   type VersionSet,
@@ -40,7 +40,7 @@ export const setFormatVersion = 4
 const entryBytes = 14
 const versionBytes = 16
 const typeBytesMax = 0xff
-const SetFlag = { lastBlindStamp: 1, note: 2 } as const
+const SetFlag = { lastBlindStamp: 1, metadata: 2 } as const
 const Flag = { tombstone: 1, expiry: 2, stamp: 4, blind: 8 } as const
 const flagsKnown = Flag.tombstone | Flag.expiry | Flag.stamp | Flag.blind
 /** Encoded as an empty content type. */
@@ -69,7 +69,9 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
   const lastBlindStamp = set.versions.some(({ isBlind }) => isBlind) ? undefined : set.lastBlindStamp
   writer.clear(scratchBytesMax)
   writer.u8(setFormatVersion)
-  writer.u8((lastBlindStamp === undefined ? 0 : SetFlag.lastBlindStamp) | (set.note === undefined ? 0 : SetFlag.note))
+  writer.u8(
+    (lastBlindStamp === undefined ? 0 : SetFlag.lastBlindStamp) | (set.metadata === undefined ? 0 : SetFlag.metadata),
+  )
   writer.u16(set.vector.length)
   writer.u16(set.versions.length)
   writer.u16(set.dedupIds.length)
@@ -91,7 +93,7 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
     writer.u64(expiresAtUs)
     writer.u64(id)
   }
-  if (set.note !== undefined) writer.bytes(set.note)
+  if (set.metadata !== undefined) writer.bytes(set.metadata)
   const bytes = pooledCopyOf(writer.written)
   writer.clear(scratchBytesMax)
   return bytes
@@ -161,7 +163,7 @@ export function decodeSet(
   const dedupIdCount = reader.u16()
   if (reader.failed) return 'length'
   if (formatVersion !== setFormatVersion) return 'version'
-  if (flags > SetFlag.lastBlindStamp + SetFlag.note) return 'form'
+  if (flags > SetFlag.lastBlindStamp + SetFlag.metadata) return 'form'
   if (vectorCount * entryBytes + versionCount * versionBytes + dedupIdCount * stampBytes > reader.remaining)
     return 'length'
   const ids: (Id & { readonly counter: number })[] = []
@@ -191,9 +193,9 @@ export function decodeSet(
   const blind = versions.find(({ isBlind }) => isBlind)
   const lastBlindStamp = flags & SetFlag.lastBlindStamp ? readStamp(reader) : blind?.stamp
   const dedupIds = dedupIdCount === 0 ? noDedupIds : Array.from({ length: dedupIdCount }, () => readDedupId(reader))
-  const note = flags & SetFlag.note ? pooledCopyOf(reader.view()) : undefined
+  const metadata = flags & SetFlag.metadata ? pooledCopyOf(reader.view()) : undefined
   if (reader.failed || reader.remaining !== 0) return 'length'
-  if (note !== undefined && (lastBlindStamp === undefined || note.length < noteHeadBytes)) return 'form'
+  if (metadata !== undefined && (lastBlindStamp === undefined || metadata.length < metadataHeadBytes)) return 'form'
   if (blind !== undefined && (flags & SetFlag.lastBlindStamp || !areAllAt(versions, lastBlindStamp))) return 'form'
   if (dedupIdCount > 1 && dedupIds.some(({ id }, at) => at > 0 && id <= dedupIds[at - 1]!.id)) return 'order'
   const actors: number[] = []
@@ -205,12 +207,12 @@ export function decodeSet(
   for (const version of versions) version.actor = actors[version.actor]!
   const vector = ids.map(({ counter }, position): VectorEntry => ({ actor: actors[position]!, counter }))
   const set = { versions: sorted(versions, byDot), vector: sorted(vector, byDot), lastBlindStamp, dedupIds }
-  return note === undefined ? set : { ...set, note }
+  return metadata === undefined ? set : { ...set, metadata }
 }
 
 /** Whether an encoded set is of a strong bucket. */
-export function hasNote(bytes: Uint8Array): boolean {
-  return (bytes[1]! & SetFlag.note) !== 0
+export function hasKeyMetadata(bytes: Uint8Array): boolean {
+  return (bytes[1]! & SetFlag.metadata) !== 0
 }
 
 /** Whether every blind version has the stamp `lastBlindStamp`. */

@@ -101,10 +101,11 @@ export type VersionSet = {
    */
   readonly dedupIds: readonly DedupId[]
   /**
-   * The encoded key metadata (strong/note.ts), only in strong buckets. It belongs to the write with
-   * the last blind stamp, outlives that write's value, and is replaced by the next blind write.
+   * The encoded key metadata (strong/key-metadata.ts), only in strong buckets. It belongs to the
+   * write with the last blind stamp, outlives that write's value, and is replaced by the next blind
+   * write.
    */
-  readonly note?: Uint8Array
+  readonly metadata?: Uint8Array
 }
 
 /**
@@ -127,7 +128,7 @@ export type DotCover = { covers(actor: ActorIndex, counter: number): boolean }
 export type Digest = { readonly low: number; readonly high: number }
 
 /** The encoded size of key metadata with an empty reply cache. */
-export const noteHeadBytes = 41
+export const metadataHeadBytes = 41
 
 export const noDedupIds: readonly DedupId[] = Object.freeze([])
 
@@ -402,10 +403,10 @@ function joinSets(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, th
     hasSameVersions && vector === a.vector && lastBlindStamp === a.lastBlindStamp && dedupIds === a.dedupIds
   if (isUnchanged) return a
   assertInvariants(versions, vector, lastBlindStamp)
-  const { note } = lastBlindStamp === a.lastBlindStamp ? a : b
-  return note === undefined
+  const { metadata } = lastBlindStamp === a.lastBlindStamp ? a : b
+  return metadata === undefined
     ? { versions, vector, lastBlindStamp, dedupIds }
-    : { versions, vector, lastBlindStamp, dedupIds, note }
+    : { versions, vector, lastBlindStamp, dedupIds, metadata }
 }
 
 /** Asserts the invariants on which later merges and the encoded forms of a set rely. */

@@ -95,8 +95,8 @@ const found: readonly Omit<Bug, 'test'>[] = [
   {
     name: 'does not record a failed condition',
     plant: () =>
-      wrapFunction(withResponse, (original, note, writer, response) =>
-        'code' in decodeResponse(response)! ? note : original(note, writer, response),
+      wrapFunction(withResponse, (original, metadata, writer, response) =>
+        'code' in decodeResponse(response)! ? metadata : original(metadata, writer, response),
       ),
     foundBySeed: 10,
   },
@@ -111,7 +111,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
   },
   {
     name: 'reads a key of a running transaction without its leader',
-    plant: () => wrapFunction(isSettled, (original, { note: _, ...set }, nowMs) => original(set, nowMs)),
+    plant: () => wrapFunction(isSettled, (original, { metadata: _, ...set }, nowMs) => original(set, nowMs)),
     foundBySeed: 4,
   },
   {

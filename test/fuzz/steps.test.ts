@@ -1,7 +1,12 @@
 /** Fuzzes what peers send about strong buckets. A step must run on all that the decoders accept. */
 import assert from 'node:assert/strict'
 import { stampOfBallot } from '../../src/versions/ballot.ts'
-import { decodeNote, emptyNote, encodeNote, type Note } from '../../src/versions/strong/note.ts'
+import {
+  decodeKeyMetadata,
+  emptyKeyMetadata,
+  encodeKeyMetadata,
+  type KeyMetadata,
+} from '../../src/versions/strong/key-metadata.ts'
 import { refusal } from '../../src/versions/strong/responses.ts'
 import { runStep } from '../../src/versions/strong/step.ts'
 import {
@@ -13,7 +18,7 @@ import {
   encodeResponse,
   type StepRequest,
 } from '../../src/versions/strong/step-codec.ts'
-import { noteHeadBytes } from '../../src/versions/version-set.ts'
+import { metadataHeadBytes } from '../../src/versions/version-set.ts'
 import { setOf, versionOf } from '../versions/sets.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'
 import { fuzz } from './fuzzing.ts'
@@ -21,10 +26,10 @@ import { fuzz } from './fuzzing.ts'
 const etag = { term: 1, sequence: 1 }
 const content = { expiresAtMs: nowMs + 1, contentType: 'a/b', value: Uint8Array.of(1) }
 const response = encodeResponse([{ existed: true, etag, modifiedAtMs: nowMs, expiresAtMs: 1, shown: content }]).slice()
-const note: Note = {
-  ...emptyNote,
+const metadata: KeyMetadata = {
+  ...emptyKeyMetadata,
   etag,
-  writers: [{ id: 1, isKeyed: false, openFrom: 0, timeMs: nowMs, responses: [{ sequence: 0, response }] }],
+  replyCache: [{ id: 1, isKeyed: false, openFrom: 0, timeMs: nowMs, responses: [{ sequence: 0, response }] }],
 }
 const requests: readonly StepRequest[] = [
   { writer: writerOf(), operations: [putOf('a', '1', { condition: { ifMatch: [etag], ifNoneMatch: false } })] },
@@ -39,7 +44,7 @@ function run(request: StepRequest, held: Uint8Array): void {
   const set = {
     ...setOf([versionOf(0, 1)], [{ actor: 0, counter: 1 }]),
     lastBlindStamp: stampOfBallot(etag.term, etag.sequence),
-    note: held,
+    metadata: held,
   }
   const input = { term: 1, nextETag: () => etag, nowMs, closedMs: 0, bytesMax: 1 << 20, setOf: () => set }
   const { responses, writes } = runStep(input, [request])
@@ -47,12 +52,12 @@ function run(request: StepRequest, held: Uint8Array): void {
   assert.equal(decodeIntent(encodeIntent(writes))?.length, writes.length)
 }
 
-fuzz('a step runs any request that is accepted, and on any note', () => {
-  const held = encodeNote(note).slice()
+fuzz('a step runs any request that is accepted, and on any key metadata', () => {
+  const held = encodeKeyMetadata(metadata).slice()
   return {
     inputs: [held, ...requests.map((request) => encodeRequest(request).slice())],
     check: (input, random) => {
-      if (input.length >= noteHeadBytes) run(random.pick(requests), input)
+      if (input.length >= metadataHeadBytes) run(random.pick(requests), input)
       const request = decodeRequest(input)
       if (request === undefined) return false
       assert.equal(Buffer.compare(encodeRequest(request), input), 0)
@@ -62,14 +67,14 @@ fuzz('a step runs any request that is accepted, and on any note', () => {
   }
 })
 
-fuzz('responses, intents and notes that are accepted can be encoded again', () => ({
+fuzz('responses, intents and key metadata that are accepted can be encoded again', () => ({
   inputs: [
     response,
     refusal('NOT_READY', nowMs).slice(),
-    encodeIntent([content, undefined].map((each) => ({ key: content.value, content: each, note }))).slice(),
+    encodeIntent([content, undefined].map((each) => ({ key: content.value, content: each, metadata }))).slice(),
   ],
   check: (input) => {
-    encodeNote(decodeNote(input))
+    encodeKeyMetadata(decodeKeyMetadata(input))
     const [results, intent] = [decodeResponse(input), decodeIntent(input)]
     if (results !== undefined) assert.notEqual(decodeResponse(encodeResponse(results)), undefined)
     if (intent !== undefined) assert.equal(decodeIntent(encodeIntent(intent))?.length, intent.length)

@@ -9,7 +9,7 @@ import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { apply, needsStrongBucket } from '../../src/versions/mutation.ts'
 import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
 import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
-import { emptyNote, encodeNote } from '../../src/versions/strong/note.ts'
+import { emptyKeyMetadata, encodeKeyMetadata } from '../../src/versions/strong/key-metadata.ts'
 import { counterOf, emptyVersionSet, join, type VersionSet } from '../../src/versions/version-set.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -50,7 +50,7 @@ const sets: readonly VersionSet[] = [
   {
     ...setOf([versionOf(2, 5, { stamp, isBlind: true })], [{ actor: 2, counter: 5 }]),
     lastBlindStamp: stamp,
-    note: encodeNote(emptyNote),
+    metadata: encodeKeyMetadata(emptyKeyMetadata),
   },
 ]
 const encodedSets = sets.map((set) => encodeSet(set, plainActors).slice())

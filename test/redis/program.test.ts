@@ -9,7 +9,7 @@ import { encodeProgram, runProgram } from '../../src/redis/program.ts'
 import { setContentType } from '../../src/redis/values.ts'
 import { stampOfBallot } from '../../src/versions/ballot.ts'
 import { bareMutation, versionOf } from '../../src/versions/mutation.ts'
-import { encodeNote } from '../../src/versions/strong/note.ts'
+import { encodeKeyMetadata } from '../../src/versions/strong/key-metadata.ts'
 import { runStep, type StepOutput } from '../../src/versions/strong/step.ts'
 import { decodeResponse, type StepRequest } from '../../src/versions/strong/step-codec.ts'
 import { emptyVersionSet, type VersionSet } from '../../src/versions/version-set.ts'
@@ -79,14 +79,14 @@ test('Program: cannot use a key that its request lacks', () => {
 
 test('Program: a repeat gets the first output, and counts once', () => {
   const request = { ...requestOf('a', 'incr a'), writer: writerOf() }
-  const { content, note } = step(request).writes[0]!
+  const { content, metadata } = step(request).writes[0]!
   const [dot, lastBlindStamp] = [{ actor: 0, counter: 1 }, stampOfBallot(1, 9)]
   const set = {
     versions: [versionOf(content, dot, lastBlindStamp, true)],
     vector: [dot],
     lastBlindStamp,
     dedupIds: [],
-    note: encodeNote(note),
+    metadata: encodeKeyMetadata(metadata),
   }
   assert.deepEqual([step(request, set).said, step(request, set).writes], [':1', []])
   assert.equal(step({ ...request, writer: writerOf({ sequence: 2 }) }, set).said, ':2')

@@ -6,7 +6,7 @@ import { RecordTree } from '../../src/storage/partitions/record-tree.ts'
 import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
 import { encodeRecord, purgeTimeMs, recordBytesOf } from '../../src/storage/record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
-import { emptyNote, encodeNote } from '../../src/versions/strong/note.ts'
+import { emptyKeyMetadata, encodeKeyMetadata } from '../../src/versions/strong/key-metadata.ts'
 import type { Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { dedupIdOf } from '../versions/sets.ts'
@@ -80,10 +80,10 @@ test('isPurgeableAlone(): a tombstone waits only for its dedup ids', () => {
   assert.equal(isGone(recordOf(ownDot, { dedupIds: [dedupIdOf(stamp)] }, { tombstone: false }), 60_001), false)
 })
 
-test('A deleted or expired strong key stays in trees and tables until its note is not needed', () => {
-  const note = encodeNote({ ...emptyNote, forgottenMs: 90_000 })
-  const deleted = recordOf(ownDot, { lastBlindStamp: stamp, note }, blind)
-  const expired = recordOf(ownDot, { lastBlindStamp: stamp, note }, { ...blind, tombstone: false, expiresAtMs: 5 })
+test('A deleted or expired strong key stays in trees and tables until its metadata is not needed', () => {
+  const metadata = encodeKeyMetadata({ ...emptyKeyMetadata, forgottenMs: 90_000 })
+  const deleted = recordOf(ownDot, { lastBlindStamp: stamp, metadata }, blind)
+  const expired = recordOf(ownDot, { lastBlindStamp: stamp, metadata }, { ...blind, tombstone: false, expiresAtMs: 5 })
   for (const { u8, i32 } of [deleted, expired]) {
     for (const isGone of [isLeftOut, isPurgeable]) {
       assert.deepEqual(
@@ -122,8 +122,8 @@ test('purgeTimeMs() is the latest time that any part of a record waits for', () 
         const expiresAtMs = each.tombstone ? 0 : each.expiresAtMs
         return { ...each, actor, counter: 1, isBlind, expiresAtMs, stamp: isBlind ? lastBlindStamp : each.stamp }
       })
-      const note = forgottenMs === 0 ? {} : { note: encodeNote({ ...emptyNote, forgottenMs }) }
-      const { u8, i32 } = recordOf(versions, { versions, lastBlindStamp, dedupIds, ...note })
+      const metadata = forgottenMs === 0 ? {} : { metadata: encodeKeyMetadata({ ...emptyKeyMetadata, forgottenMs }) }
+      const { u8, i32 } = recordOf(versions, { versions, lastBlindStamp, dedupIds, ...metadata })
       const ends = versions.map(({ tombstone, expiresAtMs }) => (tombstone ? 0 : expiresAtMs || Infinity))
       const stamps = [lastBlindStamp?.timeUs ?? 0, ...dedupIds.map(({ expiresAtUs }) => expiresAtUs)].map(
         (us) => us / 1000,
@@ -136,8 +136,11 @@ test('purgeTimeMs() is the latest time that any part of a record waits for', () 
 test('isPurgeable() keeps a response until the horizon refuses repeats, and all clocks have passed its time', () => {
   const timeMs = 5_000_000
   for (const isKeyed of [false, true]) {
-    const note = encodeNote({ ...emptyNote, writers: [{ id: 1, isKeyed, openFrom: 0, timeMs, responses: [] }] })
-    const { u8, i32 } = recordOf([{ actor: 0, counter: 3 }], { note })
+    const metadata = encodeKeyMetadata({
+      ...emptyKeyMetadata,
+      replyCache: [{ id: 1, isKeyed, openFrom: 0, timeMs, responses: [] }],
+    })
+    const { u8, i32 } = recordOf([{ actor: 0, counter: 3 }], { metadata })
     const lastMs = isKeyed ? timeMs + Limits.idempotencyMs - Limits.expiryGraceMs : timeMs
     assert.ok(!isPurgeable(u8, i32, 0, { ...stable, horizonMs: lastMs }))
     assert.ok(isPurgeable(u8, i32, 0, { ...stable, horizonMs: lastMs + 1 }))

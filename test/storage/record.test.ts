@@ -205,13 +205,13 @@ test('Record: a last blind stamp and dedup ids have exactly these bytes', () => 
   )
 })
 
-test('Record: a note has exactly these bytes', () => {
-  const set: VersionSet = { ...simpleSet({ counter: 3, value: ascii('v') }), note: ascii('notes') }
+test('Record: key metadata has exactly these bytes', () => {
+  const set: VersionSet = { ...simpleSet({ counter: 3, value: ascii('v') }), metadata: ascii('notes') }
   assert.equal(
     toHex(encoded(set, ascii('k'), 1, 1)),
     hex(
       '40000000 0100 0100 01000000',
-      '00 00 0100 0100 0000 05000000', // not simple; versions, entries, dedup ids, bytes of the note
+      '00 00 0100 0100 0000 05000000', // not simple; versions, entries, dedup ids, bytes of the metadata
       '6b 000000',
       '0000 0000 03000000',
       '0000 0000 03000000 00 00 0000 01000000 76 000000',
@@ -344,11 +344,11 @@ const anySet = fc
     fc.array(stamps.map(dedupIdOf), { maxLength: 3 }),
     fc.option(fc.uint8Array({ minLength: 1, maxLength: 9 })),
   )
-  .map(([drawn, vector, ownLastBlindStamp, dedupIds, note]): VersionSet => {
+  .map(([drawn, vector, ownLastBlindStamp, dedupIds, metadata]): VersionSet => {
     // The stamp of every blind version is the last blind stamp.
     const lastBlindStamp = drawn.find(({ isBlind }) => isBlind)?.stamp ?? ownLastBlindStamp
     const versions = drawn.map((each) => (each.isBlind ? { ...each, stamp: lastBlindStamp } : each))
-    return { versions, vector, lastBlindStamp, dedupIds, ...(note && { note }) }
+    return { versions, vector, lastBlindStamp, dedupIds, ...(metadata && { metadata }) }
   })
 
 test('Record: encoded version sets decode to the same values', () => {

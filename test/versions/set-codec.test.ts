@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeSet, encodeSet, hasNote } from '../../src/versions/set-codec.ts'
+import { decodeSet, encodeSet, hasKeyMetadata } from '../../src/versions/set-codec.ts'
 import type { ActorTable, Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
-import { counterMax, emptyVersionSet, noteHeadBytes } from '../../src/versions/version-set.ts'
+import { counterMax, emptyVersionSet, metadataHeadBytes } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 import { dedupIdOf, setOf, versionOf } from './sets.ts'
@@ -187,17 +187,17 @@ test('encodeSet() stores the last blind stamp only once if a version is blind', 
   assert.equal(hex(encodeSet(set, here)), expected.join(''))
 })
 
-test('encodeSet() ends with the note, which needs a last blind stamp and a whole head', () => {
+test('encodeSet() ends with the metadata, which needs a last blind stamp and a whole head', () => {
   const version = blindAt(3, 7)
   const plain = { ...setOf([version], [{ actor: 0, counter: 3 }]), lastBlindStamp: version.stamp }
-  const note = new Uint8Array(noteHeadBytes).fill(0xab)
-  const bytes = encodeSet({ ...plain, note }, here)
-  assert.equal(hex(bytes), `${hex(encodeSet(plain, here).with(1, 2))}29000000${hex(note)}`)
-  assert.deepEqual([hasNote(bytes), hasNote(encodeSet(plain, here))], [true, false])
+  const metadata = new Uint8Array(metadataHeadBytes).fill(0xab)
+  const bytes = encodeSet({ ...plain, metadata }, here)
+  assert.equal(hex(bytes), `${hex(encodeSet(plain, here).with(1, 2))}29000000${hex(metadata)}`)
+  assert.deepEqual([hasKeyMetadata(bytes), hasKeyMetadata(encodeSet(plain, here))], [true, false])
   const decoded = (set: VersionSet, of = encodeSet(set, here)) => decodeSet(of, 0, of.length, indexHere)
-  assert.deepEqual(decoded({ ...plain, note }), { ...plain, note })
+  assert.deepEqual(decoded({ ...plain, metadata }), { ...plain, metadata })
   assert.deepEqual(
-    [decoded({ ...emptyVersionSet, note }), decoded({ ...plain, note: note.slice(1) })],
+    [decoded({ ...emptyVersionSet, metadata }), decoded({ ...plain, metadata: metadata.slice(1) })],
     ['form', 'form'],
   )
 })

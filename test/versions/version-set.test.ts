@@ -129,11 +129,11 @@ test('join() keeps the tombstone if one side has already expired the version', (
   assert.equal(join(dead, live), dead)
 })
 
-test('join() keeps the note of the later blind stamp, and expire() keeps it without the value', () => {
+test('join() keeps the metadata of the later blind stamp, and expire() keeps it without the value', () => {
   const [earlier, later] = [1, 2].map((actor): VersionSet => {
     const lastBlindStamp = { timeUs: actor, id: 0 }
     const version = versionOf(actor, 1, { stamp: lastBlindStamp, isBlind: true, expiresAtMs: 5 })
-    return { ...setOf([version], [{ actor, counter: 1 }]), lastBlindStamp, note: Uint8Array.of(actor) }
+    return { ...setOf([version], [{ actor, counter: 1 }]), lastBlindStamp, metadata: Uint8Array.of(actor) }
   }) as [VersionSet, VersionSet]
   const expired = expire(later, 5, 0)
   assert.equal(expired.versions[0]!.tombstone, true)
@@ -144,7 +144,7 @@ test('join() keeps the note of the later blind stamp, and expire() keeps it with
     join(later, expired),
     join(earlier, expired),
   ]) {
-    assert.equal(set.note, later.note)
+    assert.equal(set.metadata, later.metadata)
   }
 })
 

@@ -11,7 +11,7 @@ import { isReservedKey } from '../../shard/strong/reserved-keys.ts'
 import type { Allocate } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { contextVectorOf, encodeContext } from '../../versions/context.ts'
-import { decodeNoteHead, etagText } from '../../versions/strong/note.ts'
+import { decodeKeyMetadataHead, etagText } from '../../versions/strong/key-metadata.ts'
 import {
   type ActorTable,
   digest,
@@ -83,9 +83,9 @@ export class ResponseBuilder {
     const { acks, replicas, sloppy, durable, epoch, nodes } = receipt
     const own = { acks, replicas, sloppy, durable, epoch, siblings: version === undefined ? 0 : 1, linearizable }
     const shown = this.#options.member === undefined ? own : Object.assign(own, { nodes })
-    if (version === undefined || set.note === undefined)
+    if (version === undefined || set.metadata === undefined)
       return { values: [], etag: undefined, context: undefined, receipt: shown }
-    const { etag, modifiedAtMs } = decodeNoteHead(set.note)
+    const { etag, modifiedAtMs } = decodeKeyMetadataHead(set.metadata)
     const { value, contentType, expiresAtMs } = version
     const stored = {
       value,

@@ -18,7 +18,7 @@ import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { MutationKinds } from '../../versions/mutation.ts'
-import { timeMsMax } from '../../versions/strong/note.ts'
+import { timeMsMax } from '../../versions/strong/key-metadata.ts'
 import {
   decodeRequest,
   decodeResponse,

@@ -17,7 +17,7 @@ import type { Clock } from '../../env.ts'
 import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
 import { StepKind, type StepResult } from '../../shard/strong/step-command.ts'
 import { bareMutation, type Mutation, MutationKinds } from '../../versions/mutation.ts'
-import { etagText } from '../../versions/strong/note.ts'
+import { etagText } from '../../versions/strong/key-metadata.ts'
 import { isSettled } from '../../versions/strong/step.ts'
 import {
   decodeResponse,

@@ -23,7 +23,7 @@ import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { compareKeys } from '../../shard/key-range.ts'
-import { etagText } from '../../versions/strong/note.ts'
+import { etagText } from '../../versions/strong/key-metadata.ts'
 import type { KeyState } from '../../versions/strong/step-codec.ts'
 import { decodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
 import type { ActorTable } from '../../versions/version-set.ts'
@@ -185,17 +185,17 @@ export class WholeTransactionList {
     return { keys: keys.sort((a, b) => compareKeys(a.key, b.key)), bytes: result.value.length, after }
   }
 
-  #listedOf({ key, content, note }: KeyState, receipt: Receipt): readonly ListedKey[] {
+  #listedOf({ key, content, metadata }: KeyState, receipt: Receipt): readonly ListedKey[] {
     const expiresAtMs = content?.expiresAtMs || undefined
     if (content === undefined || (expiresAtMs ?? Infinity) <= this.#options.clock.epochMs()) return []
     if (!this.#request.values) return [{ key, response: undefined }]
     const { clock } = this.#options
     const values = [
-      { ...content, expiresAtMs: wallMsOf(clock, expiresAtMs), modifiedAtMs: wallMsOf(clock, note.modifiedAtMs) },
+      { ...content, expiresAtMs: wallMsOf(clock, expiresAtMs), modifiedAtMs: wallMsOf(clock, metadata.modifiedAtMs) },
     ]
     const response = {
       values,
-      etag: etagText(note.etag),
+      etag: etagText(metadata.etag),
       context: undefined,
       receipt: { ...receipt, linearizable: false },
     }

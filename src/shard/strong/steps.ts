@@ -20,7 +20,7 @@ import { ContentTypes } from '../../versions/content-types.ts'
 import { type Content, versionOf } from '../../versions/mutation.ts'
 import { decodeSet, encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../../versions/stamp.ts'
-import { decodeNote, emptyNote, encodeNote } from '../../versions/strong/note.ts'
+import { decodeKeyMetadata, emptyKeyMetadata, encodeKeyMetadata } from '../../versions/strong/key-metadata.ts'
 import { contentOf, type ProgramOutput, runStep, type StepInput, type StepOutput } from '../../versions/strong/step.ts'
 import {
   decodeIntent,
@@ -235,14 +235,16 @@ export class Steps {
     const counter = store.nextCounter(partition)
     const loaded = writes.map(({ key }) => step.keys.get(keyText(key))!)
     if (loaded.some(({ set }) => covers(set.vector, store.actor, counter))) return 'actor'
-    const sets = writes.map(({ content, note }, index): VersionSet => {
+    const sets = writes.map(({ content, metadata }, index): VersionSet => {
       const dot = { actor: store.actor, counter: counter + index }
       return {
         versions: [versionOf(content, dot, stamp, true)],
         vector: joinVectors(loaded[index]!.set.vector, [dot]),
         lastBlindStamp: stamp,
         dedupIds: noDedupIds,
-        note: encodeNote(note.isInTransaction === isAtomic ? note : { ...note, isInTransaction: isAtomic }),
+        metadata: encodeKeyMetadata(
+          metadata.isInTransaction === isAtomic ? metadata : { ...metadata, isInTransaction: isAtomic },
+        ),
       }
     })
     const bytes = sets.reduce((sum, set, index) => sum + recordBytesOf(set, loaded[index]!.key.length), 0)
@@ -308,11 +310,15 @@ function intentSetOf({ keys, partition }: Step): VersionSet {
 }
 
 function intentState({ partition }: Step, content: Content | undefined): KeyState {
-  return { key: intentKeyOf(partition), content, note: emptyNote }
+  return { key: intentKeyOf(partition), content, metadata: emptyKeyMetadata }
 }
 
 function stateOf(key: Uint8Array, set: VersionSet): KeyState {
-  return { key, content: contentOf(set), note: set.note === undefined ? emptyNote : decodeNote(set.note) }
+  return {
+    key,
+    content: contentOf(set),
+    metadata: set.metadata === undefined ? emptyKeyMetadata : decodeKeyMetadata(set.metadata),
+  }
 }
 
 function malformed(): SunwiseError {

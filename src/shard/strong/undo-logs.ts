@@ -61,14 +61,14 @@ export class UndoLogs {
   note(scope: UndoScope, before: () => readonly KeyState[]): void {
     const logs = this.#logs.get(placeOf(scope))
     if (logs === undefined) return
-    for (const { key, content, note } of before()) {
+    for (const { key, content, metadata } of before()) {
       const text = keyText(key)
       for (const log of logs) {
         if (log.states.has(text) || !isAfter(key, log.after)) continue
         const state = {
           key: copyOf(key),
           content: content && { ...content, value: copyOf(content.value) },
-          note: { ...note, writers: [] },
+          metadata: { ...metadata, replyCache: [] },
         }
         log.states.set(text, state)
         this.#count(log, bytesOf(state))

@@ -15,7 +15,7 @@
  */
 import type { ErrorCode } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { type Note, neededUntilMs, type WriterResponses, writerBytes } from './note.ts'
+import { type KeyMetadata, neededUntilMs, type WriterResponses, writerBytes } from './key-metadata.ts'
 import { encodeResponse, type Writer } from './step-codec.ts'
 
 /**
@@ -32,26 +32,30 @@ const notStored = refusal('RESPONSE_LIMIT').slice()
  * records with the responses up to this time may have been purged. `closedMs` is undefined on a
  * single node, where only a client repeats a request.
  */
-export function earlierResponse(note: Note, writer: Writer, closedMs: number | undefined): Uint8Array | undefined {
+export function earlierResponse(
+  metadata: KeyMetadata,
+  writer: Writer,
+  closedMs: number | undefined,
+): Uint8Array | undefined {
   const isKeyed = writer.recordKey !== undefined
-  const known = note.writers.find(({ id }) => id === writer.id)
+  const known = metadata.replyCache.find(({ id }) => id === writer.id)
   const stored = known?.responses.find(({ sequence }) => sequence === writer.sequence)
   if (stored !== undefined) return stored.response
-  if (isKeyed && note.writers.length > 0) return refusal('IDEMPOTENCY_KEY_REUSED')
+  if (isKeyed && metadata.replyCache.length > 0) return refusal('IDEMPOTENCY_KEY_REUSED')
   if (known !== undefined && writer.sequence < known.openFrom) return refusal('ABORTED')
   const isRepeat = writer.isRepeat && !isKeyed
   if (closedMs === undefined && !isRepeat) return undefined
-  const forgottenMs = Math.max(note.forgottenMs, closedMs ?? 0)
+  const forgottenMs = Math.max(metadata.forgottenMs, closedMs ?? 0)
   const firstMs = writer.timeMs - (isRepeat ? Limits.repeatMsMax : 0)
   if (firstMs > forgottenMs) return undefined
   // If this was the first attempt, the sender retries with a time after the one in this refusal. A
   // busy key evicts more writers meanwhile, so return the latest time of all its writers.
-  return refusal('NOT_READY', latestMsOf(note.writers, forgottenMs))
+  return refusal('NOT_READY', latestMsOf(metadata.replyCache, forgottenMs))
 }
 
 /** Returns the key metadata without the cached responses that have expired at `nowMs`. */
-export function withoutOldResponses(note: Note, nowMs: number): Note {
-  return without(note, (each) => neededUntilMs(each) < nowMs)
+export function withoutOldResponses(metadata: KeyMetadata, nowMs: number): KeyMetadata {
+  return without(metadata, (each) => neededUntilMs(each) < nowMs)
 }
 
 /**
@@ -62,25 +66,29 @@ export function withoutOldResponses(note: Note, nowMs: number): Note {
  * Every write of a key stores the whole reply cache again, so clients that have left must not make
  * it large. The latest few writers may be busy clients with many open requests, and get more space.
  */
-export function withoutExcessResponses(note: Note, active: ReadonlySet<number>): Note {
-  const { writers } = note
+export function withoutExcessResponses(metadata: KeyMetadata, active: ReadonlySet<number>): KeyMetadata {
+  const { replyCache } = metadata
   let recentBytes = 0
   let olderBytes = 0
-  for (let index = writers.length - 1; index >= 0; index--) {
-    const bytes = writerBytes(writers[index]!)
-    if (writers.length - index <= Limits.recentWritersMax) recentBytes += bytes
+  for (let index = replyCache.length - 1; index >= 0; index--) {
+    const bytes = writerBytes(replyCache[index]!)
+    if (replyCache.length - index <= Limits.recentWritersMax) recentBytes += bytes
     else olderBytes += bytes
     if (recentBytes > Limits.recentResponsesBytesMax || olderBytes > Limits.olderResponsesBytesMax) {
-      return without(note, ({ id, isKeyed }, at) => at <= index && !isKeyed && !active.has(id))
+      return without(metadata, ({ id, isKeyed }, at) => at <= index && !isKeyed && !active.has(id))
     }
   }
-  return note
+  return metadata
 }
 
-function without(note: Note, isForgotten: (each: WriterResponses, index: number) => boolean): Note {
-  if (!note.writers.some(isForgotten)) return note
-  const forgottenMs = latestMsOf(note.writers.filter(isForgotten), note.forgottenMs)
-  return { ...note, forgottenMs, writers: note.writers.filter((each, index) => !isForgotten(each, index)) }
+function without(metadata: KeyMetadata, isForgotten: (each: WriterResponses, index: number) => boolean): KeyMetadata {
+  if (!metadata.replyCache.some(isForgotten)) return metadata
+  const forgottenMs = latestMsOf(metadata.replyCache.filter(isForgotten), metadata.forgottenMs)
+  return {
+    ...metadata,
+    forgottenMs,
+    replyCache: metadata.replyCache.filter((each, index) => !isForgotten(each, index)),
+  }
 }
 
 function latestMsOf(writers: readonly WriterResponses[], leastMs: number): number {
@@ -91,10 +99,10 @@ function latestMsOf(writers: readonly WriterResponses[], leastMs: number): numbe
  * Returns the key metadata with a response added to its reply cache. Returns OVERLOADED if the
  * responses to the writer's open requests would exceed their size limit.
  */
-export function withResponse(note: Note, writer: Writer, response: Uint8Array): Note | 'OVERLOADED' {
+export function withResponse(metadata: KeyMetadata, writer: Writer, response: Uint8Array): KeyMetadata | 'OVERLOADED' {
   const { id, sequence } = writer
   const isKeyed = writer.recordKey !== undefined
-  const known = note.writers.find((each) => each.id === id)
+  const known = metadata.replyCache.find((each) => each.id === id)
   const openFrom = Math.max(Math.min(writer.openFrom, sequence), known?.openFrom ?? 0)
   const responses = known?.responses.filter((each) => each.sequence >= openFrom) ?? []
   const fits = isKeyed || response.length <= Limits.storedResponseBytesMax
@@ -102,7 +110,7 @@ export function withResponse(note: Note, writer: Writer, response: Uint8Array): 
   const own = { id, isKeyed, openFrom, timeMs: Math.max(writer.timeMs, known?.timeMs ?? 0), responses }
   if (!isKeyed && writerBytes(own) > Limits.recentResponsesBytesMax) return 'OVERLOADED'
   // The writers stay in the order of their last requests.
-  const writers = note.writers.filter((each) => each !== known)
-  writers.push(own)
-  return { ...note, writers }
+  const replyCache = metadata.replyCache.filter((each) => each !== known)
+  replyCache.push(own)
+  return { ...metadata, replyCache }
 }

@@ -10,7 +10,7 @@
  *                (2) ballot, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
  *   failure    u8 codeBytes, code | u8 flags: 1 final, 2 ETag | u16 operation | u64 closedMs
  *              | (2) ballot
- *   intent     keys, each { bytes key, bytes note (note.ts), u8 1: live,
+ *   intent     keys, each { bytes key, bytes note (key-metadata.ts), u8 1: live,
  *                (live) u64 expiresAtMs, bytes type, bytes value }
  *
  * The decoders never throw. Their results are views of their input.
@@ -23,9 +23,9 @@ import { Limits } from '../../config.ts'
 import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
 import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
 import { decodeMutation, encodeMutation } from '../mutation-codec.ts'
-import { noteHeadBytes } from '../version-set.ts'
+import { metadataHeadBytes } from '../version-set.ts'
 import type { Hold } from './holds.ts'
-import { decodeNote, encodeNote, type Note, timeMsMax } from './note.ts'
+import { decodeKeyMetadata, encodeKeyMetadata, type KeyMetadata, timeMsMax } from './key-metadata.ts'
 
 /** Names a request, so that its repeats count once. */
 export type Writer = {
@@ -79,7 +79,11 @@ export type Failure = {
 export type StepResponse = readonly OperationResult[] | Failure
 
 /** What a key holds. */
-export type KeyState = { readonly key: Uint8Array; readonly content: Content | undefined; readonly note: Note }
+export type KeyState = {
+  readonly key: Uint8Array
+  readonly content: Content | undefined
+  readonly metadata: KeyMetadata
+}
 
 const writerBytesKept = 64 * 1024
 const writer = new ByteWriter()
@@ -228,9 +232,9 @@ function readType(reader: ByteReader): string {
 }
 
 export function encodeIntent(states: readonly KeyState[]): Uint8Array {
-  for (const { key, content, note } of states) {
+  for (const { key, content, metadata } of states) {
     writer.bytes(key)
-    writer.bytes(encodeNote(note))
+    writer.bytes(encodeKeyMetadata(metadata))
     writer.u8(content === undefined ? 0 : 1)
     if (content === undefined) continue
     writer.u64(content.expiresAtMs)
@@ -245,13 +249,13 @@ export function decodeIntent(bytes: Uint8Array): readonly KeyState[] | undefined
   const states: KeyState[] = []
   while (reader.remaining > 0) {
     const key = reader.view()
-    const note = reader.view()
+    const metadata = reader.view()
     const isLive = reader.u8() === 1
     const content = isLive
       ? { expiresAtMs: reader.u64(), contentType: readType(reader), value: reader.view() }
       : undefined
-    if (reader.failed || !isKey(key) || note.length < noteHeadBytes) return undefined
-    states.push({ key, content, note: decodeNote(note) })
+    if (reader.failed || !isKey(key) || metadata.length < metadataHeadBytes) return undefined
+    states.push({ key, content, metadata: decodeKeyMetadata(metadata) })
   }
   return states
 }

@@ -13,7 +13,13 @@ import { Limits } from '../../config.ts'
 import { type Ballot, compareBallots, termOfStamp } from '../ballot.ts'
 import { type Condition, type Content, MutationKinds } from '../mutation.ts'
 import type { VersionSet } from '../version-set.ts'
-import { decodeNote, decodeNoteHead, emptyNote, type Note, noteBytes } from './note.ts'
+import {
+  decodeKeyMetadata,
+  decodeKeyMetadataHead,
+  emptyKeyMetadata,
+  type KeyMetadata,
+  metadataBytes,
+} from './key-metadata.ts'
 import { earlierResponse, refusal, withoutExcessResponses, withoutOldResponses, withResponse } from './responses.ts'
 import {
   encodeResponse,
@@ -110,8 +116,8 @@ export function runStep(input: StepInput, requests: readonly StepRequest[]): Ste
  * Whether a reader may respond from a record without a step. Only a step decides that a value has
  * expired, so that no clock can bring it back.
  */
-export function isSettled({ versions, note }: VersionSet, nowMs: number): boolean {
-  if (note !== undefined && decodeNoteHead(note).isInTransaction) return false
+export function isSettled({ versions, metadata }: VersionSet, nowMs: number): boolean {
+  if (metadata !== undefined && decodeKeyMetadataHead(metadata).isInTransaction) return false
   return !versions.some((version) => hasExpired(version, nowMs))
 }
 
@@ -146,8 +152,8 @@ class Step {
 
   get writes(): readonly KeyState[] {
     return [...this.#written.keys()].map(({ state }) => {
-      const note = withoutExcessResponses(state.note, this.#writers)
-      return note === state.note ? state : { ...state, note }
+      const metadata = withoutExcessResponses(state.metadata, this.#writers)
+      return metadata === state.metadata ? state : { ...state, metadata }
     })
   }
 
@@ -167,10 +173,10 @@ class Step {
     for (const entry of entries) if (entry.mustWrite) changes.set(entry, entry.state)
     // Rewrite the record to clear `isInTransaction`, so that the next reader need not ask the
     // leader.
-    if (!hasSeveralKeys && this.#input.term !== undefined && entries[0]!.state.note.isInTransaction) {
+    if (!hasSeveralKeys && this.#input.term !== undefined && entries[0]!.state.metadata.isInTransaction) {
       changes.set(entries[0]!, entries[0]!.state)
     }
-    const earlier = home && writer && earlierResponse(home.state.note, writer, this.#input.closedMs)
+    const earlier = home && writer && earlierResponse(home.state.metadata, writer, this.#input.closedMs)
     const response = earlier ?? this.#apply(request, entries, home, changes)
     if (!this.#commit(changes)) return isFirst ? refusal('REQUEST_TOO_LARGE') : undefined
     if (hasSeveralKeys && home !== undefined && changes.size > 0) this.isAtomic = true
@@ -186,10 +192,11 @@ class Step {
     const set = setOf(key)
     const held = contentOf(set)
     const isExpired = held !== undefined && hasExpired(held, nowMs)
-    const note = set.note === undefined ? emptyNote : withoutOldResponses(decodeNote(set.note), nowMs)
+    const metadata =
+      set.metadata === undefined ? emptyKeyMetadata : withoutOldResponses(decodeKeyMetadata(set.metadata), nowMs)
     const isStale = term !== undefined && set.lastBlindStamp !== undefined && termOfStamp(set.lastBlindStamp) !== term
     const entry = {
-      state: { key, content: isExpired ? undefined : held, note },
+      state: { key, content: isExpired ? undefined : held, metadata },
       isStale,
       mustWrite: isStale || isExpired,
       overheadBytes: recordOverheadBytes + 8 * set.vector.length,
@@ -227,9 +234,9 @@ class Step {
       // A failure is cached too. Otherwise an attempt on a deposed leader could take effect after
       // the client saw the failure.
       const state = applied.get(home) ?? home.state
-      const note = withResponse(state.note, request.writer, response)
-      if (typeof note === 'string') return refusal(note)
-      applied.set(home, { key: state.key, content: state.content, note })
+      const metadata = withResponse(state.metadata, request.writer, response)
+      if (typeof metadata === 'string') return refusal(metadata)
+      applied.set(home, { key: state.key, content: state.content, metadata })
     }
     for (const [entry, state] of applied) changes.set(entry, state)
     return response
@@ -241,7 +248,7 @@ class Step {
     for (let index = 0; index < operations.length; index++) {
       const { mutation } = operations[index]!
       const entry = entries[index]!
-      const { content: held, note: before } = applied.get(entry) ?? entry.state
+      const { content: held, metadata: before } = applied.get(entry) ?? entry.state
       const kind = MutationKinds[mutation.kind]
       const content = holds(mutation.condition, held && before.etag) ? kind.next(held, mutation) : 'PRECONDITION_FAILED'
       if (typeof content === 'string') return failure(content, index, entry.state)
@@ -251,7 +258,7 @@ class Step {
         results.push(resultWith(output))
         continue
       }
-      const note = this.#set(entry, content, applied)
+      const metadata = this.#set(entry, content, applied)
       const shown = kind.returnsValue && content
       // The first value is exempt from the limit, so that any single value can be read.
       if (shown && shownBytes > 0 && shownBytes + shown.value.length > Limits.transactionResponseBytesMax) {
@@ -260,8 +267,8 @@ class Step {
       shownBytes += shown?.value.length ?? 0
       results.push({
         existed: held !== undefined,
-        etag: (content ?? held) && note.etag,
-        modifiedAtMs: content && note.modifiedAtMs,
+        etag: (content ?? held) && metadata.etag,
+        modifiedAtMs: content && metadata.modifiedAtMs,
         expiresAtMs: content?.expiresAtMs ?? 0,
         shown,
       })
@@ -293,16 +300,16 @@ class Step {
    * Adds a key's next value to `applied`, unless the value is unchanged. Returns the key's
    * metadata.
    */
-  #set(entry: Entry, content: Content | undefined, applied: Changes): Note {
+  #set(entry: Entry, content: Content | undefined, applied: Changes): KeyMetadata {
     const { nextETag, nowMs } = this.#input
-    const { key, content: held, note: before } = applied.get(entry) ?? entry.state
+    const { key, content: held, metadata: before } = applied.get(entry) ?? entry.state
     if (content === held) return before
-    const { forgottenMs, isInTransaction, writers } = before
+    const { forgottenMs, isInTransaction, replyCache } = before
     const modifiedAtMs = content?.value === held?.value ? before.modifiedAtMs : nowMs
-    const note = { etag: nextETag(), modifiedAtMs, forgottenMs, isInTransaction, writers }
+    const metadata = { etag: nextETag(), modifiedAtMs, forgottenMs, isInTransaction, replyCache }
     // The value of a delayed write may already have expired. The key is then deleted.
-    applied.set(entry, { key, content: content && hasExpired(content, nowMs) ? undefined : content, note })
-    return note
+    applied.set(entry, { key, content: content && hasExpired(content, nowMs) ? undefined : content, metadata })
+    return metadata
   }
 
   /** Applies all changes, or none if their records do not fit into this step. */
@@ -339,11 +346,11 @@ function holds(condition: Condition | undefined, etag: Ballot | undefined): bool
   return !ifNoneMatch && (typeof ifMatch !== 'object' || ifMatch.some((each) => compareBallots(each, etag) === 0))
 }
 
-function failure(code: ErrorCode, operation: number, { content, note }: KeyState): Failure {
-  return { code, isFinal: true, operation, etag: content && note.etag, closedMs: 0 }
+function failure(code: ErrorCode, operation: number, { content, metadata }: KeyState): Failure {
+  return { code, isFinal: true, operation, etag: content && metadata.etag, closedMs: 0 }
 }
 
-function bytesOf({ overheadBytes }: Entry, { key, content, note }: KeyState): number {
+function bytesOf({ overheadBytes }: Entry, { key, content, metadata }: KeyState): number {
   const contentBytes = content === undefined ? 0 : content.value.length + content.contentType.length
-  return overheadBytes + key.length + contentBytes + noteBytes(note)
+  return overheadBytes + key.length + contentBytes + metadataBytes(metadata)
 }

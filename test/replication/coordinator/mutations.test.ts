@@ -7,7 +7,7 @@ import { Mutations } from '../../../src/replication/coordinator/mutations.ts'
 import { ResponseBuilder } from '../../../src/replication/coordinator/response-builder.ts'
 import type { WriteOptions } from '../../../src/replication/requests.ts'
 import type { Mutation } from '../../../src/versions/mutation.ts'
-import { emptyNote, type Note } from '../../../src/versions/strong/note.ts'
+import { emptyKeyMetadata, type KeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
 import { earlierResponse, withoutOldResponses, withResponse } from '../../../src/versions/strong/responses.ts'
 import { emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -140,7 +140,11 @@ test('Mutations: no clock makes the repeat of a numbered write run again in a st
     offsetsMs.flatMap((b) => offsetsMs.flatMap((c) => offsetsMs.map((d) => [a, b, c, d] as const))),
   )) {
     const identity = { id: 7, sequence: 1, openFrom: 1, issuedAtMs: nowMs + client }
-    const stored = withResponse(emptyNote, nodeAt(first).writerOf({ identity }, puts, [])!, Uint8Array.of(0)) as Note
+    const stored = withResponse(
+      emptyKeyMetadata,
+      nodeAt(first).writerOf({ identity }, puts, [])!,
+      Uint8Array.of(0),
+    ) as KeyMetadata
     const repeat = nodeAt(second).writerOf({ identity: { ...identity, isRepeat: true } }, puts, [])!
     const response = earlierResponse(withoutOldResponses(stored, nowMs + leader), repeat, 0)
     assert.ok(response !== undefined, `offsets ${[client, first, leader, second]}`)

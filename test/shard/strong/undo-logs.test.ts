@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { UndoLogs, type UndoScope } from '../../../src/shard/strong/undo-logs.ts'
-import { emptyNote } from '../../../src/versions/strong/note.ts'
+import { emptyKeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
 import { encodeUndoPage, encodeUndoRequest, UndoKind } from '../../../src/versions/strong/undo-codec.ts'
 import { bytesOf, toHex } from '../../support/bytes.ts'
 
@@ -36,7 +36,7 @@ test('Undo logs stay within their limit by dropping the largest', () => {
   const other = { ...scope, partition: 6 }
   const [large, small] = [open(logs), open(logs, other)]
   const content = { value: new Uint8Array(10_000), contentType: '', expiresAtMs: 0 }
-  logs.note(scope, () => [{ key: bytesOf('k'), content, note: emptyNote }])
+  logs.note(scope, () => [{ key: bytesOf('k'), content, metadata: emptyKeyMetadata }])
   assert.deepEqual([responds(logs, large), responds(logs, small, other)], [false, true])
 })
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import { emptyNote, type Note, noteBytes } from '../../../src/versions/strong/note.ts'
+import { emptyKeyMetadata, type KeyMetadata, metadataBytes } from '../../../src/versions/strong/key-metadata.ts'
 import {
   earlierResponse,
   withoutExcessResponses,
@@ -15,94 +15,102 @@ import { nowMs, writerOf } from './requests.ts'
 const response = Uint8Array.of(0, 0)
 const keyed = { id: 2, recordKey: Uint8Array.of(1) }
 
-function storing(writers: readonly Partial<Writer>[], bytes: Uint8Array = response): Note {
-  return writers.reduce((note: Note, writer) => {
-    const next = withResponse(note, writerOf(writer), bytes)
+function storing(writers: readonly Partial<Writer>[], bytes: Uint8Array = response): KeyMetadata {
+  return writers.reduce((metadata: KeyMetadata, writer) => {
+    const next = withResponse(metadata, writerOf(writer), bytes)
     assert.ok(typeof next !== 'string', String(next))
     return next
-  }, emptyNote)
+  }, emptyKeyMetadata)
 }
 
 /** Returns 'runs', 'stored', or the code of the refusal. */
-function fateOf(note: Note, writer: Partial<Writer>, closedMs: number | 'alone' = 0): string {
-  const bytes = earlierResponse(note, writerOf(writer), closedMs === 'alone' ? undefined : closedMs)
+function fateOf(metadata: KeyMetadata, writer: Partial<Writer>, closedMs: number | 'alone' = 0): string {
+  const bytes = earlierResponse(metadata, writerOf(writer), closedMs === 'alone' ? undefined : closedMs)
   if (bytes === undefined) return 'runs'
   const earlier = decodeResponse(bytes)!
   return 'code' in earlier ? earlier.code : 'stored'
 }
 
-test('A note keeps only the open responses of a writer, and refuses the sequences before them', () => {
-  const note = storing([{ sequence: 1 }, { sequence: 3 }, { sequence: 4, openFrom: 3 }, { sequence: 5, openFrom: 1 }])
+test('A reply cache keeps only the open responses of a writer, and refuses the sequences before them', () => {
+  const metadata = storing([
+    { sequence: 1 },
+    { sequence: 3 },
+    { sequence: 4, openFrom: 3 },
+    { sequence: 5, openFrom: 1 },
+  ])
   assert.deepEqual(
-    [1, 2, 3, 4, 5, 6].map((sequence) => fateOf(note, { sequence })),
+    [1, 2, 3, 4, 5, 6].map((sequence) => fateOf(metadata, { sequence })),
     ['ABORTED', 'ABORTED', 'stored', 'stored', 'stored', 'runs'],
   )
-  assert.equal(fateOf(note, { id: 2, sequence: 3 }), 'runs')
+  assert.equal(fateOf(metadata, { id: 2, sequence: 3 }), 'runs')
   assert.equal(fateOf(storing([{ sequence: 1, openFrom: 9 }]), { sequence: 1 }), 'stored')
 })
 
-test('A note does not grow with the writes of a client that receives its responses', () => {
+test('A reply cache does not grow with the writes of a client that receives its responses', () => {
   const writes = Array.from({ length: 1000 }, (_, sequence) => ({ sequence, openFrom: sequence }))
-  assert.equal(noteBytes(storing(writes)), noteBytes(storing([{}])))
+  assert.equal(metadataBytes(storing(writes)), metadataBytes(storing([{}])))
 })
 
-test('A note forgets a client after twice the time for repeats, and an idempotency key after its time', () => {
-  const note = storing([{}, keyed])
-  const idsAfter = (ms: number): number[] => withoutOldResponses(note, nowMs + ms).writers.map(({ id }) => id)
+test('A reply cache forgets a client after twice the time for repeats, and an idempotency key after its time', () => {
+  const metadata = storing([{}, keyed])
+  const idsAfter = (ms: number): number[] => withoutOldResponses(metadata, nowMs + ms).replyCache.map(({ id }) => id)
   const [clientMs, keyMs] = [2 * Limits.repeatMsMax, Limits.idempotencyMs]
   assert.deepEqual([clientMs, clientMs + 1, keyMs, keyMs + 1].map(idsAfter), [[1, 2], [2], [2], []])
 })
 
 test('A request is refused if its response may be forgotten or purged, whatever the clock says', () => {
   const forgetful = withoutOldResponses(storing([{}]), nowMs + 86_400_000)
-  for (const [note, closedMs] of [
+  for (const [metadata, closedMs] of [
     [forgetful, 0],
-    [emptyNote, nowMs],
+    [emptyKeyMetadata, nowMs],
   ] as const) {
     const fates = (writer: Partial<Writer>, ...laterMs: number[]): string[] =>
-      laterMs.map((ms) => fateOf(note, { ...writer, timeMs: nowMs + ms }, closedMs))
+      laterMs.map((ms) => fateOf(metadata, { ...writer, timeMs: nowMs + ms }, closedMs))
     assert.deepEqual(fates({}, 0, 1), ['NOT_READY', 'runs'])
     assert.deepEqual(fates({ isRepeat: true }, Limits.repeatMsMax, Limits.repeatMsMax + 1), ['NOT_READY', 'runs'])
   }
 })
 
 test('A single node whose clock was set back refuses only what a client repeats', () => {
-  const note = { ...emptyNote, forgottenMs: nowMs + 3_600_000 }
+  const metadata = { ...emptyKeyMetadata, forgottenMs: nowMs + 3_600_000 }
   assert.deepEqual(
-    [{}, keyed, { isRepeat: true }].map((writer) => fateOf(note, writer, 'alone')),
+    [{}, keyed, { isRepeat: true }].map((writer) => fateOf(metadata, writer, 'alone')),
     ['runs', 'runs', 'NOT_READY'],
   )
 })
 
-test('A note forgets the clients that wrote longest ago, and refuses their repeats', () => {
+test('A reply cache forgets the clients that wrote longest ago, and refuses their repeats', () => {
   const clients = Array.from({ length: 1500 }, (_, id) => ({ id, timeMs: nowMs + id }))
-  const note = withoutExcessResponses(storing([...clients, { id: 0, sequence: 2, timeMs: nowMs + 1500 }]), new Set([2]))
-  assert.ok(noteBytes(note) < 1.25 * Limits.olderResponsesBytesMax, `${noteBytes(note)} bytes`)
+  const metadata = withoutExcessResponses(
+    storing([...clients, { id: 0, sequence: 2, timeMs: nowMs + 1500 }]),
+    new Set([2]),
+  )
+  assert.ok(metadataBytes(metadata) < 1.25 * Limits.olderResponsesBytesMax, `${metadataBytes(metadata)} bytes`)
   assert.deepEqual(
-    [...clients.slice(0, 3), clients.at(-100)!].map((writer) => fateOf(note, writer)),
+    [...clients.slice(0, 3), clients.at(-100)!].map((writer) => fateOf(metadata, writer)),
     ['stored', 'NOT_READY', 'stored', 'stored'],
   )
 })
 
-test('A note keeps all open responses of its latest writers, up to their common limit', () => {
+test('A reply cache keeps all open responses of its latest writers, up to their common limit', () => {
   const large = new Uint8Array(Limits.storedResponseBytesMax)
   const busy = (writers: number, open: number): Partial<Writer>[] =>
     Array.from({ length: writers * open }, (_, at) => ({ id: Math.floor(at / open), sequence: 1 + (at % open) }))
-  const keptOf = (note: Note): number => withoutExcessResponses(note, new Set()).writers.length
+  const keptOf = (metadata: KeyMetadata): number => withoutExcessResponses(metadata, new Set()).replyCache.length
   assert.equal(keptOf(storing(busy(Limits.recentWritersMax + 1, 300))), Limits.recentWritersMax)
   assert.equal(keptOf(storing(busy(8, 20), large)), 3)
 })
 
 test('A late first attempt is told a time that is later than those of all writers', () => {
-  const note = { ...storing([{ id: 2, timeMs: nowMs + 9 }]), forgottenMs: nowMs }
-  assert.partialDeepStrictEqual(decodeResponse(earlierResponse(note, writerOf(), 0)!), { closedMs: nowMs + 9 })
+  const metadata = { ...storing([{ id: 2, timeMs: nowMs + 9 }]), forgottenMs: nowMs }
+  assert.partialDeepStrictEqual(decodeResponse(earlierResponse(metadata, writerOf(), 0)!), { closedMs: nowMs + 9 })
 })
 
 test('An idempotency record stores a response of any size, and refuses other requests', () => {
   const large = new Uint8Array(2 * Limits.recentResponsesBytesMax)
-  const note = withoutExcessResponses(storing([keyed], large), new Set())
-  assert.equal(earlierResponse(note, writerOf(keyed), 0), large)
-  assert.equal(fateOf(note, { ...keyed, id: 3 }), 'IDEMPOTENCY_KEY_REUSED')
+  const metadata = withoutExcessResponses(storing([keyed], large), new Set())
+  assert.equal(earlierResponse(metadata, writerOf(keyed), 0), large)
+  assert.equal(fateOf(metadata, { ...keyed, id: 3 }), 'IDEMPOTENCY_KEY_REUSED')
 })
 
 test('A response that is too large is not stored, but its request still counts once', () => {
@@ -111,13 +119,13 @@ test('A response that is too large is not stored, but its request still counts o
   assert.equal(earlierResponse(storing([{}], largest), writerOf(), 0), largest)
 })
 
-test('A note refuses a writer with too many open responses, until it has received some', () => {
+test('A reply cache refuses a writer with too many open responses, until it has received some', () => {
   const large = new Uint8Array(Limits.storedResponseBytesMax)
   const count = Limits.recentResponsesBytesMax / large.length - 1
-  const note = storing(
+  const metadata = storing(
     Array.from({ length: count }, (_, index) => ({ sequence: index + 1 })),
     large,
   )
-  assert.equal(withResponse(note, writerOf({ sequence: count + 1 }), large), 'OVERLOADED')
-  assert.equal(typeof withResponse(note, writerOf({ sequence: count + 1, openFrom: 2 }), large), 'object')
+  assert.equal(withResponse(metadata, writerOf({ sequence: count + 1 }), large), 'OVERLOADED')
+  assert.equal(typeof withResponse(metadata, writerOf({ sequence: count + 1, openFrom: 2 }), large), 'object')
 })

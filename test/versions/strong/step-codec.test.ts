@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import { emptyNote, timeMsMax } from '../../../src/versions/strong/note.ts'
+import { emptyKeyMetadata, timeMsMax } from '../../../src/versions/strong/key-metadata.ts'
 import {
   decodeIntent,
   decodeRequest,
@@ -70,15 +70,19 @@ test('encodeResponse() is stored and sent to peers: its bytes never change', () 
 })
 
 test('encodeIntent() is stored and sent to peers: its bytes never change', () => {
-  const noteHex = `29000000 ${'00'.repeat(41)}`
+  const metadataHex = `29000000 ${'00'.repeat(41)}`
   assertBytes(
     encodeIntent,
     decodeIntent,
     [
-      { key: bytesOf('a'), content: undefined, note: emptyNote },
-      { key: bytesOf('b'), content: { expiresAtMs: 4, contentType: 'a/b', value: bytesOf('v') }, note: emptyNote },
+      { key: bytesOf('a'), content: undefined, metadata: emptyKeyMetadata },
+      {
+        key: bytesOf('b'),
+        content: { expiresAtMs: 4, contentType: 'a/b', value: bytesOf('v') },
+        metadata: emptyKeyMetadata,
+      },
     ],
-    `01000000 61 ${noteHex} 00 01000000 62 ${noteHex} 01 0400000000000000 03000000 612f62 01000000 76`,
+    `01000000 61 ${metadataHex} 00 01000000 62 ${metadataHex} 01 0400000000000000 03000000 612f62 01000000 76`,
   )
 })
 

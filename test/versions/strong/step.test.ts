@@ -5,7 +5,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { type Ballot, compareBallots, stampOfBallot } from '../../../src/versions/ballot.ts'
 import { type Condition, versionOf } from '../../../src/versions/mutation.ts'
-import { encodeNote } from '../../../src/versions/strong/note.ts'
+import { encodeKeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
 import { isSettled, runStep } from '../../../src/versions/strong/step.ts'
 import {
   decodeResponse,
@@ -14,7 +14,7 @@ import {
   type StepRequest,
   type StepResponse,
 } from '../../../src/versions/strong/step-codec.ts'
-import { emptyVersionSet, noteHeadBytes, type VersionSet } from '../../../src/versions/version-set.ts'
+import { emptyVersionSet, metadataHeadBytes, type VersionSet } from '../../../src/versions/version-set.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { scale, seed } from '../../tier.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from './requests.ts'
@@ -35,10 +35,14 @@ class Keys {
     const nextETag = (): Ballot => ({ term: term ?? 0, sequence: ++this.#sequence })
     const setOf = (key: Uint8Array): VersionSet => this.sets.get(textOf(key)) ?? emptyVersionSet
     const { responses, writes, isAtomic } = runStep({ term, nowMs, bytesMax, closedMs: 0, nextETag, setOf }, requests)
-    for (const { key, content, note } of writes) {
+    for (const { key, content, metadata } of writes) {
       const lastBlindStamp = stampOfBallot(term ?? 0, ++this.#sequence)
       const dot = { actor: 0, counter: lastBlindStamp.id }
-      const parts = { lastBlindStamp, dedupIds: [], note: encodeNote({ ...note, isInTransaction: isAtomic }) }
+      const parts = {
+        lastBlindStamp,
+        dedupIds: [],
+        metadata: encodeKeyMetadata({ ...metadata, isInTransaction: isAtomic }),
+      }
       this.sets.set(textOf(key), { versions: [versionOf(content, dot, lastBlindStamp, true)], vector: [dot], ...parts })
     }
     const written = writes.map(({ key }) => textOf(key)).join('')
@@ -234,7 +238,7 @@ test('runStep() is atomic if a write depends on another key, and its keys are un
   assert.equal(isSettled(keys.sets.get('a')!, nowMs), true)
 })
 
-test('runStep() changes nothing if the note has no space for the response', () => {
+test('runStep() changes nothing if the reply cache has no space for the response', () => {
   const keys = new Keys()
   const numbered = (sequence: number): StepRequest => ({
     writer: writerOf({ sequence }),
@@ -258,12 +262,12 @@ test('runStep() keeps the responses of its own requests, and a key stays small a
   assert.deepEqual(keys.step(...burst).responses.map(summaryOf), totals)
   for (let id = 1000; id < 1500; id++) {
     assert.deepEqual(keys.step(incrementBy(id)).responses.map(summaryOf), [`${id + 1}`])
-    assert.ok(keys.sets.get('a')!.note!.length < 1.5 * Limits.olderResponsesBytesMax)
+    assert.ok(keys.sets.get('a')!.metadata!.length < 1.5 * Limits.olderResponsesBytesMax)
   }
   assert.deepEqual(keys.step(burst[0]!).responses.map(summaryOf), ['NOT_READY'])
 })
 
-test('runStep() writes an idempotency record atomically with its keys, and leaves their notes empty', () => {
+test('runStep() writes an idempotency record atomically with its keys, and leaves their reply caches empty', () => {
   const keys = new Keys()
   const keyed = (record: string, id: number): StepRequest => ({
     writer: writerOf({ id, recordKey: bytesOf(record) }),
@@ -275,7 +279,7 @@ test('runStep() writes an idempotency record atomically with its keys, and leave
   }
   assert.deepEqual(run(keyed('R', 1), keyed('S', 1), keyed('R', 1)), ['1', '2', '1', 'aRS', true])
   assert.deepEqual(run(keyed('S', 1), keyed('S', 2)), ['2', 'IDEMPOTENCY_KEY_REUSED', '', false])
-  assert.equal(keys.sets.get('a')!.note!.length, noteHeadBytes)
+  assert.equal(keys.sets.get('a')!.metadata!.length, metadataHeadBytes)
   keys.term = 2
   assert.deepEqual(run(keyed('R', 1)), ['aR', false], 'A new leader first writes both again')
   assert.deepEqual(run(keyed('R', 1)), ['1', '', false])

@@ -3,52 +3,56 @@ import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { compareBallots } from '../../../src/versions/ballot.ts'
 import {
-  decodeNote,
-  emptyNote,
-  encodeNote,
+  decodeKeyMetadata,
+  emptyKeyMetadata,
+  encodeKeyMetadata,
   etagOfText,
   etagText,
+  type KeyMetadata,
   keptUntilMsOf,
-  type Note,
-  noteBytes,
-} from '../../../src/versions/strong/note.ts'
+  metadataBytes,
+} from '../../../src/versions/strong/key-metadata.ts'
 import { toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 
-const note: Note = {
+const metadata: KeyMetadata = {
   etag: { term: 2 ** 32 + 1, sequence: 2 },
   modifiedAtMs: 3,
   forgottenMs: 4,
   isInTransaction: true,
-  writers: [
+  replyCache: [
     { id: 5, isKeyed: false, openFrom: 6, timeMs: 0x10, responses: [{ sequence: 7, response: Uint8Array.of(0xaa) }] },
     { id: 8, isKeyed: true, openFrom: 0, timeMs: 0x20, responses: [] },
   ],
 }
 
-test('encodeNote() is stored and sent to peers: its bytes never change', () => {
+test('encodeKeyMetadata() is stored and sent to peers: its bytes never change', () => {
   const expected = [
     'e027090000000000', // kept until ten minutes after the keyed request
     '0100000001000000 0200000000000000 0300000000000000 0400000000000000 01',
     '0500000000000000 00 0600000000000000 1000000000000000 0100 0700000000000000 01000000 aa',
     '0800000000000000 01 0000000000000000 2000000000000000 0000',
   ]
-  const bytes = encodeNote(note)
+  const bytes = encodeKeyMetadata(metadata)
   assert.equal(toHex(bytes), expected.join('').replaceAll(' ', ''))
-  assert.deepEqual(decodeNote(bytes), note)
-  assert.deepEqual([noteBytes(note), noteBytes(emptyNote)], [bytes.length, encodeNote(emptyNote).length])
+  assert.deepEqual(decodeKeyMetadata(bytes), metadata)
+  assert.deepEqual(
+    [metadataBytes(metadata), metadataBytes(emptyKeyMetadata)],
+    [bytes.length, encodeKeyMetadata(emptyKeyMetadata).length],
+  )
 })
 
-test('A note is kept until no writer may repeat a request', () => {
-  const keptUntilMs = (writers: Note['writers']): number => keptUntilMsOf(encodeNote({ ...emptyNote, writers }))
+test('Key metadata is kept until no writer may repeat a request', () => {
+  const keptUntilMs = (replyCache: KeyMetadata['replyCache']): number =>
+    keptUntilMsOf(encodeKeyMetadata({ ...emptyKeyMetadata, replyCache }))
   assert.equal(keptUntilMs([]), 0)
-  assert.equal(keptUntilMs(note.writers.slice(0, 1)), 0x10 + 2 * Limits.repeatMsMax)
-  assert.equal(keptUntilMs(note.writers), 0x20 + Limits.idempotencyMs)
+  assert.equal(keptUntilMs(metadata.replyCache.slice(0, 1)), 0x10 + 2 * Limits.repeatMsMax)
+  assert.equal(keptUntilMs(metadata.replyCache), 0x20 + Limits.idempotencyMs)
 })
 
-test('A note is kept until the horizon refuses the requests that it has forgotten', () => {
-  // A leader with a fast clock forgets early. Without the note, a repeat would apply again.
-  assert.equal(keptUntilMsOf(encodeNote({ ...emptyNote, forgottenMs: 77 })), 77)
+test('Key metadata is kept until the horizon refuses the requests that it has forgotten', () => {
+  // A leader with a fast clock forgets early. Without the metadata, a repeat would apply again.
+  assert.equal(keptUntilMsOf(encodeKeyMetadata({ ...emptyKeyMetadata, forgottenMs: 77 })), 77)
 })
 
 test('etagText() sorts as the ETags do, and etagOfText() reverses it', () => {

@@ -17,9 +17,9 @@ import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
-import { digestText, noteHeadBytes } from '../version-set.ts'
+import { digestText, metadataHeadBytes } from '../version-set.ts'
 
-export type NoteHead = {
+export type KeyMetadataHead = {
   /**
    * The term and the sequence of the last change. A step that only rewrites the record leaves the
    * ETag unchanged.
@@ -46,14 +46,14 @@ export type WriterResponses = {
   readonly responses: readonly { readonly sequence: number; readonly response: Uint8Array }[]
 }
 
-export type Note = NoteHead & { readonly writers: readonly WriterResponses[] }
+export type KeyMetadata = KeyMetadataHead & { readonly replyCache: readonly WriterResponses[] }
 
-export const emptyNote: Note = {
+export const emptyKeyMetadata: KeyMetadata = {
   etag: { term: 0, sequence: 0 },
   modifiedAtMs: 0,
   forgottenMs: 0,
   isInTransaction: false,
-  writers: [],
+  replyCache: [],
 }
 
 const writerBytesKept = 64 * 1024
@@ -66,9 +66,9 @@ export function neededUntilMs({ isKeyed, timeMs }: WriterResponses): number {
 }
 
 /** Returns the size of encoded key metadata. */
-export function noteBytes({ writers }: Note): number {
-  let bytes = noteHeadBytes
-  for (const each of writers) bytes += writerBytes(each)
+export function metadataBytes({ replyCache }: KeyMetadata): number {
+  let bytes = metadataHeadBytes
+  for (const each of replyCache) bytes += writerBytes(each)
   return bytes
 }
 
@@ -79,14 +79,20 @@ export function writerBytes({ responses }: WriterResponses): number {
   return bytes
 }
 
-export function encodeNote({ etag, modifiedAtMs, forgottenMs, isInTransaction, writers }: Note): Uint8Array {
+export function encodeKeyMetadata({
+  etag,
+  modifiedAtMs,
+  forgottenMs,
+  isInTransaction,
+  replyCache,
+}: KeyMetadata): Uint8Array {
   writer.clear(writerBytesKept)
-  writer.u64(writers.reduce((latest, each) => Math.max(latest, neededUntilMs(each)), forgottenMs))
+  writer.u64(replyCache.reduce((latest, each) => Math.max(latest, neededUntilMs(each)), forgottenMs))
   writeBallot(writer, etag)
   writer.u64(modifiedAtMs)
   writer.u64(forgottenMs)
   writer.u8(isInTransaction ? 1 : 0)
-  for (const { id, isKeyed, openFrom, timeMs, responses } of writers) {
+  for (const { id, isKeyed, openFrom, timeMs, responses } of replyCache) {
     writer.u64(id)
     writer.u8(isKeyed ? 1 : 0)
     writer.u64(openFrom)
@@ -100,8 +106,8 @@ export function encodeNote({ etag, modifiedAtMs, forgottenMs, isInTransaction, w
   return pooledCopyOf(writer.written)
 }
 
-export function keptUntilMsOf(note: Uint8Array): number {
-  return u64At(note, 0)
+export function keptUntilMsOf(metadata: Uint8Array): number {
+  return u64At(metadata, 0)
 }
 
 /**
@@ -109,21 +115,21 @@ export function keptUntilMsOf(note: Uint8Array): number {
  * clocks are then past `keptUntilMs`. The horizon itself is past the time of every request that the
  * reply cache has seen, so leaders refuse their repeats (responses.ts).
  */
-export function notePurgeTimeMs(bytes: Uint8Array, at = 0): number {
+export function metadataPurgeTimeMs(bytes: Uint8Array, at = 0): number {
   return Math.max(u64At(bytes, at) - Limits.expiryGraceMs, u64At(bytes, at + 32))
 }
 
-export function decodeNoteHead(note: Uint8Array): NoteHead {
-  const reader = new ByteReader(note, 8)
+export function decodeKeyMetadataHead(metadata: Uint8Array): KeyMetadataHead {
+  const reader = new ByteReader(metadata, 8)
   const etag = readBallot(reader)
   return { etag, modifiedAtMs: reader.u64(), forgottenMs: reader.u64(), isInTransaction: reader.u8() === 1 }
 }
 
 /** Decodes key metadata, and never throws. The cached responses are views of the input. */
-export function decodeNote(note: Uint8Array): Note {
-  const { etag, modifiedAtMs, forgottenMs, isInTransaction } = decodeNoteHead(note)
-  const reader = new ByteReader(note, noteHeadBytes)
-  const writers: WriterResponses[] = []
+export function decodeKeyMetadata(metadata: Uint8Array): KeyMetadata {
+  const { etag, modifiedAtMs, forgottenMs, isInTransaction } = decodeKeyMetadataHead(metadata)
+  const reader = new ByteReader(metadata, metadataHeadBytes)
+  const replyCache: WriterResponses[] = []
   while (reader.remaining > 0 && !reader.failed) {
     const id = reader.u64()
     const isKeyed = reader.u8() === 1
@@ -133,9 +139,9 @@ export function decodeNote(note: Uint8Array): Note {
     for (let left = reader.u16(); left > 0 && !reader.failed; left--) {
       responses.push({ sequence: reader.u64(), response: reader.view() })
     }
-    writers.push({ id, isKeyed, openFrom, timeMs, responses })
+    replyCache.push({ id, isKeyed, openFrom, timeMs, responses })
   }
-  return { etag, modifiedAtMs, forgottenMs, isInTransaction, writers }
+  return { etag, modifiedAtMs, forgottenMs, isInTransaction, replyCache }
 }
 
 /** Bounds the times that peers send, so that sums of them stay safe integers. */
