@@ -1016,12 +1016,12 @@ class Modelled {
       const operation: BatchOperation = op === 'put' ? { op, key, value, ...options } : { op, key, ...options }
       const [result, after] = await bucket.batch([operation, { op: 'get', key }])
       assert.ok(result!.written, String(result!.error))
-      this.#noteWrite(model, op === 'put' ? value : undefined, context, result!.written.context)
+      this.#recordWrite(model, op === 'put' ? value : undefined, context, result!.written.context)
       assert.deepEqual(textsOf(after!.entry), model.versions.map((version) => version.value).sort())
       return
     }
     const written = op === 'put' ? await bucket.put(key, value, options) : await bucket.delete(key, options)
-    this.#noteWrite(model, op === 'put' ? value : undefined, context, written.context)
+    this.#recordWrite(model, op === 'put' ? value : undefined, context, written.context)
     assert.equal(written.siblings, model.versions.length)
   }
 
@@ -1029,7 +1029,7 @@ class Modelled {
    * A write replaces what its context covers, or everything if it has none. The context of its
    * response does not cover the versions that the write left.
    */
-  #noteWrite(
+  #recordWrite(
     model: ModelKey,
     value: string | undefined,
     covered: ModelContext | undefined,

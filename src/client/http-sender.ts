@@ -243,7 +243,7 @@ export class HttpSender {
   }
 
   /** Refreshes the ring soon if a response has a different epoch. */
-  noteEpoch(epoch: number): void {
+  recordEpoch(epoch: number): void {
     if (this.#ring !== undefined && this.#ring.epoch !== epoch) this.#refreshRingSoon()
   }
 

@@ -59,12 +59,12 @@ export class HttpTransport implements Transport {
     resultOf: (found: KeyResponse, key: Key) => Result,
   ): Promise<Result> {
     const query = queryOf('get', request)
-    return this.#read(key, query, request).then((response) => resultOf(foundIn(this.#noted(response)), key))
+    return this.#read(key, query, request).then((response) => resultOf(foundIn(this.#withEpochRecorded(response)), key))
   }
 
   /** Does not use HEAD, whose errors have no problem document. */
   async has(key: Key, request: ReadRequest): Promise<boolean> {
-    const response = this.#noted(await this.#read(key, `${queryOf('get', request)}&values=0`, request))
+    const response = this.#withEpochRecorded(await this.#read(key, `${queryOf('get', request)}&values=0`, request))
     return response.status === 204 || foundIn(response).values.length > 0
   }
 
@@ -118,7 +118,7 @@ export class HttpTransport implements Transport {
     return response.then(
       (response) => {
         writeNumbers.close(number)
-        return resultOf(writtenIn(this.#noted(response), op))
+        return resultOf(writtenIn(this.#withEpochRecorded(response), op))
       },
       (error) => {
         writeNumbers.close(number)
@@ -133,7 +133,7 @@ export class HttpTransport implements Transport {
     using run = new BatchRun(operations, common, this.#sender.writeNumbers)
     await this.#sender.call(run.call()).catch((error: SunwiseError) => run.fail(error))
     const { results } = run
-    for (const result of results) if ('response' in result) this.#noteEpoch(result.response.receipt.epoch)
+    for (const result of results) if ('response' in result) this.#recordEpoch(result.response.receipt.epoch)
     return results
   }
 
@@ -199,14 +199,14 @@ export class HttpTransport implements Transport {
   }
 
   /** Tells the sender the epoch of a response, if the sender routes by a ring. */
-  #noted(response: HttpResponse): HttpResponse {
-    if (this.#sender.ringEpoch !== undefined) this.#noteEpoch(epochOf(response))
+  #withEpochRecorded(response: HttpResponse): HttpResponse {
+    if (this.#sender.ringEpoch !== undefined) this.#recordEpoch(epochOf(response))
     return response
   }
 
   /** A response without a receipt has epoch 0. */
-  #noteEpoch(epoch: number): void {
-    if (epoch > 0) this.#sender.noteEpoch(epoch)
+  #recordEpoch(epoch: number): void {
+    if (epoch > 0) this.#sender.recordEpoch(epoch)
   }
 }
 

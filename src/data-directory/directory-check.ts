@@ -114,7 +114,7 @@ export async function checkTablesQuickly(directory: string): Promise<{ tables: n
         return [`${path}: ${messageOf(error)}`]
       }
     })
-    return { tables: tables.length, findings: [...new Set([...findings, ...opened.noted])] }
+    return { tables: tables.length, findings: [...new Set([...findings, ...opened.recorded])] }
   } finally {
     await opened.close()
   }

@@ -188,12 +188,12 @@ export class NodeRecord {
     return this.#commit([...edits, { op: 'put', key: 'actor', value: encode(actor) }])
   }
 
-  noteUnsynced(sinceMs: number): Promise<void> {
+  recordUnsynced(sinceMs: number): Promise<void> {
     return this.#commit([{ op: 'put', key: 'unsynced', value: encode({ since: sinceMs }) }])
   }
 
   /** Records a clean stop: all data is on stable storage, and the logs end at `ends`. */
-  noteCleanStop(generation: number, ends: readonly LogPosition[]): Promise<void> {
+  recordCleanStop(generation: number, ends: readonly LogPosition[]): Promise<void> {
     return this.#commit([
       { op: 'delete', key: 'unsynced' },
       { op: 'put', key: 'ends', value: encode({ generation, ends }) },

@@ -12,7 +12,7 @@ import { checkPinned, realPathOf } from '../os/pinned-directory.ts'
 import type { PinnedSegment, PinnedShard } from '../storage/file-pin.ts'
 import { segmentFileName } from '../storage/log/commit-log.ts'
 import { listSegments } from '../storage/log/log-recovery.ts'
-import { loadTables, notedDamage } from '../storage/tables/table-catalog.ts'
+import { loadTables, recordedDamage } from '../storage/tables/table-catalog.ts'
 import type { TableStats } from '../storage/tables/table-manifest.ts'
 import { ControlClient, type PinnedNode } from './control-socket.ts'
 import { missingLogParts, refuseLostCatalog } from './data-directory.ts'
@@ -38,7 +38,7 @@ export type DirectoryPin = {
   /** Missing files and directories of the log. A running node refuses to pin such a log. */
   readonly missingLogs: readonly string[]
   /** Known damage, one line each. Empty if a node is running. */
-  readonly noted: readonly string[]
+  readonly recorded: readonly string[]
   /** Whether no node runs on the directory. */
   readonly isOffline: boolean
   close(): Promise<void>
@@ -81,7 +81,7 @@ async function openRunning(dataDirectory: string, holder: string): Promise<Direc
       source,
       isOffline: false,
       missingLogs: [],
-      noted: [],
+      recorded: [],
       close: async () => client.close(),
     }
   } catch (error) {
@@ -130,7 +130,7 @@ async function openOffline(dataDirectory: string): Promise<DirectoryPin> {
       source,
       isOffline: true,
       missingLogs: missingLogParts(opened, disk, log),
-      noted: notedDamage(opened),
+      recorded: recordedDamage(opened),
       close: async () => {
         await opened.close()
         await lock.release()

@@ -12,8 +12,8 @@ export class RunActor {
   readonly #record: NodeRecord
   readonly #broadcast: (message: ToThread) => void
   readonly row: ActorRow
-  #isUnsyncedNoted: boolean
-  #noting: Promise<void> | undefined
+  #isUnsyncedRecorded: boolean
+  #recording: Promise<void> | undefined
   /**
    * Whether the files may have been rolled back, so that other nodes have later writes by this
    * actor.
@@ -27,28 +27,28 @@ export class RunActor {
     this.#record = record
     this.#broadcast = broadcast
     this.row = row
-    this.#isUnsyncedNoted = record.isUnsynced
+    this.#isUnsyncedRecorded = record.isUnsynced
   }
 
   /** Whether the catalog durably records that unsynced writes may exist. */
-  get isUnsyncedNoted(): boolean {
-    return this.#isUnsyncedNoted
+  get isUnsyncedRecorded(): boolean {
+    return this.#isUnsyncedRecorded
   }
 
   /**
    * Records in the catalog that unsynced writes may exist, and resolves when that is durable. All
    * calls share one commit.
    */
-  noteUnsynced(): Promise<void> {
-    this.#noting ??= this.#note()
-    return this.#noting
+  recordUnsynced(): Promise<void> {
+    this.#recording ??= this.#storeUnsynced()
+    return this.#recording
   }
 
-  async #note(): Promise<void> {
-    if (this.#isUnsyncedNoted) return
-    await this.#record.noteUnsynced(Date.now())
-    this.#isUnsyncedNoted = true
-    this.#broadcast({ type: 'unsyncedNoted' })
+  async #storeUnsynced(): Promise<void> {
+    if (this.#isUnsyncedRecorded) return
+    await this.#record.recordUnsynced(Date.now())
+    this.#isUnsyncedRecorded = true
+    this.#broadcast({ type: 'unsyncedRecorded' })
   }
 
   /** Changes the actor, unless `stale` was already replaced. */

@@ -58,7 +58,7 @@ import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
 import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../storage/shard-memory.ts'
 import { reserveBytesOf } from '../storage/space/disk-reserve.ts'
 import { flushBytesOf } from '../storage/space/flusher.ts'
-import { commitTables, loadTables, missingTables, notedDamage } from '../storage/tables/table-catalog.ts'
+import { commitTables, loadTables, missingTables, recordedDamage } from '../storage/tables/table-catalog.ts'
 import { ViewWord } from '../storage/tables/table-view.ts'
 import { CompactionThrottle } from '../threads/compaction-throttle.ts'
 import { JobPool } from '../threads/job-pool.ts'
@@ -251,7 +251,7 @@ export class Node {
       node = new Node(options, lock, catalog, record, identity, actor, isActorKept, logRow, threads)
       node.#mayLackWrites = before !== undefined && !isActorKept
       await node.metadata.ensureBuiltInBuckets()
-      if (config.durability !== 'sync') await node.#actor.noteUnsynced()
+      if (config.durability !== 'sync') await node.#actor.recordUnsynced()
       await node.#startWorkers()
       if (wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
       await record.clearEnds()
@@ -439,7 +439,7 @@ export class Node {
   }
 
   /** Records that the node is a member. Durable when the promise resolves. */
-  noteMember(): Promise<void> {
+  recordMember(): Promise<void> {
     return this.#record.putMember()
   }
 
@@ -487,7 +487,7 @@ export class Node {
         isMember: this.#member !== undefined,
         rows: this.#catalog.scan('').filter(([key]) => isCopiedRow(key)),
       }),
-      damage: () => notedDamage(this.#catalog),
+      damage: () => recordedDamage(this.#catalog),
     })
     this.#pinLease = lease
     return openControlSocket(this.directory, {
@@ -531,7 +531,7 @@ export class Node {
     const ends = await this.#workers.close()
     await this.#terminateAll()
     await new Promise<void>((resolve) => this.time.save(resolve))
-    if (ends !== undefined) await this.#record.noteCleanStop(this.#logRow.generation, ends)
+    if (ends !== undefined) await this.#record.recordCleanStop(this.#logRow.generation, ends)
     await this.#catalog.close()
     await this.#lock.release()
     if (this.#workers.stopFailure !== undefined) throw this.#workers.stopFailure
@@ -585,7 +585,7 @@ export class Node {
       hashSeed: this.hashSeed,
       clusterKey: Buffer.from(this.identity.clusterKey, 'base64'),
       durability: this.#options.config.durability,
-      unsyncedNoted: this.#actor.isUnsyncedNoted,
+      unsyncedRecorded: this.#actor.isUnsyncedRecorded,
       member: this.#member && { ...this.#member, nodeId: this.identity.nodeId },
       ...this.metadata.inForce,
     }
@@ -639,7 +639,7 @@ export class Node {
         this.#metadataBroadcast.settle()
         return
       case 'unsyncedWanted':
-        void this.#actor.noteUnsynced().catch((error: unknown) => this.#fatal(error))
+        void this.#actor.recordUnsynced().catch((error: unknown) => this.#fatal(error))
         return
       case 'actorIsStale':
         void this.#actor.replace(message).catch((error: unknown) => this.#fatal(error))
@@ -674,7 +674,7 @@ export class Node {
           // Whether the rows were written is unknown until the catalog is reopened. A shard cannot
           // safely assume either outcome.
           if (error?.code === 'DISK_FAILED') return this.#fatal(error)
-          if (error?.code === 'DISK_FULL') this.#diskMonitor.noteDiskFull()
+          if (error?.code === 'DISK_FULL') this.#diskMonitor.onDiskFull()
           respond({ type: 'tableCommitted', id, error: error && errorMessageOf(error), orphans })
         })
       })

@@ -148,7 +148,7 @@ const shard = new Shard(
     programFailed: (thrown) => logger.emit('node.error', { what: 'A Redis command failed', error: stackOf(thrown) }),
   },
 )
-shard.unsyncedNoted = init.unsyncedNoted
+shard.unsyncedRecorded = init.unsyncedRecorded
 
 const groupCommit = new GroupCommit()
 /** Whether recovery has ended. Before that the shard takes no commands. */
@@ -268,7 +268,7 @@ port.on('message', (message: ToThread) => {
     // A new bucket alone retires no data.
     if (retiresMore(before, buckets)) shard.store.reclaimRetired()
   }
-  if (message.type === 'unsyncedNoted') shard.unsyncedNoted = true
+  if (message.type === 'unsyncedRecorded') shard.unsyncedRecorded = true
   if (message.type === 'shardMemory') controls[message.shard] = new Int32Array(message.memory.control)
   if (runtime.receive(message)) {
     if (message.type === 'metadata') post({ type: 'metadataTaken', version: message.version })

@@ -71,13 +71,13 @@ export class DiskMonitor {
 
   /** Updates the free space after a job, before the next one starts. */
   jobEnded(error: SunwiseError | undefined): void {
-    if (error?.code === 'DISK_FULL') this.noteDiskFull()
+    if (error?.code === 'DISK_FULL') this.onDiskFull()
     else this.#reserve.tick(performance.now())
   }
 
   /** Records a DISK_FULL error, which is more reliable than the number of free bytes. */
-  noteDiskFull(): void {
-    this.#reserve.noteDiskFull(performance.now())
+  onDiskFull(): void {
+    this.#reserve.onDiskFull(performance.now())
   }
 
   /** Must be called twice a second. */
@@ -89,7 +89,7 @@ export class DiskMonitor {
       if (met !== (this.#met[shard] ?? 0) && met !== 0) hasMet = true
       this.#met[shard] = met
     }
-    if (hasMet) this.noteDiskFull()
+    if (hasMet) this.onDiskFull()
     else this.#reserve.tick(performance.now())
   }
 

@@ -510,7 +510,7 @@ class HostFile implements DiskFile {
     new RangeRead(this.#descriptor, buffer, start, end, at, (cause, bytes) => {
       const error = cause === undefined ? undefined : this.#disk.failure('read', this.path, cause)
       this.#disk.counters.readBytes += bytes
-      this.#noteCompleted()
+      this.#onCompleted()
       done(error, bytes)
     }).runOnPool((ended) => ended.finish())
   }
@@ -529,7 +529,7 @@ class HostFile implements DiskFile {
         next += count
       }
     } catch (error) {
-      throw this.#noteWrite(error)
+      throw this.#recordWrite(error)
     } finally {
       timer.endBlocking()
       counters.writtenBytes += next - start
@@ -549,8 +549,8 @@ class HostFile implements DiskFile {
       timer.end(call)
       counters.writtenBytes += next - start
       this.#unsyncedBytes += next - start
-      const error = cause === undefined ? undefined : this.#noteWrite(cause)
-      this.#noteCompleted()
+      const error = cause === undefined ? undefined : this.#recordWrite(cause)
+      this.#onCompleted()
       done(error)
     }
     const more = (): void => {
@@ -583,7 +583,7 @@ class HostFile implements DiskFile {
     try {
       fdatasyncSync(this.#descriptor)
     } catch (cause) {
-      this.#noteSync(cause)
+      this.#recordSync(cause)
     }
     this.#disk.timer.endBlocking()
   }
@@ -601,7 +601,7 @@ class HostFile implements DiskFile {
       const delayedMs = runDelayMs()
       this.#syncInline()
       const durationMs = performance.now() - startMs
-      this.#noteDuration(durationMs)
+      this.#recordDuration(durationMs)
       syncPolicy.add(durationMs - (runDelayMs() - delayedMs), true)
       return done(this.#failure)
     }
@@ -611,11 +611,11 @@ class HostFile implements DiskFile {
       timer.end(call)
       if (isSmall) {
         const durationMs = performance.now() - startMs
-        this.#noteDuration(durationMs)
+        this.#recordDuration(durationMs)
         syncPolicy.add(durationMs, false)
       }
-      if (cause !== null) this.#noteSync(cause)
-      this.#noteCompleted()
+      if (cause !== null) this.#recordSync(cause)
+      this.#onCompleted()
       // The kernel reports a lost page only once. If another sync of this file got the error,
       // success here means nothing.
       done(this.#failure)
@@ -643,23 +643,23 @@ class HostFile implements DiskFile {
   }
 
   /** Ends a pool operation. The last one after `close` closes the descriptor. */
-  #noteCompleted(): void {
+  #onCompleted(): void {
     this.#inFlight--
     if (this.#isClosed && this.#inFlight === 0) closeQuietly(this.#descriptor)
   }
 
-  #noteWrite(cause: unknown): SunwiseError {
+  #recordWrite(cause: unknown): SunwiseError {
     const error = this.#disk.failure('write', this.path, cause)
     if (error.code === 'DISK_FULL') return error
     this.#failure ??= error
     return error
   }
 
-  #noteSync(cause: unknown): void {
+  #recordSync(cause: unknown): void {
     this.#failure ??= final(this.#disk.failure('sync', this.path, cause))
   }
 
-  #noteDuration(durationMs: number): void {
+  #recordDuration(durationMs: number): void {
     const { counters } = this.#disk
     counters.syncMsTotal += durationMs
     if (durationMs > counters.syncMsMax) counters.syncMsMax = durationMs

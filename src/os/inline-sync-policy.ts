@@ -42,14 +42,14 @@ export class InlineSyncPolicy {
   add(durationMs: number, wasInline: boolean): void {
     if (wasInline !== this.#isInline) return
     const position = this.#count % durationsKept
-    if (this.#count >= durationsKept) this.#note(this.#latestMs[position]!, -1)
+    if (this.#count >= durationsKept) this.#recordDuration(this.#latestMs[position]!, -1)
     this.#latestMs[position] = durationMs
-    this.#note(durationMs, 1)
+    this.#recordDuration(durationMs, 1)
     this.#count++
     if (this.#isInline ? this.#slow > 1 : this.#mayTryAgain()) this.#change()
   }
 
-  #note(durationMs: number, change: number): void {
+  #recordDuration(durationMs: number, change: number): void {
     if (durationMs >= slowMs) this.#slow += change
     else if (durationMs < fastMs) this.#fast += change
   }

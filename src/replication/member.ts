@@ -433,7 +433,7 @@ export class Member {
       send: (to, bytes) => this.#peers.send(to, Channel.reports, bytes),
     })
     if ((this.topologyLog.topology ?? options.founds) === undefined) options.time.reset()
-    if (this.topologyLog.topology !== undefined) this.#noteMembers(this.topologyLog.topology)
+    if (this.topologyLog.topology !== undefined) this.#recordMembers(this.topologyLog.topology)
     else if (options.founds !== undefined) this.#found(options.founds)
     else if (options.isClusterNew === true) this.topologyLog.follow(options.seeds)
     // This node starts without a topology, but the cluster may already count on data that it once
@@ -676,13 +676,13 @@ export class Member {
     if (!isRequest(message)) this.reachability.responded(from.nodeId)
     else if (message.type !== 'compare' && message.type !== 'attest') this.wake()
     const progress = new ByteReader(bytes, 1, dataBodyStart)
-    this.#rollback.peers.notePosition(from.nodeId, progress.u32(), progress.u64())
+    this.#rollback.peers.recordPosition(from.nodeId, progress.u32(), progress.u64())
     const epoch = this.topologyLog.topology?.epoch
     if (epoch === undefined) return
     this.#peers.remember(from)
     // A sender with a newer epoch has the topology that this node lacks.
     const isAhead = message.epoch > epoch
-    if (isAhead && !this.#isChecking) this.topologyLog.noteEpoch(message.epoch, from.address)
+    if (isAhead && !this.#isChecking) this.topologyLog.recordEpoch(message.epoch, from.address)
     // In that topology the sender may be a member that knows of a rollback.
     const needsEpoch = isAhead && !this.#peers.members.has(from.nodeId)
     if (this.#isChecking || needsEpoch || !this.#rollback.admits(from.nodeId) || !this.clockSync.admits(from.nodeId)) {
@@ -781,7 +781,7 @@ export class Member {
         buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax, replicationFactor)]),
       )
     this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.reachability, this.stalledDisks)
-    this.#noteMembers(topology)
+    this.#recordMembers(topology)
     this.#leader.retain((id) => this.#buckets.has(id))
     this.replicaManager.adopt(topology)
     this.transfers.adopt(topology)
@@ -792,7 +792,7 @@ export class Member {
     this.#options.adopted?.(topology)
   }
 
-  #noteMembers({ members }: Topology): void {
+  #recordMembers({ members }: Topology): void {
     this.#peers.adopt(members)
     this.reachability.adopt([...this.#peers.members.keys()])
     this.#memberEvents.adopt(members)

@@ -190,7 +190,7 @@ export class PartitionCompare {
       const stable = decodeStable(payload, this.#indexOf)
       if (typeof stable === 'string') throw malformed(stable)
       this.#store.partitions.trees.joinStable(partition, stable)
-      this.#store.times.noteHorizon(stable.horizonMs)
+      this.#store.times.recordHorizon(stable.horizonMs)
     }
     return encodeStable(this.#store.partitions.trees.stableOf(partition), this.#actors)
   }

@@ -50,7 +50,7 @@ export type ShardClock = {
   removalMs?(): number
   /** See cluster/time/store-clock.ts for the next two methods. */
   leadMsAt?(epochMs: number): number
-  noteHorizon?(horizonMs: number): void
+  recordHorizon?(horizonMs: number): void
 }
 
 const pendingMax = Limits.shardResponsesPendingMax

@@ -117,7 +117,7 @@ export class Shard {
   readonly #backlog: Backlog
   readonly #held: HeldSteps
   readonly #waiting: WaitingCommands
-  #unsyncedNoted = false
+  #unsyncedRecorded = false
 
   readonly #responses: ShardResponses
   /** For metrics. */
@@ -174,14 +174,14 @@ export class Shard {
    * Whether the catalog durably records that unsynced writes may exist. Only then can a write be
    * less durable than `sync`.
    */
-  get unsyncedNoted(): boolean {
-    return this.#unsyncedNoted
+  get unsyncedRecorded(): boolean {
+    return this.#unsyncedRecorded
   }
 
-  set unsyncedNoted(isNoted: boolean) {
+  set unsyncedRecorded(isRecorded: boolean) {
     // Readers on other threads must learn this before they can see such a write.
-    if (isNoted) Atomics.store(this.#control, ControlWord.mayHoldUnsynced, 1)
-    this.#unsyncedNoted = isNoted
+    if (isRecorded) Atomics.store(this.#control, ControlWord.mayHoldUnsynced, 1)
+    this.#unsyncedRecorded = isRecorded
   }
 
   /** Whether the shard accepts frames. If not, call `commit` and try again in a later iteration. */
@@ -325,15 +325,15 @@ export class Shard {
     this.#lists.step()
     this.store.passes.advance(this.#events.resumed)
     if (this.#backlog.mayContinue) this.#events.resumed()
-    this.#noteFailure()
+    this.#recordFailure()
   }
 
   /** Does background work and publishes statistics. Call it every 20 to 100 ms. */
   tick(): void {
-    this.#clock.noteHorizon?.(this.store.times.current.horizonMs)
+    this.#clock.recordHorizon?.(this.store.times.current.horizonMs)
     const epochMs = this.#clock.epochMs()
     this.store.step(this.#clock.monotonicMs(), epochMs, this.#clock.removalMs?.() ?? epochMs)
-    this.store.partitions.noteDamage()
+    this.store.partitions.recordDamage()
     this.#lists.tick()
     this.#steps.tick()
     this.#held.tick()
@@ -919,7 +919,7 @@ export class Shard {
    */
   #mustSync(durability: number): boolean {
     if (durability === DurabilityNumber.sync) return true
-    if (this.#unsyncedNoted) return false
+    if (this.#unsyncedRecorded) return false
     this.#events.unsyncedWanted()
     return true
   }
@@ -943,10 +943,10 @@ export class Shard {
   #refuse(thread: number, requestId: number, error: SunwiseError): void {
     if (error.code === 'STORE_FULL') this.counts.refusedFull++
     this.#responses.toWrite(thread, requestId, errorNumberOf.get(error.code)!, OutcomeNumber.none, 0, false)
-    this.#noteFailure()
+    this.#recordFailure()
   }
 
-  #noteFailure(): void {
+  #recordFailure(): void {
     const failure = this.store.failure
     if (failure === undefined || this.#isFailed) return
     this.#isFailed = true

@@ -91,7 +91,7 @@ export function replayControl(
   } else if (kind === ControlKind.counters) {
     const entries = decodeCounters(u8, i32, at)
     if (entries === undefined) return damaged(directory, 'counters')
-    for (const entry of entries) dotSets.noteCounter(entry.partition, entry.actor, entry.counter)
+    for (const entry of entries) dotSets.recordCounter(entry.partition, entry.actor, entry.counter)
   } else if (kind === ControlKind.trackedDotSets || kind === ControlKind.replacedDotSets) {
     const indexOf = (low: number, high: number): number => actors.indexOf(low, high)
     const tracked = decodeTrackedDotSets(u8, i32, at)

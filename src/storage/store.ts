@@ -348,7 +348,7 @@ export class Store {
         this.#positions[ControlWord.syncedPosition / 2] = this.#log.syncedPosition
         this.#flusher = new Flusher(this, this.tables)
         this.budget.begin({ log: this.#log, tables: this.tables, flusher: this.#flusher })
-        this.partitions.noteDamage()
+        this.partitions.recordDamage()
         for (const partition of this.options.resyncList ?? []) this.partitions.ensureResync(partition)
         progress(records)
         this.#log.prepare()
@@ -360,7 +360,7 @@ export class Store {
   #replay(address: number, u8: Uint8Array, i32: Int32Array, at: number, sequence: number): SunwiseError | undefined {
     if (isControl(u8, at)) return replayControl(this, u8, i32, at)
     const partition = this.options.partitionOfSlot(recordSlot(u8, at))
-    this.partitions.dotSets.noteReplayed(partition, u8, i32, at)
+    this.partitions.dotSets.onReplayed(partition, u8, i32, at)
     // A table has this record or a newer one. In memory it would hide records that were written to
     // tables later.
     if (sequence <= this.tables.flushedThrough) return undefined
@@ -508,7 +508,7 @@ export class Store {
       this.#dropUnwritten(error)
       return 0
     }
-    if (log.groups !== groupsBefore) this.#noteWritten()
+    if (log.groups !== groupsBefore) this.#onWritten()
     if (address === 0) {
       this.refusal =
         log.failure ??
@@ -535,7 +535,7 @@ export class Store {
   #logTimes(): boolean {
     if (this.times.areLogged) return true
     if (!this.#appendControl(encodeTimes(this.times.current))) return false
-    this.times.noteLogged()
+    this.times.onLogged()
     return true
   }
 
@@ -554,7 +554,7 @@ export class Store {
       this.#dropUnwritten(error)
       return false
     }
-    if (log.groups !== groupsBefore) this.#noteWritten()
+    if (log.groups !== groupsBefore) this.#onWritten()
     return true
   }
 
@@ -593,9 +593,9 @@ export class Store {
     if (this.#written !== this.staged.end || log.openBytes > 0) {
       try {
         log.write()
-        this.#noteWritten()
-        this.actors.noteWritten()
-        this.times.noteWritten()
+        this.#onWritten()
+        this.actors.onWritten()
+        this.times.onWritten()
       } catch (error) {
         if (!(error instanceof SunwiseError)) throw error
         this.#dropUnwritten(error)
@@ -605,9 +605,9 @@ export class Store {
   }
 
   /** Marks all staged records and all partition metadata as written to the log. */
-  #noteWritten(): void {
+  #onWritten(): void {
     this.#written = this.staged.end
-    this.partitions.noteWritten()
+    this.partitions.onWritten()
   }
 
   /** Publishes records as far as durability allows, and starts a sync if one is needed. */
@@ -731,7 +731,7 @@ export class Store {
     } else gone = this.#point(partition, hash, address, u8, i32, byte)
     if (!this.partitions.dotSets.isAnyTracked) return
     const isCopy = staged.isCopy(ordinal)
-    if (!isCopy) this.partitions.dotSets.notePublished(partition, u8, i32, byte)
+    if (!isCopy) this.partitions.dotSets.onPublished(partition, u8, i32, byte)
     // The old record may have been flushed to a table since this one was staged. The table record
     // that a copy was made from still exists.
     const hidden = gone !== 0 ? 0 : isCopy ? address : old
@@ -832,7 +832,7 @@ export class Store {
     log.prepare()
     // Log the times now, because a compaction may purge by the new horizon before the next write
     // logs it.
-    if (!this.times.areLogged && this.logControl(() => encodeTimes(this.times.current))) this.times.noteLogged()
+    if (!this.times.areLogged && this.logControl(() => encodeTimes(this.times.current))) this.times.onLogged()
     this.purger.step(monotonicMs, removalMs)
     this.partitions.trees.tick(monotonicMs)
     this.partitions.dropped.step()
@@ -843,7 +843,7 @@ export class Store {
       isFull: this.budget.isDiskFull,
     })
     this.budget.growCaches(monotonicMs, this.partitions.trees)
-    this.#noteFull()
+    this.#onFull()
     this.#paced.monotonicMs = monotonicMs
     this.#paced.removalMs = removalMs
     this.#freeMemory()
@@ -883,7 +883,7 @@ export class Store {
   }
 
   /** Reports once that tables leave no space to grow. */
-  #noteFull(): void {
+  #onFull(): void {
     const isFull = this.budget.isFullOfTables
     if (isFull && !this.#wasFull) this.options.tables.report(this.budget.fullOfTables())
     this.#wasFull = isFull

@@ -53,7 +53,7 @@ export type ThreadInit = ThreadMetadata & {
   readonly clusterKey: Uint8Array
   readonly durability: Durability
   /** The catalog notes that acknowledged writes may not be on stable storage yet. */
-  readonly unsyncedNoted: boolean
+  readonly unsyncedRecorded: boolean
   /** Undefined if the node is in no cluster. */
   readonly member: MemberInit | undefined
 }
@@ -130,7 +130,7 @@ export type ToThread =
   | { readonly type: 'connect'; readonly link: Link }
   | { readonly type: 'shardDown'; readonly shard: number }
   | { readonly type: 'shardMemory'; readonly shard: number; readonly memory: ShardMemory }
-  | { readonly type: 'unsyncedNoted' }
+  | { readonly type: 'unsyncedRecorded' }
   | { readonly type: 'actor'; readonly low: number; readonly high: number }
   | ({ readonly type: 'metadata'; readonly version: number } & ThreadMetadata)
   | {

@@ -202,7 +202,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'resyncs only from whole replicas',
     plant: () =>
-      wrap(PartitionReplica, 'noteSource', (original, generation, peer, source) => {
+      wrap(PartitionReplica, 'recordSource', (original, generation, peer, source) => {
         if (source.isWhole) original(generation, peer, source)
       }),
     test: damageTest('damage of two replicas at once is repaired without a deadlock'),
@@ -256,7 +256,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ignores further damage',
-    plant: () => stubIf(during(ShardPartitions, 'noteSalvaged'), ShardPartitions, 'startResync', undefined),
+    plant: () => stubIf(during(ShardPartitions, 'onSalvaged'), ShardPartitions, 'startResync', undefined),
     test: damageTest('damage to a write during a resync is not mistaken for a delete'),
   },
   {

@@ -33,7 +33,7 @@ const restoredDisks = (name: string) => ({
 export const bugs: readonly Bug[] = [
   {
     name: 'ignores the log positions of other members',
-    plant: () => wrap(PeerProgress, 'notePosition', () => {}),
+    plant: () => wrap(PeerProgress, 'recordPosition', () => {}),
     test: restoredDisks('a replica notices that it lost one write that it had just acknowledged'),
   },
   {

@@ -203,7 +203,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'uses a counter of the partition for a hint',
     plant: () =>
-      wrap(PartitionDotSets, 'notePublished', function (original, partition, u8, i32, at) {
+      wrap(PartitionDotSets, 'onPublished', function (original, partition, u8, i32, at) {
         original(partition, u8, i32, at)
         if (recordBucket(i32, at) === hintBucketId) this.useCounter(partition, this.nextCounter(partition))
       }),
@@ -212,7 +212,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'adds a hint to the dot set of its partition',
     plant: () =>
-      wrap(PartitionDotSets, 'notePublished', function (original, partition, u8, i32, at) {
+      wrap(PartitionDotSets, 'onPublished', function (original, partition, u8, i32, at) {
         original(partition, u8, i32, at)
         if (recordBucket(i32, at) === hintBucketId) this.dotSetOf(partition)?.raiseBase(simpleActor(u8, at), 7)
       }),

@@ -4,19 +4,19 @@ import { NodeRecord } from '../../src/data-directory/node-record.ts'
 import { RunActor } from '../../src/data-directory/run-actor.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 
-test('RunActor.noteUnsynced() resolves only when the note is durable, for concurrent calls too', async () => {
+test('RunActor.recordUnsynced() resolves only when the record is durable, for concurrent calls too', async () => {
   const catalog = new SimCatalog({ completions: 'queued' })
   const row = { low: 1, high: 2, device: 3, inode: 4, catalogInode: 5, catalogBornMs: 6 }
   const sent: string[] = []
   const actor = new RunActor(new NodeRecord(catalog), row, false, ({ type }) => sent.push(type))
   let resolved = 0
-  const calls = [1, 2].map(() => actor.noteUnsynced().then(() => resolved++))
+  const calls = [1, 2].map(() => actor.recordUnsynced().then(() => resolved++))
   await new Promise((resolve) => setImmediate(resolve))
   assert.equal(resolved, 0)
   catalog.drain()
   await Promise.all(calls)
-  await actor.noteUnsynced()
-  assert.ok(actor.isUnsyncedNoted)
+  await actor.recordUnsynced()
+  assert.ok(actor.isUnsyncedRecorded)
   assert.equal(catalog.commits, 1)
-  assert.deepEqual(sent, ['unsyncedNoted'])
+  assert.deepEqual(sent, ['unsyncedRecorded'])
 })

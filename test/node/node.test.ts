@@ -76,7 +76,7 @@ test('Node takes a new actor if unsynced writes may have been lost', async () =>
   const directory = temporaryPath()
   await (await start(directory)).close()
   const before = await rowsOf(directory, async (record) => {
-    await record.noteUnsynced(1)
+    await record.recordUnsynced(1)
     return record.actor!
   })
   await (await start(directory)).close()

@@ -16,7 +16,7 @@ import type { ProcessExit } from '../support/test-process.ts'
 import { Witness } from '../support/witness.ts'
 import { scale, seed } from '../tier.ts'
 import { faultEnvironment } from './faults.ts'
-import { noteResponse, readBack } from './load.ts'
+import { readBack, recordResponse } from './load.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
 
 const runsOfScenario = Math.ceil(3 * scale)
@@ -40,7 +40,7 @@ async function work(server: ServerProcess, witness: Witness): Promise<void> {
     if (server.isGone) return
     try {
       const response = await server.request(value === undefined ? 'DELETE' : 'PUT', pathOf(key) + query, value)
-      noteResponse(witness, key, value, response, refusals)
+      recordResponse(witness, key, value, response, refusals)
     } catch {
       witness.unknown(key, value)
     }

@@ -47,13 +47,13 @@ export function startLoad(
       witness.unknown(key, value)
       return server.isGone && 'done'
     }
-    return noteResponse(witness, key, value, response, refusals)
+    return recordResponse(witness, key, value, response, refusals)
   })
   return { refusals, stop: () => load.stop() }
 }
 
 /** Reports the response to a write to the witness. */
-export function noteResponse(
+export function recordResponse(
   witness: Witness,
   key: string,
   value: string | undefined,

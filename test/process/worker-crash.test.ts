@@ -17,7 +17,7 @@ import { until } from '../support/wait.ts'
 import { Witness } from '../support/witness.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { foundCluster } from './found-cluster.ts'
-import { noteResponse, readBack } from './load.ts'
+import { readBack, recordResponse } from './load.ts'
 import { type HttpResponse, pathOf, problemOf, redisFlags, requestAt, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
@@ -95,7 +95,7 @@ for (const [fault, message] of [
       const value = `${fault} ${++values}`
       const response = await requestAt(server.ready.port, agent, 'PUT', pathOf(key), value).catch(() => undefined)
       if (response === undefined) witness.unknown(key, value)
-      else noteResponse(witness, key, value, response, refusals)
+      else recordResponse(witness, key, value, response, refusals)
     })
     await until('writes are under way', () => witness.acknowledgedWrites > 300)
     await giveOrder(paths.orders, 1, fault)
@@ -149,7 +149,7 @@ test('A worker with data in tables restarts after a crash without losing acknowl
       : server.request('PUT', pathOf(key), value)
     const response = await request
     if (response === undefined) witness.unknown(key, value)
-    else noteResponse(witness, key, value, response, new Map())
+    else recordResponse(witness, key, value, response, new Map())
     return response?.status === 204
   }
   const keys = keysOf(0, 400)
@@ -176,7 +176,7 @@ test('Two workers that crash at the same time both restart and reach each other 
   const witness = new Witness()
   const keys = [...keysOf(0, 20), ...keysOf(1, 20)]
   for (const key of keys) {
-    noteResponse(witness, key, 'before', await server.request('PUT', pathOf(key), 'before'), new Map())
+    recordResponse(witness, key, 'before', await server.request('PUT', pathOf(key), 'before'), new Map())
   }
   await Promise.all([giveOrder(paths.orders, 0, 'exit'), giveOrder(paths.orders, 1, 'exit')])
   await until('both crashes are reported', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === 2)
@@ -241,7 +241,7 @@ test('SIGTERM ends a server with a worker in an endless loop, and nothing acknow
   await using server = await start(paths, '--drain-timeout', '100ms')
   const witness = new Witness()
   for (const key of [...keysOf(0, 10), ...keysOf(1, 10)]) {
-    noteResponse(witness, key, 'value', await server.request('PUT', pathOf(key), 'value'), new Map())
+    recordResponse(witness, key, 'value', await server.request('PUT', pathOf(key), 'value'), new Map())
   }
   await giveOrder(paths.orders, 1, 'hang')
   assert.equal((await server.stop()).signal, null, 'A hung worker does not block a stop')
@@ -381,7 +381,7 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   let actor = ''
   for (const key of keys) {
     const response = await server.request('PUT', pathOf(key), 'before')
-    noteResponse(witness, key, 'before', response, refusals)
+    recordResponse(witness, key, 'before', response, refusals)
     actor = actorOf(response)
   }
   assert.deepEqual([...refusals], [])
@@ -391,7 +391,7 @@ test('A write whose fdatasync fails is not acknowledged, and the shard restarts 
   let response: HttpResponse | undefined
   try {
     response = await server.request('PUT', pathOf(key), 'during')
-    noteResponse(witness, key, 'during', response, refusals)
+    recordResponse(witness, key, 'during', response, refusals)
   } catch {
     witness.unknown(key, 'during')
   }

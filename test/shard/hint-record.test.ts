@@ -150,7 +150,7 @@ test('Shard: hints survive a power cut, merge later versions, and can be dropped
 
 test('Shard: a hint reports correctly whether it is durable', () => {
   const disk = diskOf('hints durable')
-  const fixture = fixtureOf(disk, { unsyncedNoted: true })
+  const fixture = fixtureOf(disk, { unsyncedRecorded: true })
   const syncs = fixture.store.log.syncs
   assert.equal(keep(fixture, about, undefined, 'os'), false)
   assert.equal(fixture.store.log.syncs, syncs)

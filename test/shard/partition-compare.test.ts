@@ -32,7 +32,7 @@ function write(fixture: ShardFixture, name: string, isDelete = false): void {
 }
 
 function fixtureWithKeys(): ShardFixture {
-  const options = { segmentBytes: 65536, segments: 24, unsyncedNoted: true }
+  const options = { segmentBytes: 65536, segments: 24, unsyncedRecorded: true }
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), ...options }).open()
   fixture.wait((done) => fixture.replica.track([partition], false, 1000, (error) => done(error, true)))
   for (let index = 0; index < keyCount; index++) {

@@ -100,21 +100,21 @@ test('Shard: readers see a synced write only after its sync, and responses keep 
 })
 
 test('Shard: writes below sync are synced until the catalog has noted that such writes exist', () => {
-  for (const unsyncedNoted of [false, true]) {
-    const { fixture, disk } = openFixture({ unsyncedNoted })
+  for (const unsyncedRecorded of [false, true]) {
+    const { fixture, disk } = openFixture({ unsyncedRecorded })
     const { sync } = disk.calls
     const first = sendPut(fixture, 'first', { durability: 'os' })
     fixture.iterate()
-    assert.equal(first.response?.receipt.durable, !unsyncedNoted)
-    assert.equal(disk.calls.sync - sync, unsyncedNoted ? 0 : 1)
-    assert.equal(fixture.shards[0]!.unsyncedNoted, true, 'The shard asked to record that it has unsynced writes')
+    assert.equal(first.response?.receipt.durable, !unsyncedRecorded)
+    assert.equal(disk.calls.sync - sync, unsyncedRecorded ? 0 : 1)
+    assert.equal(fixture.shards[0]!.unsyncedRecorded, true, 'The shard asked to record that it has unsynced writes')
     assert.equal(fixture.put(key, bytesOf('second'), { durability: 'os' }).response?.receipt.durable, false)
     assert.equal(fixture.put(key, bytesOf('third'), { durability: 'sync' }).response?.receipt.durable, true)
   }
 })
 
 test('Shard: writes below sync are synced after the interval', () => {
-  const { fixture, disk, clock } = openFixture({ unsyncedNoted: true })
+  const { fixture, disk, clock } = openFixture({ unsyncedRecorded: true })
   fixture.put(key, bytesOf('value'), { durability: 'interval' })
   const { sync } = disk.calls
   clock.advance(100)

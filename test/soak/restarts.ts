@@ -233,7 +233,7 @@ class RestartRun {
     this.stats.puts++
     if (ttlMs > 0) this.stats.expiring++
     const expiry = ttlMs === 0 ? undefined : { fromMs: fromMs + ttlMs, toMs: Date.now() + clockSlackMs + ttlMs }
-    const isKnown = this.#noted(key, response, write, expiry)
+    const isKnown = this.#recorded(key, response, write, expiry)
     if (isKnown) this.filledBytes += value.length
     return isKnown
   }
@@ -241,11 +241,11 @@ class RestartRun {
   async #delete(server: ServerProcess, key: number): Promise<void> {
     const response = await server.request('DELETE', pathOf(key)).catch(() => undefined)
     this.stats.deletes++
-    this.#noted(key, response)
+    this.#recorded(key, response)
   }
 
   /** Records the outcome of a write in the witness. Returns whether it was acknowledged. */
-  #noted(key: number, response: HttpResponse | undefined, write?: number, expiry?: Interval): boolean {
+  #recorded(key: number, response: HttpResponse | undefined, write?: number, expiry?: Interval): boolean {
     if (response === undefined) this.witness.unknown(key, write, expiry)
     else if (response.status < 300) {
       this.witness.acknowledged(key, write, expiry)

@@ -83,7 +83,7 @@ class PinRun {
       segments: 24,
       budgetBytes: 8 * 16384,
       actor: { low: actor, high: 9 },
-      unsyncedNoted: true,
+      unsyncedRecorded: true,
       syncedEnds: pinned.map(({ syncedEnd }) => syncedEnd),
       tables: { catalog, jobs, random: this.random.fork('tables') },
     })

@@ -14,7 +14,7 @@ import { scale } from '../tier.ts'
 const segmentBytes = 8192
 /** Allows ten segments. */
 const budgetBytes = 16 * segmentBytes
-const options = { segmentBytes, segments: 24, budgetBytes, unsyncedNoted: true }
+const options = { segmentBytes, segments: 24, budgetBytes, unsyncedRecorded: true }
 
 function openFixture(
   durability: Durability = 'os',

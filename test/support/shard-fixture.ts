@@ -77,7 +77,7 @@ export type ShardFixtureOptions = {
    * The catalog has already noted that there are unsynced writes. Otherwise the first one is
    * synced.
    */
-  readonly unsyncedNoted?: boolean
+  readonly unsyncedRecorded?: boolean
   /**
    * Default: a catalog for each disk, and waiting jobs run before each iteration.
    */
@@ -187,7 +187,7 @@ export class ShardFixture {
           },
           {
             unsyncedWanted: () => {
-              for (const each of this.shards) each.unsyncedNoted = true
+              for (const each of this.shards) each.unsyncedRecorded = true
             },
             programFailed: (thrown) => {
               throw thrown
@@ -202,7 +202,7 @@ export class ShardFixture {
           },
         ),
       )
-      this.shards[shard]!.unsyncedNoted = options.unsyncedNoted ?? false
+      this.shards[shard]!.unsyncedRecorded = options.unsyncedRecorded ?? false
     }
     const readers = this.memories.map((memory) => {
       const finder = new TableFinder({

@@ -160,7 +160,7 @@ export class TortureClients {
   }
 
   /** These nodes have lost their disks. A write that only one of them had acknowledged may be gone. */
-  noteLostDisks(nodeIds: ReadonlySet<string>): void {
+  recordLostDisks(nodeIds: ReadonlySet<string>): void {
     for (const [write, holder] of this.#soleHolders) {
       if (nodeIds.has(holder)) Object.assign(write, { outcome: 'maybe', endedMs: Infinity })
     }

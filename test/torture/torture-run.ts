@@ -170,7 +170,7 @@ export class TortureRun implements AsyncDisposable {
       // Waits until short-lived values have expired on all clocks. Until then, replicas may differ.
       await sleep(Math.max(0, expiredMs - this.nowMs))
       const observations = await finalObservations(cluster, history, keys, nowMs)
-      clients.noteLostDisks(this.#lostDisks)
+      clients.recordLostDisks(this.#lostDisks)
       history.check(observations, true, this.#clocks)
       this.#settled.push({ history, observations })
       this.#strong.push(strong)

@@ -277,7 +277,7 @@ class DevCluster {
     node.ended.then((how) => {
       rmSync(pidFile, { force: true })
       this.#nodes[index] = undefined
-      this.#noteEnd(index, how, performance.now() - startedMs)
+      this.#onEnd(index, how, performance.now() - startedMs)
       this.#settle()
     })
     return node
@@ -306,7 +306,7 @@ class DevCluster {
     }
   }
 
-  #noteEnd(index: number, how: string, ranMs: number): void {
+  #onEnd(index: number, how: string, ranMs: number): void {
     const name = nameOf(index)
     const log = (reason: string): void => this.logger.emit('dev.exited', { member: name, reason })
     if (this.#isStopping) {

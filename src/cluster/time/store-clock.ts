@@ -114,7 +114,7 @@ export class StoreClock implements Clock {
   }
 
   /** Each shard calls this on every tick, so a lost race between two shards corrects itself. */
-  noteHorizon(horizonMs: number): void {
+  recordHorizon(horizonMs: number): void {
     if (horizonMs > this.horizonMs) this.#words[Word.horizon] = horizonMs
   }
 

@@ -38,7 +38,7 @@ export type EpochSyncOptions = {
   readonly isSuspect: (nodeId: string) => boolean
   readonly send: (nodeId: string, bytes: Uint8Array) => void
   /** Called with the epoch of each message, so that the topology log can fetch a later one. */
-  readonly noteEpoch: (epoch: number, nodeId: string) => void
+  readonly recordEpoch: (epoch: number, nodeId: string) => void
 }
 
 const messageShape = v.object({
@@ -117,7 +117,7 @@ export class EpochSync {
         this.#heard.delete(known)
     }
     this.#heard.set(from, { applied: message.applied, atMs: nowMs })
-    this.#options.noteEpoch(message.epoch, from)
+    this.#options.recordEpoch(message.epoch, from)
     if (message.type === 'request') this.#send(from, 'response', message.round)
     else if (message.round === this.#round) this.#catchUp?.epochs.set(from, message.epoch)
     this.#settle(nowMs)

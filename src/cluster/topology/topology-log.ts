@@ -69,7 +69,7 @@ import { nameAcceptor, withAcceptor } from './transitions.ts'
 export type TopologyLogParameters = ProposalParameters & {
   /** How often this node tells some member which epoch it has. */
   readonly syncIntervalMs: number
-  /** Minimum time between two requests for epochs that `noteEpoch` reports. */
+  /** Minimum time between two requests for epochs that `recordEpoch` reports. */
   readonly queryIntervalMs: number
 }
 
@@ -246,7 +246,7 @@ export class TopologyLog {
    * Call when another node turns out to use this epoch. Requests the epoch if it is newer than this
    * node's.
    */
-  noteEpoch(epoch: number, address: string): void {
+  recordEpoch(epoch: number, address: string): void {
     if (epoch <= Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0) || this.#nowMs < this.#nextQueryMs) return
     this.#nextQueryMs = this.#nowMs + this.#parameters.queryIntervalMs
     this.#sendHave(address)
@@ -331,7 +331,7 @@ export class TopologyLog {
     const { clusterId } = this.#epoch.topology
     const knowsNone = message.type === 'have' && message.clusterId === noId
     if (message.clusterId !== clusterId && !knowsNone) return
-    this.#noteAcceptor(message.sender, message.acceptor)
+    this.#recordAcceptor(message.sender, message.acceptor)
     switch (message.type) {
       case 'have':
         return this.#compare(from, message.sender, message.epoch, message.digest)
@@ -410,7 +410,7 @@ export class TopologyLog {
       this.#history = [...this.#history, past].slice(-Limits.topologyHistoryMax)
     }
     this.#epoch = epochOf(topology, bytes)
-    for (const [nodeId, acceptor] of this.#unnamed) this.#noteAcceptor(nodeId, acceptor)
+    for (const [nodeId, acceptor] of this.#unnamed) this.#recordAcceptor(nodeId, acceptor)
     if (this.#voter === undefined)
       this.#voter = new TopologyLogVoter(this.#options.store, topology.epoch + 1, undefined)
     else this.#voter.moveTo(topology.epoch + 1)
@@ -484,7 +484,7 @@ export class TopologyLog {
     this.#saveAcceptor()
   }
 
-  #noteAcceptor(nodeId: string, acceptor: string): void {
+  #recordAcceptor(nodeId: string, acceptor: string): void {
     const member = this.#epoch!.topology.members.find((each) => each.nodeId === nodeId)
     if (member === undefined || member.acceptor === acceptor) this.#unnamed.delete(nodeId)
     else this.#unnamed.set(nodeId, acceptor)

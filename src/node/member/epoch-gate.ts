@@ -49,7 +49,7 @@ export class EpochGate {
       isAlive: (nodeId) => member.isAlive(nodeId),
       isSuspect: (nodeId) => member.reachability.isSuspect(nodeId),
       send: (nodeId, bytes) => options.send(addressOf(nodeId), framed(Channel.epochs, bytes)),
-      noteEpoch: (epoch, nodeId) => member.topologyLog.noteEpoch(epoch, addressOf(nodeId)),
+      recordEpoch: (epoch, nodeId) => member.topologyLog.recordEpoch(epoch, addressOf(nodeId)),
     })
   }
 

@@ -53,7 +53,7 @@ export type MemberLifecycleOptions = {
   /** Whether the node was a member before. If it no longer is, an operator removed it. */
   readonly wasMember: boolean
   /** Records durably that the node was a member. */
-  readonly noteMember: () => Promise<void>
+  readonly recordMember: () => Promise<void>
   /** Whether another process with this node's id responds at an address. */
   readonly hasDuplicateAt: (address: string) => Promise<boolean>
   /** The command that founds a cluster at this node. */
@@ -143,7 +143,7 @@ export class MemberLifecycle {
     const { wanted, canFound, initCommand } = this.#options
     const { join } = wanted
     if (member === undefined) {
-      return this.#note(nowMs, canFound() ? waitsForCluster(initCommand, join) : waitsForResponse(join))
+      return this.#report(nowMs, canFound() ? waitsForCluster(initCommand, join) : waitsForResponse(join))
     }
     const { topology } = member
     if (topology === undefined) return
@@ -189,16 +189,19 @@ export class MemberLifecycle {
       return
     }
     if (this.#wasListed) {
-      this.#note(nowMs, 'this node was removed while it waited; to join anyway, run "sunwise cluster add" at this node')
+      this.#report(
+        nowMs,
+        'this node was removed while it waited; to join anyway, run "sunwise cluster add" at this node',
+      )
       return
     }
     const lost = this.#conflictingMember(topology)
     if (lost !== undefined) {
       const label = withNames(lost.nodeId, topology)
       const advice = `if its disk is lost, start with --replaces ${label} to take its place; if not, ${lost.otherwise}`
-      return this.#note(nowMs, `cannot join the cluster yet: ${withNames(lost.problem, topology)}; ${advice}`)
+      return this.#report(nowMs, `cannot join the cluster yet: ${withNames(lost.problem, topology)}; ${advice}`)
     }
-    this.#note(nowMs, `waiting for ${join.join(', ')} to let this node join the cluster`)
+    this.#report(nowMs, `waiting for ${join.join(', ')} to let this node join the cluster`)
     const { name } = wanted
     const named = name === undefined ? {} : { name }
     const change = this.#joining(member, { ...self(), ...named, acceptor: member.topologyLog.acceptor })
@@ -287,13 +290,13 @@ export class MemberLifecycle {
     const canServe =
       this.#isCurrent(member) && quorumsMissing(member.topology!, (nodeId) => member.isAlive(nodeId)) === 0
     if (!canServe && nowMs < this.#admittedMs + reachMs) return
-    const { logger, noteMember } = this.#options
+    const { logger, recordMember } = this.#options
     this.#warnOfPlacement(own)
     // If this record is lost and an operator removes the node, it joins again by itself at its next
     // start with --join.
     if (!this.#wasMember) {
       this.#wasMember = true
-      noteMember().catch((error: unknown) =>
+      recordMember().catch((error: unknown) =>
         logger.emit('node.error', { what: 'cannot record that this node is a member', error: String(error) }),
       )
     }
@@ -351,7 +354,7 @@ export class MemberLifecycle {
       const latest = Math.max(...[...reports.values()].map((report) => report.epoch))
       this.#othersEpoch = latest
       const ahead = members.find(({ nodeId }) => reports.get(nodeId)?.epoch === latest)
-      if (ahead !== undefined) member.topologyLog.noteEpoch(latest, ahead.address)
+      if (ahead !== undefined) member.topologyLog.recordEpoch(latest, ahead.address)
     })
     return false
   }
@@ -386,7 +389,7 @@ export class MemberLifecycle {
     const left = replicaManager.hasScanned ? replicaManager.leftOver.length : Number.POSITIVE_INFINITY
     if (left > 0 || hints.count > 0 || hints.isLoading) {
       const has = `${Number.isFinite(left) ? left : 'some'} partitions and ${hints.count} writes`
-      this.#note(nowMs, `this node still has ${has} to hand over to members of its cluster`)
+      this.#report(nowMs, `this node still has ${has} to hand over to members of its cluster`)
       return
     }
     this.#isEmpty = true
@@ -399,7 +402,7 @@ export class MemberLifecycle {
   }
 
   /** Logs what the node waits for, at a limited rate. */
-  #note(nowMs: number, line: string): void {
+  #report(nowMs: number, line: string): void {
     this.waitsFor = line
     if (nowMs < this.#nextNoteMs) return
     this.#nextNoteMs = nowMs + waitingNoteMs

@@ -211,7 +211,7 @@ export class MemberRunner {
           runner.#member?.lost(address)
           runner.#loop.schedule()
         },
-        foundOtherCluster: (address) => runner.#noteOtherCluster(address),
+        foundOtherCluster: (address) => runner.#onOtherCluster(address),
         logger: node.logger,
       })
       // Check before other nodes learn this address and send requests to it.
@@ -267,7 +267,7 @@ export class MemberRunner {
       self: () => this.#self(),
       clock,
       wasMember,
-      noteMember: () => node.noteMember(),
+      recordMember: () => node.recordMember(),
       hasDuplicateAt: (address) => this.#peers!.hasDuplicateAt(address),
       initCommand: options.initCommand,
       canFound: () => !node.isJoining && this.#reachesSeed,
@@ -426,7 +426,7 @@ export class MemberRunner {
       return
     }
     this.#startNode(stored === undefined ? this.#founded() : undefined)
-    // Query the `--join` addresses anyway: they may belong to another cluster (#noteOtherCluster).
+    // Query the `--join` addresses anyway: they may belong to another cluster (#onOtherCluster).
     if (stored !== undefined && join.length > 0) {
       this.#admission = this.#requestAdmission(() => {
         this.#admission = undefined
@@ -469,7 +469,7 @@ export class MemberRunner {
    * Notes that a `--join` address belongs to another cluster. If all of them do and no node has
    * admitted this one, the node exits, because its configuration is wrong.
    */
-  #noteOtherCluster(address: string): void {
+  #onOtherCluster(address: string): void {
     const { join, node } = this.#options
     if (this.#admission === undefined || this.#member === undefined || !join.includes(address)) return
     this.#seedsWithoutCluster.add(address)
@@ -555,13 +555,13 @@ export class MemberRunner {
       adopted: (topology) => this.#adopt(topology),
       woke: () => this.#ticker.wake(tickMs),
       logger: node.logger,
-      forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),
+      forked: (epoch, nodeId) => this.#onFork(epoch, nodeId),
     })
     this.#loop.schedule()
   }
 
   /** Logs a forked topology once per epoch. Nodes report it repeatedly. */
-  #noteFork(epoch: number, nodeId: string): void {
+  #onFork(epoch: number, nodeId: string): void {
     if (epoch === this.#forkedEpoch) return
     this.#forkedEpoch = epoch
     const member = memberLabel(this.topology?.members ?? [], nodeId)
@@ -584,7 +584,7 @@ export class MemberRunner {
       this.#metadataAdopted = metadata.adopt(topology)
       this.#metadataAdopted.catch((error: unknown) => this.#fail(error))
     }
-    const noteAdopted = (): void => {
+    const onAdopted = (): void => {
       // Requests that workers accepted before this epoch must meet `#hasClusterUsers` first.
       if (!this.#isClosed && !this.#hasClusterUsers) this.#runtime.links.drain(() => true, iterationMsMax)
       this.#workersEpoch = topology.epoch
@@ -592,7 +592,7 @@ export class MemberRunner {
       this.#usersApplied.resolve()
       this.#appliedUsersVersion = metadata.usersVersion
     }
-    this.#metadataAdopted.then(noteAdopted, () => {})
+    this.#metadataAdopted.then(onAdopted, () => {})
     const warning = unevennessWarning(topology.members.length, topology.replicationFactor)
     if (warning !== undefined && warning !== this.#unevenness) logger.emit('cluster.uneven', { reason: warning })
     this.#unevenness = warning

@@ -44,8 +44,8 @@ import {
   isMet,
   leaveGroup,
   mayMissEarlier,
-  noteAck,
   receiptOf,
+  recordAck,
   type SetWrite,
   type WriteGroup,
   type WriteTarget,
@@ -123,7 +123,7 @@ export class WriteAcks {
     )
     if (group === undefined) {
       group = groupFor(target, isChecked, writers, routing.epoch, clock.monotonicMs() + silentMs)
-      if (node !== undefined) noteAck(group, node, false, response!)
+      if (node !== undefined) recordAck(group, node, false, response!)
       this.#open.push(group)
     }
     group.writes.push({ partition, key, set, term, check, done, group })
@@ -208,7 +208,7 @@ export class WriteAcks {
       if (isSent !== undefined) return this.#receive(writes, node, error ?? results!)
       // A success needs a shard or a peer, so only failures can come before the call returns.
       isSent = false
-      if (hintFor === undefined) noteRefusal(group, node, error ?? (results![0] as SunwiseError))
+      if (hintFor === undefined) recordRefusal(group, node, error ?? (results![0] as SunwiseError))
     })
     isSent ??= true
     return isSent
@@ -249,7 +249,7 @@ export class WriteAcks {
     if (!group.waiting.has(from)) return
     const hintFor = group.waiting.get(from)
     if (hintFor === undefined && result instanceof SunwiseError) {
-      noteRefusal(group, from, result)
+      recordRefusal(group, from, result)
       if (!group.hasResponded && isTransient(result)) {
         // One of the nodes is an epoch behind, or does not keep the partition yet. They will soon
         // agree.
@@ -262,7 +262,7 @@ export class WriteAcks {
       if (hintFor !== undefined) group.refusedFallbacks.set(from, true)
       this.#miss(group, hintFor ?? from)
     } else {
-      noteAck(group, from, hintFor !== undefined, result)
+      recordAck(group, from, hintFor !== undefined, result)
       if (hintFor !== undefined) group.covered.set(hintFor, true)
       else if (isDisputed) group.disputes.set(from, result)
     }
@@ -366,7 +366,7 @@ function isAlike(a: MergeResult, b: MergeResult | undefined): boolean {
   return a === b || (isPlainAck(a) && isPlainAck(b) && a.isDurable === b.isDurable)
 }
 
-function noteRefusal(group: WriteGroup, node: string, { code }: SunwiseError): void {
+function recordRefusal(group: WriteGroup, node: string, { code }: SunwiseError): void {
   if (lacksCapacity(code)) group.refusals = [...(group.refusals ?? []), { node, code }]
 }
 

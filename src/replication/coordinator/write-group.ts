@@ -175,7 +175,7 @@ export function leaveGroup(write: SetWrite): WriteGroup {
   return write.group
 }
 
-export function noteAck(group: WriteGroup, node: string, isFallback: boolean, response: MergeResponse): void {
+export function recordAck(group: WriteGroup, node: string, isFallback: boolean, response: MergeResponse): void {
   group.acks.set(node, { node, isFallback, isDurable: response.isDurable })
   if (response.isResyncing === true) group.resyncing.set(node, true)
 }

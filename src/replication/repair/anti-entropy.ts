@@ -347,10 +347,10 @@ export class AntiEntropy {
     }
   }
 
-  #noteSource({ begun, partition, peer, generation, isPeerResyncing }: ReplicaExchange): void {
+  #recordSource({ begun, partition, peer, generation, isPeerResyncing }: ReplicaExchange): void {
     if (generation === 0) return
     const source = { epoch: begun.epoch, isWhole: !isPeerResyncing }
-    this.#options.partitions.replicaOf(partition).noteSource(generation, peer, source)
+    this.#options.partitions.replicaOf(partition).recordSource(generation, peer, source)
     this.#endResync(partition)
   }
 
@@ -378,7 +378,7 @@ export class AntiEntropy {
     const { begun, partition, peer, isUrgent, isPartial, isPeerResyncing, isCut, generation, repaired } = exchange
     const { lacksHere, lacksThere } = exchange
     const nowMs = clock.monotonicMs()
-    if (!lacksHere) this.#noteSource(exchange)
+    if (!lacksHere) this.#recordSource(exchange)
     this.#underWay.delete(partition)
     if (!isUrgent && --this.#group.running === 0) this.#nextMs = nowMs + this.#group.pauseMs
     this.ended++

@@ -31,7 +31,7 @@ export type ExchangeOptions = {
   /** Reads and updates the dot sets of this node's partitions. */
   readonly localShards: Pick<LocalShards, 'compare'>
   readonly budget: Pick<RepairBudget, 'throttle'>
-  readonly oversized?: Pick<OversizedKeys, 'note'>
+  readonly oversized?: Pick<OversizedKeys, 'record'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
@@ -42,7 +42,7 @@ export type ExchangeOptions = {
   /**
    * Limits `underWay.keys`. Each exchange may always repair one key, so that none waits for others.
    */
-  readonly window: Pick<RepairWindow, 'size' | 'note'>
+  readonly window: Pick<RepairWindow, 'size' | 'record'>
   /** Called when many keys differ. Returns true if a transfer brings them, which ends the exchange. */
   readonly leaveToTransfer: (partition: number, peer: string) => boolean
   /** Called when this node has lost data of the partition, before anything is compared. */
@@ -324,7 +324,7 @@ export class ReplicaExchange {
       own.read(read, this.#call, (_error, held) => {
         if (held === undefined) return done(false, false)
         const { set } = held
-        this.#options.window.note(Math.max(set.length, theirs.length))
+        this.#options.window.record(Math.max(set.length, theirs.length))
         // Do not send back what the peer already has.
         const isThereToo = isHere
           ? set.length === theirs.length && equalBytes(set, 0, theirs, 0, theirs.length)
@@ -342,7 +342,7 @@ export class ReplicaExchange {
         (error) => {
           if (error !== undefined && !lacksCapacity(error.code)) return done(false, false)
           if (error !== undefined) this.#isOneFull = true
-          if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.note(this.partition)
+          if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.record(this.partition)
           push(set, error === undefined)
         },
         this.#dotSet,

@@ -220,7 +220,7 @@ export class HintStore implements HintSink {
     durability: Durability,
     done: (error: SunwiseError | undefined, isDurable: boolean) => void,
   ): void {
-    if (set !== undefined) this.hinted.note(partitionOfKey(about.key), set)
+    if (set !== undefined) this.hinted.record(partitionOfKey(about.key), set)
     const present = this.#find(about)
     const hint = this.#put(present, about, set?.length ?? 0)
     if (hint === undefined) {
@@ -248,7 +248,7 @@ export class HintStore implements HintSink {
    */
   #responded(hint: Hint, revision: number, from: string, credit: number, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
-    if (hint.target === from) this.#noteCredit(from, credit, nowMs)
+    if (hint.target === from) this.#recordCredit(from, credit, nowMs)
     if (failure !== undefined) this.#wait(hint, nowMs + retryMs)
     else if (hint.revision !== revision) this.#wait(hint, nowMs)
     else {
@@ -260,7 +260,7 @@ export class HintStore implements HintSink {
     this.#deliverTo(hint.target, nowMs)
   }
 
-  #noteCredit(target: string, credit: number, nowMs: number): void {
+  #recordCredit(target: string, credit: number, nowMs: number): void {
     const queue = this.#queues.get(target)
     if (queue === undefined) return
     queue.credit = Math.min(inFlightMax, Math.max(inFlightFirst, credit))
@@ -378,7 +378,7 @@ export class HintStore implements HintSink {
     const retry = (): void => this.#wait(hint, clock.monotonicMs() + retryMs)
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
-      this.#queues.get(hint.target)!.window.note(state.set.length)
+      this.#queues.get(hint.target)!.window.record(state.set.length)
       const call: Call = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
       replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, response) => {
         if (response !== undefined) this.#responded(hint, revision, to, response.credit ?? inFlightMax)
@@ -494,7 +494,7 @@ export class HintStore implements HintSink {
   /** Adds a hint of an earlier run. Returns false if there is no space for it now. */
   #takeListed({ target, bucketId, key, storedAtMs, set }: ListedHint): boolean {
     const setBytes = set.length
-    if (setBytes > 0) this.hinted.note(partitionOfKey(key), set)
+    if (setBytes > 0) this.hinted.record(partitionOfKey(key), set)
     const present = this.#find({ target, bucketId, key })
     if (present !== undefined) {
       // The hint was known by its key alone. Its record has a set that may exist nowhere else.

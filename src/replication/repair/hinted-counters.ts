@@ -18,7 +18,7 @@ export class HintedCounters {
   }
 
   /** Records the counters in a hint's version set. */
-  note(partition: number, set: Uint8Array): void {
+  record(partition: number, set: Uint8Array): void {
     for (const { low, high, counter } of vectorOf(set)) {
       const name = `${high} ${low}`
       let counters = this.#counters.get(name)

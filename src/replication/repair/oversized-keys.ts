@@ -22,7 +22,7 @@ export class OversizedKeys {
     this.#options = options
   }
 
-  note(partition: number): void {
+  record(partition: number): void {
     this.#refusedMs.set(partition, this.#options.clock.monotonicMs())
   }
 

@@ -192,7 +192,7 @@ export class PartitionReplica {
   }
 
   /** Call when the shard has a dot set: one from a track command, or one from an earlier run. */
-  noteDotSet(started?: InitialDotSet): void {
+  recordDotSet(started?: InitialDotSet): void {
     if (this.#state === 'gone') return
     // The loss became known after the shard was queried, so the shard has started no resync yet.
     const needsResync = this.initialDotSet === 'resync' && started !== 'resync'
@@ -254,7 +254,7 @@ export class PartitionReplica {
    * Records an exchange that brought all data of a peer here. A resyncing peer counts too.
    * Otherwise two resyncing replicas would wait for each other forever.
    */
-  noteSource(generation: number, peer: string, source: Source): void {
+  recordSource(generation: number, peer: string, source: Source): void {
     if (this.#resync?.generation === generation) this.#resync.sources.set(peer, source)
   }
 
@@ -321,7 +321,7 @@ export class PartitionReplica {
     return true
   }
 
-  noteDropped(): void {
+  onDropped(): void {
     if (this.#state === 'gone') this.#on('dropped')
   }
 }

@@ -33,7 +33,7 @@ export class PeerProgress {
   }
 
   /** Records a later generation of a member. Another run replaces all that was seen before. */
-  noteGeneration(nodeId: string, run: number, generation: number): void {
+  recordGeneration(nodeId: string, run: number, generation: number): void {
     const before = this.of(nodeId)
     if (generation <= before.generation) return
     this.#seen.set(nodeId, { run, generation, position: run === before.run ? before.position : 0 })
@@ -41,7 +41,7 @@ export class PeerProgress {
   }
 
   /** Records the position in a member's message. Ignores runs that the member has not announced. */
-  notePosition(nodeId: string, run: number, position: number): void {
+  recordPosition(nodeId: string, run: number, position: number): void {
     const seen = this.#seen.get(nodeId)
     if (seen === undefined || seen.run !== run || position <= seen.position) return
     seen.position = position

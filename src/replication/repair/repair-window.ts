@@ -20,7 +20,7 @@ export class RepairWindow {
   }
 
   /** Updates the estimate with the size of a key's versions. */
-  note(bytes: number): void {
+  record(bytes: number): void {
     this.#bytesPerKey = Math.max(1, bytes, this.#bytesPerKey * decay)
   }
 }

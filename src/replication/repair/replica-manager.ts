@@ -201,7 +201,7 @@ export class ReplicaManager implements ComparedPartitions {
     const done = (error: Error | undefined): void => {
       this.#isTracking = false
       if (error !== undefined) return
-      for (const each of group) each.noteDotSet(initialDotSet)
+      for (const each of group) each.recordDotSet(initialDotSet)
       this.#select()
     }
     this.#isTracking = true
@@ -232,19 +232,19 @@ export class ReplicaManager implements ComparedPartitions {
         this.#nextToScan = first
         return
       }
-      for (const partition of requested) this.#noteTrace(this.replicaOf(partition), traces[partition - from!]!)
+      for (const partition of requested) this.#recordTrace(this.replicaOf(partition), traces[partition - from!]!)
       this.#select()
     })
   }
 
-  #noteTrace(each: PartitionReplica, trace: number): void {
+  #recordTrace(each: PartitionReplica, trace: number): void {
     const { localShards, repairFirst } = this.#options
     const { partition, isHeld } = each
     if (trace === Trace.alone) return isHeld ? localShards.touch(partition) : undefined
     if (trace === Trace.untouched) return
     if (isHeld && each.isResyncing) repairFirst(partition)
     localShards.touch(partition)
-    each.noteDotSet()
+    each.recordDotSet()
   }
 
   /**
@@ -323,7 +323,7 @@ export class ReplicaManager implements ComparedPartitions {
       if (error !== undefined) return
       for (const each of gone) {
         if (each.state === 'gone') resyncList.delete(each.partition)
-        each.noteDropped()
+        each.onDropped()
       }
       this.#select()
     })

@@ -26,7 +26,7 @@ export class ResyncList {
   readonly #unsaved = new Set<number>()
   #isSaving = false
   #isChanged = false
-  #noted: (() => void) | undefined
+  #recorded: (() => void) | undefined
 
   /** @throws CATALOG_CORRUPT */
   constructor(catalog: Catalog) {
@@ -55,7 +55,7 @@ export class ResyncList {
   /** Adds all partitions. `done` runs once the catalog has stored this. */
   addAll(done: () => void): void {
     for (let partition = 0; partition < Limits.partitions; partition++) this.add(partition)
-    this.#noted = done
+    this.#recorded = done
     this.#isChanged = true
     this.tick()
   }
@@ -82,9 +82,9 @@ export class ResyncList {
       else for (const partition of saved) this.#unsaved.delete(partition)
       // The catalog may not have all partitions yet. The next commit has them.
       if (this.#isChanged) return
-      const noted = this.#noted
-      this.#noted = undefined
-      noted?.()
+      const recorded = this.#recorded
+      this.#recorded = undefined
+      recorded?.()
     })
   }
 }

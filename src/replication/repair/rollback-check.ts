@@ -251,7 +251,7 @@ export class RollbackCheck {
   #onAnnouncement(from: string, { run, generation, isChecked }: Announcement): void {
     if (this.#others.has(from)) {
       const { run: before } = this.peers.of(from)
-      if (isChecked || before === 0 || before === run) this.peers.noteGeneration(from, run, generation)
+      if (isChecked || before === 0 || before === run) this.peers.recordGeneration(from, run, generation)
       // The member has restarted, and may have lost what it had seen of this run.
       if (!isChecked && this.#checked.has(from)) this.#checked.set(from, 0)
     }

@@ -58,7 +58,7 @@ export type ReplicaServerOptions = {
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
   readonly repairFirst: (partition: number) => void
   /** Learns of partitions with a key that is too large for this node. */
-  readonly oversized?: { note(partition: number): void }
+  readonly oversized?: { record(partition: number): void }
   /** Returns how many times this node dropped a partition in this run. */
   readonly dropsOf: (partition: number) => number
   /**
@@ -142,7 +142,7 @@ export class ReplicaServer {
       (entry, done) => this.#mergeEntry(from, message, entry, call, done),
       (results) => {
         const errors = results.filter((result) => result instanceof SunwiseError)
-        if (errors.length > 0) this.#noteOversized(message, results)
+        if (errors.length > 0) this.#onOversized(message, results)
         this.#respond(from, {
           type: 'mergeResponse',
           requestId: message.requestId,
@@ -179,10 +179,10 @@ export class ReplicaServer {
     replicas.own.merge({ partition, bucketId, key, set, isChecked, durability, hintFor, term }, call, done)
   }
 
-  #noteOversized({ entries }: MergeMessage, results: readonly MergeResult[]): void {
+  #onOversized({ entries }: MergeMessage, results: readonly MergeResult[]): void {
     for (const [at, result] of results.entries()) {
       if (result instanceof SunwiseError && result.code === 'VERSION_SET_TOO_LARGE')
-        this.#options.oversized?.note(partitionOfKey(entries[at]!.key))
+        this.#options.oversized?.record(partitionOfKey(entries[at]!.key))
     }
   }
 

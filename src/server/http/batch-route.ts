@@ -226,7 +226,7 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
         try {
           if (results === undefined) request.crash(failure)
           else {
-            noteReads(front, results)
+            recordReads(front, results)
             front.counters.batch(results)
             writeResults(request, outLines, query.receipt, plan.merge(results))
           }
@@ -261,7 +261,7 @@ export function bytesExpected({ batchReadBytes }: Front, operations: readonly Tr
   return Math.min(Limits.responseBytesMax, Math.ceil(reads * batchReadBytes)) + reads * readObjectBytes
 }
 
-function noteReads(front: Front, results: readonly BatchResult[]): void {
+function recordReads(front: Front, results: readonly BatchResult[]): void {
   let reads = 0
   let bytes = 0
   for (const result of results) {

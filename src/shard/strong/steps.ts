@@ -204,7 +204,7 @@ export class Steps {
     const output = runStep(input, requests)
     const before = (): KeyState[] =>
       output.writes.flatMap(({ key }) => (isReservedKey(key) ? [] : stateOf(key, input.setOf(key))))
-    if (output.isAtomic) this.#undoLogs.note(step, before)
+    if (output.isAtomic) this.#undoLogs.record(step, before)
     if (!output.isAtomic || step.term === 0) return output
     const intent = { expiresAtMs: 0, contentType: ContentTypes[0]!, value: encodeIntent(output.writes) }
     return { responses: output.responses, writes: [intentState(step, intent)], isAtomic: false }
@@ -252,7 +252,7 @@ export class Steps {
       return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
     if (term === 0) {
       this.#sequence = sequenceOfStamp(stamp)
-      store.times.noteETag(this.#sequence / 1000)
+      store.times.recordETag(this.#sequence / 1000)
     }
     // A full store must go on with reads and deletes, although they write notes.
     const grows =

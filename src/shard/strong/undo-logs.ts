@@ -58,7 +58,7 @@ export class UndoLogs {
   }
 
   /** Saves the old states of keys that transactions are changing. `before` returns these states. */
-  note(scope: UndoScope, before: () => readonly KeyState[]): void {
+  record(scope: UndoScope, before: () => readonly KeyState[]): void {
     const logs = this.#logs.get(placeOf(scope))
     if (logs === undefined) return
     for (const { key, content, metadata } of before()) {

@@ -324,7 +324,7 @@ export class CommitLog {
       if (this.#options.preallocate && this.#filledBytes < arena.segmentBytes) this.#fillAhead(active.file!)
       active.file!.writeNow(arena.u8[slab]!, start, end, this.#groupStart)
     } catch (error) {
-      const failed = this.#noteWriteError(error)
+      const failed = this.#onWriteError(error)
       const mayStand =
         failed.code === 'DISK_FULL' && this.#mayStand(active.file!, arena.u8[slab]!.subarray(segmentStart, end))
       // Drops the records. The head of a segment stays in its first group.
@@ -540,7 +540,7 @@ export class CommitLog {
       live.file ??= this.#options.disk.openNow(`${this.#options.directory}/${segmentFileName(live.segment)}`)
       live.file.writeNow(marker, 0, retirementMarkerBytes, offset)
     } catch (error) {
-      return done(this.#noteWriteError(error))
+      return done(this.#onWriteError(error))
     }
     live.file.sync((error) => done(error === undefined ? undefined : this.#fail(error)))
   }
@@ -633,7 +633,7 @@ export class CommitLog {
     }
   }
 
-  #noteWriteError(error: unknown): SunwiseError {
+  #onWriteError(error: unknown): SunwiseError {
     if (error instanceof SunwiseError && error.code === 'DISK_FULL') {
       this.#spaceError = new SunwiseError('DISK_FULL', error.message, { outcome: 'none', cause: error })
       this.spaceErrors++

@@ -97,7 +97,7 @@ export class LogActors implements ActorTable {
   }
 
   /** Call when the open group was written. Its actor definitions can no longer be dropped. */
-  noteWritten(): void {
+  onWritten(): void {
     this.#safe = this.#defined
   }
 

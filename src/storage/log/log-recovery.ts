@@ -350,7 +350,7 @@ class Recovery {
       loaded.retiredBefore = hasSecondMarker ? retiredSequence(u8, i32, start + secondMarkerOffset, seal) : -1
       const retired = retiredSequence(u8, i32, start, seal)
       if (retired >= 0) {
-        this.#note(retiredSynced(i32, start))
+        this.#recordSyncedPosition(retiredSynced(i32, start))
         loaded.sequenceSeen = retired
         loaded.retired = retired
         continue
@@ -417,7 +417,7 @@ class Recovery {
       if (newest === undefined) break
       const missing = this.#link(newest, headed, chain)
       if (missing === 0) break
-      for (const loaded of chain) this.#noteSynced(loaded)
+      for (const loaded of chain) this.#onSynced(loaded)
       const headless = this.#files.find(({ head, sequenceSeen }) => head === undefined && sequenceSeen === missing)
       if (isBefore({ sequence: missing, bytes: 0 }, this.#synced)) {
         if (this.#options.salvage) return this.#salvageChain()
@@ -559,7 +559,7 @@ class Recovery {
     const reached = this.#walkFrom(loaded, 0, limit)
     if (reached >= limit && !isNewest) return limit
     if (!isNewest || reached < loaded.bytes) this.#scan(loaded, reached, loaded.sequence)
-    for (const other of this.#files) if (other.sequence > loaded.sequence) this.#noteSynced(other)
+    for (const other of this.#files) if (other.sequence > loaded.sequence) this.#onSynced(other)
     return this.#endAt(loaded, { sequence: loaded.sequence, bytes: reached }, limit)
   }
 
@@ -592,7 +592,7 @@ class Recovery {
     while (at < end && isGroup(u8, i32, at, end, seal) && groupSequence(i32, at) === loaded.sequence) {
       if (expected >= 0 && groupNumber(i32, at) !== expected) break
       if (!this.#visitGroup(loaded, u8, i32, start, at)) throw this.#corrupt(loaded.path, at - start)
-      this.#noteHeader(i32, at)
+      this.#onHeader(i32, at)
       expected = groupNumber(i32, at) + 1
       at += groupBytes(i32, at)
     }
@@ -617,17 +617,17 @@ class Recovery {
     return true
   }
 
-  #noteHeader(i32: Int32Array, at: number): void {
-    this.#note({ sequence: groupSyncedSequence(i32, at), bytes: groupSyncedBytes(i32, at) })
+  #onHeader(i32: Int32Array, at: number): void {
+    this.#recordSyncedPosition({ sequence: groupSyncedSequence(i32, at), bytes: groupSyncedBytes(i32, at) })
   }
 
   /** Raises the position up to which the log is known to have been on stable storage. */
-  #note(synced: LogPosition): void {
+  #recordSyncedPosition(synced: LogPosition): void {
     if (isBefore(this.#synced, synced)) this.#synced = synced
   }
 
   /** Collects the synced positions in all valid headers of a segment. */
-  #noteSynced(loaded: LoadedFile): void {
+  #onSynced(loaded: LoadedFile): void {
     this.#scan(loaded, 0, loaded.sequence)
   }
 
@@ -643,7 +643,7 @@ class Recovery {
       at = this.#nextGroup(loaded, at, sequence)
       if (at < 0) return
       loaded.sequenceSeen = Math.max(loaded.sequenceSeen, groupSequence(i32, start + at))
-      this.#noteHeader(i32, start + at)
+      this.#onHeader(i32, start + at)
       at += groupBytes(i32, start + at)
     }
   }

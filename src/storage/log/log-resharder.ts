@@ -193,7 +193,7 @@ class LogResharder {
       for (const [offset, id] of (table?.ids ?? []).entries()) actorMap[table!.first + offset] = this.#actorIndex(id)
     } else if (kind === ControlKind.counters) {
       for (const { partition, actor, counter } of decodeCounters(u8, i32, at) ?? []) {
-        this.#note(partition, this.#mapped(actorMap, actor), counter)
+        this.#recordDot(partition, this.#mapped(actorMap, actor), counter)
       }
     } else if (kind === ControlKind.trackedDotSets) {
       for (const tracked of decodeTrackedDotSets(u8, i32, at) ?? []) {
@@ -228,7 +228,7 @@ class LogResharder {
     this.#records++
     if (u8[at + 12]! & RecordFlag.simple) {
       const actor = this.#mapped(actorMap, simpleActor(u8, at))
-      this.#note(partition, actor, simpleCounter(u8, i32, at))
+      this.#recordDot(partition, actor, simpleCounter(u8, i32, at))
       const bytes = recordBytesAt(i32, at)
       const to = writer.allocate(bytes)
       writer.u8.set(u8.subarray(at, at + bytes), to)
@@ -244,7 +244,7 @@ class LogResharder {
     }
     mapped.versions.sort((a, b) => a.actor - b.actor || a.counter - b.counter)
     mapped.vector.sort((a, b) => a.actor - b.actor)
-    for (const entry of mapped.vector) this.#note(partition, entry.actor, entry.counter)
+    for (const entry of mapped.vector) this.#recordDot(partition, entry.actor, entry.counter)
     const keyBytes = recordKeyBytes(u8, at)
     const to = writer.allocate(recordBytesOf(mapped, keyBytes))
     encodeRecord(writer.u8, writer.i32, to, slot, recordBucket(i32, at), u8, at + recordHeaderBytes, keyBytes, mapped)
@@ -272,7 +272,7 @@ class LogResharder {
     return index
   }
 
-  #note(partition: number, actor: number, counter: number): void {
+  #recordDot(partition: number, actor: number, counter: number): void {
     let counters = this.#counters.get(partition)
     if (counters === undefined) {
       counters = new Map()

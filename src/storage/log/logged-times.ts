@@ -44,12 +44,12 @@ export class LoggedTimes {
     return this.#logged === this.#current
   }
 
-  noteHorizon(horizonMs: number): void {
+  recordHorizon(horizonMs: number): void {
     this.#current = joinTimes(this.#current, { ...noTimes, horizonMs })
   }
 
   /** Keeps `etagsUntilMs` above `timeMs`. Call before logging a record whose ETag has that time. */
-  noteETag(timeMs: number): void {
+  recordETag(timeMs: number): void {
     if (timeMs < this.#current.etagsUntilMs) return
     this.#current = { ...this.#current, etagsUntilMs: (Math.floor(timeMs / stepMs) + 1) * stepMs }
   }
@@ -57,17 +57,17 @@ export class LoggedTimes {
   /** Restores the times of an earlier run, read from the log. */
   replay(times: Times): void {
     this.#current = joinTimes(this.#current, times)
-    this.noteLogged()
-    this.noteWritten()
+    this.onLogged()
+    this.onWritten()
   }
 
   /** Call when the current times have been appended to the open group. */
-  noteLogged(): void {
+  onLogged(): void {
     this.#logged = this.#current
   }
 
   /** Call when the open group was written. */
-  noteWritten(): void {
+  onWritten(): void {
     this.#written = this.#logged
   }
 

@@ -140,14 +140,14 @@ export class PartitionDotSets {
   changeActor(actor: number): void {
     for (let partition = 0; partition < Limits.partitions; partition++) {
       const counter = this.#counters[partition]!
-      if (counter > 0) this.noteCounter(partition, this.#actor, counter)
+      if (counter > 0) this.recordCounter(partition, this.#actor, counter)
     }
     this.#counters.fill(0)
     this.#isReset.fill(0)
     this.#actor = actor
   }
 
-  noteCounter(partition: number, actor: number, counter: number): void {
+  recordCounter(partition: number, actor: number, counter: number): void {
     let counters = this.#others.get(partition)
     if (counters === undefined) {
       counters = new Map()
@@ -165,40 +165,40 @@ export class PartitionDotSets {
   }
 
   /** Restores the dots of a record that recovery read from the log. */
-  noteReplayed(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
+  onReplayed(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
     if (recordBucket(i32, at) === hintBucketId) return
     const dotSet = this.#dotSets[partition]
     if (u8[at + 12]! & RecordFlag.simple) {
       const actor = simpleActor(u8, at)
       const counter = simpleCounter(u8, i32, at)
-      this.noteCounter(partition, actor, counter)
+      this.recordCounter(partition, actor, counter)
       dotSet?.add(actor, counter)
       return
     }
     const set = decodeRecord(u8, i32, at, withoutValues)
-    for (const entry of set.vector) this.noteCounter(partition, entry.actor, entry.counter)
+    for (const entry of set.vector) this.recordCounter(partition, entry.actor, entry.counter)
     if (dotSet !== undefined) for (const { actor, counter } of set.versions) dotSet.add(actor, counter)
   }
 
   /** Adds the versions of a published record to the partition's dot set. */
-  notePublished(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
+  onPublished(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
     const dotSet = this.#dotSets[partition]
     if (dotSet === undefined || recordBucket(i32, at) === hintBucketId) return
     if (u8[at + 12]! & RecordFlag.simple) {
-      this.#noteDot(partition, dotSet, simpleActor(u8, at), simpleCounter(u8, i32, at))
+      this.#recordDot(partition, dotSet, simpleActor(u8, at), simpleCounter(u8, i32, at))
       return
     }
     for (const { actor, counter } of decodeRecord(u8, i32, at, withoutValues).versions)
-      this.#noteDot(partition, dotSet, actor, counter)
+      this.#recordDot(partition, dotSet, actor, counter)
   }
 
-  #noteDot(partition: number, dotSet: DotSet, actor: number, counter: number): void {
+  #recordDot(partition: number, dotSet: DotSet, actor: number, counter: number): void {
     // This run's own dots are published in order. A gap between them is a failed write that no
     // reader saw.
     if (actor === this.#actor && this.#isReset[partition] === 0) dotSet.raiseBase(actor, counter)
     // The dot set rejects a dot that is far ahead of the others. Keep its counter, because its
     // actor may later request its highest one.
-    else if (!dotSet.add(actor, counter) && actor !== this.#actor) this.noteCounter(partition, actor, counter)
+    else if (!dotSet.add(actor, counter) && actor !== this.#actor) this.recordCounter(partition, actor, counter)
   }
 
   /**

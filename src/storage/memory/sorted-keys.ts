@@ -102,7 +102,7 @@ export class SortedKeys {
     this.partition = partition
     this.#from = from
     this.#leaves = [leafUpTo(until, 0)]
-    if (until !== undefined) this.#noteHead(0, until)
+    if (until !== undefined) this.#recordHead(0, until)
   }
 
   /** Whether the pass is complete, so that no key of the range is missing. */
@@ -293,14 +293,14 @@ export class SortedKeys {
     this.#wantedLeaf = position
     this.#found = 0
     this.lookups++
-    this.#index.visitHash(this.partition, leaf.hashes[entry]!, this.#noteFound)
+    this.#index.visitHash(this.partition, leaf.hashes[entry]!, this.#onFound)
     if (this.#found !== 0) return this.#found
     leaf.hashes.copyWithin(entry, entry + 1, leaf.count--)
     if (entry < leaf.sorted) leaf.heads.copyWithin(entry, entry + 1, leaf.sorted--)
     return 0
   }
 
-  readonly #noteFound = (address: number): void => {
+  readonly #onFound = (address: number): void => {
     if (this.#isIn(this.#wantedLeaf, address)) this.#found = address
   }
 
@@ -373,7 +373,7 @@ export class SortedKeys {
     const leaf = leafUpTo(this.#positionOf(entries.at(-1)!.address), leafHashesMax)
     this.#assign(leaf, entries)
     this.#leaves.splice(position, 0, leaf)
-    this.#noteHead(position, leaf.last!)
+    this.#recordHead(position, leaf.last!)
   }
 
   /** Replaces the content of a leaf. `entries` are in key order. */
@@ -399,7 +399,7 @@ export class SortedKeys {
   }
 
   /** Adds the greatest key of a new leaf to `#heads`, which `leafOf` searches. */
-  #noteHead(position: number, { bucketId, key }: KeyPosition): void {
+  #recordHead(position: number, { bucketId, key }: KeyPosition): void {
     const leaves = this.#leaves
     const other = leaves[position === 0 ? 1 : 0]?.last
     const shared = other === undefined ? 4 + key.length : sharedBytes(other, bucketId, key, 0, key.length)

@@ -62,7 +62,7 @@ export class ShardPartitions {
    */
   readonly #replacedDotSets = new Map<number, number>()
   #damageVersionSeen = -1
-  /** Partitions with damage in a table, as of the last `noteDamage`. */
+  /** Partitions with damage in a table, as of the last `recordDamage`. */
   #damaged: ReadonlySet<number> = new Set()
   /**
    * The shard needs another actor: a partition's dot set no longer covers all dots of the current
@@ -79,7 +79,7 @@ export class ShardPartitions {
   }
 
   /** Call when the open log group was written. Its partition changes can no longer be undone. */
-  noteWritten(): void {
+  onWritten(): void {
     this.#undo.length = 0
   }
 
@@ -235,7 +235,7 @@ export class ShardPartitions {
   }
 
   /** Starts a resync of the partitions that were found damaged since the last call. */
-  noteDamage(): void {
+  recordDamage(): void {
     const { tables } = this.#store
     if (tables.damageVersion === this.#damageVersionSeen) return
     this.#damageVersionSeen = tables.damageVersion
@@ -268,14 +268,14 @@ export class ShardPartitions {
   /**
    * Withdraws all permissions to salvage, because they may have been given without `mayDiscard`.
    */
-  noteUnreadable(): void {
+  recordUnreadable(): void {
     this.salvageable.clear()
   }
 
   /** Restarts the resync, because the removed blocks may have held writes from after its start. */
-  noteSalvaged(partitions: readonly number[]): void {
+  onSalvaged(partitions: readonly number[]): void {
     for (const partition of partitions) this.startResync(partition)
-    this.noteDamage()
+    this.recordDamage()
   }
 
   #mayLose(partition: number): boolean {

@@ -1,7 +1,7 @@
 /**
  * Keeps a reserve on the disk that all shards of a node share, watches the free bytes, and tells
  * the shards whether data may grow (disk-space.ts decides). There is one per node, on the node
- * thread. It has no timer: the owner calls `tick` regularly, and `noteDiskFull` when something
+ * thread. It has no timer: the owner calls `tick` regularly, and `onDiskFull` when something
  * failed with DISK_FULL.
  *
  * The reserve is a file of zeros beside the logs and tables. It holds no data, so a start may find
@@ -99,8 +99,8 @@ export class DiskReserve {
   }
 
   /** Call when something failed with DISK_FULL. */
-  noteDiskFull(nowMs: number): void {
-    this.#space.noteDiskFull(nowMs)
+  onDiskFull(nowMs: number): void {
+    this.#space.onDiskFull(nowMs)
     this.tick(nowMs)
   }
 
@@ -133,7 +133,7 @@ export class DiskReserve {
   #release(): void {
     this.#isBusy = true
     this.#options.disk.remove(reservePath, (error) => {
-      if (error === undefined) this.#space.noteReleased()
+      if (error === undefined) this.#space.onReleased()
       else {
         this.#space.disableReserve()
         this.#report(error)
@@ -147,19 +147,19 @@ export class DiskReserve {
     this.#isBusy = true
     disk.create(reservePath, this.#space.wantedBytes, (error, file) => {
       if (error === undefined) {
-        this.#space.noteAllocated()
+        this.#space.onAllocated()
         file!.close()
         this.#end()
         return
       }
-      if (error.code === 'DISK_FULL') this.#space.noteAllocationFailed(this.#nowMs)
+      if (error.code === 'DISK_FULL') this.#space.onAllocationFailed(this.#nowMs)
       // A file that cannot be opened now is retried on the next tick.
       else if (error.code !== 'OVERLOADED') {
         this.#space.disableReserve()
         this.#report(error)
       }
       // The size of the file is unknown now, and a full disk needs the space.
-      this.#space.noteReleased()
+      this.#space.onReleased()
       disk.remove(reservePath, () => this.#end())
     })
   }

@@ -87,7 +87,7 @@ export class DiskSpace {
   }
 
   /** Handles a DISK_FULL error. Growth is refused, even if some space remains. */
-  noteDiskFull(nowMs: number): void {
+  onDiskFull(nowMs: number): void {
     if (!this.#isFull) {
       const isSoon = nowMs - this.#normalSinceMs < calmMs
       this.#backoffMs = isSoon ? Math.min(backoffMs.max, this.#backoffMs * 2) : backoffMs.first
@@ -99,7 +99,7 @@ export class DiskSpace {
 
   /**
    * Updates the state from the free bytes of the file system. Returns what to do about the reserve.
-   * The owner reports the result with `noteReleased`, `noteAllocated`, `noteAllocationFailed` or
+   * The owner reports the result with `onReleased`, `onAllocated`, `onAllocationFailed` or
    * `disableReserve`.
    */
   update(freeBytes: number, nowMs: number, dataBytes = Number.POSITIVE_INFINITY): ReserveAction {
@@ -118,18 +118,18 @@ export class DiskSpace {
   }
 
   /** Call when the reserve file was removed. */
-  noteReleased(): void {
+  onReleased(): void {
     this.#mustRelease = false
     this.#allocatedBytes = 0
   }
 
   /** Call when the reserve file has `wantedBytes`, and is durable. */
-  noteAllocated(): void {
+  onAllocated(): void {
     this.#allocatedBytes = this.#wantedBytes
   }
 
   /** Call when there was no space for the reserve. */
-  noteAllocationFailed(nowMs: number): void {
+  onAllocationFailed(nowMs: number): void {
     this.#isFull = true
     this.#backoffMs = Math.min(backoffMs.max, this.#backoffMs * 2)
     this.#backoffUntilMs = nowMs + this.#backoffMs
@@ -140,7 +140,7 @@ export class DiskSpace {
    * decide now.
    */
   disableReserve(): void {
-    this.noteReleased()
+    this.onReleased()
     this.#isWithoutReserve = true
   }
 }

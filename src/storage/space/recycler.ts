@@ -133,7 +133,7 @@ export class Recycler {
   }
 
   /** Counts the bytes that clients have written. Returns whether the shard is quiet. */
-  #noteWrites(bytes: number, monotonicMs: number): boolean {
+  #recordWrites(bytes: number, monotonicMs: number): boolean {
     this.#writtenBytes += bytes
     if (this.#sinceMs === undefined || this.#writtenBytes >= this.#store.arena.segmentBytes) {
       this.#writtenBytes = 0
@@ -149,7 +149,7 @@ export class Recycler {
   step(epochMs: number, writtenBytes: number, monotonicMs: number): void {
     const { log } = this.#store
     // On a full disk, the files of free segments are the only space that the log can count on.
-    const shrinks = this.#noteWrites(writtenBytes, monotonicMs) && !this.#store.budget.isDiskFull
+    const shrinks = this.#recordWrites(writtenBytes, monotonicMs) && !this.#store.budget.isDiskFull
     if (shrinks) log.removeFreeFile()
     if (log.retiring) return
     if (this.#retireAfter >= 0) return this.retireIfDurable(log.hasUnsynced ? -1 : this.#store.staged.published)

@@ -355,7 +355,7 @@ export class CompactionScheduler {
     this.#mayHaveWork = true
     if (code === 'CLOSED') return
     if (code === 'DISK_FULL' && compaction.reason !== 'salvage' && compaction.reason !== 'drop')
-      this.#noteOutOfSpace(compaction)
+      this.#onOutOfSpace(compaction)
     this.#retryAtMs = monotonicMs + this.#retryPauseMs
     // The next compaction will be a different or smaller one, so the pause does not grow.
     if (code === 'TABLE_TOO_LARGE') this.#overLimit.push({ compaction, againAtMs: monotonicMs + overLimitRetryMs })
@@ -366,7 +366,7 @@ export class CompactionScheduler {
    * Halves the size of future compactions. If this one was already the smallest, skips its range
    * instead.
    */
-  #noteOutOfSpace(compaction: Compaction): void {
+  #onOutOfSpace(compaction: Compaction): void {
     this.#failedForSpace = true
     const isLeast =
       compaction.inputBytes <= sliceBytesFloor || compaction.endPartition === compaction.firstPartition + 1

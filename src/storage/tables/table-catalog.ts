@@ -145,7 +145,7 @@ export function reshardTables(catalog: Catalog, before: number, after: readonly 
 }
 
 /** Returns one line for each known damage of a table. @throws CATALOG_CORRUPT, DISK_FAILED */
-export function notedDamage(catalog: Catalog): string[] {
+export function recordedDamage(catalog: Catalog): string[] {
   const lines = catalog.scan(damagePrefix).flatMap(([key, value]) => {
     const name = tableFileName(key.slice(key.lastIndexOf('/') + 1))
     return damageOf(key, value).map(({ detail }) => `${name}: ${detail}`)

@@ -95,7 +95,7 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
   let lastKeyBytes = 0
   let from = firstPartition
   /** Reports damage in a partition. The check continues with the next one. */
-  const note = (detail: string, partition: number): void => {
+  const recordProblem = (detail: string, partition: number): void => {
     findings.push({ detail, firstPartition: partition, endPartition: partition + 1 })
     from = partition + 1
   }
@@ -121,12 +121,12 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
         const order =
           partition - lastPartition || bucketId - lastBucket || compareBytes(u8, start, end, lastKey, 0, lastKeyBytes)
         if (order <= 0) {
-          note(`keys of partition ${partition} are out of order`, partition)
+          recordProblem(`keys of partition ${partition} are out of order`, partition)
           break
         }
         hash.update(bucketId, u8, start, end)
         if (!metaMayContain(meta, 0, hash.low, hash.high)) {
-          note(`the filter is missing a key of partition ${partition}`, partition)
+          recordProblem(`the filter is missing a key of partition ${partition}`, partition)
           break
         }
         lastPartition = partition
@@ -137,7 +137,7 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
         if (u8[at + 12]! & RecordFlag.tombstone) tombstones++
       }
     } catch (error) {
-      note(corruptionOf(error), iterator.nextPartition)
+      recordProblem(corruptionOf(error), iterator.nextPartition)
     } finally {
       iterator.close()
     }

@@ -93,7 +93,7 @@ export class TableHealth {
    * Call when a compaction found damage or an error in a table. Compactions avoid known damage, so
    * this damage is new.
    */
-  noteNewDamage(tableId: string): void {
+  recordNewDamage(tableId: string): void {
     if (!this.#failed.has(tableId)) this.#suspects.add(tableId)
   }
 

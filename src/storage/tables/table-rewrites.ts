@@ -20,9 +20,9 @@ export type RewrittenPartitions = {
   /** Damaged partitions whose loss is in the catalog, so that their bad blocks may be removed. */
   readonly salvageable: ReadonlySet<number>
   /** Called when a table turns out to be unreadable. Its salvage needs a new permission. */
-  noteUnreadable(): void
+  recordUnreadable(): void
   /** Called in the iteration in which readers get the salvaged tables. */
-  noteSalvaged(partitions: readonly number[]): void
+  onSalvaged(partitions: readonly number[]): void
   readonly dropped: {
     /** Partitions that have moved to other nodes. Tables should keep only their hints. */
     readonly inTables: readonly number[]

@@ -218,7 +218,7 @@ export class TableView {
       const base = start >>> 2
       const actors = metaActors(i32, base)
       if (actors.length !== actorCount) throw tableCorrupt(path, 'it changed between two reads')
-      const indicesWord = this.#noteActors(actors, u8, start + foot.metaBytes)
+      const indicesWord = this.#recordActors(actors, u8, start + foot.metaBytes)
       const slot = this.#takeSlot(path)
       const at = slot * slotWords
       this.#slots[at + SlotWord.handle] = file.handle
@@ -353,7 +353,7 @@ export class TableView {
    * Stores the shard's indices of a table's actors at `at`. Returns their word in the slab, or 0 if
    * the table already uses the shard's indices.
    */
-  #noteActors(actors: readonly ActorId[], u8: Uint8Array, at: number): number {
+  #recordActors(actors: readonly ActorId[], u8: Uint8Array, at: number): number {
     const indices = actors.map(({ low, high }) => this.#options.actorIndex(low, high))
     if (indices.some((index) => index < 0)) {
       throw new SunwiseError('OVERLOADED', 'Cannot open a table: the actor table of the shard is full')

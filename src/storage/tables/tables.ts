@@ -556,7 +556,7 @@ export class Tables {
           if (isDrop || isSalvage) this.damageVersion++
           if (isSalvage) {
             this.salvaging = []
-            partitions.noteSalvaged(losing)
+            partitions.onSalvaged(losing)
           }
           if (isDrop) for (const partition of partitionsOf(compaction)) partitions.dropped.cut(partition)
           this.compactions++
@@ -588,7 +588,7 @@ export class Tables {
     if (code === 'CLOSED') return
     // Check which input is damaged, and where, before the next compaction starts.
     if (code === 'TABLE_CORRUPT' || code === 'DISK_FAILED') {
-      for (const { tableId } of compaction.inputs) this.#health.noteNewDamage(tableId)
+      for (const { tableId } of compaction.inputs) this.#health.recordNewDamage(tableId)
     }
     const { reason } = compaction
     if (reason === 'salvage' || reason === 'drop') this.#rewrites.failed(compaction, monotonicMs)
@@ -704,7 +704,7 @@ export class Tables {
     this.#schedule.changed()
     this.damageVersion++
     if (damage.length > 0) this.#reportDamage(text, damage)
-    if (this.#health.isWholly(text)) this.#store.partitions.noteUnreadable()
+    if (this.#health.isWholly(text)) this.#store.partitions.recordUnreadable()
     this.#exclusively((release) => {
       // The table may have been removed or salvaged while another row change was in progress.
       const edits = this.#open.has(text) ? [damageEdit(this.#shard, text, this.#health.damageOf(text))] : []

@@ -218,7 +218,7 @@ test('Clocks: times from before a jump are shown unchanged, and the number of le
 test('Clocks: the store time catches up with a horizon that is later than the saved time', () => {
   const clocks = new Clocks([0, 0, 0])
   const { clock } = clocks.members[1]!.time
-  clock.noteHorizon(clock.epochMs() + hourMs)
+  clock.recordHorizon(clock.epochMs() + hourMs)
   clocks.pass(3000)
   assert.deepEqual(clocks.wall, [0, 0, 0])
   assert.ok(clocks.store.every((seconds) => seconds >= 3597))

@@ -13,7 +13,7 @@ function cluster() {
   const state = { nowMs: 0, cut: new Set<string>(), down: new Set<string>(), paused: new Set<string>() }
   const queue: (() => void)[] = []
   const nodes = names.map((nodeId) => {
-    const own = { epoch: 1, applied: 1, noted: 0 }
+    const own = { epoch: 1, applied: 1, recorded: 0 }
     const sync: EpochSync = new EpochSync({
       nodeId,
       topology: () => ({ epoch: own.epoch, members, voters: names }),
@@ -24,8 +24,8 @@ function cluster() {
         if (state.cut.has(to) || state.cut.has(nodeId) || state.paused.has(to)) return
         queue.push(() => nodes[names.indexOf(to)]!.sync.receive(nodeId, bytes, state.nowMs))
       },
-      noteEpoch: (epoch) => {
-        own.noted = Math.max(own.noted, epoch)
+      recordEpoch: (epoch) => {
+        own.recorded = Math.max(own.recorded, epoch)
       },
     })
     return Object.assign(own, { nodeId, sync })
@@ -81,7 +81,7 @@ test('EpochSync: a member catches up after a start, a pause and a cut', () => {
     assert.ok(c.sync.isCatchingUp(state.nowMs), 'The node notices the pause before its next tick')
     pass(100)
     assert.ok(c.sync.isCatchingUp(state.nowMs) && c.sync.currentUntilMs < state.nowMs)
-    assert.equal(c.noted, a.epoch)
+    assert.equal(c.recorded, a.epoch)
     c.epoch = c.applied = a.epoch
     pass(tickMs)
     assert.ok(!c.sync.isCatchingUp(state.nowMs) && c.sync.currentUntilMs > state.nowMs)
@@ -116,7 +116,7 @@ test('EpochSync: a member that gets no response stops catching up, and ignores m
   const valid = epochSyncCodec.encode({ type: 'response', round: 1, epoch: 2, applied: 2 })
   for (const bytes of [[], valid.subarray(0, -1), valid.with(0, 0), [...valid, 0]])
     c.sync.receive('a', Uint8Array.from(bytes), state.nowMs)
-  assert.equal(c.noted, 0)
+  assert.equal(c.recorded, 0)
   assert.ok(c.sync.isCatchingUp(state.nowMs))
   pass(tickMs)
   assert.ok(!c.sync.isCatchingUp(state.nowMs))

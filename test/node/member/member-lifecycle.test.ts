@@ -37,7 +37,7 @@ function epochsAt(
     self: () => memberOf('000000000000000c', address),
     clock,
     wasMember: false,
-    noteMember: () => Promise.resolve(),
+    recordMember: () => Promise.resolve(),
     initCommand: 'sunwise cluster init',
     canFound: () => true,
     hasDuplicateAt: () => Promise.resolve(false),

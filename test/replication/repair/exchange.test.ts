@@ -90,7 +90,7 @@ class Fixture {
         durability: 'sync',
         actors,
         underWay: this.#underWay,
-        window: { size: 16, note: () => {} },
+        window: { size: 16, record: () => {} },
         leaveToTransfer: () => false,
         resyncing: () => assert.fail('Nothing was lost'),
         ended: (each) => this.ended.push(each),

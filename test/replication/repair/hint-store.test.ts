@@ -91,7 +91,7 @@ class HintFixture {
   }
 
   #open(): ShardFixture {
-    return new ShardFixture({ disk: this.disk, clock: this.clock, unsyncedNoted: true, segmentBytes: 65536 }).open()
+    return new ShardFixture({ disk: this.disk, clock: this.clock, unsyncedRecorded: true, segmentBytes: 65536 }).open()
   }
 
   #begin(): HintStore {

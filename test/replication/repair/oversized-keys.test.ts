@@ -14,8 +14,8 @@ test('OversizedKeys: a refusal counts until all replicas were received since, or
     },
     othersOf: (partition) => others.get(partition) ?? [],
   })
-  oversized.note(1)
-  oversized.note(2)
+  oversized.record(1)
+  oversized.record(2)
   receivedMs.set('1a', clock.monotonicMs())
   assert.equal(oversized.countPartitions(), 2)
   receivedMs.set('1b', clock.monotonicMs())

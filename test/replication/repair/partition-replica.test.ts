@@ -11,7 +11,7 @@ const whole = { epoch: 1, isWhole: true }
 const steps = {
   'a move to this node': (fixture) => {
     fixture.assign(elsewhere, 'streaming', here)
-    fixture.replica.noteDotSet('nothing')
+    fixture.replica.recordDotSet('nothing')
   },
   'becoming a reader': (fixture) => fixture.assign(here),
   'a move away': (fixture) => fixture.assign(elsewhere),
@@ -19,8 +19,8 @@ const steps = {
     fixture.sent.set('n1', 1).set('n2', 1)
     fixture.replica.finishHandoff()
   },
-  'a drop': (fixture) => fixture.replica.noteDropped(),
-  'data of an earlier run': (fixture) => fixture.replica.noteDotSet(),
+  'a drop': (fixture) => fixture.replica.onDropped(),
+  'data of an earlier run': (fixture) => fixture.replica.recordDotSet(),
   'a resync': (fixture) => {
     fixture.isResyncing = true
   },
@@ -83,7 +83,7 @@ test('PartitionReplica: a late response of the shard does not end the resync of 
   const fixture = fixtureIn('empty')
   fixture.isOnResyncList = true
   fixture.assign(here)
-  fixture.replica.noteDotSet('nothing')
+  fixture.replica.recordDotSet('nothing')
   assert.ok(fixture.replica.isResyncing)
 })
 
@@ -91,12 +91,12 @@ test('PartitionReplica: a resync needs every other replica, since the latest los
   const fixture = fixtureIn('whole')
   const { replica } = fixture
   replica.beginResync(7)
-  replica.noteSource(7, 'n1', whole)
+  replica.recordSource(7, 'n1', whole)
   replica.beginResync(8)
-  replica.noteSource(7, 'n1', whole)
-  replica.noteSource(8, 'n2', whole)
+  replica.recordSource(7, 'n1', whole)
+  replica.recordSource(8, 'n2', whole)
   assert.equal(replica.completedResync, undefined)
-  replica.noteSource(8, 'n1', { epoch: 1, isWhole: false })
+  replica.recordSource(8, 'n1', { epoch: 1, isWhole: false })
   assert.equal(replica.completedResync, 8)
   fixture.epoch = 2
   fixture.assign(here)
@@ -108,6 +108,6 @@ test('PartitionReplica: a resync waits for a removed node that may have the last
   fixture.alive.delete('n2')
   fixture.remove('n2')
   fixture.replica.beginResync(7)
-  fixture.replica.noteSource(7, 'n1', whole)
+  fixture.replica.recordSource(7, 'n1', whole)
   assert.equal(fixture.replica.completedResync, undefined)
 })

@@ -5,10 +5,10 @@ import { RepairWindow } from '../../../src/replication/repair/repair-window.ts'
 
 test('RepairWindow: opens for small keys, and closes at once for a large one', () => {
   const window = new RepairWindow()
-  for (let count = 0; count < 100; count++) window.note(1000)
+  for (let count = 0; count < 100; count++) window.record(1000)
   assert.equal(window.size, Limits.repairWindowKeysMax)
-  window.note(Limits.repairWindowBytes / 4)
+  window.record(Limits.repairWindowBytes / 4)
   assert.equal(window.size, 4)
-  window.note(Limits.repairWindowBytes * 4)
+  window.record(Limits.repairWindowBytes * 4)
   assert.equal(window.size, 1)
 })

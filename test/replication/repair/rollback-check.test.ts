@@ -85,7 +85,7 @@ class Members {
   /** Lets node `a` write to its log, and send a data message to `b`. */
   acknowledge(files: Files): void {
     files.position++
-    this.checks.get(b)!.peers.notePosition(a, this.checks.get(a)!.run, files.position)
+    this.checks.get(b)!.peers.recordPosition(a, this.checks.get(a)!.run, files.position)
   }
 
   pass(ms: number): void {

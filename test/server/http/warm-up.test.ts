@@ -9,14 +9,12 @@ import { Harness } from './http-harness.ts'
 test('The warm-up uses the fast path of a store with users, and its server admits no other process', async (t) => {
   for (const hasUsers of [false, true]) {
     const sockets: Socket[] = []
-    const noteSocket = (message: unknown): number => sockets.push((message as { socket: Socket }).socket)
+    const onSocket = (message: unknown): number => sockets.push((message as { socket: Socket }).socket)
     let handedOver = 0
-    const noteHandover = (): number => handedOver++
-    subscribe('net.client.socket', noteSocket)
-    subscribe('http.server.request.start', noteHandover)
-    t.after(
-      () => unsubscribe('net.client.socket', noteSocket) && unsubscribe('http.server.request.start', noteHandover),
-    )
+    const onHandover = (): number => handedOver++
+    subscribe('net.client.socket', onSocket)
+    subscribe('http.server.request.start', onHandover)
+    t.after(() => unsubscribe('net.client.socket', onSocket) && unsubscribe('http.server.request.start', onHandover))
     const harness = new Harness()
     const token = hasUsers ? harness.users.add('root', 'admin').secret : 'none'
     const gets = t.mock.method(harness.coordinator, 'get')

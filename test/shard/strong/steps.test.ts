@@ -371,7 +371,7 @@ test('Steps: the claim of a leader that finds no intent defeats the intent of an
 
 test('Steps: a replica syncs every strong record that it merges', () => {
   const replica = new Replica(10)
-  for (const shard of replica.fixture.shards) shard.unsyncedNoted = true
+  for (const shard of replica.fixture.shards) shard.unsyncedRecorded = true
   assert.deepEqual(replica.merge(new Replica().run(1, requestOf(putOf(a, '1')))), ['synced'])
 })
 

@@ -36,7 +36,7 @@ test('Undo logs stay within their limit by dropping the largest', () => {
   const other = { ...scope, partition: 6 }
   const [large, small] = [open(logs), open(logs, other)]
   const content = { value: new Uint8Array(10_000), contentType: '', expiresAtMs: 0 }
-  logs.note(scope, () => [{ key: bytesOf('k'), content, metadata: emptyKeyMetadata }])
+  logs.record(scope, () => [{ key: bytesOf('k'), content, metadata: emptyKeyMetadata }])
   assert.deepEqual([responds(logs, large), responds(logs, small, other)], [false, true])
 })
 

@@ -524,7 +524,7 @@ export class ClusterSim {
   }
 
   /** Records that a request for a majority failed. That is a violation at a node that must serve. */
-  noteFailure(at: SimNode, request: string, reason: string): void {
+  recordFailure(at: SimNode, request: string, reason: string): void {
     if (!this.mustServe(at) || limitCodes.has(reason)) return
     this.violations.push(
       `unavailable: ${request} failed on ${at.name} at ${this.events.nowMs.toFixed(1)} ms: ${reason}`,
@@ -650,7 +650,7 @@ export class ClusterSim {
     const mayBeOld = (node: SimNode): boolean => this.#isRollingBack && node.nodeId === this.victimId
     for (const node of this.replicasOf(key)) {
       node.inspect(ofBucket, bytesOf(key), (bytes) => {
-        if (sets.size === 0) this.#noteDots(ofBucket, key, bytes)
+        if (sets.size === 0) this.#recordDots(ofBucket, key, bytes)
         const set = decodeSet(bytes, 0, bytes.length, this.#actors.indexOf)
         if (typeof set === 'string' || !node.isUp || !isStable(node) || mayBeOld(node)) return
         for (const [name, other] of sets) record(join(set, other), `${name} and ${node.name}`, node.clock.epochMs())
@@ -659,7 +659,7 @@ export class ClusterSim {
     }
   }
 
-  #noteDots(ofBucket: number, key: string, set: Uint8Array): void {
+  #recordDots(ofBucket: number, key: string, set: Uint8Array): void {
     const wrong = this.#dots.note(key, set, ofBucket)
     if (wrong !== undefined) this.violations.push(wrong)
   }
@@ -672,7 +672,7 @@ export class ClusterSim {
 
   /** How far any clock was ever behind and ahead. */
   get #offsetsMs(): { readonly least: number; readonly most: number } {
-    for (const node of this.nodes) node.noteOffset()
+    for (const node of this.nodes) node.recordOffset()
     const all = this.nodes.flatMap(({ offsetsMs }) => [offsetsMs.least, offsetsMs.most])
     return { least: Math.min(...all), most: Math.max(...all) }
   }
@@ -1400,7 +1400,7 @@ export class ClusterSim {
       this.replicasOf(key).map((node) => {
         const space = this.workload.spaceOf(bucket)
         const bytes = this.held(node, key, bucket.id)
-        this.#noteDots(bucket.id, key, bytes)
+        this.#recordDots(bucket.id, key, bytes)
         const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
         assert.ok(typeof set !== 'string')
         const versions = set.versions.filter(({ expiresAtMs }) => this.#isLasting(expiresAtMs || undefined))

@@ -261,7 +261,7 @@ test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings
   const fallbacks = stoodIn.nodes!.filter(({ isFallback }) => isFallback)
   assert.equal(fallbacks.length, 1)
   assert.ok(!replicas.some(({ name }) => name === fallbacks[0]!.node))
-  // A node syncs its first `os` write, because it must note first that there are unsynced writes.
+  // A node syncs its first `os` write, because it must record first that there are unsynced writes.
   client.put(first!, 'key', 'noted', { durability: 'os' })
   const unsynced = receiptOf(sim, client.put(first!, 'key', 'unsynced', { durability: 'os' }))
   assert.deepEqual([unsynced.durable, unsynced.nodes], [false, nodesOf([first!, second!], false)])

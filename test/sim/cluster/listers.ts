@@ -95,7 +95,7 @@ export class Listers {
         if (response === undefined) {
           if (error !== undefined) assert.equal(error.outcome, 'none')
           if (at !== undefined && bucket.id === this.#sim.bucket.id)
-            this.#sim.noteFailure(at, 'list', error?.code ?? 'no response')
+            this.#sim.recordFailure(at, 'list', error?.code ?? 'no response')
           if (triesLeft-- === 0) return done(undefined)
           events.after(random.fraction() * 500, () => page(cursor))
           return

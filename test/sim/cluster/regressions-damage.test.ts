@@ -336,7 +336,7 @@ test('Regression: damage is repaired in tables that also span partitions of othe
   sim.passUntilNoticed()
   sim.pass(10_000)
   const { tables } = bad.shard.store
-  const isMended = (): boolean => bad.damageNoted === 0 && tables!.damagedTables === 0
+  const isMended = (): boolean => bad.damageRecorded === 0 && tables!.damagedTables === 0
   assert.ok(sim.passUntil(isMended, 300_000), `${tables!.damagedPartitions().length} partitions stay damaged`)
   for (const key of keys) {
     for (const node of sim.replicasOf(key)) assert.equal(client.held(node, key), contentOf(key), node.name)
@@ -354,7 +354,7 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
   for (const key of rewritten) client.put(first, key, contentOf(key, 1))
   bad.start()
   sim.passUntilNoticed()
-  const isMended = (): boolean => bad.damageNoted === 0 && bad.shard.store.tables.damagedTables === 0
+  const isMended = (): boolean => bad.damageRecorded === 0 && bad.shard.store.tables.damagedTables === 0
   sim.pass(10_000)
   assert.ok(sim.passUntil(isMended, 300_000), 'The catalog knows of no damage any more')
   client.settle()
@@ -390,13 +390,13 @@ for (const met of ['by the compaction', 'by reads']) {
       sim.passUntil(() => salvageable.size > 0, 300_000),
       'The compaction may begin',
     )
-    assert.ok(bad.damageNoted > 0, 'The damage is still recorded')
+    assert.ok(bad.damageRecorded > 0, 'The damage is still recorded')
     damage(bad, 2000, 1100, 0.6)
     bad.act(({ localShards }) => {
       if (met === 'by reads') for (const key of keys) localShards.read(1, Buffer.from(key), 1000, () => {})
     })
     sim.pass(60_000)
-    const isMended = (): boolean => bad.damageNoted === 0 && bad.shard.store.tables.damagedTables === 0
+    const isMended = (): boolean => bad.damageRecorded === 0 && bad.shard.store.tables.damagedTables === 0
     assert.ok(sim.passUntil(isMended, 600_000), 'All damage is repaired')
     for (const key of keys) {
       for (const node of [first, second, bad]) assert.equal(client.held(node, key), contentOf(key), node.name)
@@ -439,8 +439,8 @@ test('Regression: damage that is removed right before a power cut does not delet
   bad.kill()
   assert.ok(damageValue(bad, keys[0]!))
   bad.start()
-  assert.ok(sim.passUntil(() => bad.damageNoted > 0, 60_000))
-  assert.ok(sim.passUntil(() => bad.damageNoted === 0, 60_000))
+  assert.ok(sim.passUntil(() => bad.damageRecorded > 0, 60_000))
+  assert.ok(sim.passUntil(() => bad.damageRecorded === 0, 60_000))
   bad.cutPower()
   bad.start()
   assert.equal(said(client, bad, keys[0]!), 'RESYNCING')
@@ -504,8 +504,8 @@ test('Regression: table files that disappear under a running node are replaced w
   assert.ok(damageValue(bad, keys[0]!))
   for (const path of tablesOf(bad)) bad.disk.removeNow(path)
   assert.ok(refuses(client, bad, keys[0]!), 'A read makes the node check the table')
-  assert.ok(sim.passUntil(() => bad.damageNoted > 0, 120_000))
-  assert.ok(sim.passUntil(() => bad.damageNoted === 0, 120_000))
+  assert.ok(sim.passUntil(() => bad.damageRecorded > 0, 120_000))
+  assert.ok(sim.passUntil(() => bad.damageRecorded === 0, 120_000))
   assertAllHeld(client)
 })
 
@@ -561,7 +561,7 @@ test('Regression: an unreadable block stays while a replica is down, and may com
     said(client, node, keys[0]!)
   }
   sim.pass(60_000)
-  for (const node of holders) assert.ok(node.damageNoted > 0)
+  for (const node of holders) assert.ok(node.damageRecorded > 0)
   for (const node of holders) node.disk.heal()
   away!.start()
   sim.passUntilNoticed()
@@ -575,7 +575,7 @@ test('Regression: nothing is discarded while the disks of all replicas fail ever
     for (const key of keys) said(client, node, key)
   }
   sim.pass(90_000)
-  for (const node of sim.nodes) assert.ok(node.damageNoted > 0)
+  for (const node of sim.nodes) assert.ok(node.damageRecorded > 0)
   for (const node of sim.nodes) node.disk.heal()
   assertAllHeld(client)
 })

@@ -225,7 +225,7 @@ export class SimNode {
   }
 
   /** Number of catalog rows that record damaged tables. */
-  get damageNoted(): number {
+  get damageRecorded(): number {
     return this.#catalog.scan('damaged/').length
   }
 
@@ -432,7 +432,7 @@ export class SimNode {
       {
         unsyncedWanted: () => {
           this.#mayMissWrites = true
-          shard.unsyncedNoted = true
+          shard.unsyncedRecorded = true
         },
         programFailed: (thrown) => {
           throw thrown
@@ -469,7 +469,7 @@ export class SimNode {
     )
     assert.ok(isRecovered, 'Recovery has ended')
     if (failure !== undefined) return failure
-    shard.unsyncedNoted = this.#mayMissWrites
+    shard.unsyncedRecorded = this.#mayMissWrites
     thread.shard = shard
     Atomics.store(new Int32Array(memory.control), ControlWord.state, ShardState.up)
     links.serve(
@@ -667,21 +667,21 @@ export class SimNode {
 
   /** Sets the wall clock forward or back, and changes its rate. */
   jumpClock(byMs: number, rate = 1): void {
-    this.noteOffset()
+    this.recordOffset()
     this.clock.jumpEpoch(byMs)
     this.clock.setRate(rate)
-    this.noteOffset()
+    this.recordOffset()
   }
 
   /** Sets the wall clock forward, as all other clocks are. Its offset stays the same. */
   leap(byMs: number): void {
-    this.noteOffset()
+    this.recordOffset()
     this.clock.jumpEpoch(byMs)
     this.#exactMs += byMs
   }
 
   /** Updates `offsetsMs`. */
-  noteOffset(): void {
+  recordOffset(): void {
     const { offsetMs, offsetsMs } = this
     offsetsMs.least = Math.min(offsetsMs.least, offsetMs)
     offsetsMs.most = Math.max(offsetsMs.most, offsetMs)
@@ -821,7 +821,7 @@ export class SimNode {
   /** Whether the node has recovered all lost data. */
   get isMended(): boolean {
     const { replicaManager } = this.node
-    return !this.resyncing.some((partition) => replicaManager.isTouched(partition)) && this.damageNoted === 0
+    return !this.resyncing.some((partition) => replicaManager.isTouched(partition)) && this.damageRecorded === 0
   }
 
   /**

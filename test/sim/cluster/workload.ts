@@ -233,7 +233,7 @@ export class Workload {
       this.#continueAfter(attempt, failed)
     }
     events.after(timeoutMs + graceMs, () => {
-      if (attempt.isWaiting) for (const each of drawn) this.#noteFailure(attempt, each, 'no response')
+      if (attempt.isWaiting) for (const each of drawn) this.#recordFailure(attempt, each, 'no response')
       end(writes)
     })
     if (this.#features.has('impatience') && random.chance(1, 4)) {
@@ -344,7 +344,7 @@ export class Workload {
     let after: ReadonlySet<number> = new Set()
     for (const [index, drawn] of attempt.drawn.entries()) {
       const result = results[index]!
-      if ('error' in result) this.#noteFailure(attempt, drawn, result.error.code)
+      if ('error' in result) this.#recordFailure(attempt, drawn, result.error.code)
       if (drawn.write === undefined) this.#takeRead(attempt, drawn, result, after)
       else if (drawn.attempt === attempt) {
         if (attempt.repeats === 0) drawn.write.after = after
@@ -355,10 +355,10 @@ export class Workload {
   }
 
   /** Reports a failure of a request that needs only a majority of three replicas. */
-  #noteFailure({ at, bucket, signal }: Attempt, drawn: Drawn, reason: string): void {
+  #recordFailure({ at, bucket, signal }: Attempt, drawn: Drawn, reason: string): void {
     const level = drawn.write === undefined ? drawn.r : drawn.options.w
     const isPlain = level === undefined && !this.#features.has('weakReads') && bucket.id === this.#sim.bucket.id
-    if (isPlain && !signal.aborted) this.#sim.noteFailure(at, `${drawn.write?.kind ?? 'get'} of ${drawn.key}`, reason)
+    if (isPlain && !signal.aborted) this.#sim.recordFailure(at, `${drawn.write?.kind ?? 'get'} of ${drawn.key}`, reason)
   }
 
   /** Returns a random bucket that the node knows, usually the default one. */

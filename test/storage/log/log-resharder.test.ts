@@ -377,7 +377,7 @@ test('reshardLogs() gives every new shard the latest logged times, and keeps the
   const from = { shards: 2, segmentBytes: 8192 }
   const to = { shards: 3, segmentBytes: 16384 }
   const fixture = openFixture(disk, from, 1)
-  for (const [index, { store }] of fixture.shards.entries()) store.times.noteHorizon(120_000 - 60_000 * index)
+  for (const [index, { store }] of fixture.shards.entries()) store.times.recordHorizon(120_000 - 60_000 * index)
   fixture.tick()
   disk.kill(new SeededRandom(1))
   assert.equal(deal(disk, from, to).error, undefined)

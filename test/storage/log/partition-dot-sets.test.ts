@@ -43,13 +43,13 @@ function recordOf(actor: number, counter: number): { readonly u8: Uint8Array; re
 
 function publish(dotSets: PartitionDotSets, actor: number, counter: number): void {
   const { u8, i32 } = recordOf(actor, counter)
-  dotSets.notePublished(partition, u8, i32, 0)
+  dotSets.onPublished(partition, u8, i32, 0)
 }
 
 test('PartitionDotSets: the first dot set of a complete partition covers all earlier writes', () => {
   const dotSets = new PartitionDotSets()
-  dotSets.noteCounter(partition, own, 5)
-  dotSets.noteCounter(partition, peer, 9)
+  dotSets.recordCounter(partition, own, 5)
+  dotSets.recordCounter(partition, peer, 9)
   dotSets.adopt(own)
   assert.equal(dotSets.nextCounter(partition), 6)
   const dotSet = dotSets.begun(partition, false)
@@ -88,8 +88,8 @@ test('PartitionDotSets: replayed records extend only dot sets that the log conta
   reported.raiseBase(peer, 4)
   dotSets.take(partition, reported)
   const { u8, i32 } = recordOf(peer, 5)
-  dotSets.noteReplayed(partition, u8, i32, 0)
-  dotSets.noteReplayed(partition + 1, u8, i32, 0)
+  dotSets.onReplayed(partition, u8, i32, 0)
+  dotSets.onReplayed(partition + 1, u8, i32, 0)
   dotSets.adopt(own)
   assert.equal(dotSets.dotSetOf(partition)!.base(peer), 5)
   assert.equal(dotSets.dotSetOf(partition + 1), undefined)

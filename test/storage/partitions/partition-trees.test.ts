@@ -87,7 +87,7 @@ class Run {
       // Enough segments to accept writes during a flush.
       segments: 48,
       budgetBytes: 32 * segmentBytes,
-      unsyncedNoted: true,
+      unsyncedRecorded: true,
       tables: {
         catalog: this.catalog,
         jobs: this.jobs,
@@ -102,7 +102,7 @@ class Run {
   }
 
   stop(): void {
-    this.noteTables()
+    this.recordTables()
     const { trees } = this.store.partitions
     assert.equal(trees.differences, 0, 'A check found what the test did not')
     this.tally.checks += trees.checks
@@ -112,7 +112,7 @@ class Run {
     } else this.disk.kill(this.random)
   }
 
-  noteTables(): void {
+  recordTables(): void {
     this.tally.flushes += this.store.tables.flushes
     this.tally.compactions += this.store.tables.compactions
   }

@@ -51,7 +51,7 @@ test('DiskReserve: the reserve grows with the data, and a partial one is release
   }
   assert.deepEqual([0, MiB - 1, MiB, 1.5 * MiB, 2 * MiB, 0].map(sizeWith), [0, 0, 2, 4, 4, 4])
   assert.equal(start().reserveBytes, 4 * MiB, 'A restart keeps the reserve')
-  reserve.noteDiskFull(0)
+  reserve.onDiskFull(0)
   assert.deepEqual([reserve.isFull, disk.usedBytes], [true, 0])
   dataBytes = 100 * MiB
   assert.equal(start().reserveBytes, 12 * MiB)
@@ -96,14 +96,14 @@ test('DiskReserve: starts on a full disk without a reserve, and creates it when 
   assert.deepEqual([reserve.isFull, reserve.reserveBytes, reports.length], [false, reserveBytes, 0])
 })
 
-test('DiskReserve.noteDiskFull() releases the reserve at once and restores it when space is free', () => {
+test('DiskReserve.onDiskFull() releases the reserve at once and restores it when space is free', () => {
   const disk = new SimDisk({ capacityBytes: 8 * MiB })
   const { reserve } = reserveOn(disk)
   disk.capacityBytes = disk.usedBytes + 200 * KiB
   reserve.tick(500)
   assert.equal(reserve.isFull, false)
   const { version } = reserve
-  reserve.noteDiskFull(600)
+  reserve.onDiskFull(600)
   assert.deepEqual([reserve.isFull, reserve.reserveBytes, disk.usedBytes], [true, 0, 0])
   assert.ok(reserve.version > version)
   reserve.tick(1000)
@@ -144,7 +144,7 @@ test('DiskReserve: relies on DISK_FULL errors alone if free space is unknown', (
   }
   const { reserve, reports } = reserveOn(disk)
   assert.deepEqual([reserve.isFull, reserve.freeBytes, reports.length], [false, Number.POSITIVE_INFINITY, 1])
-  reserve.noteDiskFull(500)
+  reserve.onDiskFull(500)
   assert.equal(reserve.isFull, true)
   for (let nowMs = 1000; nowMs < 4000; nowMs += 500) reserve.tick(nowMs)
   assert.equal(reserve.isFull, false)
@@ -162,7 +162,7 @@ test('DiskReserve.close() waits for a reserve in progress, and later calls do no
   disk.drain(random)
   assert.deepEqual([closed, changes.length], [2, before])
   reserve.tick(1000)
-  reserve.noteDiskFull(1000)
+  reserve.onDiskFull(1000)
   assert.equal(disk.pendingOperations, 0)
 })
 

@@ -9,7 +9,7 @@ test('DiskSpace: accepts growth while the reserve is being created', () => {
   const space = new DiskSpace(reserve, 0, 0)
   assert.equal(space.update(1000, 0), 'allocate')
   assert.deepEqual([space.isFull, space.allocatedBytes], [false, 0])
-  space.noteAllocated()
+  space.onAllocated()
   assert.equal(space.update(900, 500), undefined)
   assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
 })
@@ -35,15 +35,15 @@ test('DiskSpace: adds the slack of a large disk to the reserve', () => {
 test('DiskSpace: DISK_FULL releases the reserve and blocks growth until it is restored', () => {
   const space = new DiskSpace(reserve, 0, reserve)
   space.update(500, 0)
-  space.noteDiskFull(10)
+  space.onDiskFull(10)
   assert.equal(space.isFull, true)
   assert.equal(space.update(20, 10), 'release')
-  space.noteReleased()
+  space.onReleased()
   assert.equal(space.update(120, 2_000), undefined)
   assert.equal(space.update(249, 2_500), undefined, 'Space for the reserve alone is not enough')
   assert.equal(space.update(250, 3_000), 'allocate')
   assert.equal(space.isFull, true)
-  space.noteAllocated()
+  space.onAllocated()
   assert.equal(space.update(150, 3_500), undefined)
   assert.deepEqual([space.isFull, space.allocatedBytes], [false, reserve])
 })
@@ -53,12 +53,12 @@ test('DiskSpace: retries ever less often if a disk reports free space but refuse
   const waits: number[] = []
   let nowMs = 0
   for (let round = 0; round < 8; round++) {
-    space.noteDiskFull(nowMs)
+    space.onDiskFull(nowMs)
     const fullSinceMs = nowMs
     while (space.isFull) {
       const action = space.update(1e9, nowMs)
-      if (action === 'release') space.noteReleased()
-      if (action === 'allocate') space.noteAllocated()
+      if (action === 'release') space.onReleased()
+      if (action === 'allocate') space.onAllocated()
       nowMs += 500
     }
     waits.push(nowMs - fullSinceMs)
@@ -67,16 +67,16 @@ test('DiskSpace: retries ever less often if a disk reports free space but refuse
   assert.ok(waits.at(-1)! >= 30_000 && waits.at(-1)! <= 32_000, String(waits))
   // After a calm period, the first retry is soon again.
   nowMs += 60_000
-  space.noteDiskFull(nowMs)
+  space.onDiskFull(nowMs)
   assert.equal(space.update(1e9, nowMs), 'release')
-  space.noteReleased()
+  space.onReleased()
   assert.equal(space.update(1e9, nowMs + 1_000), 'allocate')
 })
 
 test('DiskSpace: growth stays refused while the reserve cannot be created', () => {
   const space = new DiskSpace(reserve, 0, 0)
   assert.equal(space.update(1000, 0), 'allocate')
-  space.noteAllocationFailed(0)
+  space.onAllocationFailed(0)
   assert.equal(space.isFull, true)
   assert.equal(space.update(1000, 1_999), undefined)
   assert.equal(space.update(1000, 2_000), 'allocate')
@@ -111,17 +111,17 @@ test('DiskSpace: always refuses growth when space is low, and accepts it once sp
         if (free < reserve) assert.equal(space.isFull, true)
         if (action === 'allocate') {
           assert.ok(free >= 2.5 * reserve && space.allocatedBytes === 0)
-          if (fails) space.noteAllocationFailed(nowMs)
-          else space.noteAllocated()
+          if (fails) space.onAllocationFailed(nowMs)
+          else space.onAllocated()
         }
         if (action === 'release') {
           assert.ok(space.isFull && space.allocatedBytes === reserve)
-          space.noteReleased()
+          space.onReleased()
         }
       }
       for (const { kind, free } of steps) {
         nowMs += 500
-        if (kind === 'met') space.noteDiskFull(nowMs)
+        if (kind === 'met') space.onDiskFull(nowMs)
         else poll(free, kind === 'fails')
         if (kind === 'met') assert.equal(space.isFull, true)
       }

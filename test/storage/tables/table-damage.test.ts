@@ -56,7 +56,7 @@ class DamageRun {
       shards: this.shards,
       generation: this.generation,
       actor: { low: 1, high: 9 },
-      unsyncedNoted: true,
+      unsyncedRecorded: true,
       tables: {
         catalog: this.catalog,
         jobs: this.jobs,

@@ -45,7 +45,7 @@ class MemoryRun {
       budgetBytes,
       indexBytesMax,
       durability: 'os',
-      unsyncedNoted: true,
+      unsyncedRecorded: true,
       tables: { catalog, jobs: this.jobs, random: this.random.fork('tables') },
     }).open()
   }

@@ -333,7 +333,7 @@ export class CheckedNode {
       shards: this.#shards,
       generation: this.#generation,
       actor: { low: this.#actor, high: 9 },
-      unsyncedNoted: this.#hasUnsyncedWrites,
+      unsyncedRecorded: this.#hasUnsyncedWrites,
       tables: { ...tables?.(random), catalog, jobs: this.jobs, random: random.fork('tables') },
     })
   }

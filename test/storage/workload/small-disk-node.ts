@@ -90,7 +90,7 @@ export class SmallDiskNode extends CheckedNode {
   }
 
   #updateReserve(wasDiskFull: boolean): void {
-    if (wasDiskFull) this.reserve.noteDiskFull(this.clock.monotonicMs())
+    if (wasDiskFull) this.reserve.onDiskFull(this.clock.monotonicMs())
     else this.reserve.tick(this.clock.monotonicMs())
   }
 
