@@ -132,19 +132,19 @@ export const Limits = {
    */
   transactionBytesDefault: 4 * MiB,
   /**
-   * A slot lock expires after this time (versions/strong/holds.ts). The time must exceed
+   * A slot lock expires after this time (versions/strong/slot-locks.ts). The time must exceed
    * `scriptMsMax`.
    */
-  holdMs: 1_000,
+  slotLockMs: 1_000,
   /**
    * Locked slots of one leader or shard. Further requests run without the lock that they ask for.
    */
-  holdsMax: 4_096,
+  slotLocksMax: 4_096,
   /**
    * Size of the requests that wait for slot locks in the shard of a single node. Further ones are
    * OVERLOADED.
    */
-  shardHeldBytesMax: 4 * MiB,
+  shardLockWaitBytesMax: 4 * MiB,
   /**
    * Size of the replaced values that a shard keeps for lists of whole transactions
    * (shard/strong/undo-logs.ts).

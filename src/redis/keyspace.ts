@@ -189,9 +189,9 @@ export class Keyspace {
     const { size, bytes, apply } = collection.plan(edit)
     if (size === 0) return this.set(key, undefined)
     this.checkSize(bytes)
-    const held = this.find(key)
-    if (held?.value !== notEncoded) collection.payForEncoding(size, bytes)
-    this.set(key, { expiresAtMs: held?.expiresAtMs ?? 0, contentType: contentTypeOf(type), value: notEncoded })
+    const current = this.find(key)
+    if (current?.value !== notEncoded) collection.payForEncoding(size, bytes)
+    this.set(key, { expiresAtMs: current?.expiresAtMs ?? 0, contentType: contentTypeOf(type), value: notEncoded })
     this.#pendingEdits ??= []
     this.#pendingEdits.push(apply)
   }

@@ -14,7 +14,7 @@ import type { BucketInForce, BucketProperties } from '../cluster/topology/bucket
 import type { Requester } from '../cluster/topology/requester.ts'
 import type { Durability } from '../config.ts'
 import type { WriteKind } from '../versions/mutation.ts'
-import type { Hold } from '../versions/strong/holds.ts'
+import type { SlotLock } from '../versions/strong/slot-locks.ts'
 
 /** A bucket as requests use it (cluster/topology/buckets.ts: bucketInForce). */
 export type Bucket = BucketInForce
@@ -125,7 +125,7 @@ export type TransactionOptions = Pick<WriteOptions, 'timeoutMs' | 'signal' | 'id
    * Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is
    * locked.
    */
-  readonly hold?: Hold | undefined
+  readonly slotLock?: SlotLock | undefined
 }
 
 /** One node's part in a response. */

@@ -246,7 +246,7 @@ export class Shard {
    * Applies the steps that waited for a slot lock and may run now, as far as the shard accepts
    * frames and has time.
    */
-  #resumeHeld(): void {
+  #resumeUnlocked(): void {
     if (this.#held.isEmpty) return
     const untilMs = this.#clock.monotonicMs() + resumeMsMax
     while (!this.#held.isEmpty && this.canAccept) {
@@ -316,7 +316,7 @@ export class Shard {
   }
 
   #commit(): void {
-    this.#resumeHeld()
+    this.#resumeUnlocked()
     this.store.commit()
     this.store.ingests.advance()
     this.#partitions.respondToTrack()

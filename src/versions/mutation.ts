@@ -75,10 +75,10 @@ type Kind = {
   /** The mutation's result includes the key's value. */
   readonly returnsValue?: true
   /**
-   * Returns the key's next value, or undefined for none, or why the mutation fails. Returns `held`
-   * itself if nothing changes.
+   * Returns the key's next value, or undefined for none, or why the mutation fails. Returns
+   * `current` itself if nothing changes.
    */
-  readonly next: (held: Content | undefined, mutation: Mutation) => Content | undefined | ErrorCode
+  readonly next: (current: Content | undefined, mutation: Mutation) => Content | undefined | ErrorCode
 }
 
 const kinds = {
@@ -86,25 +86,25 @@ const kinds = {
     code: 1,
     mayGrow: true,
     isAvailable: true,
-    next: (_held, { expiresAtMs, contentType, operand }) => ({
+    next: (_current, { expiresAtMs, contentType, operand }) => ({
       expiresAtMs,
       contentType: contentType === '' ? ContentTypes[0]! : contentType,
       value: operand,
     }),
   },
   delete: { code: 2, isAvailable: true, next: () => undefined },
-  touch: { code: 3, next: (held, { expiresAtMs }) => held && { ...held, expiresAtMs } },
-  get: { code: 4, isRead: true, returnsValue: true, next: (held) => held },
-  check: { code: 5, isRead: true, next: (held) => held },
+  touch: { code: 3, next: (current, { expiresAtMs }) => current && { ...current, expiresAtMs } },
+  get: { code: 4, isRead: true, returnsValue: true, next: (current) => current },
+  check: { code: 5, isRead: true, next: (current) => current },
   increment: {
     code: 6,
     mayGrow: true,
     returnsValue: true,
-    next: (held, { expiresAtMs, operand }) => {
-      const value = incremented(held?.value, operand)
+    next: (current, { expiresAtMs, operand }) => {
+      const value = incremented(current?.value, operand)
       if (typeof value === 'string') return value
       return {
-        expiresAtMs: held?.expiresAtMs ?? expiresAtMs,
+        expiresAtMs: current?.expiresAtMs ?? expiresAtMs,
         contentType: DefaultType.json,
         value,
       }
@@ -114,11 +114,11 @@ const kinds = {
    * A Redis command sequence (redis/program.ts), which may read and write all keys of its request.
    * The replies are returned as the value of the result.
    */
-  program: { code: 7, mayGrow: true, returnsValue: true, next: (held) => held },
+  program: { code: 7, mayGrow: true, returnsValue: true, next: (current) => current },
   /**
    * A request to an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it.
    */
-  undo: { code: 255, isRead: true, next: (held) => held },
+  undo: { code: 255, isRead: true, next: (current) => current },
 } as const satisfies Record<string, Kind>
 
 export type MutationKind = keyof typeof kinds
@@ -196,8 +196,8 @@ export function apply(
 export function hasApplied(set: VersionSet, mutation: Mutation): boolean {
   const { stamp, isBlind } = mutation
   if (stamp === undefined) return false
-  const isCopy = (held: Version): boolean =>
-    held.stamp?.id === stamp.id && (!isBlind || held.stamp.timeUs === stamp.timeUs)
+  const isCopy = (current: Version): boolean =>
+    current.stamp?.id === stamp.id && (!isBlind || current.stamp.timeUs === stamp.timeUs)
   return set.versions.some(isCopy) || hasDedupId(set, stamp.id)
 }
 

@@ -223,7 +223,7 @@ function hasReplaced(set: VersionSet, version: Version): boolean {
   const { stamp } = version
   if (stamp === undefined) return false
   const isKnown = version.isBlind ? compareStamps(set.lastBlindStamp, stamp) >= 0 : hasDedupId(set, stamp.id)
-  return isKnown && !set.versions.some((held) => areCopies(held, version))
+  return isKnown && !set.versions.some((current) => areCopies(current, version))
 }
 
 /**
@@ -233,13 +233,13 @@ function hasReplaced(set: VersionSet, version: Version): boolean {
  */
 export function replace(set: VersionSet, { vector, lastBlindStamp, dot }: Seen): VersionSet {
   const seen = set.versions.filter(
-    (held) =>
-      covers(vector, held.actor, held.counter) ||
-      (dot !== undefined && compareDots(dot, held) === 0) ||
-      (held.isBlind && compareStamps(held.stamp, lastBlindStamp) <= 0),
+    (current) =>
+      covers(vector, current.actor, current.counter) ||
+      (dot !== undefined && compareDots(dot, current) === 0) ||
+      (current.isBlind && compareStamps(current.stamp, lastBlindStamp) <= 0),
   )
   const next = {
-    versions: set.versions.filter((held) => !seen.some((other) => areCopies(other, held))),
+    versions: set.versions.filter((current) => !seen.some((other) => areCopies(other, current))),
     vector: joinVectors(set.vector, vector),
     lastBlindStamp: laterStamp(set.lastBlindStamp, lastBlindStamp),
     dedupIds: set.dedupIds,
@@ -257,7 +257,7 @@ export function add(set: VersionSet, version: Version): VersionSet {
   assert(!covers(set.vector, actor, counter), 'A new write must have an unseen dot')
   assert(!isBlind || stamp !== undefined, 'A blind version must have a stamp')
   if (isBlind && compareStamps(stamp, set.lastBlindStamp) <= 0) return set
-  const versions = set.versions.filter((held) => !(isBlind && held.isBlind))
+  const versions = set.versions.filter((current) => !(isBlind && current.isBlind))
   versions.push(version)
   if (versions.length > 1) versions.sort(compareDots)
   const vector = joinVectors(set.vector, [{ actor, counter }])

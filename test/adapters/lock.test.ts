@@ -67,7 +67,7 @@ test('Lock: acquire and release', (t) =>
       assert.ok(failing.hasFailed())
       assert.equal(await entryOf(store), undefined)
     },
-    'a late acquire or release does not touch the next holder': async (store) => {
+    'a late acquire or release does not touch the next locker': async (store) => {
       const puts = failingOnce(store, 'put', 'late')
       const deletes = failingOnce(puts.store, 'delete', 'late')
       await (await acquireLock(deletes.store, 'a', long)).release()
@@ -98,7 +98,7 @@ test('Lock: renewal and loss (slow)', (t) =>
       await lock.release()
       assert.equal(await entryOf(store), undefined)
     },
-    'a holder that is cut off gets its signal before the next holder starts': async (store) => {
+    'a holder that is cut off gets its signal before the next locker starts': async (store) => {
       const reconnected = Promise.withResolvers<void>()
       const cutOff = intercepted(store, (method, call) =>
         method === 'touch' ? reconnected.promise.then(call) : call(),

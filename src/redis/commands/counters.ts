@@ -17,16 +17,16 @@ export function checkedSum(a: bigint, b: bigint): bigint {
   return sum
 }
 
-function numberContent(text: string, held: Content | undefined): Content {
-  return { expiresAtMs: held?.expiresAtMs ?? 0, contentType: 'application/json', value: bytesOf(text) }
+function numberContent(text: string, current: Content | undefined): Content {
+  return { expiresAtMs: current?.expiresAtMs ?? 0, contentType: 'application/json', value: bytesOf(text) }
 }
 
 function increment(keyspace: Keyspace, key: string, amount: bigint): bigint {
-  const held = keyspace.getString(key)
-  const before = counterOf(held?.value)
+  const current = keyspace.getString(key)
+  const before = counterOf(current?.value)
   if (before === undefined) throw notAnInteger
   const total = checkedSum(before, amount)
-  keyspace.set(key, numberContent(String(total), held))
+  keyspace.set(key, numberContent(String(total), current))
   return total
 }
 
@@ -37,11 +37,11 @@ function decrementBy(keyspace: Keyspace, args: Args): bigint {
 }
 
 function incrementByFloat(keyspace: Keyspace, args: Args): string {
-  const held = keyspace.getString(args[1]!)
-  keyspace.work.spend(Steps.digit * Math.min(held?.value.length ?? 0, decimalBytesMax))
-  const before = held === undefined ? zero : decimalOf(textOf(held.value.subarray(0, decimalBytesMax + 1)))
+  const current = keyspace.getString(args[1]!)
+  keyspace.work.spend(Steps.digit * Math.min(current?.value.length ?? 0, decimalBytesMax))
+  const before = current === undefined ? zero : decimalOf(textOf(current.value.subarray(0, decimalBytesMax + 1)))
   const total = sumText(keyspace.work, before, decimalOf(args[2]!))
-  keyspace.set(args[1]!, numberContent(total, held))
+  keyspace.set(args[1]!, numberContent(total, current))
   return total
 }
 

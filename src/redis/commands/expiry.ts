@@ -56,27 +56,27 @@ function conditionsOf(args: Args): ReadonlySet<string> {
 function expire(keyspace: Keyspace, args: Args, form: TimeForm): number {
   const conditions = conditionsOf(args)
   const expiresAtMs = expiryOf(keyspace, args, form, integerOf(args[2]!))
-  const held = keyspace.headOf(args[1]!)
-  if (held === undefined || conditions.has(held.expiresAtMs === 0 ? 'xx' : 'nx')) return 0
-  const heldMs = held.expiresAtMs || Infinity
-  if ((conditions.has('gt') && expiresAtMs <= heldMs) || (conditions.has('lt') && expiresAtMs >= heldMs)) return 0
+  const current = keyspace.headOf(args[1]!)
+  if (current === undefined || conditions.has(current.expiresAtMs === 0 ? 'xx' : 'nx')) return 0
+  const currentMs = current.expiresAtMs || Infinity
+  if ((conditions.has('gt') && expiresAtMs <= currentMs) || (conditions.has('lt') && expiresAtMs >= currentMs)) return 0
   keyspace.setExpiry(args[1]!, expiresAtMs)
   return 1
 }
 
 function persist(keyspace: Keyspace, args: Args): number {
-  const held = keyspace.headOf(args[1]!)
-  if (held === undefined || held.expiresAtMs === 0) return 0
+  const current = keyspace.headOf(args[1]!)
+  if (current === undefined || current.expiresAtMs === 0) return 0
   keyspace.setExpiry(args[1]!, 0)
   return 1
 }
 
 function timeOf(keyspace: Keyspace, key: string, form: TimeForm): number {
-  const held = keyspace.headOf(key)
-  if (held === undefined) return -2
-  if (held.expiresAtMs === 0) return -1
+  const current = keyspace.headOf(key)
+  if (current === undefined) return -2
+  if (current.expiresAtMs === 0) return -1
   const { unitMs, isRelative } = timeForms[form]
-  return Math.round(Math.max(0, held.expiresAtMs - (isRelative ? keyspace.nowMs : keyspace.leadMs)) / unitMs)
+  return Math.round(Math.max(0, current.expiresAtMs - (isRelative ? keyspace.nowMs : keyspace.leadMs)) / unitMs)
 }
 
 const setter = (name: string, form: TimeForm, time: string, summary: string): Entry => ({

@@ -27,11 +27,11 @@ function countExisting(keyspace: Keyspace, args: Args): number {
 }
 
 function rename(keyspace: Keyspace, from: string, to: string, mayReplace: boolean): number {
-  const held = keyspace.get(from)
-  if (held === undefined) throw new Refusal('ERR no such key')
+  const current = keyspace.get(from)
+  if (current === undefined) throw new Refusal('ERR no such key')
   if (from === to || (!mayReplace && keyspace.has(to))) return 0
   keyspace.set(from, undefined)
-  keyspace.rewrite(to, held)
+  keyspace.rewrite(to, current)
   return 1
 }
 
@@ -44,10 +44,10 @@ function copy(keyspace: Keyspace, args: Args): number {
     if (option !== 'replace') throw syntaxError
   }
   if (args[1] === args[2]) throw new Refusal('ERR source and destination objects are the same')
-  const held = keyspace.get(args[1]!)
+  const current = keyspace.get(args[1]!)
   const mayReplace = args.length > 3
-  if (held === undefined || (!mayReplace && keyspace.has(args[2]!))) return 0
-  keyspace.rewrite(args[2]!, held)
+  if (current === undefined || (!mayReplace && keyspace.has(args[2]!))) return 0
+  keyspace.rewrite(args[2]!, current)
   return 1
 }
 
@@ -68,8 +68,8 @@ export const keyCommands = commandsOf('generic', [
     syntax: 'key',
     summary: 'Returns the type of a key.',
     run: (keyspace, args) => {
-      const held = keyspace.headOf(args[1]!)
-      return status(held === undefined ? 'none' : typeOf(held))
+      const current = keyspace.headOf(args[1]!)
+      return status(current === undefined ? 'none' : typeOf(current))
     },
   },
   {

@@ -41,10 +41,10 @@ export function lcs(keyspace: Keyspace, args: Args): Reply {
 }
 
 function stringAt(keyspace: Keyspace, key: string): Uint8Array {
-  const held = keyspace.get(key)
-  if (held === undefined) return new Uint8Array(0)
-  if (typeOf(held) !== 'string') throw new Refusal('ERR The specified keys must contain string values')
-  return held.value
+  const current = keyspace.get(key)
+  if (current === undefined) return new Uint8Array(0)
+  if (typeOf(current) !== 'string') throw new Refusal('ERR The specified keys must contain string values')
+  return current.value
 }
 
 /**

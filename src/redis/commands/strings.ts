@@ -61,11 +61,11 @@ function set(keyspace: Keyspace, args: Args): Reply {
 
 function getAndExpire(keyspace: Keyspace, args: Args): Reply {
   const options = optionsOf(args, 'getex')
-  const held = keyspace.getString(args[1]!)
-  if (held === undefined) return null
-  const expiresAtMs = options.expiry === undefined ? held.expiresAtMs : expiryOf(keyspace, args, options)
-  if (expiresAtMs !== held.expiresAtMs) keyspace.setExpiry(args[1]!, expiresAtMs)
-  return held.value
+  const current = keyspace.getString(args[1]!)
+  if (current === undefined) return null
+  const expiresAtMs = options.expiry === undefined ? current.expiresAtMs : expiryOf(keyspace, args, options)
+  if (expiresAtMs !== current.expiresAtMs) keyspace.setExpiry(args[1]!, expiresAtMs)
+  return current.value
 }
 
 function putPairs(keyspace: Keyspace, args: Args): Reply {
@@ -82,22 +82,28 @@ function putNewPairs(keyspace: Keyspace, args: Args): number {
 }
 
 /** Writes `text` at `offset`, and fills a gap with zeros. Returns the new size. */
-function overwrite(keyspace: Keyspace, key: string, held: Content | undefined, offset: number, text: string): number {
-  const size = Math.max(held?.value.length ?? 0, offset + text.length)
+function overwrite(
+  keyspace: Keyspace,
+  key: string,
+  current: Content | undefined,
+  offset: number,
+  text: string,
+): number {
+  const size = Math.max(current?.value.length ?? 0, offset + text.length)
   keyspace.checkSize(size)
   keyspace.work.spend(Steps.byte * size)
   const value = pooledBytes(size)
-  if (held !== undefined) value.set(held.value)
+  if (current !== undefined) value.set(current.value)
   value.set(bytesOf(text), offset)
-  keyspace.set(key, stringContent(value, held?.expiresAtMs ?? 0))
+  keyspace.set(key, stringContent(value, current?.expiresAtMs ?? 0))
   return size
 }
 
 function setRange(keyspace: Keyspace, args: Args): number {
   const offset = integerOf(args[2]!)
   if (offset < 0) throw new Refusal('ERR offset is out of range')
-  const held = keyspace.getString(args[1]!)
-  return args[3] === '' ? (held?.value.length ?? 0) : overwrite(keyspace, args[1]!, held, offset, args[3]!)
+  const current = keyspace.getString(args[1]!)
+  return args[3] === '' ? (current?.value.length ?? 0) : overwrite(keyspace, args[1]!, current, offset, args[3]!)
 }
 
 function getRange(keyspace: Keyspace, args: Args): Reply {
@@ -171,9 +177,9 @@ export const stringCommands = commandsOf('string', [
     syntax: 'key',
     summary: 'Deletes a key, and returns its value.',
     run: (keyspace, args) => {
-      const held = keyspace.getString(args[1]!)
-      if (held !== undefined) keyspace.set(args[1]!, undefined)
-      return held?.value ?? null
+      const current = keyspace.getString(args[1]!)
+      if (current !== undefined) keyspace.set(args[1]!, undefined)
+      return current?.value ?? null
     },
   },
   {
@@ -195,8 +201,8 @@ export const stringCommands = commandsOf('string', [
     summary: 'Returns the values of several keys.',
     run: (keyspace, args) =>
       args.slice(1).map((key) => {
-        const held = keyspace.headOf(key)
-        return held !== undefined && typeOf(held) === 'string' ? keyspace.get(key)!.value : null
+        const current = keyspace.headOf(key)
+        return current !== undefined && typeOf(current) === 'string' ? keyspace.get(key)!.value : null
       }),
   },
   { ...onPairs, name: 'mset', acrossSlots: 'ok', summary: 'Sets several keys.', run: putPairs },
@@ -208,8 +214,8 @@ export const stringCommands = commandsOf('string', [
     syntax: 'key value',
     summary: 'Appends to a string.',
     run: (keyspace, args) => {
-      const held = keyspace.getString(args[1]!)
-      return overwrite(keyspace, args[1]!, held, held?.value.length ?? 0, args[2]!)
+      const current = keyspace.getString(args[1]!)
+      return overwrite(keyspace, args[1]!, current, current?.value.length ?? 0, args[2]!)
     },
   },
   {

@@ -132,7 +132,7 @@ export class Forwards {
   send(
     bucket: Bucket,
     partition: number,
-    { writer, hold, operations, neverGrows }: ForwardRequest,
+    { writer, slotLock, operations, neverGrows }: ForwardRequest,
     deadlineMs: number,
     { signal, beganMs: askedMs }: Pick<WriteOptions, 'signal' | 'beganMs'>,
     done: Callback<ForwardResult>,
@@ -140,7 +140,7 @@ export class Forwards {
     const { clock, majorities } = this.#options
     const hasWrites = operations.some(isWrite)
     const own = hasWrites && writer === undefined ? this.#nextWriter(partition) : undefined
-    const request = encodeRequest({ writer: writer ?? own, hold, operations })
+    const request = encodeRequest({ writer: writer ?? own, slotLock, operations })
     const forward: Forward = {
       bucket,
       partition,
@@ -317,9 +317,9 @@ export class Forwards {
     if ('code' in response && response.closedMs > 0 && !mayHaveApplied) {
       // This node's clock is behind, or the key has many writers. No leader has the request, so it may
       // take a later time.
-      const { writer, hold, operations } = decodeRequest(forward.request)!
+      const { writer, slotLock, operations } = decodeRequest(forward.request)!
       if (writer !== undefined && (!writer.isRepeat || writer.recordKey) && writer.timeMs <= response.closedMs) {
-        forward.request = encodeRequest({ writer: { ...writer, timeMs: response.closedMs + 1 }, hold, operations })
+        forward.request = encodeRequest({ writer: { ...writer, timeMs: response.closedMs + 1 }, slotLock, operations })
         forward.askedMs = forward.beganMs
         return this.#attempt(forward)
       }

@@ -44,7 +44,7 @@ import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { termOfStamp } from '../../versions/ballot.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, type Stamp } from '../../versions/stamp.ts'
-import { Holds, holdKeyOf } from '../../versions/strong/holds.ts'
+import { SlotLocks, slotLockKeyOf } from '../../versions/strong/slot-locks.ts'
 import { contentOf } from '../../versions/strong/step.ts'
 import { decodeRequest, keysOfRequest } from '../../versions/strong/step-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
@@ -169,7 +169,7 @@ export class Leader {
   readonly #terms = new Map<number, Term>()
   readonly #queues = new Map<number, Queue>()
   readonly #runs = new Set<Run>()
-  readonly #holds = new Holds<{ readonly queue: Queue; readonly waiting: Waiting }>()
+  readonly #slotLocks = new SlotLocks<{ readonly queue: Queue; readonly waiting: Waiting }>()
   #tickMs = 0
   /** A moving average of the time that a round takes. */
   #roundMs = 0
@@ -202,13 +202,13 @@ export class Leader {
     const queue = this.#queueOf(bucket, partition)
     const nowMs = clock.monotonicMs()
     const waiting = { request, keys, deadlineMs: nowMs + timeoutMs, done }
-    const { hold } = decoded!
-    const holdKey = holdKeyOf(bucket.id, slotOfKey(keys[0]!, 0, keys[0]!.length))
-    if (!this.#holds.admits(holdKey, hold, nowMs)) {
-      return this.#holds.wait(holdKey, hold, waiting.deadlineMs, { queue, waiting })
+    const { slotLock } = decoded!
+    const lockKey = slotLockKeyOf(bucket.id, slotOfKey(keys[0]!, 0, keys[0]!.length))
+    if (!this.#slotLocks.admits(lockKey, slotLock, nowMs)) {
+      return this.#slotLocks.wait(lockKey, slotLock, waiting.deadlineMs, { queue, waiting })
     }
     queue.waiting.push(waiting)
-    if (hold?.ends === true) this.#resumeHeld(nowMs)
+    if (slotLock?.ends === true) this.#resumeUnlocked(nowMs)
     this.#runNext(queue)
   }
 
@@ -216,11 +216,11 @@ export class Leader {
    * Queues the requests that waited for a slot lock and may run now. Requests in the same queue
    * share a step.
    */
-  #resumeHeld(nowMs: number): void {
+  #resumeUnlocked(nowMs: number): void {
     const queues = new Set<Queue>()
-    for (let held = this.#holds.next(nowMs); held !== undefined; held = this.#holds.next(nowMs)) {
-      held.queue.waiting.push(held.waiting)
-      queues.add(held.queue)
+    for (let waiter = this.#slotLocks.next(nowMs); waiter !== undefined; waiter = this.#slotLocks.next(nowMs)) {
+      waiter.queue.waiting.push(waiter.waiting)
+      queues.add(waiter.queue)
     }
     for (const queue of queues) this.#runNext(queue)
   }
@@ -233,8 +233,8 @@ export class Leader {
     const nowMs = this.#options.clock.monotonicMs()
     const awakeMs = Math.min(nowMs - this.#tickMs, tickMsMax)
     this.#tickMs = nowMs
-    this.#holds.expire(nowMs)
-    this.#resumeHeld(nowMs)
+    this.#slotLocks.expire(nowMs)
+    this.#resumeUnlocked(nowMs)
     for (const run of [...this.#runs]) {
       if (run.diskMs !== undefined) run.diskMs += awakeMs
       if (!this.#continues(run, this.#whyHopeless(run, nowMs))) continue

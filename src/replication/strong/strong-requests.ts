@@ -126,7 +126,11 @@ export class StrongRequests {
     const { mutations } = this.#options
     const kinds = requested.map(({ op }) => op)
     const operations = requested.map((each) => ({ key: each.key, mutation: mutations.strong(bucket, each) }))
-    const request = { writer: mutations.writerOf(options, operations, requested), hold: options.hold, operations }
+    const request = {
+      writer: mutations.writerOf(options, operations, requested),
+      slotLock: options.slotLock,
+      operations,
+    }
     this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results, receipt) => {
       if (results === undefined) return done(error, undefined)
       const resultOf = (op: TransactionOperation['op'], index: number): TransactionResult => {

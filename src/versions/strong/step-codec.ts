@@ -24,8 +24,8 @@ import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
 import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
 import { decodeMutation, encodeMutation } from '../mutation-codec.ts'
 import { metadataHeadBytes } from '../version-set.ts'
-import type { Hold } from './holds.ts'
 import { decodeKeyMetadata, encodeKeyMetadata, type KeyMetadata, timeMsMax } from './key-metadata.ts'
+import type { SlotLock } from './slot-locks.ts'
 
 /** Names a request, so that its repeats count once. */
 export type Writer = {
@@ -48,7 +48,7 @@ export type Operation = { readonly key: Uint8Array; readonly mutation: Mutation 
 export type StepRequest = {
   /** Undefined if the request changes nothing, or is never repeated. */
   readonly writer: Writer | undefined
-  readonly hold?: Hold | undefined
+  readonly slotLock?: SlotLock | undefined
   readonly operations: readonly Operation[]
 }
 
@@ -107,10 +107,10 @@ export function keysOfRequest({ writer: by, operations }: StepRequest): Uint8Arr
   return keys
 }
 
-export function encodeRequest({ writer: by, hold, operations }: StepRequest): Uint8Array {
+export function encodeRequest({ writer: by, slotLock, operations }: StepRequest): Uint8Array {
   const writerFlags = by === undefined ? 0 : 1 | (by.recordKey ? 2 : 0) | (by.isRepeat ? 4 : 0)
-  writer.u8(writerFlags | (hold === undefined ? 0 : hold.ends ? 8 | 16 : 8))
-  if (hold !== undefined) writer.u64(hold.id)
+  writer.u8(writerFlags | (slotLock === undefined ? 0 : slotLock.ends ? 8 | 16 : 8))
+  if (slotLock !== undefined) writer.u64(slotLock.id)
   if (by !== undefined) {
     writer.u64(by.id)
     writer.u64(by.sequence)
@@ -128,7 +128,7 @@ export function encodeRequest({ writer: by, hold, operations }: StepRequest): Ui
 export function decodeRequest(bytes: Uint8Array): StepRequest | undefined {
   const reader = new ByteReader(bytes)
   const flags = reader.u8()
-  const hold = flags & 8 ? { id: reader.u64(), ends: (flags & 16) !== 0 } : undefined
+  const slotLock = flags & 8 ? { id: reader.u64(), ends: (flags & 16) !== 0 } : undefined
   const by = flags & 1 ? readWriter(reader, flags) : undefined
   const operations: Operation[] = []
   while (reader.remaining > 0 && operations.length < Limits.transactionOperationsMax) {
@@ -137,15 +137,15 @@ export function decodeRequest(bytes: Uint8Array): StepRequest | undefined {
     if (mutation === undefined || !isKey(key)) return undefined
     operations.push({ key, mutation })
   }
-  const allowedFlags = (by === undefined ? 0 : 1 | 2 | 4) | (hold === undefined ? 0 : 8 | 16)
+  const allowedFlags = (by === undefined ? 0 : 1 | 2 | 4) | (slotLock === undefined ? 0 : 8 | 16)
   const isValid = (flags & ~allowedFlags) === 0 && (by === undefined || isValidWriter(by))
   const isWhole = !reader.failed && reader.remaining === 0 && operations.length > 0
   if (!isWhole || !isValid) return undefined
-  return hold === undefined ? { writer: by, operations } : { writer: by, hold, operations }
+  return slotLock === undefined ? { writer: by, operations } : { writer: by, slotLock, operations }
 }
 
 /** Returns the hold of the request that this node has encoded at `at`, without decoding the rest. */
-export function holdAt(u8: Uint8Array, at: number): Hold | undefined {
+export function slotLockAt(u8: Uint8Array, at: number): SlotLock | undefined {
   return u8[at]! & 8 ? { id: u64At(u8, at + 1), ends: (u8[at]! & 16) !== 0 } : undefined
 }
 

@@ -190,13 +190,13 @@ class Step {
     const { term, nowMs, setOf } = this.#input
     if (known !== undefined) return known
     const set = setOf(key)
-    const held = contentOf(set)
-    const isExpired = held !== undefined && hasExpired(held, nowMs)
+    const current = contentOf(set)
+    const isExpired = current !== undefined && hasExpired(current, nowMs)
     const metadata =
       set.metadata === undefined ? emptyKeyMetadata : withoutOldResponses(decodeKeyMetadata(set.metadata), nowMs)
     const isStale = term !== undefined && set.lastBlindStamp !== undefined && termOfStamp(set.lastBlindStamp) !== term
     const entry = {
-      state: { key, content: isExpired ? undefined : held, metadata },
+      state: { key, content: isExpired ? undefined : current, metadata },
       isStale,
       mustWrite: isStale || isExpired,
       overheadBytes: recordOverheadBytes + 8 * set.vector.length,
@@ -248,9 +248,11 @@ class Step {
     for (let index = 0; index < operations.length; index++) {
       const { mutation } = operations[index]!
       const entry = entries[index]!
-      const { content: held, metadata: before } = applied.get(entry) ?? entry.state
+      const { content: current, metadata: before } = applied.get(entry) ?? entry.state
       const kind = MutationKinds[mutation.kind]
-      const content = holds(mutation.condition, held && before.etag) ? kind.next(held, mutation) : 'PRECONDITION_FAILED'
+      const content = matches(mutation.condition, current && before.etag)
+        ? kind.next(current, mutation)
+        : 'PRECONDITION_FAILED'
       if (typeof content === 'string') return failure(content, index, entry.state)
       if (mutation.kind === 'program') {
         const output = this.#runProgram(mutation.operand, entries, applied)
@@ -266,8 +268,8 @@ class Step {
       }
       shownBytes += shown?.value.length ?? 0
       results.push({
-        existed: held !== undefined,
-        etag: (content ?? held) && metadata.etag,
+        existed: current !== undefined,
+        etag: (content ?? current) && metadata.etag,
         modifiedAtMs: content && metadata.modifiedAtMs,
         expiresAtMs: content?.expiresAtMs ?? 0,
         shown,
@@ -302,10 +304,10 @@ class Step {
    */
   #set(entry: Entry, content: Content | undefined, applied: Changes): KeyMetadata {
     const { nextETag, nowMs } = this.#input
-    const { key, content: held, metadata: before } = applied.get(entry) ?? entry.state
-    if (content === held) return before
+    const { key, content: current, metadata: before } = applied.get(entry) ?? entry.state
+    if (content === current) return before
     const { forgottenMs, isInTransaction, replyCache } = before
-    const modifiedAtMs = content?.value === held?.value ? before.modifiedAtMs : nowMs
+    const modifiedAtMs = content?.value === current?.value ? before.modifiedAtMs : nowMs
     const metadata = { etag: nextETag(), modifiedAtMs, forgottenMs, isInTransaction, replyCache }
     // The value of a delayed write may already have expired. The key is then deleted.
     applied.set(entry, { key, content: content && hasExpired(content, nowMs) ? undefined : content, metadata })
@@ -339,7 +341,7 @@ function hasExpired({ expiresAtMs }: Content, nowMs: number): boolean {
 }
 
 /** Whether a key matches a precondition. `etag` is undefined if the key has no value. */
-function holds(condition: Condition | undefined, etag: Ballot | undefined): boolean {
+function matches(condition: Condition | undefined, etag: Ballot | undefined): boolean {
   if (condition === undefined) return true
   const { ifMatch, ifNoneMatch } = condition
   if (etag === undefined) return ifMatch === undefined

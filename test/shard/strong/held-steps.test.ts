@@ -1,9 +1,9 @@
-/** Holds on a single node, through its coordinator. */
+/** Slot locks on a single node, through its coordinator. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import type { TransactionOperation, TransactionResponse } from '../../../src/replication/requests.ts'
-import type { Hold } from '../../../src/versions/strong/holds.ts'
+import type { SlotLock } from '../../../src/versions/strong/slot-locks.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
@@ -20,9 +20,9 @@ function heldFixture() {
     segmentBytes: 65536,
     actor: { low: 1, high: 1 },
   }).open()
-  const begin = (operation: TransactionOperation, hold?: Hold) => {
+  const begin = (operation: TransactionOperation, slotLock?: SlotLock) => {
     const result = send<TransactionResponse>((done) =>
-      fixture.coordinator.transact(strongBucket, [operation], { hold }, done),
+      fixture.coordinator.transact(strongBucket, [operation], { slotLock }, done),
     )
     for (let round = 0; round < 3; round++) fixture.iterate()
     return result
@@ -31,7 +31,7 @@ function heldFixture() {
   return { clock, fixture, begin, value: () => textOf(fixture.get(key, strongBucket).values[0]!.value) }
 }
 
-test('Shard: a write waits for a hold, and follows its commit', () => {
+test('Shard: a write waits for a slot lock, and follows its commit', () => {
   const { begin, value } = heldFixture()
   const waiting = begin(put('waiting'))
   assert.equal(waiting.calls, 0)
@@ -39,15 +39,15 @@ test('Shard: a write waits for a hold, and follows its commit', () => {
   assert.deepEqual([commit.calls, commit.error, waiting.calls, value()], [1, undefined, 1, 'waiting'])
 })
 
-test('Shard: writes that wait for a hold are limited, and run when it expires', () => {
+test('Shard: writes that wait for a slot lock are limited, and run when it expires', () => {
   const { clock, fixture, begin, value } = heldFixture()
   const filler = 'x'.repeat(4096)
   let accepted = 0
   let refused = begin(put(`0${filler}`))
-  while (refused.calls === 0 && accepted * filler.length <= Limits.shardHeldBytesMax)
+  while (refused.calls === 0 && accepted * filler.length <= Limits.shardLockWaitBytesMax)
     refused = begin(put(`${++accepted}${filler}`))
   assert.deepEqual([refused.error?.code, refused.error?.outcome], ['OVERLOADED', 'none'])
-  clock.advance(Limits.holdMs)
+  clock.advance(Limits.slotLockMs)
   fixture.tick()
   fixture.settle()
   assert.equal(Number.parseInt(value(), 10), accepted - 1)

@@ -322,12 +322,12 @@ test('Strong buckets: a batch that its client repeated elsewhere does not go on 
   assert.deepEqual(client.values(third, '{key}count'), ['2'])
 })
 
-test('Strong buckets: a write waits for a hold until its commit, or for a second if its node dies', () => {
+test('Strong buckets: a write waits for a slot lock until its commit, or for a second if its node dies', () => {
   const { sim, client, leader, second, third } = simCluster('hold')
   const transact = (operation: TransactionOperation, id: number, ends: boolean): TransactionResponse => {
     let result: TransactionResponse | undefined
     second.act(({ coordinator }) =>
-      coordinator.transact(sim.bucket, [operation], { hold: { id, ends } }, (error, response) => {
+      coordinator.transact(sim.bucket, [operation], { slotLock: { id, ends } }, (error, response) => {
         assert.ifError(error)
         result = response
       }),
@@ -348,7 +348,7 @@ test('Strong buckets: a write waits for a hold until its commit, or for a second
   second.kill()
   const beganMs = sim.events.nowMs
   client.put(third, key, 'later')
-  assert.ok(Math.abs(sim.events.nowMs - beganMs - Limits.holdMs) < 200, `${sim.events.nowMs - beganMs} ms`)
+  assert.ok(Math.abs(sim.events.nowMs - beganMs - Limits.slotLockMs) < 200, `${sim.events.nowMs - beganMs} ms`)
   assert.equal(leader.node.promises.of(partitionOfKey(get.key)), term)
 })
 

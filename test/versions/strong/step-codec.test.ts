@@ -48,7 +48,7 @@ test('encodeRequest() is part of the peer protocol: its bytes never change', () 
     )
   }
   for (const ends of [false, true]) {
-    const request = { writer: undefined, hold: { id: 5, ends }, operations: [get] }
+    const request = { writer: undefined, slotLock: { id: 5, ends }, operations: [get] }
     assertBytes(encodeRequest, decodeRequest, request, `${ends ? '18' : '08'} 0500000000000000 ${getHex}`)
   }
 })

@@ -2,7 +2,7 @@
  * Runs scripts atomically. The jobs of one user that wait for one slot on this thread form a **batch**:
  *
  * 1. One transaction reads their keys with the ETags, and locks the slot
- *    (versions/strong/holds.ts).
+ *    (versions/strong/slot-locks.ts).
  * 2. The pool runs the jobs on that copy.
  *    If the first job needs a key that it has not declared, steps 1 and 2 are repeated with that key.
  * 3. One transaction writes their changes if no key's ETag has changed by then, and releases the
@@ -159,18 +159,18 @@ export class ScriptRunner {
 
   async #runBatch(jobs: readonly Waiting[], found: readonly string[], fixed: Fixed): Promise<void> {
     const writer = jobs.find(({ mayWrite }) => mayWrite)
-    const hold = writer && { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false }
+    const slotLock = writer && { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false }
     const { user } = jobs[0]!
-    const ending = { user, hold: hold && { id: hold.id, ends: true } }
+    const ending = { user, slotLock: slotLock && { id: slotLock.id, ends: true } }
     let bucket: Bucket | undefined
-    let heldKey: string | undefined
+    let lockedKey: string | undefined
     try {
       for (let undeclared: readonly string[] | undefined = found; undeclared !== undefined; ) {
         const batch = batchOf(jobs, undeclared)
         const keys = [...new Set([...batch.flatMap((each) => each.keys), ...undeclared])]
         if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
-        if (bucket !== undefined && hold !== undefined) heldKey ??= keys[0]
-        const read = (): Promise<Copy> => this.#read(bucket, keys, { user, hold })
+        if (bucket !== undefined && slotLock !== undefined) lockedKey ??= keys[0]
+        const read = (): Promise<Copy> => this.#read(bucket, keys, { user, slotLock })
         let copy: Copy | undefined = await read()
         if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasPlaceFor(user)) {
           countDropped(copy.bytes)
@@ -199,14 +199,14 @@ export class ScriptRunner {
           const operations = keys.map((key) => commitOf(key, copy!.etags.get(key), outcome.changes))
           const error = await this.#transact(bucket!, operations, ending)
           if (error instanceof SunwiseError) return failCommit(ran, error)
-          heldKey = undefined
+          lockedKey = undefined
         }
         return finish(ran, outcome.results)
       }
     } finally {
       // Release the slot lock. If this request is lost, the lock expires.
       const check = (key: string): TransactionOperation[] => [{ op: 'check', key: bytesOf(key), options: {} }]
-      if (heldKey !== undefined) void this.#transact(bucket!, check(heldKey), ending)
+      if (lockedKey !== undefined) void this.#transact(bucket!, check(lockedKey), ending)
     }
   }
 

@@ -19,17 +19,17 @@ const fixture = new ShardFixture({ disk: new SimDisk(), clock, actor: { low: 1, 
 let beforeCommits: (() => SunwiseError | undefined)[] = []
 let commits = 0
 let reads = 0
-/** The holds that were requested and not ended, and the most of them at a time. */
-const holds = new Set<number>()
-let holdsMost = 0
+/** The slot locks that were requested and not ended, and the most of them at a time. */
+const slotLocks = new Set<number>()
+let slotLocksMost = 0
 
 const transact: DataRequests['transact'] = (bucket, operations, options, done) => {
   const isCommit = operations.some(({ op }) => op === 'put')
   const failure = isCommit ? beforeCommits.shift()?.() : undefined
   if (isCommit) commits++
   if (operations.some(({ op }) => op === 'get')) reads++
-  if (options.hold?.ends) holds.delete(options.hold.id)
-  else if (options.hold) holdsMost = Math.max(holdsMost, holds.add(options.hold.id).size)
+  if (options.slotLock?.ends) slotLocks.delete(options.slotLock.id)
+  else if (options.slotLock) slotLocksMost = Math.max(slotLocksMost, slotLocks.add(options.slotLock.id).size)
   fixture.coordinator.transact(bucket, operations, options, (error, response) =>
     failure === undefined ? done(error, response) : done(failure, undefined),
   )
@@ -65,7 +65,8 @@ function run(source: string, keys: readonly string[], check = (): void => {}, qu
 }
 
 test('ScriptRunner: a script runs again if a key has changed since it was read', async () => {
-  // Each write waits until the hold has expired: one to a key that had no value, and one to a key that was only read.
+  // Each write waits until the slot lock has expired: one to a key that had no value, and one to a
+  // key that was only read.
   write('{c}step', '1')
   beforeCommits = [() => write('{c}sum', '10'), () => write('{c}step', '5')]
   await run("redis.call('incrby', KEYS[1], redis.call('get', KEYS[2]))", ['{c}sum', '{c}step'])
@@ -73,7 +74,10 @@ test('ScriptRunner: a script runs again if a key has changed since it was read',
 })
 
 test('ScriptRunner: a script whose keys keep changing fails at its deadline, without effect', async () => {
-  beforeCommits = Array.from({ length: (2 * Limits.timeoutMsDefault) / Limits.holdMs }, () => () => write('busy', '0'))
+  beforeCommits = Array.from(
+    { length: (2 * Limits.timeoutMsDefault) / Limits.slotLockMs },
+    () => () => write('busy', '0'),
+  )
   await assert.rejects(run("redis.call('incr', KEYS[1])", ['busy']), { code: 'TIMEOUT', outcome: 'none' })
   assert.equal(read('busy'), '0')
 })
@@ -100,7 +104,7 @@ test('ScriptRunner: waiting scripts share a commit, except those whose clients h
   assert.ok(commits < 10, `${commits} commits`)
 })
 
-test('ScriptRunner: a script that writes nothing ends its hold', async () => {
+test('ScriptRunner: a script that writes nothing ends its slot lock', async () => {
   await run('return 1', ['idle'])
   const beganMs = clock.monotonicMs()
   write('idle', 'x')
@@ -138,10 +142,10 @@ test('ScriptRunner: a script whose user loses its rights while it runs changes n
   assert.equal(read('demoted'), undefined)
 })
 
-test('ScriptRunner: the scripts of one user without declared keys ask for one hold of a slot at a time', async () => {
-  holdsMost = 0
+test('ScriptRunner: the scripts of one user without declared keys ask for one lock of a slot at a time', async () => {
+  slotLocksMost = 0
   await Promise.all(['a', 'b', 'c', 'd'].map((client) => run("redis.call('incr', 'found')", [], undefined, client)))
-  assert.deepEqual([read('found'), holdsMost], ['4', 1])
+  assert.deepEqual([read('found'), slotLocksMost], ['4', 1])
 })
 
 test('ScriptRunner: batches that wait for a thread keep only small copies of their keys', async () => {
