@@ -21,7 +21,7 @@ import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { HostRandom } from '../os/random.ts'
 import { runDelayFile } from '../os/run-delay.ts'
 import { idleTickMs, Ticker } from '../os/ticker.ts'
-import { runProgram } from '../redis/program.ts'
+import { runCommandSequence } from '../redis/command-sequence.ts'
 import { protocols } from '../server/protocols.ts'
 import { Shard } from '../shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
@@ -109,7 +109,7 @@ const shard = new Shard(
     syncIntervalMs: own.syncIntervalMs,
     syncedEnd: own.syncedEnd,
     partitionOfSlot,
-    runProgram,
+    runCommandSequence,
     isRetiredBucket: (bucketId) => isRetired(buckets, bucketId),
     resyncList: own.resyncList,
     tables: {
@@ -145,7 +145,7 @@ const shard = new Shard(
     },
     resumed: () => loop.schedule(),
     failed: (error) => post({ type: 'failed', error: describe(error) }),
-    programFailed: (thrown) => logger.emit('node.error', { what: 'A Redis command failed', error: stackOf(thrown) }),
+    commandFailed: (thrown) => logger.emit('node.error', { what: 'A Redis command failed', error: stackOf(thrown) }),
   },
 )
 shard.unsyncedRecorded = init.unsyncedRecorded

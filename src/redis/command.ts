@@ -51,7 +51,8 @@ export type Declaration = {
 
 /**
  * A command that depends on nothing but its keys. A write runs in a step of the keys' leader
- * (program.ts), and a read runs on the thread of its connection. Both can also run within a script.
+ * (command-sequence.ts), and a read runs on the thread of its connection. Both can also run within
+ * a script.
  */
 export type DataCommand = Declaration & {
   readonly role: 'read' | 'write'

@@ -13,9 +13,9 @@ import { etagOfText } from '../versions/strong/key-metadata.ts'
 import { acksNeeded, checkLevel } from './quorum.ts'
 import type {
   Bucket,
+  CommandSequenceRequest,
   ETag,
   ListOptions,
-  ProgramRequest,
   QuorumLevel,
   ReadOptions,
   TransactionOperation,
@@ -82,23 +82,23 @@ export function checkTransaction(
   return checkTransactionBytes(bucket, bytes) ?? checkTimeout(timeoutMs)
 }
 
-export function checkProgram(
+export function checkCommandSequence(
   bucket: Bucket,
-  { key, checks, value, options }: ProgramRequest,
+  { key, checks, value, options }: CommandSequenceRequest,
 ): SunwiseError | undefined {
-  if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a program')
+  if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a command sequence')
   const problem =
     checks.length === 0
       ? checkRead(bucket, key, options)
       : checkTransaction(bucket, [{ op: 'get', key }, ...checks], options)
-  return problem ?? checkTransactionBytes(bucket, value.length, programSpareBytes)
+  return problem ?? checkTransactionBytes(bucket, value.length, commandSequenceSpareBytes)
 }
 
 /**
  * Extra bytes allowed for a Redis command sequence, so that the largest value fits together with
  * its key and options.
  */
-const programSpareBytes = 2 * Limits.keyBytesMax
+const commandSequenceSpareBytes = 2 * Limits.keyBytesMax
 
 function checkTransactionBytes(bucket: Bucket, bytes: number, spareBytes = 0): SunwiseError | undefined {
   const bytesMax = transactionBytesMax(bucket.valueBytesMax, spareBytes)

@@ -225,10 +225,10 @@ export type Check = {
 export type TransactionOperation = BatchOperation | Check
 
 /**
- * A request to run a Redis command sequence (redis/program.ts). The commands may use `key` and the
- * keys of the checks, and run only if all checks pass.
+ * A request to run a Redis command sequence (redis/command-sequence.ts). The commands may use `key`
+ * and the keys of the checks, and run only if all checks pass.
  */
-export type ProgramRequest = {
+export type CommandSequenceRequest = {
   readonly key: Uint8Array
   readonly checks: readonly Check[]
   readonly value: Uint8Array
@@ -329,7 +329,7 @@ export type DataRequests = {
   /**
    * Runs a Redis command sequence like a transaction. Responds with its output, in pooled memory.
    */
-  runProgram(bucket: Bucket, request: ProgramRequest, done: Callback<Uint8Array>): void
+  runCommandSequence(bucket: Bucket, request: CommandSequenceRequest, done: Callback<Uint8Array>): void
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void
 }
 
@@ -370,7 +370,7 @@ export type DataRequest = { readonly bucketId: number } & (
       readonly operations: readonly TransactionOperation[]
       readonly options: TransactionOptions
     }
-  | ({ readonly op: 'program' } & ProgramRequest)
+  | ({ readonly op: 'commandSequence' } & CommandSequenceRequest)
   | { readonly op: 'list'; readonly options: ListOptions }
   | DigestCheck
 )
@@ -379,7 +379,7 @@ export type DataRequest = { readonly bucketId: number } & (
 export type DataResponses = Record<WriteKind, WriteResponse> & {
   readonly get: ReadResponse
   readonly transaction: TransactionResponse
-  readonly program: Uint8Array
+  readonly commandSequence: Uint8Array
   readonly batch: readonly BatchResult[]
   readonly list: ListPage
   readonly confirm: Confirmed

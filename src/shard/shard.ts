@@ -68,10 +68,10 @@ import {
 import { publishStatistics } from './shard-statistics.ts'
 import { needsMoreSpace } from './strong/growth.ts'
 import { HeldSteps } from './strong/held-steps.ts'
-import { type RunProgram, Steps } from './strong/steps.ts'
+import { type RunCommandSequence, Steps } from './strong/steps.ts'
 import { WaitingCommands } from './waiting-commands.ts'
 
-export type ShardOptions = StoreOptions & { readonly runProgram: RunProgram }
+export type ShardOptions = StoreOptions & { readonly runCommandSequence: RunCommandSequence }
 
 export type ShardEvents = {
   /**
@@ -89,7 +89,7 @@ export type ShardEvents = {
   /** The log failed permanently. The shard must be rebuilt from its files. */
   readonly failed: (error: SunwiseError) => void
   /** A Redis command sequence threw, which is a bug. Its request fails and changes nothing. */
-  readonly programFailed: (thrown: unknown) => void
+  readonly commandFailed: (thrown: unknown) => void
 }
 
 /** Counter of records that are not versions of their partition. */
@@ -136,7 +136,7 @@ export class Shard {
       failed: (from, error) => this.#responses.failed(from, error),
     })
     this.#responses = new ShardResponses(this.store, clock, responses)
-    this.#steps = new Steps(this.store, clock, this.#responses, options.runProgram, events.programFailed)
+    this.#steps = new Steps(this.store, clock, this.#responses, options.runCommandSequence, events.commandFailed)
     this.#backlog = new Backlog(clock, {
       canAccept: () => this.canAccept,
       isCold: (hash) => this.#waiting.isCold(hash),

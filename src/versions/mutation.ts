@@ -111,10 +111,10 @@ const kinds = {
     },
   },
   /**
-   * A Redis command sequence (redis/program.ts), which may read and write all keys of its request.
-   * The replies are returned as the value of the result.
+   * A Redis command sequence (redis/command-sequence.ts), which may read and write all keys of its
+   * request. The replies are returned as the value of the result.
    */
-  program: { code: 7, mayGrow: true, returnsValue: true, next: (current) => current },
+  commandSequence: { code: 7, mayGrow: true, returnsValue: true, next: (current) => current },
   /**
    * A request to an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it.
    */
@@ -122,7 +122,7 @@ const kinds = {
 } as const satisfies Record<string, Kind>
 
 export type MutationKind = keyof typeof kinds
-export type WriteKind = Exclude<MutationKind, 'get' | 'check' | 'program' | 'undo'>
+export type WriteKind = Exclude<MutationKind, 'get' | 'check' | 'commandSequence' | 'undo'>
 
 /** What each kind of mutation does. */
 export const MutationKinds: Readonly<Record<MutationKind, Kind>> = kinds

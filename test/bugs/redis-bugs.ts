@@ -40,8 +40,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'keeps what a failed Redis command has written',
     test: {
-      file: 'test/redis/program.test.ts',
-      name: 'Program: writes its keys together, and a failed command changes nothing',
+      file: 'test/redis/command-sequence.test.ts',
+      name: 'CommandSequence: writes its keys together, and a failed command changes nothing',
     },
     plant: () =>
       wrap(Keyspace, 'run', (original, command, args, bytesMax) => {

@@ -5,8 +5,8 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Limits } from '../../src/config.ts'
 import { encodeHash, encodeSet } from '../../src/redis/collection-json.ts'
 import { hasArity } from '../../src/redis/command.ts'
+import { encodeCommandSequence, repliesIn, runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
-import { encodeProgram, repliesIn, runProgram } from '../../src/redis/program.ts'
 import { isError } from '../../src/redis/reply.ts'
 import { hashContentType, setContentType } from '../../src/redis/values.ts'
 import { scale, seed } from '../tier.ts'
@@ -25,8 +25,17 @@ large.put('text', 'text/plain', 'a'.repeat(1_000_000))
 /** Runs commands as a transaction, or as a part of a pipeline. It stores nothing. */
 function run(lines: readonly string[], { mayStop = false, isHeavy = true } = {}) {
   const calls = lines.map((line) => line.split(' ')).map((args) => ({ command: dataCommands.get(args[0]!)!, args }))
-  const program = encodeProgram({ version: 2, seed, valueBytesMax: large.valueBytesMax, mayStop, isHeavy, calls })
-  const { output, changes, workSteps } = runProgram(program, large.nowMs, (key) => large.contents.get(key))!
+  const commandSequence = encodeCommandSequence({
+    version: 2,
+    seed,
+    valueBytesMax: large.valueBytesMax,
+    mayStop,
+    isHeavy,
+    calls,
+  })
+  const { output, changes, workSteps } = runCommandSequence(commandSequence, large.nowMs, (key) =>
+    large.contents.get(key),
+  )!
   return { replies: repliesIn(output), changes, workSteps }
 }
 

@@ -6,7 +6,7 @@ import { errorNumberOf } from '../../src/base/errors.ts'
 import type { BucketId } from '../../src/base/ids.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
-import { runProgram } from '../../src/redis/program.ts'
+import { runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { emptySet } from '../../src/replication/replica/local-shards.ts'
 import {
@@ -229,7 +229,7 @@ function openShard(): { readonly shard: Shard; readonly responses: SentResponse[
   disk.makeDirectoryNow('log')
   let reserved: { readonly thread: number; readonly u8: Uint8Array } | undefined
   const shard = new Shard(
-    { ...storeOptions(disk, { segments: 16, actor: { low: 0x1111_1111, high: 0x9222_2222 } }), runProgram },
+    { ...storeOptions(disk, { segments: 16, actor: { low: 0x1111_1111, high: 0x9222_2222 } }), runCommandSequence },
     clock,
     {
       beginResponse: (thread, bytes) => {
@@ -248,7 +248,7 @@ function openShard(): { readonly shard: Shard; readonly responses: SentResponse[
       actorIsStale: ignored,
       resumed: ignored,
       failed: ignored,
-      programFailed: assert.ifError,
+      commandFailed: assert.ifError,
     },
   )
   recoverStore(shard.store)

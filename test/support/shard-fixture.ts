@@ -12,7 +12,7 @@ import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
 import { zstd } from '../../src/os/native-codecs.ts'
-import { runProgram } from '../../src/redis/program.ts'
+import { runCommandSequence } from '../../src/redis/command-sequence.ts'
 import type { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
@@ -169,7 +169,7 @@ export class ShardFixture {
       this.#queuedBytes.push(0)
       this.shards.push(
         new Shard(
-          { ...all, runProgram, syncedEnd: options.syncedEnds?.[shard] },
+          { ...all, runCommandSequence, syncedEnd: options.syncedEnds?.[shard] },
           clock,
           {
             beginResponse: (thread, bytes) => {
@@ -189,7 +189,7 @@ export class ShardFixture {
             unsyncedWanted: () => {
               for (const each of this.shards) each.unsyncedRecorded = true
             },
-            programFailed: (thrown) => {
+            commandFailed: (thrown) => {
               throw thrown
             },
             actorIsStale: () => {

@@ -25,8 +25,8 @@ import { isSettled, termOfRecord } from '../../versions/strong/step.ts'
 import { readDigest } from '../../versions/version-set.ts'
 import {
   checkBatch,
+  checkCommandSequence,
   checkList,
-  checkProgram,
   checkRead,
   checkTimeout,
   checkTransaction,
@@ -41,12 +41,12 @@ import type {
   BatchResult,
   Bucket,
   Callback,
+  CommandSequenceRequest,
   Coordinate,
   DataRequest,
   DataRequests,
   ListOptions,
   ListPage,
-  ProgramRequest,
   ReadOptions,
   ReadResponse,
   TransactionOperation,
@@ -346,11 +346,11 @@ export class Coordinator implements DataRequests {
     strong.transact(bucket, operations, options, done)
   }
 
-  runProgram(bucket: Bucket, request: ProgramRequest, done: Callback<Uint8Array>): void {
-    const problem = checkProgram(bucket, request)
+  runCommandSequence(bucket: Bucket, request: CommandSequenceRequest, done: Callback<Uint8Array>): void {
+    const problem = checkCommandSequence(bucket, request)
     if (problem !== undefined) return done(problem, undefined)
-    if (this.#strong !== undefined) return this.#strong.runProgram(bucket, request, done)
-    this.#options.nodeThread!({ op: 'program', bucketId: bucket.id, ...request }, done)
+    if (this.#strong !== undefined) return this.#strong.runCommandSequence(bucket, request, done)
+    this.#options.nodeThread!({ op: 'commandSequence', bucketId: bucket.id, ...request }, done)
   }
 
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
@@ -382,8 +382,8 @@ export class Coordinator implements DataRequests {
         return this.batch(bucket, request.operations, request.options, done)
       case 'transaction':
         return this.transact(bucket, request.operations, request.options, done)
-      case 'program':
-        return this.runProgram(bucket, request, done)
+      case 'commandSequence':
+        return this.runCommandSequence(bucket, request, done)
       case 'list':
         return this.list(bucket, request.options, done)
       default:

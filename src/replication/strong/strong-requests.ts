@@ -36,7 +36,7 @@ import type { LocalShards } from '../replica/local-shards.ts'
 import type {
   Bucket,
   Callback,
-  ProgramRequest,
+  CommandSequenceRequest,
   ReadOptions,
   ReadResponse,
   Receipt,
@@ -142,11 +142,11 @@ export class StrongRequests {
     })
   }
 
-  runProgram(bucket: Bucket, program: ProgramRequest, done: Callback<Uint8Array>): void {
-    const { key, checks, value, neverGrows, options } = program
+  runCommandSequence(bucket: Bucket, commandSequence: CommandSequenceRequest, done: Callback<Uint8Array>): void {
+    const { key, checks, value, neverGrows, options } = commandSequence
     const { mutations } = this.#options
     const operations = checks.map((check) => ({ key: check.key, mutation: mutations.strong(bucket, check) }))
-    operations.push({ key, mutation: bareMutation('program', value) })
+    operations.push({ key, mutation: bareMutation('commandSequence', value) })
     const request = { writer: mutations.writerOf(options, operations, checks), operations, neverGrows }
     this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results) =>
       done(error, results && pooledCopyOf(results.at(-1)!.shown!.value)),

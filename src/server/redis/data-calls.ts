@@ -2,7 +2,7 @@
  * Runs data commands on the store:
  *
  *   reads                 fetch the keys, and run on this thread
- *   with a write          travel to the leader of their slot as a sequence (redis/program.ts)
+ *   with a write          travel to the leader of their slot as a sequence (redis/command-sequence.ts)
  *   in several slots      are split, if the command allows that
  *   in available buckets  become puts and deletes, if they do not depend on a value
  *   heavy ones            change nothing at first, and run again when it is their turn (heavy-work.ts)
@@ -11,8 +11,8 @@ import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { DataCommand } from '../../redis/command.ts'
+import { encodeCommandSequence, repliesIn, runCommands, stepsMaxOf } from '../../redis/command-sequence.ts'
 import { Keyspace, type KeyspaceOptions, replyTooLarge } from '../../redis/keyspace.ts'
-import { encodeProgram, repliesIn, runCommands, stepsMaxOf } from '../../redis/program.ts'
 import { isError, ok, Refusal, type Reply } from '../../redis/reply.ts'
 import { tooMuchWork } from '../../redis/work.ts'
 import type { Bucket, Callback, Check, ReadResponse, TransactionResponse } from '../../replication/requests.ts'
@@ -31,7 +31,7 @@ export type Run = {
   readonly watched: readonly Watched[]
   /**
    * Whether the run may stop early if the commands are much work. False for a transaction, whose
-   * commands must all run (redis/program.ts: runCommands).
+   * commands must all run (redis/command-sequence.ts: runCommands).
    */
   readonly mayStop: boolean
 }
@@ -194,7 +194,7 @@ function write(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done:
     const key = keys[index]!
     if (!watched.some((each) => each.key === key)) checks.push({ op: 'check', key: bytesOf(key), options: noOptions })
   }
-  const value = encodeProgram({
+  const value = encodeCommandSequence({
     version: client.version,
     seed: newSeed(),
     valueBytesMax: bucket.valueBytesMax,
@@ -209,7 +209,7 @@ function write(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done:
     neverGrows: calls.every(({ command }) => command.neverGrows),
     options: { signal: client.signal, user: client.caller?.name },
   }
-  client.server.services.coordinator.runProgram(bucket, request, (error, output) =>
+  client.server.services.coordinator.runCommandSequence(bucket, request, (error, output) =>
     done(output === undefined ? refusalOf(error) : repliesIn(output)),
   )
 }

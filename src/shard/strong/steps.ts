@@ -21,7 +21,13 @@ import { type Content, versionOf } from '../../versions/mutation.ts'
 import { decodeSet, encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../../versions/stamp.ts'
 import { decodeKeyMetadata, emptyKeyMetadata, encodeKeyMetadata } from '../../versions/strong/key-metadata.ts'
-import { contentOf, type ProgramOutput, runStep, type StepInput, type StepOutput } from '../../versions/strong/step.ts'
+import {
+  type CommandSequenceOutput,
+  contentOf,
+  runStep,
+  type StepInput,
+  type StepOutput,
+} from '../../versions/strong/step.ts'
 import {
   decodeIntent,
   decodeRequest,
@@ -45,15 +51,16 @@ import { UndoLogs } from './undo-logs.ts'
 export type Obstacle = 'block' | 'space' | 'actor' | SunwiseError
 
 /**
- * Runs the operand of a mutation of the kind `program`, as redis/program.ts does. `leadMs` is how
- * far store time is ahead of the clients' time. Returns undefined if the operand is malformed.
+ * Runs the operand of a mutation of the kind `commandSequence`, as redis/command-sequence.ts does.
+ * `leadMs` is how far store time is ahead of the clients' time. Returns undefined if the operand is
+ * malformed.
  */
-export type RunProgram = (
+export type RunCommandSequence = (
   operand: Uint8Array,
   nowMs: number,
   contentOf: (key: string) => Content | undefined,
   leadMs: number,
-) => ProgramOutput | undefined
+) => CommandSequenceOutput | undefined
 
 /** A key of a step, with what it holds before. */
 type Loaded = { readonly key: Uint8Array; readonly hash: number; readonly bytes: number; set: VersionSet }
@@ -74,8 +81,8 @@ export class Steps {
   readonly #store: Store
   readonly #clock: ShardClock
   readonly #responses: ShardResponses
-  readonly #runProgram: RunProgram
-  readonly #programFailed: (thrown: unknown) => void
+  readonly #runCommandSequence: RunCommandSequence
+  readonly #commandFailed: (thrown: unknown) => void
   readonly #hash: KeyHash
   readonly #undoLogs = new UndoLogs()
   /** The last sequence of a single node. Undefined until the first step of this run. */
@@ -85,11 +92,11 @@ export class Steps {
     store: Store,
     clock: ShardClock,
     responses: ShardResponses,
-    runProgram: RunProgram,
-    programFailed: (thrown: unknown) => void,
+    runCommandSequence: RunCommandSequence,
+    commandFailed: (thrown: unknown) => void,
   ) {
-    this.#runProgram = runProgram
-    this.#programFailed = programFailed
+    this.#runCommandSequence = runCommandSequence
+    this.#commandFailed = commandFailed
     this.#store = store
     this.#clock = clock
     this.#responses = responses
@@ -198,7 +205,7 @@ export class Steps {
       closedMs: step.term === 0 ? undefined : horizonMs,
       bytesMax,
       setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
-      program: this.#tryProgram,
+      commandSequence: this.#tryCommandSequence,
       undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, this.#clock.monotonicMs()),
     }
     const output = runStep(input, requests)
@@ -211,11 +218,11 @@ export class Steps {
   }
 
   /** A program works on a copy of its keys. So the shard can go on after a bug in it. */
-  readonly #tryProgram: NonNullable<StepInput['program']> = (operand, nowMs, contentOf) => {
+  readonly #tryCommandSequence: NonNullable<StepInput['commandSequence']> = (operand, nowMs, contentOf) => {
     try {
-      return this.#runProgram(operand, nowMs, contentOf, leadMsOf(this.#clock))
+      return this.#runCommandSequence(operand, nowMs, contentOf, leadMsOf(this.#clock))
     } catch (thrown) {
-      this.#programFailed(thrown)
+      this.#commandFailed(thrown)
       return undefined
     }
   }

@@ -51,16 +51,16 @@ export type StepInput = {
    * Runs an encoded Redis command sequence. Keys are in the form of `keyText`. Returns undefined if
    * the operand is malformed.
    */
-  readonly program?: (
+  readonly commandSequence?: (
     operand: Uint8Array,
     nowMs: number,
     contentOf: (key: string) => Content | undefined,
-  ) => ProgramOutput | undefined
+  ) => CommandSequenceOutput | undefined
   /** Responds to a mutation of the kind `undo`. */
   readonly undo?: (operand: Uint8Array) => Uint8Array | undefined
 }
 
-export type ProgramOutput = {
+export type CommandSequenceOutput = {
   /** The next values of keys. Undefined deletes the key. */
   readonly changes: ReadonlyMap<string, Content | undefined>
   readonly output: Uint8Array
@@ -254,8 +254,8 @@ class Step {
         ? kind.next(current, mutation)
         : 'PRECONDITION_FAILED'
       if (typeof content === 'string') return failure(content, index, entry.state)
-      if (mutation.kind === 'program') {
-        const output = this.#runProgram(mutation.operand, entries, applied)
+      if (mutation.kind === 'commandSequence') {
+        const output = this.#runCommandSequence(mutation.operand, entries, applied)
         if (output === undefined) return failure('UNPROCESSABLE', index, entry.state)
         results.push(resultWith(output))
         continue
@@ -282,14 +282,14 @@ class Step {
    * Returns the output of a Redis command sequence. Undefined if it is malformed, or uses other
    * keys than `entries`.
    */
-  #runProgram(operand: Uint8Array, entries: readonly Entry[], applied: Changes): Uint8Array | undefined {
+  #runCommandSequence(operand: Uint8Array, entries: readonly Entry[], applied: Changes): Uint8Array | undefined {
     let hasOtherKeys = false
     const entryOf = (key: string): Entry => {
       const entry = this.#entries.get(key)
       hasOtherKeys ||= entry === undefined || !entries.includes(entry)
       return entry ?? entries[0]!
     }
-    const result = this.#input.program?.(operand, this.#input.nowMs, (key) => {
+    const result = this.#input.commandSequence?.(operand, this.#input.nowMs, (key) => {
       const entry = entryOf(key)
       return (applied.get(entry) ?? entry.state).content
     })

@@ -80,8 +80,8 @@ export class ControlledCoordinator implements DataRequests {
     )
   }
 
-  runProgram(): void {
-    throw new Error('HTTP runs no programs')
+  runCommandSequence(): void {
+    throw new Error('HTTP runs no command sequences')
   }
 
   #replaceReceipt(response: object): void {

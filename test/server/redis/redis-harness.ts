@@ -2,7 +2,7 @@
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { textOf } from '../../../src/redis/binary-text.ts'
-import { runProgram } from '../../../src/redis/program.ts'
+import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
 import type { Bucket, DataRequests, ReadResponse } from '../../../src/replication/requests.ts'
 import { Admission } from '../../../src/server/admission.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
@@ -21,9 +21,9 @@ export class RedisHarness implements AsyncDisposable {
   readonly contents = new Map<string, Content>()
   readonly listener: Listener
   readonly admission: Admission
-  /** Programs that have arrived. */
-  programs = 0
-  /** While it is set, each program waits here until the test runs it. */
+  /** Command sequences that have arrived. */
+  commandSequences = 0
+  /** While it is set, each command sequence waits here until the test runs it. */
   held: ((error?: SunwiseError) => void)[] | undefined
   /** Added to the monotonic clock. To the listener, a jump looks like a pause. */
   offsetMs = 0
@@ -47,15 +47,15 @@ export class RedisHarness implements AsyncDisposable {
   }
 
   constructor() {
-    const coordinator: Pick<DataRequests, 'get' | 'runProgram'> = {
+    const coordinator: Pick<DataRequests, 'get' | 'runCommandSequence'> = {
       get: (_bucket, key, _options, done) => {
         const content = this.contents.get(textOf(key))
         this.offsetMs += this.readMs
         done(undefined, { values: content === undefined ? [] : [content] } as unknown as ReadResponse)
       },
-      runProgram: (_bucket, { value }, done) => {
+      runCommandSequence: (_bucket, { value }, done) => {
         const run = (error?: SunwiseError): void => (error ? done(error, undefined) : done(undefined, this.#run(value)))
-        this.programs++
+        this.commandSequences++
         if (this.held === undefined) setImmediate(run)
         else this.held.push(run)
       },
@@ -87,8 +87,8 @@ export class RedisHarness implements AsyncDisposable {
     this.listener = createServer(services as unknown as Services) as Listener
   }
 
-  #run(program: Uint8Array): Uint8Array {
-    const { changes, output } = runProgram(program, Date.now(), (key) => this.contents.get(key))!
+  #run(commandSequence: Uint8Array): Uint8Array {
+    const { changes, output } = runCommandSequence(commandSequence, Date.now(), (key) => this.contents.get(key))!
     for (const [key, content] of changes) {
       if (content === undefined) this.contents.delete(key)
       else this.contents.set(key, content)

@@ -16,7 +16,7 @@ import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.
 import { type Durability, Limits } from '../../../src/config.ts'
 import type { Catalog, Clock } from '../../../src/env.ts'
 import { zstd } from '../../../src/os/native-codecs.ts'
-import { runProgram } from '../../../src/redis/program.ts'
+import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { Member } from '../../../src/replication/member.ts'
 import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
@@ -422,7 +422,7 @@ export class SimNode {
         preallocate: true,
         syncIntervalMs: this.#options.syncIntervalMs,
         partitionOfSlot,
-        runProgram,
+        runCommandSequence,
         isRetiredBucket: (bucketId) => isRetired(this.#buckets, bucketId),
         resyncList: readResyncList(this.#catalog),
         tables: this.#tables(),
@@ -434,7 +434,7 @@ export class SimNode {
           this.#mayMissWrites = true
           shard.unsyncedRecorded = true
         },
-        programFailed: (thrown) => {
+        commandFailed: (thrown) => {
           throw thrown
         },
         actorIsStale: () => {

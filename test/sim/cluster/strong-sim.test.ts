@@ -5,8 +5,8 @@ import { keyText } from '../../../src/base/bytes.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { keysOf } from '../../../src/redis/command.ts'
+import { encodeCommandSequence } from '../../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../../src/redis/data-commands.ts'
-import { encodeProgram } from '../../../src/redis/program.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { ReadResponse, TransactionOperation, TransactionResponse } from '../../../src/replication/requests.ts'
@@ -269,13 +269,20 @@ test('Strong buckets: with a full majority a Redis MSET tries no other leader, a
   const run = (...args: string[]): string => {
     const command = dataCommands.get(args[0]!)!
     const calls = [{ command, args }]
-    const value = encodeProgram({ version: 2, seed: 0, valueBytesMax: 1024, mayStop: false, isHeavy: false, calls })
+    const value = encodeCommandSequence({
+      version: 2,
+      seed: 0,
+      valueBytesMax: 1024,
+      mayStop: false,
+      isHeavy: false,
+      calls,
+    })
     const [first, ...others] = keysOf(command, args).map((name) => Buffer.from(name))
     const checks = others.map((other) => ({ op: 'check', key: other, options: {} }) as const)
     const request = { key: first!, checks, value, neverGrows: command.neverGrows, options: {} }
     let outcome = 'pending'
     leader.act(({ coordinator }) =>
-      coordinator.runProgram(sim.bucket, request, (error) => {
+      coordinator.runCommandSequence(sim.bucket, request, (error) => {
         outcome = error?.message ?? 'applied'
       }),
     )

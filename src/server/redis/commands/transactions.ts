@@ -93,12 +93,12 @@ function keptCallOf({ command, args: given }: Call): Call {
   return { command, args, keys: keysOf(command, args) }
 }
 
-const isInProgram = (call: Call): boolean => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0)
+const isInSequence = (call: Call): boolean => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0)
 
 /**
  * Whether a command depends on the data or the scripts, but cannot be part of a command sequence.
  */
-function isOutsideProgram(call: Call, hasScripts: boolean): boolean {
+function isOutsideSequence(call: Call, hasScripts: boolean): boolean {
   const { role, group } = call.command
   if (isDataCall(call) || isScriptCall(call) || role === 'monitor') return false
   return group === 'generic' || group === 'server' || (group === 'scripting' && hasScripts)
@@ -116,8 +116,8 @@ function whyNotAtomic(client: Client, calls: readonly Call[], watched: readonly 
     return `${start} it has more than ${Limits.transactionOperationsMax} keys. Split it`
   }
   const hasScripts = calls.some(isScriptCall)
-  const outside = calls.filter((call) => isOutsideProgram(call, hasScripts))
-  const parts = outside.length + calls.filter(isInProgram).length + watched.length
+  const outside = calls.filter((call) => isOutsideSequence(call, hasScripts))
+  const parts = outside.length + calls.filter(isInSequence).length + watched.length
   if (outside.length > 0 && parts > 1) {
     return `${start} it has the command '${outside[0]!.command.name}'. Send that by itself`
   }
@@ -152,7 +152,7 @@ async function exec(client: Client): Promise<Reply> {
 }
 
 async function runQueued(client: Client, calls: readonly Call[], watched: readonly Watched[]): Promise<Reply[]> {
-  const data = calls.filter(isInProgram)
+  const data = calls.filter(isInSequence)
   const problem = whyNotAtomic(client, calls, watched)
   const replies = new Map<Call, Reply>()
   if (problem !== undefined) checkNonAtomic(client, problem, watched)

@@ -14,14 +14,14 @@ import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter, putU32 } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import type { Content } from '../versions/mutation.ts'
-import type { ProgramOutput } from '../versions/strong/step.ts'
+import type { CommandSequenceOutput } from '../versions/strong/step.ts'
 import { textOf } from './binary-text.ts'
 import { type Args, type DataCommand, hasArity } from './command.ts'
 import { dataCommands } from './data-commands.ts'
 import { Keyspace } from './keyspace.ts'
 import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from './reply.ts'
 
-export type Program = {
+export type CommandSequence = {
   readonly version: RespVersion
   readonly seed: number
   readonly valueBytesMax: number
@@ -44,7 +44,14 @@ const writerBytesKept = 64 * 1024
 const smallReplyBytes = 1024
 const writer = new ByteWriter()
 
-export function encodeProgram({ version, seed, valueBytesMax, mayStop, isHeavy, calls }: Program): Uint8Array {
+export function encodeCommandSequence({
+  version,
+  seed,
+  valueBytesMax,
+  mayStop,
+  isHeavy,
+  calls,
+}: CommandSequence): Uint8Array {
   let size = headBytes
   for (const { args } of calls) for (const arg of args) size += 4 + arg.length
   const bytes = pooledBytes(size + 4 * calls.length)
@@ -66,15 +73,15 @@ export function encodeProgram({ version, seed, valueBytesMax, mayStop, isHeavy, 
   return bytes
 }
 
-/** Returns undefined for any bytes that `encodeProgram` cannot have made. */
-export function decodeProgram(bytes: Uint8Array): Program | undefined {
+/** Returns undefined for any bytes that `encodeCommandSequence` cannot have made. */
+export function decodeCommandSequence(bytes: Uint8Array): CommandSequence | undefined {
   const reader = new ByteReader(bytes)
   const version = reader.u8()
   const flags = reader.u8()
   const seed = reader.u32()
   const valueBytesMax = reader.u32()
   const text = textOf(bytes)
-  const calls: Program['calls'][number][] = []
+  const calls: CommandSequence['calls'][number][] = []
   while (reader.remaining > 0 && !reader.failed) {
     const args: string[] = []
     for (let left = reader.u32(); left > 0 && !reader.failed; left--) {
@@ -105,7 +112,10 @@ export const stepsMaxOf = (isHeavy: boolean): number => (isHeavy ? Limits.redisS
  * With `mayStop`, only the first command must run. The others wait for another run if they would keep
  * other clients waiting, or would fail at a limit that none of them reaches alone.
  */
-export function runCommands(keyspace: Keyspace, { calls, mayStop }: Pick<Program, 'calls' | 'mayStop'>): Reply[] {
+export function runCommands(
+  keyspace: Keyspace,
+  { calls, mayStop }: Pick<CommandSequence, 'calls' | 'mayStop'>,
+): Reply[] {
   const { work } = keyspace
   const replies: Reply[] = []
   let bytes = 0
@@ -124,17 +134,17 @@ export function runCommands(keyspace: Keyspace, { calls, mayStop }: Pick<Program
 }
 
 /** Runs an encoded program. Returns undefined if it is malformed. */
-export function runProgram(
+export function runCommandSequence(
   operand: Uint8Array,
   nowMs: number,
   contentOf: (key: string) => Content | undefined,
   leadMs = 0,
-): ProgramOutput | undefined {
-  const program = decodeProgram(operand)
-  if (program === undefined) return undefined
-  const { version, seed, valueBytesMax, isHeavy } = program
+): CommandSequenceOutput | undefined {
+  const commandSequence = decodeCommandSequence(operand)
+  if (commandSequence === undefined) return undefined
+  const { version, seed, valueBytesMax, isHeavy } = commandSequence
   const keyspace = new Keyspace({ nowMs, leadMs, valueBytesMax, seed, contentOf, stepsMax: stepsMaxOf(isHeavy) })
-  const replies = runCommands(keyspace, program)
+  const replies = runCommands(keyspace, commandSequence)
   writer.clear(writerBytesKept)
   for (const reply of replies) {
     const at = writer.length

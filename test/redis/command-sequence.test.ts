@@ -1,11 +1,11 @@
-/** The format of programs, and what they do within a step. */
+/** The format of command sequences, and what they do within a step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
 import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
 import { encodeSet } from '../../src/redis/collection-json.ts'
+import { encodeCommandSequence, runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
-import { encodeProgram, runProgram } from '../../src/redis/program.ts'
 import { setContentType } from '../../src/redis/values.ts'
 import { stampOfBallot } from '../../src/versions/ballot.ts'
 import { bareMutation, versionOf } from '../../src/versions/mutation.ts'
@@ -16,15 +16,15 @@ import { emptyVersionSet, type VersionSet } from '../../src/versions/version-set
 import { fc } from '../support/property.ts'
 import { nowMs, writerOf } from '../versions/strong/requests.ts'
 
-function programOf(...lines: string[]): Uint8Array {
+function sequenceOf(...lines: string[]): Uint8Array {
   const calls = lines.map((line) => line.split(' ')).map((args) => ({ command: dataCommands.get(args[0]!)!, args }))
-  return encodeProgram({ version: 2, seed: 5, valueBytesMax: 16, mayStop: false, isHeavy: false, calls })
+  return encodeCommandSequence({ version: 2, seed: 5, valueBytesMax: 16, mayStop: false, isHeavy: false, calls })
 }
 
 /** Returns a request that declares these keys of one character each. */
 function requestOf(keys: string, ...lines: string[]): StepRequest {
   const mutationAt = (at: number) =>
-    at < keys.length - 1 ? bareMutation('check') : bareMutation('program', programOf(...lines))
+    at < keys.length - 1 ? bareMutation('check') : bareMutation('commandSequence', sequenceOf(...lines))
   return {
     writer: undefined,
     operations: [...keys].map((key, at) => ({ key: bytesOf(key), mutation: mutationAt(at) })),
@@ -34,7 +34,15 @@ function requestOf(keys: string, ...lines: string[]): StepRequest {
 function step(request: StepRequest, set: VersionSet = emptyVersionSet): StepOutput & { readonly said: string } {
   let id = 0
   const nextETag = () => ({ term: 1, sequence: ++id })
-  const input = { term: 1, nowMs, bytesMax: 1 << 20, closedMs: 0, nextETag, setOf: () => set, program: runProgram }
+  const input = {
+    term: 1,
+    nowMs,
+    bytesMax: 1 << 20,
+    closedMs: 0,
+    nextETag,
+    setOf: () => set,
+    commandSequence: runCommandSequence,
+  }
   const output = runStep(input, [request])
   const response = decodeResponse(output.responses[0]!)!
   const said = 'code' in response ? response.code : textOf(response.at(-1)!.shown!.value).replace(/.\0\0\0|\r\n/gs, ' ')
@@ -44,40 +52,44 @@ function step(request: StepRequest, set: VersionSet = emptyVersionSet): StepOutp
 const valuesIn = ({ writes }: StepOutput): string[] =>
   writes.map(({ key, content }) => `${textOf(key)}=${textOf(content!.value)}`)
 
-test('Program: has a fixed format', () => {
-  const program = programOf('set k v')
+test('CommandSequence: has a fixed format', () => {
+  const commandSequence = sequenceOf('set k v')
   assert.equal(
-    Buffer.from(program).toString('hex'),
+    Buffer.from(commandSequence).toString('hex'),
     '02000500000010000000' + '03000000' + '03000000736574010000006b0100000076',
   )
-  assert.equal(textOf(runProgram(program, nowMs, () => undefined)!.output), '\x05\0\0\0+OK\r\n')
+  assert.equal(textOf(runCommandSequence(commandSequence, nowMs, () => undefined)!.output), '\x05\0\0\0+OK\r\n')
 })
 
-test('Program: damaged bytes never throw', () => {
+test('CommandSequence: damaged bytes never throw', () => {
   fc.assert(
     fc.property(fc.nat(), fc.nat(255), fc.nat(), (at, byte, end) => {
-      const program = programOf('set k 1', 'incrby k 5', 'get k')
-      program[at % program.length] = byte
-      const result = runProgram(program.subarray(0, end % (2 * program.length)), nowMs, () => undefined)
+      const commandSequence = sequenceOf('set k 1', 'incrby k 5', 'get k')
+      commandSequence[at % commandSequence.length] = byte
+      const result = runCommandSequence(
+        commandSequence.subarray(0, end % (2 * commandSequence.length)),
+        nowMs,
+        () => undefined,
+      )
       assert.ok(result === undefined || result.changes.size <= 2)
     }),
   )
 })
 
-test('Program: writes its keys together, and a failed command changes nothing', () => {
+test('CommandSequence: writes its keys together, and a failed command changes nothing', () => {
   const output = step(requestOf('ab', 'set a 1', 'incr b', `mset a 2 b ${'x'.repeat(17)}`, 'incr a'))
   assert.match(output.said, /^\+OK :1 -ERR the value would have 17 bytes.* :2$/)
   assert.deepEqual(valuesIn(output), ['a=2', 'b=1'])
   assert.equal(output.isAtomic, true)
 })
 
-test('Program: cannot use a key that its request lacks', () => {
+test('CommandSequence: cannot use a key that its request lacks', () => {
   const output = step(requestOf('a', 'set a 1', 'set b 1'))
   assert.equal(output.said, 'UNPROCESSABLE')
   assert.deepEqual(output.writes, [])
 })
 
-test('Program: a repeat gets the first output, and counts once', () => {
+test('CommandSequence: a repeat gets the first output, and counts once', () => {
   const request = { ...requestOf('a', 'incr a'), writer: writerOf() }
   const { content, metadata } = step(request).writes[0]!
   const [dot, lastBlindStamp] = [{ actor: 0, counter: 1 }, stampOfBallot(1, 9)]
@@ -92,7 +104,7 @@ test('Program: a repeat gets the first output, and counts once', () => {
   assert.equal(step({ ...request, writer: writerOf({ sequence: 2 }) }, set).said, ':2')
 })
 
-test('Program: after much work, a step leaves the other requests to the next', () => {
+test('CommandSequence: after much work, a step leaves the other requests to the next', () => {
   const content = {
     value: encodeSet(['m'.repeat(Limits.redisLightStepsMax / 4)]),
     contentType: setContentType,
@@ -113,5 +125,5 @@ test('Program: after much work, a step leaves the other requests to the next', (
     setOf: () => set,
   }
   const requests = Array(5).fill(requestOf('a', 'scard a'))
-  assert.equal(runStep({ ...input, program: runProgram }, requests).responses.length, 2)
+  assert.equal(runStep({ ...input, commandSequence: runCommandSequence }, requests).responses.length, 2)
 })
