@@ -392,7 +392,7 @@ export class Shard {
     const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const keyStart = start + writeCommandBytes
     const isReplicated = (u8[start + CommandAt.flags]! & CommandFlag.replicated) !== 0
-    if (!this.#mayName(thread, i32, start, partition)) return
+    if (!this.#canAssignDots(thread, i32, start, partition)) return
     const at = keyStart + pad4(keyBytes)
     const kind = u8[at + MutationAt.kind]
     const isDelete = kind === MutationKinds.delete.code
@@ -503,7 +503,7 @@ export class Shard {
   }
 
   /** Whether a write or a step may assign dots now. If not, this method has sent the refusal. */
-  #mayName(thread: number, i32: Int32Array, start: number, partition: number): boolean {
+  #canAssignDots(thread: number, i32: Int32Array, start: number, partition: number): boolean {
     const word = start >>> 2
     const requestId = i32[word + CommandWord.requestId]! >>> 0
     const { partitions } = this.store
@@ -525,7 +525,8 @@ export class Shard {
   /** Runs requests to a strong bucket. */
   #step(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const requestId = i32[(start >>> 2) + CommandWord.requestId]! >>> 0
-    if (!this.#mayName(thread, i32, start, this.#options.partitionOfSlot(u16At(u8, start + CommandAt.slot)))) return
+    if (!this.#canAssignDots(thread, i32, start, this.#options.partitionOfSlot(u16At(u8, start + CommandAt.slot))))
+      return
     const beganMs = this.#clock.monotonicMs()
     const obstacle = this.#steps.receive(thread, u8, i32, start, this.#waiting.blocks)
     this.store.workBytes += Math.floor(workBytesPerMs * (this.#clock.monotonicMs() - beganMs))
@@ -581,9 +582,9 @@ export class Shard {
     if (liveVersions(next, nowMs).length >= Limits.siblingsWarn) this.counts.siblingWarnings++
     const bytes = recordBytesOf(next, keyBytes)
     const oldBytes = old === 0 ? 0 : this.store.bytesAt(old)
-    const isNamed = covers(next.vector, dot.actor, dot.counter)
+    const isDotAssigned = covers(next.vector, dot.actor, dot.counter)
     const isDelete = mutation.kind === 'delete'
-    if (isNamed) {
+    if (isDotAssigned) {
       // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the
       // sets of all replicas would not fit into one record.
       const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
@@ -594,7 +595,7 @@ export class Shard {
     const purpose = (isDelete && old !== 0) || bytes <= oldBytes ? 'delete' : 'grow'
     const address = this.store.allocate(bytes, bytes - oldBytes, purpose)
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)
-    if (isNamed) this.store.useCounter(partition, dot.counter)
+    if (isDotAssigned) this.store.useCounter(partition, dot.counter)
     this.#stageSet(thread, requestId, u8, i32, start, address, next, form, writer)
   }
 

@@ -5,7 +5,7 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
-import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
+import { DotAssigner } from '../../src/replication/coordinator/write-naming.ts'
 import { bucketNotHere, isTransientForRead, quorumNotMet } from '../../src/replication/quorum.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
@@ -205,7 +205,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'reports a write that a silent replica may have named as not applied',
     plant: () =>
-      wrap(WriteNaming, 'name', (original, request, nodes, deadlineMs, done) =>
+      wrap(DotAssigner, 'assignDot', (original, request, nodes, deadlineMs, done) =>
         original(request, nodes, deadlineMs, (named) => done({ ...named, mayHaveCopies: false })),
       ),
     test: {

@@ -4,7 +4,7 @@
  */
 import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
 import type { Acked, WriteTarget } from '../../src/replication/coordinator/write-group.ts'
-import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
+import { DotAssigner } from '../../src/replication/coordinator/write-naming.ts'
 import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
 import { apply, seenIn } from '../../src/versions/mutation.ts'
 import { compareStamps } from '../../src/versions/stamp.ts'
@@ -37,7 +37,7 @@ export const bugs: readonly Bug[] = [
     foundBySeed: 1,
   },
   {
-    name: 'leaves the dot of a context to the replica that names the write',
+    name: 'leaves the dot of a context to the replica that applies the write first',
     plant() {
       let isApplying = false
       wrapFunction(apply, (original, ...args) => {
@@ -54,9 +54,9 @@ export const bugs: readonly Bug[] = [
     foundBySeed: 8,
   },
   {
-    name: 'forgets the silent replicas once another has named a write',
+    name: 'forgets the silent replicas once another has assigned a dot',
     plant: () =>
-      wrap(WriteNaming, 'name', (original, request, nodes, deadlineMs, done) =>
+      wrap(DotAssigner, 'assignDot', (original, request, nodes, deadlineMs, done) =>
         original(request, nodes, deadlineMs, (named) =>
           done(named.response instanceof Error ? named : { ...named, mayHaveCopies: false }),
         ),

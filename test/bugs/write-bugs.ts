@@ -7,7 +7,7 @@ import { type QuorumWrite, QuorumWrites } from '../../src/replication/coordinato
 import { ResponseBuilder } from '../../src/replication/coordinator/response-builder.ts'
 import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
 import { hasWriters } from '../../src/replication/coordinator/write-group.ts'
-import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
+import { DotAssigner } from '../../src/replication/coordinator/write-naming.ts'
 import { RemoteReplica } from '../../src/replication/replica/remote-replica.ts'
 import { StallWatch } from '../../src/replication/stall-watch.ts'
 import { ShardResponses } from '../../src/shard/shard-responses.ts'
@@ -38,7 +38,7 @@ function changeWrites(change: (write: QuorumWrite) => Partial<QuorumWrite>): voi
 
 /** Changes each mutation on its way to the replica that names it. */
 function changeMutations(change: (mutation: Mutation) => Partial<Mutation>): void {
-  wrap(WriteNaming, 'name', (original, request, ...rest) => {
+  wrap(DotAssigner, 'assignDot', (original, request, ...rest) => {
     const mutation = decodeMutation(request.mutation)!
     original({ ...request, mutation: encodeMutation({ ...mutation, ...change(mutation) }) }, ...rest)
   })
@@ -136,7 +136,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
       ),
     test: {
       file: 'test/sim/cluster/write-groups.test.ts',
-      name: 'Write groups: only the key that the naming replica had missed takes a second pass',
+      name: 'Write groups: only the key that the first replica had missed takes a second pass',
     },
   },
   {
@@ -192,8 +192,8 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
 
   // Copies and repeats.
   {
-    name: 'waits for a silent replica to name a write',
-    plant: () => wrap(WriteNaming, 'tick', () => {}),
+    name: 'waits for a silent replica to assign a dot',
+    plant: () => wrap(DotAssigner, 'tick', () => {}),
     foundBySeed: 97,
   },
   {
@@ -204,7 +204,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'keeps no id of a write that two replicas may have named',
     plant: () => wrapFunction(addDedupId, (_, set) => set),
-    test: copies('a replica does not name a hedged write that reaches it after it was replaced'),
+    test: copies('a replica assigns no dot to a hedged write that reaches it after it was replaced'),
   },
   {
     name: 'forgets the id of a write that has no version left',
@@ -228,7 +228,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     foundBySeed: 53,
   },
   {
-    name: 'names a write whose stamp is before the closed time',
+    name: 'assigns a dot to a write whose stamp is before the closed time',
     plant: () => wrapGetter(ShardResponses, 'closedMs', () => 0),
     foundBySeed: 13,
   },

@@ -24,14 +24,14 @@ const after = (seen: Seen, id: number, change: Partial<Mutation> = {}): Mutation
   mutationOf({ stamp: { timeUs: 1, id }, context: contextOf(seen), ...change })
 
 /** Applies a mutation with a dot such as '2.1'. */
-function named(set: VersionSet, dot: string, mutation: Mutation): VersionSet {
+function applied(set: VersionSet, dot: string, mutation: Mutation): VersionSet {
   const [actor, counter] = dot.split('.').map(Number) as [number, number]
   const next = apply(set, mutation, { actor, counter }, plainActors)
   assert.ok(typeof next !== 'string', String(next))
   return next
 }
 
-const first = (dot: string, mutation: Mutation): VersionSet => named(emptyVersionSet, dot, mutation)
+const first = (dot: string, mutation: Mutation): VersionSet => applied(emptyVersionSet, dot, mutation)
 const create = (id: number, change: Partial<Mutation> = {}): Mutation => after(emptyVersionSet, id, change)
 
 /** Merges in both directions, and returns the dots that remain. */
@@ -55,19 +55,19 @@ test('apply() stores the content of a put, and none for a delete', () => {
 
 test('apply() replaces what the context covers, or everything on a sole replica', () => {
   const seen = first('0.1', create(1))
-  const siblings = named(seen, '1.1', create(2))
-  assert.deepEqual(dotsOf(named(siblings, '2.1', after(seen, 3))), ['1.1', '2.1'])
-  assert.deepEqual(dotsOf(named(siblings, '2.1', mutationOf())), ['2.1'])
+  const siblings = applied(seen, '1.1', create(2))
+  assert.deepEqual(dotsOf(applied(siblings, '2.1', after(seen, 3))), ['1.1', '2.1'])
+  assert.deepEqual(dotsOf(applied(siblings, '2.1', mutationOf())), ['2.1'])
 })
 
 test('apply() stores a first pass only if it is later than the last blind stamp and has no siblings', () => {
   const set = first('0.1', blind(5))
-  assert.deepEqual(dotsOf(named(set, '1.1', blind(6))), ['1.1'])
-  assert.deepEqual(dotsOf(named(set, '1.1', blind(5, 6))), ['1.1'], 'the id breaks a tie')
-  assert.equal(named(set, '1.1', blind(4)), set)
-  const withContext = named(set, '0.2', after(set, 1))
+  assert.deepEqual(dotsOf(applied(set, '1.1', blind(6))), ['1.1'])
+  assert.deepEqual(dotsOf(applied(set, '1.1', blind(5, 6))), ['1.1'], 'the id breaks a tie')
+  assert.equal(applied(set, '1.1', blind(4)), set)
+  const withContext = applied(set, '0.2', after(set, 1))
   assert.deepEqual(withContext.lastBlindStamp, { timeUs: 5, id: 5 })
-  assert.equal(named(withContext, '1.1', blind(6)), withContext)
+  assert.equal(applied(withContext, '1.1', blind(6)), withContext)
 })
 
 test('apply() lets a second pass replace its first pass and what the replicas reported', () => {
@@ -75,7 +75,7 @@ test('apply() lets a second pass replace its first pass and what the replicas re
   const all = [first('0.1', blind(5, 9)), reported, unseen].reduce(join)
   const second = blind(6, 9, { context: contextOf(reported) })
   assert.equal(hasApplied(all, second), false)
-  assert.deepEqual(dotsOf(named(all, '0.2', second)), ['0.2', '2.1'])
+  assert.deepEqual(dotsOf(applied(all, '0.2', second)), ['0.2', '2.1'])
 })
 
 test('apply() refuses a context whose actors do not fit into the actor table', () => {
@@ -86,15 +86,15 @@ test('apply() refuses a context whose actors do not fit into the actor table', (
 
 test('apply() counts a write with a dedup id once, even after it was replaced', () => {
   const write = mutationOf({ stamp: { timeUs: 1, id: 7 }, needsDedupId: true })
-  const replaced = named(first('0.1', write), '0.2', mutationOf())
+  const replaced = applied(first('0.1', write), '0.2', mutationOf())
   assert.deepEqual(replaced.dedupIds, [dedupIdOf(write.stamp!)])
-  assert.equal(named(replaced, '0.3', { ...write, stamp: { timeUs: 9, id: 7 } }), replaced)
+  assert.equal(applied(replaced, '0.3', { ...write, stamp: { timeUs: 9, id: 7 } }), replaced)
 })
 
 test('apply() adds only the id if a repeat finds the version of the first attempt', () => {
   const set = first('0.1', create(7))
-  assert.equal(named(set, '0.2', create(7)), set)
-  const repeated = named(set, '0.2', create(7, { needsDedupId: true }))
+  assert.equal(applied(set, '0.2', create(7)), set)
+  const repeated = applied(set, '0.2', create(7, { needsDedupId: true }))
   assert.deepEqual(repeated, { ...set, dedupIds: [dedupIdOf(create(7).stamp!)] })
 })
 
@@ -102,7 +102,7 @@ test('Last blind stamp: a merge drops earlier blind versions, but never one that
   const later = first('0.1', blind(6))
   assert.deepEqual(mergedDots(later, first('1.1', blind(5))), ['0.1'])
   assert.deepEqual(mergedDots(later, first('1.1', create(1))), ['0.1', '1.1'])
-  const replaced = named(later, '0.2', after(later, 1))
+  const replaced = applied(later, '0.2', after(later, 1))
   assert.deepEqual(mergedDots(replaced, first('1.1', blind(5))), ['0.2'], 'the last blind stamp outlasts its version')
 })
 
@@ -116,8 +116,8 @@ test('Copies are shown once, and every node shows the same one', () => {
 test('Copies are replaced together, whichever of them the client saw', () => {
   for (const write of [create(7), blind(5)]) {
     const [seen, other] = [first('0.1', write), first('1.1', write)]
-    assert.deepEqual(dotsOf(named(join(seen, other), '2.1', after(seen, 8))), ['2.1'])
-    assert.deepEqual(mergedDots(named(other, '1.2', after(seen, 8)), seen), ['1.2'])
+    assert.deepEqual(dotsOf(applied(join(seen, other), '2.1', after(seen, 8))), ['2.1'])
+    assert.deepEqual(mergedDots(applied(other, '1.2', after(seen, 8)), seen), ['1.2'])
   }
   const both = join(first('0.1', create(7)), first('1.1', create(7)))
   assert.deepEqual(dotsOf(joinWithDotSet(emptyVersionSet, both, { covers: (actor) => actor === 0 })), [])
@@ -126,7 +126,7 @@ test('Copies are replaced together, whichever of them the client saw', () => {
 test('A copy that arrives after its write was replaced is recognized by the last blind stamp or the dedup id', () => {
   const withLateCopy = (write: Mutation): string[] => {
     const set = first('0.1', write)
-    return mergedDots(named(set, '0.2', after(set, 8)), first('1.1', { ...write, needsDedupId: false }))
+    return mergedDots(applied(set, '0.2', after(set, 8)), first('1.1', { ...write, needsDedupId: false }))
   }
   assert.deepEqual(withLateCopy(blind(5)), ['0.2'])
   assert.deepEqual(withLateCopy(create(7, { needsDedupId: true })), ['0.2'])
@@ -137,7 +137,7 @@ test('A copy goes with its write, however far apart the clocks are', () => {
   const copy = first('1.1', mutationOf({ stamp: { timeUs: 5 * 3_600_000_000, id: 6 } }))
   const replacedWith = (needsDedupId: boolean): VersionSet[] => {
     const set = first('0.1', mutationOf({ stamp: { timeUs: 1, id: 6 }, needsDedupId }))
-    return [set, named(set, '0.2', after(set, 8))]
+    return [set, applied(set, '0.2', after(set, 8))]
   }
   const [original, replaced] = replacedWith(false)
   assert.deepEqual(mergedDots(replaced!, join(original!, copy)), ['0.2'])
@@ -171,25 +171,25 @@ test('shownToWriter() shows the whole set if there are only copies of the write,
 })
 
 test('shownToWriter() covers the write, but not an earlier sibling of the same actor', () => {
-  const set = named(first('0.1', create(1)), '0.2', create(2))
+  const set = applied(first('0.1', create(1)), '0.2', create(2))
   const shown = shownToWriter(set, set.versions[1])
   assert.deepEqual(dotsOf(shown), ['0.2'])
-  assert.deepEqual(dotsOf(named(set, '0.3', after(shown, 3))), ['0.1', '0.3'])
+  assert.deepEqual(dotsOf(applied(set, '0.3', after(shown, 3))), ['0.1', '0.3'])
 })
 
 test('shownToWriter() covers a blind write that lost, but not the winner', () => {
   for (const id of [0, 9]) {
     const [lost, winner] = [first('0.1', blind(5)), first('1.1', blind(6, id))]
     const next = after(shownToWriter(join(lost, winner), undefined), 3)
-    assert.deepEqual(dotsOf(named(winner, '1.2', next)), ['1.1', '1.2'])
-    const elsewhere = named(first('2.1', blind(5)), '2.2', next)
+    assert.deepEqual(dotsOf(applied(winner, '1.2', next)), ['1.1', '1.2'])
+    const elsewhere = applied(first('2.1', blind(5)), '2.2', next)
     assert.deepEqual(mergedDots(elsewhere, winner), ['1.1', '2.2'])
   }
 })
 
 test('agreesWith() is true only if a replica holds the sent versions and knows nothing beyond them', () => {
   const old = first('0.1', blind(4))
-  const sent = named(old, '0.2', blind(5))
+  const sent = applied(old, '0.2', blind(5))
   const agrees = (local: VersionSet): boolean => agreesWith(join(local, sent), sent)
   assert.deepEqual([emptyVersionSet, old, sent].map(agrees), [true, true, true])
   assert.equal(agrees(first('1.1', create(1))), false, 'a sibling')

@@ -1,6 +1,6 @@
 /**
  * A reference model for blind writes, copies and dedup ids. Three replicas apply real mutations and
- * merge real sets. Any replica may name any pass at any time, also one that has been named or
+ * merge real sets. Any replica may apply any pass at any time, also one that has been applied or
  * replaced already, and stamps follow no clock. The model knows only which passes each replica has
  * seen, and which passes each writer had seen. It uses no vectors and no dots.
  */
@@ -79,7 +79,7 @@ class StampedWrites {
     else if (kind === 'copy') {
       const pass = this.#passes.at(-1 - (choice % 4))
       // A repeat of a write with a context has a new time.
-      if (pass !== undefined) this.#name(replica, pass, pass.mutation.isBlind ? pass.stamp.timeUs : stamp.timeUs)
+      if (pass !== undefined) this.#assignDot(replica, pass, pass.mutation.isBlind ? pass.stamp.timeUs : stamp.timeUs)
     } else if (kind === 'send') this.#messages.push(state)
     else {
       const message = kind === 'merge' ? other : this.#messages[choice % this.#messages.length]
@@ -119,10 +119,10 @@ class StampedWrites {
   #start(replica: number, view: View, stamp: Stamp, change: Partial<Mutation>): void {
     const pass = { ...view, stamp, mutation: mutationOf({ ...change, stamp, context: view.context }) }
     this.#passes.push(pass)
-    this.#name(replica, pass, stamp.timeUs)
+    this.#assignDot(replica, pass, stamp.timeUs)
   }
 
-  #name(replica: number, pass: Pass, timeUs: number): void {
+  #assignDot(replica: number, pass: Pass, timeUs: number): void {
     const before = this.#replicas[replica]!
     const mutation = { ...pass.mutation, stamp: { timeUs, id: pass.stamp.id } }
     const dot = { actor: replica, counter: ++this.#counter }

@@ -58,9 +58,9 @@ import type { Postponed } from './postponed.ts'
 import type { QuorumReads } from './quorum-read.ts'
 import { WriteAcks, type WriteAcksOptions } from './write-acks.ts'
 import type { Acked, WriteTarget } from './write-group.ts'
-import { WriteNaming, type WriteNamingOptions } from './write-naming.ts'
+import { DotAssigner, type DotAssignerOptions } from './write-naming.ts'
 
-export type QuorumWritesOptions = WriteNamingOptions &
+export type QuorumWritesOptions = DotAssignerOptions &
   WriteAcksOptions & {
     readonly actors: ActorRegistry
     /** Must fetch all sets, because digests do not include the dedup ids. */
@@ -110,13 +110,13 @@ type Write = {
 
 export class QuorumWrites {
   readonly #options: QuorumWritesOptions
-  readonly #naming: WriteNaming
+  readonly #dotAssigner: DotAssigner
   readonly #acks: WriteAcks
   readonly #stalls: StallWatch
 
   constructor(options: QuorumWritesOptions) {
     this.#options = options
-    this.#naming = new WriteNaming(options)
+    this.#dotAssigner = new DotAssigner(options)
     this.#acks = new WriteAcks(options)
     this.#stalls = new StallWatch(options.clock)
   }
@@ -124,7 +124,7 @@ export class QuorumWrites {
   /** Handles deadlines, hedges, retries and hints. */
   tick(): void {
     this.#stalls.now()
-    this.#naming.tick()
+    this.#dotAssigner.tick()
     this.#acks.tick()
   }
 
@@ -152,7 +152,7 @@ export class QuorumWrites {
     // A single replica recognizes an earlier attempt by itself.
     const mayBeApplied = isRepeat && nodesOf(groups).length > 1
     if (mayBeApplied) this.#findEarlierAttempt(write)
-    else this.#name(write)
+    else this.#assignDot(write)
   }
 
   #findEarlierAttempt(write: Write): void {
@@ -162,7 +162,7 @@ export class QuorumWrites {
       const { set } = found
       write.hadValue = hasValue(set, this.#options.clock.epochMs())
       const isFound = mutation.isBlind ? isComplete(set, mutation.stamp.id) : hasApplied(set, mutation)
-      if (!isFound) return mutation.isBlind ? this.#stampAgain(write, set, 0) : this.#name(write)
+      if (!isFound) return mutation.isBlind ? this.#stampAgain(write, set, 0) : this.#assignDot(write)
       write.outcome = 'partial'
       // A value that is there now came after the earlier attempt.
       write.hadValue = false
@@ -197,44 +197,44 @@ export class QuorumWrites {
   }
 
   /** Has a replica name the current pass. `preferred` has just responded to an earlier one. */
-  #name(write: Write, preferred?: string): void {
+  #assignDot(write: Write, preferred?: string): void {
     const { request, partition, bytes } = write
     const { bucket, key, durability, deadlineMs } = request
-    const nodes = this.#naming.replicasOf(partition)
+    const nodes = this.#dotAssigner.replicasOf(partition)
     if (preferred !== undefined) nodes.sort((a, b) => Number(b === preferred) - Number(a === preferred))
     // After the factor was lowered, a partition keeps its replicas until it has moved.
     const replicas = Math.max(bucket.replicationFactor, this.#options.routing().writersOf(partition)[0]!.length)
     const setBytesMax = versionSetBytesMax(bucket.valueBytesMax, replicas)
     const call = { partition, bucketId: bucket.id, key, mutation: bytes, versionSetBytesMax: setBytesMax, durability }
-    this.#naming.name(call, nodes, deadlineMs, ({ node, response, mayHaveCopies }) => {
+    this.#dotAssigner.assignDot(call, nodes, deadlineMs, ({ node, response, mayHaveCopies }) => {
       if (mayHaveCopies && write.outcome === 'none') write.outcome = 'unknown'
-      if (!(response instanceof SunwiseError)) return this.#named(write, node, response)
+      if (!(response instanceof SunwiseError)) return this.#onDotAssigned(write, node, response)
       // Messages carry whole milliseconds.
       const again = (): void =>
-        deadlineMs - this.#options.clock.monotonicMs() < 1 ? this.#fail(write, response) : this.#name(write)
+        deadlineMs - this.#options.clock.monotonicMs() < 1 ? this.#fail(write, response) : this.#assignDot(write)
       if (!isTransient(response) || !this.#postpone(write, again)) this.#fail(write, response)
     })
   }
 
-  #named(write: Write, node: string, response: ReplicaWriteResponse): void {
+  #onDotAssigned(write: Write, node: string, response: ReplicaWriteResponse): void {
     const { mutation } = write
     const { stamp, isBlind, context } = mutation
-    const named = decodedSet(response.set, this.#options.actors)
-    if (named instanceof SunwiseError) return write.done(withOutcome(named, 'unknown'), undefined)
+    const assigned = decodedSet(response.set, this.#options.actors)
+    if (assigned instanceof SunwiseError) return write.done(withOutcome(assigned, 'unknown'), undefined)
     write.hadValue ??= response.hadValue === true
-    const isApplied = hasApplied(named, mutation)
+    const isApplied = hasApplied(assigned, mutation)
     const isFirstPass = isBlind && context === undefined
-    const hasLost = isBlind && compareStamps(named.lastBlindStamp, stamp) >= 0
+    const hasLost = isBlind && compareStamps(assigned.lastBlindStamp, stamp) >= 0
     // The closed time alone does not tell: the replica's clock may have stepped back before it responded.
     if (!isApplied && (stamp.timeUs < 1000 * response.closedMs || !(isFirstPass || hasLost))) {
       return this.#stampAgain(write, undefined, response.closedMs, node)
     }
-    const set = write.outcome === 'unknown' ? withDedupId(named, mutation) : named
+    const set = write.outcome === 'unknown' ? withDedupId(assigned, mutation) : assigned
     if (isApplied || !isFirstPass) write.outcome = 'partial'
     if (isFirstPass) return this.#checkFirstPass(write, set, node, response)
     const dot = context?.dot && seenIn(context, this.#options.actors)?.dot
     if (dot !== undefined && !covers(set.vector, dot.actor, dot.counter)) this.#replaceUnseen(write, set, dot)
-    else if (set === named) this.#finish(write, set, node, response)
+    else if (set === assigned) this.#finish(write, set, node, response)
     else this.#finish(write, set)
   }
 
@@ -298,7 +298,7 @@ export class QuorumWrites {
       context: vector === undefined ? context : { vector, lastBlindStamp: seen?.lastBlindStamp, dot: undefined },
     }
     write.bytes = encodeMutation(write.mutation)
-    this.#name(write, preferred)
+    this.#assignDot(write, preferred)
   }
 
   /**

@@ -14,7 +14,7 @@ import { clientCall, type ReplicaWriteResponse, type WriteRequest } from '../rep
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 
-export type WriteNamingOptions = {
+export type DotAssignerOptions = {
   /** This node. */
   readonly self: string
   readonly clock: Clock
@@ -24,14 +24,14 @@ export type WriteNamingOptions = {
 }
 
 /** A replica's response, or why none named the write. */
-export type Named = {
+export type FirstWrite = {
   readonly node: string
   readonly response: ReplicaWriteResponse | SunwiseError
   /** A replica that did not respond may have named the write. */
   readonly mayHaveCopies: boolean
 }
 
-type Naming = {
+type Assignment = {
   readonly request: WriteRequest
   readonly deadlineMs: number
   /** Replicas that can still be asked, preferred first. */
@@ -41,7 +41,7 @@ type Naming = {
   hedgeAtMs: number
   mayHaveCopies: boolean
   failure: SunwiseError | undefined
-  readonly done: (named: Named) => void
+  readonly done: (firstWrite: FirstWrite) => void
 }
 
 /** A copy stays on disk until the next write, so writes wait longer than reads before they hedge. */
@@ -49,13 +49,13 @@ const hedgeMsMin = 100
 /** If this node's own shard is slow, the node is usually just busy, and more requests would not help. */
 const ownHedgeMs = 1000
 
-export class WriteNaming {
-  readonly #options: WriteNamingOptions
-  readonly #namings = new IntMap<Naming>()
+export class DotAssigner {
+  readonly #options: DotAssignerOptions
+  readonly #assignments = new IntMap<Assignment>()
   readonly #latency = new LatencyEstimate()
   #lastId = 0
 
-  constructor(options: WriteNamingOptions) {
+  constructor(options: DotAssignerOptions) {
     this.#options = options
   }
 
@@ -72,9 +72,9 @@ export class WriteNaming {
   }
 
   /** Asks `nodes` in turn to name a write. Calls `done` once, at the latest at the deadline. */
-  name(request: WriteRequest, nodes: string[], deadlineMs: number, done: (named: Named) => void): void {
+  assignDot(request: WriteRequest, nodes: string[], deadlineMs: number, done: (firstWrite: FirstWrite) => void): void {
     this.#lastId = (this.#lastId + 1) | 0
-    const naming: Naming = {
+    const assignment: Assignment = {
       request,
       deadlineMs,
       others: nodes,
@@ -84,55 +84,55 @@ export class WriteNaming {
       failure: undefined,
       done,
     }
-    this.#namings.set(this.#lastId, naming)
+    this.#assignments.set(this.#lastId, assignment)
     this.#options.budget.enter(request.key.length + request.mutation.length)
-    this.#askNext(this.#lastId, naming)
+    this.#askNext(this.#lastId, assignment)
   }
 
   /** Asks another replica where the last one is slow. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
-    for (const [id, naming] of this.#namings) if (naming.hedgeAtMs <= nowMs) this.#askNext(id, naming)
+    for (const [id, assignment] of this.#assignments) if (assignment.hedgeAtMs <= nowMs) this.#askNext(id, assignment)
   }
 
-  #askNext(id: number, naming: Naming): void {
+  #askNext(id: number, assignment: Assignment): void {
     const { self, clock, replicas } = this.#options
     const askedMs = clock.monotonicMs()
-    const node = askedMs < naming.deadlineMs ? naming.others.shift() : undefined
+    const node = askedMs < assignment.deadlineMs ? assignment.others.shift() : undefined
     if (node === undefined) {
-      naming.hedgeAtMs = Number.POSITIVE_INFINITY
-      if (naming.waiting === 0) this.#end(id, naming, self, naming.failure ?? quorumNotMet(1, 0, 1, 'none'))
+      assignment.hedgeAtMs = Number.POSITIVE_INFINITY
+      if (assignment.waiting === 0) this.#end(id, assignment, self, assignment.failure ?? quorumNotMet(1, 0, 1, 'none'))
       return
     }
-    naming.waiting++
-    naming.hedgeAtMs = askedMs + (node === self ? ownHedgeMs : Math.max(hedgeMsMin, 1.5 * this.#latency.hedgeMs))
-    replicas.of(node).write(naming.request, clientCall(clock, naming.deadlineMs), (error, response) => {
+    assignment.waiting++
+    assignment.hedgeAtMs = askedMs + (node === self ? ownHedgeMs : Math.max(hedgeMsMin, 1.5 * this.#latency.hedgeMs))
+    replicas.of(node).write(assignment.request, clientCall(clock, assignment.deadlineMs), (error, response) => {
       // Looked up again, so that a silent replica retains no write that another one has named.
-      const unnamed = this.#namings.get(id)
-      if (unnamed === undefined) return
-      unnamed.waiting--
-      if (response === undefined) return this.#failed(id, unnamed, node, error!)
+      const pending = this.#assignments.get(id)
+      if (pending === undefined) return
+      pending.waiting--
+      if (response === undefined) return this.#failed(id, pending, node, error!)
       if (node !== self) this.#latency.record(clock.monotonicMs() - askedMs)
-      this.#end(id, unnamed, node, response)
+      this.#end(id, pending, node, response)
     })
   }
 
-  #failed(id: number, naming: Naming, node: string, error: SunwiseError): void {
+  #failed(id: number, assignment: Assignment, node: string, error: SunwiseError): void {
     const { self } = this.#options
     // A replica with a slow disk refuses what it cannot queue. If it is this node's own, the client must back off.
     const isBusy = node !== self && (error.code === 'OVERLOADED' || error.code === 'CLOSED')
-    if (error.outcome !== 'none') naming.mayHaveCopies = true
-    else if (!isBusy && !concernsOneReplica(error)) return this.#end(id, naming, self, error)
+    if (error.outcome !== 'none') assignment.mayHaveCopies = true
+    else if (!isBusy && !concernsOneReplica(error)) return this.#end(id, assignment, self, error)
     // Report the error that says most: a transient one leads to a retry.
-    if (!isTransient(naming.failure) && (error.code !== 'QUORUM_NOT_MET' || naming.failure === undefined)) {
-      naming.failure = error
+    if (!isTransient(assignment.failure) && (error.code !== 'QUORUM_NOT_MET' || assignment.failure === undefined)) {
+      assignment.failure = error
     }
-    this.#askNext(id, naming)
+    this.#askNext(id, assignment)
   }
 
-  #end(id: number, naming: Naming, node: string, response: ReplicaWriteResponse | SunwiseError): void {
-    const { request, mayHaveCopies, waiting, done } = naming
-    this.#namings.delete(id)
+  #end(id: number, assignment: Assignment, node: string, response: ReplicaWriteResponse | SunwiseError): void {
+    const { request, mayHaveCopies, waiting, done } = assignment
+    this.#assignments.delete(id)
     this.#options.budget.leave(request.key.length + request.mutation.length)
     done({ node, response, mayHaveCopies: mayHaveCopies || waiting > 0 })
   }

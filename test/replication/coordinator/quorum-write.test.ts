@@ -32,7 +32,7 @@ class Fixture extends WriteFixture {
   }
 
   /** Responds like a replica that has nothing of the key. Returns the time of the write's stamp. */
-  name(node: string, closedMs = 0, reportedMs = closedMs): number {
+  assignDot(node: string, closedMs = 0, reportedMs = closedMs): number {
     const { request, done } = this.writes.take(node)
     const mutation = decodeMutation(request.mutation)!
     const dot = { actor: this.actors.indexOf(1, 2), counter: mutation.context === undefined ? 1 : 2 }
@@ -84,14 +84,14 @@ test('QuorumWrites: a failure has the outcome none only if no replica can have t
   assert.equal(refusedAfterSilence, 'DISK_FULL unknown')
   const secondPassRefused = resultOf((fixture) => {
     fixture.put()
-    fixture.name('a')
+    fixture.assignDot('a')
     fixture.dispute()
     fixture.refuseAll()
   })
   assert.equal(secondPassRefused, 'DISK_FULL partial')
   const abandonedAfterFirstPass = resultOf((fixture) => {
     fixture.put()
-    fixture.name('a')
+    fixture.assignDot('a')
     fixture.signal.aborted = true
     fixture.dispute()
   })
@@ -104,7 +104,7 @@ test('QuorumWrites keeps the stamp when it retries after the replicas were in an
   fixture.put()
   for (const node of ['a', 'b', 'c']) fixture.writes.respond(node, failure('WRONG_EPOCH'))
   fixture.pass(retryDelayMs, fixture.coordinator, fixture.postponed)
-  assert.equal(fixture.name('a'), stampedUs)
+  assert.equal(fixture.assignDot('a'), stampedUs)
   assert.deepEqual(fixture.priorReads, [], 'A first attempt reads nothing')
   for (const node of ['b', 'c']) fixture.merges.respond(node, { isDurable: true })
   assert.deepEqual(fixture.results, ['ok'])
@@ -115,9 +115,9 @@ test('QuorumWrites stamps a write again above the closed time of its replica', (
   const fixture = new Fixture()
   const closedMs = fixture.clock.epochMs() + 3_600_000
   fixture.put()
-  fixture.name('a', closedMs)
+  fixture.assignDot('a', closedMs)
   assert.deepEqual(fixture.merges.nodes, [])
-  assert.ok(fixture.name('a', closedMs) > 1000 * closedMs)
+  assert.ok(fixture.assignDot('a', closedMs) > 1000 * closedMs)
   for (const node of ['b', 'c']) fixture.merges.respond(node, { isDurable: true, closedMs })
   assert.deepEqual(fixture.results, ['ok'])
 })
@@ -126,7 +126,7 @@ test('QuorumWrites: after a stall, a second pass waits until the signal of its c
   for (const hasGone of [false, true]) {
     const fixture = new Fixture()
     fixture.put()
-    fixture.name('a')
+    fixture.assignDot('a')
     fixture.clock.advance(400)
     fixture.dispute()
     fixture.pass(390, fixture.coordinator, fixture.postponed)
@@ -140,11 +140,11 @@ test('QuorumWrites: after a stall, a second pass waits until the signal of its c
 test('QuorumWrites acknowledges no write that a replica skipped, even if its clock then stepped back', () => {
   const fixture = new Fixture()
   fixture.put()
-  fixture.name('a')
+  fixture.assignDot('a')
   fixture.dispute()
-  fixture.name('a', fixture.clock.epochMs() + 3_600_000, 0)
+  fixture.assignDot('a', fixture.clock.epochMs() + 3_600_000, 0)
   assert.deepEqual([fixture.writes.nodes, fixture.merges.nodes], [['a'], []])
-  fixture.name('a')
+  fixture.assignDot('a')
   for (const node of ['b', 'c']) fixture.merges.respond(node, { isDurable: true })
   assert.deepEqual(fixture.results, ['ok'])
 })
@@ -156,7 +156,7 @@ test('QuorumWrites heeds the dispute of a replica that has just lost the key in 
     ['a', 'b', 'd'],
   ]
   fixture.put()
-  fixture.name('a')
+  fixture.assignDot('a')
   // The new replica responds before it has received the partition.
   fixture.merges.respond('d', { isDurable: true })
   fixture.groups = [['a', 'b', 'd']]

@@ -9,7 +9,7 @@ const ack = { isDurable: true }
 const dispute = { isDurable: true, outline: new Uint8Array(0) }
 const hasOutline: AckCheck = ({ outline }) => outline !== undefined
 
-/** Sends a set that replica a has named. */
+/** Sends a set whose dot replica a has assigned. */
 function start(fixture: WriteFixture, changes: Partial<WriteTarget> = {}, check?: AckCheck) {
   const acks = new WriteAcks(fixture)
   const results: string[] = []

@@ -12,7 +12,7 @@ import { failure, WriteFixture } from './write-fixture.ts'
 const ack = { isDurable: true }
 const hasOutline: AckCheck = ({ outline }) => outline !== undefined
 
-/** Writes that replica a has named. They are sent by `flush`. */
+/** Writes whose dots replica a has assigned. They are sent by `flush`. */
 class Groups extends WriteFixture {
   #deferred: (() => void)[] = []
   readonly defer = (run: () => void): void => void this.#deferred.push(run)
@@ -45,7 +45,7 @@ class Groups extends WriteFixture {
 
 const three = (): Groups => new Groups().add('x').add('y').add('z').flush()
 
-test('Write groups: writes that are named together share one call to each replica', () => {
+test('Write groups: writes that get their dots together share one call to each replica', () => {
   const groups = three()
   assert.deepEqual(groups.groupSizes, [3, 3])
   groups.respond('c', ack, ack, ack)

@@ -4,7 +4,7 @@ import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { type Named, WriteNaming } from '../../../src/replication/coordinator/write-naming.ts'
+import { DotAssigner, type FirstWrite } from '../../../src/replication/coordinator/write-naming.ts'
 import { failure, WriteFixture } from './write-fixture.ts'
 
 const response = { set: new Uint8Array(0), isDurable: true, isResyncing: false, closedMs: 0 }
@@ -18,47 +18,52 @@ const request = {
 
 function start(self: string, timeoutMs = 5000) {
   const fixture = new WriteFixture(self)
-  const naming = new WriteNaming(fixture)
+  const dotAssigner = new DotAssigner(fixture)
   const results: unknown[] = []
-  const note = ({ node, response, mayHaveCopies }: Named) =>
+  const note = ({ node, response, mayHaveCopies }: FirstWrite) =>
     results.push([response instanceof SunwiseError ? response.code : node, mayHaveCopies])
   const mutation = new Uint8Array(100)
-  naming.name({ ...request, mutation }, naming.replicasOf(0), fixture.clock.monotonicMs() + timeoutMs, note)
-  return { fixture, writes: fixture.writes, naming, results, mutation: new WeakRef(mutation) }
+  dotAssigner.assignDot(
+    { ...request, mutation },
+    dotAssigner.replicasOf(0),
+    fixture.clock.monotonicMs() + timeoutMs,
+    note,
+  )
+  return { fixture, writes: fixture.writes, dotAssigner, results, mutation: new WeakRef(mutation) }
 }
 
-test('WriteNaming prefers its own replica, then those that serve reads, and skips unreachable ones', () => {
+test('DotAssigner prefers its own replica, then those that serve reads, and skips unreachable ones', () => {
   const fixture = new WriteFixture('c')
   fixture.groups = [
     ['b', 'a', 'c'],
     ['d', 'a', 'c'],
   ]
-  const naming = new WriteNaming(fixture)
-  assert.deepEqual(naming.replicasOf(0), ['c', 'b', 'a', 'd'])
+  const dotAssigner = new DotAssigner(fixture)
+  assert.deepEqual(dotAssigner.replicasOf(0), ['c', 'b', 'a', 'd'])
   fixture.suspects.add('b')
-  assert.deepEqual(naming.replicasOf(0), ['c', 'a', 'd'])
+  assert.deepEqual(dotAssigner.replicasOf(0), ['c', 'a', 'd'])
 })
 
-test('WriteNaming asks one replica, and charges the budget until it responds', () => {
-  const { fixture, writes, naming, results } = start('elsewhere')
+test('DotAssigner asks one replica, and charges the budget until it responds', () => {
+  const { fixture, writes, dotAssigner, results } = start('elsewhere')
   assert.deepEqual([fixture.budget.requests, fixture.budget.bytes], [1, 103])
   writes.respond('a', response)
-  fixture.pass(2000, naming)
+  fixture.pass(2000, dotAssigner)
   assert.deepEqual([results, writes.nodes], [[['a', false]], []])
   fixture.assertReleased()
 })
 
-test('WriteNaming asks the next replica after 100 ms, but waits a second for its own', () => {
+test('DotAssigner asks the next replica after 100 ms, but waits a second for its own', () => {
   for (const [self, waitMs] of [
     ['elsewhere', 100],
     ['a', 1000],
   ] as const) {
-    const { fixture, writes, naming, results } = start(self)
-    fixture.pass(waitMs - 10, naming)
+    const { fixture, writes, dotAssigner, results } = start(self)
+    fixture.pass(waitMs - 10, dotAssigner)
     assert.deepEqual(writes.nodes, ['a'])
-    fixture.pass(10, naming)
+    fixture.pass(10, dotAssigner)
     assert.deepEqual(writes.nodes, ['a', 'b'])
-    fixture.pass(100, naming)
+    fixture.pass(100, dotAssigner)
     for (const node of ['b', 'a']) writes.respond(node, response)
     writes.respond('c', failure('TIMEOUT', 'unknown'))
     assert.deepEqual(results, [['b', true]], 'Only the first response counts')
@@ -66,7 +71,7 @@ test('WriteNaming asks the next replica after 100 ms, but waits a second for its
   }
 })
 
-test('WriteNaming asks the next replica at once after a failure that concerns only one', () => {
+test('DotAssigner asks the next replica at once after a failure that concerns only one', () => {
   for (const error of [
     failure('DISK_FULL'),
     failure('WRONG_EPOCH'),
@@ -81,14 +86,14 @@ test('WriteNaming asks the next replica at once after a failure that concerns on
   }
 })
 
-test('WriteNaming stops at a refusal that every replica would give', () => {
+test('DotAssigner stops at a refusal that every replica would give', () => {
   const { fixture, writes, results } = start('a')
   writes.respond('a', failure('TOO_MANY_SIBLINGS'))
   assert.deepEqual([results, writes.nodes], [[['TOO_MANY_SIBLINGS', false]], []])
   fixture.assertReleased()
 })
 
-test('WriteNaming reports the most useful failure if no replica names the write', () => {
+test('DotAssigner reports the most useful failure if no replica assigns a dot', () => {
   for (const [codes, reported] of [
     [['DISK_FULL', 'QUORUM_NOT_MET', 'QUORUM_NOT_MET'], 'DISK_FULL'],
     [['DISK_FULL', 'WRONG_EPOCH', 'DISK_FULL'], 'WRONG_EPOCH'],
@@ -101,19 +106,19 @@ test('WriteNaming reports the most useful failure if no replica names the write'
   }
 })
 
-test('WriteNaming asks no replica after the deadline', () => {
-  const { fixture, writes, naming, results } = start('elsewhere', 50)
-  fixture.pass(500, naming)
+test('DotAssigner asks no replica after the deadline', () => {
+  const { fixture, writes, dotAssigner, results } = start('elsewhere', 50)
+  fixture.pass(500, dotAssigner)
   writes.respond('a', failure('TIMEOUT', 'unknown'))
   assert.deepEqual([results, writes.nodes], [[['TIMEOUT', true]], []])
   fixture.assertReleased()
 })
 
-test('WriteNaming: a call to a silent replica does not retain a write that another one named', async () => {
+test('DotAssigner: a call to a silent replica does not retain a write that another one applied', async () => {
   setFlagsFromString('--expose-gc')
-  const { fixture, writes, naming, mutation } = start('elsewhere')
+  const { fixture, writes, dotAssigner, mutation } = start('elsewhere')
   const { done: silent } = writes.take('a')
-  fixture.pass(100, naming)
+  fixture.pass(100, dotAssigner)
   writes.respond('b', response)
   // A weak reference holds its target until the current task ends.
   await setImmediate()
@@ -123,7 +128,7 @@ test('WriteNaming: a call to a silent replica does not retain a write that anoth
   fixture.assertReleased()
 })
 
-test('WriteNaming passes over another node that is overloaded or closing, but not over its own', () => {
+test('DotAssigner passes over another node that is overloaded or closing, but not over its own', () => {
   for (const code of ['OVERLOADED', 'CLOSED'] as const) {
     const remote = start('elsewhere')
     remote.writes.respond('a', failure(code))

@@ -115,7 +115,7 @@ class Fixture {
       const result = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
       done(undefined, { bootId: 1, isResyncing: false, dotSet, stable, result })
     },
-    write: () => assert.fail('An exchange names no writes'),
+    write: () => assert.fail('An exchange assigns no dots'),
     merge: () => assert.fail('This node has nothing to send'),
     mergeGroup: () => assert.fail('This node has nothing to send'),
     attest: () => assert.fail('No attestation is expected'),

@@ -291,7 +291,7 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
 test('ClusterSim: a restarted node ignores late responses to its previous process', () => {
   const keys = Array.from({ length: 20 }, (_, index) => `{tag}key${index}`)
   const sim = new ClusterSim({ seed: 'late response', nodes: 2, operations: 0, faults: [], keys })
-  // A replica names the writes that it receives, and sends them to the other.
+  // A replica assigns dots to the writes that it receives, and sends them to the other.
   const [first, second] = sim.replicasOf(keys[0]!)
   let acked = 0
   const put = (key: string): void => {

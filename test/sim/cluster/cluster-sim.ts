@@ -263,8 +263,8 @@ const outageMs = { least: 5000, most: 8000 }
 /** Interval at which a started node is checked for whether it serves. */
 const servesMs = 200
 const pollMs = 5
-/** The messages that ask a replica to name a write. */
-const namingTypes: readonly number[] = [PeerMessageType.write, PeerMessageType.forward]
+/** The messages that ask a replica to assign a dot. */
+const dotAssigningTypes: readonly number[] = [PeerMessageType.write, PeerMessageType.forward]
 /** Errors that clients cause, whatever the nodes do. */
 const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE'])
 
@@ -362,7 +362,7 @@ export class ClusterSim {
       node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
     }
     const typeOf = (bytes: Uint8Array): number => (bytes[0] === Channel.data ? bytes[dataBodyStart + 1]! : 0)
-    this.network.namesWrite = (bytes) => namingTypes.includes(typeOf(bytes))
+    this.network.asksForDot = (bytes) => dotAssigningTypes.includes(typeOf(bytes))
     if (options.lagsOnlyMerges === true) this.network.canLag = (bytes) => typeOf(bytes) === PeerMessageType.merge
     this.network.deliver = (from, to, bytes) => {
       this.note('m', from, to, bytes.length)
@@ -845,7 +845,7 @@ export class ClusterSim {
   #churn(key: string, writesLeft: number): void {
     if (writesLeft === 0) return
     const write = { op: 'put', key: bytesOf(`${key} churn`), value: new Uint8Array(churn.valueBytes) } as const
-    // A replica names the write itself, so no late message holds it up.
+    // A replica assigns the dot itself, so no late message holds it up.
     this.replicasOf(key)
       .find((node) => node.isUp && node.node.topology !== undefined)
       ?.act((node) =>

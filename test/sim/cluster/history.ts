@@ -25,7 +25,7 @@
  *
  * The number of replicas of a write or read comes from its receipt, so receipts are checked, too.
  *
- * One write can have several versions: two passes, copies named by two replicas, or two attempts.
+ * One write can have several versions: two passes, copies from two replicas, or two attempts.
  * A client that saw only one of them does not replace the others. So a value counts as replaced
  * only if its write was complete, or surely has one version.
  */

@@ -51,7 +51,7 @@ for (const { what, isPause, isReceiver, timeoutMs } of absences) {
         sim.pass(backMs + 3000 - sim.events.nowMs)
         for (const { isDone, error } of attempts) {
           assert.ok(isDone)
-          // Another replica names the write in place of the paused one.
+          // Another replica assigns the dot in place of the paused one.
           if (!isReceiver) assert.equal(error, undefined)
           // Its own replica names no stamp from before its closed time.
           else assert.equal(error?.outcome === 'none', isPause && awayMs > Limits.stampAgeMsMax)

@@ -50,10 +50,10 @@ export class SimNetwork {
   /** Called for each message that arrives. */
   deliver: (from: string, to: string, bytes: Uint8Array) => void = () => {}
   /**
-   * Whether a message asks a replica to name a write. It never arrives twice, as in the transport.
+   * Whether a message asks a replica to assign a dot. It never arrives twice, as in the transport.
    * It is late more often than others, since that is when it can do harm.
    */
-  namesWrite: (bytes: Uint8Array) => boolean = () => false
+  asksForDot: (bytes: Uint8Array) => boolean = () => false
   /** Whether a slow link delays a message. */
   canLag: (bytes: Uint8Array) => boolean = () => true
   sent = 0
@@ -75,7 +75,7 @@ export class SimNetwork {
     this.sent++
     this.bytesSent += bytes.length
     const { lossOneIn, repeatOneIn, flipOneIn } = this.faults
-    const copies = this.#draws(repeatOneIn) && !this.namesWrite(bytes) ? 2 : 1
+    const copies = this.#draws(repeatOneIn) && !this.asksForDot(bytes) ? 2 : 1
     if (copies === 2) this.repeated++
     for (let copy = 0; copy < copies; copy++) {
       if (this.#draws(lossOneIn) || this.isCut(from, to)) this.lost++
@@ -90,7 +90,7 @@ export class SimNetwork {
     const cloggedUntilMs = this.#cloggedUntilMs.size > 0 ? (this.#cloggedUntilMs.get(linkOf(from, to)) ?? 0) : 0
     const clogMs = Math.max(0, cloggedUntilMs - this.#events.nowMs)
     const { lateOneIn } = this.faults
-    const isFavored = lateOneIn > 0 && bytes !== undefined && this.namesWrite(bytes)
+    const isFavored = lateOneIn > 0 && bytes !== undefined && this.asksForDot(bytes)
     const lateMs = this.#draws(isFavored ? lateWriteOneIn : lateOneIn) ? this.#random.fraction() * lateMsMax : 0
     if (lateMs > 0) this.#lateUntilMs = Math.max(this.#lateUntilMs, this.#events.nowMs + lateMs)
     const isLagging = this.#lagsMs.size > 0 && (bytes === undefined || this.canLag(bytes))

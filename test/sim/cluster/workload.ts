@@ -107,7 +107,7 @@ const repeatsMax = 2
 const stallMs = 250
 /** After a pause of this length, a node looks for closed connections before it stamps a write. */
 const noticedPauseMs = 200
-/** A node asks no second replica to name a write before this time. */
+/** A node asks no second replica to assign a dot before this time. */
 const hedgeMsLeast = 100
 /** A write takes about this long without faults. */
 const calmWriteMs = 2

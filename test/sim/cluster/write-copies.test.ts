@@ -1,4 +1,4 @@
-/** A write counts once, although several replicas name it or its client sends it again. */
+/** A write counts once, although several replicas assign it a dot or its client sends it again. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ClusterSim } from './cluster-sim.ts'
@@ -20,11 +20,11 @@ function assertShown(client: SimClient, values: readonly string[], what: string)
 }
 
 for (const kind of ['blind write', 'write with a context'] as const) {
-  test(`Copies: a ${kind} that two replicas named is shown once, and both copies are replaced together`, () => {
+  test(`Copies: a ${kind} that got dots from two replicas is shown once, and both copies are replaced together`, () => {
     for (const isCopyLate of [false, true]) {
       const { sim, client, replicas, other, context } = simCluster('hedged')
       const [slow, second] = replicas
-      // It names the write, but is not heard for a while.
+      // The replica assigns a dot, but is not heard for a while.
       for (const node of sim.nodes) sim.network.clog(slow.name, node.name, 1000)
       const written = client.put(other, 'key', 'hedged', { context: kind === 'blind write' ? undefined : context })
       assert.equal(written.siblings, 1)
@@ -66,10 +66,10 @@ for (const kind of ['blind write', 'write with a context'] as const) {
   })
 }
 
-test('Copies: a replica does not name a hedged write that reaches it after it was replaced', () => {
+test('Copies: a replica assigns no dot to a hedged write that reaches it after it was replaced', () => {
   const { sim, client, replicas, other, context } = simCluster('late request')
   const [slow, second] = replicas
-  // Only the request to name the write is late. A late merge would remove the copy.
+  // Only the request to assign a dot is late. A late merge would remove the copy.
   sim.network.clog(other.name, slow.name, 1000)
   const hedged = client.begin(other, 'key', 'hedged', { context })
   sim.pass(1)

@@ -1,4 +1,4 @@
-/** Writes that are named together reach each other replica in one message. */
+/** Writes that get their dots together reach each other replica in one message. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
@@ -73,7 +73,7 @@ test('Write groups: each key reaches its own replicas in a larger cluster', () =
   assert.ok(fixture.merged.some((group) => group.length > 1))
 })
 
-test('Write groups: only the key that the naming replica had missed takes a second pass', () => {
+test('Write groups: only the key that the first replica had missed takes a second pass', () => {
   const fixture = new Fixture(3)
   const [stale, other] = fixture.sim.nodes as [SimNode, SimNode]
   const missed = keys.at(-1)!

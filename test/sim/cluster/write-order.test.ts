@@ -21,7 +21,7 @@ test('Write order: a quorum write replaces the one before it, whatever the clock
     for (let round = 0; round < 60; round++) {
       const at = random.pick(sim.nodes)
       at.clock.jumpEpoch(random.pick([-1, 1]) * random.pick([5, 400, 90_000, dayMs]))
-      // One replica misses the write, so it may name the next one without knowing this one.
+      // One replica misses the write, so it may apply the next one without knowing this one.
       const missing = random.pick(replicas.filter((node) => node !== at))
       sim.network.cut(at.name, missing.name)
       const value = round % 5 === 4 ? undefined : `${round}`

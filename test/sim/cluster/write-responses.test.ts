@@ -18,7 +18,7 @@ function simCluster(seed: string, nodes: number) {
 
 test('Responses: a writer that continues from its own response keeps siblings that it has not seen', () => {
   const { sim, client } = simCluster('answers', 5)
-  // Replicas name their writes themselves. Other nodes ask a replica.
+  // Replicas assign the dots of their writes themselves. Other nodes ask a replica.
   for (const at of sim.nodes) {
     const base = client.put(at, 'key', 'base', { w: 'all' })
     client.put(at, 'key', 'Ada', { context: base.context, w: 'all' })
