@@ -205,7 +205,7 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
  * Whether two versions come from the same write. Their times may differ, because different nodes
  * may have stamped them.
  */
-export function areCopies(a: Version, b: Version): boolean {
+export function areDuplicates(a: Version, b: Version): boolean {
   if (a.stamp === undefined || b.stamp === undefined) return a === b
   if (a.stamp.id !== b.stamp.id || a.isBlind !== b.isBlind) return false
   // A blind write may be stamped again. The later stamp then replaces the earlier one.
@@ -223,7 +223,7 @@ function hasReplaced(set: VersionSet, version: Version): boolean {
   const { stamp } = version
   if (stamp === undefined) return false
   const isKnown = version.isBlind ? compareStamps(set.lastBlindStamp, stamp) >= 0 : hasDedupId(set, stamp.id)
-  return isKnown && !set.versions.some((current) => areCopies(current, version))
+  return isKnown && !set.versions.some((current) => areDuplicates(current, version))
 }
 
 /**
@@ -239,7 +239,7 @@ export function replace(set: VersionSet, { vector, lastBlindStamp, dot }: Seen):
       (current.isBlind && compareStamps(current.stamp, lastBlindStamp) <= 0),
   )
   const next = {
-    versions: set.versions.filter((current) => !seen.some((other) => areCopies(other, current))),
+    versions: set.versions.filter((current) => !seen.some((other) => areDuplicates(other, current))),
     vector: joinVectors(set.vector, vector),
     lastBlindStamp: laterStamp(set.lastBlindStamp, lastBlindStamp),
     dedupIds: set.dedupIds,
@@ -310,7 +310,7 @@ export type ShownSet = Seen & Pick<VersionSet, 'versions'>
  */
 export function shownToWriter(set: VersionSet, written: Version | undefined, replaced: Seen = set): ShownSet {
   if (set.versions.length === 1 && written !== undefined) return set
-  const own = set.versions.filter((version) => written !== undefined && areCopies(version, written))
+  const own = set.versions.filter((version) => written !== undefined && areDuplicates(version, written))
   const others = set.versions.filter((version) => !version.tombstone && !own.includes(version))
   if (others.length === 0) return set
   const vector: VectorEntry[] = []
@@ -393,7 +393,7 @@ function joinSets(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, th
   }
   const versions = unseen.filter(
     (version) =>
-      !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areCopies(version, other)),
+      !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areDuplicates(version, other)),
   )
   const vector = joinVectors(a.vector, b.vector)
   const lastBlindStamp = laterStamp(a.lastBlindStamp, b.lastBlindStamp)
@@ -458,7 +458,7 @@ export function liveVersions({ versions }: VersionSet, nowMs: number): readonly 
   if (versions.length === 1 && isLive(versions[0]!, nowMs)) return versions
   const live = versions.filter((version) => isLive(version, nowMs))
   const earliestFirst = live.toSorted((a, b) => compareStamps(a.stamp, b.stamp))
-  return live.filter((version) => earliestFirst.find((other) => areCopies(other, version)) === version)
+  return live.filter((version) => earliestFirst.find((other) => areDuplicates(other, version)) === version)
 }
 
 /**

@@ -206,7 +206,7 @@ export const bugs: readonly Bug[] = [
     name: 'reports a write that a silent replica may have named as not applied',
     plant: () =>
       wrap(DotAssigner, 'assignDot', (original, request, nodes, deadlineMs, done) =>
-        original(request, nodes, deadlineMs, (named) => done({ ...named, mayHaveCopies: false })),
+        original(request, nodes, deadlineMs, (named) => done({ ...named, mayHaveDuplicates: false })),
       ),
     test: {
       file: 'test/replication/coordinator/quorum-write.test.ts',

@@ -58,7 +58,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrap(DotAssigner, 'assignDot', (original, request, nodes, deadlineMs, done) =>
         original(request, nodes, deadlineMs, (named) =>
-          done(named.response instanceof Error ? named : { ...named, mayHaveCopies: false }),
+          done(named.response instanceof Error ? named : { ...named, mayHaveDuplicates: false }),
         ),
       ),
     test: randomSweep,

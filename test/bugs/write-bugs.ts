@@ -50,7 +50,10 @@ function changeMerges(change: (set: VersionSet) => VersionSet): void {
   wrapFunction(joinWithDotSet, (original, local, incoming, dotSet) => original(change(local), change(incoming), dotSet))
 }
 
-const copies = (name: string) => ({ file: 'test/sim/cluster/write-copies.test.ts', name: `Copies: ${name}` })
+const duplicates = (name: string) => ({
+  file: 'test/sim/cluster/write-duplicates.test.ts',
+  name: `Duplicates: ${name}`,
+})
 
 const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   // The order of blind writes.
@@ -190,21 +193,21 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     foundBySeed: 1,
   },
 
-  // Copies and repeats.
+  // Duplicates and repeats.
   {
     name: 'waits for a silent replica to assign a dot',
     plant: () => wrap(DotAssigner, 'tick', () => {}),
     foundBySeed: 97,
   },
   {
-    name: 'shows each copy of a write',
+    name: 'shows each duplicate of a write',
     plant: () => wrapFunction(liveVersions, (_, { versions }, nowMs) => versions.filter((each) => isLive(each, nowMs))),
     foundBySeed: 25,
   },
   {
     name: 'keeps no id of a write that two replicas may have named',
     plant: () => wrapFunction(addDedupId, (_, set) => set),
-    test: copies('a replica assigns no dot to a hedged write that reaches it after it was replaced'),
+    test: duplicates('a replica assigns no dot to a hedged write that reaches it after it was replaced'),
   },
   {
     name: 'forgets the id of a write that has no version left',

@@ -48,7 +48,7 @@ const expectedCodes =
   /^(OVERLOADED|SHARD_UNAVAILABLE|QUORUM_NOT_MET|NOT_READY|WRONG_EPOCH|RESYNCING|CLOCK_UNSURE|TIMEOUT|DISK_FULL|TOO_MANY_SIBLINGS)$/
 
 /** The default bucket, with three replicas per key. */
-export const defaultSpace: Space = { prefix: '', copies: 3, lastWriteWins: false, deletionMs: Infinity }
+export const defaultSpace: Space = { prefix: '', replicationFactor: 3, lastWriteWins: false, deletionMs: Infinity }
 
 /** The state that all replicas of a key agree on. */
 export type FinalObservation = Observation & { readonly shown: readonly number[] }
@@ -270,8 +270,8 @@ export function agreedObservation(
   endedMs: number,
 ): FinalObservation {
   const texts = new Set(shown.map((values) => [...values].sort((a, b) => a - b).join(', ')))
-  if (shown.length < defaultSpace.copies)
-    throw new HistoryViolation(`replicas: ${key} has ${shown.length} instead of ${defaultSpace.copies}`)
+  if (shown.length < defaultSpace.replicationFactor)
+    throw new HistoryViolation(`replicas: ${key} has ${shown.length} instead of ${defaultSpace.replicationFactor}`)
   if (texts.size !== 1)
     throw new HistoryViolation(
       `replicas: they differ on ${key}: ${[...texts].map((text) => `"${text}"`).join(' and ')}`,

@@ -7,7 +7,7 @@
  * Sets of writes are bit sets. The id in the stamp of a version is the number of its write. So the
  * model still tells two writes apart if a bug gives them the same dot.
  *
- * Blind writes and copies have their own model: stamped-writes.test.ts.
+ * Blind writes and duplicates have their own model: stamped-writes.test.ts.
  */
 import { AssertionError } from '../../src/base/assert.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'

@@ -106,14 +106,14 @@ test('Last blind stamp: a merge drops earlier blind versions, but never one that
   assert.deepEqual(mergedDots(replaced, first('1.1', blind(5))), ['0.2'], 'the last blind stamp outlasts its version')
 })
 
-test('Copies are shown once, and every node shows the same one', () => {
+test('Duplicates are shown once, and every node shows the same one', () => {
   const [early, late] = [create(7), create(7, { stamp: { timeUs: 2, id: 7 } })]
   const shown = (a: Mutation, b: Mutation) =>
     dotsOf({ versions: liveVersions(join(first('0.1', a), first('1.1', b)), 0) })
   assert.deepEqual([shown(early, late), shown(late, early), shown(blind(5), blind(5))], [['0.1'], ['1.1'], ['0.1']])
 })
 
-test('Copies are replaced together, whichever of them the client saw', () => {
+test('Duplicates are replaced together, whichever of them the client saw', () => {
   for (const write of [create(7), blind(5)]) {
     const [seen, other] = [first('0.1', write), first('1.1', write)]
     assert.deepEqual(dotsOf(applied(join(seen, other), '2.1', after(seen, 8))), ['2.1'])
@@ -123,7 +123,7 @@ test('Copies are replaced together, whichever of them the client saw', () => {
   assert.deepEqual(dotsOf(joinWithDotSet(emptyVersionSet, both, { covers: (actor) => actor === 0 })), [])
 })
 
-test('A copy that arrives after its write was replaced is recognized by the last blind stamp or the dedup id', () => {
+test('A duplicate that arrives after its write was replaced is recognized by the last blind stamp or the dedup id', () => {
   const withLateCopy = (write: Mutation): string[] => {
     const set = first('0.1', write)
     return mergedDots(applied(set, '0.2', after(set, 8)), first('1.1', { ...write, needsDedupId: false }))
@@ -133,18 +133,18 @@ test('A copy that arrives after its write was replaced is recognized by the last
   assert.deepEqual(withLateCopy(create(7)), ['0.2', '1.1'])
 })
 
-test('A copy goes with its write, however far apart the clocks are', () => {
-  const copy = first('1.1', mutationOf({ stamp: { timeUs: 5 * 3_600_000_000, id: 6 } }))
+test('A duplicate goes with its write, however far apart the clocks are', () => {
+  const duplicate = first('1.1', mutationOf({ stamp: { timeUs: 5 * 3_600_000_000, id: 6 } }))
   const replacedWith = (needsDedupId: boolean): VersionSet[] => {
     const set = first('0.1', mutationOf({ stamp: { timeUs: 1, id: 6 }, needsDedupId }))
     return [set, applied(set, '0.2', after(set, 8))]
   }
   const [original, replaced] = replacedWith(false)
-  assert.deepEqual(mergedDots(replaced!, join(original!, copy)), ['0.2'])
-  assert.deepEqual(mergedDots(replacedWith(true)[1]!, copy), ['0.2'])
+  assert.deepEqual(mergedDots(replaced!, join(original!, duplicate)), ['0.2'])
+  assert.deepEqual(mergedDots(replacedWith(true)[1]!, duplicate), ['0.2'])
 })
 
-test('A blind write is no copy of a write with the same id that was not blind', () => {
+test('A blind write is no duplicate of a write with the same id that was not blind', () => {
   const other = join(first('1.1', create(7, { stamp: { timeUs: 5, id: 7 } })), first('2.1', blind(6)))
   assert.deepEqual(mergedDots(first('0.1', blind(5, 7)), other), ['1.1', '2.1'])
 })
@@ -163,7 +163,7 @@ test('Dedup ids merge to the later time, and the earliest are forgotten first', 
   assert.deepEqual(forgetDedupIds(set, 0, 2), keeping([1, 30], [3, 40]))
 })
 
-test('shownToWriter() shows the whole set if there are only copies of the write, and tombstones', () => {
+test('shownToWriter() shows the whole set if there are only duplicates of the write, and tombstones', () => {
   const set = [first('0.1', create(7)), first('1.1', create(7)), first('2.1', create(8, { kind: 'delete' }))].reduce(
     join,
   )

@@ -1,8 +1,8 @@
 /**
- * A reference model for blind writes, copies and dedup ids. Three replicas apply real mutations and
- * merge real sets. Any replica may apply any pass at any time, also one that has been applied or
- * replaced already, and stamps follow no clock. The model knows only which passes each replica has
- * seen, and which passes each writer had seen. It uses no vectors and no dots.
+ * A reference model for blind writes, duplicates and dedup ids. Three replicas apply real mutations
+ * and merge real sets. Any replica may apply any pass at any time, also one that has been applied
+ * or replaced already, and stamps follow no clock. The model knows only which passes each replica
+ * has seen, and which passes each writer had seen. It uses no vectors and no dots.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -36,7 +36,7 @@ type Pass = View & { readonly mutation: Mutation; readonly stamp: Stamp }
 type State = { readonly set: VersionSet; readonly history: ReadonlySet<Pass> }
 
 const kinds = [
-  ...(['read', 'put', 'put', 'goOn', 'firstPass', 'secondPass', 'copy', 'copy'] as const),
+  ...(['read', 'put', 'put', 'goOn', 'firstPass', 'secondPass', 'duplicate', 'duplicate'] as const),
   ...(['send', 'deliver', 'merge', 'merge'] as const),
 ]
 type Operation = readonly [kind: (typeof kinds)[number], replica: number, choice: number]
@@ -56,8 +56,8 @@ class StampedWrites {
   #lastRead: View = { ...nothingSeen, context: contextOf(emptyVersionSet) }
   #lastResponse = this.#lastRead
   #counter = 0
-  /** How often a replica held several copies of a pass. */
-  copies = 0
+  /** How often a replica held several duplicates of a pass. */
+  duplicates = 0
 
   constructor(given: Components, keepsAllIds: boolean) {
     this.#components = given
@@ -76,7 +76,7 @@ class StampedWrites {
     } else if (kind === 'firstPass') {
       this.#start(replica, nothingSeen, stamp, { isBlind: true, kind: choice % 7 === 0 ? 'delete' : 'put' })
     } else if (kind === 'secondPass') this.#secondPass(replica, this.#joined(state, other), choice)
-    else if (kind === 'copy') {
+    else if (kind === 'duplicate') {
       const pass = this.#passes.at(-1 - (choice % 4))
       // A repeat of a write with a context has a new time.
       if (pass !== undefined) this.#assignDot(replica, pass, pass.mutation.isBlind ? pass.stamp.timeUs : stamp.timeUs)
@@ -136,7 +136,8 @@ class StampedWrites {
     assert.ok(isSkipped || !stays, 'a replaced write stays')
     const written = set.versions.find(({ stamp }) => stamp?.id === pass.stamp.id)
     const own = this.#passesIn(written === undefined ? [] : [written])
-    // A copy may still be shown although its write was replaced. The response need not protect it.
+    // A duplicate may still be shown although its write was replaced. The response need not protect
+    // it.
     const hidden = this.#passesIn(liveVersions(set, 0)).filter(
       (each) => !own.includes(each) && !isReplaced(each, history),
     )
@@ -167,7 +168,7 @@ class StampedWrites {
     const before = this.#replicas[replica]!
     this.#replicas[replica] = next
     const held = this.#passesIn(set.versions)
-    if (new Set(held).size < held.length) this.copies++
+    if (new Set(held).size < held.length) this.duplicates++
     assert.ok(history.size === 0 || held.length > 0, 'no version is left')
     const floor = floorOf(history)
     for (const pass of history) {
@@ -191,7 +192,7 @@ function isReplaced(pass: Pass, history: ReadonlySet<Pass>): boolean {
   return history.values().some(({ past }) => past.has(pass))
 }
 
-/** Whether every copy of a pass can be recognized after the others were replaced. */
+/** Whether every duplicate of a pass can be recognized after the others were replaced. */
 function isRecognized({ mutation }: Pass): boolean {
   return mutation.isBlind || mutation.needsDedupId
 }
@@ -221,7 +222,7 @@ function runAll(operations: readonly Operation[], given: Components, keepsAllIds
   const model = new StampedWrites(given, keepsAllIds)
   for (const operation of operations) model.run(operation)
   model.settle()
-  return model.copies
+  return model.duplicates
 }
 
 for (const [title, keepsAllIds] of [
@@ -230,14 +231,14 @@ for (const [title, keepsAllIds] of [
 ] as const) {
   test(`Stamped writes: ${title}`, () => {
     const numRuns = Math.ceil(300 * scale)
-    let copies = 0
+    let duplicates = 0
     fc.assert(
       fc.property(arbitraryOperations, (operations) => {
-        copies += runAll(operations, components, keepsAllIds)
+        duplicates += runAll(operations, components, keepsAllIds)
       }),
       { numRuns },
     )
-    assert.ok(copies >= numRuns / 2, `Replicas held copies only ${copies} times`)
+    assert.ok(duplicates >= numRuns / 2, `Replicas held duplicates only ${duplicates} times`)
   })
 }
 

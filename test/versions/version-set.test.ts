@@ -286,12 +286,12 @@ test('digestText() has 16 digits, the high half first', () => {
   assert.equal(digestText({ low: 1, high: 0xf }), '0000000f00000001')
 })
 
-test('Two copies of a write stay one value, however far apart the clocks of their nodes are', () => {
+test('Two duplicates of a write stay one value, however far apart the clocks of their nodes are', () => {
   const dayUs = 86_400_000_000
   const copyAt = (actor: number, timeUs: number) =>
     addDedupId(add(emptyVersionSet, versionOf(actor, 1, { stamp: { timeUs, id: 7 } })), { timeUs, id: 7 })
   const [early, late] = [copyAt(0, dayUs), copyAt(1, 2 * dayUs)]
-  // A third attempt finds the first copy, and keeps its id for longer.
+  // A third attempt finds the first duplicate, and keeps its id for longer.
   const confirmed = addDedupId(early, { timeUs: 3 * dayUs, id: 7 })
   assert.equal(liveVersions(join(early, late), 0).length, 1)
   assert.equal(liveVersions(join(join(late, early), confirmed), 0).length, 1)

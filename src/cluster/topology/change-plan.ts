@@ -156,13 +156,13 @@ function risksOf(
   isAlive: (nodeId: string) => boolean,
 ): readonly Risk[] {
   const risks: Risk[] = []
-  const copies = after.replicationFactor
+  const { replicationFactor } = after
   // A joining member does not count: if its join is cancelled, nothing is lost.
   const present = before.members.filter(({ state }) => state === 'normal')
   const left = placedMembers(after)
-  if (left.length < copies && left.length < present.length) {
+  if (left.length < replicationFactor && left.length < present.length) {
     const why =
-      `Only ${left.length} of ${present.length} nodes would be left: the cluster is set to ${copies} replicas, ` +
+      `Only ${left.length} of ${present.length} nodes would be left: the cluster is set to ${replicationFactor} replicas, ` +
       `but its keys would have ${left.length}`
     risks.push({ risk: 'TOO_FEW_NODES', why })
   }
@@ -171,11 +171,11 @@ function risksOf(
   // Losing one of two zones is no risk if the change corrects a mistake: either some nodes had no
   // zone, or a zone was too small and its nodes only change their zone.
   const isCorrection = zones.size === 2 && (zones.has('') || (isNobodyLeaving && overloadsIn(before).length > 0))
-  if (!isCorrection && Math.min(zonesLeft.size, copies) < Math.min(zones.size, copies)) {
+  if (!isCorrection && Math.min(zonesLeft.size, replicationFactor) < Math.min(zones.size, replicationFactor)) {
     const lost = [...zones].filter((zone) => !zonesLeft.has(zone)).map((zone) => `"${zone}"`)
     const why =
       `No node would be left in zone ${lost.join(', ')}: ` +
-      `replicas of a key would span ${zonesLeft.size} instead of ${Math.min(zones.size, copies)} zones`
+      `replicas of a key would span ${zonesLeft.size} instead of ${Math.min(zones.size, replicationFactor)} zones`
     risks.push({ risk: 'FEWER_ZONES', why })
   }
   risks.push(...unevenZoneRisks(before, after, nodes))

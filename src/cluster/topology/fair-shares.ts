@@ -22,7 +22,7 @@ export type PlacementMember = {
 /** How the replicas of one partition spread over zones. */
 export type ZoneSpread = {
   /** Replicas of each partition: the number wanted, or one per node if there are fewer nodes. */
-  readonly copies: number
+  readonly replicationFactor: number
   /**
    * Each zone holds `full` or `full + 1` replicas of a partition, or one per node if it has fewer
    * nodes.
@@ -35,35 +35,39 @@ const unevennessMax = 1.1
 
 type Bounded = { readonly weight: number; readonly least: number; readonly most: number }
 
-/** Returns how `copies` replicas of a partition spread over the zones of `members`. */
-export function zoneSpreadOf(members: readonly PlacementMember[], copies: number): ZoneSpread {
+/** Returns how `replicationFactor` replicas of a partition spread over the zones of `members`. */
+export function zoneSpreadOf(members: readonly PlacementMember[], replicationFactor: number): ZoneSpread {
   const nodes = [...countBy(members).values()]
-  const placed = Math.min(copies, members.length)
+  const placed = Math.min(replicationFactor, members.length)
   let full = 0
   for (let left = placed; ; full++) {
     const zones = nodes.filter((count) => count > full).length
     if (zones === 0 || zones > left) break
     left -= zones
   }
-  return { copies: placed, full }
+  return { replicationFactor: placed, full }
 }
 
 /**
  * Returns the fullest node's load divided by its fair share, if all nodes have the same weight. No
  * placement can do better, because a replica cannot be split.
  */
-export function leastUnevenness(members: number, copies: number, partitions: number = Limits.partitions): number {
-  const share = (partitions * Math.min(copies, members)) / members
+export function leastUnevenness(
+  members: number,
+  replicationFactor: number,
+  partitions: number = Limits.partitions,
+): number {
+  const share = (partitions * Math.min(replicationFactor, members)) / members
   return Math.ceil(share) / share
 }
 
 /** Returns a warning if the nodes of a cluster can no longer be loaded evenly. */
-export function unevennessWarning(members: number, copies: number): string | undefined {
-  const unevenness = leastUnevenness(members, copies)
+export function unevennessWarning(members: number, replicationFactor: number): string | undefined {
+  const unevenness = leastUnevenness(members, replicationFactor)
   if (unevenness <= unevennessMax) return undefined
   const percent = Math.round(100 * (unevenness - 1))
   return (
-    `${members} members share ${Limits.partitions} partitions of ${copies} replicas: even at best, ` +
+    `${members} members share ${Limits.partitions} partitions of ${replicationFactor} replicas: even at best, ` +
     `some hold ${percent}% more than their share`
   )
 }
@@ -74,10 +78,10 @@ export function unevennessWarning(members: number, copies: number): string | und
  */
 export function fairShares(
   members: readonly PlacementMember[],
-  copies: number,
+  replicationFactor: number,
   partitions: number = Limits.partitions,
 ): Map<string, number> {
-  const spread = zoneSpreadOf(members, copies)
+  const spread = zoneSpreadOf(members, replicationFactor)
   const zones = [...countBy(members)]
   const byZone = fill(
     zones.map(([zone, nodes]) => ({
@@ -85,7 +89,7 @@ export function fairShares(
       least: partitions * Math.min(spread.full, nodes),
       most: partitions * Math.min(spread.full + 1, nodes),
     })),
-    partitions * spread.copies,
+    partitions * spread.replicationFactor,
   )
   const shares = new Map<string, number>()
   for (const [index, [zone]] of zones.entries()) {
@@ -103,11 +107,15 @@ export function fairShares(
 export type Overload = { readonly member: PlacementMember; readonly share: number; readonly byWeight: number }
 
 /** Returns the members that hold clearly more than their weights say, because their zones are small. */
-export function overloadsOf(members: readonly PlacementMember[], copies: number, partitions: number): Overload[] {
-  const shares = fairShares(members, copies, partitions)
+export function overloadsOf(
+  members: readonly PlacementMember[],
+  replicationFactor: number,
+  partitions: number,
+): Overload[] {
+  const shares = fairShares(members, replicationFactor, partitions)
   const unzoned = fairShares(
     members.map((member) => ({ ...member, zone: '' })),
-    copies,
+    replicationFactor,
     partitions,
   )
   return members

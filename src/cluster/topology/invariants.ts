@@ -68,7 +68,7 @@ function checkPartitions(topology: Topology, problems: string[]): void {
   const { partitions, members, epoch, batch, isPlanDue } = topology
   const ids = new Set(members.map(({ nodeId }) => nodeId))
   const placed = new Set(placedMembers(topology).map(({ nodeId }) => nodeId))
-  const copies = Math.min(topology.replicationFactor, placed.size)
+  const replicaCount = Math.min(topology.replicationFactor, placed.size)
   let moving = 0
   for (const [index, partition] of partitions.entries()) {
     const { old, new: planned, stage, since, minEpoch } = partition
@@ -80,8 +80,8 @@ function checkPartitions(topology: Topology, problems: string[]): void {
     }
     if (!(isEpoch(minEpoch) && minEpoch <= since && since <= epoch))
       problems.push(`${name} has epochs ${minEpoch} and ${since}`)
-    if (!isPlanDue && planned.length !== copies)
-      problems.push(`${name} has or gets ${planned.length} replicas instead of ${copies}`)
+    if (!isPlanDue && planned.length !== replicaCount)
+      problems.push(`${name} has or gets ${planned.length} replicas instead of ${replicaCount}`)
     if (!isPlanDue && !planned.every((nodeId) => placed.has(nodeId)))
       problems.push(`${name} is placed on a leaving member`)
     if (stage === 'stable') continue

@@ -50,19 +50,19 @@ const partitionsPerSweep = 32
 const ringSeed = { low: 0x52_49_4e_47, high: 0x53_55_4e_57 }
 
 /**
- * Places `copies` replicas of every partition, or one per member if there are fewer members.
- * Replicas of `before`, the current placement, stay where they can. There must be at least one
- * member. Ids are distinct and weights above 0. `partitions` is a power of two.
+ * Places `replicationFactor` replicas of every partition, or one per member if there are fewer
+ * members. Replicas of `before`, the current placement, stay where they can. There must be at least
+ * one member. Ids are distinct and weights above 0. `partitions` is a power of two.
  */
 export function placeReplicas(
   members: readonly PlacementMember[],
-  copies: number,
+  replicationFactor: number,
   before?: Placement,
   partitions: number = Limits.partitions,
 ): Placement {
-  assert(members.length > 0 && copies > 0, 'Placement requires at least one member')
+  assert(members.length > 0 && replicationFactor > 0, 'Placement requires at least one member')
   const sorted = [...members].sort((a, b) => (a.nodeId < b.nodeId ? -1 : 1))
-  const placing = new Placing(sorted, copies, partitions)
+  const placing = new Placing(sorted, replicationFactor, partitions)
   placing.keep(before)
   placing.walk()
   placing.backfill()
@@ -84,7 +84,7 @@ class Placing {
   readonly #hash = new KeyHash(ringSeed)
   readonly #bytes = new Map<string, Uint8Array>()
 
-  constructor(members: readonly PlacementMember[], copies: number, partitions: number) {
+  constructor(members: readonly PlacementMember[], replicationFactor: number, partitions: number) {
     this.#partitions = partitions
     this.lists = Array.from({ length: partitions }, () => [])
     this.#kept = this.lists.map(() => 0)
@@ -95,8 +95,8 @@ class Placing {
       'Weights must be above 0',
     )
     this.#zones = countBy(members)
-    this.#spread = zoneSpreadOf(members, copies)
-    this.#shares = fairShares(members, copies, partitions)
+    this.#spread = zoneSpreadOf(members, replicationFactor)
+    this.#shares = fairShares(members, replicationFactor, partitions)
     for (const { nodeId } of members) {
       this.#loads.set(nodeId, 0)
       this.#bytes.set(nodeId, new TextEncoder().encode(nodeId))
@@ -120,9 +120,10 @@ class Placing {
       // Drop nodes that already have their share. Otherwise the last walks on a large ring would
       // have to scan all of it.
       if (partition % partitionsPerSweep === 0) ring = ring.filter(({ nodeId }) => this.#excess(nodeId) < -rounding)
-      if (list.length === this.#spread.copies) continue
+      if (list.length === this.#spread.replicationFactor) continue
       const start = firstAtOrAfter(ring, (partition / this.#partitions) * 2 ** 32)
-      while (list.length < this.#spread.copies) this.#add(partition, this.#nextClockwise(partition, ring, start))
+      while (list.length < this.#spread.replicationFactor)
+        this.#add(partition, this.#nextClockwise(partition, ring, start))
     }
   }
 
@@ -247,11 +248,11 @@ class Placing {
   #fits(partition: number, nodeId: string, without?: string): boolean {
     const list = this.lists[partition]!
     if (list.includes(nodeId)) return false
-    if (without === undefined && list.length >= this.#spread.copies) return false
+    if (without === undefined && list.length >= this.#spread.replicationFactor) return false
     const { zone } = this.#members.get(nodeId)!
     const inZone = (wanted: string): number =>
       list.filter((other) => other !== without && this.#members.get(other)!.zone === wanted).length
-    const { full, copies } = this.#spread
+    const { full, replicationFactor } = this.#spread
     const own = inZone(zone)
     if (own < Math.min(full, this.#zones.get(zone)!)) return true
     if (own > full) return false
@@ -261,7 +262,7 @@ class Placing {
     for (const [other, nodes] of this.#zones)
       if (other !== zone) lacking += Math.max(0, Math.min(full, nodes) - inZone(other))
     const length = list.length - (without === undefined ? 0 : 1)
-    return length + 1 + lacking <= copies
+    return length + 1 + lacking <= replicationFactor
   }
 
   #leastLoaded(partition: number): string {

@@ -111,7 +111,7 @@ export class Mutations {
     const stamp = needsStamp ? this.#stampOf(options, context && options.context) : undefined
     // The first attempt of a retried write may still arrive, so the key needs a dedup id. A blind
     // write needs none, because the earlier stamp of its first attempt loses anyway.
-    const mayHaveCopies = isReplicated && options.identity?.isRepeat === true && context !== undefined
+    const mayHaveDuplicates = isReplicated && options.identity?.isRepeat === true && context !== undefined
     return {
       kind: op,
       operand: value,
@@ -121,7 +121,7 @@ export class Mutations {
       isBlind: isReplicated && context === undefined,
       context,
       condition: undefined,
-      needsDedupId: mayHaveCopies,
+      needsDedupId: mayHaveDuplicates,
     }
   }
 

@@ -206,8 +206,8 @@ export class QuorumWrites {
     const replicas = Math.max(bucket.replicationFactor, this.#options.routing().writersOf(partition)[0]!.length)
     const setBytesMax = versionSetBytesMax(bucket.valueBytesMax, replicas)
     const call = { partition, bucketId: bucket.id, key, mutation: bytes, versionSetBytesMax: setBytesMax, durability }
-    this.#dotAssigner.assignDot(call, nodes, deadlineMs, ({ node, response, mayHaveCopies }) => {
-      if (mayHaveCopies && write.outcome === 'none') write.outcome = 'unknown'
+    this.#dotAssigner.assignDot(call, nodes, deadlineMs, ({ node, response, mayHaveDuplicates }) => {
+      if (mayHaveDuplicates && write.outcome === 'none') write.outcome = 'unknown'
       if (!(response instanceof SunwiseError)) return this.#onDotAssigned(write, node, response)
       // Messages carry whole milliseconds.
       const again = (): void =>

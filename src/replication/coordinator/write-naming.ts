@@ -28,7 +28,7 @@ export type FirstWrite = {
   readonly node: string
   readonly response: ReplicaWriteResponse | SunwiseError
   /** A replica that did not respond may have named the write. */
-  readonly mayHaveCopies: boolean
+  readonly mayHaveDuplicates: boolean
 }
 
 type Assignment = {
@@ -39,7 +39,7 @@ type Assignment = {
   /** Number of replicas that were asked and have not responded. */
   waiting: number
   hedgeAtMs: number
-  mayHaveCopies: boolean
+  mayHaveDuplicates: boolean
   failure: SunwiseError | undefined
   readonly done: (firstWrite: FirstWrite) => void
 }
@@ -80,7 +80,7 @@ export class DotAssigner {
       others: nodes,
       waiting: 0,
       hedgeAtMs: 0,
-      mayHaveCopies: false,
+      mayHaveDuplicates: false,
       failure: undefined,
       done,
     }
@@ -121,7 +121,7 @@ export class DotAssigner {
     const { self } = this.#options
     // A replica with a slow disk refuses what it cannot queue. If it is this node's own, the client must back off.
     const isBusy = node !== self && (error.code === 'OVERLOADED' || error.code === 'CLOSED')
-    if (error.outcome !== 'none') assignment.mayHaveCopies = true
+    if (error.outcome !== 'none') assignment.mayHaveDuplicates = true
     else if (!isBusy && !concernsOneReplica(error)) return this.#end(id, assignment, self, error)
     // Report the error that says most: a transient one leads to a retry.
     if (!isTransient(assignment.failure) && (error.code !== 'QUORUM_NOT_MET' || assignment.failure === undefined)) {
@@ -131,9 +131,9 @@ export class DotAssigner {
   }
 
   #end(id: number, assignment: Assignment, node: string, response: ReplicaWriteResponse | SunwiseError): void {
-    const { request, mayHaveCopies, waiting, done } = assignment
+    const { request, mayHaveDuplicates, waiting, done } = assignment
     this.#assignments.delete(id)
     this.#options.budget.leave(request.key.length + request.mutation.length)
-    done({ node, response, mayHaveCopies: mayHaveCopies || waiting > 0 })
+    done({ node, response, mayHaveDuplicates: mayHaveDuplicates || waiting > 0 })
   }
 }

@@ -10,7 +10,7 @@ import { type Placement, placeReplicas } from '../../../src/cluster/topology/pla
 import { Limits } from '../../../src/config.ts'
 import { movedReplicas } from './moved-replicas.ts'
 
-const copies = 3
+const replicationFactor = 3
 const mixedWeights = [1, 2, 1, 4]
 const hash = new KeyHash({ low: 1, high: 2 })
 
@@ -39,7 +39,7 @@ export function balanceOf(placement: Placement): { loads: Map<string, number>; f
 /** Returns the greatest load of a node relative to its share by weight. */
 function worstOf(members: readonly PlacementMember[], placement: Placement): number {
   const { loads } = balanceOf(placement)
-  const shares = fairShares(members, copies, placement.length)
+  const shares = fairShares(members, replicationFactor, placement.length)
   return Math.max(...members.map(({ nodeId }) => (loads.get(nodeId) ?? 0) / shares.get(nodeId)!))
 }
 
@@ -60,10 +60,10 @@ export function changes(nodes: number, isMixed: boolean, partitions: number = Li
     ['leave', before.slice(1)],
     ['weight', before.with(1, changed)],
   ] as const
-  const old = fairShares(before, copies, partitions)
+  const old = fairShares(before, replicationFactor, partitions)
   return kinds.map(([name, after]) => {
     let fair = 0
-    for (const [nodeId, share] of fairShares(after, copies, partitions)) {
+    for (const [nodeId, share] of fairShares(after, replicationFactor, partitions)) {
       fair += Math.max(0, share - (old.get(nodeId) ?? 0))
     }
     return { name, before, after, fair }
@@ -76,7 +76,7 @@ export function changes(nodes: number, isMixed: boolean, partitions: number = Li
  */
 type Scheme = (members: readonly PlacementMember[], partitions: number, before?: Placement) => Placement
 
-const ours: Scheme = (members, partitions, before) => placeReplicas(members, copies, before, partitions)
+const ours: Scheme = (members, partitions, before) => placeReplicas(members, replicationFactor, before, partitions)
 
 /** A plain consistent-hash ring with 150 tokens for weight 1, without load bounds. */
 const tokens: Scheme = (members, partitions) => {
@@ -91,7 +91,7 @@ const tokens: Scheme = (members, partitions) => {
     const position = (partition / partitions) * 2 ** 32
     while (start < ring.length && ring[start]!.at < position) start++
     const list: string[] = []
-    for (let step = 0; step < ring.length && list.length < Math.min(copies, members.length); step++) {
+    for (let step = 0; step < ring.length && list.length < Math.min(replicationFactor, members.length); step++) {
       const { nodeId } = ring[(start + step) % ring.length]!
       if (!list.includes(nodeId)) list.push(nodeId)
     }
@@ -109,10 +109,10 @@ const rendezvous: Scheme = (members, partitions) => {
     const best: { readonly nodeId: string; readonly score: number }[] = []
     for (const { nodeId, weight, hashOf } of hashers) {
       const score = -weight / Math.log((hashOf(partition) + 0.5) / 2 ** 32)
-      if (best.length === copies && score <= best[copies - 1]!.score) continue
+      if (best.length === replicationFactor && score <= best[replicationFactor - 1]!.score) continue
       best.push({ nodeId, score })
       best.sort((a, b) => b.score - a.score)
-      if (best.length > copies) best.pop()
+      if (best.length > replicationFactor) best.pop()
     }
     return best.map(({ nodeId }) => nodeId)
   })
@@ -172,8 +172,8 @@ export function placementFigures(sizes: readonly number[], partitions: number): 
 export function keysMoved(nodes: number, partitions: number, keys: number): { moved: number; fair: number } {
   const before = membersOf(nodes, false, 1)
   const after = [...before, memberOf(nodes, false, 1)]
-  const first = placeReplicas(before, copies, undefined, partitions)
-  const second = placeReplicas(after, copies, first, partitions)
+  const first = placeReplicas(before, replicationFactor, undefined, partitions)
+  const second = placeReplicas(after, replicationFactor, first, partitions)
   const arriving = second.map((list, partition) => list.filter((nodeId) => !first[partition]!.includes(nodeId)).length)
   let moved = 0
   for (let key = 0; key < keys; key++) {
@@ -181,5 +181,5 @@ export function keysMoved(nodes: number, partitions: number, keys: number): { mo
     const slot = slotOfKey(bytes, 0, bytes.length)
     moved += arriving[slot >>> (14 - Math.log2(partitions))]!
   }
-  return { moved: moved / (keys * copies), fair: 1 / (nodes + 1) }
+  return { moved: moved / (keys * replicationFactor), fair: 1 / (nodes + 1) }
 }

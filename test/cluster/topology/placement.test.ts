@@ -25,7 +25,7 @@ const memberOf = fc.record({
 })
 const clusterOf = fc.record({
   members: fc.array(memberOf, { minLength: 1, maxLength: 12 }),
-  copies: fc.integer({ min: 1, max: 5 }),
+  replicationFactor: fc.integer({ min: 1, max: 5 }),
 })
 
 const named = (members: readonly Omit<PlacementMember, 'nodeId'>[], first = 0): PlacementMember[] =>
@@ -34,7 +34,7 @@ const named = (members: readonly Omit<PlacementMember, 'nodeId'>[], first = 0): 
 /** Returns what is wrong with a placement, or undefined. */
 function problemOf(
   members: readonly PlacementMember[],
-  copies: number,
+  replicationFactor: number,
   placement: Placement,
   partitions: number = Limits.partitions,
 ): string | undefined {
@@ -42,7 +42,7 @@ function problemOf(
   const byId = new Map(members.map((member) => [member.nodeId, member]))
   const nodes = new Map<string, number>()
   for (const { zone } of members) nodes.set(zone, (nodes.get(zone) ?? 0) + 1)
-  const wanted = Math.min(copies, members.length)
+  const wanted = Math.min(replicationFactor, members.length)
   for (const [partition, list] of placement.entries()) {
     if (list.length !== wanted) return `partition ${partition} has ${list.length} replicas instead of ${wanted}`
     if (new Set(list).size !== list.length) return `partition ${partition} has a node twice`
@@ -64,10 +64,10 @@ function problemOf(
 }
 
 test('fairShares(): shares follow the weights as far as zones and distinct nodes allow', () => {
-  const property = fc.property(clusterOf, ({ members, copies }) => {
+  const property = fc.property(clusterOf, ({ members, replicationFactor }) => {
     const own = named(members)
-    const shares = fairShares(own, copies)
-    const total = Limits.partitions * Math.min(copies, own.length)
+    const shares = fairShares(own, replicationFactor)
+    const total = Limits.partitions * Math.min(replicationFactor, own.length)
     const sum = [...shares.values()].reduce((all, share) => all + share, 0)
     assert.ok(Math.abs(sum - total) < 1e-6 * total, `${sum} of ${total}`)
     for (const share of shares.values()) assert.ok(share >= 0 && share <= Limits.partitions + 1e-6)
@@ -84,18 +84,22 @@ test('fairShares(): shares follow the weights as far as zones and distinct nodes
   fc.assert(property, { numRuns: Math.ceil(300 * scale) })
   const even = fairShares(membersOf(4, false, 1), 3)
   assert.deepEqual([...even.values()], [768, 768, 768, 768])
-  assert.deepEqual(zoneSpreadOf(membersOf(5, false, 2), 3), { copies: 3, full: 1 })
+  assert.deepEqual(zoneSpreadOf(membersOf(5, false, 2), 3), { replicationFactor: 3, full: 1 })
 })
 
 const nodeCounts = [4, 5, 8, 12, 24, 48, 100, 300]
 
 test('placeReplicas(): replicas are distinct, spread over zones, and independent of member order', () => {
-  const property = fc.property(clusterOf, ({ members, copies }) => {
+  const property = fc.property(clusterOf, ({ members, replicationFactor }) => {
     const own = named(members)
-    const placement = placeReplicas(own, copies)
-    assert.equal(problemOf(own, copies, placement), undefined)
-    assert.deepEqual(placeReplicas([...own].reverse(), copies), placement)
-    assert.deepEqual(placeReplicas(own, copies, placement), placement, 'The same members keep the same placement')
+    const placement = placeReplicas(own, replicationFactor)
+    assert.equal(problemOf(own, replicationFactor, placement), undefined)
+    assert.deepEqual(placeReplicas([...own].reverse(), replicationFactor), placement)
+    assert.deepEqual(
+      placeReplicas(own, replicationFactor, placement),
+      placement,
+      'The same members keep the same placement',
+    )
   })
   fc.assert(property, { numRuns: Math.ceil(60 * scale) })
 })
@@ -108,15 +112,15 @@ test('placeReplicas(): placements stay valid when members, weights, zones or cop
       at: fc.nat(),
       member: memberOf,
     }),
-    fc.record({ kind: fc.constant('copies' as const), copies: fc.integer({ min: 1, max: 5 }) }),
+    fc.record({ kind: fc.constant('replicationFactor' as const), replicationFactor: fc.integer({ min: 1, max: 5 }) }),
   )
   const property = fc.property(clusterOf, fc.array(change, { minLength: 1, maxLength: 8 }), (cluster, steps) => {
-    let { copies } = cluster
+    let { replicationFactor } = cluster
     let members = named(cluster.members)
-    let placement = placeReplicas(members, copies)
+    let placement = placeReplicas(members, replicationFactor)
     for (const [step, each] of steps.entries()) {
       if (each.kind === 'join') members = [...members, ...named([each.member], 100 + step)]
-      else if (each.kind === 'copies') copies = each.copies
+      else if (each.kind === 'replicationFactor') replicationFactor = each.replicationFactor
       else {
         const at = each.at % members.length
         const changed = {
@@ -126,8 +130,8 @@ test('placeReplicas(): placements stay valid when members, weights, zones or cop
         if (each.kind !== 'leave') members = members.with(at, changed)
         else if (members.length > 1) members = members.toSpliced(at, 1)
       }
-      placement = placeReplicas(members, copies, placement)
-      assert.equal(problemOf(members, copies, placement), undefined, `step ${step}`)
+      placement = placeReplicas(members, replicationFactor, placement)
+      assert.equal(problemOf(members, replicationFactor, placement), undefined, `step ${step}`)
     }
   })
   fc.assert(property, { numRuns: Math.ceil(40 * scale) })

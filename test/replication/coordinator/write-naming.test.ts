@@ -20,8 +20,8 @@ function start(self: string, timeoutMs = 5000) {
   const fixture = new WriteFixture(self)
   const dotAssigner = new DotAssigner(fixture)
   const results: unknown[] = []
-  const note = ({ node, response, mayHaveCopies }: FirstWrite) =>
-    results.push([response instanceof SunwiseError ? response.code : node, mayHaveCopies])
+  const note = ({ node, response, mayHaveDuplicates }: FirstWrite) =>
+    results.push([response instanceof SunwiseError ? response.code : node, mayHaveDuplicates])
   const mutation = new Uint8Array(100)
   dotAssigner.assignDot(
     { ...request, mutation },

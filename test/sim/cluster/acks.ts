@@ -3,9 +3,9 @@ import type { QuorumLevel, Receipt } from '../../../src/replication/requests.ts'
 import { HistoryViolation, type Space } from './history.ts'
 
 /** Returns the number of replicas that a level requests. */
-export function acksAt(level: QuorumLevel, { copies }: Space): number {
+export function acksAt(level: QuorumLevel, { replicationFactor }: Space): number {
   if (typeof level === 'number') return level
-  return { one: 1, quorum: Math.floor(copies / 2) + 1, all: copies }[level]
+  return { one: 1, quorum: Math.floor(replicationFactor / 2) + 1, all: replicationFactor }[level]
 }
 
 /**
@@ -18,7 +18,7 @@ export function acksOf(
   space: Space,
 ): number {
   const requested = sloppy ? 0 : acksAt(level, space)
-  if (replicas !== space.copies) return requested
+  if (replicas !== space.replicationFactor) return requested
   if (acks < requested)
     throw new HistoryViolation(`response of ${acks} replicas, where "${level}" requests ${requested}`)
   return acks

@@ -643,7 +643,7 @@ export class ClusterSim {
       })
     }
     // The history would take two replicas for a majority.
-    if (this.replicasOf(key).length > Math.max(3, space.copies)) return
+    if (this.replicasOf(key).length > Math.max(3, space.replicationFactor)) return
     const isStable = (node: SimNode): boolean =>
       node.node.topology?.epoch === topology.epoch && topology.partitions[partitionOf(key)]!.stage === 'stable'
     // After a rollback, a node has old data until it serves.
@@ -1499,9 +1499,9 @@ function topologyOf(names: readonly string[], buckets: readonly Bucket[], zoneOf
     batch: 0,
     isPlanDue: false,
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {
-      const copies = Math.min(buckets[0]!.replicationFactor, members.length)
+      const replicaCount = Math.min(buckets[0]!.replicationFactor, members.length)
       const list = Array.from(
-        { length: copies },
+        { length: replicaCount },
         (_, location) => members[(partition + location) % names.length]!.nodeId,
       )
       return { stage: 'stable', old: list, new: list, since: 1, minEpoch: 1 }

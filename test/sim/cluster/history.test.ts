@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Clocks, type Context, History, type Observation, type Space, type WriteRecord } from './history.ts'
 
-const siblings: Space = { prefix: '', copies: 3, lastWriteWins: false, deletionMs: Infinity }
+const siblings: Space = { prefix: '', replicationFactor: 3, lastWriteWins: false, deletionMs: Infinity }
 const lastWins: Space = { ...siblings, prefix: '2/', lastWriteWins: true }
 
 type Written = Partial<Omit<WriteRecord, 'id'>>

@@ -25,7 +25,7 @@
  *
  * The number of replicas of a write or read comes from its receipt, so receipts are checked, too.
  *
- * One write can have several versions: two passes, copies from two replicas, or two attempts.
+ * One write can have several versions: two passes, duplicates from two replicas, or two attempts.
  * A client that saw only one of them does not replace the others. So a value counts as replaced
  * only if its write was complete, or surely has one version.
  */
@@ -34,7 +34,7 @@
 export type Space = {
   /** Prefix of its keys in the history. Empty for the default bucket. */
   readonly prefix: string
-  readonly copies: number
+  readonly replicationFactor: number
   /** Contexts are ignored, and responses show one value. */
   readonly lastWriteWins: boolean
   /**
@@ -218,7 +218,7 @@ class KeyChecker {
       const { shown, beganMs, acks, space } = observation
       for (const id of shown) {
         append(this.#sightings, id, observation)
-        if (2 * acks <= space.copies || beganMs <= (this.#byId.get(id)?.endedMs ?? Infinity)) continue
+        if (2 * acks <= space.replicationFactor || beganMs <= (this.#byId.get(id)?.endedMs ?? Infinity)) continue
         this.#shownUntilMs.set(id, Math.max(beganMs, this.#shownUntilMs.get(id) ?? 0))
       }
     }
@@ -281,7 +281,7 @@ class KeyChecker {
   /** Returns a write that an observation must reflect, and that has replaced a value. */
   #replacerOf(value: WriteRecord, observation: Observation): WriteRecord | undefined {
     const { shown } = observation
-    // Without the complete write, a replica cannot tell that a late copy was replaced.
+    // Without the complete write, a replica cannot tell that a late duplicate was replaced.
     const knowsValue = value.hasOneVersion === true || isOnAReplicaOf(value, observation)
     return this.#replacementsOf(value).find(({ by, isByContext }) => {
       if (isByContext && !knowsValue) return false
@@ -302,7 +302,7 @@ class KeyChecker {
     for (const { id } of byContext)
       for (const next of this.#successors.get(id)?.filter(isWhole) ?? []) byContext.add(next)
     const undisturbed = successors.filter(
-      (by) => !isWhole(by) && by.hasOneVersion && 2 * by.witnesses > by.space.copies,
+      (by) => !isWhole(by) && by.hasOneVersion && 2 * by.witnesses > by.space.replicationFactor,
     )
     const blind = this.#writes.filter(
       (by) => by.outcome === 'acked' && isBlind(by) && (this.#follows(by, value) || this.#replacesUnseen(by, value)),
@@ -318,7 +318,7 @@ class KeyChecker {
   /** Whether a blind write is ordered after a complete write, whatever the clocks say. */
   #follows(later: WriteRecord, earlier: WriteRecord): boolean {
     if (!isComplete(earlier) || !precedes(earlier, later)) return false
-    return this.#isStrict && earlier.acks + later.witnesses > earlier.space.copies
+    return this.#isStrict && earlier.acks + later.witnesses > earlier.space.replicationFactor
   }
 
   /** Whether a blind write replaces a value that need not have been acknowledged to a quorum. */
@@ -384,8 +384,9 @@ class KeyChecker {
 
   /** Whether a majority showed a value after a blind write had ended, which thus did not cover it. */
   #hasOutlived(value: WriteRecord, blind: WriteRecord, observation: Observation): boolean {
-    if (blind.endedMs >= (this.#shownUntilMs.get(value.id) ?? 0) || 2 * blind.acks <= blind.space.copies) return false
-    // If one copy of a write was replaced, the others go only when replicas learn that.
+    if (blind.endedMs >= (this.#shownUntilMs.get(value.id) ?? 0) || 2 * blind.acks <= blind.space.replicationFactor)
+      return false
+    // If one duplicate of a write was replaced, the others go only when replicas learn that.
     if (!isBlind(value) && value.hasOneVersion !== true) return false
     return [value, blind].every((write) => isComplete(write) && isOnAReplicaOf(write, observation))
   }
@@ -431,12 +432,12 @@ function precedes({ id, outcome, endedMs }: WriteRecord, later: Pick<Viewpoint, 
 /** Whether a write was acknowledged before a request, and by a replica that the request queried. */
 function isOnAReplicaOf(write: WriteRecord, viewpoint: Viewpoint): boolean {
   const holders = viewpoint.isAfterHints === true ? write.acksAfterHints : write.acks
-  return precedes(write, viewpoint) && holders + viewpoint.acks > write.space.copies
+  return precedes(write, viewpoint) && holders + viewpoint.acks > write.space.replicationFactor
 }
 
 /** Whether a read left its result on a replica that a later request queried. */
 function repairsFor({ isRead, endedMs, acks, space }: Observation, later: Viewpoint): boolean {
-  return isRead && endedMs < later.beganMs && acks + later.acks > space.copies
+  return isRead && endedMs < later.beganMs && acks + later.acks > space.replicationFactor
 }
 
 function append<Item>(lists: Map<number, Item[]>, id: number, item: Item): void {

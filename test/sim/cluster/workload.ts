@@ -152,7 +152,7 @@ export class Workload {
     const prefix = id === this.#sim.bucket.id ? '' : `${id}/`
     const space: Space = {
       prefix,
-      copies: this.#sim.bucket.replicationFactor,
+      replicationFactor: this.#sim.bucket.replicationFactor,
       lastWriteWins: conflict === 'lww',
       deletionMs: Infinity,
     }
@@ -434,7 +434,7 @@ export class Workload {
     // Expired values are left out, too, but not counted.
     const isPartial = hasUnseenSiblings || this.#features.has('ttl')
     const shown = [write.id]
-    const own = { shown, isPartial, beganMs: events.nowMs, acks: write.space.copies, after: new Set(shown) }
+    const own = { shown, isPartial, beganMs: events.nowMs, acks: write.space.replicationFactor, after: new Set(shown) }
     client.seen.set(write.key, { context: response.context, response: own, hasUnseenSiblings })
   }
 
@@ -475,10 +475,10 @@ export class Workload {
     return !this.#sim.hasMoves || acks >= acksAt('quorum', space)
   }
 
-  #drawLevel({ copies }: Space): QuorumLevel | undefined {
+  #drawLevel({ replicationFactor }: Space): QuorumLevel | undefined {
     const { random } = this.#sim
     if (!this.#features.has('levels') || random.chance(1, 2)) return undefined
-    return random.pick(['one', 'quorum', 'all', random.between(1, copies)] as const)
+    return random.pick(['one', 'quorum', 'all', random.between(1, replicationFactor)] as const)
   }
 
   #drawTtl(): number | undefined {

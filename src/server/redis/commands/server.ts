@@ -93,7 +93,7 @@ async function memoryUsage(client: Client, args: Args): Promise<Reply> {
  * acknowledged only when a majority has it, so there is nothing to wait for. Returns 0 for an
  * available bucket, which has no such guarantee.
  */
-async function durableCopiesOf(client: Client, args: Args): Promise<number> {
+async function durableReplicasOf(client: Client, args: Args): Promise<number> {
   for (const count of args.slice(1, -1)) integerOf(count)
   const timeoutMs = integerOf(args.at(-1)!, new Refusal('ERR timeout is not an integer or out of range'))
   if (timeoutMs < 0) throw new Refusal('ERR timeout is negative')
@@ -102,7 +102,7 @@ async function durableCopiesOf(client: Client, args: Args): Promise<number> {
 }
 
 async function waitForDisks(client: Client, args: Args): Promise<Reply> {
-  const copies = await durableCopiesOf(client, args)
+  const copies = await durableReplicasOf(client, args)
   return [Math.min(1, copies), Math.max(0, copies - 1)]
 }
 
@@ -156,7 +156,7 @@ export const serverCommands: readonly ServerCommand[] = [
     arity: 3,
     syntax: 'numreplicas timeout',
     summary: 'Returns the number of further replicas that every acknowledged write has. It never waits for more.',
-    serve: async (client, args) => Math.max(0, (await durableCopiesOf(client, args)) - 1),
+    serve: async (client, args) => Math.max(0, (await durableReplicasOf(client, args)) - 1),
   },
   {
     ...common,

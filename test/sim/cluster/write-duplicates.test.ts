@@ -20,8 +20,8 @@ function assertShown(client: SimClient, values: readonly string[], what: string)
 }
 
 for (const kind of ['blind write', 'write with a context'] as const) {
-  test(`Copies: a ${kind} that got dots from two replicas is shown once, and both copies are replaced together`, () => {
-    for (const isCopyLate of [false, true]) {
+  test(`Duplicates: a ${kind} that got dots from two replicas is shown once, and both duplicates are replaced together`, () => {
+    for (const isDuplicateLate of [false, true]) {
       const { sim, client, replicas, other, context } = simCluster('hedged')
       const [slow, second] = replicas
       // The replica assigns a dot, but is not heard for a while.
@@ -30,20 +30,20 @@ for (const kind of ['blind write', 'write with a context'] as const) {
       assert.equal(written.siblings, 1)
       sim.pass(50)
       assert.equal(client.held(slow, 'key'), 'hedged hedged')
-      if (!isCopyLate) {
+      if (!isDuplicateLate) {
         sim.pass(1500)
-        assertShown(client, ['hedged'], 'With both copies')
+        assertShown(client, ['hedged'], 'With both duplicates')
       }
-      // This context covers only the copy of the second replica.
+      // This context covers only the duplicate of the second replica.
       assert.equal(client.put(second, 'key', 'next', { context: written.context }).siblings, 1)
       sim.pass(1500)
-      assertShown(client, ['next'], `Late copy: ${isCopyLate}`)
+      assertShown(client, ['next'], `Late duplicate: ${isDuplicateLate}`)
       for (const node of replicas) assert.equal(client.held(node, 'key'), 'next', node.name)
       sim.dispose()
     }
   })
 
-  test(`Copies: a repeated ${kind} counts once, wherever its first attempt got to`, () => {
+  test(`Duplicates: a repeated ${kind} counts once, wherever its first attempt got to`, () => {
     for (const firstAttempt of ['complete', 'on one replica', 'still on its way'] as const) {
       const { sim, client, replicas, other, context } = simCluster('repeated')
       const [first, second] = replicas
@@ -57,7 +57,7 @@ for (const kind of ['blind write', 'write with a context'] as const) {
       const repeated = client.put(second, 'key', 'once', { ...options, identity: { id: 7, isRepeat: true } })
       assert.equal(repeated.siblings, 1, firstAttempt)
       assert.deepEqual(client.values(second, 'key'), ['once'], firstAttempt)
-      if (firstAttempt === 'complete') assert.equal(client.held(second, 'key'), 'once', 'The repeat adds no copy')
+      if (firstAttempt === 'complete') assert.equal(client.held(second, 'key'), 'once', 'The repeat adds no duplicate')
       client.put(second, 'key', 'next', { context: repeated.context })
       sim.pass(2000)
       assertShown(client, ['next'], firstAttempt)
@@ -66,10 +66,10 @@ for (const kind of ['blind write', 'write with a context'] as const) {
   })
 }
 
-test('Copies: a replica assigns no dot to a hedged write that reaches it after it was replaced', () => {
+test('Duplicates: a replica assigns no dot to a hedged write that reaches it after it was replaced', () => {
   const { sim, client, replicas, other, context } = simCluster('late request')
   const [slow, second] = replicas
-  // Only the request to assign a dot is late. A late merge would remove the copy.
+  // Only the request to assign a dot is late. A late merge would remove the duplicate.
   sim.network.clog(other.name, slow.name, 1000)
   const hedged = client.begin(other, 'key', 'hedged', { context })
   sim.pass(1)
