@@ -178,7 +178,7 @@ export type Catalog = {
  * The priority of a message. Each priority has its own connections. `probe` is for the small
  * messages of the failure detector, so that they never wait behind data. Everything else is `bulk`.
  */
-export type Lane = 'bulk' | 'probe'
+export type Priority = 'bulk' | 'probe'
 
 /**
  * Sends messages to other nodes. The implementation adds the checksum, the cluster and the sender,
@@ -190,7 +190,7 @@ export type Network = {
    * address is full, and then does not send the message. A `write` request to a replica must never
    * arrive twice, because the replica would assign two dots to the write.
    */
-  send(address: string, bytes: Uint8Array, lane: Lane): boolean
+  send(address: string, bytes: Uint8Array, priority: Priority): boolean
 }
 
 /** The environment of a job. A job runs on a thread that serves no requests, so it may block. */

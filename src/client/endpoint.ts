@@ -33,7 +33,7 @@ const FIRST_CONNECTIONS_MAX = 2
 const IDLE_MS_MAX = 25_000
 
 /** The pool for one kind of request, with the requests that wait for a connection. */
-class Lane {
+class Pool {
   readonly queue = new LinkedList<Attempt>()
   usualMs = 0
   readonly isPipelined: boolean
@@ -71,13 +71,13 @@ export class Endpoint {
   /** Maximum connections for gets, and for all other requests together. */
   readonly #connectionsOfKindMax: number
   #connections: HttpConnection[] = []
-  readonly #gets = new Lane(true, true)
-  readonly #repeatedGets = new Lane(false, true)
-  readonly #writes = new Lane(true, false)
-  readonly #others = new Lane(false, false)
-  readonly #lanes = [this.#gets, this.#repeatedGets, this.#writes, this.#others]
+  readonly #gets = new Pool(true, true)
+  readonly #repeatedGets = new Pool(false, true)
+  readonly #writes = new Pool(true, false)
+  readonly #others = new Pool(false, false)
+  readonly #pools = [this.#gets, this.#repeatedGets, this.#writes, this.#others]
   /** The pool that is served first. This index rotates, so that no pool starves. */
-  #firstLane = 0
+  #firstPool = 0
   #isScheduled = false
 
   /**
@@ -150,10 +150,10 @@ export class Endpoint {
    */
   send(attempt: Attempt, isRepeat: boolean): void {
     const { isPipelined, isRead, body } = attempt.call
-    let lane = isRepeat ? this.#repeatedGets : isRead ? this.#gets : this.#writes
-    if (isPipelined !== true || (body !== undefined && body.length > PIPELINED_BODY_BYTES_MAX)) lane = this.#others
-    attempt.queue = lane.queue
-    lane.queue.push(attempt)
+    let pool = isRepeat ? this.#repeatedGets : isRead ? this.#gets : this.#writes
+    if (isPipelined !== true || (body !== undefined && body.length > PIPELINED_BODY_BYTES_MAX)) pool = this.#others
+    attempt.queue = pool.queue
+    pool.queue.push(attempt)
     this.#schedule()
   }
 
@@ -178,15 +178,15 @@ export class Endpoint {
     for (const connection of this.#connections) {
       if (!isLate(connection, nowMs)) continue
       if (!connection.isAwaited) connection.close()
-      else if (connection.lane === this.#writes && connection.needsReset(nowMs)) connection.reset()
-      else if (connection.lane === this.#gets) this.#reportBlockedGets(connection, nowMs)
+      else if (connection.pool === this.#writes && connection.needsReset(nowMs)) connection.reset()
+      else if (connection.pool === this.#gets) this.#reportBlockedGets(connection, nowMs)
     }
   }
 
   /** Reports only as many gets as can have a connection at once. The others keep their place. */
   #reportBlockedGets(connection: HttpConnection, nowMs: number): void {
     const busy = this.#connections.filter(({ isClosed, size }) => !isClosed && size > 0)
-    const busyWithGets = busy.filter(({ lane }) => (lane as Lane).isForGets)
+    const busyWithGets = busy.filter(({ pool }) => (pool as Pool).isForGets)
     const free = Math.min(this.#connectionsMax - busy.length, this.#connectionsOfKindMax - busyWithGets.length)
     const { queue } = this.#repeatedGets
     for (let attempt = connection.oldest?.next; attempt !== undefined && queue.size < free; attempt = attempt.next) {
@@ -208,19 +208,19 @@ export class Endpoint {
 
   readonly #schedule = (): void => {
     if (this.#isScheduled) return
-    for (const lane of this.#lanes) this.#isScheduled ||= lane.queue.size > 0
+    for (const pool of this.#pools) this.#isScheduled ||= pool.queue.size > 0
     if (this.#isScheduled) setImmediate(this.#dispatch)
   }
 
   readonly #dispatch = (): void => {
     this.#isScheduled = false
     const nowMs = performance.now()
-    const lanes = this.#lanes
+    const pools = this.#pools
     // Each pool fills one connection per turn, until no pool makes progress.
-    for (let turn = this.#firstLane, stalled = 0; stalled < lanes.length; turn = (turn + 1) % lanes.length) {
-      if (this.#fillConnection(lanes[turn]!, nowMs)) {
+    for (let turn = this.#firstPool, stalled = 0; stalled < pools.length; turn = (turn + 1) % pools.length) {
+      if (this.#fillConnection(pools[turn]!, nowMs)) {
         stalled = 0
-        this.#firstLane = (turn + 1) % lanes.length
+        this.#firstPool = (turn + 1) % pools.length
       } else stalled++
     }
   }
@@ -228,15 +228,15 @@ export class Endpoint {
   /**
    * Moves waiting requests of a pool to one connection, and sends them. Returns whether any moved.
    */
-  #fillConnection(lane: Lane, nowMs: number): boolean {
-    const { queue } = lane
+  #fillConnection(pool: Pool, nowMs: number): boolean {
+    const { queue } = pool
     if (queue.size === 0) return false
-    const depth = lane.isPipelined ? (this.depth ?? 1) : 1
-    let connection = depth === 1 ? undefined : this.#sharedConnection(lane, depth, nowMs)
+    const depth = pool.isPipelined ? (this.depth ?? 1) : 1
+    let connection = depth === 1 ? undefined : this.#sharedConnection(pool, depth, nowMs)
     for (let attempt = queue.first; attempt !== undefined; attempt = queue.first) {
       if (connection !== undefined && isFull(connection, depth)) break
       if (!attempt.mayUse(connection)) continue
-      connection ??= this.#freeConnection(lane, nowMs)
+      connection ??= this.#freeConnection(pool, nowMs)
       if (connection === undefined) return false
       queue.remove(attempt)
       attempt.queue = undefined
@@ -247,19 +247,19 @@ export class Endpoint {
   }
 
   /** Returns a busy connection of the pool that can take more requests. */
-  #sharedConnection(lane: Lane, depth: number, nowMs: number): HttpConnection | undefined {
+  #sharedConnection(pool: Pool, depth: number, nowMs: number): HttpConnection | undefined {
     for (const connection of this.#connections) {
-      if (connection.lane !== lane || connection.size === 0 || isFull(connection, depth)) continue
+      if (connection.pool !== pool || connection.size === 0 || isFull(connection, depth)) continue
       if (!connection.hasAbandonedWrite && !isLate(connection, nowMs)) return connection
     }
     return undefined
   }
 
   /** Returns an idle or a new connection, or undefined if the pool may not have another one. */
-  #freeConnection(lane: Lane, nowMs: number): HttpConnection | undefined {
+  #freeConnection(pool: Pool, nowMs: number): HttpConnection | undefined {
     let idle: HttpConnection | undefined
     let open = 0
-    let ofLane = 0
+    let ofPool = 0
     let ofKind = 0
     for (const connection of this.#connections) {
       if (connection.size === 0 && nowMs - connection.usedAtMs > IDLE_MS_MAX) connection.close()
@@ -267,21 +267,21 @@ export class Endpoint {
       open++
       if (connection.size === 0) {
         // The server is fastest if the requests of a connection resemble each other.
-        if (idle === undefined || (idle.lane !== lane && connection.lane === lane)) idle = connection
+        if (idle === undefined || (idle.pool !== pool && connection.pool === pool)) idle = connection
         continue
       }
-      if (connection.lane === lane) ofLane++
-      if ((connection.lane as Lane).isForGets === lane.isForGets) ofKind++
+      if (connection.pool === pool) ofPool++
+      if ((connection.pool as Pool).isForGets === pool.isForGets) ofKind++
     }
     if (open < this.#connections.length) this.#connections = this.#connections.filter(({ isClosed }) => !isClosed)
     if (ofKind >= this.#connectionsOfKindMax) return undefined
-    if (this.depth === undefined && lane.isPipelined && ofLane >= FIRST_CONNECTIONS_MAX) return undefined
+    if (this.depth === undefined && pool.isPipelined && ofPool >= FIRST_CONNECTIONS_MAX) return undefined
     if (idle === undefined) {
       if (open >= this.#connectionsMax) return undefined
       idle = new HttpConnection(this.#target, nowMs, this.#schedule)
       this.#connections.push(idle)
     }
-    idle.lane = lane
+    idle.pool = pool
     return idle
   }
 }
@@ -296,7 +296,7 @@ function isFull(connection: HttpConnection, depth: number): boolean {
 
 function isLate(connection: HttpConnection, nowMs: number): boolean {
   if (connection.isConnecting) return nowMs - connection.openedAtMs > LATE_MS.most
-  const { oldest, lane } = connection
+  const { oldest, pool } = connection
   if (oldest === undefined) return false
-  return nowMs - oldest.sentAtMs > Math.min(LATE_MS.most, LATE_MS.least + LATE_MS.factor * lane!.usualMs)
+  return nowMs - oldest.sentAtMs > Math.min(LATE_MS.most, LATE_MS.least + LATE_MS.factor * pool!.usualMs)
 }

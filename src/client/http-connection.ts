@@ -106,13 +106,13 @@ export abstract class Attempt {
 }
 
 /** The pool whose requests a connection carries at the moment, with their usual duration. */
-export type Lane = { usualMs: number }
+export type Pool = { usualMs: number }
 
 export class HttpConnection {
   readonly openedAtMs: number
   isConnecting = true
   isClosed = false
-  lane: Lane | undefined = undefined
+  pool: Pool | undefined = undefined
   /** When the last response arrived. */
   usedAtMs: number
   /** Size of the bodies of all requests without a response. */
@@ -297,9 +297,9 @@ export class HttpConnection {
       this.#abandoned--
       if (!attempt.call.isRead) this.#abandonedWrites--
     } else {
-      const lane = this.lane!
+      const pool = this.pool!
       // Follows the median in small steps, so that a few late requests do not change it.
-      lane.usualMs = nowMs - attempt.sentAtMs > lane.usualMs ? lane.usualMs * 1.02 + 0.05 : lane.usualMs * 0.98
+      pool.usualMs = nowMs - attempt.sentAtMs > pool.usualMs ? pool.usualMs * 1.02 + 0.05 : pool.usualMs * 0.98
       attempt.responded(response, nowMs)
     }
     if (response.isLast) this.#closeUnprocessed()

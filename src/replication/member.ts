@@ -233,7 +233,7 @@ export class Member {
       random,
       nowMs,
       parameters: options.membership ?? {},
-      send: (address, bytes, lane) => this.#peers.sendTo(address, Channel.membership, bytes, lane),
+      send: (address, bytes, priority) => this.#peers.sendTo(address, Channel.membership, bytes, priority),
       refuted: (incarnation) => storeIncarnation(catalog, incarnation),
       isWanted: (other) => this.#routing === undefined || this.#peers.members.has(other),
       expected: () => this.#peers.members,

@@ -230,8 +230,8 @@ export class PartitionCompare {
 }
 
 function childrenOf(tree: HashTree, nodes: readonly number[]): Uint8Array {
-  const lanes = tree.children(nodes)
-  return new Uint8Array(lanes.buffer, lanes.byteOffset, lanes.byteLength)
+  const halves = tree.children(nodes)
+  return new Uint8Array(halves.buffer, halves.byteOffset, halves.byteLength)
 }
 
 function changing(partition: number): SunwiseError {

@@ -14,14 +14,14 @@
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import { noId, readId, writeId } from '../base/ids.ts'
 import { Limits } from '../config.ts'
-import type { Lane } from '../env.ts'
+import type { Priority } from '../env.ts'
 import { parsePeerAddress } from './peer-address.ts'
 
 export type Versions = { readonly lowest: number; readonly highest: number }
 
 export type Hello = {
   readonly versions: Versions
-  readonly lane: Lane
+  readonly priority: Priority
   /** Undefined if the node has not joined a cluster yet. */
   readonly clusterId: string | undefined
   readonly nodeId: string
@@ -40,11 +40,11 @@ export type Refused = { readonly reason: HandshakeRefusal; readonly versions: Ve
 /** Maximum payload length during the handshake. */
 export const handshakeBytesMax = 21 + Limits.memberAddressBytesMax
 
-export function encodeHello({ versions, lane, clusterId, nodeId, address }: Hello): Uint8Array {
+export function encodeHello({ versions, priority, clusterId, nodeId, address }: Hello): Uint8Array {
   const writer = new ByteWriter()
   writer.u8(versions.lowest)
   writer.u8(versions.highest)
-  writer.u8(lane === 'probe' ? 1 : 0)
+  writer.u8(priority === 'probe' ? 1 : 0)
   writer.u8(0)
   writeId(writer, clusterId ?? noId)
   writeId(writer, nodeId)
@@ -56,14 +56,15 @@ export function encodeHello({ versions, lane, clusterId, nodeId, address }: Hell
 export function decodeHello(bytes: Uint8Array): Hello | undefined {
   const reader = new ByteReader(bytes)
   const versions = { lowest: reader.u8(), highest: reader.u8() }
-  const lane = reader.u8()
+  const priority = reader.u8()
   const reserved = reader.u8()
   const clusterId = readId(reader)
   const nodeId = readId(reader)
   const address = Buffer.from(reader.raw(reader.u8())).toString('latin1')
-  if (reader.failed || reader.remaining > 0 || lane > 1 || reserved !== 0 || !areVersions(versions)) return undefined
+  if (reader.failed || reader.remaining > 0 || priority > 1 || reserved !== 0 || !areVersions(versions))
+    return undefined
   if (nodeId === noId || parsePeerAddress(address) === undefined) return undefined
-  return { versions, lane: lane === 1 ? 'probe' : 'bulk', clusterId: knownId(clusterId), nodeId, address }
+  return { versions, priority: priority === 1 ? 'probe' : 'bulk', clusterId: knownId(clusterId), nodeId, address }
 }
 
 export function encodeWelcome({ version, clusterId, nodeId }: Welcome): Uint8Array {

@@ -78,7 +78,7 @@ export class InboundConnection {
   tick(nowMs: number): void {
     if (this.peer === undefined) {
       if (nowMs - this.#openedMs > Limits.peerHandshakeMs) this.close('handshakeTimeout')
-    } else if (nowMs - this.#heardMs > silenceMsMax[this.peer.lane]) this.close('dead')
+    } else if (nowMs - this.#heardMs > silenceMsMax[this.peer.priority]) this.close('dead')
     else if (nowMs - this.#leftMs > Limits.peerHandshakeMs) this.close('overstays')
   }
 

@@ -30,7 +30,7 @@
 import type { Socket } from 'node:net'
 import { plainBytes } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
-import type { Lane } from '../env.ts'
+import type { Priority } from '../env.ts'
 import { encodeFrame, FrameDecoder, type FrameFault, FrameType, responseBytesMax } from './frame.ts'
 import {
   commonVersion,
@@ -55,7 +55,7 @@ const shortStaysMax = 3
 
 export class OutboundConnection {
   readonly address: string
-  readonly #lane: Lane
+  readonly #priority: Priority
   readonly #context: PeerContext
   readonly #queue: SendQueue
   #state: 'down' | 'dialing' | 'greeting' | 'up' | 'leaving' = 'down'
@@ -100,13 +100,13 @@ export class OutboundConnection {
   /** Milliseconds from the last ping to its response. */
   roundTripMs: number | undefined
 
-  constructor(context: PeerContext, address: string, lane: Lane) {
+  constructor(context: PeerContext, address: string, priority: Priority) {
     this.#context = context
     this.address = address
-    this.#lane = lane
+    this.#priority = priority
     this.#usedMs = context.nowMs()
     this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveBudget)
-    const queueBytesMax = lane === 'probe' ? Limits.peerProbeQueueBytesMax : Limits.peerQueueBytesMax
+    const queueBytesMax = priority === 'probe' ? Limits.peerProbeQueueBytesMax : Limits.peerQueueBytesMax
     this.#queue = new SendQueue(
       { frameBytesMax: Limits.peerFrameBytesMax, messageBytesMax: Limits.peerMessageBytesMax, queueBytesMax },
       context.sendBudget,
@@ -133,7 +133,7 @@ export class OutboundConnection {
   /** Queues a copy of a message. Returns false if it was not accepted. */
   send(message: Uint8Array): boolean {
     const { counters } = this.#context
-    if (this.#lane === 'probe') this.#dropIfStalled()
+    if (this.#priority === 'probe') this.#dropIfStalled()
     if (this.#state === 'down' && !this.#begin()) {
       counters.messagesRefused++
       return false
@@ -188,7 +188,7 @@ export class OutboundConnection {
     const sinceMs = this.#unheardSinceMs
     if (sinceMs === Number.POSITIVE_INFINITY) return
     this.#unheardSinceMs = Number.POSITIVE_INFINITY
-    if (this.#lane !== 'bulk' || this.#state !== 'up') return
+    if (this.#priority !== 'bulk' || this.#state !== 'up') return
     const nowMs = this.#context.nowMs()
     if (nowMs - sinceMs <= Limits.peerSilenceMs) return
     this.#replaceAtMs = nowMs + Limits.peerRedialMs + 2 * (this.roundTripMs ?? 0)
@@ -244,7 +244,7 @@ export class OutboundConnection {
     this.#stepMs = nowMs
     this.#isOutdated = false
     this.#decoder = new FrameDecoder(handshakeBytesMax, this.#context.receiveBudget)
-    const socket = this.#context.dial(to, this.#lane, () => this.#greet(socket))
+    const socket = this.#context.dial(to, this.#priority, () => this.#greet(socket))
     this.#socket = socket
     socket.setNoDelay(true)
     socket.on('connect', () => {
@@ -264,7 +264,7 @@ export class OutboundConnection {
     this.#state = 'greeting'
     this.#stepMs = this.#context.nowMs()
     this.#selfGreetings = counters.selfGreetings
-    const hello = { versions, lane: this.#lane, clusterId: clusterId(), nodeId, address: address() }
+    const hello = { versions, priority: this.#priority, clusterId: clusterId(), nodeId, address: address() }
     this.#write(encodeFrame(0, FrameType.hello, encodeHello(hello)))
   }
 
@@ -339,7 +339,7 @@ export class OutboundConnection {
   }
 
   #tickUp(nowMs: number): void {
-    const idleMs = this.#lane === 'probe' ? Limits.peerProbeIdleMs : Limits.peerIdleMs
+    const idleMs = this.#priority === 'probe' ? Limits.peerProbeIdleMs : Limits.peerIdleMs
     if (this.#queue.isEmpty && nowMs - this.#usedMs > idleMs) return this.#leave()
     if (nowMs >= this.#replaceAtMs) return this.close()
     const ping = this.#ping
@@ -352,7 +352,7 @@ export class OutboundConnection {
   #sendPing(nowMs: number): void {
     const ping = { sequence: ++this.#pings, atMs: nowMs, isWritten: false }
     this.#ping = ping
-    this.#pingDueMs = this.#lane === 'probe' ? Number.POSITIVE_INFINITY : nowMs + Limits.peerPingMs
+    this.#pingDueMs = this.#priority === 'probe' ? Number.POSITIVE_INFINITY : nowMs + Limits.peerPingMs
     const payload = new Uint8Array(4)
     new DataView(payload.buffer).setUint32(0, ping.sequence, true)
     this.#write(encodeFrame(this.#version, FrameType.ping, payload), () => {
@@ -382,7 +382,7 @@ export class OutboundConnection {
       if (this.#queue.isEmpty) this.#notifyDrained()
       if (this.#state === 'up') this.#flush()
     })
-    if (this.#lane !== 'probe') return
+    if (this.#priority !== 'probe') return
     if (this.#ping === undefined) this.#sendPing(this.#context.nowMs())
     else this.#pingDueMs = 0
   }
@@ -441,7 +441,7 @@ export class OutboundConnection {
     this.#context.counters.disconnects++
     // The connection ended between two messages, so the queued ones are complete. If the peer ended
     // a bulk connection, reconnect: a killed process looks just like a peer that wants a new one.
-    if (!this.#queue.isEmpty || (this.#isPeerStateUnknown && this.#lane === 'bulk')) this.#begin()
+    if (!this.#queue.isEmpty || (this.#isPeerStateUnknown && this.#priority === 'bulk')) this.#begin()
   }
 
   /** Handles a lost connection. Messages in flight are lost with it. */
@@ -451,7 +451,7 @@ export class OutboundConnection {
     const wasUp = this.#state === 'up' || this.#state === 'leaving'
     this.#failures = this.#state === 'up' && this.#wasGood() ? 0 : this.#failures + 1
     const backoffMsMax = Math.min(Limits.peerBackoffMsMax, Limits.peerBackoffMsMin * 2 ** Math.min(16, this.#failures))
-    if (this.#lane === 'bulk') this.#backoffUntilMs = nowMs() + (random.u32() / 0x1_0000_0000) * backoffMsMax
+    if (this.#priority === 'bulk') this.#backoffUntilMs = nowMs() + (random.u32() / 0x1_0000_0000) * backoffMsMax
     this.#forget()
     counters.disconnects++
     const back = wasUp ? [] : this.#queue.giveBack()
@@ -462,7 +462,7 @@ export class OutboundConnection {
     const isGone = wasUp || this.#isPeerStateUnknown
     this.#isPeerStateUnknown = false
     // Requests use only the bulk connection, so only its loss matters to their senders.
-    if (isGone && this.#lane === 'bulk') lost(this.address)
+    if (isGone && this.#priority === 'bulk') lost(this.address)
   }
 
   #wasGood(): boolean {

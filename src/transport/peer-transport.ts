@@ -16,7 +16,7 @@ import type { Socket } from 'node:net'
 import { ByteBudget } from '../base/byte-budget.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { type CertificateFiles, Limits } from '../config.ts'
-import type { Clock, Lane, Logger, Network, Random } from '../env.ts'
+import type { Clock, Logger, Network, Priority, Random } from '../env.ts'
 import { isLoopback } from '../os/address.ts'
 import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
 import { onIdleTicks } from '../os/ticker.ts'
@@ -142,8 +142,8 @@ export class PeerTransport implements Network {
       counters: this.counters,
       sendBudget: new ByteBudget(Limits.peerQueueBytesAllMax),
       receiveBudget: new ByteBudget(Limits.peerReceiveBytesAllMax),
-      dial: (address, lane, ready) =>
-        this.#sockets.dial(address, lane === 'probe' ? names.lookupCached : names.lookup, ready),
+      dial: (address, priority, ready) =>
+        this.#sockets.dial(address, priority === 'probe' ? names.lookupCached : names.lookup, ready),
       isProven: (socket, id) => this.#sockets.isProven(socket, id),
       receive: (from, message, respond) => {
         if (this.#isClosing) return
@@ -198,8 +198,8 @@ export class PeerTransport implements Network {
    * Queues a copy of a message for an address. Returns false if it was not accepted: the queue is
    * full, the message is too long, or the address was unreachable a moment ago.
    */
-  send(address: string, bytes: Uint8Array, lane: Lane): boolean {
-    return this.#linkTo(address, lane)?.send(bytes) ?? false
+  send(address: string, bytes: Uint8Array, priority: Priority): boolean {
+    return this.#linkTo(address, priority)?.send(bytes) ?? false
   }
 
   /** Returns the bytes that wait on the bulk connection to an address. */
@@ -333,8 +333,8 @@ export class PeerTransport implements Network {
       this.#unidentified.delete(connection)
       this.#leaving.delete(connection)
       const { peer } = connection
-      if (peer !== undefined && this.#inbound[peer.lane].get(peer.nodeId) === connection)
-        this.#inbound[peer.lane].delete(peer.nodeId)
+      if (peer !== undefined && this.#inbound[peer.priority].get(peer.nodeId) === connection)
+        this.#inbound[peer.priority].delete(peer.nodeId)
     })
   }
 
@@ -344,10 +344,10 @@ export class PeerTransport implements Network {
    */
   #admit(connection: InboundConnection, hello: Hello): HandshakeRefusal | undefined {
     if (this.#isClosing) return 'closing'
-    const inbound = this.#inbound[hello.lane]
+    const inbound = this.#inbound[hello.priority]
     const before = inbound.get(hello.nodeId)
-    if (before === undefined && inbound.size >= inboundMax[hello.lane]) {
-      if (hello.lane === 'bulk') return 'full'
+    if (before === undefined && inbound.size >= inboundMax[hello.priority]) {
+      if (hello.priority === 'bulk') return 'full'
       const [nodeId, oldest] = [...inbound].reduce((a, b) => (b[1].heardMs < a[1].heardMs ? b : a))
       inbound.delete(nodeId)
       oldest.close()
@@ -366,14 +366,14 @@ export class PeerTransport implements Network {
     return undefined
   }
 
-  #linkTo(address: string, lane: Lane): OutboundConnection | undefined {
+  #linkTo(address: string, priority: Priority): OutboundConnection | undefined {
     if (this.#isClosing) return undefined
-    const links = this.#links[lane]
+    const links = this.#links[priority]
     const found = links.get(address)
     if (found !== undefined) return found
-    if (parsePeerAddress(address) === undefined || (links.size >= linksMax[lane] && !this.#evictLink(lane)))
+    if (parsePeerAddress(address) === undefined || (links.size >= linksMax[priority] && !this.#evictLink(priority)))
       return undefined
-    const link = new OutboundConnection(this.#context, address, lane)
+    const link = new OutboundConnection(this.#context, address, priority)
     links.set(address, link)
     return link
   }
@@ -382,14 +382,14 @@ export class PeerTransport implements Network {
    * Closes and forgets the least recently used link, but no bulk link with queued messages. Returns
    * false if there is none.
    */
-  #evictLink(lane: Lane): boolean {
+  #evictLink(priority: Priority): boolean {
     let oldest: OutboundConnection | undefined
-    for (const link of this.#links[lane].values()) {
-      if (lane === 'bulk' && link.queueBytes > 0) continue
+    for (const link of this.#links[priority].values()) {
+      if (priority === 'bulk' && link.queueBytes > 0) continue
       if (oldest === undefined || link.usedMs < oldest.usedMs) oldest = link
     }
     if (oldest === undefined) return false
-    this.#links[lane].delete(oldest.address)
+    this.#links[priority].delete(oldest.address)
     oldest.close()
     return true
   }

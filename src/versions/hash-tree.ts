@@ -79,25 +79,25 @@ export class HashTree {
    * comparison.
    */
   children(nodes: readonly number[]): Int32Array {
-    const lanes = new Int32Array(2 * treeArity * nodes.length)
+    const halves = new Int32Array(2 * treeArity * nodes.length)
     for (const [index, node] of nodes.entries()) {
       const first = 2 * (treeArity * node + 1)
-      lanes.set(this.#words.subarray(first, first + 2 * treeArity), 2 * treeArity * index)
+      halves.set(this.#words.subarray(first, first + 2 * treeArity), 2 * treeArity * index)
     }
-    return lanes
+    return halves
   }
 
   /**
-   * Returns the children of these inner nodes that differ from another tree. `lanes` are the other
+   * Returns the children of these inner nodes that differ from another tree. `halves` are the other
    * tree's `children`.
    */
-  differing(nodes: readonly number[], lanes: Int32Array): number[] {
-    assert(lanes.length === 2 * treeArity * nodes.length, 'There must be lanes for all children')
+  differing(nodes: readonly number[], halves: Int32Array): number[] {
+    assert(halves.length === 2 * treeArity * nodes.length, 'There must be hash halves for all children')
     const differing: number[] = []
     let at = 0
     for (const node of nodes) {
       for (let child = treeArity * node + 1; child <= treeArity * (node + 1); child++, at += 2) {
-        if (lanes[at] !== this.low(child) || lanes[at + 1] !== this.high(child)) differing.push(child)
+        if (halves[at] !== this.low(child) || halves[at + 1] !== this.high(child)) differing.push(child)
       }
     }
     return differing

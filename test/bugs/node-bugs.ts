@@ -86,7 +86,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'queues gossip behind bulk data',
-    patch: { file: 'src/transport/peer-transport.ts', find: 'lane)?.send(bytes)', replace: "'bulk')?.send(bytes)" },
+    patch: { file: 'src/transport/peer-transport.ts', find: 'priority)?.send(bytes)', replace: "'bulk')?.send(bytes)" },
     test: {
       file: 'test/transport/peer-liveness.test.ts',
       name: 'PeerTransport with certificates: who is alive is heard past all that waits to be sent',

@@ -16,8 +16,8 @@ export const bugs: readonly Bug[] = [
       name: 'Redis connection: slots run concurrently, one slot in order, and replies stay in order',
     },
     plant: () => {
-      let lanes = 0
-      wrap(Pipeline, 'addToLane', (original, call, bytes) => original(call, bytes, lanes++))
+      let slotQueues = 0
+      wrap(Pipeline, 'addToSlotQueue', (original, call, bytes) => original(call, bytes, slotQueues++))
     },
   },
   {

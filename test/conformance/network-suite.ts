@@ -161,7 +161,7 @@ export function networkSuite(name: string, makeNetwork: (t: TestContext) => Prom
     const { nodes, until } = await makeNetwork(t)
     const [a, b] = nodes
     for (const address of ['127.0.0.1:1', 'nobody', '', 'a:b:c', 'x'.repeat(300)]) {
-      for (const lane of ['bulk', 'probe'] as const) a.network.send(address, messageOf(1, 20), lane)
+      for (const priority of ['bulk', 'probe'] as const) a.network.send(address, messageOf(1, 20), priority)
     }
     a.network.send(b.address, messageOf(2, 20), 'bulk')
     await until('others are reached', () => b.take().length > 0)

@@ -161,33 +161,34 @@ test('Shard: a merge that cannot be written does not advance the dot set, and ca
 })
 
 /**
- * Returns the lanes below the root of the partition's tree, as a comparing replica receives them.
+ * Returns the hash halves below the root of the partition's tree, as a comparing replica receives
+ * them.
  */
-function lanesOf(sim: ClusterSim, node: SimNode): string {
-  let lanes: Uint8Array | undefined
+function halvesOf(sim: ClusterSim, node: SimNode): string {
+  let halves: Uint8Array | undefined
   node.act(({ localShards }) =>
     localShards.compare(CompareVerb.children, partition, Uint8Array.of(0, 0), 1000, (error, bytes) => {
       assert.equal(error, undefined)
-      lanes = bytes
+      halves = bytes
     }),
   )
-  assert.ok(sim.passUntil(() => lanes !== undefined, 2000))
-  return toHex(lanes!)
+  assert.ok(sim.passUntil(() => halves !== undefined, 2000))
+  return toHex(halves!)
 }
 
 test('Shard: the hash tree follows each merge, and a restart rebuilds it identically', () => {
   const { sim, node } = nodeAlone()
-  const empty = lanesOf(sim, node)
+  const empty = halvesOf(sim, node)
   merge(sim, node, setOf([[0, 1, 'a']], [{ actor: 0, counter: 1 }]))
-  const first = lanesOf(sim, node)
+  const first = halvesOf(sim, node)
   assert.notEqual(first, empty)
   merge(sim, node, setOf([[0, 2, 'b']], [{ actor: 0, counter: 2 }]))
-  const second = lanesOf(sim, node)
+  const second = halvesOf(sim, node)
   assert.notEqual(second, first)
   node.kill()
   node.start()
   sim.pass(500)
-  assert.equal(lanesOf(sim, node), second, 'A rebuilt tree has the same hash')
+  assert.equal(halvesOf(sim, node), second, 'A rebuilt tree has the same hash')
   assert.ok(node.shard.store.partitions.trees.treeOf(partition)!.isWhole())
 })
 
@@ -200,13 +201,13 @@ test('Shard: writes to a deleted bucket do not change the hash tree', () => {
     node.act((each) => each.change(apply, ({ type }) => assert.equal(type, 'decided')))
     sim.pass(500)
   }
-  const before = lanesOf(sim, node)
+  const before = halvesOf(sim, node)
   for (const counter of [1, 2]) {
     assert.equal(merge(sim, node, setOf([[0, counter, 'late']], [{ actor: 0, counter }]), 2), 'ok')
-    assert.equal(lanesOf(sim, node), before)
+    assert.equal(halvesOf(sim, node), before)
   }
   node.shard.store.reclaimRetired()
-  assert.equal(lanesOf(sim, node), before)
+  assert.equal(halvesOf(sim, node), before)
 })
 
 test('LocalShards.compare(): invalid numbers of tree nodes are refused', () => {
@@ -252,13 +253,13 @@ test('Shard: the stable vector and the stable expiry time never go backwards', (
 
 test('Shard: the hash tree omits stable deletes and values that expired on all clocks', () => {
   const { sim, node } = nodeAlone()
-  const empty = lanesOf(sim, node)
+  const empty = halvesOf(sim, node)
   merge(sim, node, setOf([[0, 4, '']], [{ actor: 0, counter: 4 }]))
-  assert.notEqual(lanesOf(sim, node), empty)
+  assert.notEqual(halvesOf(sim, node), empty)
   joinStable(sim, node, { vector: [{ actor: 0, counter: 3 }], horizonMs: 0 })
-  assert.notEqual(lanesOf(sim, node), empty, 'The tombstone counts until all replicas have it')
+  assert.notEqual(halvesOf(sim, node), empty, 'The tombstone counts until all replicas have it')
   joinStable(sim, node, { vector: [{ actor: 0, counter: 4 }], horizonMs: 0 })
-  assert.equal(lanesOf(sim, node), empty)
+  assert.equal(halvesOf(sim, node), empty)
   const expiring = {
     actor: 0,
     counter: 5,
@@ -271,9 +272,9 @@ test('Shard: the hash tree omits stable deletes and values that expired on all c
   }
   merge(sim, node, encodeSet({ ...emptyVersionSet, versions: [expiring], vector: [{ actor: 0, counter: 5 }] }, actors))
   joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], horizonMs: 60_000 })
-  assert.notEqual(lanesOf(sim, node), empty, 'The value counts until it has expired on all nodes')
+  assert.notEqual(halvesOf(sim, node), empty, 'The value counts until it has expired on all nodes')
   joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], horizonMs: 120_000 })
-  assert.equal(lanesOf(sim, node), empty)
+  assert.equal(halvesOf(sim, node), empty)
 })
 
 test('Shard: a replica attests only writes that are on stable storage', () => {

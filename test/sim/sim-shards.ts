@@ -42,7 +42,7 @@ const queueBytesDefault = 64 * 1024 * 1024
 const garbage = 0xa5
 
 /** One direction between two threads. */
-type Lane = {
+type Link = {
   readonly from: number
   readonly to: number
   readonly isResponse: boolean
@@ -65,7 +65,7 @@ type Loan = { u8: Uint8Array; i32: Int32Array }
 export class SimShards {
   readonly #options: SimShardsOptions
   readonly #random: SeededRandom
-  readonly #lanes: Lane[] = []
+  readonly #links: Link[] = []
   readonly #down = new Set<number>()
   readonly #commandHandlers: (SimCommandHandler | undefined)[] = []
   readonly #canAccept: (() => boolean)[] = []
@@ -95,8 +95,8 @@ export class SimShards {
     return {
       count: this.#options.shards,
       begin: (shard, bytes) =>
-        this.#down.has(shard) ? undefined : this.#begin(this.#lane(thread, shard + 1, false), bytes),
-      commit: (shard) => this.#commit(this.#lane(thread, shard + 1, false)),
+        this.#down.has(shard) ? undefined : this.#begin(this.#link(thread, shard + 1, false), bytes),
+      commit: (shard) => this.#commit(this.#link(thread, shard + 1, false)),
       publish: () => this.publish(thread),
       isUp: (shard) => !this.#down.has(shard),
     }
@@ -107,11 +107,11 @@ export class SimShards {
     return {
       beginResponse: (thread, bytes) => {
         const isGone = this.#down.has(shard) || this.#down.has(thread - 1)
-        const target = isGone ? undefined : this.#begin(this.#lane(shard + 1, thread, true), bytes)
+        const target = isGone ? undefined : this.#begin(this.#link(shard + 1, thread, true), bytes)
         if (target === undefined) this.droppedResponses++
         return target
       },
-      commitResponse: (thread) => this.#commit(this.#lane(shard + 1, thread, true)),
+      commitResponse: (thread) => this.#commit(this.#link(shard + 1, thread, true)),
       queueBytesOf: () => 0,
     }
   }
@@ -119,10 +119,10 @@ export class SimShards {
   /** Makes all committed frames of a thread visible, at the end of its iteration at the latest. */
   publish(thread: number): void {
     let isAny = false
-    for (const lane of this.#lanes) {
-      if (lane.from !== thread || lane.committed.length === 0) continue
-      if (lane.visible.length === 0) [lane.visible, lane.committed] = [lane.committed, lane.visible]
-      else lane.visible.push(...lane.committed.splice(0))
+    for (const link of this.#links) {
+      if (link.from !== thread || link.committed.length === 0) continue
+      if (link.visible.length === 0) [link.visible, link.committed] = [link.committed, link.visible]
+      else link.visible.push(...link.committed.splice(0))
       isAny = true
     }
     if (isAny) this.#options.onQueued?.()
@@ -131,22 +131,22 @@ export class SimShards {
   /** Number of visible frames that wait for a `step`. */
   get pending(): number {
     let sum = 0
-    for (const { visible } of this.#lanes) sum += visible.length
+    for (const { visible } of this.#links) sum += visible.length
     return sum
   }
 
   /** Delivers some frames between two random threads. Returns false if nothing can be delivered. */
   step(): boolean {
-    const ready = this.#lanes.filter((lane) => lane.visible.length > 0 && this.#takes(lane))
+    const ready = this.#links.filter((link) => link.visible.length > 0 && this.#takes(link))
     if (ready.length === 0) return false
-    const lane = this.#random.pick(ready)
-    const frames = this.#random.between(1, Math.min(framesPerPortion, lane.visible.length))
+    const link = this.#random.pick(ready)
+    const frames = this.#random.between(1, Math.min(framesPerPortion, link.visible.length))
     for (let frame = 0; frame < frames; frame++) {
-      const bytes = lane.visible.shift()
+      const bytes = link.visible.shift()
       // The handler may have taken the shard down.
       if (bytes === undefined) break
-      lane.bytes -= bytes.length
-      this.#deliver(lane, bytes)
+      link.bytes -= bytes.length
+      this.#deliver(link, bytes)
     }
     return true
   }
@@ -161,12 +161,12 @@ export class SimShards {
    */
   takeDown(shard: number): void {
     this.#down.add(shard)
-    for (const lane of this.#lanes) {
-      if (lane.to !== shard + 1 && lane.from !== shard + 1) continue
-      lane.committed = []
-      lane.visible = []
-      giveBack(lane)
-      lane.bytes = 0
+    for (const link of this.#links) {
+      if (link.to !== shard + 1 && link.from !== shard + 1) continue
+      link.committed = []
+      link.visible = []
+      giveBack(link)
+      link.bytes = 0
     }
   }
 
@@ -175,14 +175,14 @@ export class SimShards {
     this.#down.delete(shard)
   }
 
-  #takes({ to, isResponse }: Lane): boolean {
+  #takes({ to, isResponse }: Link): boolean {
     return isResponse ? this.#responseHandlers[to] !== undefined : (this.#canAccept[to - 1]?.() ?? false)
   }
 
-  #lane(from: number, to: number, isResponse: boolean): Lane {
-    const found = this.#lanes.find((lane) => lane.from === from && lane.to === to && lane.isResponse === isResponse)
+  #link(from: number, to: number, isResponse: boolean): Link {
+    const found = this.#links.find((link) => link.from === from && link.to === to && link.isResponse === isResponse)
     if (found !== undefined) return found
-    const lane: Lane = {
+    const link: Link = {
       from,
       to,
       isResponse,
@@ -192,20 +192,20 @@ export class SimShards {
       reserved: undefined,
       loan: newLoan(256),
     }
-    this.#lanes.push(lane)
-    return lane
+    this.#links.push(link)
+    return link
   }
 
-  #begin(lane: Lane, bytes: number): FrameTarget | undefined {
+  #begin(link: Link, bytes: number): FrameTarget | undefined {
     assert.ok(Number.isInteger(bytes) && bytes > 0, 'A frame has bytes')
-    giveBack(lane)
-    if (lane.bytes + bytes > (this.#options.queueBytesMax ?? queueBytesDefault)) return undefined
+    giveBack(link)
+    if (link.bytes + bytes > (this.#options.queueBytesMax ?? queueBytesDefault)) return undefined
     const { refusalOneIn = 0 } = this.#options
     const oneIn = typeof refusalOneIn === 'number' ? refusalOneIn : refusalOneIn()
     if (oneIn > 0 && this.#random.chance(1, oneIn)) return undefined
-    const start = this.#lend(lane.loan, bytes)
-    lane.reserved = { u8: lane.loan.u8, i32: lane.loan.i32, start, bytes }
-    return lane.reserved
+    const start = this.#lend(link.loan, bytes)
+    link.reserved = { u8: link.loan.u8, i32: link.loan.i32, start, bytes }
+    return link.reserved
   }
 
   /** Returns a random start offset for a frame in lent memory, which is full of garbage. */
@@ -216,20 +216,20 @@ export class SimShards {
     return start
   }
 
-  #commit(lane: Lane): void {
-    const { reserved } = lane
+  #commit(link: Link): void {
+    const { reserved } = link
     assert.ok(reserved !== undefined, 'A frame is committed after it was begun')
-    lane.committed.push(reserved.u8.slice(reserved.start, reserved.start + reserved.bytes))
-    lane.bytes += reserved.bytes
-    giveBack(lane)
+    link.committed.push(reserved.u8.slice(reserved.start, reserved.start + reserved.bytes))
+    link.bytes += reserved.bytes
+    giveBack(link)
   }
 
-  #deliver(lane: Lane, frame: Uint8Array): void {
+  #deliver(link: Link, frame: Uint8Array): void {
     const start = this.#lend(this.#deliveries, frame.length)
     const { u8, i32 } = this.#deliveries
     u8.set(frame, start)
-    if (lane.isResponse) this.#responseHandlers[lane.to]!(u8, i32, start)
-    else this.#commandHandlers[lane.to - 1]!(lane.from, u8, i32, start, frame.length)
+    if (link.isResponse) this.#responseHandlers[link.to]!(u8, i32, start)
+    else this.#commandHandlers[link.to - 1]!(link.from, u8, i32, start, frame.length)
     u8.fill(garbage, 0, start + frame.length + 8)
   }
 }
@@ -240,8 +240,8 @@ function newLoan(bytes: number): Loan {
 }
 
 /** Drops an uncommitted frame, and overwrites the lent memory with garbage. */
-function giveBack(lane: Lane): void {
-  const { reserved } = lane
-  lane.reserved = undefined
+function giveBack(link: Link): void {
+  const { reserved } = link
+  link.reserved = undefined
   if (reserved !== undefined) reserved.u8.fill(garbage, 0, reserved.start + reserved.bytes + 8)
 }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import dns, { type LookupAddress, type LookupOptions } from 'node:dns'
 import { syncBuiltinESMExports } from 'node:module'
 import { after, test } from 'node:test'
-import type { Lane } from '../../src/env.ts'
+import type { Priority } from '../../src/env.ts'
 import { until } from '../support/wait.ts'
 import { idOf, openPeer, pair, textOf } from './peer-fixture.ts'
 
@@ -35,10 +35,10 @@ test('PeerTransport resolves names for each connection and falls back to the las
   const b = await openPeer({ nodeId: idOf(2), host: '127.0.0.1' })
   t.after(() => Promise.all([a.transport.close(0), b.transport.close(0)]))
   const address = `node.test:${b.transport.port}`
-  const reach = (lane: Lane): Promise<void> => {
+  const reach = (priority: Priority): Promise<void> => {
     const before = b.come.length
-    return until(`a message has arrived on the ${lane} lane`, () => {
-      a.transport.send(address, textOf('x'), lane)
+    return until(`a message has arrived with the priority ${priority}`, () => {
+      a.transport.send(address, textOf('x'), priority)
       return b.come.length > before
     })
   }

@@ -6,7 +6,7 @@ import { ByteBudget } from '../../src/base/byte-budget.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { membershipDefaults } from '../../src/cluster/membership/membership.ts'
 import { Limits } from '../../src/config.ts'
-import type { Lane } from '../../src/env.ts'
+import type { Priority } from '../../src/env.ts'
 import { OutboundConnection } from '../../src/transport/outbound-connection.ts'
 import type { PeerContext } from '../../src/transport/peer-context.ts'
 import { PeerCounters } from '../../src/transport/peer-counters.ts'
@@ -23,7 +23,7 @@ class LostSocket extends EventEmitter {
 }
 
 /** Returns a link whose connection attempts hang, and the clock that it reads. */
-function hangingLink(lane: Lane) {
+function hangingLink(priority: Priority) {
   const clock = new SimClock()
   const dialed: LostSocket[] = []
   const returned: Uint8Array[] = []
@@ -41,7 +41,7 @@ function hangingLink(lane: Lane) {
     returned: (_, message) => returned.push(message),
     lost: () => {},
   }
-  return { link: new OutboundConnection(context as PeerContext, '10.0.0.2:7071', lane), clock, dialed, returned }
+  return { link: new OutboundConnection(context as PeerContext, '10.0.0.2:7071', priority), clock, dialed, returned }
 }
 
 test('OutboundConnection replaces a connection attempt that hangs for the timeout of a probe', () => {

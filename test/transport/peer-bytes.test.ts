@@ -26,8 +26,8 @@ const addressHex = '06 6e3a37303731'
 const hexOf = (text: string): string => text.replaceAll(' ', '')
 
 test('Handshake: wire format of each part (golden)', () => {
-  const hello = { versions: { lowest: 1, highest: 3 }, lane: 'probe', clusterId, nodeId, address } as const
-  const newcomer = { ...hello, lane: 'bulk', clusterId: undefined } as const
+  const hello = { versions: { lowest: 1, highest: 3 }, priority: 'probe', clusterId, nodeId, address } as const
+  const newcomer = { ...hello, priority: 'bulk', clusterId: undefined } as const
   for (const [said, hex] of [
     [hello, `01 03 01 00 ${clusterHex} ${nodeHex} ${addressHex}`],
     [newcomer, `01 03 00 00 0000000000000000 ${nodeHex} ${addressHex}`],

@@ -46,7 +46,7 @@ async function impersonate(
     })
   })
   const address = await listening(t, server)
-  const hello = { versions: protocolVersions, lane: 'bulk', clusterId, nodeId, address } as const
+  const hello = { versions: protocolVersions, priority: 'bulk', clusterId, nodeId, address } as const
   const dial = (port: number): void => {
     const socket = connectSecurely({ ...options, port, checkServerIdentity: () => undefined }, () => {
       socket.write(encodeFrame(0, FrameType.hello, encodeHello(hello)))
@@ -108,7 +108,7 @@ test('PeerTransport: only nodes with a certificate of the cluster are heard, eac
   ): Promise<PeerFixture> => {
     const before = counters.problems('in', trouble)
     const fixture = await open(t, 2, options)
-    for (const lane of ['bulk', 'probe'] as const) fixture.transport.send(address, textOf('let me in'), lane)
+    for (const priority of ['bulk', 'probe'] as const) fixture.transport.send(address, textOf('let me in'), priority)
     await until(`it is turned away: ${trouble}`, () => counters.problems('in', trouble) > before)
     await until('it hears of it', () => fixture.warnings.length > 0)
     return fixture

@@ -114,6 +114,6 @@ export async function listening(t: TestContext, server: Server): Promise<string>
 /** Encodes the first frame that a dialing peer sends. */
 export function helloFrame(change: Partial<Hello> = {}): Uint8Array {
   const versions = protocolVersions
-  const hello = { versions, lane: 'bulk', clusterId, nodeId: idOf(9), address: '127.0.0.1:9' } as const
+  const hello = { versions, priority: 'bulk', clusterId, nodeId: idOf(9), address: '127.0.0.1:9' } as const
   return encodeFrame(0, FrameType.hello, encodeHello({ ...hello, ...change }))
 }

@@ -183,7 +183,7 @@ test('PeerTransport: nodes with overlapping version ranges agree on the highest,
     const fixtures = await pair(t, [one, other])
     for (const [from, to] of [fixtures, fixtures.toReversed()] as [PeerFixture, PeerFixture][]) {
       const { address } = to.transport
-      for (const lane of ['bulk', 'probe'] as const) from.transport.send(address, textOf('hello'), lane)
+      for (const priority of ['bulk', 'probe'] as const) from.transport.send(address, textOf('hello'), priority)
       await until('both messages have arrived', () => to.come.length === 2)
       assert.equal(from.transport.protocolWith(address), version)
     }
@@ -259,7 +259,7 @@ test('PeerTransport: a peer that reconnects replaces its old connection', async 
   other.socket.write(helloFrame())
   await until('the first one is closed', () => other.came.length === 1 && one.closed())
   const probe = await rawConnection(t, b.transport.port)
-  probe.socket.write(helloFrame({ lane: 'probe' }))
+  probe.socket.write(helloFrame({ priority: 'probe' }))
   await until('the probe connection is admitted, too', () => probe.came.length === 1)
   assert.ok(!other.closed())
 })

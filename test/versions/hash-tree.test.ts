@@ -26,16 +26,18 @@ function treeOf(entries: readonly Entry[]): HashTree {
   return tree
 }
 
-/** Returns the leaves that differ, found like two replicas do, and the number of lanes sent. */
-function compare(a: HashTree, b: HashTree): { leaves: number[]; lanes: number } {
+/**
+ * Returns the leaves that differ, found like two replicas do, and the number of hash halves sent.
+ */
+function compare(a: HashTree, b: HashTree): { leaves: number[]; halves: number } {
   let nodes = a.low(0) === b.low(0) && a.high(0) === b.high(0) ? [] : [0]
-  let lanes = 2
+  let halves = 2
   while (nodes.length > 0 && !isLeaf(nodes[0]!)) {
     const sent = b.children(nodes)
-    lanes += sent.length
+    halves += sent.length
     nodes = a.differing(nodes, sent)
   }
-  return { leaves: nodes.map(leafOfNode), lanes }
+  return { leaves: nodes.map(leafOfNode), halves }
 }
 
 test('HashTree: depends only on its current entries, not on the order of adds and removes', () => {
@@ -83,9 +85,9 @@ test('HashTree: the cost of a comparison depends on the difference, not on the a
   const draw = (): Entry => ({ leaf: random.below(treeLeaves), low: random.u32() | 0, high: random.u32() | 0 })
   const data = Array.from({ length: 50_000 }, draw)
   const bytes = [0, 1, 10, 100].map((missing) => {
-    const { leaves, lanes } = compare(treeOf(data), treeOf(data.slice(missing)))
+    const { leaves, halves } = compare(treeOf(data), treeOf(data.slice(missing)))
     assert.ok(leaves.length <= missing && leaves.length >= missing * 0.9)
-    return 4 * lanes
+    return 4 * halves
   })
   t.diagnostic(`${bytes.join(', ')} bytes for 0, 1, 10 and 100 differing keys`)
   assert.equal(bytes[0], 8)

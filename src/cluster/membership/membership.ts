@@ -28,7 +28,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
-import type { Lane, Random } from '../../env.ts'
+import type { Priority, Random } from '../../env.ts'
 import {
   decodeMessage,
   encodeMessage,
@@ -107,7 +107,7 @@ export type MembershipOptions = {
   readonly nowMs: number
   readonly parameters?: Partial<MembershipParameters>
   /** Sends bytes to an address. They may be lost. */
-  send(address: string, bytes: Uint8Array, lane: Lane): void
+  send(address: string, bytes: Uint8Array, priority: Priority): void
   /** Called when a member is new or its state has changed. `before` is undefined for a new one. */
   changed?(member: Member, before: MemberState | undefined): void
   /** Called with a new incarnation of this node, which must be stored. */
@@ -625,11 +625,11 @@ export class Membership {
   #send(
     address: string,
     head: DistributiveOmit<MembershipMessage, 'sender' | 'updates'>,
-    lane: Lane,
+    priority: Priority,
     first: readonly MemberUpdate[] = [],
   ): void {
     const message = { ...head, sender: this.#self.nodeId, updates: this.#takeUpdates(first) } as MembershipMessage
-    this.#options.send(address, encodeMessage(message), lane)
+    this.#options.send(address, encodeMessage(message), priority)
   }
 
   /**

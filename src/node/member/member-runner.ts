@@ -529,7 +529,7 @@ export class MemberRunner {
       random: new HostRandom(),
       catalog: node.catalog,
       network: {
-        send: (address, bytes, lane) => this.#peers?.send(address, bytes, lane) ?? false,
+        send: (address, bytes, priority) => this.#peers?.send(address, bytes, priority) ?? false,
       },
       shards: links,
       readerOf: (shard) => readers[shard]!,

@@ -45,7 +45,7 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
     })
     return {
       address: transport.address,
-      send: (address, bytes, lane) => transport.send(address, bytes, lane),
+      send: (address, bytes, priority) => transport.send(address, bytes, priority),
       traffic: () => {
         const peers = transport.peers()
         const connected = peers.filter(({ isConnected }) => isConnected).length

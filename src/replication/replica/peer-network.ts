@@ -22,7 +22,7 @@
  *   0 u8 channel   1 u32 run   5 u64 position   13 body
  */
 import { pooledBytes } from '../../base/byte-pool.ts'
-import type { Lane, Network } from '../../env.ts'
+import type { Network, Priority } from '../../env.ts'
 
 export type PeerNetworkOptions = {
   readonly network: Network
@@ -97,11 +97,11 @@ export class PeerNetwork {
   }
 
   /** Like `send`, for an address. */
-  sendTo(address: string, channel: number, bytes: Uint8Array, lane: Lane): boolean {
+  sendTo(address: string, channel: number, bytes: Uint8Array, priority: Priority): boolean {
     const { network, progress } = this.#options
-    if (channel !== Channel.data) return network.send(address, framed(channel, bytes), lane)
+    if (channel !== Channel.data) return network.send(address, framed(channel, bytes), priority)
     const { run, position } = progress()
-    return network.send(address, dataMessage(run, position, bytes), lane)
+    return network.send(address, dataMessage(run, position, bytes), priority)
   }
 
   addressOf(nodeId: string): string | undefined {

@@ -285,7 +285,7 @@ export class Connection implements Client, ProtocolConnection {
     this.#isAdvancing = true
     while (this.#startNext());
     // After an interrupted turn, wait: more commands may join the slot queues in the next turn.
-    if (!this.#wasInterrupted) this.#pipeline.startLanes()
+    if (!this.#wasInterrupted) this.#pipeline.startSlotQueues()
     this.#isAdvancing = false
   }
 
@@ -341,7 +341,7 @@ export class Connection implements Client, ProtocolConnection {
       return true
     }
     const slot = commonSlotOf(call.keys)
-    if (slot !== undefined && call.command.group !== 'transactions') pipeline.addToLane(call, bytes, slot)
+    if (slot !== undefined && call.command.group !== 'transactions') pipeline.addToSlotQueue(call, bytes, slot)
     else if (pipeline.isEmpty) pipeline.addAlone(call, bytes)
     else {
       this.#waiting = args

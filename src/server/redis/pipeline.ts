@@ -66,9 +66,9 @@ export class Pipeline {
   /** The entries before this index were taken, and are undefined so that their memory is free. */
   #first = 0
   /** The commands that wait, for each slot that has a running one or will have. */
-  readonly #lanes = new Map<number, Entry[]>()
+  readonly #slotQueues = new Map<number, Entry[]>()
   /** Slots whose lanes have not started, so that more commands can join. */
-  #newLanes: number[] = []
+  #newSlotQueues: number[] = []
   #unfinished = 0
   #commandBytes = 0
   #isAlone = false
@@ -127,37 +127,40 @@ export class Pipeline {
     })
   }
 
-  /** Adds a command whose keys have one slot. Call `startLanes` when no further one follows now. */
-  addToLane(call: Call, bytes: number, slot: number): void {
+  /**
+   * Adds a command whose keys have one slot. Call `startSlotQueues` when no further one follows
+   * now.
+   */
+  addToSlotQueue(call: Call, bytes: number, slot: number): void {
     const entry = this.#admit(call, bytes, 1)
     if (entry === undefined) return
-    const lane = this.#lanes.get(slot)
-    if (lane !== undefined) return void lane.push(entry)
+    const slotQueue = this.#slotQueues.get(slot)
+    if (slotQueue !== undefined) return void slotQueue.push(entry)
     if (call.command.role === 'write' || keepsOrder(entry)) {
-      this.#lanes.set(slot, [entry])
-      return void this.#newLanes.push(slot)
+      this.#slotQueues.set(slot, [entry])
+      return void this.#newSlotQueues.push(slot)
     }
     // Most reads on a single node end at once, and never need a lane.
-    if (!this.#run([entry], slot)) this.#lanes.set(slot, [])
+    if (!this.#run([entry], slot)) this.#slotQueues.set(slot, [])
   }
 
-  startLanes(): void {
-    if (this.#newLanes.length === 0) return
-    const slots = this.#newLanes
-    this.#newLanes = []
+  startSlotQueues(): void {
+    if (this.#newSlotQueues.length === 0) return
+    const slots = this.#newSlotQueues
+    this.#newSlotQueues = []
     for (const slot of slots) this.#advance(slot)
   }
 
   #advance(slot: number): void {
-    const lane = this.#lanes.get(slot)!
+    const slotQueue = this.#slotQueues.get(slot)!
     // Nothing may start after the client has given up: it may have written the key elsewhere since.
-    if (lane.length > 0 && !this.#client.signal.aborted) {
-      if (!this.#run(lane.splice(0, joinedCount(lane)), slot)) return
+    if (slotQueue.length > 0 && !this.#client.signal.aborted) {
+      if (!this.#run(slotQueue.splice(0, joinedCount(slotQueue)), slot)) return
       // They have run on this thread, which other connections need too.
-      if (lane.length > 0) return this.#advanceLater(slot)
+      if (slotQueue.length > 0) return this.#advanceLater(slot)
     }
-    this.#lanes.delete(slot)
-    for (const entry of lane) this.#finish(entry, abandoned)
+    this.#slotQueues.delete(slot)
+    for (const entry of slotQueue) this.#finish(entry, abandoned)
   }
 
   #advanceLater(slot: number): void {
@@ -171,10 +174,11 @@ export class Pipeline {
     const replied = (replies: readonly Reply[] | Refusal): void => {
       hasEnded = true
       const count = replies instanceof Refusal ? entries.length : replies.length
-      if (count < entries.length) this.#lanes.get(slot)!.unshift(...entries.slice(count))
+      if (count < entries.length) this.#slotQueues.get(slot)!.unshift(...entries.slice(count))
       for (let at = 0; at < count; at++) this.#finish(entries[at]!, replies instanceof Refusal ? replies : replies[at]!)
       if (!hasReturned) return
-      const isDue = this.#lanes.get(slot)!.length === 0 || this.#client.server.services.scheduler.mayWork(this.#client)
+      const isDue =
+        this.#slotQueues.get(slot)!.length === 0 || this.#client.server.services.scheduler.mayWork(this.#client)
       if (isDue) this.#advance(slot)
       else this.#advanceLater(slot)
     }
@@ -285,14 +289,14 @@ function keyOf(call: Call): string | undefined {
 }
 
 /** Returns how many commands at the front of a lane run as one request. */
-function joinedCount(lane: readonly Entry[]): number {
-  const key = keyOf(lane[0]!.call!)
+function joinedCount(slotQueue: readonly Entry[]): number {
+  const key = keyOf(slotQueue[0]!.call!)
   const joins = (entry: Entry): boolean =>
-    key === undefined ? keepsOrder(lane[0]!) && keepsOrder(entry) : keyOf(entry.call!) === key
-  let bytes = lane[0]!.bytes
+    key === undefined ? keepsOrder(slotQueue[0]!) && keepsOrder(entry) : keyOf(entry.call!) === key
+  let bytes = slotQueue[0]!.bytes
   let count = 1
-  for (; count < lane.length && joins(lane[count]!); count++) {
-    bytes += lane[count]!.bytes
+  for (; count < slotQueue.length && joins(slotQueue[count]!); count++) {
+    bytes += slotQueue[count]!.bytes
     if (bytes > joinedBytesMax) break
   }
   return count

@@ -83,9 +83,9 @@ export class MembershipSim {
       random: this.random.fork(`${member.nodeId} ${member.incarnation}`),
       nowMs: this.nowMs,
       parameters: this.#parameters,
-      send: (to, bytes, lane) => {
+      send: (to, bytes, priority) => {
         member.bytesSent += bytes.length
-        network.send(host, to, bytes, lane)
+        network.send(host, to, bytes, priority)
       },
       changed: ({ nodeId, state }: Member) =>
         this.observations.push({ atMs: this.nowMs, observer: member.nodeId, nodeId, state }),

@@ -135,7 +135,7 @@ test('Membership: updates fill a message but never exceed its limit', () => {
     incarnation: 1,
     random: new SeededRandom('full'),
     nowMs: 0,
-    send: (_, bytes, lane) => lane === 'probe' && lengths.push(bytes.length),
+    send: (_, bytes, priority) => priority === 'probe' && lengths.push(bytes.length),
   })
   for (let index = 0; index < 200; index++) {
     const nodeId = (0x1000 + index).toString(16).padStart(16, '0')

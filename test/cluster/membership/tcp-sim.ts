@@ -11,7 +11,7 @@
  */
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
-import type { Lane } from '../../../src/env.ts'
+import type { Priority } from '../../../src/env.ts'
 import { StallTimeout } from '../../../src/transport/stall-timeout.ts'
 import { EventQueue } from '../../sim/cluster/event-queue.ts'
 
@@ -51,7 +51,7 @@ type Segment = { readonly arrive: () => void; hasArrived: boolean }
 type Connection = {
   readonly client: SimHost
   readonly address: string
-  readonly lane: Lane
+  readonly priority: Priority
   readonly stallTimeout: StallTimeout
   server: SimHost | undefined
   /** Messages that wait for the handshake. Undefined after it. */
@@ -82,22 +82,22 @@ export class TcpSim {
     this.#random = random
   }
 
-  send(client: SimHost, address: string, bytes: Uint8Array, lane: Lane): void {
+  send(client: SimHost, address: string, bytes: Uint8Array, priority: Priority): void {
     const { nowMs } = this.events
-    const connections = client.outgoing[lane]
+    const connections = client.outgoing[priority]
     let connection = connections.get(address)
     if (connection?.isClosed === false && connection.waitsSinceMs !== undefined) {
-      const limitMs = lane === 'probe' ? connection.stallTimeout.ms : Limits.peerDeadMs
+      const limitMs = priority === 'probe' ? connection.stallTimeout.ms : Limits.peerDeadMs
       if (nowMs - connection.waitsSinceMs > limitMs) {
         connection.stallTimeout.expired()
         close(connection)
       }
     }
-    if (connection?.isClosed !== false) connection = this.#dial(client, address, lane, connection?.stallTimeout)
+    if (connection?.isClosed !== false) connection = this.#dial(client, address, priority, connection?.stallTimeout)
     connection.usedMs = nowMs
     connections.delete(address)
     connections.set(address, connection)
-    if (lane === 'probe' && connections.size > Limits.peerProbeConnectionsOutMax) {
+    if (priority === 'probe' && connections.size > Limits.peerProbeConnectionsOutMax) {
       const [oldest] = connections.values()
       connections.delete(oldest!.address)
       close(oldest!)
@@ -116,12 +116,12 @@ export class TcpSim {
     }
   }
 
-  #dial(client: SimHost, address: string, lane: Lane, stallTimeout = new StallTimeout()): Connection {
+  #dial(client: SimHost, address: string, priority: Priority, stallTimeout = new StallTimeout()): Connection {
     const { nowMs } = this.events
     const connection: Connection = {
       client,
       address,
-      lane,
+      priority,
       stallTimeout,
       server: undefined,
       queue: [],
@@ -130,7 +130,7 @@ export class TcpSim {
       usedMs: nowMs,
       isClosed: false,
     }
-    if (lane === 'probe') this.dials++
+    if (priority === 'probe') this.dials++
     this.#handshake(connection, 1)
     return connection
   }
@@ -206,7 +206,7 @@ export class TcpSim {
 
 /** Records that the server has used a connection. At its limit, the server closes the oldest. */
 function touch(connection: Connection): void {
-  if (connection.lane !== 'probe' || connection.isClosed) return
+  if (connection.priority !== 'probe' || connection.isClosed) return
   const { incoming } = connection.server!
   incoming.delete(connection)
   incoming.add(connection)

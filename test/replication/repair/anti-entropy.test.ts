@@ -23,12 +23,12 @@ import { ReplicaFixture } from './replica-fixture.ts'
 const actors = new ActorRegistry()
 const noDotSet = new DotSet().encode(actors)
 const stable = encodeStable(nothingStable, actors)
-const lanes = new Uint8Array(treeArity * 8)
+const halves = new Uint8Array(treeArity * 8)
 const tickMs = 50
 
 function respondTo(verb: number): Uint8Array {
   if (verb === CompareVerb.joinStable) return stable
-  return verb === CompareVerb.children ? lanes : noDotSet
+  return verb === CompareVerb.children ? halves : noDotSet
 }
 
 let boots = 0
@@ -68,7 +68,7 @@ class Fixture {
     clock: this.clock,
     replicas: replicasOf(
       'n0',
-      { isResyncing: () => false, compare: (_verb, _partition, _numbers, _timeoutMs, done) => done(undefined, lanes) },
+      { isResyncing: () => false, compare: (_verb, _partition, _numbers, _timeoutMs, done) => done(undefined, halves) },
       this.calls,
     ),
     localShards: {
@@ -140,7 +140,7 @@ class Fixture {
         failure,
         dotSet: noDotSet,
         stable,
-        result: lanes,
+        result: halves,
       })
     })
     return true

@@ -212,7 +212,7 @@ async function longestIterationMs(harness: RedisHarness, work: Promise<unknown>)
 
 for (const [where, head, tail] of [
   ['a pipeline', [], []],
-  ['a lane', ['SET {a} 1'], []],
+  ['a slot queue', ['SET {a} 1'], []],
   ['a transaction', ['MULTI', 'GET b'], ['EXEC']],
 ] as const) {
   test(`Redis connection: slow reads in ${where} let the thread do other work`, async () => {

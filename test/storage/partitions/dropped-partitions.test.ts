@@ -216,13 +216,13 @@ test('Store.track(): a hash tree requested before drop() has no data of the drop
   run.store.partitions.trees.query(moved, () => {})
   run.until('dropped', () => run.store.partitions.drop([moved]))
   run.until('It may begin', () => run.store.partitions.track([moved], true))
-  const requested: { lanes: string | undefined } = { lanes: undefined }
+  const requested: { halves: string | undefined } = { halves: undefined }
   run.store.partitions.trees.query(moved, (error, tree) => {
     assert.equal(error, undefined)
-    requested.lanes = String(tree.children([0]))
+    requested.halves = String(tree.children([0]))
   })
-  run.until('The tree is there', () => requested.lanes !== undefined)
-  assert.equal(requested.lanes, String(treeFromScratch(run.store, hashSeed, moved).children([0])))
+  run.until('The tree is there', () => requested.halves !== undefined)
+  assert.equal(requested.halves, String(treeFromScratch(run.store, hashSeed, moved).children([0])))
 })
 
 test('Store: a dropped partition accepts writes again once its old data is gone', () => {

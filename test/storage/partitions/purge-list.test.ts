@@ -13,15 +13,15 @@ const stableAt = (counter: number, horizonMs = 0): Stable => ({
   horizonMs,
 })
 
-/** Returns the lanes that leave, or `undefined` if the list is incomplete. */
+/** Returns the hash halves that leave, or `undefined` if the list is incomplete. */
 function left(list: PurgeList, stable: Stable): number[] | undefined {
-  const lanes: number[] = []
+  const halves: number[] = []
   const isKnown = list.purge(stable, (leaf, low, high) => {
     assert.equal(leaf, (low >>> 0) % 4096)
     assert.equal(high, ~low)
-    lanes.push(low)
+    halves.push(low)
   })
-  return isKnown ? lanes : undefined
+  return isKnown ? halves : undefined
 }
 
 function add(list: PurgeList, { low, expiresAtMs, vector }: Entry): void {
@@ -93,9 +93,9 @@ test('PurgeList: when full, it keeps the entries that leave first, up to a known
   let beforeMs = 0
   const gone = new Set<number>()
   for (let horizonMs = 1_000_000; ; horizonMs += 1000) {
-    const lanes = left(list, stableAt(1, horizonMs))
-    if (lanes === undefined) break
-    for (const low of lanes) gone.add(low)
+    const halves = left(list, stableAt(1, horizonMs))
+    if (halves === undefined) break
+    for (const low of halves) gone.add(low)
     const due = entries.filter((entry) => entry.expiresAtMs < horizonMs)
     assert.deepEqual(
       [...gone].sort((a, b) => a - b),

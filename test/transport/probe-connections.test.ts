@@ -1,4 +1,4 @@
-/** Connections of the probe lane: their limits, their idle time, and their replacement. */
+/** Probe connections: their limits, their idle time, and their replacement. */
 import assert from 'node:assert/strict'
 import { createServer, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
@@ -46,7 +46,7 @@ function settled(a: PeerFixture, b: PeerFixture): Promise<void> {
 }
 
 for (const [way, optionsOf] of ways) {
-  test(`Probe lane ${way}: the largest ack returns on the connection of its probe`, async (t) => {
+  test(`Probe priority ${way}: the largest ack returns on the connection of its probe`, async (t) => {
     const ack = new Uint8Array(1 + membershipDefaults.messageBytesMax)
     const [a, b] = await pair(t, [
       optionsOf(1),
@@ -58,7 +58,7 @@ for (const [way, optionsOf] of ways) {
     assert.equal(b.transport.counters.connects, 0)
   })
 
-  test(`Probe lane ${way}: a connection on which a probe timed out is replaced, a working one is kept`, async (t) => {
+  test(`Probe priority ${way}: a connection on which a probe timed out is replaced, a working one is kept`, async (t) => {
     const clock = new SimClock()
     const [a, b] = await pair(t, [
       { ...optionsOf(1), clock },
@@ -80,7 +80,7 @@ for (const [way, optionsOf] of ways) {
     await until('the old connection is closed', () => proxy.open.size === 1)
   })
 
-  test(`Probe lane ${way}: a handshake that hangs is replaced, with more patience each time`, async (t) => {
+  test(`Probe priority ${way}: a handshake that hangs is replaced, with more patience each time`, async (t) => {
     const clock = new SimClock()
     const [a, b] = await pair(t, [
       { ...optionsOf(1), clock },
@@ -110,7 +110,7 @@ for (const [way, optionsOf] of ways) {
   })
 }
 
-test('Probe lane: a refused connection causes no backoff', async (t) => {
+test('Probe priority: a refused connection causes no backoff', async (t) => {
   const [a, b] = await pair(t, [{ clock: new SimClock(), random: { fill: () => {}, u32: () => 0xffff_ffff } }])
   await b.transport.close(0)
   for (let failures = 1; failures <= 3; failures++) {
@@ -119,7 +119,7 @@ test('Probe lane: a refused connection causes no backoff', async (t) => {
   }
 })
 
-test('Probe lane: an idle connection is closed, and the next probe opens a new one', async (t) => {
+test('Probe priority: an idle connection is closed, and the next probe opens a new one', async (t) => {
   const clock = new SimClock()
   const [a, b] = await pair(t, [{ clock }, { clock }])
   const proxy = await proxyTo(t, b)
@@ -135,11 +135,11 @@ test('Probe lane: an idle connection is closed, and the next probe opens a new o
   assert.deepEqual([...a.warnings, ...b.warnings], [])
 })
 
-test('Probe lane: an incoming connection whose peer has vanished is closed', async (t) => {
+test('Probe priority: an incoming connection whose peer has vanished is closed', async (t) => {
   const clock = new SimClock()
   const [, b] = await pair(t, [{}, { clock }])
   const { socket, came, closed } = await rawConnection(t, b.transport.port)
-  socket.write(helloFrame({ lane: 'probe' }))
+  socket.write(helloFrame({ priority: 'probe' }))
   await until('the peer is admitted', () => came.length > 0)
   clock.advance(Limits.peerProbeIdleMs + Limits.peerDeadMs + 1)
   b.transport.tick()
@@ -147,7 +147,7 @@ test('Probe lane: an incoming connection whose peer has vanished is closed', asy
   assert.equal(b.transport.counters.problems('in', 'dead'), 1)
 })
 
-test('Probe lane: at the limit of outgoing connections, the least recently used one is closed', async (t) => {
+test('Probe priority: at the limit of outgoing connections, the least recently used one is closed', async (t) => {
   const clock = new SimClock()
   const [a] = await pair(t, [{ clock }])
   const open = new Set<number>()
@@ -174,7 +174,7 @@ test('Probe lane: at the limit of outgoing connections, the least recently used 
   assert.equal(open.size, Limits.peerProbeConnectionsOutMax)
 })
 
-test('Probe lane: at the limit of incoming connections, the least recently used one is closed', async (t) => {
+test('Probe priority: at the limit of incoming connections, the least recently used one is closed', async (t) => {
   const clock = new SimClock()
   const [a, b] = await pair(t, [{}, { clock }])
   a.transport.send(b.transport.address, textOf('data'), 'bulk')
@@ -182,7 +182,7 @@ test('Probe lane: at the limit of incoming connections, the least recently used 
   const admit = async (node: number) => {
     clock.advance(1)
     const peer = await rawConnection(t, b.transport.port)
-    peer.socket.write(helloFrame({ lane: 'probe', nodeId: idOf(100 + node) }))
+    peer.socket.write(helloFrame({ priority: 'probe', nodeId: idOf(100 + node) }))
     await until('the peer is admitted', () => peer.came.length > 0)
     return peer
   }

@@ -1,4 +1,4 @@
-/** When a connection of the bulk lane that passes no data is replaced. */
+/** When a bulk connection that passes no data is replaced. */
 import assert from 'node:assert/strict'
 import { createServer, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
@@ -41,7 +41,7 @@ async function connected(t: TestContext) {
   return { a, b, sockets, frozen, lost, send, hear, pass }
 }
 
-test('Bulk lane: a stalled connection is replaced soon after its silent peer is heard again', async (t) => {
+test('Bulk priority: a stalled connection is replaced soon after its silent peer is heard again', async (t) => {
   const { b, sockets, frozen, lost, send, hear, pass } = await connected(t)
   frozen.add(sockets[0]!)
   send()
@@ -55,7 +55,7 @@ test('Bulk lane: a stalled connection is replaced soon after its silent peer is 
   await until('a new connection works', () => b.come.length === 2)
 })
 
-test('Bulk lane: a connection is reported as lost if it is reset, or silent for too long', async (t) => {
+test('Bulk priority: a connection is reported as lost if it is reset, or silent for too long', async (t) => {
   const reset = await connected(t)
   reset.sockets[0]!.resetAndDestroy()
   await until('the connection is lost', () => reset.lost.length === 1)
@@ -66,7 +66,7 @@ test('Bulk lane: a connection is reported as lost if it is reset, or silent for 
   await until('the connection is given up', () => lost.length === 1)
 })
 
-test('Bulk lane: a connection that works after a silence is kept', async (t) => {
+test('Bulk priority: a connection that works after a silence is kept', async (t) => {
   const { a, lost, send, hear, pass } = await connected(t)
   send()
   pass(2 * Limits.peerSilenceMs)
@@ -78,7 +78,7 @@ test('Bulk lane: a connection that works after a silence is kept', async (t) => 
   assert.deepEqual(lost, [])
 })
 
-test('Bulk lane: a slow connection is kept while its peer is heard all the time', async (t) => {
+test('Bulk priority: a slow connection is kept while its peer is heard all the time', async (t) => {
   const { sockets, frozen, lost, send, hear, pass } = await connected(t)
   frozen.add(sockets[0]!)
   for (let second = 0; second < 8; second++) {
