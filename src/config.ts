@@ -421,17 +421,17 @@ export const Limits = {
   /** Size of the pattern of a Redis scan. A longer one is refused. */
   redisPatternBytesMax: 4096,
   /**
-   * Work of one Redis command, transaction or script, in steps (redis/work.ts). Beyond it, the
+   * Work of one Redis command, transaction or script, in units (redis/work.ts). Beyond it, the
    * whole request fails and changes nothing. The limit is enough to edit any hash or set of the
    * default size.
    */
-  redisStepsMax: 64_000_000,
+  redisWorkUnitsMax: 64_000_000,
   /**
-   * Work that may run without waiting for a turn: about a hundredth of `redisStepsMax`. Heavier
+   * Work that may run without waiting for a turn: about a hundredth of `redisWorkUnitsMax`. Heavier
    * commands of one user take turns (server/redis/heavy-work.ts). Pipelined commands and the
    * requests of a step run together up to this much.
    */
-  redisLightStepsMax: 750_000,
+  redisLightWorkUnitsMax: 750_000,
   /** PSUBSCRIBE fails if the patterns of a thread could need more comparisons of bytes for one message. */
   redisChannelComparisonsMax: 8_000_000,
   /** Size of the name of a Redis channel, or of a pattern for channels. A longer one is refused. */

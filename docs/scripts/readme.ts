@@ -188,9 +188,9 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   memberNameBytesMax: 'Length of the name of a node. A longer one is refused',
   clockOffsetMsMax: 'Clock difference between nodes. Above it, a node warns and uses the time of the others',
   redisPatternBytesMax: 'Pattern of a Redis scan. A longer one is refused',
-  redisLightStepsMax: 'Work of a Redis command that runs at once. The heavier commands of one user take turns',
-  redisStepsMax:
-    'Work of one Redis command, transaction or script. A byte is 1 to 5 steps, a member 50 to 250. Beyond it: an error, and nothing changes',
+  redisLightWorkUnitsMax: 'Work of a Redis command that runs at once. The heavier commands of one user take turns',
+  redisWorkUnitsMax:
+    'Work of one Redis command, transaction or script. A byte is 1 to 5 units, a member 50 to 250. Beyond it: an error, and nothing changes',
   movingPartitionsMin: undefined,
   movingPartitionsMax: undefined,
   topologyChangesMax: undefined,

@@ -64,9 +64,9 @@ import type {
 import {
   noOptions,
   Operation,
+  type OperationOrCheck,
   type OperationResult,
   type Page,
-  type TransactionStep,
   type Transport,
   unchanged,
   type WriteRequest,
@@ -208,19 +208,20 @@ export class StoreBucket implements Bucket {
     checkTransaction(checks, operations)
     const { timeoutMs, signal } = options
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
-    const steps: TransactionStep[] = [
+    const allOperations: OperationOrCheck[] = [
       ...checks.map((check) => new Operation('check', ownKeyOf(check.key), undefined, writeRequestOf(check))),
       ...operations.map((operation) => operationOf(operation, false)),
     ]
-    this.#store.limit?.check(steps.length)
+    this.#store.limit?.check(allOperations.length)
     const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
-    const results = await this.#tracked(steps.length, this.#transport.transaction(steps, request)).catch(
-      (error: unknown) => {
-        throw error instanceof SunwiseError ? errorOfTransaction(error, steps, checks.length) : error
-      },
-    )
+    const results = await this.#tracked(
+      allOperations.length,
+      this.#transport.transaction(allOperations, request),
+    ).catch((error: unknown) => {
+      throw error instanceof SunwiseError ? errorOfTransaction(error, allOperations, checks.length) : error
+    })
     return results.flatMap((result, index) =>
-      result.op === 'check' ? [] : resultOfOperation(result, steps[index]!.key),
+      result.op === 'check' ? [] : resultOfOperation(result, allOperations[index]!.key),
     )
   }
 
@@ -312,15 +313,15 @@ export class StoreBucket implements Bucket {
 
   /** Sends one write by itself, and several as a transaction. */
   async #replace(key: Operation['key'], writes: readonly Replacement[], limits: CallOptions): Promise<Written[]> {
-    const steps = writes.map(
+    const operations = writes.map(
       ({ value, options }) =>
         new Operation(value === undefined ? 'delete' : 'put', key, value, writeRequestOf(options)),
     )
-    if (steps.length === 1) {
-      const { op, value, write } = steps[0]!
+    if (operations.length === 1) {
+      const { op, value, write } = operations[0]!
       return [await this.#transport.write(op, key, value, { ...write, ...limits }, writtenOf)]
     }
-    const results = await this.#transport.transaction(steps, limits)
+    const results = await this.#transport.transaction(operations, limits)
     return results.map((result) => writtenOf((result as { readonly response: WriteResponse }).response))
   }
 
@@ -419,10 +420,14 @@ function resultOfOperation(result: OperationResult, key: Key): BatchResult {
 }
 
 /** Names the check or the operation that made a transaction fail, and its key. */
-function errorOfTransaction(error: SunwiseError, steps: readonly TransactionStep[], checks: number): SunwiseError {
+function errorOfTransaction(
+  error: SunwiseError,
+  allOperations: readonly OperationOrCheck[],
+  checks: number,
+): SunwiseError {
   const { operation: index, ...others } = error.extra ?? {}
-  if (typeof index !== 'number' || steps[index] === undefined) return error
-  const { key } = steps[index]
+  if (typeof index !== 'number' || allOperations[index] === undefined) return error
+  const { key } = allOperations[index]
   const [kind, own] = index < checks ? ['check', index] : ['operation', index - checks]
   const message = `The transaction failed at ${kind} ${own}, on the key ${quotedKey(key)}. ${error.message}`
   return new SunwiseError(error.code, message, { outcome: error.outcome, extra: { ...others, key, [kind]: own } })

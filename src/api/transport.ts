@@ -54,7 +54,7 @@ export type OperationResult =
 
 export type TransactionRequest = Checked<TransactionOptions>
 
-export type TransactionStep = Operation<Operation['op'] | 'check'>
+export type OperationOrCheck = Operation<Operation['op'] | 'check'>
 
 /** The results of a transaction: one for each operation, in order. */
 export type Committed = readonly (
@@ -96,7 +96,7 @@ export interface Transport {
   /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]>
   /** If an operation fails, the error has its index as `extra.operation`. */
-  transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed>
+  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed>
   list(request: PageRequest): Promise<Page>
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { keyMember, valueMember } from '../api/key-bytes.ts'
-import type { Committed, Operation, OperationResult, TransactionStep } from '../api/transport.ts'
+import type { Committed, Operation, OperationOrCheck, OperationResult } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import { decodeIncrement } from '../versions/counter.ts'
@@ -126,7 +126,7 @@ function numberedRowOf({ operation, number }: Part): object {
 }
 
 /** Returns the JSON form of an operation. */
-export function rowOf({ op, key, value, write }: TransactionStep): object {
+export function rowOf({ op, key, value, write }: OperationOrCheck): object {
   const row = {
     op,
     ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfKey(key)),
@@ -136,12 +136,16 @@ export function rowOf({ op, key, value, write }: TransactionStep): object {
 }
 
 /** Reads the response to a transaction. @throws SunwiseError if it is unreadable or incomplete */
-export function committedIn(response: HttpResponse, steps: readonly TransactionStep[], isRead: boolean): Committed {
+export function committedIn(
+  response: HttpResponse,
+  operations: readonly OperationOrCheck[],
+  isRead: boolean,
+): Committed {
   const rows = parseJson(response.body)
-  if (!Array.isArray(rows) || rows.length !== steps.length) {
+  if (!Array.isArray(rows) || rows.length !== operations.length) {
     throw new SunwiseError('INTERNAL', 'The server returned an unreadable transaction')
   }
-  return steps.map(({ op }, index) => {
+  return operations.map(({ op }, index) => {
     const result = op === 'check' ? { op } : resultOf(op, rows[index], false)
     if (!('error' in result)) return result
     // The server had no capacity for a value that was read.

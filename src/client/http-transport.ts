@@ -6,12 +6,12 @@ import type {
   BatchRequest,
   Committed,
   Operation,
+  OperationOrCheck,
   OperationResult,
   Page,
   PageRequest,
   ReadRequest,
   TransactionRequest,
-  TransactionStep,
   Transport,
   WriteKind,
   WriteRequest,
@@ -137,10 +137,10 @@ export class HttpTransport implements Transport {
     return results
   }
 
-  async transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
-    const isRead = steps.every(({ op }) => op === 'get' || op === 'check')
+  async transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
+    const isRead = operations.every(({ op }) => op === 'get' || op === 'check')
     const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf('transaction', request)}`
-    const key = steps[0] && bytesOfKey(steps[0].key)
+    const key = operations[0] && bytesOfKey(operations[0].key)
     const { writeNumbers } = this.#sender
     const number = isRead ? undefined : writeNumbers.open(key!)
     try {
@@ -148,7 +148,7 @@ export class HttpTransport implements Transport {
         method: 'POST',
         path: path + (number?.parameters ?? ''),
         headers: headersOf(request, jsonHeaders),
-        body: Buffer.from(JSON.stringify(steps.map(rowOf))),
+        body: Buffer.from(JSON.stringify(operations.map(rowOf))),
         isRead,
         isRepeatable: true,
         key,
@@ -157,7 +157,7 @@ export class HttpTransport implements Transport {
         sendsTimeout: true,
         options: request,
       })
-      return committedIn(response, steps, isRead)
+      return committedIn(response, operations, isRead)
     } finally {
       if (number !== undefined) writeNumbers.close(number)
     }

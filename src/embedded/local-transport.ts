@@ -6,12 +6,12 @@ import {
   type Committed,
   noOptions,
   type Operation,
+  type OperationOrCheck,
   type OperationResult,
   type Page,
   type PageRequest,
   type ReadRequest,
   type TransactionRequest,
-  type TransactionStep,
   type Transport,
   unchanged,
   type WriteKind,
@@ -103,12 +103,12 @@ export class LocalTransport implements Transport {
     })
   }
 
-  transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
+  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     return new Promise((resolve, reject) => {
       const { timeoutMs, signal, idempotencyKey } = request
       this.embedded.coordinator.transact(
         this.bucket(),
-        steps.map((step) => new CoordinatorOperation(step) as TransactionOperation),
+        operations.map((operation) => new CoordinatorOperation(operation) as TransactionOperation),
         { timeoutMs, signal, idempotencyKey },
         this.#settling(Counted.transaction, request, ({ results }: TransactionResponse) => results, resolve, reject),
       )
@@ -180,12 +180,12 @@ function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteOptions {
 
 /** A class instead of an object literal, for the reason given in single-replica-write.ts. */
 class CoordinatorOperation {
-  readonly op: TransactionStep['op']
+  readonly op: OperationOrCheck['op']
   readonly key: Uint8Array
   readonly value: Uint8Array | undefined
   readonly options: WriteOptions | undefined
 
-  constructor({ op, key, value, write }: TransactionStep) {
+  constructor({ op, key, value, write }: OperationOrCheck) {
     this.op = op
     this.key = bytesOfKey(key)
     this.value = value

@@ -198,7 +198,7 @@ const ticker = new Ticker(() => {
   lastTickMs = nowMs
   const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : iterationMsMax)
   shard.tick()
-  usage.step(nowMs, runtime.clock.epochMs())
+  usage.tick(nowMs, runtime.clock.epochMs())
   publishShardMetrics(shard, metrics)
   runtime.tick()
   Atomics.add(control, ControlWord.heartbeat, 1)
@@ -220,7 +220,7 @@ function wake(): void {
 
 function beginService(): void {
   isServing = true
-  usage.step(performance.now(), runtime.clock.epochMs())
+  usage.tick(performance.now(), runtime.clock.epochMs())
   publishShardMetrics(shard, metrics)
   lastTickMs = performance.now()
   ticker.wake(dueMs)

@@ -67,7 +67,7 @@ export function scanOptionsOf(args: Args, first: number, ownOption?: 'type' | 'n
  * there are far more names than any client needs.
  */
 export function distinctNamesOf(args: Args): Set<string> {
-  const work = new WorkMeter(Limits.redisLightStepsMax)
+  const work = new WorkMeter(Limits.redisLightWorkUnitsMax)
   for (const name of args) work.spendOnLookup(name)
   return new Set(args.map((name) => name.toLowerCase()))
 }

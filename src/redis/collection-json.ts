@@ -7,7 +7,7 @@
  */
 import { bytesOf, textOf } from './binary-text.ts'
 import { isUtf8, utf8LengthAt } from './values.ts'
-import { Steps, type WorkMeter } from './work.ts'
+import { WorkCost, type WorkMeter } from './work.ts'
 
 export type CollectionType = 'hash' | 'set'
 
@@ -74,7 +74,7 @@ const byteEscapes = Array.from({ length: 0x80 }, (_, low) => encoder.encode(`\\u
 
 /** Returns the strings of a value in order, as binary text. Returns undefined if it has another form. */
 export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkMeter): string[] | undefined {
-  work.spend(2 * Steps.byte * bytes.length)
+  work.spend(2 * WorkCost.byte * bytes.length)
   const json = textOf(bytes)
   const items: string[] = []
   let at = skipSpace(bytes, 0)
@@ -92,7 +92,7 @@ export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkM
       hasEscape = true
       at++
     }
-    work.spend(Steps.member + (hasEscape ? Steps.member + Steps.escapedByte * (at - start) : 0))
+    work.spend(WorkCost.member + (hasEscape ? WorkCost.member + WorkCost.escapedByte * (at - start) : 0))
     const item = hasEscape ? unescaped(json.slice(start, at)) : json.slice(start, at)
     if (item === undefined) return undefined
     items.push(item)

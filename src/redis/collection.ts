@@ -4,7 +4,7 @@
  */
 import { type CollectionType, decodeItems, encodedBytesOf, encodeHash, encodeSet } from './collection-json.ts'
 import { Refusal } from './reply.ts'
-import { Steps, type WorkMeter } from './work.ts'
+import { WorkCost, type WorkMeter } from './work.ts'
 
 /** New values by field. Undefined removes the field. A member of a set is a field with the value ''. */
 export type Edit = ReadonlyMap<string, string | undefined>
@@ -49,13 +49,13 @@ export class Collection {
 
   /** Returns the fields or members in the order in which they were added. */
   fields(): string[] {
-    this.#work.spend(Steps.listedMember * this.size)
+    this.#work.spend(WorkCost.listedMember * this.size)
     return [...this.#fields.keys()]
   }
 
   /** Returns the values in the order of `fields`. */
   values(): string[] {
-    this.#work.spend(Steps.listedMember * this.size)
+    this.#work.spend(WorkCost.listedMember * this.size)
     return [...this.#fields.values()]
   }
 
@@ -87,7 +87,7 @@ export class Collection {
    * `bytes` is the size of the encoded collection.
    */
   payForEncoding(size: number, bytes: number): void {
-    this.#work.spend(Steps.member * size * (this.type === 'hash' ? 2 : 1) + 2 * Steps.byte * bytes)
+    this.#work.spend(WorkCost.member * size * (this.type === 'hash' ? 2 : 1) + 2 * WorkCost.byte * bytes)
   }
 
   encode(): Uint8Array {
@@ -104,7 +104,7 @@ export class Collection {
 
   #bytesOf(field: string, value: string | undefined): number {
     if (value === undefined) return 0
-    this.#work.spend(Steps.byte * (field.length + value.length))
+    this.#work.spend(WorkCost.byte * (field.length + value.length))
     return encodedBytesOf(field) + 1 + (this.type === 'hash' ? encodedBytesOf(value) + 1 : 0)
   }
 }

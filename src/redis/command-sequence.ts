@@ -103,7 +103,8 @@ export function decodeCommandSequence(bytes: Uint8Array): CommandSequence | unde
  * Returns the work limit of a run. Commands first run with a small limit. If they exceed it, they
  * run again as heavy work (server/redis/heavy-work.ts).
  */
-export const stepsMaxOf = (isHeavy: boolean): number => (isHeavy ? Limits.redisStepsMax : Limits.redisLightStepsMax)
+export const unitsMaxOf = (isHeavy: boolean): number =>
+  isHeavy ? Limits.redisWorkUnitsMax : Limits.redisLightWorkUnitsMax
 
 /**
  * Runs commands in order, and returns their replies. Returns none if the commands exceed the limit on
@@ -119,16 +120,16 @@ export function runCommands(
   const { work } = keyspace
   const replies: Reply[] = []
   let bytes = 0
-  let stepsOfFirst = 0
+  let unitsOfFirst = 0
   for (const { command, args } of calls) {
     const reply = keyspace.run(command, args, Math.max(smallReplyBytes, Limits.redisReplyBytesMax - bytes))
     if (work.isExhausted) return mayStop ? replies : []
     if (replies.push(reply) === calls.length) break
     // Do not count the first command's work: it decodes the value, which makes later commands
     // cheap.
-    if (replies.length === 1) stepsOfFirst = work.steps
+    if (replies.length === 1) unitsOfFirst = work.units
     bytes += replyBytes(reply)
-    if (mayStop && work.steps - stepsOfFirst + bytes > Limits.redisLightStepsMax) break
+    if (mayStop && work.units - unitsOfFirst + bytes > Limits.redisLightWorkUnitsMax) break
   }
   return replies
 }
@@ -143,7 +144,7 @@ export function runCommandSequence(
   const commandSequence = decodeCommandSequence(operand)
   if (commandSequence === undefined) return undefined
   const { version, seed, valueBytesMax, isHeavy } = commandSequence
-  const keyspace = new Keyspace({ nowMs, leadMs, valueBytesMax, seed, contentOf, stepsMax: stepsMaxOf(isHeavy) })
+  const keyspace = new Keyspace({ nowMs, leadMs, valueBytesMax, seed, contentOf, unitsMax: unitsMaxOf(isHeavy) })
   const replies = runCommands(keyspace, commandSequence)
   writer.clear(writerBytesKept)
   for (const reply of replies) {
@@ -153,7 +154,7 @@ export function runCommandSequence(
     putU32(writer.written, at, writer.length - at - 4)
   }
   const changes = replies.length === 0 ? new Map() : keyspace.changes
-  return { changes, output: pooledCopyOf(writer.written), workSteps: keyspace.work.steps }
+  return { changes, output: pooledCopyOf(writer.written), workUnits: keyspace.work.units }
 }
 
 /** Returns the replies in the output of a command sequence, as views of `output`. */

@@ -4,7 +4,7 @@
  * in Redis.
  */
 import { Refusal } from './reply.ts'
-import { Steps, type WorkMeter } from './work.ts'
+import { WorkCost, type WorkMeter } from './work.ts'
 
 /** `digits` times ten to the power of `exponent`. */
 type Finite = { readonly digits: bigint; readonly exponent: number }
@@ -41,7 +41,7 @@ const overflow = new Refusal('ERR increment would produce NaN or Infinity')
 export function sumText(work: WorkMeter, a: Decimal, b: Decimal): string {
   if (a === 'infinite' || b === 'infinite') throw overflow
   const exponent = Math.min(a.exponent, b.exponent, -places)
-  work.spend(Steps.digit * (Math.max(a.exponent, b.exponent, 0) - exponent))
+  work.spend(WorkCost.digit * (Math.max(a.exponent, b.exponent, 0) - exponent))
   const sum = a.digits * tenTo(a.exponent - exponent) + b.digits * tenTo(b.exponent - exponent)
   const unit = tenTo(-places - exponent)
   const rounded = ((sum < 0n ? -sum : sum) + unit / 2n) / unit

@@ -1,5 +1,5 @@
 /** Redis's patterns: `*`, `?`, `[abc]`, `[^a-c]`, and `\` before a byte that stands for itself. */
-import { Steps, type WorkMeter } from './work.ts'
+import { WorkCost, type WorkMeter } from './work.ts'
 
 /**
  * Whether a pattern matches all of a binary text. It takes at most the product of their lengths in
@@ -24,13 +24,13 @@ export function matchesGlob(pattern: string, text: string, work: Pick<WorkMeter,
       textAt++
       continue
     }
-    work.spend(Steps.comparison * (1 - end - afterStar))
+    work.spend(WorkCost.comparison * (1 - end - afterStar))
     if (afterStar < 0) return false
     patternAt = afterStar
     textAt = ++starEnd
   }
   while (pattern[patternAt] === '*') patternAt++
-  work.spend(Steps.comparison * patternAt)
+  work.spend(WorkCost.comparison * patternAt)
   return patternAt === pattern.length
 }
 

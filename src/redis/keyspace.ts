@@ -6,7 +6,7 @@ import { Collection, type Edit } from './collection.ts'
 import type { CollectionType } from './collection-json.ts'
 import { Refusal, type Reply, replyBytes } from './reply.ts'
 import { hashContentType, setContentType, typeOf, wrongType } from './values.ts'
-import { Steps, WorkMeter } from './work.ts'
+import { WorkCost, WorkMeter } from './work.ts'
 
 /**
  * Runs a command whose arity has been checked. If it throws a Refusal, the command changes nothing.
@@ -25,8 +25,8 @@ export type KeyspaceOptions = {
   readonly seed: number
   /** Returns the live value that a key has before the first command. @throws Refusal */
   readonly contentOf: (key: string) => Content | undefined
-  /** Limit on the work of all commands together. The default is `Limits.redisStepsMax`. */
-  readonly stepsMax?: number
+  /** Limit on the work of all commands together. The default is `Limits.redisWorkUnitsMax`. */
+  readonly unitsMax?: number
 }
 
 /** What a key holds besides its value. */
@@ -63,7 +63,7 @@ export class Keyspace {
     this.nowMs = options.nowMs
     this.leadMs = options.leadMs ?? 0
     this.valueBytesMax = options.valueBytesMax
-    this.work = new WorkMeter(options.stepsMax)
+    this.work = new WorkMeter(options.unitsMax)
   }
 
   /** The new value of each changed key. Undefined: it was deleted. */
@@ -158,7 +158,7 @@ export class Keyspace {
    * meter for writing the value, unless an earlier command already writes the same value.
    */
   rewrite(key: string, content: Content): void {
-    if (this.#changes?.get(key)?.value !== content.value) this.work.spend(Steps.byte * content.value.length)
+    if (this.#changes?.get(key)?.value !== content.value) this.work.spend(WorkCost.byte * content.value.length)
     this.set(key, content)
   }
 

@@ -1,5 +1,6 @@
 /**
- * Counts the work of Redis commands in **steps**. A step takes about as long as looking at one byte.
+ * Counts the work of Redis commands in **units**. A unit takes about as long as looking at one
+ * byte.
  *
  * A handler charges the meter before it does the work, so a command that is too large is refused
  * early. It charges for all work that the size of its request does not bound: stored values,
@@ -8,8 +9,8 @@
 import { Limits } from '../config.ts'
 import { Refusal } from './reply.ts'
 
-/** The price of each kind of work, in steps. */
-export const Steps = {
+/** The price of each kind of work, in units. */
+export const WorkCost = {
   /** A byte of a value that is checked, decoded or encoded. */
   byte: 1,
   /** A byte of a JSON string with escapes. */
@@ -32,25 +33,25 @@ export const tooMuchWork = new Refusal(
 /** V8 hashes a longer string by its length alone (String::kMaxHashCalcLength in its string.h). */
 const hashedLengthMax = 16_383
 /** Strings are compared many bytes at a time. */
-const comparedBytesPerStep = 32
+const comparedBytesPerUnit = 32
 
 export class WorkMeter {
   /** The work charged so far. */
-  steps = 0
+  units = 0
   /** Whether `spend` has refused some work. */
   isExhausted = false
-  readonly #stepsMax: number
+  readonly #unitsMax: number
   #unhashed = 0
 
-  constructor(stepsMax: number = Limits.redisStepsMax) {
-    this.#stepsMax = stepsMax
+  constructor(unitsMax: number = Limits.redisWorkUnitsMax) {
+    this.#unitsMax = unitsMax
   }
 
-  /** @throws Refusal `tooMuchWork` if the steps exceed the limit, and on every call after that. */
-  spend(steps: number): void {
-    this.isExhausted ||= this.steps + steps > this.#stepsMax
+  /** @throws Refusal `tooMuchWork` if the units exceed the limit, and on every call after that. */
+  spend(units: number): void {
+    this.isExhausted ||= this.units + units > this.#unitsMax
     if (this.isExhausted) throw tooMuchWork
-    this.steps += steps
+    this.units += units
   }
 
   /**
@@ -59,6 +60,6 @@ export class WorkMeter {
    */
   spendOnLookup({ length }: string): void {
     const comparisons = length > hashedLengthMax ? this.#unhashed++ : 0
-    this.spend(Steps.member + Math.floor(((1 + comparisons) * length) / comparedBytesPerStep))
+    this.spend(WorkCost.member + Math.floor(((1 + comparisons) * length) / comparedBytesPerUnit))
   }
 }

@@ -231,9 +231,9 @@ export class Scheduler {
     return nowMs
   }
 
-  #guard(connection: ScheduledConnection, step: (connection: ScheduledConnection) => void): void {
+  #guard(connection: ScheduledConnection, work: (connection: ScheduledConnection) => void): void {
     try {
-      step(connection)
+      work(connection)
     } catch (thrown) {
       connection.socket.destroy()
       this.#logger?.emit('node.error', { what: 'A connection was closed because of a bug', error: stackOf(thrown) })

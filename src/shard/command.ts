@@ -66,7 +66,7 @@
  *                    it cannot attest any now
  *     trace       u8 count
  *                 -> u8 Trace x count, for this partition and those after it
- *     isWhole     u8 ResyncStep to take first
+ *     isWhole     u8 ResyncAction to take first
  *                 -> u8 1 if all lost data is back, durably
  *     counters    u32 actorLow, u32 actorHigh, u16 count
  *                 -> u64 x count: the actor's highest counter seen in this partition and in those
@@ -204,7 +204,7 @@ export const Trace = { alone: 0, untouched: 1, touched: 2 } as const
  * `end`: end the resync without exchanges. `salvage`: remove the damaged blocks. `discard`: also
  * remove tables that could not be opened.
  */
-export const ResyncStep = { none: 0, end: 1, salvage: 2, discard: 3 } as const
+export const ResyncAction = { none: 0, end: 1, salvage: 2, discard: 3 } as const
 
 /** Offsets of the small fields in the header of a write, read, merge or hint command, in bytes. */
 export const CommandAt = { flags: 1, slot: 2, keyBytes: 20, durability: 22 } as const

@@ -172,10 +172,10 @@ export class Lists {
   }
 
   /** Does one iteration's share of the work. */
-  step(): void {
+  advance(): void {
     if (this.#pendingCount === 0) return
     for (let visits = 0; visits < visitsMax && this.#queue.length > 0; ) visits += this.#serve(this.#queue.shift()!)
-    this.#orders.step(this.#options.monotonicMs())
+    this.#orders.advance(this.#options.monotonicMs())
     if (this.#queue.length > 0 || this.#orders.isBuilding) this.#options.resumed()
   }
 

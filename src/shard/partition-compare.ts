@@ -13,7 +13,7 @@ import { DotSet, type DotSetFault } from '../versions/dot-set.ts'
 import { type HashTree, treeLeaves, treeNodes } from '../versions/hash-tree.ts'
 import { decodeStable, encodeAttested, encodeStable } from '../versions/stability.ts'
 import type { ActorTable } from '../versions/version-set.ts'
-import { CompareVerb, ResyncStep, Trace } from './command.ts'
+import { CompareVerb, ResyncAction, Trace } from './command.ts'
 import { LeafQueries } from './leaf-queries.ts'
 
 const nothing = new Uint8Array(0)
@@ -179,9 +179,9 @@ export class PartitionCompare {
   }
 
   #isWhole(partition: number, payload: Uint8Array): Uint8Array {
-    if (payload[0] === ResyncStep.end) this.#store.partitions.endResync(partition)
-    if (payload[0] === ResyncStep.salvage) this.#store.partitions.salvage(partition)
-    if (payload[0] === ResyncStep.discard) this.#store.partitions.salvage(partition, true)
+    if (payload[0] === ResyncAction.end) this.#store.partitions.endResync(partition)
+    if (payload[0] === ResyncAction.salvage) this.#store.partitions.salvage(partition)
+    if (payload[0] === ResyncAction.discard) this.#store.partitions.salvage(partition, true)
     return Uint8Array.of(this.#store.partitions.isWhole(partition) ? 1 : 0)
   }
 

@@ -322,7 +322,7 @@ export class Shard {
     this.#partitions.respondToTrack()
     this.#isDelayed = this.store.budget.isDelayed(this.#clock.monotonicMs())
     if (this.#waiting.retryParked()) this.store.commit()
-    this.#lists.step()
+    this.#lists.advance()
     this.store.passes.advance(this.#events.resumed)
     if (this.#backlog.mayContinue) this.#events.resumed()
     this.#recordFailure()
@@ -332,7 +332,7 @@ export class Shard {
   tick(): void {
     this.#clock.recordHorizon?.(this.store.times.current.horizonMs)
     const epochMs = this.#clock.epochMs()
-    this.store.step(this.#clock.monotonicMs(), epochMs, this.#clock.removalMs?.() ?? epochMs)
+    this.store.tick(this.#clock.monotonicMs(), epochMs, this.#clock.removalMs?.() ?? epochMs)
     this.store.partitions.recordDamage()
     this.#lists.tick()
     this.#steps.tick()

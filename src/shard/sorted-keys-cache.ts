@@ -111,7 +111,7 @@ export class SortedKeysCache {
   }
 
   /** Builds one more slice of the current order. */
-  step(nowMs: number): void {
+  advance(nowMs: number): void {
     const making = this.#wanted[0]
     if (making === undefined) return
     const { order, isReverse, waiting } = making

@@ -160,12 +160,12 @@ export class Store {
    * matched.
    */
   #foundOld = 0
-  /** Callbacks for the next `step`. */
-  readonly #onStep: (() => void)[] = []
+  /** Callbacks for the next `tick`. */
+  readonly #onTick: (() => void)[] = []
   /** The last value of `ControlWord.diskVersion` that was handled. */
   #diskVersion = 0
   #wasFull = false
-  /** The times of the last `step`, and the log's position when memory was last freed. */
+  /** The times of the last `tick`, and the log's position when memory was last freed. */
   readonly #paced = { monotonicMs: 0, removalMs: 0, position: Number.POSITIVE_INFINITY }
   /** Why the last `allocate` returned 0. */
   refusal: SunwiseError | undefined
@@ -243,7 +243,7 @@ export class Store {
     return this.isPublished && !this.log.syncing && !this.log.retiring && !this.log.isRemoving && !isBusyWithTables
   }
 
-  /** Whether no background work is in progress that advances by a fixed amount per `step`. */
+  /** Whether no background work is in progress that advances by a fixed amount per `tick`. */
   get isAtRest(): boolean {
     const { purger, partitions, tables, recycler, budget } = this
     const isScanning =
@@ -261,7 +261,7 @@ export class Store {
 
   /**
    * Whether memory can only be freed by a job or catalog commit in progress. Until it ends, a
-   * `step` does not help.
+   * `tick` does not help.
    */
   get waitsForJob(): boolean {
     return this.hasRecovered && (this.#flusher.isWaiting || (this.ingests.isWriting && this.#flusher.isDue))
@@ -669,7 +669,7 @@ export class Store {
   /** Calls `done` when all records staged so far are published or have failed. */
   whenPublished(done: () => void, through = this.staged.end): void {
     if (this.isPublished || this.staged.published >= through) done()
-    else this.#onStep.push(() => this.whenPublished(done, through))
+    else this.#onTick.push(() => this.whenPublished(done, through))
   }
 
   /**
@@ -685,7 +685,7 @@ export class Store {
         syncedEnd.sequence < end.sequence || (syncedEnd.sequence === end.sequence && syncedEnd.bytes < end.bytes)
       if (!isBehind || !log.hasUnsynced) return done(undefined)
       if (!log.syncing) this.sync()
-      this.#onStep.push(poll)
+      this.#onTick.push(poll)
     }
     poll()
   }
@@ -819,9 +819,9 @@ export class Store {
    * disk. Call `commit` afterwards. Versions that expired before `removalMs` are removed
    * permanently.
    */
-  step(monotonicMs: number, epochMs: number, removalMs: number = epochMs): void {
+  tick(monotonicMs: number, epochMs: number, removalMs: number = epochMs): void {
     const log = this.log
-    for (const waiting of this.#onStep.splice(0)) waiting()
+    for (const waiting of this.#onTick.splice(0)) waiting()
     if (log.failure !== undefined) return
     this.#handleDiskChange()
     if (monotonicMs - this.#lastIntervalSyncMs >= this.options.syncIntervalMs) {
@@ -833,11 +833,11 @@ export class Store {
     // Log the times now, because a compaction may purge by the new horizon before the next write
     // logs it.
     if (!this.times.areLogged && this.logControl(() => encodeTimes(this.times.current))) this.times.onLogged()
-    this.purger.step(monotonicMs, removalMs)
+    this.purger.tick(monotonicMs, removalMs)
     this.partitions.trees.tick(monotonicMs)
-    this.partitions.dropped.step()
+    this.partitions.dropped.tick()
     this.ingests.tick(monotonicMs)
-    this.tables.step(monotonicMs, epochMs, removalMs, {
+    this.tables.tick(monotonicMs, epochMs, removalMs, {
       freeBytes: this.budget.diskBytes,
       isLowOnSpace: Atomics.load(this.#control, ControlWord.diskLow) === 1,
       isFull: this.budget.isDiskFull,
@@ -850,7 +850,7 @@ export class Store {
   }
 
   /**
-   * Frees memory as fast as clients fill it, however rare the calls of `step` are. Call `commit`
+   * Frees memory as fast as clients fill it, however rare the calls of `tick` are. Call `commit`
    * afterwards.
    */
   keepPace(): void {
@@ -864,10 +864,10 @@ export class Store {
     paced.position = this.log.position
     // Recycling and flushing exclude each other. A recycling pass that has begun ends first.
     if (!this.recycler.isBusy) {
-      this.#flusher.step(paced.monotonicMs)
+      this.#flusher.tick(paced.monotonicMs)
       if (!this.#flusher.isIdle || this.#flusher.isDue) return
     }
-    this.recycler.step(paced.removalMs, writtenBytes, paced.monotonicMs)
+    this.recycler.tick(paced.removalMs, writtenBytes, paced.monotonicMs)
     // The recycler's own copies do not count as writes.
     paced.position = this.log.position
   }

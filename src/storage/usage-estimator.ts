@@ -49,7 +49,7 @@ export class UsageEstimator {
   }
 
   /** Continues a round over all buckets, and publishes the estimates at its end. Call it at each tick. */
-  step(monotonicMs: number, epochMs: number): void {
+  tick(monotonicMs: number, epochMs: number): void {
     if (this.#pending.length === 0 && (monotonicMs < this.#nextRoundMs || !this.#beginRound(epochMs))) return
     for (const end = this.#work + samplesMax; this.#pending.length > 0 && this.#work < end; )
       this.#results.push(this.#estimate(this.#pending.pop()!, epochMs))

@@ -66,7 +66,7 @@ export class OutboundConnection {
   #sinceMs = 0
   #upMs = 0
   /** Time at which the last phase of opening or ending the connection began. */
-  #stepMs = 0
+  #phaseBeganMs = 0
   readonly #stallTimeout = new StallTimeout()
   #failures = 0
   #backoffUntilMs = 0
@@ -152,7 +152,7 @@ export class OutboundConnection {
 
   #dropIfStalled(): void {
     if (this.#state === 'down') return
-    const sinceMs = this.#state === 'up' ? this.#ping?.atMs : this.#stepMs
+    const sinceMs = this.#state === 'up' ? this.#ping?.atMs : this.#phaseBeganMs
     if (sinceMs === undefined || this.#context.nowMs() - sinceMs <= this.#stallTimeout.ms) return
     this.#stallTimeout.expired()
     this.close()
@@ -241,14 +241,14 @@ export class OutboundConnection {
     if (nowMs < this.#backoffUntilMs || to === undefined) return false
     this.#state = 'dialing'
     this.#sinceMs = nowMs
-    this.#stepMs = nowMs
+    this.#phaseBeganMs = nowMs
     this.#isOutdated = false
     this.#decoder = new FrameDecoder(handshakeBytesMax, this.#context.receiveBudget)
     const socket = this.#context.dial(to, this.#priority, () => this.#greet(socket))
     this.#socket = socket
     socket.setNoDelay(true)
     socket.on('connect', () => {
-      this.#stepMs = this.#context.nowMs()
+      this.#phaseBeganMs = this.#context.nowMs()
     })
     // The `close` event handles the error.
     socket.on('error', () => socket.destroy())
@@ -262,7 +262,7 @@ export class OutboundConnection {
     if (this.#socket !== socket || this.#state !== 'dialing') return
     const { nodeId, address, clusterId, versions, counters } = this.#context
     this.#state = 'greeting'
-    this.#stepMs = this.#context.nowMs()
+    this.#phaseBeganMs = this.#context.nowMs()
     this.#selfGreetings = counters.selfGreetings
     const hello = { versions, priority: this.#priority, clusterId: clusterId(), nodeId, address: address() }
     this.#write(encodeFrame(0, FrameType.hello, encodeHello(hello)))
@@ -416,7 +416,7 @@ export class OutboundConnection {
   #leave(): void {
     this.#state = 'leaving'
     this.#sinceMs = this.#context.nowMs()
-    this.#stepMs = this.#sinceMs
+    this.#phaseBeganMs = this.#sinceMs
     this.#socket!.end()
   }
 

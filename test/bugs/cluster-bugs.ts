@@ -75,13 +75,13 @@ export const bugs: readonly Bug[] = [
   {
     name: 'skips a stage of a move',
     plant: () =>
-      wrapFunction(advanceMoves, (original, topology, step) => {
-        if (step.from !== 'streaming') return original(topology, step)
-        const from = stages[stages.indexOf(step.from) + 1]!
+      wrapFunction(advanceMoves, (original, topology, transition) => {
+        if (transition.from !== 'streaming') return original(topology, transition)
+        const from = stages[stages.indexOf(transition.from) + 1]!
         const partitions = topology.partitions.map((each) =>
-          each.stage === step.from ? { ...each, stage: from } : each,
+          each.stage === transition.from ? { ...each, stage: from } : each,
         )
-        return original({ ...topology, partitions }, { ...step, from })
+        return original({ ...topology, partitions }, { ...transition, from })
       }),
     test: topologyLogCrashes,
   },
@@ -100,12 +100,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'advances a move from any stage',
     plant: () =>
-      wrapFunction(advanceMoves, (original, topology, step) =>
-        original(topology, { ...step, from: stageOfMoves(topology) }),
+      wrapFunction(advanceMoves, (original, topology, transition) =>
+        original(topology, { ...transition, from: stageOfMoves(topology) }),
       ),
     test: {
       file: 'test/cluster/topology/transitions.test.ts',
-      name: 'Topology: a step for another batch or stage is refused',
+      name: 'Topology: a transition for another batch or stage is refused',
     },
   },
   {

@@ -255,7 +255,7 @@ export const bugs: readonly Bug[] = [
     name: 'deadlocks a flush with recycling',
     patch: {
       file: 'src/storage/store.ts',
-      find: 'this.recycler.step(paced',
+      find: 'this.recycler.tick(paced',
       replace: 'if (this.#flusher.isDue) return; $&',
     },
     test: coldKeys,

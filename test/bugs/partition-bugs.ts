@@ -50,13 +50,13 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'deletes a partition before the drop is synced',
-    plant: () => stubIf(during(DroppedPartitions, 'step'), CommitLog, 'isSynced', true),
+    plant: () => stubIf(during(DroppedPartitions, 'tick'), CommitLog, 'isSynced', true),
     test: droppedTest('Store.drop(): after a power cut, an unsynced drop is complete or undone'),
   },
   {
     name: 'leaves a dropped partition in the tables',
     plant: () =>
-      wrap(DroppedPartitions, 'step', function (original) {
+      wrap(DroppedPartitions, 'tick', function (original) {
         original()
         for (const partition of this.inTables) this.cut(partition)
       }),

@@ -230,7 +230,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'turns expired values into tombstones although replicas compare them',
     plant: () => {
-      const purging = during(Purger, 'step')
+      const purging = during(Purger, 'tick')
       stubIf(purging, ShardPartitions, 'isCompared', false)
       stubIf(purging, ShardPartitions, 'stableMsOf', undefined)
     },

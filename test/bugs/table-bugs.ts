@@ -114,7 +114,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'recycles tombstones of keys that are in tables',
-    plant: () => stubIf(during(Recycler, 'step'), Store, 'mayBeInTables', false),
+    plant: () => stubIf(during(Recycler, 'tick'), Store, 'mayBeInTables', false),
     test: beyondMemory,
   },
   {

@@ -106,7 +106,7 @@ test('CommandSequence: a repeat gets the first output, and counts once', () => {
 
 test('CommandSequence: after much work, a step leaves the other requests to the next', () => {
   const content = {
-    value: encodeSet(['m'.repeat(Limits.redisLightStepsMax / 4)]),
+    value: encodeSet(['m'.repeat(Limits.redisLightWorkUnitsMax / 4)]),
     contentType: setContentType,
     expiresAtMs: 0,
   }

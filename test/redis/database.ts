@@ -44,8 +44,8 @@ export class Database {
   }
 
   /** Runs each command, and checks its reply. */
-  check(...steps: readonly (readonly [line: string | readonly string[], reply: unknown])[]): void {
-    for (const [line, expected] of steps) {
+  check(...units: readonly (readonly [line: string | readonly string[], reply: unknown])[]): void {
+    for (const [line, expected] of units) {
       const reply = this.run(line)
       if (expected instanceof RegExp) assert.match(String(reply), expected)
       else assert.deepEqual({ line, reply }, { line, reply: expected })

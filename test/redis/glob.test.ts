@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { matchesGlob } from '../../src/redis/glob.ts'
-import { Steps, WorkMeter } from '../../src/redis/work.ts'
+import { WorkCost, WorkMeter } from '../../src/redis/work.ts'
 import { fc } from '../support/property.ts'
 
 const matches = (pattern: string, text: string): boolean => matchesGlob(pattern, text, new WorkMeter())
@@ -35,5 +35,5 @@ test('Many stars take no more steps than the product of the lengths', () => {
   const pattern = `${'a*'.repeat(50)}b`
   const work = new WorkMeter()
   assert.ok(!matchesGlob(pattern, 'a'.repeat(200), work))
-  assert.ok(work.steps > 0 && work.steps <= Steps.comparison * 200 * pattern.length)
+  assert.ok(work.units > 0 && work.units <= WorkCost.comparison * 200 * pattern.length)
 })

@@ -33,10 +33,10 @@ function run(lines: readonly string[], { mayStop = false, isHeavy = true } = {})
     isHeavy,
     calls,
   })
-  const { output, changes, workSteps } = runCommandSequence(commandSequence, large.nowMs, (key) =>
+  const { output, changes, workUnits } = runCommandSequence(commandSequence, large.nowMs, (key) =>
     large.contents.get(key),
   )!
-  return { replies: repliesIn(output), changes, workSteps }
+  return { replies: repliesIn(output), changes, workUnits }
 }
 
 test('Work: many commands on a large collection cost about as much as one', () => {
@@ -47,9 +47,9 @@ test('Work: many commands on a large collection cost about as much as one', () =
   ]
   for (const { one, many } of cases) {
     for (const mayStop of one[0]!.startsWith('srem') ? [false, true] : [false]) {
-      const { replies, workSteps } = run(many, { mayStop })
+      const { replies, workUnits } = run(many, { mayStop })
       assert.equal(replies.filter((reply) => !isError(reply)).length, many.length, many[0]!)
-      assert.ok(workSteps < 1.05 * run(one).workSteps, many[0]!)
+      assert.ok(workUnits < 1.05 * run(one).workUnits, many[0]!)
     }
   }
 })
@@ -67,9 +67,9 @@ test('Work: a transaction beyond the limit has no replies, and changes nothing',
     [`sadd other ${unhashed}`],
   ]
   for (const lines of transactions) {
-    const { replies, changes, workSteps } = run(['set first 1', ...lines])
+    const { replies, changes, workUnits } = run(['set first 1', ...lines])
     assert.deepEqual([replies.length, changes.size], [0, 0], lines[0]!.slice(0, 30))
-    assert.ok(workSteps <= Limits.redisStepsMax)
+    assert.ok(workUnits <= Limits.redisWorkUnitsMax)
   }
 })
 

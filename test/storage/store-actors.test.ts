@@ -78,7 +78,7 @@ test('Store.changeActor() works with a full log, and the next record uses the ne
   assert.ok(filled > 0)
   fixture.store.changeActor({ low: 9, high: 9 })
   disk.heal()
-  fixture.store.step(1_000, 1_000)
+  fixture.store.tick(1_000, 1_000)
   assert.equal(typeof fixture.put('new', bytesOf('value')), 'number')
   fixture.close()
   const next = new StoreFixture(disk, { actor: { low: 9, high: 9 } }).open()

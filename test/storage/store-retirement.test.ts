@@ -51,7 +51,7 @@ for (const copies of [0, 1]) {
         version++
         assert.ok(version < 400, 'Memory is recycled')
         for (const key of keys) put(fixture, key, version, false, random.between(100, 1500))
-        fixture.store.step(0, 1)
+        fixture.store.tick(0, 1)
         if (random.chance(1, 2)) fixture.store.commit()
       }
       recycled += fixture.store.recycler.segments
@@ -103,7 +103,7 @@ test('Store: detects lost copies of live records by the marker of their retired 
   for (let version = 1; fixture.store.recycler.segments === 0; version++) {
     assert.ok(version < 100, 'Memory is recycled')
     for (const key of keys) put(fixture, key, version, false)
-    fixture.store.step(0, 1)
+    fixture.store.tick(0, 1)
   }
   const images = imagesOf(disk)
   assert.equal(readLog(diskOf(images)).error, undefined)
@@ -123,7 +123,7 @@ test('CommitLog: the last retirement marker stays until newer data is synced', (
   const fixture = new StoreFixture(disk, options).open()
   for (let version = 0; fixture.store.log.segmentsUsed < 3; version++) {
     put(fixture, `key${version}`, version, true)
-    fixture.store.recycler.step(1, 0, 0)
+    fixture.store.recycler.tick(1, 0, 0)
   }
   fixture.close()
   // Retires all segments before the first write, as a flush of the whole log does.
@@ -220,7 +220,7 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
     assert.ok(version < 2000, 'Retired files are reused')
     if (version % 5 === 0) {
       const { segments } = fixture.store.recycler
-      fixture.store.step(0, 1)
+      fixture.store.tick(0, 1)
       // A restart chooses the next file again, and no newer segment says yet that this one is
       // retired.
       if (fixture.store.recycler.segments > segments && version % 2 === 0) {
@@ -285,7 +285,7 @@ test('Store: segments are retired oldest first, so a restart loses no value and 
     for (let version = 0; !isDone(); version++) {
       assert.ok(version < 1000, 'Segments fill up and are recycled')
       put(fixture, '{one}other', version, true)
-      recycler.step(1, 0, 0)
+      recycler.tick(1, 0, 0)
       fixture.store.commit()
     }
   }

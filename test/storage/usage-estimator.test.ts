@@ -29,13 +29,13 @@ function opened(disk = new SimDisk(), catalog = new SimCatalog()) {
         const bytes: Uint8Array = options.tombstone ? new Uint8Array(0) : value
         assert.equal(typeof fixture.put(`{${index % 16}}${index}`, bytes, options), 'number')
         store.commit()
-        if (index % 8 === 0) store.step(++monotonicMs, nowMs)
+        if (index % 8 === 0) store.tick(++monotonicMs, nowMs)
         jobs.runNext(random)
       }
     },
     estimate(atMs = nowMs) {
       monotonicMs += 60_000
-      for (let bucket = 0; bucket < 3; bucket++) estimator.step(monotonicMs, atMs)
+      for (let bucket = 0; bucket < 3; bucket++) estimator.tick(monotonicMs, atMs)
       return readUsage(fixture.memory.usage)
     },
     restart() {

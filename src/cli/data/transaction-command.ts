@@ -6,7 +6,7 @@ import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { keyMember, valueMember } from '../../api/key-bytes.ts'
-import { type Committed, noOptions, Operation, type TransactionStep } from '../../api/transport.ts'
+import { type Committed, noOptions, Operation, type OperationOrCheck } from '../../api/transport.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { transactionOperationOf } from '../../server/http/batch-operation.ts'
@@ -14,18 +14,18 @@ import { type CommandContext, clientOf, textOption } from '../command-context.ts
 import { jsonText, print } from '../terminal.ts'
 
 export async function transactionCommand(context: CommandContext, file = '-'): Promise<void> {
-  const steps = stepsOf(file === '-' ? await text(context.terminal.stdin) : await readFile(file, 'utf8'))
+  const operations = operationsOf(file === '-' ? await text(context.terminal.stdin) : await readFile(file, 'utf8'))
   const idempotencyKey = checkIdempotencyKey(textOption(context, 'idempotencyKey'))
   await using client = clientOf(context)
   const results = await client
     .transport()
-    .transaction(steps, { idempotencyKey })
+    .transaction(operations, { idempotencyKey })
     .catch((error: SunwiseError) => {
       const index = error.extra?.['operation']
       throw typeof index === 'number' ? atOperation(error, index) : error
     })
   for (const [index, result] of results.entries()) {
-    const line = { op: result.op, ...keyMember(steps[index]!.key), ...membersOf(result) }
+    const line = { op: result.op, ...keyMember(operations[index]!.key), ...membersOf(result) }
     await print(context.terminal.stdout, `${jsonText(line)}\n`)
   }
 }
@@ -37,7 +37,7 @@ function atOperation({ code, message, outcome, extra }: SunwiseError, operation:
   })
 }
 
-function stepsOf(input: string): TransactionStep[] {
+function operationsOf(input: string): OperationOrCheck[] {
   let elements: unknown
   try {
     elements = JSON.parse(input.replace(/^\ufeff/, ''))

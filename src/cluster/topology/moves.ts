@@ -29,7 +29,7 @@ import {
 } from './topology.ts'
 
 /** The moves that a transition applies to. */
-export type MoveStep = { readonly batch: number; readonly from: Stage }
+export type MoveTransition = { readonly batch: number; readonly from: Stage }
 
 /** Returns the stage of the moves in progress, or `stable` if there are none. */
 export function stageOfMoves({ partitions }: Topology): Stage {
@@ -81,10 +81,13 @@ export function beginMoves(
 }
 
 /** Takes the moves in progress to the next stage. After the last stage they have ended. */
-export function advanceMoves(topology: Topology, step: MoveStep): Topology | Refusal {
+export function advanceMoves(topology: Topology, transition: MoveTransition): Topology | Refusal {
   const stage = stageOfMoves(topology)
-  if (topology.batch === 0 || topology.batch !== step.batch || stage !== step.from)
-    return refusal('STAGE_PASSED', `Cannot advance batch ${step.batch}: it is no longer at stage ${step.from}`)
+  if (topology.batch === 0 || topology.batch !== transition.batch || stage !== transition.from)
+    return refusal(
+      'STAGE_PASSED',
+      `Cannot advance batch ${transition.batch}: it is no longer at stage ${transition.from}`,
+    )
   assert(stage !== 'stable', 'A batch must have moving partitions')
   const epoch = topology.epoch + 1
   if (stage !== 'cleanUp') {

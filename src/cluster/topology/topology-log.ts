@@ -87,7 +87,7 @@ export const topologyLogDefaults: TopologyLogParameters = {
  * How far a forced epoch is ahead of the previous one. Surviving voters learn of the forced epoch
  * long before they could decide this many epochs.
  */
-export const forcedEpochStep = 10_000
+export const forcedEpochJump = 10_000
 
 /**
  * Highest epoch that can be forced. A term has 23 bits for its epoch (replication/strong/term.ts),
@@ -293,7 +293,7 @@ export class TopologyLog {
 
   #force(members: readonly TopologyMember[], apply: TopologyChange, done: ChangeDone): void {
     const { topology } = this.#epoch!
-    const epoch = topology.epoch + forcedEpochStep - 1
+    const epoch = topology.epoch + forcedEpochJump - 1
     if (epoch > forcedEpochMax) {
       const advice = 'restore a backup into a new cluster'
       return done(failed('NOT_READY', `Cannot force a change: the cluster has used up its epochs; ${advice}`))

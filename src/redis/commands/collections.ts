@@ -7,7 +7,7 @@ import type { Args } from '../command.ts'
 import { matchesGlob } from '../glob.ts'
 import { type Keyspace, replyTooLarge } from '../keyspace.ts'
 import { Refusal, type Reply, replyBytes } from '../reply.ts'
-import { Steps } from '../work.ts'
+import { WorkCost } from '../work.ts'
 import type { Entry } from './group.ts'
 
 type Read = (collection: Collection, args: Args, keyspace: Keyspace) => Reply
@@ -49,7 +49,7 @@ export function remove(keyspace: Keyspace, key: string, type: CollectionType, fi
 
 /** Charges the work meter for putting stored items into a reply, and returns them. */
 export function replied({ work }: Keyspace, items: readonly string[]): readonly string[] {
-  for (const { length } of items) work.spend(Steps.member + Steps.byte * length)
+  for (const { length } of items) work.spend(WorkCost.member + WorkCost.byte * length)
   return items
 }
 
@@ -70,10 +70,10 @@ export function sampleOf<Item>(keyspace: Keyspace, items: Item[], count: number)
   const { random } = keyspace
   if (count < 0) {
     if (-count * replyBytes('') > Limits.redisReplyBytesMax) throw replyTooLarge
-    keyspace.work.spend(Steps.member * -count)
+    keyspace.work.spend(WorkCost.member * -count)
     return Array.from({ length: -count }, () => random.pick(items))
   }
-  keyspace.work.spend(Steps.member * count)
+  keyspace.work.spend(WorkCost.member * count)
   return Array.from({ length: count }, () => {
     const index = random.below(items.length)
     const item = items[index]!

@@ -7,7 +7,7 @@ import type { Args } from '../command.ts'
 import { decimalBytesMax, decimalOf, sumText, zero } from '../decimal.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal } from '../reply.ts'
-import { Steps } from '../work.ts'
+import { WorkCost } from '../work.ts'
 import { commandsOf } from './group.ts'
 
 /** Adds two signed 64-bit integers. */
@@ -38,7 +38,7 @@ function decrementBy(keyspace: Keyspace, args: Args): bigint {
 
 function incrementByFloat(keyspace: Keyspace, args: Args): string {
   const current = keyspace.getString(args[1]!)
-  keyspace.work.spend(Steps.digit * Math.min(current?.value.length ?? 0, decimalBytesMax))
+  keyspace.work.spend(WorkCost.digit * Math.min(current?.value.length ?? 0, decimalBytesMax))
   const before = current === undefined ? zero : decimalOf(textOf(current.value.subarray(0, decimalBytesMax + 1)))
   const total = sumText(keyspace.work, before, decimalOf(args[2]!))
   keyspace.set(args[1]!, numberContent(total, current))

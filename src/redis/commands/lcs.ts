@@ -4,7 +4,7 @@ import type { Args } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { mapOf, Refusal, type Reply } from '../reply.ts'
 import { typeOf } from '../values.ts'
-import { Steps } from '../work.ts'
+import { WorkCost } from '../work.ts'
 
 /** A run of consecutive bytes that both strings contain. */
 type Match = { aStart: number; bStart: number; length: number }
@@ -23,7 +23,7 @@ export function lcs(keyspace: Keyspace, args: Args): Reply {
   if (flags.has('len') && flags.has('idx')) {
     throw new Refusal('ERR If you want both the length and indexes, please just use IDX.')
   }
-  keyspace.work.spend(Steps.comparison * (a.length + 1) * (b.length + 1))
+  keyspace.work.spend(WorkCost.comparison * (a.length + 1) * (b.length + 1))
   const matches = matchesOf(a, b)
   const total = matches.reduce((sum, { length }) => sum + length, 0)
   if (flags.has('len')) return total

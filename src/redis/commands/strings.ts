@@ -7,7 +7,7 @@ import { type Args, allKeys, type KeyPositions, twoKeys } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { ok, Refusal, type Reply } from '../reply.ts'
 import { stringContent, typeOf } from '../values.ts'
-import { Steps } from '../work.ts'
+import { WorkCost } from '../work.ts'
 import { isTimeForm, positiveExpiryOf, type TimeForm } from './expiry.ts'
 import { commandsOf } from './group.ts'
 import { lcs } from './lcs.ts'
@@ -91,7 +91,7 @@ function overwrite(
 ): number {
   const size = Math.max(current?.value.length ?? 0, offset + text.length)
   keyspace.checkSize(size)
-  keyspace.work.spend(Steps.byte * size)
+  keyspace.work.spend(WorkCost.byte * size)
   const value = pooledBytes(size)
   if (current !== undefined) value.set(current.value)
   value.set(bytesOf(text), offset)

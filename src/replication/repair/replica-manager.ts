@@ -11,7 +11,7 @@
 import type { MoveProgress } from '../../cluster/topology/moves.ts'
 import type { Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
-import { CompareVerb, ResyncStep, Trace } from '../../shard/command.ts'
+import { CompareVerb, ResyncAction, Trace } from '../../shard/command.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { ComparedPartitions } from './anti-entropy.ts'
 import { PartitionReplica, type ReplicaInputs, type WantedPartition } from './partition-replica.ts'
@@ -274,11 +274,11 @@ export class ReplicaManager implements ComparedPartitions {
       if (localShards.isDamaged(partition) && each.maySalvage) {
         // The salvage erases all signs of the damage, so a restart must find the loss in the list.
         if (resyncList.add(partition))
-          this.#sendRequest(partition, each.mayDiscard ? ResyncStep.discard : ResyncStep.salvage, false)
+          this.#sendRequest(partition, each.mayDiscard ? ResyncAction.discard : ResyncAction.salvage, false)
       } else if (each.isAlone) {
         if (each.isResyncingWithoutSource || (isSure && resyncList.has(partition)))
-          this.#sendRequest(partition, ResyncStep.end, isSure)
-      } else if (each.isResyncingWithoutSource && this.hasScanned) this.#sendRequest(partition, ResyncStep.end, false)
+          this.#sendRequest(partition, ResyncAction.end, isSure)
+      } else if (each.isResyncingWithoutSource && this.hasScanned) this.#sendRequest(partition, ResyncAction.end, false)
     }
   }
 
@@ -288,18 +288,18 @@ export class ReplicaManager implements ComparedPartitions {
       if (this.#requested.size >= checksPerTick) return
       const each = this.replicaOf(partition)
       if (each.isTracked && !each.isResyncing && !this.isBusy(partition))
-        this.#sendRequest(partition, ResyncStep.none, true)
+        this.#sendRequest(partition, ResyncAction.none, true)
     }
   }
 
   /**
    * Sends one query per partition at a time, so that a stale response cannot clear a newer loss.
    */
-  #sendRequest(partition: number, step: number, mayForget: boolean): void {
+  #sendRequest(partition: number, action: number, mayForget: boolean): void {
     const { resyncList, localShards } = this.#options
     if (this.#requested.has(partition)) return
     this.#requested.add(partition)
-    localShards.compare(CompareVerb.isWhole, partition, Uint8Array.of(step), responseTimeoutMs, (_error, isWhole) => {
+    localShards.compare(CompareVerb.isWhole, partition, Uint8Array.of(action), responseTimeoutMs, (_error, isWhole) => {
       this.#requested.delete(partition)
       if (mayForget && isWhole?.[0] === 1 && !this.isResyncPending(partition)) resyncList.delete(partition)
     })

@@ -248,7 +248,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   startRequests(): void {
     if (!this.#canAdvance) return
     this.isAdvancing = true
-    while (this.#step());
+    while (this.#parseNext());
     if (this.#pipeline.hasLargeResponses) this.#pipeline.flush()
     this.isAdvancing = false
   }
@@ -258,10 +258,10 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     if (this.#lingerBytes >= 0) this.socket.resume()
     if (!this.#canAdvance) return
     this.isAdvancing = true
-    while (this.#step());
+    while (this.#parseNext());
     if (this.#endsAtMs !== undefined && (this.#input.isEmpty || this.#front.scheduler.mayWork(this))) {
       this.#end()
-      while (this.#step());
+      while (this.#parseNext());
     }
     this.#pipeline.flush()
     this.isAdvancing = false
@@ -273,7 +273,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   }
 
   /** Proceeds with the next request. Returns false if the connection has to wait. */
-  #step(): boolean {
+  #parseNext(): boolean {
     const input = this.#input
     const pipeline = this.#pipeline
     if (this.#endsAtMs !== undefined && this.#front.clock.monotonicMs() >= this.#endsAtMs) this.#end()

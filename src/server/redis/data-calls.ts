@@ -11,7 +11,7 @@ import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { DataCommand } from '../../redis/command.ts'
-import { encodeCommandSequence, repliesIn, runCommands, stepsMaxOf } from '../../redis/command-sequence.ts'
+import { encodeCommandSequence, repliesIn, runCommands, unitsMaxOf } from '../../redis/command-sequence.ts'
 import { Keyspace, type KeyspaceOptions, replyTooLarge } from '../../redis/keyspace.ts'
 import { isError, ok, Refusal, type Reply } from '../../redis/reply.ts'
 import { tooMuchWork } from '../../redis/work.ts'
@@ -131,7 +131,7 @@ function read(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done: 
 function optionsOf(client: Client, isHeavy: boolean, contentOf: KeyspaceOptions['contentOf']): KeyspaceOptions {
   const { clock, limits } = client.server.services
   const { valueBytesMax } = limits
-  return { nowMs: clock.epochMs(), valueBytesMax, seed: newSeed(), contentOf, stepsMax: stepsMaxOf(isHeavy) }
+  return { nowMs: clock.epochMs(), valueBytesMax, seed: newSeed(), contentOf, unitsMax: unitsMaxOf(isHeavy) }
 }
 
 /** Never throws, because it runs within callbacks of the coordinator. */
@@ -351,10 +351,10 @@ async function inParts<Item>(
 /**
  * Runs one part of a command: at once if the thread's turn has time left, and else in a later turn.
  */
-export async function inTurn<Result>(client: Client, step: () => Result | Promise<Result>): Promise<Result> {
+export async function inTurn<Result>(client: Client, work: () => Result | Promise<Result>): Promise<Result> {
   const { scheduler } = client.server.services
-  if (scheduler.mayWork(client)) return step()
-  return new Promise((resolve) => scheduler.defer(client, () => resolve((async () => step())())))
+  if (scheduler.mayWork(client)) return work()
+  return new Promise((resolve) => scheduler.defer(client, () => resolve((async () => work())())))
 }
 
 /** Returns a promise of what a request gives its callback. */

@@ -36,10 +36,10 @@ export type DroppedStore = {
   remove(address: number, hash: number): void
 }
 
-type Step = 'logged' | 'synced' | 'sweeping' | 'swept' | 'cutting'
+type Phase = 'logged' | 'synced' | 'sweeping' | 'swept' | 'cutting'
 
 type PendingDrop = {
-  step: Step
+  phase: Phase
   /** Log position of the drop, and the number of records staged when it was on stable storage. */
   readonly loggedAt: number
   ordinal: number
@@ -54,7 +54,7 @@ type PendingDrop = {
  * Records checked per tick. Each chunk counts as a few more, even if it is empty, since a node that
  * leaves drops all partitions at once.
  */
-const recordsPerStep = 4096
+const recordsPerTick = 4096
 const recordsOfChunk = 8
 
 export class DroppedPartitions {
@@ -74,7 +74,7 @@ export class DroppedPartitions {
 
   /** Whether records of a partition may be removed, except hints. */
   mayRemove(partition: number): boolean {
-    return this.has(partition) && this.#pendingDrops.get(partition)?.step !== 'logged'
+    return this.has(partition) && this.#pendingDrops.get(partition)?.phase !== 'logged'
   }
 
   isGone(partition: number): boolean {
@@ -90,23 +90,23 @@ export class DroppedPartitions {
 
   /** Partitions whose remaining data is only in tables. */
   get inTables(): readonly number[] {
-    return [...this.#pendingDrops].flatMap(([partition, { step }]) => (step === 'cutting' ? [partition] : []))
+    return [...this.#pendingDrops].flatMap(([partition, { phase }]) => (phase === 'cutting' ? [partition] : []))
   }
 
   /** Starts to drop a partition. `loggedAt` is the end of the log record that says so. */
   drop(partition: number, loggedAt: number): void {
     assert(!this.has(partition), 'A partition must be dropped once')
     this.#isDropped[partition] = 1
-    this.#pendingDrops.set(partition, { step: 'logged', loggedAt, ordinal: 0, position: 0, size: 0 })
+    this.#pendingDrops.set(partition, { phase: 'logged', loggedAt, ordinal: 0, position: 0, size: 0 })
   }
 
   /** Repeats a drop during recovery. Removes the partition's records from memory at once. */
   replay(partition: number): void {
     if (this.has(partition)) return
     this.#isDropped[partition] = 1
-    const pending: PendingDrop = { step: 'sweeping', loggedAt: 0, ordinal: 0, position: 0, size: 0 }
+    const pending: PendingDrop = { phase: 'sweeping', loggedAt: 0, ordinal: 0, position: 0, size: 0 }
     this.#pendingDrops.set(partition, pending)
-    while (pending.step === 'sweeping') this.#sweep(partition, pending)
+    while (pending.phase === 'sweeping') this.#sweep(partition, pending)
   }
 
   /**
@@ -133,16 +133,16 @@ export class DroppedPartitions {
   }
 
   /** Continues the removal. Call every 20 to 100 ms. */
-  step(): void {
-    let recordsLeft = recordsPerStep
+  tick(): void {
+    let recordsLeft = recordsPerTick
     for (const [partition, pending] of this.#pendingDrops) {
-      if (pending.step === 'logged' && this.#store.log.isSynced(pending.loggedAt)) {
-        pending.step = 'synced'
+      if (pending.phase === 'logged' && this.#store.log.isSynced(pending.loggedAt)) {
+        pending.phase = 'synced'
         pending.ordinal = this.#store.staged.end
       }
-      if (pending.step === 'synced' && this.#store.staged.published >= pending.ordinal) pending.step = 'sweeping'
-      while (pending.step === 'sweeping' && recordsLeft > 0) recordsLeft -= this.#sweep(partition, pending)
-      if (pending.step === 'swept' && !this.#store.isFlushing) pending.step = 'cutting'
+      if (pending.phase === 'synced' && this.#store.staged.published >= pending.ordinal) pending.phase = 'sweeping'
+      while (pending.phase === 'sweeping' && recordsLeft > 0) recordsLeft -= this.#sweep(partition, pending)
+      if (pending.phase === 'swept' && !this.#store.isFlushing) pending.phase = 'cutting'
     }
   }
 
@@ -155,7 +155,7 @@ export class DroppedPartitions {
     pending.size = size
     if (pending.position >= size) {
       index.shrink(partition)
-      pending.step = 'swept'
+      pending.phase = 'swept'
       return recordsOfChunk
     }
     const due: number[] = []

@@ -64,11 +64,11 @@ export type IngestingStore = {
   announcePosition(): void
 }
 
-type Step = 'receiving' | 'waiting' | 'writing' | 'committing' | 'settling' | 'merging'
+type Phase = 'receiving' | 'waiting' | 'writing' | 'committing' | 'settling' | 'merging'
 
 type Ingest = {
   readonly id: number
-  step: Step
+  phase: Phase
   bytes: Uint8Array
   used: number
   readonly chunks: Chunk[]
@@ -113,7 +113,7 @@ export class Ingests {
 
   /** Whether a table is being written or committed to the catalog. No flush may begin meanwhile. */
   get isWriting(): boolean {
-    return this.#active !== undefined && this.#active.step !== 'settling'
+    return this.#active !== undefined && this.#active.phase !== 'settling'
   }
 
   /** Whether a partition must stay out of exchanges. */
@@ -154,7 +154,7 @@ export class Ingests {
     if (this.#ingests.size >= 2 * Limits.ingestsMax) this.discard(this.#ingests.keys().next().value!)
     this.#ingests.set(id, {
       id,
-      step: 'receiving',
+      phase: 'receiving',
       bytes: this.#spare.pop() ?? noBytes,
       used: 0,
       chunks: [],
@@ -173,7 +173,7 @@ export class Ingests {
   commit(id: number, done: Done): void {
     const ingest = this.#ingestAt(id, 'receiving')
     ingest.chunks.sort((a, b) => a.partition - b.partition || a.bucketId - b.bucketId || a.start - b.start)
-    ingest.step = 'waiting'
+    ingest.phase = 'waiting'
     ingest.done = done
   }
 
@@ -237,14 +237,14 @@ export class Ingests {
     if (this.#isAdvancing || (this.#active === undefined && this.#ingests.size === 0)) return
     this.#isAdvancing = true
     const active = this.#active
-    if (active?.step === 'settling') this.#settle(active)
+    if (active?.phase === 'settling') this.#settle(active)
     if (this.#active === undefined) this.#writeNext()
     this.#isAdvancing = false
   }
 
   #writeNext(): void {
     const { tables, budget, actors, actor, recordBytesMax, partitions, log } = this.#store
-    const ingest = this.#ingests.values().find(({ step }) => step === 'waiting')
+    const ingest = this.#ingests.values().find(({ phase }) => phase === 'waiting')
     if (ingest === undefined) return
     const refusal = log.failure ?? (this.#isCurrent(ingest) ? budget.refusalOfTable() : interrupted())
     if (refusal !== undefined) return this.#fail(ingest, refusal)
@@ -260,7 +260,7 @@ export class Ingests {
       })
     }
     this.#active = ingest
-    ingest.step = 'writing'
+    ingest.phase = 'writing'
     tables.ingest({ bytes: ingest.bytes, chunks: ingest.chunks, seen, actor, recordBytesMax }, (error, written) => {
       if (written === undefined) {
         if (error!.code !== 'CLOSED') this.#store.options.tables.report(error!)
@@ -276,10 +276,10 @@ export class Ingests {
 
   #commit(ingest: Ingest): void {
     const { tables } = this.#store
-    ingest.step = 'committing'
+    ingest.phase = 'committing'
     tables.commitFlush(ingest.prepared!, tables.flushedThrough, this.#nowMs, (error) => {
       if (error !== undefined) return this.#fail(ingest, error)
-      ingest.step = 'settling'
+      ingest.phase = 'settling'
       this.#dropTrees(ingest)
       this.advance()
     })
@@ -321,7 +321,7 @@ export class Ingests {
 
   #succeed(ingest: Ingest): void {
     this.#active = undefined
-    ingest.step = 'merging'
+    ingest.phase = 'merging'
     this.#respond(ingest, undefined)
   }
 
@@ -338,9 +338,9 @@ export class Ingests {
   }
 
   /** @throws NOT_READY if the shard has restarted, or a partition has changed */
-  #ingestAt(id: number, step: Step): Ingest {
+  #ingestAt(id: number, phase: Phase): Ingest {
     const ingest = this.#ingests.get(id)
-    if (ingest?.step !== step || !this.#isCurrent(ingest)) throw interrupted()
+    if (ingest?.phase !== phase || !this.#isCurrent(ingest)) throw interrupted()
     return ingest
   }
 

@@ -98,14 +98,14 @@ export class PartitionPass {
    *
    * @throws TABLE_CORRUPT, DISK_FAILED; the pass must then be abandoned
    */
-  step(records: number): number {
+  advance(records: number): number {
     this.#left = records
-    if (this.#hashEnd < hashes) this.#stepMemory()
-    else if (!this.#isDone) this.#stepTables()
+    if (this.#hashEnd < hashes) this.#advanceInMemory()
+    else if (!this.#isDone) this.#advanceInTables()
     return this.#left
   }
 
-  #stepMemory(): void {
+  #advanceInMemory(): void {
     const { index } = this.#source
     while (this.#hashEnd < hashes && this.#left > 0) {
       const size = index.directorySize(this.partition)
@@ -123,7 +123,7 @@ export class PartitionPass {
     this.#left--
   }
 
-  #stepTables(): void {
+  #advanceInTables(): void {
     const { index } = this.#source
     const iterator = this.#openIterator()
     while (iterator.next()) {

@@ -40,7 +40,7 @@ export class PartitionPasses {
 
   /**
    * Creates a pass that is notified of changes until `leave`. The caller advances it with
-   * `stepInBackground`.
+   * `advanceInBackground`.
    */
   follow(partition: number, collector: RecordCollector): PartitionPass {
     const pass = new PartitionPass(this.#source, partition, collector)
@@ -102,7 +102,7 @@ export class PartitionPasses {
       if (this.#mustFetch(pass)) return this.#fetch(pass, resume)
       let failure: SunwiseError | undefined
       try {
-        left = this.#step(pass, left)
+        left = this.#advancePass(pass, left)
       } catch (error) {
         if (!(error instanceof SunwiseError)) throw error
         failure = error
@@ -120,17 +120,17 @@ export class PartitionPasses {
    *
    * @throws TABLE_CORRUPT, DISK_FAILED; the pass must then be abandoned
    */
-  stepInBackground(pass: PartitionPass, records: number): void {
+  advanceInBackground(pass: PartitionPass, records: number): void {
     if (this.#wanted.length > 0 || this.#isReading) return
     if (this.#mustFetch(pass)) this.#fetch(pass, () => {})
-    else this.#step(pass, records)
+    else this.#advancePass(pass, records)
   }
 
   /** Advances a pass by up to `records` records, and returns the unused part of that budget. */
-  #step(pass: PartitionPass, records: number): number {
+  #advancePass(pass: PartitionPass, records: number): number {
     const most = this.#fetched === pass ? Math.min(fetchedRecords, records) : records
     this.#fetched = undefined
-    const left = pass.step(most)
+    const left = pass.advance(most)
     return records - most + left
   }
 

@@ -147,7 +147,7 @@ export class PartitionTrees {
     if (check === undefined) return
     const { pass } = check
     try {
-      this.#passes.stepInBackground(pass, checkRecords)
+      this.#passes.advanceInBackground(pass, checkRecords)
     } catch (error) {
       if (!(error instanceof SunwiseError)) throw error
       // The check for damaged tables will find the cause.

@@ -57,7 +57,7 @@ const freeSegmentsMin = 1
  * table.
  */
 const liveShareMin = 0.5
-const chunksPerStep = 256
+const chunksPerTick = 256
 /**
  * On a full disk, a flush waits for this multiple of its size, because compactions need space too.
  */
@@ -104,7 +104,7 @@ export class Flusher {
     return this.#phase === 'idle'
   }
 
-  /** Whether the flusher waits for a job or the catalog. Until then `step` does nothing. */
+  /** Whether the flusher waits for a job or the catalog. Until then `tick` does nothing. */
   get isWaiting(): boolean {
     return this.#phase === 'writing' || this.#phase === 'committing'
   }
@@ -182,7 +182,7 @@ export class Flusher {
   }
 
   /** Advances the state machine. Call it every 20 to 100 ms, and more often the more is written. */
-  step(monotonicMs: number): void {
+  tick(monotonicMs: number): void {
     const { log } = this.#store
     this.#nowMs = monotonicMs
     if (log.failure !== undefined) return
@@ -207,7 +207,7 @@ export class Flusher {
   sweep(): void {
     if (this.#phase !== 'sweeping') return
     const { index } = this.#store
-    for (let chunks = 0; chunks < chunksPerStep; chunks++) {
+    for (let chunks = 0; chunks < chunksPerTick; chunks++) {
       const partition = this.#sweepPartition
       if (partition >= Limits.partitions) {
         for (const segment of this.#segments) this.#store.live.removeSegment(segment)

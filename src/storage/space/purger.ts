@@ -125,7 +125,7 @@ export class Purger {
     this.#store.remove(address, hash)
   }
 
-  step(monotonicMs: number, epochMs: number): void {
+  tick(monotonicMs: number, epochMs: number): void {
     const { index, live, log } = this.#store
     if (monotonicMs >= this.#synced.atMs + keptMs) {
       this.#synced = { atMs: monotonicMs, latest: log.syncedEnd, earlier: this.#synced.latest }

@@ -68,7 +68,7 @@ const quietAfterMs = 60_000
  * live (flusher.ts), so a factor of two would only just keep up.
  */
 const visitedPerWritten = 4
-const bytesPerStep = { least: 256 * 1024, most: 2 * 1024 * 1024 } as const
+const bytesPerTick = { least: 256 * 1024, most: 2 * 1024 * 1024 } as const
 
 export class Recycler {
   readonly #store: RecycledStore
@@ -146,7 +146,7 @@ export class Recycler {
    * Continues the current pass, or starts one if it is needed. Clients wrote `writtenBytes` since
    * the last tick.
    */
-  step(epochMs: number, writtenBytes: number, monotonicMs: number): void {
+  tick(epochMs: number, writtenBytes: number, monotonicMs: number): void {
     const { log } = this.#store
     // On a full disk, the files of free segments are the only space that the log can count on.
     const shrinks = this.#recordWrites(writtenBytes, monotonicMs) && !this.#store.budget.isDiskFull
@@ -154,8 +154,8 @@ export class Recycler {
     if (log.retiring) return
     if (this.#retireAfter >= 0) return this.retireIfDurable(log.hasUnsynced ? -1 : this.#store.staged.published)
     if (this.#segment < 0 && !this.#begin(shrinks)) return
-    const wantedBytes = shrinks ? bytesPerStep.most : Math.max(bytesPerStep.least, visitedPerWritten * writtenBytes)
-    let budget = Math.min(bytesPerStep.most, wantedBytes)
+    const wantedBytes = shrinks ? bytesPerTick.most : Math.max(bytesPerTick.least, visitedPerWritten * writtenBytes)
+    let budget = Math.min(bytesPerTick.most, wantedBytes)
     while (budget > 0) {
       const bytes = this.#copyGroup(epochMs)
       if (bytes === 0) return

@@ -491,12 +491,12 @@ class CompactionPicker {
    * Returns the next partition that has rows or is busy. If empty partitions ended a slice,
    * partitions that moved away would cut the rest into ever smaller tables.
    */
-  #past(from: number, step: 1 | -1): number {
+  #past(from: number, direction: 1 | -1): number {
     const { firstPartition, endPartition } = this.#rows
     let at = from
     while (at >= firstPartition && at < endPartition && this.#rows.rowsOf(at).length === 0) {
       if (this.#busySequence(at) !== undefined) break
-      at += step
+      at += direction
     }
     return at
   }

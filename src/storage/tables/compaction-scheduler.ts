@@ -83,7 +83,7 @@ const sliceSpaceShare = 1 / 4
 /** On a full disk, a compaction that frees little may use this share of the free space. */
 const lowYieldSpaceShare = 1 / 4
 const debtHigh = 0.5
-const picksPerStep = 8
+const picksPerTick = 8
 /** Maximum number of ranges remembered as too large. With more, compaction waits for space. */
 const tooLargeMax = 64
 /**
@@ -224,7 +224,7 @@ export class CompactionScheduler {
       deletions.restart()
       this.#mayHaveWork = true
     }
-    if (!deletions.step(monotonicMs, isFull ? countPauseMs.full : countPauseMs.idle)) return
+    if (!deletions.tick(monotonicMs, isFull ? countPauseMs.full : countPauseMs.idle)) return
     this.#mayHaveWork = true
     this.#tooLarge.length = 0
   }
@@ -254,7 +254,7 @@ export class CompactionScheduler {
       ...compaction,
       newestSequence: compaction.outputSequence,
     }))
-    for (let picks = 0; picks < picksPerStep && this.#tooLarge.length < tooLargeMax; picks++) {
+    for (let picks = 0; picks < picksPerTick && this.#tooLarge.length < tooLargeMax; picks++) {
       const busy = [...damagedRanges, ...this.#tooLarge, ...claimed]
       const picked = pickCompaction(rows, stats, { ...state, busy, hasDropped: this.#hasDropped }, parameters)
       if (picked === undefined && this.isIdle) this.#hasDropped = false

@@ -72,7 +72,7 @@ export class MemoryDeletions {
    * Counts one slice if tombstones have changed. Returns true when a count is complete and `of` has
    * new results. The next count starts at least `pauseMs` later.
    */
-  step(monotonicMs: number, pauseMs: number): boolean {
+  tick(monotonicMs: number, pauseMs: number): boolean {
     if (!this.isCounting) {
       const { tombstones } = this.#source.live
       if (monotonicMs < this.#nextMs || tombstones === this.#tombstonesSeen) return false

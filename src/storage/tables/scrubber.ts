@@ -31,7 +31,7 @@ export class Scrubber {
   }
 
   /** Checks one table at a time for damage: suspected tables first, then all in turn. */
-  step(nowMs: number): void {
+  tick(nowMs: number): void {
     const { open, view, health, stats, jobs, pathOf, isClosed, changed } = this.#tables
     const { damagedReads } = view
     if (damagedReads !== this.#damagedReadsSeen) {

@@ -442,9 +442,9 @@ export class Tables {
    * Removes old tables, checks for damage and starts compactions, in small slices. Call it every 20
    * to 100 ms.
    */
-  step(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
+  tick(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
     this.#view.reclaim((table) => this.#closed(table))
-    this.scrubber.step(monotonicMs)
+    this.scrubber.tick(monotonicMs)
     const mayCompact = this.#schedule.update(monotonicMs, diskState)
     if (this.#health.hasSuspects || !mayCompact) return
     // Wait until the flushed records have left the index. Otherwise a compaction would find a

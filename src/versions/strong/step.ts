@@ -65,7 +65,7 @@ export type CommandSequenceOutput = {
   readonly changes: ReadonlyMap<string, Content | undefined>
   readonly output: Uint8Array
   /** The work that the commands took (redis/work.ts). */
-  readonly workSteps: number
+  readonly workUnits: number
 }
 
 export type StepOutput = {
@@ -103,7 +103,7 @@ export function runStep(input: StepInput, requests: readonly StepRequest[]): Ste
   for (const request of requests) {
     // Keep the step short: the shard serves no other request meanwhile, and a leader whose step
     // takes too long ends its term.
-    if (responseBytes > Limits.transactionResponseBytesMax || step.workSteps > Limits.redisLightStepsMax) break
+    if (responseBytes > Limits.transactionResponseBytesMax || step.workUnits > Limits.redisLightWorkUnitsMax) break
     const response = step.run(request, responses.length === 0)
     if (response === undefined) break
     responses.push(response)
@@ -137,7 +137,7 @@ export function contentOf({ versions }: VersionSet): Content | undefined {
 class Step {
   isAtomic = false
   /** Total work of the Redis command sequences in this step. */
-  workSteps = 0
+  workUnits = 0
   readonly #input: StepInput
   readonly #entries = new Map<string, Entry>()
   /** The entries to write, with the sizes of their records. */
@@ -294,7 +294,7 @@ class Step {
       return (applied.get(entry) ?? entry.state).content
     })
     if (result !== undefined) for (const [key, content] of result.changes) this.#set(entryOf(key), content, applied)
-    this.workSteps += result?.workSteps ?? 0
+    this.workUnits += result?.workUnits ?? 0
     return hasOtherKeys ? undefined : result?.output
   }
 

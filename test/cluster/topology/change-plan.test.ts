@@ -15,8 +15,8 @@ import { isRefusal, type Refusal, stages, type Topology } from '../../../src/clu
 import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { putBucket } from './bucket-changes.ts'
 import { movedReplicas } from './moved-replicas.ts'
-import { isAtRest } from './step-invariants.ts'
 import {
+  afterTransition,
   clusterOf,
   created,
   idOf,
@@ -24,10 +24,10 @@ import {
   memberOf,
   nextMove,
   settled,
-  stepped,
   walk,
   withFactor,
 } from './topology-fixture.ts'
+import { isAtRest } from './transition-invariants.ts'
 
 const leave = (node: number): MemberChange => ({ type: 'leave', nodeId: idOf(node) })
 const isUp = (): boolean => true
@@ -47,7 +47,7 @@ test('planOf() predicts the replicas of each node, also while partitions move', 
       const change = random.pick<MemberChange>([joinOf(8), leave(random.below(7))])
       const plan = planOf(topology, [change], isUp)
       if (isRefusal(plan) || isRefusal(changeMembers(topology, [change]))) continue
-      const end = settled(stepped(topology, (before) => changeMembers(before, [change])))
+      const end = settled(afterTransition(topology, (before) => changeMembers(before, [change])))
       for (const { nodeId, after } of plan.nodes)
         assert.equal(end.partitions.filter(({ old }) => old.includes(nodeId)).length, after, nodeId)
       plans++
@@ -60,7 +60,7 @@ test('planOf() predicts the replicas of each node, also while partitions move', 
 test('planOf() counts the replicas that will move', () => {
   const before = clusterOf(4, 64)
   const plan = planned(before, [joinOf(5)])
-  const after = stepped(before, (topology) => changeMembers(topology, [joinOf(5)]))
+  const after = afterTransition(before, (topology) => changeMembers(topology, [joinOf(5)]))
   const lists = (which: 'old' | 'new'): Placement => after.partitions.map((partition) => partition[which])
   assert.equal(plan.replicasToMove, movedReplicas(lists('old'), lists('new')))
   assert.deepEqual(
@@ -78,7 +78,7 @@ test('planOf() reports the risks of a change', () => {
   assert.deepEqual(risksOf(planned(four, [leave(1)])), [])
   assert.deepEqual(risksOf(planned(four, [leave(1), leave(3)])), ['TOO_FEW_NODES', 'FEWER_ZONES'])
   assert.deepEqual(risksOf(planned(clusterOf(3), [leave(1)])), ['TOO_FEW_NODES'])
-  const joining = stepped(clusterOf(2), (topology) => changeMembers(topology, [joinOf(2)]))
+  const joining = afterTransition(clusterOf(2), (topology) => changeMembers(topology, [joinOf(2)]))
   assert.deepEqual(risksOf(planned(joining, [leave(2)])), [], 'Cancelling a join is no risk')
   const isAlive = (nodeId: string): boolean => nodeId !== idOf(2)
   const plan = planned(four, [leave(1)], isAlive)
@@ -100,7 +100,7 @@ test('planOfReplicationFactor() counts the new replicas, and reports the risks',
   assert.deepEqual([planAt(four, 4).replicasToMove, risksOf(planAt(four, 4))], [16, []])
   assert.deepEqual(risksOf(planAt(four, 5)), ['TOO_FEW_NODES'])
   assert.deepEqual(risksOf(planAt(four, 2)), ['FEWER_REPLICAS'])
-  const numeric = stepped(four, (topology) => putBucket(topology, 'pairs', { r: 2, w: 2 }))
+  const numeric = afterTransition(four, (topology) => putBucket(topology, 'pairs', { r: 2, w: 2 }))
   assert.deepEqual(risksOf(planAt(numeric, 4)), ['NO_QUORUM_OVERLAP'])
   assert.ok(isRefusal(planAt(numeric, 1)))
 })
@@ -128,10 +128,10 @@ test('Taking back: a reverted join or leave restores the members and aborts unre
         { type: 'stay', nodeId: idOf(1) },
       ],
     ] as const) {
-      const planned = stepped(before, (topology) => changeMembers(topology, [change]))
-      let moving = stepped(planned, (topology) => beginMoves(topology, 8))
-      while (stageOfMoves(moving) !== at) moving = stepped(moving, nextMove(moving)!)
-      const taken = stepped(moving, (topology) => changeMembers(topology, [back]))
+      const planned = afterTransition(before, (topology) => changeMembers(topology, [change]))
+      let moving = afterTransition(planned, (topology) => beginMoves(topology, 8))
+      while (stageOfMoves(moving) !== at) moving = afterTransition(moving, nextMove(moving)!)
+      const taken = afterTransition(moving, (topology) => changeMembers(topology, [back]))
       const isRead = at === 'writeBothReadNew' || at === 'cleanUp'
       assert.equal(stageOfMoves(taken), isRead ? at : 'stable')
       const end = settled(taken)
@@ -151,7 +151,7 @@ const sortedLists = ({ partitions }: Topology): readonly string[] =>
 test('planOf() names the imbalance that a small zone causes, and sees no risk in undoing it', () => {
   const move = (node: number, zone: string): MemberChange => ({ type: 'adjust', nodeId: idOf(node), zone })
   const changed = (topology: Topology, changes: readonly MemberChange[]): Topology =>
-    settled(stepped(topology, (before) => changeMembers(before, changes)))
+    settled(afterTransition(topology, (before) => changeMembers(before, changes)))
   const unzoned = clusterOf(4)
   const east = changed(
     unzoned,

@@ -1,6 +1,6 @@
 /**
- * Tests when the move driver advances, based on the progress of other nodes. The steps themselves
- * are tested in transitions.test.ts.
+ * Tests when the move driver advances, based on the progress of other nodes. The transitions
+ * themselves are tested in transitions.test.ts.
  */
 
 import assert from 'node:assert/strict'
@@ -10,8 +10,8 @@ import { beginMoves, type MoveProgress, movesLeft, stageOfMoves, waitsOf } from 
 import { isSettled, type Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
-import { isAtRest } from './step-invariants.ts'
-import { clusterOf, idOf, joinOf, stepped, withFactor } from './topology-fixture.ts'
+import { afterTransition, clusterOf, idOf, joinOf, withFactor } from './topology-fixture.ts'
+import { isAtRest } from './transition-invariants.ts'
 
 /** The drivers of all members. Messages arrive and changes are decided immediately. */
 class Drivers {
@@ -38,7 +38,7 @@ class Drivers {
         isAlive: (other) => !this.silent.has(other),
         change: (apply, done) => {
           const { batch } = this.topology
-          this.topology = stepped(this.topology, apply)
+          this.topology = afterTransition(this.topology, apply)
           this.stages.push(stageOfMoves(this.topology))
           if (batch === 0 && this.topology.batch !== 0)
             this.batches.push(this.topology.partitions.filter(({ stage }) => stage !== 'stable').length)
@@ -87,8 +87,8 @@ class Drivers {
 }
 
 test('MoveDriver advances as soon as the last node is ready, without polling again', () => {
-  const planned = stepped(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
-  const drivers = new Drivers(stepped(planned, (before) => beginMoves(before)))
+  const planned = afterTransition(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
+  const drivers = new Drivers(afterTransition(planned, (before) => beginMoves(before)))
   const { epoch } = drivers.topology
   const there = new Set<string>()
   drivers.isThere = (nodeId) => there.has(nodeId) && drivers.topology.epoch === epoch
@@ -106,7 +106,7 @@ test('MoveDriver advances as soon as the last node is ready, without polling aga
 })
 
 test('MoveDriver adapts the batch size to how long batches take', () => {
-  const planned = stepped(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)]))
+  const planned = afterTransition(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)]))
   const left = movesLeft(planned)
   const drivers = new Drivers(planned)
   drivers.tickToBatch(2)
@@ -119,7 +119,9 @@ test('MoveDriver adapts the batch size to how long batches take', () => {
 })
 
 test('MoveDriver lets batches with little data grow, even if faults delay them', () => {
-  const drivers = new Drivers(stepped(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)])))
+  const drivers = new Drivers(
+    afterTransition(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)])),
+  )
   drivers.hasCopiedMuch = false
   drivers.tickToBatch(1)
   drivers.tick(40_000)
@@ -128,7 +130,9 @@ test('MoveDriver lets batches with little data grow, even if faults delay them',
 })
 
 test('MoveDriver restarts with small batches after an abort or a change of driver', () => {
-  const drivers = new Drivers(stepped(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)])))
+  const drivers = new Drivers(
+    afterTransition(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)])),
+  )
   drivers.tickToBatch(2)
   drivers.silent.add(idOf(3))
   while (drivers.topology.batch !== 0) drivers.tick(1000)
@@ -146,7 +150,7 @@ test('MoveDriver restarts with small batches after an abort or a change of drive
 /** Five nodes with one replica per key, and a sixth node that joins. */
 function joining(): Topology {
   const five = withFactor(clusterOf(5, 64), 1)
-  return stepped(five, (before) => changeMembers(before, [joinOf(5)]))
+  return afterTransition(five, (before) => changeMembers(before, [joinOf(5)]))
 }
 
 test('MoveDriver skips partitions that need a down node, and reports that node', () => {
@@ -181,7 +185,7 @@ test('MoveDriver aborts a batch blocked by a dead node, or finishes it after a f
     assert.equal(drivers.topology.batch, stage === 'writeBothReadNew' ? batch : 0, stage)
     // All partitions move in one batch. Its last stage no longer needs the dead node.
     assert.deepEqual(drivers.waits, stage === 'cleanUp' ? [] : [dead], stage)
-    drivers.topology = stepped(drivers.topology, (before) => forceRemove(before, dead))
+    drivers.topology = afterTransition(drivers.topology, (before) => forceRemove(before, dead))
     drivers.settle()
     assert.ok(isAtRest(drivers.topology), stage)
   }

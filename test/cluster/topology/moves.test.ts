@@ -13,12 +13,12 @@ import {
 } from '../../../src/cluster/topology/moves.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
-import { clusterOf, idOf, joinOf, nextMove, stepped } from './topology-fixture.ts'
+import { afterTransition, clusterOf, idOf, joinOf, nextMove } from './topology-fixture.ts'
 
 function movingAt(stage: Stage): Topology {
-  const planned = stepped(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
-  let present = stepped(planned, (before) => beginMoves(before))
-  while (stageOfMoves(present) !== stage) present = stepped(present, nextMove(present)!)
+  const planned = afterTransition(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
+  let present = afterTransition(planned, (before) => beginMoves(before))
+  while (stageOfMoves(present) !== stage) present = afterTransition(present, nextMove(present)!)
   return present
 }
 
@@ -53,7 +53,7 @@ test('waitsOf() lists an unreachable node only if the move needs it', () => {
 })
 
 test('blockedMovesOf() lists the down nodes that block moves, and suggests a remedy', () => {
-  const leaving = stepped(clusterOf(4), (before) => changeMembers(before, [{ type: 'leave', nodeId: idOf(1) }]))
+  const leaving = afterTransition(clusterOf(4), (before) => changeMembers(before, [{ type: 'leave', nodeId: idOf(1) }]))
   const without =
     (...nodes: number[]) =>
     (nodeId: string): boolean =>

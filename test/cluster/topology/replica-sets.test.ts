@@ -9,7 +9,7 @@ import { beginMoves } from '../../../src/cluster/topology/moves.ts'
 import { ackGroups, checkEpochs, epochsAt, readSet, replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
 import { type PartitionState, type Stage, stages, type Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
-import { clusterOf, joinOf, nextMove, stepped, walk } from './topology-fixture.ts'
+import { afterTransition, clusterOf, joinOf, nextMove, walk } from './topology-fixture.ts'
 
 const at = (stage: Stage, old: string, added: string): PartitionState => ({
   stage,
@@ -44,13 +44,13 @@ test('Replica sets: a move has one ack group only if both lists have the same no
 })
 
 test('checkEpochs(): a replica accepts requests only from its own and adjacent stages', () => {
-  let topology = stepped(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
+  let topology = afterTransition(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
   const partition = topology.partitions.findIndex(({ old, new: added }) => old.join() !== added.join())
   const epochs: Topology[] = [topology]
-  topology = stepped(topology, (before) => beginMoves(before))
+  topology = afterTransition(topology, (before) => beginMoves(before))
   epochs.push(topology)
   while (topology.partitions[partition]!.stage !== 'stable') {
-    topology = stepped(topology, nextMove(topology)!)
+    topology = afterTransition(topology, nextMove(topology)!)
     epochs.push(topology)
   }
   assert.equal(epochs.length, stages.length + 1)

@@ -26,7 +26,17 @@ import { Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 import { scale } from '../../tier.ts'
 import { putBucket } from './bucket-changes.ts'
-import { clusterOf, created, given, goldenTopology, idOf, joinOf, settled, stepped, walk } from './topology-fixture.ts'
+import {
+  afterTransition,
+  clusterOf,
+  created,
+  given,
+  goldenTopology,
+  idOf,
+  joinOf,
+  settled,
+  walk,
+} from './topology-fixture.ts'
 
 const deltaOf = (before: Topology, after: Topology): Uint8Array =>
   encodeDelta(before, digestOf(before), after, digestOf(after))
@@ -168,8 +178,8 @@ test('Topology codec: large partition tables survive encoding and decoding (slow
     [12, 16384],
   ] as const) {
     const topology = settledAtOnce(nodes, partitions)
-    const moving = stepped(
-      stepped(topology, (before) => changeMembers(before, [joinOf(nodes)])),
+    const moving = afterTransition(
+      afterTransition(topology, (before) => changeMembers(before, [joinOf(nodes)])),
       (before) => beginMoves(before),
     )
     const bytes = encodeTopology(topology)
@@ -212,10 +222,12 @@ fuzz('a delta makes the topology that it names, or is refused', () => {
   const before = clusterOf(3)
   const digest = digestOf(before)
   const afters = [
-    stepped(before, (topology) => changeReplicationFactor(topology, 5)),
-    stepped(before, (topology) => changeMembers(topology, [joinOf(3)])),
+    afterTransition(before, (topology) => changeReplicationFactor(topology, 5)),
+    afterTransition(before, (topology) => changeMembers(topology, [joinOf(3)])),
     settled(
-      stepped(before, (topology) => changeMembers(topology, [{ type: 'leave', nodeId: before.members[1]!.nodeId }])),
+      afterTransition(before, (topology) =>
+        changeMembers(topology, [{ type: 'leave', nodeId: before.members[1]!.nodeId }]),
+      ),
     ),
   ]
   const digests = new Set(afters.map(digestOf))

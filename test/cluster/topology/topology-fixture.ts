@@ -1,4 +1,6 @@
-/** Helpers for topology tests: numbered members, checked steps, and seeded random histories. */
+/**
+ * Helpers for topology tests: numbered members, checked transitions, and seeded random histories.
+ */
 
 import assert from 'node:assert/strict'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
@@ -16,7 +18,7 @@ import {
 } from '../../../src/cluster/topology/transitions.ts'
 import { addWaiting, dropWaiting, type JoinChange } from '../../../src/cluster/topology/waiting-nodes.ts'
 import { deleteBucket, putBucket } from './bucket-changes.ts'
-import { stepInvariantsOf } from './step-invariants.ts'
+import { transitionInvariantsOf } from './transition-invariants.ts'
 
 export const clusterId = 'c1c2c3c4c5c6c7c8'
 export type Change = (topology: Topology) => Topology | Refusal
@@ -36,10 +38,10 @@ export function given(outcome: Topology | Refusal): Topology {
   return outcome
 }
 
-/** Applies a change that must succeed, and checks all invariants of the step. */
-export function stepped(before: Topology, change: Change): Topology {
+/** Applies a change that must succeed, and checks all invariants of the transition. */
+export function afterTransition(before: Topology, change: Change): Topology {
   const after = given(change(before))
-  assert.deepEqual(stepInvariantsOf(before, after), [])
+  assert.deepEqual(transitionInvariantsOf(before, after), [])
   return after
 }
 
@@ -47,7 +49,7 @@ export function created(partitions = 16, zone = ''): Topology {
   return given(create({ clusterId, member: memberOf(0, zone), partitions }))
 }
 
-/** Returns the next step of the planned moves, from begin to finish, or undefined. */
+/** Returns the next transition of the planned moves, from begin to finish, or undefined. */
 export function nextMove(topology: Topology, count = 64): Change | undefined {
   if (topology.batch !== 0) {
     const { batch } = topology
@@ -64,7 +66,7 @@ export function nextMove(topology: Topology, count = 64): Change | undefined {
 export function settled(topology: Topology, each: (topology: Topology) => void = () => {}, count = 64): Topology {
   let present = topology
   for (let move = nextMove(present, count); move !== undefined; move = nextMove(present, count)) {
-    present = stepped(present, move)
+    present = afterTransition(present, move)
     each(present)
   }
   return present
@@ -75,20 +77,20 @@ export function clusterOf(nodes: number, partitions = 16, zones = 1): Topology {
   const zoneOf = (node: number): string => (zones === 1 ? '' : `zone ${node % zones}`)
   const joins = Array.from({ length: nodes - 1 }, (_, index) => joinOf(index + 1, zoneOf(index + 1)))
   const first = created(partitions, zoneOf(0))
-  return joins.length === 0 ? first : settled(stepped(first, (before) => changeMembers(before, joins)))
+  return joins.length === 0 ? first : settled(afterTransition(first, (before) => changeMembers(before, joins)))
 }
 
 /** Returns the cluster at rest with another replication factor. */
 export function withFactor(topology: Topology, factor: number): Topology {
-  return settled(stepped(topology, (before) => changeReplicationFactor(before, factor)))
+  return settled(afterTransition(topology, (before) => changeReplicationFactor(before, factor)))
 }
 
 /** Two members, one of them joining, one partition of each kind, and a waiting node. */
 export function goldenTopology(): Topology {
-  const joined = stepped(created(2), (before) =>
+  const joined = afterTransition(created(2), (before) =>
     changeMembers(before, [{ type: 'join', ...memberOf(1, 'b'), acceptor: '000000eff0f1f2f3' }]),
   )
-  const moving = stepped(signed(joined, '1122334455667788'), (before) => beginMoves(before, 1))
+  const moving = afterTransition(signed(joined, '1122334455667788'), (before) => beginMoves(before, 1))
   const waiting = [{ ...memberOf(2), weight: 1, zone: '', acceptor: undefined, replaces: idOf(0) }]
   const members = moving.members.with(0, { ...moving.members[0]!, name: 'db1' })
   const users = [
@@ -180,7 +182,7 @@ export function* walk(random: SeededRandom, steps: number, partitions = 16): Gen
     const change = drawnChange(topology, random)
     const outcome = change(topology)
     if (isRefusal(outcome)) continue
-    topology = stepped(topology, () => outcome)
+    topology = afterTransition(topology, () => outcome)
     yield topology
   }
 }

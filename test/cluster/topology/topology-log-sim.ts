@@ -29,8 +29,8 @@ import {
   voteCodec,
 } from '../../../src/cluster/topology/topology-log-store.ts'
 import { putBucket } from './bucket-changes.ts'
-import { stepInvariantsOf } from './step-invariants.ts'
 import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-fixture.ts'
+import { transitionInvariantsOf } from './transition-invariants.ts'
 
 const tickMs = 50
 
@@ -437,7 +437,7 @@ export class EpochBook {
     assert.deepEqual(invariantsOf(topology), [], `epoch ${epoch}`)
     const before = this.epochs.get(epoch - 1)
     if (before !== undefined) {
-      assert.deepEqual(stepInvariantsOf(before, topology), [], `epoch ${epoch}`)
+      assert.deepEqual(transitionInvariantsOf(before, topology), [], `epoch ${epoch}`)
       const author = topology.changes.at(-1)!
       assert.equal(this.#authors.get(author), undefined, `The change of epoch ${epoch} is in the topology log already`)
       this.#authors.set(author, epoch)

@@ -7,15 +7,24 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
-import { forcedEpochStep, TopologyLog } from '../../../src/cluster/topology/topology-log.ts'
+import { forcedEpochJump, TopologyLog } from '../../../src/cluster/topology/topology-log.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { scale, seed } from '../../tier.ts'
 import { putBucket } from './bucket-changes.ts'
-import { isAtRest } from './step-invariants.ts'
-import { addressOf, clusterId, clusterOf, drawnChange, idOf, joinOf, nextMove, stepped } from './topology-fixture.ts'
+import {
+  addressOf,
+  afterTransition,
+  clusterId,
+  clusterOf,
+  drawnChange,
+  idOf,
+  joinOf,
+  nextMove,
+} from './topology-fixture.ts'
 import { noFaults, type SimNode, TopologyLogSim } from './topology-log-sim.ts'
+import { isAtRest } from './transition-invariants.ts'
 
 const seconds = 1000
 
@@ -274,7 +283,7 @@ test('TopologyLog: a forced epoch removes a voter and discards what that voter d
   const { epoch } = sim.book.latest
   const outcome = sim.force(other, (before) => forceRemove(before, voter.nodeId))
   assert.equal(outcome?.type, 'decided')
-  assert.equal(other.topologyLog.topology!.epoch, epoch + forcedEpochStep)
+  assert.equal(other.topologyLog.topology!.epoch, epoch + forcedEpochJump)
   assert.deepEqual(other.topologyLog.topology!.voters, [other.nodeId])
   // The removed voter was not dead.
   const lost = sim.proposeNamed(voter)
@@ -282,7 +291,7 @@ test('TopologyLog: a forced epoch removes a voter and discards what that voter d
   assert.equal(sim.namedOutcomes.get(lost)?.type, 'decided')
   sim.reaches = () => true
   sim.proposeNamed(other)
-  assert.ok(sim.runUntil(() => voter.topologyLog.topology!.epoch > epoch + forcedEpochStep, 10 * seconds) !== undefined)
+  assert.ok(sim.runUntil(() => voter.topologyLog.topology!.epoch > epoch + forcedEpochJump, 10 * seconds) !== undefined)
   assert.equal(voter.topologyLog.digest, other.topologyLog.digest)
   assert.ok(!voter.topologyLog.topology!.members.some(({ nodeId }) => nodeId === voter.nodeId))
 })
@@ -504,7 +513,7 @@ test('TopologyLog: recover() gives barred voters their votes back and keeps all 
   assert.ok(!buckets.some(({ id }) => id === lostId), 'The id of a discarded bucket is not used again')
   const { partitions } = witness.topologyLog.topology!
   assert.ok(
-    partitions.every(({ since }) => since > forcedEpochStep),
+    partitions.every(({ since }) => since > forcedEpochJump),
     'New terms of strong buckets are above those of discarded epochs',
   )
 })
@@ -547,7 +556,7 @@ test('TopologyLog: a fork is detected, and both sides adopt the later epoch', ()
       buckets: undefined,
       passwordHash: 'h'.repeat(160),
     }))
-    const topology = stepped({ ...clusterOf(2), users }, (before) => putBucket(before, `of-${node}`, {}))
+    const topology = afterTransition({ ...clusterOf(2), users }, (before) => putBucket(before, `of-${node}`, {}))
     return new TopologyLog({
       nodeId: idOf(node),
       random: new SeededRandom(node),
@@ -575,8 +584,8 @@ test('TopologyLog: a fork is detected, and both sides adopt the later epoch', ()
 })
 
 test('TopologyLog: a node that forces an epoch is a voter in it, even if it was joining or leaving', () => {
-  const joining = stepped(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
-  const leaving = stepped(clusterOf(4), (before) => changeMembers(before, [{ type: 'leave', nodeId: idOf(3) }]))
+  const joining = afterTransition(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
+  const leaving = afterTransition(clusterOf(4), (before) => changeMembers(before, [{ type: 'leave', nodeId: idOf(3) }]))
   for (const topology of [joining, leaving]) {
     const topologyLog = new TopologyLog({
       nodeId: idOf(3),

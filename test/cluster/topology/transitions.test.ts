@@ -1,5 +1,5 @@
 /**
- * Tests topology changes: every epoch is valid, every step is allowed, and every change is
+ * Tests topology changes: every epoch is valid, every transition is allowed, and every change is
  * completed in the end.
  */
 
@@ -30,8 +30,8 @@ import {
 import { Limits } from '../../../src/config.ts'
 import { scale } from '../../tier.ts'
 import { deleteBucket, putBucket } from './bucket-changes.ts'
-import { isAtRest, stepInvariantsOf } from './step-invariants.ts'
 import {
+  afterTransition,
   type Change,
   clusterId,
   clusterOf,
@@ -42,21 +42,21 @@ import {
   memberOf,
   nextMove,
   settled,
-  stepped,
   walk,
   withFactor,
 } from './topology-fixture.ts'
+import { isAtRest, transitionInvariantsOf } from './transition-invariants.ts'
 
 const codeOf = (outcome: Topology | Refusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
 const changed = (topology: Topology, ...changes: MemberChange[]): Topology =>
-  stepped(topology, (before) => changeMembers(before, changes))
+  afterTransition(topology, (before) => changeMembers(before, changes))
 const leaveOf = (node: number, isDown = false): MemberChange => ({ type: 'leave', nodeId: idOf(node), isDown })
 const listsOf = (topology: Topology): readonly string[] => topology.partitions.map(({ old }) => old.join(' '))
 const idsOf = (topology: Topology): readonly string[] => topology.members.map(({ nodeId }) => nodeId)
 /** Returns the topology with a batch at this stage. */
 function movingAt(topology: Topology, stage: Stage, count = 4): Topology {
-  let present = stepped(topology, (before) => beginMoves(before, count))
-  while (stageOfMoves(present) !== stage) present = stepped(present, nextMove(present)!)
+  let present = afterTransition(topology, (before) => beginMoves(before, count))
+  while (stageOfMoves(present) !== stage) present = afterTransition(present, nextMove(present)!)
   return present
 }
 
@@ -170,7 +170,7 @@ test('Topology: moves can be aborted only before the new replicas are read', () 
       assert.equal(codeOf(abortMoves(moving, batch)), 'STAGE_PASSED')
       continue
     }
-    const back = stepped(moving, (topology) => abortMoves(topology, batch))
+    const back = afterTransition(moving, (topology) => abortMoves(topology, batch))
     assert.equal(stageOfMoves(back), 'stable')
     assert.deepEqual(listsOf(back), listsOf(before))
     assert.ok(movesLeft(back) > 0, 'Planned moves remain')
@@ -180,14 +180,14 @@ test('Topology: moves can be aborted only before the new replicas are read', () 
   }
 })
 
-test('Topology: a step for another batch or stage is refused', () => {
+test('Topology: a transition for another batch or stage is refused', () => {
   const moving = movingAt(changed(created(16), joinOf(1)), 'streaming')
   const { batch } = moving
   assert.equal(codeOf(beginMoves(moving)), 'MOVES_UNDER_WAY')
-  const next = stepped(moving, (before) => advanceMoves(before, { batch, from: 'streaming' }))
+  const next = afterTransition(moving, (before) => advanceMoves(before, { batch, from: 'streaming' }))
   assert.equal(codeOf(advanceMoves(next, { batch, from: 'streaming' })), 'STAGE_PASSED')
   const again = movingAt(
-    stepped(moving, (before) => abortMoves(before, batch)),
+    afterTransition(moving, (before) => abortMoves(before, batch)),
     'streaming',
   )
   assert.equal(codeOf(advanceMoves(again, { batch, from: 'streaming' })), 'STAGE_PASSED', 'Another batch')
@@ -197,9 +197,9 @@ test('Topology: a step for another batch or stage is refused', () => {
 
 test('Topology: a batch has the requested number of partitions, up to a limit', () => {
   const many = changed(created(2048), joinOf(1))
-  const begun = stepped(many, (before) => beginMoves(before, 2000))
+  const begun = afterTransition(many, (before) => beginMoves(before, 2000))
   assert.equal(begun.partitions.filter(({ stage }) => stage !== 'stable').length, Limits.movingPartitionsMax)
-  const few = stepped(many, (before) => beginMoves(before, 3))
+  const few = afterTransition(many, (before) => beginMoves(before, 3))
   assert.equal(few.partitions.filter(({ stage }) => stage !== 'stable').length, 3)
   assert.equal(few.partitions.filter((each) => !isSettled(each)).length, 2048, 'The other moves remain planned')
 })
@@ -213,7 +213,7 @@ test('Topology: the dead half of a two-node cluster is removed only by force', (
     'A live node may leave, since it hands off its data',
   )
   for (const node of [0, 1]) {
-    const one = stepped(two, (before) => forceRemove(before, idOf(node)))
+    const one = afterTransition(two, (before) => forceRemove(before, idOf(node)))
     assert.ok(isAtRest(one))
     assert.deepEqual(one.voters, [idOf(1 - node)])
     assert.ok(one.partitions.every(({ old, minEpoch }) => old.length === 1 && minEpoch === one.epoch))
@@ -236,7 +236,7 @@ test('Topology: a down node needs a forced removal if a partition has no majorit
 test('Topology: a forced removal aborts moves, unless the new replicas are already read', () => {
   for (const stage of stages.slice(1)) {
     const moving = movingAt(changed(clusterOf(2, 64), joinOf(2)), stage)
-    const forced = stepped(moving, (before) => forceRemove(before, idOf(1)))
+    const forced = afterTransition(moving, (before) => forceRemove(before, idOf(1)))
     const isRead = stage === 'writeBothReadNew' || stage === 'cleanUp'
     for (const [index, { old, new: added, stage: at }] of moving.partitions.entries()) {
       const readers = (isRead && at !== 'stable' ? added : old).filter((nodeId) => nodeId !== idOf(1))
@@ -303,30 +303,30 @@ test('Topology: a strong bucket refuses properties that contradict it, and alway
       assert.match(JSON.stringify(refused), new RegExp(`${Object.entries(properties)[0]!.join('=')}: a strong bucket`))
     }
   }
-  const made = stepped(created(), (before) =>
+  const made = afterTransition(created(), (before) =>
     putBucket(before, 'x', { consistency: 'strong', r: 'one', durability: null }),
   )
   assert.partialDeepStrictEqual(made.buckets.at(-1), { consistency: 'strong', r: 'one', durability: 'sync' })
 })
 
 test('Topology: a bucket created from the properties of another gets its own id and name', () => {
-  const made = stepped(created(), (before) => putBucket(before, 'x', { ttlMs: 5, durability: 'os' }))
+  const made = afterTransition(created(), (before) => putBucket(before, 'x', { ttlMs: 5, durability: 'os' }))
   const read = made.buckets.at(-1)!
-  const without = stepped(made, (before) => deleteBucket(before, 'x'))
-  const again = stepped(without, (before) => putBucket(before, 'x', read)).buckets.at(-1)!
+  const without = afterTransition(made, (before) => deleteBucket(before, 'x'))
+  const again = afterTransition(without, (before) => putBucket(before, 'x', read)).buckets.at(-1)!
   assert.deepEqual([again.name, again.ttlMs, again.id > read.id], ['x', 5, true])
-  const copy = stepped(made, (before) => putBucket(before, 'y', { ...read, ttlMs: null })).buckets.at(-1)!
+  const copy = afterTransition(made, (before) => putBucket(before, 'y', { ...read, ttlMs: null })).buckets.at(-1)!
   assert.deepEqual([copy.name, copy.ttlMs, copy.durability, copy.id > read.id], ['y', undefined, 'os', true])
 })
 
 test('Topology: bucket ids are never reused, and the number of buckets is limited', () => {
-  let topology = stepped(created(), (before) => putBucket(before, 'x', {}))
+  let topology = afterTransition(created(), (before) => putBucket(before, 'x', {}))
   const { id } = topology.buckets.at(-1)!
-  topology = stepped(topology, (before) => deleteBucket(before, 'x'))
+  topology = afterTransition(topology, (before) => deleteBucket(before, 'x'))
   assert.ok(isRetiredBucket(topology, id) && !isRetiredBucket(topology, 1) && !isRetiredBucket(topology, id + 1))
-  topology = stepped(topology, (before) => putBucket(before, 'x', {}))
+  topology = afterTransition(topology, (before) => putBucket(before, 'x', {}))
   assert.equal(topology.buckets.at(-1)!.id, id + 1)
-  const changedLater = stepped(topology, (before) => putBucket(before, 'x', { w: 'all', ttlMs: 5 }))
+  const changedLater = afterTransition(topology, (before) => putBucket(before, 'x', { w: 'all', ttlMs: 5 }))
   assert.equal(changedLater.buckets.at(-1)!.id, id + 1)
   while (topology.buckets.length < Limits.bucketsMax) {
     topology = putBucket(topology, `bucket-${topology.buckets.length}`, {}) as Topology
@@ -348,7 +348,7 @@ test('Topology: the replication factor sets the length of the replica lists', ()
 
 test('Topology: the replication factor is never below the r or w of a bucket', () => {
   for (const level of [{ r: 4 }, { w: 4 }]) {
-    const topology = stepped(withFactor(created(), 5), (before) => putBucket(before, 'x', level))
+    const topology = afterTransition(withFactor(created(), 5), (before) => putBucket(before, 'x', level))
     assert.equal(codeOf(changeReplicationFactor(topology, 4)), 'accepted')
     assert.equal(codeOf(changeReplicationFactor(topology, 3)), 'BAD_REPLICATION_FACTOR')
     const { clusterId, buckets, nextBucketId } = topology
@@ -397,7 +397,7 @@ test('Topology: random changes keep every epoch valid, and all planned moves fin
   t.diagnostic(`${epochs} epochs`)
 })
 
-test('Topology: the invariant checks detect invalid topologies and steps', () => {
+test('Topology: the invariant checks detect invalid topologies and transitions', () => {
   const moving = movingAt(changed(clusterOf(3, 16), joinOf(3)), 'streaming')
   const at = moving.partitions.findIndex(({ stage }) => stage === 'streaming')
   const partition = moving.partitions[at]!
@@ -421,9 +421,9 @@ test('Topology: the invariant checks detect invalid topologies and steps', () =>
   ]
   for (const [index, topology] of wrong.entries()) assert.notDeepEqual(invariantsOf(topology), [], `wrong ${index}`)
   const skipped = { ...moving, epoch: moving.epoch + 1 }
-  assert.deepEqual(stepInvariantsOf(moving, skipped), [])
+  assert.deepEqual(transitionInvariantsOf(moving, skipped), [])
   const { batch } = moving
-  const next = stepped(moving, (before) => advanceMoves(before, { batch, from: 'streaming' }))
+  const next = afterTransition(moving, (before) => advanceMoves(before, { batch, from: 'streaming' }))
   const twice = given(advanceMoves(next, { batch, from: 'writeBothReadNew' }))
-  assert.notDeepEqual(stepInvariantsOf(moving, { ...twice, epoch: moving.epoch + 1 }), [], 'A stage is skipped')
+  assert.notDeepEqual(transitionInvariantsOf(moving, { ...twice, epoch: moving.epoch + 1 }), [], 'A stage is skipped')
 })

@@ -5,7 +5,7 @@ import { movesLeft } from '../../../src/cluster/topology/moves.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { Backlogs, type BacklogsOptions } from '../../../src/replication/repair/backlogs.ts'
 import type { Backlog } from '../../../src/replication/repair/reports.ts'
-import { clusterOf, idOf, joinOf, stepped } from '../../cluster/topology/topology-fixture.ts'
+import { afterTransition, clusterOf, idOf, joinOf } from '../../cluster/topology/topology-fixture.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
 const [b, c] = [idOf(1), idOf(2)]
@@ -68,7 +68,7 @@ test('A backlog has a time left only after steady progress, which excludes the t
 
 test('Moves count copied bytes as progress, and name the nodes that block them', () => {
   const fixture = new Fixture()
-  fixture.topology = stepped(fixture.topology, (before) => changeMembers(before, [joinOf(3)]))
+  fixture.topology = afterTransition(fixture.topology, (before) => changeMembers(before, [joinOf(3)]))
   const { progressMs, left } = fixture.after(0)!
   assert.equal(fixture.after(1000)!.progressMs, progressMs)
   fixture.used.moves++
@@ -79,7 +79,7 @@ test('Moves count copied bytes as progress, and name the nodes that block them',
 
 test('A join counts the partitions that the node gets, without those that only reorder their replicas', () => {
   const fixture = new Fixture()
-  fixture.topology = stepped(clusterOf(3, 1024), (before) => changeMembers(before, [joinOf(3)]))
+  fixture.topology = afterTransition(clusterOf(3, 1024), (before) => changeMembers(before, [joinOf(3)]))
   assert.ok(movesLeft(fixture.topology) > 768)
   assert.equal(fixture.after(0)!.total, 768)
 })

@@ -38,11 +38,11 @@ test('HeavyWork: a user has one command in progress, and other users and light w
 })
 
 test('HeavyWork.compute() runs heavy work again with the full limit, and refuses more', async () => {
-  const compute = async (steps: number): Promise<number> =>
+  const compute = async (units: number): Promise<number> =>
     new HeavyWork().compute(clientOf('alice'), (work) => {
-      work.spend(steps)
-      return work.steps
+      work.spend(units)
+      return work.units
     })
-  assert.equal(await compute(Limits.redisStepsMax), Limits.redisStepsMax)
-  await assert.rejects(compute(Limits.redisStepsMax + 1), { text: /busy for too long/ })
+  assert.equal(await compute(Limits.redisWorkUnitsMax), Limits.redisWorkUnitsMax)
+  await assert.rejects(compute(Limits.redisWorkUnitsMax + 1), { text: /busy for too long/ })
 })

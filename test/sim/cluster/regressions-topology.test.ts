@@ -10,7 +10,7 @@ import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
-import { forcedEpochStep } from '../../../src/cluster/topology/topology-log.ts'
+import { forcedEpochJump } from '../../../src/cluster/topology/topology-log.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import type { WriteOptions } from '../../../src/replication/requests.ts'
@@ -289,7 +289,7 @@ test('Regression: reconfiguration in a partition. In every shape, nodes agree an
       sim.explain(),
     )
     assert.equal(watch.problem(), undefined, shape)
-    assert.ok(sim.topology.epoch < forcedEpochStep)
+    assert.ok(sim.topology.epoch < forcedEpochJump)
     for (const [index, { outcome }] of requested.entries()) {
       const weight = sim.topology.members.find(({ nodeId }) => nodeId === sim.nodes[index]!.nodeId)!.weight
       if (outcome!.type === 'decided')

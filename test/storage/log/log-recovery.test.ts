@@ -373,7 +373,7 @@ test('Log recovery: old groups in a recycled file are ignored', () => {
       'number',
     )
     fixture.store.commit()
-    fixture.store.step(iteration * 1000, 0)
+    fixture.store.tick(iteration * 1000, 0)
     fixture.store.commit()
   }
   while (fixture.store.recycler.segments < 30) write()
@@ -413,7 +413,7 @@ for (const { files, recycled } of [
     }
     while (recycler.segments < recycled) {
       write(true)
-      fixture.store.step(iteration * 1000, 0)
+      fixture.store.tick(iteration * 1000, 0)
     }
     for (let left = 4; left > 0; left--) write(true)
     // Retire all full segments. The head of the active one still names them.
@@ -634,7 +634,7 @@ for (const { who, secret, code } of [
       assert.ok(iteration < 100, 'Files are used again')
       fixture.put('planted', value, { sync: true })
       fixture.store.commit()
-      fixture.store.step(iteration * 20, 1)
+      fixture.store.tick(iteration * 20, 1)
     }
     for (const key of ['a', 'b', 'c']) {
       fixture.put(key, bytesOf('small'), { sync: true })

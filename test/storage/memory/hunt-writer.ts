@@ -174,8 +174,8 @@ class HuntedStore {
     this.store.commit()
     for (const key of this.#batch) Atomics.store(this.#published, key, this.#staged[key]!)
     this.#batch.length = 0
-    // `Store.step` would also flush to tables, which these readers do not read.
-    this.store.recycler.step(1, 0, 0)
+    // `Store.tick` would also flush to tables, which these readers do not read.
+    this.store.recycler.tick(1, 0, 0)
     this.store.commit()
   }
 

@@ -237,7 +237,7 @@ class Run {
     for (const side of [...this.sides]) {
       const { tree, pass } = side
       if (!pass.isDone) {
-        store.passes.stepInBackground(pass, random.between(1, 60))
+        store.passes.advanceInBackground(pass, random.between(1, 60))
         if (pass.isDone) {
           this.tally.passes++
           this.verify(tree.hashes, 'whose pass is through')

@@ -98,10 +98,10 @@ test('Purger: keeps a tombstone until it is on stable storage', () => {
   store.commit()
   fixture.put('key', new Uint8Array(0), { tombstone: true })
   store.commit()
-  for (const nowMs of [100_000, 150_000]) store.purger.step(nowMs, nowMs)
+  for (const nowMs of [100_000, 150_000]) store.purger.tick(nowMs, nowMs)
   assert.equal(store.live.tombstones, 1)
   store.sync()
-  for (const nowMs of [200_000, 250_000]) store.purger.step(nowMs, nowMs)
+  for (const nowMs of [200_000, 250_000]) store.purger.tick(nowMs, nowMs)
   assert.equal(store.live.tombstones, 0)
 })
 
@@ -121,7 +121,7 @@ test('A compaction right after a flush keeps the tombstones that another replica
   while (jobs.runNext(random));
   assert.equal(store.tables.flushes, 1)
   clock.advance(10_000)
-  store.step(clock.monotonicMs(), clock.epochMs())
+  store.tick(clock.monotonicMs(), clock.epochMs())
   while (jobs.runNext(random));
   pass(10_000)
   assert.ok(store.tables.compactions > 0)

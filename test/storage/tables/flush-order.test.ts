@@ -93,7 +93,7 @@ class SlowStore {
   /** Runs one tick of the shard. */
   step(): void {
     this.#nowMs += 20
-    this.store.step(this.#nowMs, 1)
+    this.store.tick(this.#nowMs, 1)
     this.store.commit()
   }
 

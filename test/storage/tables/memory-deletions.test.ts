@@ -80,7 +80,7 @@ test('compact() drops exactly the keys that are deleted in memory', () => {
   assert.deepEqual(compactWith({ memory: fixture.memory, hashSeed: { low: 11, high: 22 } }).sort(), kept)
 })
 
-test('MemoryDeletions counts table keys deleted in memory in steps, and recounts after changes', () => {
+test('MemoryDeletions counts table keys deleted in memory over several ticks, and recounts after changes', () => {
   const fixture = storeOfKeys()
   const inTables = new Set(keys.filter((_, index) => index % 2 === 0))
   let tombstones = 1000
@@ -96,9 +96,9 @@ test('MemoryDeletions counts table keys deleted in memory in steps, and recounts
       inTables.has(textOf(key.subarray(start, start + bytes))),
   })
   const countAll = (nowMs: number): number => {
-    let steps = 1
-    while (!deletions.step(nowMs, 1000)) assert.ok(steps++ < 100, 'The count ends')
-    return steps
+    let ticks = 1
+    while (!deletions.tick(nowMs, 1000)) assert.ok(ticks++ < 100, 'The count ends')
+    return ticks
   }
   const wanted = new Uint32Array(Limits.partitions)
   for (const [index, key] of keys.entries()) {
@@ -116,7 +116,7 @@ test('MemoryDeletions counts table keys deleted in memory in steps, and recounts
   const partition = wanted.findIndex((count) => count > 0)
   deletions.forget({ firstPartition: partition, endPartition: partition + 1 })
   assert.equal(deletions.of(partition), 0)
-  assert.equal(deletions.step(60_000, 1000), false, 'Nothing was deleted since')
+  assert.equal(deletions.tick(60_000, 1000), false, 'Nothing was deleted since')
   tombstones++
   countAll(60_000)
   assert.ok(isRight())

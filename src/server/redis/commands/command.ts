@@ -122,7 +122,7 @@ function list(client: Client, args: Args): Reply {
   if (filter === 'aclcat') return namesIn(client, value)
   if (filter !== 'pattern') throw syntaxError
   const pattern = patternOf(value) ?? '*'
-  const work = new WorkMeter(Limits.redisLightStepsMax)
+  const work = new WorkMeter(Limits.redisLightWorkUnitsMax)
   return names.filter((name) => matchesGlob(pattern, name, work))
 }
 

@@ -6,7 +6,7 @@ import { bytesOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
 import { mapOf, ok, Refusal, type Reply } from '../../../redis/reply.ts'
-import { Steps, WorkMeter } from '../../../redis/work.ts'
+import { WorkCost, WorkMeter } from '../../../redis/work.ts'
 import type { BatchResult, ReadResponse } from '../../../replication/requests.ts'
 import type { Client, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
@@ -28,9 +28,9 @@ const settings = {
 }
 
 function getSettings(_client: Client, args: Args): Reply {
-  const work = new WorkMeter(Limits.redisLightStepsMax)
+  const work = new WorkMeter(Limits.redisLightWorkUnitsMax)
   const patterns = args.slice(2).map((pattern) => {
-    work.spend(Steps.member + Steps.byte * pattern.length)
+    work.spend(WorkCost.member + WorkCost.byte * pattern.length)
     return patternOf(pattern.toLowerCase()) ?? '*'
   })
   const isWanted = (name: string): boolean => patterns.some((pattern) => matchesGlob(pattern, name, work))

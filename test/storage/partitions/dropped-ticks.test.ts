@@ -1,5 +1,5 @@
 /**
- * Counts the steps until dropped partitions are gone. A node that leaves drops all its partitions,
+ * Counts the ticks until dropped partitions are gone. A node that leaves drops all its partitions,
  * and may be asked to join again at once.
  */
 import assert from 'node:assert/strict'
@@ -7,8 +7,8 @@ import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { DroppedPartitions } from '../../../src/storage/partitions/dropped-partitions.ts'
 
-/** Returns the steps for partitions with `records` records each, a hundred per chunk. */
-function stepsUntilGone(records: number): number {
+/** Returns the ticks for partitions with `records` records each, a hundred per chunk. */
+function ticksUntilGone(records: number): number {
   const chunks = Math.max(1, records / 100)
   const dropped = new DroppedPartitions({
     index: {
@@ -26,18 +26,18 @@ function stepsUntilGone(records: number): number {
     remove: () => {},
   })
   for (let partition = 0; partition < Limits.partitions; partition++) dropped.drop(partition, 0)
-  let steps = 0
+  let ticks = 0
   while (dropped.inTables.length < Limits.partitions) {
-    assert.ok(++steps < 10_000)
-    dropped.step()
+    assert.ok(++ticks < 10_000)
+    dropped.tick()
   }
-  return steps
+  return ticks
 }
 
-test('DroppedPartitions: sweeps empty partitions in a few steps, others in batches of records', () => {
-  assert.ok(stepsUntilGone(0) <= 8, `${stepsUntilGone(0)} steps`)
+test('DroppedPartitions: sweeps empty partitions in a few ticks, others in batches of records', () => {
+  assert.ok(ticksUntilGone(0) <= 8, `${ticksUntilGone(0)} ticks`)
   const records = 400
-  const steps = stepsUntilGone(records)
-  const each = (Limits.partitions * records) / steps
-  assert.ok(each > 2000 && each < 5000, `${each} records in a step`)
+  const ticks = ticksUntilGone(records)
+  const each = (Limits.partitions * records) / ticks
+  assert.ok(each > 2000 && each < 5000, `${each} records in a tick`)
 })

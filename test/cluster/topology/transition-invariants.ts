@@ -1,4 +1,7 @@
-/** What must hold for every step from one epoch to the next, and when the steps have ended. */
+/**
+ * What must hold for every transition from one epoch to the next, and when the transitions have
+ * ended.
+ */
 import { canRollBack } from '../../../src/cluster/topology/moves.ts'
 import { readSet, replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
 import {
@@ -18,8 +21,8 @@ const followers: Readonly<Record<Stage, readonly Stage[]>> = {
   cleanUp: ['cleanUp', 'stable'],
 }
 
-/** Returns what is wrong with the step from one epoch to the next; empty if it is valid. */
-export function stepInvariantsOf(before: Topology, after: Topology): readonly string[] {
+/** Returns what is wrong with the transition from one epoch to the next; empty if it is valid. */
+export function transitionInvariantsOf(before: Topology, after: Topology): readonly string[] {
   const problems: string[] = []
   if (after.clusterId !== before.clusterId) problems.push('The cluster id has changed')
   if (after.epoch !== before.epoch + 1) problems.push(`Epoch ${after.epoch} follows ${before.epoch}`)
@@ -33,13 +36,13 @@ export function stepInvariantsOf(before: Topology, after: Topology): readonly st
   const stayed = new Set(after.members.map(({ nodeId }) => nodeId))
   const gone = new Set(before.members.map(({ nodeId }) => nodeId).filter((nodeId) => !stayed.has(nodeId)))
   for (const [index, partition] of before.partitions.entries()) {
-    const problem = partitionStepProblem(partition, after.partitions[index]!, after.epoch, gone)
+    const problem = partitionTransitionProblem(partition, after.partitions[index]!, after.epoch, gone)
     if (problem !== undefined) problems.push(`Partition ${index} ${problem}`)
   }
   return problems
 }
 
-function partitionStepProblem(
+function partitionTransitionProblem(
   before: PartitionState,
   after: PartitionState,
   epoch: number,
