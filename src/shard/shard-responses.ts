@@ -61,7 +61,7 @@ export const readOrdinal = -2
  * What a response says about the key's record: a summary for the client, nothing, the whole set, or
  * the set without its values. With `bytes`, the caller has already encoded the response.
  */
-export const ResponseForm = { summary: 0, nothing: 1, set: 2, outline: 3, bytes: 4 } as const
+export const ResponseForm = { summary: 0, nothing: 1, set: 2, causalContext: 3, bytes: 4 } as const
 /**
  * Added to a form if the key had a live value before the command. Only deletes, and merges that
  * respond with the causal context, find that out.
@@ -234,7 +234,7 @@ export class ShardResponses {
       )
     }
     const set =
-      form === ResponseForm.outline ? encodeSet(this.#store.setAt(address, withoutValues), actors) : emptyBytes
+      form === ResponseForm.causalContext ? encodeSet(this.#store.setAt(address, withoutValues), actors) : emptyBytes
     // Report the horizon instead of `closedMs`, which also depends on this node's clock. Otherwise
     // one fast clock would push all stamps into the future.
     this.bytes(thread, requestId, set, durable, times.current.horizonMs, hadValue)

@@ -715,7 +715,7 @@ export class Shard {
     const next = merged === local ? local : this.#withoutOldIds(merged, partition)
     const knowsMore = (u8[start + CommandAt.flags]! & CommandFlag.checked) !== 0 && !agreesWith(next, sent)
     const formFlag = knowsMore && hasValue(local, this.#clock.epochMs()) ? hadValueFlag : 0
-    const form = knowsMore ? ResponseForm.outline | formFlag : ResponseForm.nothing
+    const form = knowsMore ? ResponseForm.causalContext | formFlag : ResponseForm.nothing
     // A set with dedup ids is stored even if it has no versions. Otherwise a repeated delete would
     // remove newer values.
     const isNothingToDo = next === local || (old === 0 && next.versions.length === 0 && next.dedupIds.length === 0)

@@ -178,7 +178,7 @@ fuzz('messages about keys of any bytes are read as they would be written, or not
       failure: undefined,
       credit: 0,
       results: [
-        { ...ack, outline: key },
+        { ...ack, causalContext: key },
         { code: 'NOT_LEADER', outcome: 'none', term: 5 },
       ],
     },

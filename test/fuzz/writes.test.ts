@@ -116,7 +116,7 @@ fuzz('a shard applies or refuses any mutation and any version set of a peer', ()
       const written = fixture.wait<WrittenSet>((done) => fixture.replica.write(write, 1000, done))
       const merged = fixture.wait<Merged>((done) => fixture.replica.merge(1, key, input, true, 'os', 1000, done))
       for (const { error } of [written, merged]) assert.notEqual(error?.code, 'INTERNAL')
-      for (const set of [written.response?.set, merged.response?.outline]) {
+      for (const set of [written.response?.set, merged.response?.causalContext]) {
         if (set !== undefined) decoded(set, new ActorRegistry())
       }
       assert.deepEqual(fixture.failures, [])

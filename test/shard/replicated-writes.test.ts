@@ -155,19 +155,19 @@ test('Shard: the horizon is logged again after a failed write of the log', () =>
 test('Shard: a checked merge returns the set without values only if the replica knows more', () => {
   const nowMs = new SimClock().epochMs()
   const sent = setOf(0, 'sent', stampAt(nowMs))
-  const outlineAfter = (held: VersionSet, isChecked = true): VersionSet | undefined => {
+  const causalContextAfter = (held: VersionSet, isChecked = true): VersionSet | undefined => {
     const replica = new Replica()
     replica.merge(held)
-    const { outline } = replica.merge(sent, isChecked)
-    return outline && replica.decoded(outline)
+    const { causalContext } = replica.merge(sent, isChecked)
+    return causalContext && replica.decoded(causalContext)
   }
-  assert.equal(outlineAfter(emptyVersionSet), undefined)
-  assert.equal(outlineAfter(sent), undefined)
-  assert.equal(outlineAfter(setOf(1, 'sibling'), false), undefined)
-  const valueBytes = outlineAfter(setOf(1, 'sibling'))?.versions.map(({ value }) => value.length)
+  assert.equal(causalContextAfter(emptyVersionSet), undefined)
+  assert.equal(causalContextAfter(sent), undefined)
+  assert.equal(causalContextAfter(setOf(1, 'sibling'), false), undefined)
+  const valueBytes = causalContextAfter(setOf(1, 'sibling'))?.versions.map(({ value }) => value.length)
   assert.deepEqual(valueBytes, [0, 0])
-  assert.deepEqual(outlineAfter(setOf(1, 'later', stampAt(nowMs + 1)))?.lastBlindStamp, stampAt(nowMs + 1))
-  assert.equal(outlineAfter(setOf(1, 'earlier', stampAt(nowMs - 1)))?.vector.length, 2, 'A greater vector counts')
+  assert.deepEqual(causalContextAfter(setOf(1, 'later', stampAt(nowMs + 1)))?.lastBlindStamp, stampAt(nowMs + 1))
+  assert.equal(causalContextAfter(setOf(1, 'earlier', stampAt(nowMs - 1)))?.vector.length, 2, 'A greater vector counts')
 })
 
 test('Shard: a blind tombstone defeats late writes until the horizon has passed it, and is then purged', () => {

@@ -241,8 +241,8 @@ export class QuorumWrites {
   /** Sends the first pass of a blind write to the other replicas, and starts a second one if needed. */
   #checkFirstPass(write: Write, set: VersionSet, node: string, response: ReplicaWriteResponse): void {
     const { id, timeUs } = write.mutation.stamp
-    const disputes = ({ outline, closedMs = 0 }: MergeResponse): boolean =>
-      outline !== undefined || timeUs < 1000 * closedMs
+    const disputes = ({ causalContext, closedMs = 0 }: MergeResponse): boolean =>
+      causalContext !== undefined || timeUs < 1000 * closedMs
     this.#acks.collect(write.request, response.set, node, response, disputes, (error, acked) => {
       if (acked === undefined) return this.#fail(write, error!)
       // Every dispute counts. After a move, the replicas that agree may have responded while still empty.
@@ -255,14 +255,15 @@ export class QuorumWrites {
     let { vector, lastBlindStamp } = set
     let closedMs = 0
     // Replicas with an outline have seen writes that the naming replica has missed.
-    const informed = disputes.filter(({ outline }) => outline !== undefined)
+    const informed = disputes.filter(({ causalContext }) => causalContext !== undefined)
     if (informed.length > 0) write.hadValue = informed.some(({ hadValue }) => hadValue === true)
     for (const response of disputes) {
       closedMs = Math.max(closedMs, response.closedMs ?? 0)
-      const outline = response.outline === undefined ? set : decodedSet(response.outline, this.#options.actors)
-      if (outline instanceof SunwiseError) return this.#fail(write, outline)
-      vector = joinVectors(vector, outline.vector)
-      lastBlindStamp = laterStamp(lastBlindStamp, outline.lastBlindStamp)
+      const causalContext =
+        response.causalContext === undefined ? set : decodedSet(response.causalContext, this.#options.actors)
+      if (causalContext instanceof SunwiseError) return this.#fail(write, causalContext)
+      vector = joinVectors(vector, causalContext.vector)
+      lastBlindStamp = laterStamp(lastBlindStamp, causalContext.lastBlindStamp)
     }
     this.#stampAgain(write, { vector, lastBlindStamp }, closedMs, node)
   }

@@ -105,7 +105,7 @@ export type Merged = {
    * After a checked merge: the replica's set without its values, unless it agrees with the set that
    * was sent (version-set.ts: agreesWith).
    */
-  readonly outline?: Uint8Array | undefined
+  readonly causalContext?: Uint8Array | undefined
   /** Only with a causal context: the key had a live value before the merge. */
   readonly hadValue?: boolean | undefined
   /** The replica may have forgotten tombstones with stamps before this time. Milliseconds since 1970. */
@@ -776,8 +776,13 @@ function stepResultIn(u8: Uint8Array, i32: Int32Array, start: number): StepResul
 /** Decodes the response to a merge, hint, track or drop command. */
 export function mergedIn(u8: Uint8Array, i32: Int32Array, start: number): Merged {
   assert(u8[start] === FrameKind.setResponse, 'The command must get a set response')
-  const outline = i32[(start >>> 2) + 3] === 0 ? undefined : bytesIn(u8, i32, start)
-  return { isDurable: u8[start + 8] === 1, outline, closedMs: closedIn(i32, start), hadValue: u8[start + 9] === 1 }
+  const causalContext = i32[(start >>> 2) + 3] === 0 ? undefined : bytesIn(u8, i32, start)
+  return {
+    isDurable: u8[start + 8] === 1,
+    causalContext,
+    closedMs: closedIn(i32, start),
+    hadValue: u8[start + 9] === 1,
+  }
 }
 
 function closedIn(i32: Int32Array, start: number): number {

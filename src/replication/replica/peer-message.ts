@@ -158,7 +158,7 @@ export type MergedEntry = {
   readonly isResyncing?: boolean | undefined
   readonly hadValue?: boolean | undefined
   readonly closedMs?: number | undefined
-  readonly outline?: Uint8Array | undefined
+  readonly causalContext?: Uint8Array | undefined
 }
 export type MergeResponseMessage = Head & {
   readonly type: 'mergeResponse'
@@ -803,11 +803,11 @@ function readMergeEntry(reader: ByteReader): MergeEntry | undefined {
 
 function writeMergeResult(writer: ByteWriter, result: MergedEntry | PeerFailure): void {
   if ('code' in result) return writeFailure(writer, result)
-  const { isDurable, isResyncing, outline, hadValue, closedMs = 0 } = result
+  const { isDurable, isResyncing, causalContext, hadValue, closedMs = 0 } = result
   writeFailure(writer, undefined)
-  writer.u8((isDurable ? 1 : 0) | (isResyncing ? 2 : 0) | (outline === undefined ? 0 : 4) | (hadValue ? 8 : 0))
+  writer.u8((isDurable ? 1 : 0) | (isResyncing ? 2 : 0) | (causalContext === undefined ? 0 : 4) | (hadValue ? 8 : 0))
   writer.u64(closedMs)
-  if (outline !== undefined) writer.bytes(outline)
+  if (causalContext !== undefined) writer.bytes(causalContext)
 }
 
 function readMergeResult(reader: ByteReader): MergedEntry | PeerFailure | undefined {
@@ -820,7 +820,7 @@ function readMergeResult(reader: ByteReader): MergedEntry | PeerFailure | undefi
     isResyncing: (flags & 2) !== 0,
     hadValue: (flags & 8) !== 0,
     closedMs: reader.u64(),
-    outline: (flags & 4) !== 0 ? reader.view() : undefined,
+    causalContext: (flags & 4) !== 0 ? reader.view() : undefined,
   }
 }
 

@@ -45,8 +45,8 @@ class Fixture extends WriteFixture {
 
   /** Both other replicas respond that they know more of the key. */
   dispute(): void {
-    const outline = encodeSet(emptyVersionSet, this.actors)
-    for (const node of ['b', 'c']) this.merges.respond(node, { isDurable: true, outline })
+    const causalContext = encodeSet(emptyVersionSet, this.actors)
+    for (const node of ['b', 'c']) this.merges.respond(node, { isDurable: true, causalContext })
   }
 
   refuseAll(): void {
@@ -161,7 +161,7 @@ test('QuorumWrites heeds the dispute of a replica that has just lost the key in 
   fixture.merges.respond('d', { isDurable: true })
   fixture.groups = [['a', 'b', 'd']]
   fixture.epoch++
-  fixture.merges.respond('c', { isDurable: true, outline: encodeSet(emptyVersionSet, fixture.actors) })
+  fixture.merges.respond('c', { isDurable: true, causalContext: encodeSet(emptyVersionSet, fixture.actors) })
   assert.deepEqual([fixture.results, fixture.writes.nodes], [[], ['a']], 'A second pass follows')
 })
 

@@ -6,8 +6,8 @@ import { retryDelayMs } from '../../../src/replication/quorum.ts'
 import { failure, WriteFixture } from './write-fixture.ts'
 
 const ack = { isDurable: true }
-const dispute = { isDurable: true, outline: new Uint8Array(0) }
-const hasOutline: AckCheck = ({ outline }) => outline !== undefined
+const dispute = { isDurable: true, causalContext: new Uint8Array(0) }
+const hasCausalContext: AckCheck = ({ causalContext }) => causalContext !== undefined
 
 /** Sends a set whose dot replica a has assigned. */
 function start(fixture: WriteFixture, changes: Partial<WriteTarget> = {}, check?: AckCheck) {
@@ -108,7 +108,7 @@ test('WriteAcks counts a fallback only for a sloppy write, and tries the next if
 })
 
 test('WriteAcks reports a dispute at once', () => {
-  const { results, merges } = start(new WriteFixture(), {}, hasOutline)
+  const { results, merges } = start(new WriteFixture(), {}, hasCausalContext)
   assert.ok(merges.waiting.every(({ request }) => request.isChecked))
   merges.respond('b', dispute)
   assert.deepEqual(results, ['ab disputed'])
@@ -129,7 +129,7 @@ test('WriteAcks sends the term of a leader, and counts no replica that refuses i
 test('WriteAcks: a check that need not keep the order waits up to a second if a replica has lost data', () => {
   for (const isSilent of [false, true]) {
     const fixture = new WriteFixture()
-    const { acks, results, merges } = start(fixture, { sloppy: true }, hasOutline)
+    const { acks, results, merges } = start(fixture, { sloppy: true }, hasCausalContext)
     merges.respond('b', { ...ack, isResyncing: true })
     fixture.pass(990, acks)
     assert.equal(results.length, 0)
@@ -142,7 +142,7 @@ test('WriteAcks: a check that need not keep the order waits up to a second if a 
 test('WriteAcks: a check of a majority needs the third replica if the second has lost data', () => {
   for (const responds of [false, true]) {
     const fixture = new WriteFixture()
-    const { acks, results, merges } = start(fixture, {}, hasOutline)
+    const { acks, results, merges } = start(fixture, {}, hasCausalContext)
     merges.respond('b', { ...ack, isResyncing: true })
     fixture.pass(1500, acks)
     assert.equal(results.length, 0)

@@ -10,7 +10,7 @@ import type { MergeResponse } from '../../../src/replication/replica/replica.ts'
 import { failure, WriteFixture } from './write-fixture.ts'
 
 const ack = { isDurable: true }
-const hasOutline: AckCheck = ({ outline }) => outline !== undefined
+const hasCausalContext: AckCheck = ({ causalContext }) => causalContext !== undefined
 
 /** Writes whose dots replica a has assigned. They are sent by `flush`. */
 class Groups extends WriteFixture {
@@ -23,7 +23,7 @@ class Groups extends WriteFixture {
 
   add(key: string, changes: Partial<WriteTarget> = {}, own: MergeResponse = ack, setBytes = 10): this {
     const target = { ...this.#target, key: Buffer.from(key), ...changes }
-    this.acks.collect(target, new Uint8Array(setBytes), 'a', own, hasOutline, (error, acked) => {
+    this.acks.collect(target, new Uint8Array(setBytes), 'a', own, hasCausalContext, (error, acked) => {
       assert.ok(!(key in this.results), 'A write gets one response')
       const { nodes = [], durable } = acked?.receipt ?? {}
       const notes = `${durable ? '' : ' unsynced'}${acked?.disputes.length ? ' disputed' : ''}`
@@ -99,7 +99,13 @@ test('Write groups: an ack counts only for the keys that the replica has stored'
 
 test('Write groups: each write keeps its own dispute, durability and resync', () => {
   const groups = new Groups().add('w').add('x').add('y').add('z').flush()
-  groups.respond('b', { ...ack, outline: new Uint8Array(0) }, ack, { isDurable: false }, { ...ack, isResyncing: true })
+  groups.respond(
+    'b',
+    { ...ack, causalContext: new Uint8Array(0) },
+    ack,
+    { isDurable: false },
+    { ...ack, isResyncing: true },
+  )
   assert.deepEqual(groups.results, { w: 'ab disputed', x: 'ab', y: 'ab unsynced' })
   groups.respond('c', ack, ack, ack, ack)
   assert.partialDeepStrictEqual(groups.results, { z: 'abc' })

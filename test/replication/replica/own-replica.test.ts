@@ -26,7 +26,9 @@ class Fixture {
       this.commands.push(() => done(undefined, { set: emptySet, isDurable: true }))
     },
     merge: (_bucketId, _key, _set, _isChecked, durability, _timeoutMs, done) => {
-      this.commands.push(() => done(undefined, { isDurable: durability === 'sync', closedMs: 0, outline: undefined }))
+      this.commands.push(() =>
+        done(undefined, { isDurable: durability === 'sync', closedMs: 0, causalContext: undefined }),
+      )
     },
   }
   readonly #replica = new OwnReplica({

@@ -46,7 +46,7 @@ const mergedEntry = fc.record({
   isResyncing: fc.boolean(),
   hadValue: fc.boolean(),
   closedMs: fc.maxSafeNat(),
-  outline: fc.option(bytes, { nil: undefined }),
+  causalContext: fc.option(bytes, { nil: undefined }),
 })
 
 const arbitraryMessage = fc
@@ -348,7 +348,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
       failure: undefined,
       credit: 0,
       results: [
-        { isDurable: true, isResyncing: true, closedMs: 2 ** 32 + 9, outline: Uint8Array.of(0xbb) },
+        { isDurable: true, isResyncing: true, closedMs: 2 ** 32 + 9, causalContext: Uint8Array.of(0xbb) },
         { code: 'CLOSED', outcome: 'none' },
       ],
     }),
