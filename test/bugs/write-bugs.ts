@@ -113,7 +113,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     plant: () =>
       wrap(WriteAcks, 'collect', (original, target, bytes, node, response, check, done) =>
         original(target, bytes, node, response, check, (error, acked) =>
-          done(error, acked && { ...acked, disputes: [] }),
+          done(error, acked && { ...acked, conflicts: [] }),
         ),
       ),
     foundBySeed: 25,

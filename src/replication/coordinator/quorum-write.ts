@@ -241,23 +241,23 @@ export class QuorumWrites {
   /** Sends the first pass of a blind write to the other replicas, and starts a second one if needed. */
   #checkFirstPass(write: Write, set: VersionSet, node: string, response: ReplicaWriteResponse): void {
     const { id, timeUs } = write.mutation.stamp
-    const disputes = ({ causalContext, closedMs = 0 }: MergeResponse): boolean =>
+    const conflicts = ({ causalContext, closedMs = 0 }: MergeResponse): boolean =>
       causalContext !== undefined || timeUs < 1000 * closedMs
-    this.#acks.collect(write.request, response.set, node, response, disputes, (error, acked) => {
+    this.#acks.collect(write.request, response.set, node, response, conflicts, (error, acked) => {
       if (acked === undefined) return this.#fail(write, error!)
       // Every dispute counts. After a move, the replicas that agree may have responded while still empty.
-      if (acked.disputes.length === 0 && isComplete(set, id)) write.done(undefined, this.#resultOf(write, set, acked))
+      if (acked.conflicts.length === 0 && isComplete(set, id)) write.done(undefined, this.#resultOf(write, set, acked))
       else this.#secondPass(write, set, acked, node)
     })
   }
 
-  #secondPass(write: Write, set: VersionSet, { disputes }: Acked, node: string): void {
+  #secondPass(write: Write, set: VersionSet, { conflicts }: Acked, node: string): void {
     let { vector, lastBlindStamp } = set
     let closedMs = 0
     // Replicas with an outline have seen writes that the naming replica has missed.
-    const informed = disputes.filter(({ causalContext }) => causalContext !== undefined)
+    const informed = conflicts.filter(({ causalContext }) => causalContext !== undefined)
     if (informed.length > 0) write.hadValue = informed.some(({ hadValue }) => hadValue === true)
-    for (const response of disputes) {
+    for (const response of conflicts) {
       closedMs = Math.max(closedMs, response.closedMs ?? 0)
       const causalContext =
         response.causalContext === undefined ? set : decodedSet(response.causalContext, this.#options.actors)

@@ -237,15 +237,15 @@ export class WriteAcks {
       const write = writes[at]!
       if (this.#hasEnded(write.group)) continue
       const result = results instanceof SunwiseError ? results : results[at]!
-      const isDisputed = !(result instanceof SunwiseError) && write.check?.(result) === true
-      if (!isDisputed && isPlainAck(result)) shared ??= result
-      if (isDisputed || !isAlike(result, shared)) this.#receiveWritten(this.#alone(write), from, result, isDisputed)
+      const isConflict = !(result instanceof SunwiseError) && write.check?.(result) === true
+      if (!isConflict && isPlainAck(result)) shared ??= result
+      if (isConflict || !isAlike(result, shared)) this.#receiveWritten(this.#alone(write), from, result, isConflict)
       else if (!groups.includes(write.group)) groups.push(write.group)
     }
     for (const group of groups) this.#receiveWritten(group, from, shared!, false)
   }
 
-  #receiveWritten(group: WriteGroup, from: string, result: MergeResult, isDisputed: boolean): void {
+  #receiveWritten(group: WriteGroup, from: string, result: MergeResult, isConflict: boolean): void {
     if (!group.waiting.has(from)) return
     const hintFor = group.waiting.get(from)
     if (hintFor === undefined && result instanceof SunwiseError) {
@@ -264,7 +264,7 @@ export class WriteAcks {
     } else {
       recordAck(group, from, hintFor !== undefined, result)
       if (hintFor !== undefined) group.covered.set(hintFor, true)
-      else if (isDisputed) group.disputes.set(from, result)
+      else if (isConflict) group.conflicts.set(from, result)
     }
     this.#evaluate(group)
   }
@@ -301,7 +301,7 @@ export class WriteAcks {
         return
       }
       if (!this.#awaitsOthers(group))
-        respond(group, undefined, { receipt: receiptOf(group), disputes: group.disputes.values() })
+        respond(group, undefined, { receipt: receiptOf(group), conflicts: group.conflicts.values() })
     }
     if (group.waiting.size === 0 && !group.hasResponded) this.#sendToReturned(group)
     if (group.waiting.size === 0) this.#expire(group)

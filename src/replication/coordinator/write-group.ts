@@ -26,7 +26,7 @@ export type AckCheck = (response: MergeResponse) => boolean
 
 export type Acked = {
   readonly receipt: Receipt
-  readonly disputes: readonly MergeResponse[]
+  readonly conflicts: readonly MergeResponse[]
 }
 
 /** An encoded version set on its way to the replicas. */
@@ -60,7 +60,7 @@ export type WriteGroup = Omit<WriteTarget, 'key' | 'term' | 'deadlineMs'> & {
   /** Nodes that have the sets. */
   readonly acks: NodeMap<ReceiptNode>
   /** Replicas that dispute the write. Such a write is alone in its group. */
-  readonly disputes: NodeMap<MergeResponse>
+  readonly conflicts: NodeMap<MergeResponse>
   /** Replicas that lost data, so that they cannot tell what else was written. */
   readonly resyncing: NodeMap<true>
   /** Nodes that have not responded yet. For a fallback, the value is the replica that it replaces. */
@@ -113,7 +113,7 @@ export function groupFor(
     writers,
     epoch,
     acks: new NodeMap(),
-    disputes: new NodeMap(),
+    conflicts: new NodeMap(),
     resyncing: new NodeMap(),
     waiting: new NodeMap(),
     missed: new NodeMap(),
@@ -164,7 +164,7 @@ export function leaveGroup(write: SetWrite): WriteGroup {
     ...group,
     writes: [write],
     acks: group.acks.copy(),
-    disputes: group.disputes.copy(),
+    conflicts: group.conflicts.copy(),
     resyncing: group.resyncing.copy(),
     waiting: group.waiting.copy(),
     missed: group.missed.copy(),

@@ -44,7 +44,7 @@ class Fixture extends WriteFixture {
   }
 
   /** Both other replicas respond that they know more of the key. */
-  dispute(): void {
+  conflict(): void {
     const causalContext = encodeSet(emptyVersionSet, this.actors)
     for (const node of ['b', 'c']) this.merges.respond(node, { isDurable: true, causalContext })
   }
@@ -85,7 +85,7 @@ test('QuorumWrites: a failure has the outcome none only if no replica can have t
   const secondPassRefused = resultOf((fixture) => {
     fixture.put()
     fixture.assignDot('a')
-    fixture.dispute()
+    fixture.conflict()
     fixture.refuseAll()
   })
   assert.equal(secondPassRefused, 'DISK_FULL partial')
@@ -93,7 +93,7 @@ test('QuorumWrites: a failure has the outcome none only if no replica can have t
     fixture.put()
     fixture.assignDot('a')
     fixture.signal.aborted = true
-    fixture.dispute()
+    fixture.conflict()
   })
   assert.equal(abandonedAfterFirstPass, 'ABORTED partial')
 })
@@ -128,7 +128,7 @@ test('QuorumWrites: after a stall, a second pass waits until the signal of its c
     fixture.put()
     fixture.assignDot('a')
     fixture.clock.advance(400)
-    fixture.dispute()
+    fixture.conflict()
     fixture.pass(390, fixture.coordinator, fixture.postponed)
     assert.deepEqual(fixture.writes.nodes, [])
     fixture.signal.aborted = hasGone
@@ -141,7 +141,7 @@ test('QuorumWrites acknowledges no write that a replica skipped, even if its clo
   const fixture = new Fixture()
   fixture.put()
   fixture.assignDot('a')
-  fixture.dispute()
+  fixture.conflict()
   fixture.assignDot('a', fixture.clock.epochMs() + 3_600_000, 0)
   assert.deepEqual([fixture.writes.nodes, fixture.merges.nodes], [['a'], []])
   fixture.assignDot('a')
@@ -149,7 +149,7 @@ test('QuorumWrites acknowledges no write that a replica skipped, even if its clo
   assert.deepEqual(fixture.results, ['ok'])
 })
 
-test('QuorumWrites heeds the dispute of a replica that has just lost the key in a move', () => {
+test('QuorumWrites heeds the conflict of a replica that has just lost the key in a move', () => {
   const fixture = new Fixture()
   fixture.groups = [
     ['a', 'b', 'c'],

@@ -6,7 +6,7 @@ import { retryDelayMs } from '../../../src/replication/quorum.ts'
 import { failure, WriteFixture } from './write-fixture.ts'
 
 const ack = { isDurable: true }
-const dispute = { isDurable: true, causalContext: new Uint8Array(0) }
+const conflict = { isDurable: true, causalContext: new Uint8Array(0) }
 const hasCausalContext: AckCheck = ({ causalContext }) => causalContext !== undefined
 
 /** Sends a set whose dot replica a has assigned. */
@@ -16,7 +16,7 @@ function start(fixture: WriteFixture, changes: Partial<WriteTarget> = {}, check?
   acks.collect(fixture.target(changes), new Uint8Array(100), 'a', ack, check, (error, acked) => {
     const nodes = acked?.receipt.nodes?.map(({ node }) => node).join('')
     results.push(
-      error ? `${error.code} ${error.outcome}` : `${nodes}${acked!.disputes.length === 0 ? '' : ' disputed'}`,
+      error ? `${error.code} ${error.outcome}` : `${nodes}${acked!.conflicts.length === 0 ? '' : ' in conflict'}`,
     )
   })
   return { acks, results, merges: fixture.merges }
@@ -107,11 +107,11 @@ test('WriteAcks counts a fallback only for a sloppy write, and tries the next if
   fixture.assertReleased()
 })
 
-test('WriteAcks reports a dispute at once', () => {
+test('WriteAcks reports a conflict at once', () => {
   const { results, merges } = start(new WriteFixture(), {}, hasCausalContext)
   assert.ok(merges.waiting.every(({ request }) => request.isChecked))
-  merges.respond('b', dispute)
-  assert.deepEqual(results, ['ab disputed'])
+  merges.respond('b', conflict)
+  assert.deepEqual(results, ['ab in conflict'])
 })
 
 test('WriteAcks sends the term of a leader, and counts no replica that refuses it', () => {
@@ -134,8 +134,8 @@ test('WriteAcks: a check that need not keep the order waits up to a second if a 
     fixture.pass(990, acks)
     assert.equal(results.length, 0)
     if (isSilent) fixture.pass(10, acks)
-    else merges.respond('c', dispute)
-    assert.deepEqual(results, [isSilent ? 'ab' : 'abc disputed'])
+    else merges.respond('c', conflict)
+    assert.deepEqual(results, [isSilent ? 'ab' : 'abc in conflict'])
   }
 })
 
@@ -146,7 +146,7 @@ test('WriteAcks: a check of a majority needs the third replica if the second has
     merges.respond('b', { ...ack, isResyncing: true })
     fixture.pass(1500, acks)
     assert.equal(results.length, 0)
-    merges.respond('c', responds ? { ...dispute, isResyncing: true } : failure('DISK_FAILED'))
-    assert.deepEqual(results, [responds ? 'abc disputed' : 'RESYNCING partial'])
+    merges.respond('c', responds ? { ...conflict, isResyncing: true } : failure('DISK_FAILED'))
+    assert.deepEqual(results, [responds ? 'abc in conflict' : 'RESYNCING partial'])
   }
 })

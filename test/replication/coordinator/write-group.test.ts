@@ -26,7 +26,7 @@ class Groups extends WriteFixture {
     this.acks.collect(target, new Uint8Array(setBytes), 'a', own, hasCausalContext, (error, acked) => {
       assert.ok(!(key in this.results), 'A write gets one response')
       const { nodes = [], durable } = acked?.receipt ?? {}
-      const notes = `${durable ? '' : ' unsynced'}${acked?.disputes.length ? ' disputed' : ''}`
+      const notes = `${durable ? '' : ' unsynced'}${acked?.conflicts.length ? ' in conflict' : ''}`
       this.results[key] = error?.code ?? nodes.map(({ node }) => node).join('') + notes
     })
     return this
@@ -97,7 +97,7 @@ test('Write groups: an ack counts only for the keys that the replica has stored'
   groups.assertReleased()
 })
 
-test('Write groups: each write keeps its own dispute, durability and resync', () => {
+test('Write groups: each write keeps its own conflict, durability and resync', () => {
   const groups = new Groups().add('w').add('x').add('y').add('z').flush()
   groups.respond(
     'b',
@@ -106,7 +106,7 @@ test('Write groups: each write keeps its own dispute, durability and resync', ()
     { isDurable: false },
     { ...ack, isResyncing: true },
   )
-  assert.deepEqual(groups.results, { w: 'ab disputed', x: 'ab', y: 'ab unsynced' })
+  assert.deepEqual(groups.results, { w: 'ab in conflict', x: 'ab', y: 'ab unsynced' })
   groups.respond('c', ack, ack, ack, ack)
   assert.partialDeepStrictEqual(groups.results, { z: 'abc' })
   groups.assertReleased()
