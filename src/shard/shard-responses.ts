@@ -24,8 +24,8 @@ import {
   digest,
   liveVersions,
   modifiedAtMsOf,
-  type ShownSet,
-  shownToWriter,
+  type ReturnedSet,
+  returnedToWriter,
   type VectorEntry,
 } from '../versions/version-set.ts'
 import { dotBit, FrameKind, highHalf, setResponseBytes, vectorEntryBytes, writeResponseBytes } from './command.ts'
@@ -277,13 +277,13 @@ export class ShardResponses {
     const live = address === 0 ? [] : liveVersions(set, this.#clock.epochMs())
     // With an error, the client uses only the current ETag, not the context.
     const written = set.versions.findLast((version) => version.actor === actor)
-    const shown: ShownSet = errorNumber === 0 ? shownToWriter(set, written) : set
-    const count = shown.vector.length + (shown.dot === undefined ? 0 : 1)
+    const returned: ReturnedSet = errorNumber === 0 ? returnedToWriter(set, written) : set
+    const count = returned.vector.length + (returned.dot === undefined ? 0 : 1)
     const target = this.#responses.beginResponse(thread, writeResponseBytes + count * vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
     const { i32 } = target
-    const present = address === 0 ? { low: 0, high: 0 } : digest(shown, this.#store.actors)
+    const present = address === 0 ? { low: 0, high: 0 } : digest(returned, this.#store.actors)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
     const modifiedAtMs = modifiedAtMsOf(written) ?? 0
     i32[word] = FrameKind.writeResponse | (outcome << 8) | (errorNumber << 16)
@@ -297,8 +297,8 @@ export class ShardResponses {
     i32[word + 8] = this.#memoryMiBFor(errorNumber)
     i32[word + 9] = modifiedAtMs
     i32[word + 10] = highHalf(modifiedAtMs)
-    for (const [index, entry] of shown.vector.entries()) this.#putEntry(i32, word + 11 + index * 4, entry, 0)
-    if (shown.dot !== undefined) this.#putEntry(i32, word + 7 + count * 4, shown.dot, dotBit)
+    for (const [index, entry] of returned.vector.entries()) this.#putEntry(i32, word + 11 + index * 4, entry, 0)
+    if (returned.dot !== undefined) this.#putEntry(i32, word + 7 + count * 4, returned.dot, dotBit)
     this.#responses.commitResponse(thread)
   }
 

@@ -20,8 +20,8 @@
  * vector has the same token on every node.
  *
  * The dot: a write that leaves siblings returns a context that covers the written version, but not
- * the siblings (version-set.ts: shownToWriter). A vector entry for the written version would also
- * cover earlier siblings of the same actor.
+ * the siblings (version-set.ts: returnedToWriter). A vector entry for the written version would
+ * also cover earlier siblings of the same actor.
  *
  * The last blind stamp: a write replaces the blind versions up to this stamp, even if its replica
  * has them under other dots.
@@ -31,7 +31,7 @@
 import { putU16, putU32, putU64, u16At, u32At, u64At } from '../base/bytes.ts'
 import type { SipHash } from '../base/siphash.ts'
 import { type Stamp, stampBytes } from './stamp.ts'
-import type { ActorTable, Seen, ShownSet, Vector } from './version-set.ts'
+import type { ActorTable, ReturnedSet, Seen, Vector } from './version-set.ts'
 
 const Flag = { always: 1, lastBlindStamp: 2, dot: 4 } as const
 
@@ -93,7 +93,7 @@ export function contextBytes(entryCount: number, flags: number = Flag.always): n
  * replaced, and matter only to a replica that still has one. That replica keeps it as a sibling
  * until it is repaired. The latest actors are preferred, which have the highest indices.
  */
-export function contextVectorOf({ vector, versions }: ShownSet): Vector {
+export function contextVectorOf({ vector, versions }: ReturnedSet): Vector {
   if (vector.length <= contextEntriesMax) return vector
   const kept = new Set<number>()
   const values = versions.filter(({ tombstone }) => !tombstone)

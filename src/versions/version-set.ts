@@ -294,7 +294,7 @@ function joinDedupIds(a: readonly DedupId[], b: readonly DedupId[]): readonly De
  * The part of a set that a response reveals: what its context covers, and the versions that its
  * ETag names.
  */
-export type ShownSet = Seen & Pick<VersionSet, 'versions'>
+export type ReturnedSet = Seen & Pick<VersionSet, 'versions'>
 
 /**
  * Returns the part of the resulting set that the response to a write reveals. If there are no other
@@ -308,7 +308,7 @@ export type ShownSet = Seen & Pick<VersionSet, 'versions'>
  * than that and the write. Otherwise it would cover what the other values have replaced, and a
  * replica that still lacks such a value would lose the older one, too.
  */
-export function shownToWriter(set: VersionSet, written: Version | undefined, replaced: Seen = set): ShownSet {
+export function returnedToWriter(set: VersionSet, written: Version | undefined, replaced: Seen = set): ReturnedSet {
   if (set.versions.length === 1 && written !== undefined) return set
   const own = set.versions.filter((version) => written !== undefined && areDuplicates(version, written))
   const others = set.versions.filter((version) => !version.tombstone && !own.includes(version))
@@ -507,7 +507,7 @@ export function winnerFirst(versions: readonly Version[], actors: ActorTable): V
  * without a context is not blind, and stays beside a blind version until the second pass of that
  * write.
  */
-export function shownVersions(
+export function returnedVersions(
   set: VersionSet,
   nowMs: number,
   actors: ActorTable,

@@ -16,7 +16,7 @@ import { TopologyRouting } from '../../src/replication/replica/topology-routing.
 import { Forwards } from '../../src/replication/strong/forwards.ts'
 import { Promises } from '../../src/replication/strong/promises.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
-import { emptyVersionSet, isSameDigest, shownToWriter } from '../../src/versions/version-set.ts'
+import { emptyVersionSet, isSameDigest, returnedToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
   allFaults,
@@ -44,10 +44,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lets workers read partitions that moved away',
     plant() {
-      const shown = new WeakMap<SharedRouting, number[]>()
+      const returned = new WeakMap<SharedRouting, number[]>()
       wrap(SharedRouting, 'at', function (original, partition) {
-        const words = shown.get(this) ?? []
-        shown.set(this, words)
+        const words = returned.get(this) ?? []
+        returned.set(this, words)
         words[partition] = original(partition) || (words[partition] ?? 0)
         return words[partition]
       })
@@ -154,12 +154,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'gives a writer a context that covers unseen siblings',
-    plant: () => wrapFunction(shownToWriter, (_, set) => set),
+    plant: () => wrapFunction(returnedToWriter, (_, set) => set),
     test: responses('a writer that continues from its own response keeps siblings that it has not seen'),
   },
   {
     name: 'forgets which version a write created',
-    plant: () => wrapFunction(shownToWriter, (original, set) => original(set, set.versions[0])),
+    plant: () => wrapFunction(returnedToWriter, (original, set) => original(set, set.versions[0])),
     test: responses('a writer that continues from its own response keeps siblings that it has not seen'),
   },
   {

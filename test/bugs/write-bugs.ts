@@ -24,7 +24,7 @@ import {
   join,
   joinWithDotSet,
   liveVersions,
-  shownToWriter,
+  returnedToWriter,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
@@ -180,13 +180,13 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   },
   {
     name: 'covers the winner in the response to a write that lost',
-    plant: () => wrapFunction(shownToWriter, (original, set, written) => (written ? original(set, written) : set)),
+    plant: () => wrapFunction(returnedToWriter, (original, set, written) => (written ? original(set, written) : set)),
     foundBySeed: 57,
   },
   {
     name: 'covers a blind sibling by the last blind stamp in the response to a write',
     plant: () =>
-      wrapFunction(shownToWriter, (original, set, written) => ({
+      wrapFunction(returnedToWriter, (original, set, written) => ({
         ...original(set, written),
         lastBlindStamp: set.lastBlindStamp,
       })),

@@ -25,7 +25,9 @@ import { fuzz } from './fuzzing.ts'
 
 const etag = { term: 1, sequence: 1 }
 const content = { expiresAtMs: nowMs + 1, contentType: 'a/b', value: Uint8Array.of(1) }
-const response = encodeResponse([{ existed: true, etag, modifiedAtMs: nowMs, expiresAtMs: 1, shown: content }]).slice()
+const response = encodeResponse([
+  { existed: true, etag, modifiedAtMs: nowMs, expiresAtMs: 1, returned: content },
+]).slice()
 const metadata: KeyMetadata = {
   ...emptyKeyMetadata,
   etag,

@@ -45,7 +45,8 @@ function step(request: StepRequest, set: VersionSet = emptyVersionSet): StepOutp
   }
   const output = runStep(input, [request])
   const response = decodeResponse(output.responses[0]!)!
-  const said = 'code' in response ? response.code : textOf(response.at(-1)!.shown!.value).replace(/.\0\0\0|\r\n/gs, ' ')
+  const said =
+    'code' in response ? response.code : textOf(response.at(-1)!.returned!.value).replace(/.\0\0\0|\r\n/gs, ' ')
   return { ...output, said: said.trim().replace(/ +/g, ' ') }
 }
 

@@ -8,7 +8,7 @@ import {
   join,
   joinVectors,
   joinWithDotSet,
-  shownToWriter,
+  returnedToWriter,
   type Vector,
   type Version,
   type VersionSet,
@@ -151,15 +151,15 @@ const bugs: readonly Bug[] = [
   },
   {
     name: 'the response to a write covers all that the replica has',
-    change: { shownToWriter: (set) => set },
+    change: { returnedToWriter: (set) => set },
     shows: ['lost write'],
   },
   {
     name: 'the response to a write covers its own version by the vector alone',
     change: {
-      shownToWriter: (set, written) => {
-        const shown = shownToWriter(set, written)
-        return { ...shown, vector: joinVectors(shown.vector, [written!]) }
+      returnedToWriter: (set, written) => {
+        const returned = returnedToWriter(set, written)
+        return { ...returned, vector: joinVectors(returned.vector, [written!]) }
       },
     },
     shows: ['lost write'],

@@ -19,7 +19,7 @@ import {
   emptyVersionSet,
   join,
   joinWithDotSet,
-  shownToWriter,
+  returnedToWriter,
   type Vector,
   type Version,
   type VersionSet,
@@ -31,7 +31,7 @@ export type Components = {
   readonly update: typeof update
   readonly join: typeof join
   readonly joinWithDotSet: typeof joinWithDotSet
-  readonly shownToWriter: typeof shownToWriter
+  readonly returnedToWriter: typeof returnedToWriter
   /** Whether a replica that lost its state keeps its old actor and restarts its counters at 1. */
   readonly reusesDots: boolean
   /** Whether tombstones are collected before all replicas have them. */
@@ -44,7 +44,7 @@ export const productComponents: Components = {
   update,
   join,
   joinWithDotSet,
-  shownToWriter,
+  returnedToWriter,
   reusesDots: false,
   collectsEarly: false,
   dotSetOverData: false,
@@ -292,7 +292,7 @@ export class CausalHistories {
    */
   #respondTo(write: number, { set, history }: Seen): Context {
     const written = this.#dots[write]!
-    const { vector, dot } = this.#components.shownToWriter(set, written)
+    const { vector, dot } = this.#components.returnedToWriter(set, written)
     let covered = nothing
     for (const seen of writesOf(history)) {
       const { actor, counter } = this.#dots[seen]!
@@ -358,7 +358,7 @@ export class CausalHistories {
   #check(replica: Replica, key: number): void {
     const { set, history } = replica.keys[key]!
     const expected = this.#maximal(history)
-    let shown = nothing
+    let returned = nothing
     for (const [index, version] of set.versions.entries()) {
       const write = version.stamp!.id
       const before = set.versions[index - 1]
@@ -366,7 +366,7 @@ export class CausalHistories {
         throw new Violation('wrong form', `versions are not sorted: ${form(set)}`)
       }
       if (version.tombstone !== this.#isDelete[write]) throw new Violation('wrong form', `write ${write} changed`)
-      shown |= 1n << BigInt(write)
+      returned |= 1n << BigInt(write)
       if ((expected & (1n << BigInt(write))) !== nothing) continue
       if (this.#hasDotSets && version.tombstone) continue
       const isDeleted = writesOf(history).some(
@@ -375,7 +375,7 @@ export class CausalHistories {
       )
       throw new Violation(isDeleted ? 'resurrection' : 'false sibling', `write ${write} in ${form(set)}`)
     }
-    for (const write of writesOf(expected & ~shown)) {
+    for (const write of writesOf(expected & ~returned)) {
       if (this.#hasDotSets && this.#isDelete[write]) continue
       throw new Violation('lost write', `write ${write} is not in ${form(set)}`)
     }

@@ -57,11 +57,11 @@ const contextOf = (vector: ContextEntry[], dot?: ContextEntry, lastBlindStamp?: 
   dot,
 })
 
-function encoded(shown: Vector, dot?: VectorEntry, lastBlindStamp?: Stamp): Uint8Array {
+function encoded(returned: Vector, dot?: VectorEntry, lastBlindStamp?: Stamp): Uint8Array {
   const into = new Uint8Array(contextTokenBytesMax)
   const requested = [partition, bucketId, key, 0, key.length] as const
-  const bytes = encodeContext(siphash, into, 0, ...requested, seenOf(shown, dot, lastBlindStamp), actors)
-  assert.equal(bytes, contextBytes(shown.length, into[0]))
+  const bytes = encodeContext(siphash, into, 0, ...requested, seenOf(returned, dot, lastBlindStamp), actors)
+  assert.equal(bytes, contextBytes(returned.length, into[0]))
   return into.slice(0, bytes)
 }
 
@@ -101,11 +101,11 @@ test('encodeContext() writes a dot before the vector', () => {
   const token = encoded(vector.slice(2), dot)
   assert.equal(toHex(token.subarray(0, -8)), expected.join('').replaceAll(' ', ''))
   assert.equal(toHex(token.subarray(-8)), 'ee0e30178c08c037')
-  const shownDot = { high: 0x80000000, low: 0x11223344, counter: 2 ** 40 + 9 }
-  assert.deepEqual(decodedAs(token), contextOf(entries.slice(0, 1), shownDot))
-  assert.deepEqual(decodedAs(encoded([], dot)), contextOf([], shownDot))
+  const returnedDot = { high: 0x80000000, low: 0x11223344, counter: 2 ** 40 + 9 }
+  assert.deepEqual(decodedAs(token), contextOf(entries.slice(0, 1), returnedDot))
+  assert.deepEqual(decodedAs(encoded([], dot)), contextOf([], returnedDot))
   // The actor of the dot may also be in the vector.
-  assert.deepEqual(decodedAs(encoded(vector, dot)), contextOf(entries, shownDot))
+  assert.deepEqual(decodedAs(encoded(vector, dot)), contextOf(entries, returnedDot))
 })
 
 test('decodeContext() returns the encoded vector with actor ids', () => {

@@ -10,8 +10,8 @@ import {
   join,
   joinWithDotSet,
   liveVersions,
+  returnedToWriter,
   type Seen,
-  shownToWriter,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
 import { contextOf, dedupIdOf, dotsOf, mutationOf, plainActors } from './sets.ts'
@@ -108,9 +108,12 @@ test('Last blind stamp: a merge drops earlier blind versions, but never one that
 
 test('Duplicates are shown once, and every node shows the same one', () => {
   const [early, late] = [create(7), create(7, { stamp: { timeUs: 2, id: 7 } })]
-  const shown = (a: Mutation, b: Mutation) =>
+  const returned = (a: Mutation, b: Mutation) =>
     dotsOf({ versions: liveVersions(join(first('0.1', a), first('1.1', b)), 0) })
-  assert.deepEqual([shown(early, late), shown(late, early), shown(blind(5), blind(5))], [['0.1'], ['1.1'], ['0.1']])
+  assert.deepEqual(
+    [returned(early, late), returned(late, early), returned(blind(5), blind(5))],
+    [['0.1'], ['1.1'], ['0.1']],
+  )
 })
 
 test('Duplicates are replaced together, whichever of them the client saw', () => {
@@ -163,24 +166,24 @@ test('Dedup ids merge to the later time, and the earliest are forgotten first', 
   assert.deepEqual(forgetDedupIds(set, 0, 2), keeping([1, 30], [3, 40]))
 })
 
-test('shownToWriter() shows the whole set if there are only duplicates of the write, and tombstones', () => {
+test('returnedToWriter() shows the whole set if there are only duplicates of the write, and tombstones', () => {
   const set = [first('0.1', create(7)), first('1.1', create(7)), first('2.1', create(8, { kind: 'delete' }))].reduce(
     join,
   )
-  assert.equal(shownToWriter(set, set.versions[0]), set)
+  assert.equal(returnedToWriter(set, set.versions[0]), set)
 })
 
-test('shownToWriter() covers the write, but not an earlier sibling of the same actor', () => {
+test('returnedToWriter() covers the write, but not an earlier sibling of the same actor', () => {
   const set = applied(first('0.1', create(1)), '0.2', create(2))
-  const shown = shownToWriter(set, set.versions[1])
-  assert.deepEqual(dotsOf(shown), ['0.2'])
-  assert.deepEqual(dotsOf(applied(set, '0.3', after(shown, 3))), ['0.1', '0.3'])
+  const returned = returnedToWriter(set, set.versions[1])
+  assert.deepEqual(dotsOf(returned), ['0.2'])
+  assert.deepEqual(dotsOf(applied(set, '0.3', after(returned, 3))), ['0.1', '0.3'])
 })
 
-test('shownToWriter() covers a blind write that lost, but not the winner', () => {
+test('returnedToWriter() covers a blind write that lost, but not the winner', () => {
   for (const id of [0, 9]) {
     const [lost, winner] = [first('0.1', blind(5)), first('1.1', blind(6, id))]
-    const next = after(shownToWriter(join(lost, winner), undefined), 3)
+    const next = after(returnedToWriter(join(lost, winner), undefined), 3)
     assert.deepEqual(dotsOf(applied(winner, '1.2', next)), ['1.1', '1.2'])
     const elsewhere = applied(first('2.1', blind(5)), '2.2', next)
     assert.deepEqual(mergedDots(elsewhere, winner), ['1.1', '2.2'])

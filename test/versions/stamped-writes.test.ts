@@ -13,7 +13,7 @@ import {
   emptyVersionSet,
   join,
   liveVersions,
-  shownToWriter,
+  returnedToWriter,
   type Version,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
@@ -27,7 +27,7 @@ type View = {
   /** The passes that its write may replace. */
   readonly past: ReadonlySet<Pass>
   /** The passes that its write must replace. */
-  readonly shown: readonly Pass[]
+  readonly returned: readonly Pass[]
   /** Its write may also replace the blind passes before this stamp. */
   readonly floor: Stamp | undefined
 }
@@ -41,10 +41,10 @@ const kinds = [
 ]
 type Operation = readonly [kind: (typeof kinds)[number], replica: number, choice: number]
 
-const components = { apply, join, shownToWriter }
+const components = { apply, join, returnedToWriter }
 type Components = typeof components
 
-const nothingSeen: View = { context: undefined, past: new Set(), shown: [], floor: undefined }
+const nothingSeen: View = { context: undefined, past: new Set(), returned: [], floor: undefined }
 
 class StampedWrites {
   readonly #components: Components
@@ -96,8 +96,8 @@ class StampedWrites {
     const { set, history } = this.#replicas[0]!
     for (const other of this.#replicas) assert.equal(form(other.set), form(set), 'divergence')
     const held = this.#passesIn(set.versions)
-    for (const { shown } of history) {
-      assert.ok(!shown.some((pass) => isRecognized(pass) && held.includes(pass)), 'a replaced write stays')
+    for (const { returned } of history) {
+      assert.ok(!returned.some((pass) => isRecognized(pass) && held.includes(pass)), 'a replaced write stays')
     }
     const merge = this.#components.join
     const sets = states.map((state) => state.set)
@@ -132,7 +132,7 @@ class StampedWrites {
     const isSkipped = hasApplied(before.set, mutation) || (pass.context === undefined && set === before.set)
     const history = isSkipped ? before.history : new Set([...before.history, ...pass.past, pass])
     this.#change(replica, { set, history })
-    const stays = this.#passesIn(set.versions).some((held) => held.mutation.isBlind && pass.shown.includes(held))
+    const stays = this.#passesIn(set.versions).some((held) => held.mutation.isBlind && pass.returned.includes(held))
     assert.ok(isSkipped || !stays, 'a replaced write stays')
     const written = set.versions.find(({ stamp }) => stamp?.id === pass.stamp.id)
     const own = this.#passesIn(written === undefined ? [] : [written])
@@ -142,16 +142,16 @@ class StampedWrites {
       (each) => !own.includes(each) && !isReplaced(each, history),
     )
     this.#lastResponse = {
-      context: contextOf(this.#components.shownToWriter(set, written)),
+      context: contextOf(this.#components.returnedToWriter(set, written)),
       past: history.difference(new Set(hidden)),
       // Its own write stays if the next replica lacks its dot. The coordinator handles that.
-      shown: [],
+      returned: [],
       floor: floorOf(history),
     }
   }
 
   #viewOf({ set, history }: State): View {
-    return { context: contextOf(set), past: history, shown: this.#passesIn(set.versions), floor: floorOf(history) }
+    return { context: contextOf(set), past: history, returned: this.#passesIn(set.versions), floor: floorOf(history) }
   }
 
   #joined(a: State, b: State): State {
@@ -277,7 +277,7 @@ const bugs: readonly (readonly [name: string, change: Partial<Components>, shows
   ],
   [
     'the response to a write covers a blind sibling by its last blind stamp',
-    { shownToWriter: (set, written) => ({ ...shownToWriter(set, written), lastBlindStamp: set.lastBlindStamp }) },
+    { returnedToWriter: (set, written) => ({ ...returnedToWriter(set, written), lastBlindStamp: set.lastBlindStamp }) },
     /lost write/,
   ],
 ]

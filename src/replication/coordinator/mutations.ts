@@ -50,7 +50,7 @@ export class Mutations {
   /**
    * Returns the mutation for a sole replica, which needs no stamp to order writes. The mutation
    * gets a stamp only if it has a context. A retry then finds the write by the stamp's id, and a
-   * read knows that the value had a context (versions/version-set.ts: shownVersions).
+   * read knows that the value had a context (versions/version-set.ts: returnedVersions).
    */
   alone(bucket: Bucket, write: WriteOperation): Mutation | SunwiseError {
     return this.#mutationOf(bucket, write, false)

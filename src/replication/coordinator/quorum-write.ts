@@ -304,7 +304,7 @@ export class QuorumWrites {
 
   /**
    * Replaces the client's last write, which its context names by a dot that the naming replica has
-   * not seen (version-set.ts: shownToWriter).
+   * not seen (version-set.ts: returnedToWriter).
    */
   #replaceUnseen(write: Write, set: VersionSet, dot: Seen['dot']): void {
     // Leave half of the time for the acks.

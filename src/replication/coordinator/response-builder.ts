@@ -18,9 +18,9 @@ import {
   digestText,
   liveVersions,
   modifiedAtMsOf,
-  type ShownSet,
-  shownToWriter,
-  shownVersions,
+  type ReturnedSet,
+  returnedToWriter,
+  returnedVersions,
   type Version,
   type VersionSet,
 } from '../../versions/version-set.ts'
@@ -82,9 +82,9 @@ export class ResponseBuilder {
     const [version] = liveVersions(set, linearizable ? 0 : this.#options.clock.epochMs())
     const { acks, replicas, sloppy, durable, epoch, nodes } = receipt
     const own = { acks, replicas, sloppy, durable, epoch, siblings: version === undefined ? 0 : 1, linearizable }
-    const shown = this.#options.member === undefined ? own : Object.assign(own, { nodes })
+    const returned = this.#options.member === undefined ? own : Object.assign(own, { nodes })
     if (version === undefined || set.metadata === undefined)
-      return { values: [], etag: undefined, context: undefined, receipt: shown }
+      return { values: [], etag: undefined, context: undefined, receipt: returned }
     const { etag, modifiedAtMs } = decodeKeyMetadataHead(set.metadata)
     const { value, contentType, expiresAtMs } = version
     const stored = {
@@ -93,7 +93,7 @@ export class ResponseBuilder {
       expiresAtMs: this.wallMs(expiresAtMs),
       modifiedAtMs: this.wallMs(modifiedAtMs),
     }
-    return { values: [stored], etag: etagText(etag), context: undefined, receipt: shown }
+    return { values: [stored], etag: etagText(etag), context: undefined, receipt: returned }
   }
 
   ofFound(bucket: Bucket, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadResponse {
@@ -113,10 +113,10 @@ export class ResponseBuilder {
     { set, receipt, id, existed, replaced }: WriteResult,
     actors: ActorTable,
   ): WriteResponse {
-    const live = this.#shownVersions(bucket, set, actors)
+    const live = this.#returnedVersions(bucket, set, actors)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
     const written = set.versions.find(({ stamp }) => stamp?.id === id)
-    const visible = shownToWriter(set, written, replaced)
+    const visible = returnedToWriter(set, written, replaced)
     return {
       etag: digestText(digest(visible, actors)),
       context: this.contextOf(bucket.id, key, partitionOfKey(key), visible, actors),
@@ -157,7 +157,7 @@ export class ResponseBuilder {
   }
 
   #valuesOf(bucket: Bucket, set: VersionSet, actors: ActorTable): readonly StoredValue[] {
-    return this.#shownVersions(bucket, set, actors).map((version) => ({
+    return this.#returnedVersions(bucket, set, actors).map((version) => ({
       value: version.value,
       contentType: version.contentType,
       expiresAtMs: this.wallMs(version.expiresAtMs),
@@ -169,9 +169,9 @@ export class ResponseBuilder {
    * Returns the versions for a response, winner first. Reads the clock only if a version can
    * expire.
    */
-  #shownVersions({ conflict }: Bucket, set: VersionSet, actors: ActorTable): readonly Version[] {
+  #returnedVersions({ conflict }: Bucket, set: VersionSet, actors: ActorTable): readonly Version[] {
     const canExpire = set.versions.some(({ expiresAtMs }) => expiresAtMs !== 0)
-    return shownVersions(set, canExpire ? this.#options.clock.epochMs() : 0, actors, conflict === 'lww')
+    return returnedVersions(set, canExpire ? this.#options.clock.epochMs() : 0, actors, conflict === 'lww')
   }
 
   /** Returns the receipt for a response of this node alone. */
@@ -193,7 +193,7 @@ export class ResponseBuilder {
   }
 
   /** Returns the context for the next write of a client that has received `set`. */
-  contextOf(bucketId: number, key: Uint8Array, partition: number, set: ShownSet, actors: ActorTable): Uint8Array {
+  contextOf(bucketId: number, key: Uint8Array, partition: number, set: ReturnedSet, actors: ActorTable): Uint8Array {
     const into = this.#contextScratch
     const vector = contextVectorOf(set)
     const seen = vector === set.vector ? set : { ...set, vector }

@@ -149,7 +149,7 @@ export class StrongRequests {
     operations.push({ key, mutation: bareMutation('commandSequence', value) })
     const request = { writer: mutations.writerOf(options, operations, checks), operations, neverGrows }
     this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results) =>
-      done(error, results && pooledCopyOf(results.at(-1)!.shown!.value)),
+      done(error, results && pooledCopyOf(results.at(-1)!.returned!.value)),
     )
   }
 
@@ -158,8 +158,8 @@ export class StrongRequests {
     const mutation = bareMutation('undo', encodeUndoRequest(request))
     const operations = [{ key: intentKeyOf(partition), mutation }]
     this.#run(bucket, { writer: undefined, operations }, deadlineMs, noOptions, (error, results, receipt) => {
-      const shown = results?.[0]?.shown
-      done(error, results && { value: shown && pooledCopyOf(shown.value), receipt: receipt! })
+      const returned = results?.[0]?.returned
+      done(error, results && { value: returned && pooledCopyOf(returned.value), receipt: receipt! })
     })
   }
 
@@ -190,18 +190,18 @@ export class StrongRequests {
     localShards.step(bucket.id, key, step, versionSetBytesMax(bucket.valueBytesMax), timeoutMs, stepped, options.user)
   }
 
-  #readOf({ etag, modifiedAtMs, expiresAtMs, shown }: OperationResult, receipt: Receipt): ReadResponse {
-    const stored = shown && {
-      contentType: shown.contentType,
+  #readOf({ etag, modifiedAtMs, expiresAtMs, returned }: OperationResult, receipt: Receipt): ReadResponse {
+    const stored = returned && {
+      contentType: returned.contentType,
       modifiedAtMs: wallMsOf(this.#options.clock, modifiedAtMs),
-      value: this.#options.responses.copyOf(shown.value),
+      value: this.#options.responses.copyOf(returned.value),
       expiresAtMs: wallMsOf(this.#options.clock, expiresAtMs),
     }
     const values = stored === undefined ? [] : [stored]
     return { values, etag: etag && etagText(etag), context: undefined, receipt: receiptOf(receipt, values.length) }
   }
 
-  #writtenOf({ existed, modifiedAtMs, etag, expiresAtMs, shown }: OperationResult, receipt: Receipt): WriteResponse {
+  #writtenOf({ existed, modifiedAtMs, etag, expiresAtMs, returned }: OperationResult, receipt: Receipt): WriteResponse {
     const siblings = modifiedAtMs === undefined ? 0 : 1
     return {
       etag: etag && etagText(etag),
@@ -209,7 +209,7 @@ export class StrongRequests {
       siblings,
       existed,
       modifiedAtMs: wallMsOf(this.#options.clock, modifiedAtMs),
-      value: shown && this.#options.responses.copyOf(shown.value),
+      value: returned && this.#options.responses.copyOf(returned.value),
       expiresAtMs: wallMsOf(this.#options.clock, expiresAtMs),
       receipt: receiptOf(receipt, siblings),
     }
@@ -270,7 +270,7 @@ function fitsRequest(results: readonly OperationResult[], { operations }: StepRe
   if (results.length !== operations.length) return false
   for (let index = 0; index < results.length; index++) {
     const { isRead, returnsValue } = MutationKinds[operations[index]!.mutation.kind]
-    if (returnsValue && isRead !== true && results[index]!.shown === undefined) return false
+    if (returnsValue && isRead !== true && results[index]!.returned === undefined) return false
   }
   return true
 }

@@ -61,7 +61,7 @@ export type OperationResult = {
   readonly modifiedAtMs: number | undefined
   readonly expiresAtMs: number
   /** Only if the kind returns the value, and there is one. */
-  readonly shown: Omit<Content, 'expiresAtMs'> | undefined
+  readonly returned: Omit<Content, 'expiresAtMs'> | undefined
 }
 
 export type Failure = {
@@ -180,15 +180,15 @@ export function encodeResponse(response: StepResponse): Uint8Array {
     return finish()
   }
   writer.u8(0)
-  for (const { existed, etag, modifiedAtMs, expiresAtMs, shown } of response) {
+  for (const { existed, etag, modifiedAtMs, expiresAtMs, returned } of response) {
     const isLive = modifiedAtMs !== undefined
-    writer.u8((existed ? 1 : 0) | (etag ? 2 : 0) | (isLive ? 4 : 0) | (expiresAtMs > 0 ? 8 : 0) | (shown ? 16 : 0))
+    writer.u8((existed ? 1 : 0) | (etag ? 2 : 0) | (isLive ? 4 : 0) | (expiresAtMs > 0 ? 8 : 0) | (returned ? 16 : 0))
     if (etag !== undefined) writeBallot(writer, etag)
     if (isLive) writer.u64(modifiedAtMs)
     if (expiresAtMs > 0) writer.u64(expiresAtMs)
-    if (shown === undefined) continue
-    writer.text(shown.contentType)
-    writer.bytes(shown.value)
+    if (returned === undefined) continue
+    writer.text(returned.contentType)
+    writer.bytes(returned.value)
   }
   return finish()
 }
@@ -209,7 +209,7 @@ function readResults(reader: ByteReader): readonly OperationResult[] {
       etag: flags & 2 ? readBallot(reader) : undefined,
       modifiedAtMs: flags & 4 ? reader.u64() : undefined,
       expiresAtMs: flags & 8 ? reader.u64() : 0,
-      shown: flags & 16 ? { contentType: readType(reader), value: reader.view() } : undefined,
+      returned: flags & 16 ? { contentType: readType(reader), value: reader.view() } : undefined,
     })
   }
   return results

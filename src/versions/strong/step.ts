@@ -244,7 +244,7 @@ class Step {
 
   #resultsOf({ operations }: StepRequest, entries: readonly Entry[], applied: Changes): OperationResult[] | Failure {
     const results: OperationResult[] = []
-    let shownBytes = 0
+    let returnedBytes = 0
     for (let index = 0; index < operations.length; index++) {
       const { mutation } = operations[index]!
       const entry = entries[index]!
@@ -261,18 +261,18 @@ class Step {
         continue
       }
       const metadata = this.#set(entry, content, applied)
-      const shown = kind.returnsValue && content
+      const returned = kind.returnsValue && content
       // The first value is exempt from the limit, so that any single value can be read.
-      if (shown && shownBytes > 0 && shownBytes + shown.value.length > Limits.transactionResponseBytesMax) {
+      if (returned && returnedBytes > 0 && returnedBytes + returned.value.length > Limits.transactionResponseBytesMax) {
         return failure('RESPONSE_LIMIT', index, entry.state)
       }
-      shownBytes += shown?.value.length ?? 0
+      returnedBytes += returned?.value.length ?? 0
       results.push({
         existed: current !== undefined,
         etag: (content ?? current) && metadata.etag,
         modifiedAtMs: content && metadata.modifiedAtMs,
         expiresAtMs: content?.expiresAtMs ?? 0,
-        shown,
+        returned,
       })
     }
     return results
@@ -332,8 +332,8 @@ class Step {
 
 /** Returns a result that only carries `value`, without the ETag or times of a key. */
 function resultWith(value: Uint8Array | undefined): OperationResult {
-  const shown = value && { contentType: '', value }
-  return { existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, shown }
+  const returned = value && { contentType: '', value }
+  return { existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, returned }
 }
 
 function hasExpired({ expiresAtMs }: Content, nowMs: number): boolean {

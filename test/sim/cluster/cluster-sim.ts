@@ -32,7 +32,7 @@ import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-ne
 import type { Bucket, ReadResponse } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
-import { join, shownVersions, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
+import { join, returnedVersions, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/transition-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
@@ -1446,7 +1446,7 @@ function versionsText(versions: readonly Version[], actors: ActorRegistry): stri
 
 /** Returns the ids of the writes that a read of a set shows. */
 function shownOf(set: VersionSet, { lastWriteWins }: Space, nowMs: number, actors: ActorRegistry): readonly number[] {
-  return shownVersions(set, nowMs, actors, lastWriteWins).map(({ value }) => numberOf(value))
+  return returnedVersions(set, nowMs, actors, lastWriteWins).map(({ value }) => numberOf(value))
 }
 
 const decoder = new TextDecoder()

@@ -54,12 +54,12 @@ test('encodeRequest() is part of the peer protocol: its bytes never change', () 
 })
 
 test('encodeResponse() is stored and sent to peers: its bytes never change', () => {
-  const absent = { existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, shown: undefined }
-  const shown = { contentType: 'a/b', value: bytesOf('v') }
+  const absent = { existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, returned: undefined }
+  const returned = { contentType: 'a/b', value: bytesOf('v') }
   assertBytes(
     encodeResponse,
     decodeResponse,
-    [absent, { ...absent, existed: true, etag }, { existed: true, etag, modifiedAtMs: 3, expiresAtMs: 4, shown }],
+    [absent, { ...absent, existed: true, etag }, { existed: true, etag, modifiedAtMs: 3, expiresAtMs: 4, returned }],
     `00 00 03 ${etagHex} 1f ${etagHex} 0300000000000000 0400000000000000 03000000 612f62 01000000 76`,
   )
   const failure = { code: 'CLOSED', isFinal: true, operation: 0x102, etag, closedMs: 0 } as const

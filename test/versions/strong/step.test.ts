@@ -59,7 +59,9 @@ class Keys {
 
 /** Returns the code of a failure, or the values that were read. */
 function summaryOf(response: StepResponse): string {
-  return 'code' in response ? response.code : response.map(({ shown }) => (shown ? textOf(shown.value) : '-')).join('')
+  return 'code' in response
+    ? response.code
+    : response.map(({ returned }) => (returned ? textOf(returned.value) : '-')).join('')
 }
 
 type Held = { readonly text: string; readonly expiresAtMs: number; readonly modifiedAtMs: number; etag: Ballot }
@@ -97,13 +99,13 @@ function verified(
     else map.set(key, next)
     if (result === undefined) continue
     assert.deepEqual(
-      { ...result, shown: result.shown && textOf(result.shown.value) },
+      { ...result, returned: result.returned && textOf(result.returned.value) },
       {
         existed: held !== undefined,
         etag,
         modifiedAtMs: next?.modifiedAtMs,
         expiresAtMs: next?.expiresAtMs ?? 0,
-        shown: kind === 'get' ? held?.text : undefined,
+        returned: kind === 'get' ? held?.text : undefined,
       },
     )
     if (!changes) continue
@@ -248,7 +250,7 @@ test('runStep() changes nothing if the reply cache has no space for the response
   const { responses } = keys.step(...Array.from({ length: 100 }, (_, index) => numbered(index + 1)))
   const accepted = responses.findIndex((response) => 'code' in response)
   assert.ok(accepted > 60 && responses.slice(accepted).every((response) => summaryOf(response) === 'OVERLOADED'))
-  assert.equal(textOf(keys.resultOf(getOf('a')).shown!.value), `${accepted}`)
+  assert.equal(textOf(keys.resultOf(getOf('a')).returned!.value), `${accepted}`)
 })
 
 test('runStep() keeps the responses of its own requests, and a key stays small after its clients have left', () => {
