@@ -16,8 +16,8 @@ import type {
   CompareResponse,
   ConfirmRequest,
   ConfirmResponse,
+  LeaderResponse,
   LeadRequest,
-  Led,
   MergeGroupRequest,
   MergeRequest,
   MergeResponse,
@@ -157,7 +157,11 @@ export class RemoteReplica implements Replica {
   }
 
   /** Asks the node to run a request as the leader of its partition. */
-  lead({ partition, bucketId, request, term, silent, untilMs }: LeadRequest, call: Call, done: Callback<Led>): void {
+  lead(
+    { partition, bucketId, request, term, silent, untilMs }: LeadRequest,
+    call: Call,
+    done: Callback<LeaderResponse>,
+  ): void {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
@@ -165,8 +169,8 @@ export class RemoteReplica implements Replica {
       this.#node,
       { type: 'forward', epoch, minEpoch, timeoutMs, partition, bucketId, request, term, silent, untilMs },
       call,
-      this.#learning<ForwardResponseMessage>(partition, (error, led) =>
-        done(error, led && { response: led.response, receipt: receiptOf(led) }),
+      this.#learning<ForwardResponseMessage>(partition, (error, leaderResponse) =>
+        done(error, leaderResponse && { response: leaderResponse.response, receipt: receiptOf(leaderResponse) }),
       ),
     )
   }

@@ -35,7 +35,14 @@ import {
   type ResponseMessage,
   type WriteMessage,
 } from './peer-message.ts'
-import { type Call, type LeadRequest, type Led, type MergeResponse, type MergeResult, mergeEach } from './replica.ts'
+import {
+  type Call,
+  type LeaderResponse,
+  type LeadRequest,
+  type MergeResponse,
+  type MergeResult,
+  mergeEach,
+} from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
@@ -45,7 +52,7 @@ export type ReplicaServerOptions = {
   readonly clock: Clock
   readonly crc32: Crc32
   /** Runs a request to a strong bucket as its leader (../strong/leader.ts). */
-  readonly lead: (bucket: Bucket, request: LeadRequest, timeoutMs: number, done: Callback<Led>) => void
+  readonly lead: (bucket: Bucket, request: LeadRequest, timeoutMs: number, done: Callback<LeaderResponse>) => void
   readonly promises: Pick<Acceptor, 'highestOf' | 'isLatest'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Returns a random number that changes with each start of the node. */
@@ -253,9 +260,9 @@ export class ReplicaServer {
     const refusal = this.#refusal(message, partition) ?? (isLate ? tooLate() : undefined)
     if (refusal !== undefined || bucket === undefined)
       return this.#fail(from, message, refusal ?? bucketNotHere(bucketId, false))
-    lead(bucket, message, timeoutMs, (error, led) => {
-      if (led === undefined) return this.#fail(from, message, error!)
-      const { response, receipt } = led
+    lead(bucket, message, timeoutMs, (error, leaderResponse) => {
+      if (leaderResponse === undefined) return this.#fail(from, message, error!)
+      const { response, receipt } = leaderResponse
       this.#respond(from, {
         type: 'forwardResponse',
         requestId,

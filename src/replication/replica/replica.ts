@@ -172,7 +172,7 @@ export type LeadRequest = {
 }
 
 /** The encoded response of a leader, and the replicas that confirmed it. */
-export type Led = { readonly response: Uint8Array; readonly receipt: Receipt }
+export type LeaderResponse = { readonly response: Uint8Array; readonly receipt: Receipt }
 
 export type CompareRequest = {
   readonly partition: number

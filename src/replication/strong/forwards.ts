@@ -40,7 +40,7 @@ import {
   waitsForSuspects,
   withOutcome,
 } from '../quorum.ts'
-import { clientCall, type Led } from '../replica/replica.ts'
+import { clientCall, type LeaderResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, ClientSignal, Receipt, WriteOptions } from '../requests.ts'
@@ -258,7 +258,8 @@ export class Forwards {
       silent,
       untilMs: forward.seemedLate ? timeMsMax : Math.floor(clock.epochMs()) + call.timeoutMs,
     }
-    const responded: Callback<Led> = (error, led) => this.#receive(forward, attempt, error, led)
+    const responded: Callback<LeaderResponse> = (error, leaderResponse) =>
+      this.#receive(forward, attempt, error, leaderResponse)
     if (node === self) leader.lead(bucket, lead, call.timeoutMs, responded)
     else replicas.remote(node).lead(lead, call, responded)
   }
@@ -286,10 +287,15 @@ export class Forwards {
     return undefined
   }
 
-  #receive(forward: Forward, attempt: NonNullable<Forward['attempt']>, error?: SunwiseError, led?: Led): void {
+  #receive(
+    forward: Forward,
+    attempt: NonNullable<Forward['attempt']>,
+    error?: SunwiseError,
+    leaderResponse?: LeaderResponse,
+  ): void {
     if (!this.#forwards.has(forward)) return
     if (error?.outcome !== 'unknown' && error?.outcome !== 'partial') forward.unknown--
-    if (led !== undefined) return this.#respond(forward, led)
+    if (leaderResponse !== undefined) return this.#respond(forward, leaderResponse)
     if (forward.attempt !== attempt) return
     const failure = error!
     const { partition } = forward
@@ -307,7 +313,7 @@ export class Forwards {
     } else this.#fail(forward, failure)
   }
 
-  #respond(forward: Forward, { response: bytes, receipt }: Led): void {
+  #respond(forward: Forward, { response: bytes, receipt }: LeaderResponse): void {
     const response = decodeResponse(bytes)
     if (response === undefined) {
       forward.unknown++

@@ -50,7 +50,7 @@ import { decodeRequest, keysOfRequest } from '../../versions/strong/step-codec.t
 import type { VersionSet } from '../../versions/version-set.ts'
 import { decodedSet, tooLate, unreachable, withOutcome, wrongEpoch } from '../quorum.ts'
 import { emptySet, type LocalShards, needsBlock } from '../replica/local-shards.ts'
-import type { LeadRequest, Led } from '../replica/replica.ts'
+import type { LeaderResponse, LeadRequest } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, Receipt } from '../requests.ts'
 import { candidatesOf, leaderOf, positionsOf } from './candidates.ts'
@@ -101,7 +101,7 @@ type Waiting = {
   readonly request: Uint8Array
   readonly keys: readonly Uint8Array[]
   readonly deadlineMs: number
-  readonly done: Callback<Led>
+  readonly done: Callback<LeaderResponse>
 }
 
 /** The requests of one bucket in one partition. */
@@ -183,7 +183,7 @@ export class Leader {
     bucket: Bucket,
     { partition, request, term, silent }: LeadRequest,
     timeoutMs: number,
-    done: Callback<Led>,
+    done: Callback<LeaderResponse>,
   ): void {
     const { clock, majorities, promises } = this.#options
     const decoded = decodeRequest(request)
@@ -551,9 +551,13 @@ export class Leader {
     for (const each of requests) this.#respond(each, error, undefined)
   }
 
-  #respond({ request, done }: Waiting, error: SunwiseError | undefined, led: Led | undefined): void {
+  #respond(
+    { request, done }: Waiting,
+    error: SunwiseError | undefined,
+    leaderResponse: LeaderResponse | undefined,
+  ): void {
     this.#options.majorities.budget.leave(request.length)
-    done(error, led)
+    done(error, leaderResponse)
   }
 }
 

@@ -486,10 +486,10 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     }),
     expected('05', '07000000 0201 0800000000000000 0900000001000000 01 02000000 6e31 02000000 ccdd'),
   )
-  const led = { ...common, type: 'forwardResponse', replicas: 3, acks: ['n1'], response: entries } as const
-  assert.equal(hexOf({ ...led, failure: undefined }), expected('06', '00 03 01 02000000 6e31 02000000 ccdd'))
+  const leaderResponse = { ...common, type: 'forwardResponse', replicas: 3, acks: ['n1'], response: entries } as const
+  assert.equal(hexOf({ ...leaderResponse, failure: undefined }), expected('06', '00 03 01 02000000 6e31 02000000 ccdd'))
   assert.equal(
-    hexOf({ ...led, failure: { code: 'NOT_LEADER', outcome: 'none', term }, acks: [] }),
+    hexOf({ ...leaderResponse, failure: { code: 'NOT_LEADER', outcome: 'none', term }, acks: [] }),
     expected('06', '0a 4e4f545f4c4541444552 00 000000 00 0900000001000000 03 00 02000000 ccdd'),
   )
 })
