@@ -102,7 +102,7 @@ type Read = {
   readonly epoch: number
   readonly deadlineMs: number
   /** Whether to retry replicas that are temporarily unable to respond. */
-  readonly isPatient: boolean
+  readonly retries: boolean
   heldBytes: number
   readonly responses: NodeMap<ReplicaResponse>
   /** Replicas that have not responded yet, with the time of the request. */
@@ -135,7 +135,7 @@ type Read = {
 /** Options of a read. */
 type ReadOptions = {
   /** Whether to retry replicas that are temporarily unable to respond. */
-  readonly isPatient?: boolean
+  readonly retries?: boolean
   readonly without?: readonly string[]
   readonly isOfFull?: boolean
   readonly inTerm?: InTerm | undefined
@@ -171,7 +171,7 @@ export class QuorumReads {
   /**
    * Reads a key. `done` receives the merged versions of `level` replicas, after stale ones were
    * repaired. A replica cannot respond while it is resyncing or taking over the partition. The read
-   * waits for it until the deadline, unless `isPatient` is false.
+   * waits for it until the deadline, unless `retries` is false.
    */
   read(
     bucket: Bucket,
@@ -179,7 +179,7 @@ export class QuorumReads {
     level: QuorumLevel,
     deadlineMs: number,
     done: Callback<Found>,
-    { isPatient = true, without = [], isOfFull = false, inTerm }: ReadOptions = {},
+    { retries = true, without = [], isOfFull = false, inTerm }: ReadOptions = {},
   ): void {
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
@@ -207,7 +207,7 @@ export class QuorumReads {
       replicas: readers.length,
       epoch: routing.epoch,
       deadlineMs,
-      isPatient,
+      retries,
       heldBytes: key.length,
       responses: new NodeMap(),
       waiting: new NodeMap(),
@@ -250,8 +250,8 @@ export class QuorumReads {
     const without = [...read.without, ...nodes]
     if (nodes.length === 0 || !this.#areEnoughLeft(read, without)) return false
     this.#remove(id, read)
-    const { bucket, key, level, deadlineMs, done, isPatient } = read
-    this.read(bucket, key, level, deadlineMs, done, { isPatient, without })
+    const { bucket, key, level, deadlineMs, done, retries } = read
+    this.read(bucket, key, level, deadlineMs, done, { retries, without })
     return true
   }
 
@@ -263,9 +263,9 @@ export class QuorumReads {
     read.hedgeAtMs = Number.POSITIVE_INFINITY
     const without = [...read.without, ...read.repairing.nodes()]
     if (!this.#areEnoughLeft(read, without)) return
-    const { bucket, key, level, deadlineMs, isPatient } = read
+    const { bucket, key, level, deadlineMs, retries } = read
     read.done = eitherOf(read.done)
-    this.read(bucket, key, level, deadlineMs, read.done, { isPatient, without })
+    this.read(bucket, key, level, deadlineMs, read.done, { retries, without })
   }
 
   #areEnoughLeft({ partition, level }: Read, without: readonly string[]): boolean {
@@ -352,7 +352,7 @@ export class QuorumReads {
     if (responses.size < needed) {
       if (responses.size + waiting.size + read.others.length >= needed) return
       const { failure } = read
-      if (read.isPatient && isTransientForRead(failure)) {
+      if (read.retries && isTransientForRead(failure)) {
         read.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
         return
       }
@@ -457,14 +457,14 @@ export class QuorumReads {
 
   /** Repeats a read with only the replicas that are too full for a repair, if they are enough. */
   #readFull(id: number, read: Read): void {
-    const { bucket, key, partition, level, deadlineMs, done, isPatient } = read
+    const { bucket, key, partition, level, deadlineMs, done, retries } = read
     const full = [...read.without, ...read.failed]
     const readers = this.#options.routing().readersOf(partition)
     const without = readers.filter((node) => !full.includes(node))
     if (read.isOfFull || !this.#areEnoughLeft(read, without))
       return this.#end(id, read, tooFullToAgree(read, this.#options))
     this.#remove(id, read)
-    this.read(bucket, key, level, deadlineMs, done, { isPatient, without, isOfFull: true })
+    this.read(bucket, key, level, deadlineMs, done, { retries, without, isOfFull: true })
   }
 
   #respond(id: number, read: Read, set: VersionSet, promised = 0): void {

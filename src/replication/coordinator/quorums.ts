@@ -174,14 +174,14 @@ export class Quorums implements Majorities {
           const isChosen = promised <= termOfRecord(set) && routing().changedAt(partition) === stageEpoch
           done(undefined, isChosen ? found : undefined)
         }
-        this.#reads.read(bucket, key, 'quorum', deadlineMs, responded, { inTerm, isPatient: false })
+        this.#reads.read(bucket, key, 'quorum', deadlineMs, responded, { inTerm, retries: false })
       },
     )
   }
 
   prepare({ bucket, key, term, deadlineMs }: TermKey, group: readonly string[], done: Callback<VersionSet>): void {
     const responded: Callback<Found> = (error, found) => done(error, found?.set)
-    this.#reads.read(bucket, key, 'quorum', deadlineMs, responded, { inTerm: { term, group }, isPatient: false })
+    this.#reads.read(bucket, key, 'quorum', deadlineMs, responded, { inTerm: { term, group }, retries: false })
   }
 
   accept({ bucket, key, term, deadlineMs }: TermKey, set: Uint8Array, done: Callback<Receipt>): void {

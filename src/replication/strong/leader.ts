@@ -93,7 +93,7 @@ type Term = {
   nextSequence: number
   hasEnded: boolean
   /** Disables the disk timeout, because this node's previous term already ended with one. */
-  readonly isPatient: boolean
+  readonly skipsDiskTimeout: boolean
   hasHung: boolean
 }
 
@@ -248,7 +248,7 @@ export class Leader {
   #whyHopeless({ queue, term, deadlineMs, diskMs = 0 }: Run, nowMs: number): SunwiseError | undefined {
     if (deadlineMs <= nowMs) return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
     const routing = this.#options.routing()
-    if (diskMs > diskMsMax && !term.isPatient && candidatesOf(routing, queue.partition).length > 2) {
+    if (diskMs > diskMsMax && !term.skipsDiskTimeout && candidatesOf(routing, queue.partition).length > 2) {
       term.hasHung = true
       return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
     }
@@ -283,8 +283,8 @@ export class Leader {
     const number = nextTerm(promised, positionsOf(routing, partition).indexOf(self))
     assert(number > (this.#terms.get(partition)?.number ?? 0), 'A leader must never take a term twice')
     promises.learn(partition, number)
-    const isPatient = this.#terms.get(partition)?.hasHung === true
-    this.#terms.set(partition, { number, nextSequence: 1, hasEnded: false, isPatient, hasHung: false })
+    const skipsDiskTimeout = this.#terms.get(partition)?.hasHung === true
+    this.#terms.set(partition, { number, nextSequence: 1, hasEnded: false, skipsDiskTimeout, hasHung: false })
     return undefined
   }
 
