@@ -36,7 +36,7 @@ export function authorize(
   fail: (thrown: unknown) => void = (thrown) => refuse(request, thrown),
 ): void {
   const { connection, remoteAddress } = request
-  const { credentials } = request.front
+  const { credentials } = request.httpContext
   const { authorization = '' } = request.fields
   const isKnown = credentials.known(request.fields.authorization, remoteAddress) !== undefined
   if (!isKnown) connection.permit.logOut()
@@ -56,7 +56,7 @@ export function authorize(
         throw tooManyConnections
       }
       // The connection did not read the body before the login, so schedule it again.
-      if (wasStranger) request.front.scheduler.add(connection)
+      if (wasStranger) request.httpContext.scheduler.add(connection)
       const bucket = segment === undefined ? undefined : bucketNameOf(segment)
       if (!caller.may(action, bucket)) throw forbidden(caller, action, bucket)
       proceed(caller)

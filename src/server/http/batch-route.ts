@@ -17,8 +17,8 @@ import type { Caller } from '../auth/caller.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { batchOperationOf, batchOperationSchema } from './batch-operation.ts'
-import type { Front } from './front.ts'
 import { responseHeaders } from './header-names.ts'
+import type { HttpContext } from './http-context.ts'
 import { slowClientsDetail } from './http-request.ts'
 import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
@@ -185,9 +185,9 @@ export const batchRoute: Route = {
 }
 
 function handleBatch(request: NodeRequest, caller: Caller, { params, query }: RouteInput<unknown>): void {
-  const { front } = request
+  const { httpContext } = request
   request.operation = Operation.batch
-  const bucket = findBucket(front, params.bucket)
+  const bucket = findBucket(httpContext, params.bucket)
   checkQuorum('r', query.r, bucket)
   checkQuorum('w', query.w, bucket)
   checkBodyEncoding(request)
@@ -198,7 +198,11 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
   const inLines = mediaType === lineType
   const outLines = inLines || acceptsLines(request.fields.accept)
   const writeError = caller.may('write', bucket.name) ? undefined : forbidden(caller, 'write', bucket.name)
-  const plan = new BatchPlan(Math.min(front.limits.valueBytesMax, bucket.valueBytesMax), writeError, query.isRepeat)
+  const plan = new BatchPlan(
+    Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax),
+    writeError,
+    query.isRepeat,
+  )
   const elements = new JsonElements(inLines ? 'lines' : 'array', elementLimits, (element) => plan.add(element))
   /** Refuses the whole request and names the faulty operation. */
   const refuse = (error: SunwiseError): void => {
@@ -221,20 +225,24 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
       user: caller.name || undefined,
       signal: request.connection.signal,
     }
-    request.whenCapacityIsFree(bytesExpected(front, plan.operations), plan.operations.length, timeoutMs, (ended) =>
-      front.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
-        try {
-          if (results === undefined) request.crash(failure)
-          else {
-            recordReads(front, results)
-            front.counters.batch(results)
-            writeResults(request, outLines, query.receipt, plan.merge(results))
+    request.whenCapacityIsFree(
+      bytesExpected(httpContext, plan.operations),
+      plan.operations.length,
+      timeoutMs,
+      (ended) =>
+        httpContext.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
+          try {
+            if (results === undefined) request.crash(failure)
+            else {
+              recordReads(httpContext, results)
+              httpContext.counters.batch(results)
+              writeResults(request, outLines, query.receipt, plan.merge(results))
+            }
+          } catch (thrown) {
+            request.crash(thrown)
           }
-        } catch (thrown) {
-          request.crash(thrown)
-        }
-        ended()
-      }),
+          ended()
+        }),
     )
   }
   readBody(request, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', {
@@ -255,13 +263,13 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
 const readObjectBytes = 1200
 
 /** Estimates the memory for the reads of a batch from the size of recent reads. */
-export function bytesExpected({ batchReadBytes }: Front, operations: readonly TransactionOperation[]): number {
+export function bytesExpected({ batchReadBytes }: HttpContext, operations: readonly TransactionOperation[]): number {
   let reads = 0
   for (const { op } of operations) if (op === 'get') reads++
   return Math.min(Limits.responseBytesMax, Math.ceil(reads * batchReadBytes)) + reads * readObjectBytes
 }
 
-function recordReads(front: Front, results: readonly BatchResult[]): void {
+function recordReads(httpContext: HttpContext, results: readonly BatchResult[]): void {
   let reads = 0
   let bytes = 0
   for (const result of results) {
@@ -269,7 +277,7 @@ function recordReads(front: Front, results: readonly BatchResult[]): void {
     reads++
     bytes += bytesRead(result)
   }
-  if (reads > 0) front.batchReadBytes += (bytes / reads - front.batchReadBytes) / 4
+  if (reads > 0) httpContext.batchReadBytes += (bytes / reads - httpContext.batchReadBytes) / 4
 }
 
 const bytesRead = (result: Result): number =>

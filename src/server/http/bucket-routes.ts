@@ -62,7 +62,7 @@ const listBuckets: Route = {
   },
   handle: (request) =>
     withCaller(request, (caller) => {
-      const buckets = request.front.buckets.all().filter(({ name }) => caller.may('monitor', name))
+      const buckets = request.httpContext.buckets.all().filter(({ name }) => caller.may('monitor', name))
       respondWith(request, { buckets: buckets.map(bucketJson) })
     }),
 }
@@ -75,7 +75,7 @@ const getBucket: Route = {
   summary: 'Returns the properties of a bucket',
   responses: { 200: jsonResponse('The bucket', bucketSchema) },
   errors: ['BUCKET_NOT_FOUND'],
-  handle: (request, { params }) => respondWith(request, bucketJson(findBucket(request.front, params.bucket))),
+  handle: (request, { params }) => respondWith(request, bucketJson(findBucket(request.httpContext, params.bucket))),
 }
 
 const putBucket: Route<Omit<BucketProperties, 'ttlMs'> & { readonly ttl?: string | null }> = {
@@ -98,7 +98,7 @@ const putBucket: Route<Omit<BucketProperties, 'ttlMs'> & { readonly ttl?: string
       const headers = created ? ['Location', `./${bucket.name}`] : []
       request.respondJson(created ? 201 : 200, headers, JSON.stringify(bucketJson(bucket)))
     }
-    request.front.buckets.put(params.bucket, changed, request.requester, responding(request, respond))
+    request.httpContext.buckets.put(params.bucket, changed, request.requester, responding(request, respond))
   },
 }
 
@@ -111,8 +111,8 @@ const deleteBucket: Route = {
   responses: { 204: { description: 'Deleted' } },
   errors: ['BUCKET_NOT_FOUND', 'CONFLICT', 'QUORUM_NOT_MET'],
   handle(request, { params }) {
-    const { name } = findBucket(request.front, params.bucket)
-    request.front.buckets.delete(
+    const { name } = findBucket(request.httpContext, params.bucket)
+    request.httpContext.buckets.delete(
       name,
       request.requester,
       responding(request, () => request.respond(204, [], undefined)),

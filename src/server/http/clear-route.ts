@@ -32,7 +32,7 @@ export const clearRoute: Route = {
   errors: [...writeErrors, 'BAD_CURSOR'],
   handle(request, { params, query }) {
     request.operation = Operation.batch
-    const bucket = findBucket(request.front, params.bucket)
+    const bucket = findBucket(request.httpContext, params.bucket)
     checkQuorum('r', query.r, bucket)
     checkQuorum('w', query.w, bucket)
     // A client that forgets the key of a delete must not empty the bucket.
@@ -45,7 +45,7 @@ export const clearRoute: Route = {
 }
 
 function clear(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {
-  const { coordinator, counters } = request.front
+  const { coordinator, counters } = request.httpContext
   const { w, sloppy, durability, timeoutMs = Limits.timeoutMsDefault } = query
   const deadlineMs = performance.now() + timeoutMs
   const leftMs = (): number => Math.max(1, Math.floor(deadlineMs - performance.now()))

@@ -25,7 +25,7 @@ import { KeyDecoder } from './target.ts'
 
 const errors: readonly ErrorCode[] = ['CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT']
 
-function clusterOf({ front: { cluster } }: NodeRequest): ClusterRequests {
+function clusterOf({ httpContext: { cluster } }: NodeRequest): ClusterRequests {
   if (cluster !== undefined) return cluster
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }
@@ -61,7 +61,7 @@ const explainKey: Route = {
   errors: [...errors, 'BAD_KEY', 'BUCKET_NOT_FOUND'],
   handle(request, { params, query }) {
     const cluster = clusterOf(request)
-    const bucket = findBucket(request.front, params.bucket)
+    const bucket = findBucket(request.httpContext, params.bucket)
     const text = params.key
     const key = query.key64 ? decoder.decode64(text, 0, text.length) : decoder.decode(text, 0, text.length)
     cluster.query({ about: 'key', bucketId: bucket.id, key: copyOf(key) }, responding(request))

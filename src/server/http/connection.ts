@@ -24,8 +24,8 @@ import type { Permit } from '../admission.ts'
 import { pauseMsMin } from '../pause-detector.ts'
 import type { ProtocolConnection } from '../protocol.ts'
 import { Schedule } from '../scheduler.ts'
-import type { Front } from './front.ts'
 import { Handover, type HandoverConnection } from './handover.ts'
+import type { HttpContext } from './http-context.ts'
 import { InputQueue } from './input-queue.ts'
 import { type KeyOperation, parseKeyOperation } from './key-routes.ts'
 import { FastRequest, Pipeline } from './pipeline.ts'
@@ -81,9 +81,14 @@ function queuedBytesOf(socket: Socket): number {
 }
 
 /** Returns and counts a response that belongs to no request, and is the last of its connection. */
-export function refusalOf(front: Front, code: ErrorCode, detail: string, requestId = front.nextRequestId()): string {
+export function refusalOf(
+  httpContext: HttpContext,
+  code: ErrorCode,
+  detail: string,
+  requestId = httpContext.nextRequestId(),
+): string {
   const { status } = ErrorTable[code]
-  front.counters.error(code)
+  httpContext.counters.error(code)
   const body = JSON.stringify(problemOf({ code, detail, requestId }))
   const head = [
     `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
@@ -107,7 +112,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   isAdvancing = false
   pausedMs = 0
   refusedToken: HandoverConnection['refusedToken']
-  readonly #front: Front
+  readonly #httpContext: HttpContext
   readonly #timeouts: HttpTimeouts
   readonly #nodeServer: Server
   readonly #input = new InputQueue()
@@ -142,17 +147,17 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #traffic = 0
   #trafficAtMs: number
 
-  constructor(front: Front, timeouts: HttpTimeouts, nodeServer: Server, socket: Socket, permit: Permit) {
+  constructor(httpContext: HttpContext, timeouts: HttpTimeouts, nodeServer: Server, socket: Socket, permit: Permit) {
     this.socket = socket
     this.permit = permit
     this.remoteAddress = socket.remoteAddress
     this.keepAliveEnd = `Keep-Alive: timeout=${Math.floor(timeouts.keepAliveMs / 1000)}\r\n\r\n`
-    this.#front = front
+    this.#httpContext = httpContext
     this.#timeouts = timeouts
     this.#nodeServer = nodeServer
-    this.#pipeline = new Pipeline(front, this)
-    this.#trafficAtMs = front.clock.monotonicMs()
-    const anonymous = front.credentials.known(undefined, undefined)
+    this.#pipeline = new Pipeline(httpContext, this)
+    this.#trafficAtMs = httpContext.clock.monotonicMs()
+    const anonymous = httpContext.credentials.known(undefined, undefined)
     if (anonymous !== undefined) permit.logIn(anonymous.name)
     socket.on('data', (chunk: Buffer) => this.#receive(chunk))
     socket.on('end', () => this.#onEnd())
@@ -177,10 +182,10 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #receive(chunk: Buffer): void {
     if (this.socket.destroyed) return
     if (this.#lingerBytes >= 0) return this.#discard(chunk)
-    const { listener } = this.#front
+    const { listener } = this.#httpContext
     listener.arrivals++
     this.#needsInput = false
-    this.#input.push(chunk, this.#front.clock.monotonicMs())
+    this.#input.push(chunk, this.#httpContext.clock.monotonicMs())
     listener.pauses.poll()
     // The end of the connection may be waiting behind this input, and is read in a later iteration.
     if (listener.pauses.isCatchingUp && !this.#isCatchingUp) {
@@ -188,11 +193,11 @@ export class Connection implements ProtocolConnection, HandoverConnection {
       listener.pauses.whenCaughtUp((pausedMs) => {
         this.#isCatchingUp = false
         this.pausedMs = pausedMs
-        this.#front.scheduler.advance(this)
+        this.#httpContext.scheduler.advance(this)
       })
     }
-    if (this.#handover?.isActive === true) this.#front.scheduler.advance(this)
-    else this.#front.scheduler.serve(this)
+    if (this.#handover?.isActive === true) this.#httpContext.scheduler.advance(this)
+    else this.#httpContext.scheduler.serve(this)
     if (this.#hasBacklog) this.socket.pause()
     this.#countBuffers()
   }
@@ -201,7 +206,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     this.#lingerBytes += chunk.length
     freeBuffer(chunk)
     if (this.#lingerBytes > Limits.lingerBytesMax && this.socket.writableFinished) this.socket.destroy()
-    else if (!this.#front.scheduler.mayWork(this)) this.socket.pause()
+    else if (!this.#httpContext.scheduler.mayWork(this)) this.socket.pause()
   }
 
   /** Whether so much input waits that the connection should stop reading. */
@@ -224,7 +229,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     // No client times out that soon, so they do not count as abandoned yet.
     if (this.schedule.isQueued && !this.#isCatchingUp) this.#endsAtMs = this.#input.arrivedAtMs + pauseMsMin
     else this.#end()
-    this.#front.scheduler.advance(this)
+    this.#httpContext.scheduler.advance(this)
   }
 
   #end(): void {
@@ -259,7 +264,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     if (!this.#canAdvance) return
     this.isAdvancing = true
     while (this.#parseNext());
-    if (this.#endsAtMs !== undefined && (this.#input.isEmpty || this.#front.scheduler.mayWork(this))) {
+    if (this.#endsAtMs !== undefined && (this.#input.isEmpty || this.#httpContext.scheduler.mayWork(this))) {
       this.#end()
       while (this.#parseNext());
     }
@@ -276,12 +281,12 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #parseNext(): boolean {
     const input = this.#input
     const pipeline = this.#pipeline
-    if (this.#endsAtMs !== undefined && this.#front.clock.monotonicMs() >= this.#endsAtMs) this.#end()
+    if (this.#endsAtMs !== undefined && this.#httpContext.clock.monotonicMs() >= this.#endsAtMs) this.#end()
     if (this.#awaitsCatchUp) return false
     if (this.#handover?.isActive === true) return this.#feed(this.#handover)
     if (input.isEmpty || this.#isDismissed || this.socket.destroyed) return false
     if (!pipeline.hasCapacity) pipeline.flush()
-    if (!pipeline.hasCapacity || !this.#front.scheduler.mayWork(this)) return false
+    if (!pipeline.hasCapacity || !this.#httpContext.scheduler.mayWork(this)) return false
     // Some clients end a body with an empty line (RFC 9112 section 2.2). It begins no request.
     if (this.#maySkipLine && input.chunk[input.start] === 0x0d && input.chunk[input.start + 1] === 0x0a) {
       this.#maySkipLine = false
@@ -299,14 +304,14 @@ export class Connection implements ProtocolConnection, HandoverConnection {
       this.#pieces++
       return true
     }
-    this.#awaitedSinceMs ??= this.#front.clock.monotonicMs()
+    this.#awaitedSinceMs ??= this.#httpContext.clock.monotonicMs()
     this.#needsInput = true
     return this.hasEnded && this.#handOver()
   }
 
   /** Logs the connection in, if the credentials of a request need no slow check. */
   #logsIn({ fields }: RequestHead): boolean {
-    const caller = this.#front.credentials.known(fields.authorization, this.remoteAddress)
+    const caller = this.#httpContext.credentials.known(fields.authorization, this.remoteAddress)
     return caller !== undefined && this.permit.logIn(caller.name)
   }
 
@@ -315,7 +320,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     const input = this.#input
     const end = input.start + head.headBytes + head.bodyBytes
     if (head.bodyBytes > 0 && end < input.chunk.length && !canBeginRequest(input.chunk[end])) return false
-    const request = new FastRequest(this.#front, this, this.#pipeline, head)
+    const request = new FastRequest(this.#httpContext, this, this.#pipeline, head)
     const operation = fastOperationOf(request)
     if (operation === undefined || head.bodyBytes > operation.valueBytesMax) return false
     if (!request.reserveBody(head.bodyBytes)) return false
@@ -325,7 +330,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     this.#maySkipLine = true
     this.#pieces = 0
     this.#awaitedSinceMs = undefined
-    this.#front.hasServedKeys = true
+    this.#httpContext.hasServedKeys = true
     this.#pipeline.add(request, operation, value)
     return true
   }
@@ -337,12 +342,12 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     this.permit.countRequest()
     if (!this.permit.hasRequestsLeft) this.dismiss()
     this.#needsInput = false
-    this.#handover ??= new Handover(this.#front, this, this.#nodeServer)
+    this.#handover ??= new Handover(this.#httpContext, this, this.#nodeServer)
     // A request in many pieces waited for its client, not for earlier requests.
-    this.#handover.begin(this.#pieces < piecesMax ? this.#front.clock.monotonicMs() - this.#input.arrivedAtMs : 0)
+    this.#handover.begin(this.#pieces < piecesMax ? this.#httpContext.clock.monotonicMs() - this.#input.arrivedAtMs : 0)
     this.#maySkipLine = true
     this.#pieces = 0
-    this.#awaitedSinceMs ??= this.#front.clock.monotonicMs()
+    this.#awaitedSinceMs ??= this.#httpContext.clock.monotonicMs()
     return true
   }
 
@@ -359,7 +364,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
 
   isClosing(): boolean {
     // Requests that have arrived are still served. The last response tells the client to go.
-    const { listener, health } = this.#front
+    const { listener, health } = this.#httpContext
     const isShedding = health.shedsClients?.() === true
     this.#mayBeShed ||= !isShedding
     if ((listener.isDraining || (isShedding && this.#mayBeShed)) && this.#input.isEmpty) this.dismiss()
@@ -378,7 +383,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
 
   refuse(code: ErrorCode, detail: string, requestId?: string): void {
     if (!this.socket.writable) return
-    this.socket.write(refusalOf(this.#front, code, detail, requestId))
+    this.socket.write(refusalOf(this.#httpContext, code, detail, requestId))
     this.#close()
   }
 
@@ -424,14 +429,14 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     } else if (nowMs - this.#awaitedSinceMs >= this.#timeouts.checkMs) {
       // Hand a slow request over to fastify's path, which accounts for its memory.
       this.#pieces = piecesMax
-      this.#front.scheduler.advance(this)
+      this.#httpContext.scheduler.advance(this)
     }
   }
 }
 
 /** Returns what a request asks for, or undefined if it may have to be refused. */
 function fastOperationOf(request: FastRequest): KeyOperation | undefined {
-  const caller = request.front.credentials.known(request.fields.authorization, request.remoteAddress)
+  const caller = request.httpContext.credentials.known(request.fields.authorization, request.remoteAddress)
   if (caller === undefined || !request.logIn(caller.requester)) return undefined
   try {
     checkRequest(request)

@@ -69,7 +69,7 @@ export const consoleRoutes: readonly Route[] = [
       503: fileResponse('The same page, from a node that is not ready', 'index.html'),
     },
     handle: (request) =>
-      respondWithFile(request, 'index.html', reasonsNotReady(request.front).length === 0 ? 200 : 503),
+      respondWithFile(request, 'index.html', reasonsNotReady(request.httpContext).length === 0 ? 200 : 503),
   },
   assetRoute('getConsoleScript', 'main.js', 'script'),
   assetRoute('getConsoleStyles', 'main.css', 'style sheet'),

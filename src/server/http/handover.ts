@@ -13,7 +13,7 @@ import type { ErrorCode } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { freeBuffer } from '../../os/free-memory.ts'
 import { Counter } from '../client-counters.ts'
-import type { Front } from './front.ts'
+import type { HttpContext } from './http-context.ts'
 import type { InputQueue } from './input-queue.ts'
 import { NodeRequest } from './node-request.ts'
 import type { PipelineConnection } from './pipeline.ts'
@@ -84,7 +84,7 @@ function faultOf({ code }: ParserError, firstLineBytes: number): [ErrorCode, str
 }
 
 export class Handover extends Duplex {
-  readonly #front: Front
+  readonly #httpContext: HttpContext
   readonly #connection: HandoverConnection
   /** Whether the next input belongs to Node's parser, or a response to its request is pending. */
   isActive = false
@@ -101,9 +101,9 @@ export class Handover extends Duplex {
   #bodyBytesLeft = 0
   #hasResponded = false
 
-  constructor(front: Front, connection: HandoverConnection, server: Server) {
+  constructor(httpContext: HttpContext, connection: HandoverConnection, server: Server) {
     super({ decodeStrings: false })
-    this.#front = front
+    this.#httpContext = httpContext
     this.#connection = connection
     server.emit('connection', this)
     this.on('resume', () => connection.advance())
@@ -127,7 +127,7 @@ export class Handover extends Duplex {
 
   /** Passes input on, as far as it belongs to the request. Returns true when the request is over. */
   feed(input: InputQueue): boolean {
-    while (!input.isEmpty && this.#takesInput && this.#front.scheduler.mayWork(this.#connection)) {
+    while (!input.isEmpty && this.#takesInput && this.#httpContext.scheduler.mayWork(this.#connection)) {
       const piece = input.chunk.subarray(input.start, this.#endOfPiece(input))
       if (this.#hasTooManyEmptyLines(piece)) {
         this.fail('BAD_REQUEST', 'The request begins with too many empty lines')
@@ -187,13 +187,13 @@ export class Handover extends Duplex {
   accept(incoming: IncomingMessage, response: ServerResponse): NodeRequest | undefined {
     // Node found a second request in one piece. It must not run out of order.
     if (this.request !== undefined) return void this.destroy()
-    const request = new NodeRequest(this.#front, this.#connection, incoming, response)
+    const request = new NodeRequest(this.#httpContext, this.#connection, incoming, response)
     request.queuedMs = this.#queuedMs
     this.request = request
-    this.#front.counters.add(Counter.handedOver)
+    this.#httpContext.counters.add(Counter.handedOver)
     // The request may wait before its access is checked. Log in now if possible, so that the limits
     // for connections without a login do not apply meanwhile.
-    const caller = this.#front.credentials.known(request.fields.authorization, request.remoteAddress)
+    const caller = this.#httpContext.credentials.known(request.fields.authorization, request.remoteAddress)
     if (caller !== undefined) this.#connection.permit.logIn(caller.name)
     const { contentLength = '0', transferEncoding } = request.fields
     this.#bodyBytesLeft = transferEncoding === undefined ? Number(contentLength) : 0
@@ -217,7 +217,7 @@ export class Handover extends Duplex {
    */
   fail(code: ErrorCode, detail: string): void {
     if (!this.writable) return
-    this.#front.counters.add(Counter.malformed)
+    this.#httpContext.counters.add(Counter.malformed)
     const { request } = this
     // The request already has a response, or may have been applied.
     if (request?.begun === true || request?.bodyTaken === true) return void this.end()

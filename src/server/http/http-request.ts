@@ -15,7 +15,7 @@ import type { ClientSignal } from '../../replication/requests.ts'
 import type { Permit } from '../admission.ts'
 import { Counter, Operation } from '../client-counters.ts'
 import type { ScheduledConnection } from '../scheduler.ts'
-import type { Front } from './front.ts'
+import type { HttpContext } from './http-context.ts'
 import { errorOf, type ProblemFields, problemOf, problemType, retryAfterSeconds } from './problem.ts'
 import type { RequestFields } from './request-fields.ts'
 
@@ -51,7 +51,7 @@ export type RequestConnection = ScheduledConnection & {
 }
 
 export abstract class HttpRequest {
-  readonly front: Front
+  readonly httpContext: HttpContext
   readonly method: string
   /** The raw request target: path and query, percent-encoded. */
   readonly target: string
@@ -75,15 +75,21 @@ export abstract class HttpRequest {
   #begun = false
   #settled = false
 
-  constructor(front: Front, connection: RequestConnection, method: string, target: string, fields: RequestFields) {
-    this.front = front
+  constructor(
+    httpContext: HttpContext,
+    connection: RequestConnection,
+    method: string,
+    target: string,
+    fields: RequestFields,
+  ) {
+    this.httpContext = httpContext
     this.connection = connection
     this.method = method
     this.target = target
     this.fields = fields
     this.safe = method === 'GET' || method === 'HEAD'
-    this.requestId = front.nextRequestId()
-    this.startedAtMs = front.clock.monotonicMs()
+    this.requestId = httpContext.nextRequestId()
+    this.startedAtMs = httpContext.clock.monotonicMs()
   }
 
   /** Whether the request must have a Host field. HTTP/1.0 does not require it. */
@@ -138,8 +144,8 @@ export abstract class HttpRequest {
     const more = bytes - this.#bodyBytes
     if (more <= 0) return true
     // `hasBodyCapacity` may refuse this very body for arriving too slowly.
-    if (!this.front.hasBodyCapacity(this.user, more, this.#bodyBytes) || this.#settled) return false
-    this.front.admission.bodies.reserve(this.user, more)
+    if (!this.httpContext.hasBodyCapacity(this.user, more, this.#bodyBytes) || this.#settled) return false
+    this.httpContext.admission.bodies.reserve(this.user, more)
     this.#bodyBytes = bytes
     return true
   }
@@ -151,7 +157,7 @@ export abstract class HttpRequest {
    */
   reserveResponse(bytes: number): boolean {
     if (bytes <= smallResponseBytesMax || this.method === 'HEAD' || this.gone || this.#settled) return true
-    const { responses } = this.front.admission
+    const { responses } = this.httpContext.admission
     if (!responses.admits(this.user, bytes)) {
       countDropped(bytes)
       return false
@@ -164,7 +170,7 @@ export abstract class HttpRequest {
   /** Releases what `reserveResponse` reserved. */
   releaseResponse(): void {
     if (this.#responseBytes === 0) return
-    this.front.admission.responses.release(this.user, this.#responseBytes)
+    this.httpContext.admission.responses.release(this.user, this.#responseBytes)
     this.#responseBytes = 0
   }
 
@@ -204,7 +210,7 @@ export abstract class HttpRequest {
     const retryAfter = retryAfterSeconds(status, extra)
     headers.push('Content-Type', problemType)
     if (retryAfter > 0) headers.push('Retry-After', String(retryAfter))
-    this.front.counters.error(code)
+    this.httpContext.counters.error(code)
     this.respond(status, headers, Buffer.from(JSON.stringify(problem)))
   }
 
@@ -215,7 +221,7 @@ export abstract class HttpRequest {
   crash(thrown: unknown): void {
     const error = errorOf(thrown)
     if (error.code === 'INTERNAL') {
-      this.front.logger?.emit('request.failed', {
+      this.httpContext.logger?.emit('request.failed', {
         requestId: this.requestId,
         method: this.method,
         error: stackOf(error.cause ?? error),
@@ -231,14 +237,14 @@ export abstract class HttpRequest {
   /** Ends the request without a response, because the client has disconnected. */
   abandon(): void {
     if (this.#settled) return
-    this.front.counters.add(Counter.abandoned)
+    this.httpContext.counters.add(Counter.abandoned)
     this.#begun = true
     this.#end()
   }
 
   /** Whether a write can start at once, without the checks of `unlessAbandoned`. */
   get isFresh(): boolean {
-    return !this.front.listener.pauses.isCatchingUp && this.connection.pausedMs === 0 && !this.connection.hasEnded
+    return !this.httpContext.listener.pauses.isCatchingUp && this.connection.pausedMs === 0 && !this.connection.hasEnded
   }
 
   /**
@@ -263,7 +269,7 @@ export abstract class HttpRequest {
       const detail = 'The node was paused past the deadline and did not start the request; send it again'
       this.failWith('TIMEOUT', detail, 'none')
     }
-    const { pauses } = this.front.listener
+    const { pauses } = this.httpContext.listener
     pauses.poll()
     if (pauses.isCatchingUp) pauses.whenCaughtUp(decide)
     else decide(connection.pausedMs)
@@ -293,14 +299,14 @@ export abstract class HttpRequest {
   /** Counts the response and releases the memory of the request's body. */
   settle(status: number, bytesOut: number): void {
     if (this.#settled) return
-    const durationMs = this.front.clock.monotonicMs() - this.startedAtMs
-    this.front.counters.request(this.operation, status, durationMs, this.bytesIn, bytesOut)
+    const durationMs = this.httpContext.clock.monotonicMs() - this.startedAtMs
+    this.httpContext.counters.request(this.operation, status, durationMs, this.bytesIn, bytesOut)
     this.#end()
   }
 
   #end(): void {
     this.#settled = true
-    if (this.#bodyBytes > 0) this.front.admission.bodies.release(this.user, this.#bodyBytes)
+    if (this.#bodyBytes > 0) this.httpContext.admission.bodies.release(this.user, this.#bodyBytes)
     this.#bodyBytes = 0
   }
 }

@@ -15,7 +15,7 @@ import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } f
 import type { WriteKind } from '../../versions/mutation.ts'
 import { Operation } from '../client-counters.ts'
 import { forbidden, refuse } from './access.ts'
-import type { Front } from './front.ts'
+import type { HttpContext } from './http-context.ts'
 import type { HttpRequest } from './http-request.ts'
 import type { NodeRequest } from './node-request.ts'
 import { identityOf, keyParameters, parseQuery, type Query } from './query.ts'
@@ -36,13 +36,13 @@ const plainRead: ReadOptions = Object.freeze({})
  * Returns the bucket named by a raw path segment.
  * @throws SunwiseError `BAD_BUCKET`, `BUCKET_NOT_FOUND`
  */
-export function findBucket(front: Front, segment: string): Bucket {
-  const bucket = front.buckets.find(segment)
+export function findBucket(httpContext: HttpContext, segment: string): Bucket {
+  const bucket = httpContext.buckets.find(segment)
   if (bucket !== undefined) return bucket
   const name = bucketNameOf(segment)
-  const decoded = name === segment ? undefined : front.buckets.find(name)
+  const decoded = name === segment ? undefined : httpContext.buckets.find(name)
   if (decoded !== undefined) return decoded
-  throw front.buckets.missing(name)
+  throw httpContext.buckets.missing(name)
 }
 
 function readOptionsOf({ r, timeoutMs }: Readonly<Query>): ReadOptions {
@@ -113,7 +113,7 @@ const keyDecoder = new KeyDecoder()
  * @throws SunwiseError that the caller sends as the response
  */
 export function parseKeyOperation(request: HttpRequest): KeyOperation {
-  const { front, method, target, safe } = request
+  const { httpContext, method, target, safe } = request
   const questionMark = target.indexOf('?')
   const end = questionMark === -1 ? target.length : questionMark
   const slash = target.indexOf('/', keyPathStart.length)
@@ -125,13 +125,13 @@ export function parseKeyOperation(request: HttpRequest): KeyOperation {
   const op = route === 'post' ? kindOfPost(request, query) : route
   request.operation = Operation[op]
   const operand = op === 'increment' ? incrementOperand(query.increment, query) : undefined
-  const bucket = findBucket(front, target.slice(keyPathStart.length, slash))
+  const bucket = findBucket(httpContext, target.slice(keyPathStart.length, slash))
   if (safe) checkQuorum('r', query.r, bucket)
   else checkQuorum('w', query.w, bucket)
   const contentType = isPut ? contentTypeOf(request) : undefined
   const options = safe ? readOptionsOf(query) : writeOptionsOf(request, query, contentType, isPut)
   const key = query.key64 ? keyDecoder.decode64(target, slash + 1, end) : keyDecoder.decode(target, slash + 1, end)
-  const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
+  const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
   // The coordinator may keep the key of a put.
   return { op, bucket, key: isPut ? Buffer.from(key) : key, query, options, operand, valueBytesMax }
 }
@@ -165,7 +165,7 @@ function contentTypeOf(request: HttpRequest): string | undefined {
 
 /** Runs an operation and sends its response. Only a put has a `value`. Never throws. */
 export function runKeyOperation(request: HttpRequest, operation: KeyOperation, value: Buffer | undefined): void {
-  const { coordinator } = request.front
+  const { coordinator } = request.httpContext
   const { op, bucket, key, options } = operation
   const done = (error: SunwiseError | undefined, response: ReadResponse | WriteResponse | undefined): void => {
     try {
@@ -189,7 +189,7 @@ export function runKeyOperation(request: HttpRequest, operation: KeyOperation, v
  * against it. A client controls such waits, and could otherwise outlast a revocation.
  */
 export function runIfStillAllowed(request: HttpRequest, operation: KeyOperation, value: Buffer | undefined): void {
-  const caller = request.front.credentials.known(request.fields.authorization, request.remoteAddress)
+  const caller = request.httpContext.credentials.known(request.fields.authorization, request.remoteAddress)
   const action = request.safe ? 'read' : 'write'
   const { name } = operation.bucket
   if (caller?.may(action, name) === true) runKeyOperation(request, operation, value)
@@ -203,7 +203,7 @@ export function runIfStillAllowed(request: HttpRequest, operation: KeyOperation,
  */
 export function handleKey(request: NodeRequest): void {
   const operation = parseKeyOperation(request)
-  request.front.hasServedKeys = true
+  request.httpContext.hasServedKeys = true
   if (request.method !== 'PUT') return runKeyOperation(request, operation, undefined)
   collectBody(request, operation.valueBytesMax, 'VALUE_TOO_LARGE', (value) => {
     runIfStillAllowed(request, operation, value)

@@ -70,7 +70,7 @@ export function requestPage(
   done: Callback<ListPage>,
 ): void {
   request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, (ended) =>
-    request.front.lists.list(request.user, bucket, options, (error, page) => {
+    request.httpContext.lists.list(request.user, bucket, options, (error, page) => {
       done(error, page)
       ended()
     }),
@@ -103,7 +103,7 @@ export const listRoute: Route = {
   errors: [...readErrors, 'BAD_CURSOR', 'LIST_INTERRUPTED'],
   handle(request, { params, query }) {
     request.operation = Operation.list
-    const bucket = findBucket(request.front, params.bucket)
+    const bucket = findBucket(request.httpContext, params.bucket)
     checkQuorum('r', query.r, bucket)
     if (!acceptsLines(request.fields.accept)) respondWithPage(request, bucket, query)
     else if (request.method === 'HEAD') request.respond(200, ['Content-Type', 'application/x-ndjson'], undefined)

@@ -5,7 +5,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Limits } from '../../config.ts'
 import { bufferOf } from './base64.ts'
-import type { Front } from './front.ts'
+import type { HttpContext } from './http-context.ts'
 import { HttpRequest, type RequestConnection, smallResponseBytesMax } from './http-request.ts'
 import { RequestFields } from './request-fields.ts'
 
@@ -26,8 +26,13 @@ export class NodeRequest extends HttpRequest {
   #continueSent = false
   #onDisconnect: (() => void) | undefined
 
-  constructor(front: Front, connection: RequestConnection, incoming: IncomingMessage, response: ServerResponse) {
-    super(front, connection, incoming.method ?? '', incoming.url ?? '', new RequestFields(incoming.rawHeaders))
+  constructor(
+    httpContext: HttpContext,
+    connection: RequestConnection,
+    incoming: IncomingMessage,
+    response: ServerResponse,
+  ) {
+    super(httpContext, connection, incoming.method ?? '', incoming.url ?? '', new RequestFields(incoming.rawHeaders))
     this.incoming = incoming
     this.response = response
     this.needsHost = incoming.httpVersionMinor !== 0
@@ -61,7 +66,7 @@ export class NodeRequest extends HttpRequest {
     act: (ended: () => void) => void,
     fail: (thrown: unknown) => void = (thrown) => this.crash(thrown),
   ): void {
-    const { budgetQueue } = this.front
+    const { budgetQueue } = this.httpContext
     const need = { user: this.user, bytes, operations }
     let isReserved = true
     // This function is called twice if `act` calls it and then throws.

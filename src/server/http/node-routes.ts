@@ -41,7 +41,7 @@ export const nodeRoutes: readonly Route[] = [
     operationId: 'getLiveness',
     path: '/healthz',
     summary: 'Returns 200 if the process works',
-    handle: (request) => respondWithHealth(request, request.front.health.liveProblems()),
+    handle: (request) => respondWithHealth(request, request.httpContext.health.liveProblems()),
   },
   {
     ...healthCheck,
@@ -51,7 +51,12 @@ export const nodeRoutes: readonly Route[] = [
     handle(request) {
       // Tells clients to pipeline. Proxies, which serve requests one by one, remove such headers.
       const headers = ['Keep-Alive', `pipeline=${pipelineDepthMax}`]
-      respondWithHealth(request, reasonsNotReady(request.front), request.front.health.readyWarnings?.(), headers)
+      respondWithHealth(
+        request,
+        reasonsNotReady(request.httpContext),
+        request.httpContext.health.readyWarnings?.(),
+        headers,
+      )
     },
   },
   {
@@ -63,7 +68,7 @@ export const nodeRoutes: readonly Route[] = [
     query: parametersOf('status'),
     responses: { 200: jsonResponse('The status, as this node sees it', documents.status) },
     errors: ['OVERLOADED'],
-    handle: (request, { query }) => request.front.status(query.sinceMs, request.requester, responding(request)),
+    handle: (request, { query }) => request.httpContext.status(query.sinceMs, request.requester, responding(request)),
   },
   {
     operationId: 'getMetrics',
@@ -75,7 +80,7 @@ export const nodeRoutes: readonly Route[] = [
     responses: { 200: { description: 'Prometheus exposition format 0.0.4', content: { 'text/plain': text } } },
     handle(request) {
       const headers = ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8']
-      request.front
+      request.httpContext
         .metrics()
         .then((metrics) => request.respond(200, headers, Buffer.from(metrics)))
         .catch((error: unknown) => request.crash(error))
@@ -94,7 +99,7 @@ export const nodeRoutes: readonly Route[] = [
       ),
     },
     handle(request) {
-      const { version, nodeId } = request.front
+      const { version, nodeId } = request.httpContext
       respondWith(request, { name: 'sunwise', version, api: 'v1', nodeId })
     },
   },
@@ -110,7 +115,7 @@ export const nodeRoutes: readonly Route[] = [
     handle: (request) =>
       respondWith(request, {
         keyBytesMax: Limits.keyBytesMax,
-        valueBytesMax: request.front.limits.valueBytesMax,
+        valueBytesMax: request.httpContext.limits.valueBytesMax,
         contentTypeBytesMax: Limits.contentTypeBytesMax,
         contextBytesMax: Limits.contextBytesMax,
         siblingsMax: Limits.siblingsMax,
@@ -121,7 +126,7 @@ export const nodeRoutes: readonly Route[] = [
         batchBytesMax: Limits.batchBytesMax,
         responseBytesMax: Limits.responseBytesMax,
         transactionOperationsMax: Limits.transactionOperationsMax,
-        transactionBytesMax: transactionBytesMax(request.front.limits.valueBytesMax),
+        transactionBytesMax: transactionBytesMax(request.httpContext.limits.valueBytesMax),
         transactionResponseBytesMax: Limits.transactionResponseBytesMax,
         listLimitDefault: Limits.listLimitDefault,
         listLimitMax: Limits.listLimitMax,

@@ -11,7 +11,7 @@
  */
 import { Limits } from '../../config.ts'
 import { mayPipeline, tooManyRequests } from '../admission.ts'
-import type { Front } from './front.ts'
+import type { HttpContext } from './http-context.ts'
 import { HttpRequest, type RequestConnection, smallResponseBytesMax, waitMsMin } from './http-request.ts'
 import { type KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
 import type { RequestHead } from './request-parser.ts'
@@ -74,8 +74,8 @@ export class FastRequest extends HttpRequest {
   responseHead = ''
   responseBody: Uint8Array | undefined = undefined
 
-  constructor(front: Front, connection: RequestConnection, pipeline: Pipeline, head: RequestHead) {
-    super(front, connection, head.method, head.target, head.fields)
+  constructor(httpContext: HttpContext, connection: RequestConnection, pipeline: Pipeline, head: RequestHead) {
+    super(httpContext, connection, head.method, head.target, head.fields)
     this.#pipeline = pipeline
     this.bytes = head.headBytes + head.bodyBytes
     this.bytesIn = head.bodyBytes
@@ -119,7 +119,7 @@ const conflict = (a: FastRequest, b: FastRequest): boolean =>
   a.keyHash === b.keyHash && (a.sharedKind === undefined || a.sharedKind !== b.sharedKind)
 
 export class Pipeline {
-  readonly #front: Front
+  readonly #httpContext: HttpContext
   readonly #connection: PipelineConnection
   /** Requests whose responses were not written yet, oldest first. */
   #queue: FastRequest[] = []
@@ -136,8 +136,8 @@ export class Pipeline {
   /** Requests that no longer have to wait. */
   readonly #unblocked: FastRequest[] = []
 
-  constructor(front: Front, connection: PipelineConnection) {
-    this.#front = front
+  constructor(httpContext: HttpContext, connection: PipelineConnection) {
+    this.#httpContext = httpContext
     this.#connection = connection
   }
 
@@ -163,7 +163,8 @@ export class Pipeline {
   get hasCapacity(): boolean {
     const count = this.#queue.length + this.#written.length
     if (count === 0) return true
-    if (count >= pipelineDepthMax || !mayPipeline(this.#front.admission.requests, this.#connection.user)) return false
+    if (count >= pipelineDepthMax || !mayPipeline(this.#httpContext.admission.requests, this.#connection.user))
+      return false
     if ((this.#unfinished - this.#unfinishedWrites) * this.#readBytes >= expectedBytesMax) return false
     return (
       this.#requestBytes < requestBytesMax &&
@@ -175,7 +176,7 @@ export class Pipeline {
   add(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
     request.keyHash = keyHashOf(operation)
     request.sharedKind = sharedKindOf(operation)
-    const { requests } = this.#front.admission
+    const { requests } = this.#httpContext.admission
     const isAdmitted = requests.fits(request.user, 1)
     if (isAdmitted && (request.safe ? this.#unfinishedWrites > 0 : this.#unfinished > 0)) {
       for (const earlier of this.#queue) {
@@ -201,7 +202,7 @@ export class Pipeline {
 
   /** The time that a request has waited counts against its timeout. */
   #startLate(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
-    const waitedMs = Math.floor(this.#front.clock.monotonicMs() - request.startedAtMs + request.queuedMs)
+    const waitedMs = Math.floor(this.#httpContext.clock.monotonicMs() - request.startedAtMs + request.queuedMs)
     const timeoutMs = (operation.options.timeoutMs ?? Limits.timeoutMsDefault) - waitedMs
     if (timeoutMs > 0) runIfStillAllowed(request, { ...operation, options: { ...operation.options, timeoutMs } }, value)
     else request.failLate()
@@ -216,7 +217,7 @@ export class Pipeline {
     else this.#unfinishedWrites--
     if (request.isBlocking) this.#unblockAfter(request)
     if (this.#queue[0]?.over !== true || this.#connection.isAdvancing) return
-    const { scheduler } = this.#front
+    const { scheduler } = this.#httpContext
     // More responses may become ready in this iteration.
     if (this.#unfinished > 0 || this.#unblocked.length > 0) scheduler.add(this.#connection)
     else if (this.hasLargeResponses) this.#connection.advance()
@@ -291,7 +292,7 @@ export class Pipeline {
       this.#requestBytes -= request.bytes
       this.#responseBytes -= responseBytesOf(request)
       request.releaseResponse()
-      this.#front.admission.requests.release(request.user, 1)
+      this.#httpContext.admission.requests.release(request.user, 1)
     }
     this.#written.length = 0
   }

@@ -6,11 +6,11 @@
  * Memory is reserved as a body arrives: a multiple of the received bytes, at most its announced
  * length. A client that only announces a large body thus blocks no others, while a body that has
  * largely arrived has memory reserved for the rest. If memory is short, very slow bodies are
- * refused (front.ts).
+ * refused (http-context.ts).
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { ByteAccumulator, capacityFor } from './byte-accumulator.ts'
-import type { ArrivingBody } from './front.ts'
+import type { ArrivingBody } from './http-context.ts'
 import type { HttpRequest } from './http-request.ts'
 import type { NodeRequest } from './node-request.ts'
 
@@ -50,7 +50,7 @@ export function checkBodyEncoding(request: HttpRequest): void {
  * OVERLOADED if the server holds too many bodies.
  */
 export function readBody(request: NodeRequest, bytesMax: number, tooLarge: ErrorCode, sink: BodySink): void {
-  const { incoming, front } = request
+  const { incoming, httpContext } = request
   const announced = announcedBytesOf(request)
   const refuseSize = (): SunwiseError =>
     new SunwiseError(tooLarge, `The body is larger than ${bytesMax} bytes`, { extra: { bytesMax } })
@@ -64,7 +64,7 @@ export function readBody(request: NodeRequest, bytesMax: number, tooLarge: Error
     sink.fault(refuseSize())
     return
   }
-  if (announced > 0 && !front.hasBodyCapacity(request.user, announced, 0)) {
+  if (announced > 0 && !httpContext.hasBodyCapacity(request.user, announced, 0)) {
     sink.fault(refuseLoad())
     return
   }
@@ -72,7 +72,7 @@ export function readBody(request: NodeRequest, bytesMax: number, tooLarge: Error
   let arriving: ArrivingBody | undefined
   const arrived = (): void => {
     isEnded = true
-    if (arriving !== undefined) front.arriving.delete(arriving)
+    if (arriving !== undefined) httpContext.arriving.delete(arriving)
   }
   /** Removes the listeners. Needed only if the body is not read to the end. */
   const detach = (): void => {
@@ -103,9 +103,9 @@ export function readBody(request: NodeRequest, bytesMax: number, tooLarge: Error
       return
     }
     if (arriving === undefined && request.bytesIn !== announced) {
-      const sinceMs = front.clock.monotonicMs()
+      const sinceMs = httpContext.clock.monotonicMs()
       arriving = { sinceMs, bytesIn: () => request.bytesIn, giveWay: () => stop(refuseLoad()) }
-      front.arriving.add(arriving)
+      httpContext.arriving.add(arriving)
     }
     try {
       const error = sink.chunk(chunk)

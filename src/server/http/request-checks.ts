@@ -34,7 +34,7 @@ export function checkRequest(request: HttpRequest): void {
   }
   // The field is optional in HTTP/1.0. Browsers always send it, so this allows no DNS rebinding.
   const needsHost = fields.host !== undefined || request.needsHost
-  if (needsHost && !request.front.hosts.allows(fields.host)) throw badHost(fields.host)
+  if (needsHost && !request.httpContext.hosts.allows(fields.host)) throw badHost(fields.host)
   if (isFromOtherOrigin(fields)) {
     const advice = 'If you followed a link, enter its address in the address bar'
     throw new SunwiseError('ORIGIN_REFUSED', `Web pages of other origins may not use this server. ${advice}`)

@@ -65,7 +65,7 @@ export class ResponseStream {
 
   /** Calls `resume` when the connection can take more data. Never calls it after a disconnect. */
   whenReady(resume: () => void): void {
-    const { response, front, connection } = this.#request
+    const { response, httpContext, connection } = this.#request
     const guarded = (): void => {
       if (this.over) return
       try {
@@ -74,7 +74,7 @@ export class ResponseStream {
         this.#request.crash(thrown)
       }
     }
-    const defer = (): void => front.scheduler.defer(connection, guarded)
+    const defer = (): void => httpContext.scheduler.defer(connection, guarded)
     if (this.#started && response.writableNeedDrain) response.once('drain', defer)
     else defer()
   }

@@ -21,7 +21,9 @@ const getOpenApi: Route = {
   summary: 'Returns this description of the API',
   responses: { 200: jsonResponse('An OpenAPI 3.1 document', { type: 'object' }) },
   handle(request) {
-    openApi ??= import('./api-document.ts').then(({ apiDocument }) => apiDocument(routesByTag, request.front.version))
+    openApi ??= import('./api-document.ts').then(({ apiDocument }) =>
+      apiDocument(routesByTag, request.httpContext.version),
+    )
     openApi.then((document) => respondWith(request, document)).catch((thrown) => request.crash(thrown))
   },
 }

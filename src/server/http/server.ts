@@ -10,19 +10,19 @@ import { type ListenAddress, Listener, type ListenerOptions, type ListenOptions 
 import type { ServerCertificate } from '../tls-acceptor.ts'
 import type { App } from './app.ts'
 import { Connection, HttpTimeoutDefaults, type HttpTimeouts, refusalOf } from './connection.ts'
-import { Front, type FrontOptions } from './front.ts'
 import { createNodeServer } from './handover.ts'
+import { HttpContext, type HttpContextOptions } from './http-context.ts'
 import type { NodeRequest } from './node-request.ts'
 
 /** Delay after the start before fastify is loaded. By then the node is less busy. */
 const appLoadMs = 3000
 
-export type HttpServerOptions = FrontOptions &
+export type HttpServerOptions = HttpContextOptions &
   ListenerOptions & { readonly timeouts?: Partial<HttpTimeouts> | undefined }
 
 export class HttpServer {
   readonly #listener: Listener
-  readonly #front: Front
+  readonly #httpContext: HttpContext
   #app: App | undefined
   #loading: Promise<App> | undefined
 
@@ -31,15 +31,15 @@ export class HttpServer {
     const nodeServer = createNodeServer(timeouts.keepAliveMs, (request) => this.#serve(request))
     this.#listener = new Listener(
       options,
-      (socket, permit) => new Connection(this.#front, timeouts, nodeServer, socket, permit),
+      (socket, permit) => new Connection(this.#httpContext, timeouts, nodeServer, socket, permit),
       timeouts.checkMs,
       {
         alpn: 'http/1.1',
         refusePlain: () =>
-          refusalOf(this.#front, 'BAD_REQUEST', 'This port accepts only TLS. Use https://, not http://'),
+          refusalOf(this.#httpContext, 'BAD_REQUEST', 'This port accepts only TLS. Use https://, not http://'),
       },
     )
-    this.#front = new Front(options, this.#listener)
+    this.#httpContext = new HttpContext(options, this.#listener)
   }
 
   /** Number of open connections. */
@@ -49,19 +49,22 @@ export class HttpServer {
 
   /** Whether no client has requested a key yet, and the server is not stopping. */
   get awaitsFirstClient(): boolean {
-    return !this.#front.hasServedKeys && !this.#listener.isDraining
+    return !this.#httpContext.hasServedKeys && !this.#listener.isDraining
   }
 
   /** See `Listener.listen`. */
   async listen(where: ListenOptions): Promise<ListenAddress> {
     const address = await this.#listener.listen(where)
-    this.#front.hosts.add(where.host)
-    this.#front.hosts.setCertificateNames(where.certificate?.hostNames ?? [])
+    this.#httpContext.hosts.add(where.host)
+    this.#httpContext.hosts.setCertificateNames(where.certificate?.hostNames ?? [])
     // Load soon, because an upgrade may replace the files of a running node.
     setTimeout(() => {
       if (!this.#listener.isListening) return
       this.#loadApp().catch((error) =>
-        this.#front.logger?.emit('node.error', { what: 'The HTTP routes could not be loaded', error: stackOf(error) }),
+        this.#httpContext.logger?.emit('node.error', {
+          what: 'The HTTP routes could not be loaded',
+          error: stackOf(error),
+        }),
       )
     }, appLoadMs).unref()
     return address
@@ -70,7 +73,7 @@ export class HttpServer {
   /** Uses another certificate for new connections, and allows its names as Host. */
   setCertificate(certificate: ServerCertificate): void {
     this.#listener.setCertificate(certificate)
-    this.#front.hosts.setCertificateNames(certificate.hostNames)
+    this.#httpContext.hosts.setCertificateNames(certificate.hostNames)
   }
 
   /** See `Listener.drain`. `/readyz` returns 503 meanwhile. */

@@ -53,9 +53,9 @@ export const transactionRoute: Route = {
 }
 
 function handleTransaction(request: NodeRequest, { params, query }: RouteInput<unknown>): void {
-  const { front, fields } = request
+  const { httpContext, fields } = request
   request.operation = Operation.transaction
-  const bucket = findBucket(front, params.bucket)
+  const bucket = findBucket(httpContext, params.bucket)
   const identity = identityOf(query, query.isRepeat)
   checkBodyEncoding(request)
   if (mediaTypeOf(fields.contentType) !== 'application/json') {
@@ -63,7 +63,7 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
   }
   const { timeoutMs } = query
   const idempotencyKey = checkIdempotencyKey(fields.idempotencyKey)
-  const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
+  const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
   const operations: TransactionOperation[] = []
   const elements = new JsonElements('array', elementLimits, (element) =>
     addOperation(operations, element, valueBytesMax),
@@ -80,8 +80,8 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
       timeoutMs,
       signal: request.connection.signal,
     }
-    request.whenCapacityIsFree(bytesExpected(front, operations), 1, timeoutMs, (ended) =>
-      front.coordinator.transact(bucket, operations, options, (failure, response) => {
+    request.whenCapacityIsFree(bytesExpected(httpContext, operations), 1, timeoutMs, (ended) =>
+      httpContext.coordinator.transact(bucket, operations, options, (failure, response) => {
         try {
           if (response === undefined) request.crash(failure)
           else writeResults(request, false, query.receipt, response.results)

@@ -55,7 +55,7 @@ function change(request: NodeRequest, change: UserChange, document: object = {})
     const status = created || change.type === 'createToken' ? 201 : 200
     request.respondJson(status, [], JSON.stringify({ ...document, unconfirmed }))
   }
-  request.front.users.change(change, request.requester, responding(request, respond))
+  request.httpContext.users.change(change, request.requester, responding(request, respond))
 }
 
 /**
@@ -106,7 +106,7 @@ const listUsers: Route = {
   access: 'admin',
   summary: 'Lists users and their roles',
   responses: { 200: jsonResponse('All users', whole({ users: listOf(whole(userMembers)) })) },
-  handle: (request) => respondWith(request, { users: request.front.users.all().map(describeUser) }),
+  handle: (request) => respondWith(request, { users: request.httpContext.users.all().map(describeUser) }),
 }
 
 const putUser: Route<{ readonly role: Role; readonly buckets?: string[] | null; readonly password?: string }> = {
@@ -170,7 +170,9 @@ const listTokens: Route = {
   responses: { 200: jsonResponse('The tokens, without their secrets', whole({ tokens: listOf(whole(tokenMembers)) })) },
   handle: (request) =>
     withCaller(request, (caller) => {
-      const tokens = request.front.users.tokens().filter(({ user }) => caller.may('admin') || user === caller.name)
+      const tokens = request.httpContext.users
+        .tokens()
+        .filter(({ user }) => caller.may('admin') || user === caller.name)
       respondWith(request, { tokens: tokens.map(describeToken) })
     }),
 }
@@ -194,7 +196,7 @@ const postToken: Route<{ readonly user?: string; readonly description?: string }
   errors: [...errors, 'USER_NOT_FOUND'],
   handle: (request, { body }) =>
     withCaller(request, (caller) => {
-      const { clock } = request.front
+      const { clock } = request.httpContext
       const { user = caller.name, description } = body
       checkMayIssue(request, caller, user)
       const { id, hash, secret } = createToken()
@@ -214,7 +216,7 @@ const revokeToken: Route = {
   errors: [...errors, 'TOKEN_NOT_FOUND'],
   handle: (request, { params: { id } }) =>
     withCaller(request, (caller) => {
-      const isAllowed = caller.may('admin') || request.front.users.findToken(id)?.user === caller.name
+      const isAllowed = caller.may('admin') || request.httpContext.users.findToken(id)?.user === caller.name
       if (!isAllowed) throw forbidden(caller, 'admin', undefined)
       change(request, { type: 'revokeToken', id })
     }),
@@ -239,8 +241,10 @@ const backUpUsers: Route = {
     ),
   },
   handle(request) {
-    const users = request.front.users.all().map((user) => ({ ...describeUser(user), passwordHash: user.passwordHash }))
-    const tokens = request.front.users.tokens().map((token) => ({ ...describeToken(token), hash: token.hash }))
+    const users = request.httpContext.users
+      .all()
+      .map((user) => ({ ...describeUser(user), passwordHash: user.passwordHash }))
+    const tokens = request.httpContext.users.tokens().map((token) => ({ ...describeToken(token), hash: token.hash }))
     request.respondJson(200, ['Cache-Control', 'no-store'], JSON.stringify({ users, tokens }))
   },
 }

@@ -32,7 +32,7 @@ export type ArrivingBody = {
 const bodyBytesPerMsMin = 64
 const bodyGraceMs = 1000
 
-export type FrontOptions = RequestServices & {
+export type HttpContextOptions = RequestServices & {
   /**
    * Prefix of all request ids: short visible ASCII, different for each thread and each start of a
    * node.
@@ -41,7 +41,7 @@ export type FrontOptions = RequestServices & {
 }
 
 /** The shared state of one server's requests. */
-export class Front {
+export class HttpContext {
   readonly health: HealthSource
   readonly status: RequestServices['status']
   readonly metrics: () => Promise<string>
@@ -72,7 +72,7 @@ export class Front {
   /** Bodies that can be refused to free memory. */
   readonly arriving = new Set<ArrivingBody>()
 
-  constructor(options: FrontOptions, listener: Listener) {
+  constructor(options: HttpContextOptions, listener: Listener) {
     this.listener = listener
     this.health = options.health
     this.status = options.status
