@@ -32,7 +32,7 @@ import {
 } from './embedded/open-options.ts'
 import { configOf } from './node/node-config.ts'
 import { checkPinned, realPathOf } from './os/pinned-directory.ts'
-import type { Bucket as BucketRow } from './replication/requests.ts'
+import type { ResolvedBucket } from './replication/requests.ts'
 
 export type * from './api/store.ts'
 export type { Outcome } from './base/errors.ts'
@@ -200,6 +200,6 @@ export class LocalStore extends LocalBucket implements Store {
   }
 }
 
-function infoOf({ id: _, durability, ttlMs, ...others }: BucketRow): BucketInfo {
+function infoOf({ id: _, durability, ttlMs, ...others }: ResolvedBucket): BucketInfo {
   return { ...others, durability: durability ?? null, ttlMs: ttlMs ?? null }
 }

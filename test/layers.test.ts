@@ -170,3 +170,18 @@ test('Layers: no catch-all files, barrels or default exports', () => {
     assert.doesNotMatch(text, /export default|export \* from/, file)
   }
 })
+
+test('Layers: no two exported types share a name', () => {
+  const declaration = /^export (?:abstract )?(?:type|interface|class) (\w+)/gm
+  const fileOfName = new Map<string, string>()
+  const wrong: string[] = []
+  for (const file of files) {
+    for (const [, name] of readFileSync(join(root, file), 'utf8').matchAll(declaration)) {
+      const other = fileOfName.get(name!) ?? file
+      if (other !== file) wrong.push(`${other} and ${file} both export ${name}`)
+      fileOfName.set(name!, file)
+    }
+  }
+  assert.ok(fileOfName.has('VersionSet'))
+  assert.deepEqual(wrong, [])
+})

@@ -30,7 +30,15 @@ import {
   optionsOfUpdate,
 } from './option-checks.ts'
 import type { UpdatedBucket, UpdateRequest } from './pending-update.ts'
-import { entryOf, type Found, KeyResult, ListedResult, quotedKey, type WriteResponse, writtenOf } from './results.ts'
+import {
+  entryOf,
+  type FoundValues,
+  KeyResult,
+  ListedResult,
+  quotedKey,
+  type TransportWriteResponse,
+  writtenOf,
+} from './results.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -126,7 +134,7 @@ export class StoreBucket implements Bucket {
     const getAt = (index: number) => new Operation('get', ownKeyOf(keys[index]!), undefined, noOptions)
     return await this.#runBatch(keys.length, getAt, options, (result, key) => {
       if ('error' in result) throw result.error
-      return entryOf(result.response as Found, key)
+      return entryOf(result.response as FoundValues, key)
     })
   }
 
@@ -236,7 +244,7 @@ export class StoreBucket implements Bucket {
       const errors: SunwiseError[] = []
       for (const result of await this.#runBatch(keys.length, deleteAt, options, unchanged)) {
         if ('error' in result) errors.push(result.error)
-        else if ((result.response as WriteResponse).existed === true) deleted++
+        else if ((result.response as TransportWriteResponse).existed === true) deleted++
       }
       hasDeleted ||= errors.length < keys.length
       keys.length = 0
@@ -322,7 +330,7 @@ export class StoreBucket implements Bucket {
       return [await this.#transport.write(op, key, value, { ...write, ...limits }, writtenOf)]
     }
     const results = await this.#transport.transaction(operations, limits)
-    return results.map((result) => writtenOf((result as { readonly response: WriteResponse }).response))
+    return results.map((result) => writtenOf((result as { readonly response: TransportWriteResponse }).response))
   }
 
   #runBatch<Result>(
@@ -404,12 +412,12 @@ function checkInteger(name: string, value: number | undefined): void {
   throw new SunwiseError('BAD_REQUEST', `The ${name} of an increment is ${given}; expected a safe integer, such as 1`)
 }
 
-const totalOf = ({ value }: WriteResponse): number => Number(String.fromCharCode(...value!))
+const totalOf = ({ value }: TransportWriteResponse): number => Number(String.fromCharCode(...value!))
 
-const incrementedOf = (response: WriteResponse): Incremented =>
+const incrementedOf = (response: TransportWriteResponse): Incremented =>
   Object.assign(writtenOf(response), { total: totalOf(response) })
 
-const writtenIfExisted = (response: WriteResponse): Written | undefined =>
+const writtenIfExisted = (response: TransportWriteResponse): Written | undefined =>
   response.existed === false ? undefined : writtenOf(response)
 
 function resultOfOperation(result: OperationResult, key: Key): BatchResult {

@@ -3,7 +3,7 @@
  * waits for other calls.
  */
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
-import { type Found, quotedKey } from './results.ts'
+import { type FoundValues, quotedKey } from './results.ts'
 import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, Written } from './store.ts'
 import type { Replacement } from './update-write.ts'
 
@@ -11,7 +11,7 @@ import type { Replacement } from './update-write.ts'
 export type UpdatedBucket = {
   readonly name: string
   /** Reads a key. Also returns the context of a deleted key. */
-  find(key: UpdateRequest['key'], options: GetOptions): Promise<Found>
+  find(key: UpdateRequest['key'], options: GetOptions): Promise<FoundValues>
   /** Applies writes to one key in order. Several need a strong bucket, and apply together or not at all. */
   write(key: UpdateRequest['key'], writes: readonly Replacement[], options: CallOptions): Promise<readonly Written[]>
 }

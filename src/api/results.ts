@@ -15,7 +15,7 @@ export type PlainValue = Pick<StoredValue, 'value' | 'contentType' | 'expiresAtM
 }
 
 /** The result of a read. `values` is empty for an absent or deleted key. */
-export type Found = {
+export type FoundValues = {
   readonly values: readonly PlainValue[]
   readonly etag: string | undefined
   readonly context: Context
@@ -23,8 +23,8 @@ export type Found = {
 }
 
 /** The result of a write. */
-export type WriteResponse = Omit<Written, 'context' | 'existed' | 'modifiedAtMs'> &
-  Pick<Found, 'context'> & {
+export type TransportWriteResponse = Omit<Written, 'context' | 'existed' | 'modifiedAtMs'> &
+  Pick<FoundValues, 'context'> & {
     readonly existed?: boolean | undefined
     /** When the value of a put was written. */
     readonly modifiedAtMs?: number | undefined
@@ -103,10 +103,10 @@ function throwSiblings(key: Key, count: number): never {
 /** With siblings, `value` throws, and so do `text` and `json`. */
 export class ListedResult extends ValueResult implements ListedEntry {
   readonly #key: Key
-  readonly #found: Omit<Found, 'receipt'>
+  readonly #found: Omit<FoundValues, 'receipt'>
 
   /** `found` must have a value. `key` must not change. */
-  constructor(key: Key, found: Omit<Found, 'receipt'>) {
+  constructor(key: Key, found: Omit<FoundValues, 'receipt'>) {
     super(found.values[0]!)
     this.#key = key
     this.#found = found
@@ -145,9 +145,9 @@ export class ListedResult extends ValueResult implements ListedEntry {
 }
 
 export class EntryResult extends ListedResult implements Entry {
-  readonly #found: Found
+  readonly #found: FoundValues
 
-  constructor(key: Key, found: Found) {
+  constructor(key: Key, found: FoundValues) {
     super(key, found)
     this.#found = found
   }
@@ -162,17 +162,17 @@ export class EntryResult extends ListedResult implements Entry {
 }
 
 /** Returns the result of `get`. */
-export function entryOf(found: Found, key: Key): Entry | undefined {
+export function entryOf(found: FoundValues, key: Key): Entry | undefined {
   return found.values.length === 0 ? undefined : new EntryResult(key, found)
 }
 
 /** Returns the result of `put` or `delete`. */
-export const writtenOf = (response: WriteResponse): Written => new WrittenResult(response)
+export const writtenOf = (response: TransportWriteResponse): Written => new WrittenResult(response)
 
 class WrittenResult implements Written {
-  readonly #response: WriteResponse
+  readonly #response: TransportWriteResponse
 
-  constructor(response: WriteResponse) {
+  constructor(response: TransportWriteResponse) {
     this.#response = response
   }
 

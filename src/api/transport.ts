@@ -8,7 +8,7 @@
  */
 import type { SunwiseError } from '../base/errors.ts'
 import type { WriteOperation } from '../replication/requests.ts'
-import type { Found, WriteResponse } from './results.ts'
+import type { FoundValues, TransportWriteResponse } from './results.ts'
 import type { BatchOptions, GetOptions, Key, KeyRange, ListOptions, PutOptions, TransactionOptions } from './store.ts'
 
 /** The default for `options`. Calls that pass it take a faster path. */
@@ -48,8 +48,8 @@ export class Operation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKin
 }
 
 export type OperationResult =
-  | { readonly op: 'get'; readonly response: Found }
-  | { readonly op: WriteKind; readonly response: WriteResponse }
+  | { readonly op: 'get'; readonly response: FoundValues }
+  | { readonly op: WriteKind; readonly response: TransportWriteResponse }
   | { readonly error: SunwiseError }
 
 export type TransactionRequest = Checked<TransactionOptions>
@@ -75,7 +75,7 @@ export type PageRequest = Checked<Omit<ListOptions, keyof KeyRange> & Record<key
 
 export type Page = {
   /** `response` is undefined unless values were requested. */
-  readonly keys: readonly { readonly key: Uint8Array; readonly response: Found | undefined }[]
+  readonly keys: readonly { readonly key: Uint8Array; readonly response: FoundValues | undefined }[]
   /** Undefined on the last page. */
   readonly cursor: string | Uint8Array | undefined
 }
@@ -84,14 +84,14 @@ export type Page = {
 export interface Transport {
   /** Returns whether a key has a value. */
   has(key: Key, request: ReadRequest): Promise<boolean>
-  get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result>
+  get<Result>(key: Key, request: ReadRequest, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result>
   /** `value` is the operand, if the kind of write has one. */
   write<Result>(
     op: WriteKind,
     key: Key,
     value: Uint8Array | undefined,
     request: WriteRequest,
-    resultOf: (response: WriteResponse) => Result,
+    resultOf: (response: TransportWriteResponse) => Result,
   ): Promise<Result>
   /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]>

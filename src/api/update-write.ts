@@ -1,5 +1,5 @@
 /** Turns the result of the function of an `update` or a `merge` into a write. */
-import { type Found, type PlainValue, textOfContext, ValueResult } from './results.ts'
+import { type FoundValues, type PlainValue, textOfContext, ValueResult } from './results.ts'
 import type { MergeOptions, PutOptions, Value } from './store.ts'
 import { encodeReplacement, encodeValue } from './value-encoding.ts'
 
@@ -9,7 +9,7 @@ export type Replacement = { readonly value: Uint8Array | undefined; readonly opt
 type Expiry = Pick<PutOptions, 'ttlMs' | 'expiresAtMs'>
 
 /** A key as a read has found it, or as it will be after some writes. */
-export type KeyState = {
+export type UpdateKeyState = {
   /** The values of the key, the winning sibling first. */
   readonly values: readonly PlainValue[]
   /** The options with which the next write keeps the expiry. */
@@ -18,7 +18,7 @@ export type KeyState = {
   readonly guard: Pick<PutOptions, 'context' | 'ifMatch' | 'ifNoneMatch'>
 }
 
-export function stateOf({ receipt, values, etag, context }: Found): KeyState {
+export function stateOf({ receipt, values, etag, context }: FoundValues): UpdateKeyState {
   const expiry = latestExpiryOf(values)
   if (receipt.linearizable === undefined) return { values, expiry, guard: { context: textOfContext(context) } }
   return { values, expiry, guard: values.length === 0 ? { ifNoneMatch: '*' } : { ifMatch: etag! } }
@@ -30,7 +30,11 @@ export function stateOf({ receipt, values, etag, context }: Found): KeyState {
  *
  * @throws BAD_REQUEST if `next` cannot be stored
  */
-export function replace(state: KeyState, next: Value, options: MergeOptions): { write: Replacement; state: KeyState } {
+export function replace(
+  state: UpdateKeyState,
+  next: Value,
+  options: MergeOptions,
+): { write: Replacement; state: UpdateKeyState } {
   const { ttlMs, expiresAtMs, contentType: givenType, r: _r, timeoutMs: _timeout, signal: _signal, ...levels } = options
   if (next === null) {
     const write = { value: undefined, options: { ...levels, ...state.guard } }

@@ -14,7 +14,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import { checkTimeout } from './option-checks.ts'
 import { PendingUpdate, type UpdateRequest } from './pending-update.ts'
-import { entryOf, type Found, quotedKey, ValueResult } from './results.ts'
+import { entryOf, type FoundValues, quotedKey, ValueResult } from './results.ts'
 import type { Entry, Written } from './store.ts'
 import { type Replacement, replace, stateOf } from './update-write.ts'
 import { decodeValue } from './value-encoding.ts'
@@ -108,7 +108,7 @@ class UpdateQueue {
   }
 
   /** Sends the writes of an attempt, and settles its calls. Returns false if another writer came first. */
-  async #commit(decisions: readonly Decision[], found: Found): Promise<boolean> {
+  async #commit(decisions: readonly Decision[], found: FoundValues): Promise<boolean> {
     const writers = decisions.filter(({ write }) => write !== undefined).map(({ call }) => call)
     const writes = decisions.flatMap(({ write }) => write ?? [])
     const beganMs = performance.now()
@@ -132,7 +132,7 @@ class UpdateQueue {
   }
 }
 
-async function read(call: PendingUpdate): Promise<Found> {
+async function read(call: PendingUpdate): Promise<FoundValues> {
   const { bucket, key, options } = call.request
   const found = await bucket.find(key, { ...call.limits, ...(options.r === undefined ? {} : { r: options.r }) })
   // Repeat a stale read with a quorum. If the function returns undefined, nothing is written, so no
@@ -144,7 +144,7 @@ async function read(call: PendingUpdate): Promise<Found> {
  * Runs the functions of the calls in order. The first may take until its call ends. The others are
  * left for a later attempt after `budgetMs`, so that a slow one does not delay the earlier writes.
  */
-async function decide(calls: readonly PendingUpdate[], found: Found, budgetMs: number): Promise<Decision[]> {
+async function decide(calls: readonly PendingUpdate[], found: FoundValues, budgetMs: number): Promise<Decision[]> {
   const decisions: Decision[] = []
   const endMs = performance.now() + budgetMs
   let state = stateOf(found)
@@ -186,7 +186,7 @@ async function send(calls: readonly PendingUpdate[], writes: readonly Replacemen
 }
 
 /** Gives each call the entry that the key had after its turn. `results` has one for each write. */
-function settle(decisions: readonly Decision[], found: Found, results: readonly Written[]): void {
+function settle(decisions: readonly Decision[], found: FoundValues, results: readonly Written[]): void {
   let current = found
   let index = 0
   for (const { call, write, thrown } of decisions) {

@@ -5,7 +5,7 @@
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { quote } from '../base/suggestion.ts'
 import { amountOf, amountRule, encodeIncrement, integerRule, parseCounter } from '../versions/counter.ts'
-import type { WriteKind } from '../versions/mutation.ts'
+import type { WriteMutationKind } from '../versions/mutation.ts'
 
 export type WriteKindRow = {
   readonly method: 'PUT' | 'DELETE' | 'POST'
@@ -15,7 +15,7 @@ export type WriteKindRow = {
   readonly refusals?: readonly ErrorCode[]
 }
 
-export const writeKinds: Readonly<Record<WriteKind, WriteKindRow>> = {
+export const writeKinds: Readonly<Record<WriteMutationKind, WriteKindRow>> = {
   put: { method: 'PUT' },
   delete: { method: 'DELETE' },
   touch: { method: 'POST', needsValue: true },
@@ -25,7 +25,7 @@ export const writeKinds: Readonly<Record<WriteKind, WriteKindRow>> = {
   },
 }
 
-export const writeKindNames = Object.keys(writeKinds) as readonly WriteKind[]
+export const writeKindNames = Object.keys(writeKinds) as readonly WriteMutationKind[]
 
 /**
  * Checks the fields of an increment, and returns its operand. Each field is text or a safe integer.

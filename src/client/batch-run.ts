@@ -8,7 +8,7 @@ import type { Committed, Operation, OperationOrCheck, OperationResult } from '..
 import { SunwiseError } from '../base/errors.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import { decodeIncrement } from '../versions/counter.ts'
-import { type Call, type Remainder, unsure } from './call.ts'
+import { type HttpCall, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
 import { withOptions } from './option-formats.ts'
 import type { HttpResponse } from './response-parser.ts'
@@ -21,7 +21,7 @@ type Part = {
 }
 
 /** The parts of the call that do not depend on its operations. */
-type Common = Pick<Call, 'path' | 'headers' | 'options'>
+type Common = Pick<HttpCall, 'path' | 'headers' | 'options'>
 
 /** Dispose of it when no further call is sent. */
 export class BatchRun {
@@ -53,7 +53,7 @@ export class BatchRun {
   }
 
   /** Returns the call for the open operations. It goes to a server that holds the first key. */
-  call(): Call {
+  call(): HttpCall {
     const open = this.#open
     return {
       ...this.#common,

@@ -5,7 +5,7 @@ import { SunwiseError } from '../base/errors.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** The limits of a request. */
-export type CallOptions = {
+export type HttpCallOptions = {
   /** Time limit for all attempts together, in milliseconds. */
   readonly timeoutMs?: number | undefined
   readonly signal?: AbortSignal | undefined
@@ -15,7 +15,7 @@ export type CallOptions = {
 export type CallHeaders = Record<string, string | undefined>
 
 /** A request. */
-export type Call = {
+export type HttpCall = {
   readonly method: 'GET' | 'PUT' | 'DELETE' | 'POST'
   readonly path: string
   readonly headers?: Readonly<CallHeaders> | undefined
@@ -40,7 +40,7 @@ export type Call = {
   readonly latencyClass?: LatencyClass
   /** Statuses that count as success. */
   readonly accepted: readonly number[]
-  readonly options: CallOptions
+  readonly options: HttpCallOptions
   /**
    * Reads an accepted response, and returns what has to be sent again. `isUnsure` says that an
    * earlier attempt may have been applied. @throws SunwiseError if the response is unreadable
@@ -49,7 +49,7 @@ export type Call = {
 }
 
 /** The part of a call that has failed, and the error that decides on its retry. */
-export type Remainder = { readonly call: Call; readonly error: SunwiseError }
+export type Remainder = { readonly call: HttpCall; readonly error: SunwiseError }
 
 export type LatencyClass = 'get' | 'write' | 'batch' | 'list'
 
@@ -85,7 +85,7 @@ export function serverTimeoutMs(leftMs: number): number {
  *
  * @throws SunwiseError `BAD_REQUEST` if a part of the call could change where the request ends
  */
-export function headerLinesOf({ method, path, headers, body }: Call): string {
+export function headerLinesOf({ method, path, headers, body }: HttpCall): string {
   if (/[^\x21-\x7e]/.test(path)) throw unsendable('its path has a character that needs an escape')
   let lines = ''
   for (const name in headers) {

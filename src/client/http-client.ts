@@ -18,7 +18,7 @@ import { Limits } from '../config.ts'
 import type { Credentials, Environment } from './credentials.ts'
 import type { Tunnel } from './http-connection.ts'
 import { type Json, parseJson } from './http-response.ts'
-import { type CallOptions, HttpSender } from './http-sender.ts'
+import { type HttpCallOptions, HttpSender } from './http-sender.ts'
 import { HttpTransport } from './http-transport.ts'
 
 /** Default maximum of connections. */
@@ -92,7 +92,7 @@ export class HttpClient {
   }
 
   /** Returns the server's description of all buckets, or of the bucket `name`. */
-  async buckets(name?: string, options: CallOptions = {}): Promise<unknown> {
+  async buckets(name?: string, options: HttpCallOptions = {}): Promise<unknown> {
     const path = name === undefined ? '/v1/buckets' : `/v1/buckets/${bucketSegment(name)}`
     return parseJson((await this.#sender.call({ method: 'GET', path, isRead: true, accepted: [200], options })).body)
   }
@@ -104,7 +104,7 @@ export class HttpClient {
   async putBucket(
     name: string,
     properties: Json,
-    options: CallOptions = {},
+    options: HttpCallOptions = {},
   ): Promise<{ readonly isNew: boolean; readonly bucket: unknown }> {
     const response = await this.#sender.call({
       method: 'PUT',
@@ -119,7 +119,7 @@ export class HttpClient {
   }
 
   /** Deletes the bucket `name` with all its keys. */
-  async deleteBucket(name: string, options: CallOptions = {}): Promise<void> {
+  async deleteBucket(name: string, options: HttpCallOptions = {}): Promise<void> {
     const path = `/v1/buckets/${bucketSegment(name)}`
     await this.#sender.call({ method: 'DELETE', path, isRead: false, accepted: [200, 204], options })
   }
@@ -140,13 +140,13 @@ export class HttpClient {
   }
 
   /** Returns one of the server's documents about the cluster. */
-  async cluster(about: ClusterSubject | 'status', options: CallOptions = {}): Promise<unknown> {
+  async cluster(about: ClusterSubject | 'status', options: HttpCallOptions = {}): Promise<unknown> {
     const path = `/v1/${about}`
     return parseJson((await this.#sender.call({ method: 'GET', path, isRead: true, accepted: [200], options })).body)
   }
 
   /** Returns where a key is stored, which nodes its requests need, and what each replica has. */
-  async explain(key: string | Uint8Array, options: CallOptions = {}): Promise<unknown> {
+  async explain(key: string | Uint8Array, options: HttpCallOptions = {}): Promise<unknown> {
     const path = `/v1/explain/${bucketSegment(this.#bucket)}/${keyTarget(key)}`
     return parseJson((await this.#sender.call({ method: 'GET', path, isRead: true, accepted: [200], options })).body)
   }
@@ -155,7 +155,7 @@ export class HttpClient {
    * Changes the cluster with `POST /v1/cluster/...`. Resolves when the nodes have agreed on the
    * change. Data moves afterwards. With mode `preview`, only returns the effects of the change.
    */
-  async changeCluster(change: ClusterChangeName, body: Json = {}, options: CallOptions = {}): Promise<unknown> {
+  async changeCluster(change: ClusterChangeName, body: Json = {}, options: HttpCallOptions = {}): Promise<unknown> {
     const response = await this.#sender.call({
       method: 'POST',
       path: `/v1/cluster/${change}`,
@@ -169,7 +169,7 @@ export class HttpClient {
   }
 
   /** Starts a comparison of all replicas. Resolves when it has started. */
-  async repair(options: CallOptions = {}): Promise<unknown> {
+  async repair(options: HttpCallOptions = {}): Promise<unknown> {
     const response = await this.#sender.call({
       method: 'POST',
       path: '/v1/repair',
@@ -188,7 +188,7 @@ export class HttpClient {
   }
 
   /** Returns the server's version document. */
-  async version(options: CallOptions = {}): Promise<unknown> {
+  async version(options: HttpCallOptions = {}): Promise<unknown> {
     return parseJson(
       (await this.#sender.call({ method: 'GET', path: '/version', isRead: true, accepted: [200], options })).body,
     )

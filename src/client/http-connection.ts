@@ -13,7 +13,7 @@ import { connect, isIP, Socket } from 'node:net'
 import type { SecureContext, TLSSocket } from 'node:tls'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { keyJsonBytesMax } from '../config.ts'
-import { type Call, serverTimeoutMs } from './call.ts'
+import { type HttpCall, serverTimeoutMs } from './call.ts'
 import { LinkedList } from './linked-list.ts'
 import { type HttpResponse, type ParseFailure, ResponseParser } from './response-parser.ts'
 
@@ -62,14 +62,14 @@ export abstract class Attempt {
   isSent = false
   sentAtMs = 0
   isCancelled = false
-  readonly call: Call
+  readonly call: HttpCall
   readonly headerLines: string
   /** When the client stops waiting for the response. */
   readonly endsAtMs: number
   /** Whether an earlier attempt may have been applied. */
   readonly isRepeat: boolean
 
-  constructor(call: Call, headerLines: string, endsAtMs: number, isRepeat: boolean) {
+  constructor(call: HttpCall, headerLines: string, endsAtMs: number, isRepeat: boolean) {
     this.isRepeat = isRepeat
     this.call = call
     this.headerLines = headerLines

@@ -4,7 +4,7 @@
  */
 
 import { textOfBytes } from '../api/key-bytes.ts'
-import type { Found, PlainValue, WriteResponse } from '../api/results.ts'
+import type { FoundValues, PlainValue, TransportWriteResponse } from '../api/results.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
@@ -64,7 +64,7 @@ export function valuesIn(list: unknown): PlainValue[] | undefined {
  * Parses an entry of a batch response or a list page. `siblingsDefault` is for writes, whose
  * responses have no values.
  */
-export function entryIn(json: Json, siblingsDefault?: number): Found & WriteResponse {
+export function entryIn(json: Json, siblingsDefault?: number): FoundValues & TransportWriteResponse {
   const single = valueIn(json)
   const values = valuesIn(json['values']) ?? valuesIn(json['siblings']) ?? (single === undefined ? [] : [single])
   return {

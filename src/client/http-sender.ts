@@ -26,7 +26,7 @@ import { roundMs } from '../base/duration.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
 import { Limits } from '../config.ts'
-import { type Call, type CallOptions, headerLinesOf, unsure } from './call.ts'
+import { type HttpCall, type HttpCallOptions, headerLinesOf, unsure } from './call.ts'
 import type { Credentials, Environment } from './credentials.ts'
 import { Endpoint } from './endpoint.ts'
 import { Attempt, type HttpConnection, type Tunnel } from './http-connection.ts'
@@ -37,7 +37,7 @@ import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 import { LEAST_STALL_MS, STUCK_FACTOR, StallLimit } from './stall-limit.ts'
 import { WriteNumbers } from './write-numbers.ts'
 
-export type { Call, CallOptions }
+export type { HttpCall, HttpCallOptions }
 
 /** Bounds of the random pause before a retry. It doubles each time. */
 const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
@@ -85,7 +85,7 @@ class Request {
   previous: Request | undefined = undefined
   next: Request | undefined = undefined
   /** What is left to send. */
-  call: Call
+  call: HttpCall
   headerLines: string
   readonly bytes: number
   readonly startedAtMs: number
@@ -118,7 +118,7 @@ class Request {
   onAbort: (() => void) | undefined = undefined
 
   constructor(
-    call: Call,
+    call: HttpCall,
     nowMs: number,
     timeoutMs: number,
     resolve: (response: HttpResponse) => void,
@@ -248,7 +248,7 @@ export class HttpSender {
   }
 
   /** Sends `call` and retries it if that is safe. Rejects with a SunwiseError, by the deadline. */
-  call(call: Call): Promise<HttpResponse> {
+  call(call: HttpCall): Promise<HttpResponse> {
     return new Promise((resolve, reject) => this.#admit(call, resolve, reject))
   }
 
@@ -260,7 +260,7 @@ export class HttpSender {
     clearTimeout(this.#timer)
   }
 
-  #admit(call: Call, resolve: (response: HttpResponse) => void, reject: (error: unknown) => void): void {
+  #admit(call: HttpCall, resolve: (response: HttpResponse) => void, reject: (error: unknown) => void): void {
     const { signal } = call.options
     const timeoutMs = roundMs(call.options.timeoutMs ?? this.#options.timeoutMs)
     checkTimeout(timeoutMs)
@@ -650,7 +650,7 @@ export class HttpSender {
   #get(endpoint: Endpoint, path: string): Promise<HttpResponse | undefined> {
     return new Promise((resolve) => {
       if (this.#isClosed) return resolve(undefined)
-      const call: Call = { method: 'GET', path, isRead: true, accepted: [], options: {} }
+      const call: HttpCall = { method: 'GET', path, isRead: true, accepted: [], options: {} }
       const nowMs = performance.now()
       const request = new Request(call, nowMs, ASIDE_MS, resolve, () => resolve(undefined))
       request.asideAt = endpoint

@@ -2,7 +2,7 @@
  * Reads the response to a request for one key. Most callers want only the value, so each header is
  * decoded when it is used.
  */
-import type { Found, WriteResponse } from '../api/results.ts'
+import type { FoundValues, TransportWriteResponse } from '../api/results.ts'
 import type { WriteKind } from '../api/transport.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
@@ -10,11 +10,11 @@ import type { Receipt } from '../replication/requests.ts'
 import { errorOfResponse, etagOf, isObject, numberIn, parseJson, receiptInField, valuesIn } from './http-response.ts'
 import type { HttpResponse } from './response-parser.ts'
 
-const noValues: Found['values'] = []
+const noValues: FoundValues['values'] = []
 
-export class KeyResponse implements Found, WriteResponse {
+export class KeyResponse implements FoundValues, TransportWriteResponse {
   /** Empty for a write. Has one value if only the winner was requested. */
-  readonly values: Found['values']
+  readonly values: FoundValues['values']
   readonly #response: HttpResponse
   readonly #siblingsDefault: number
   #receipt: Receipt | undefined

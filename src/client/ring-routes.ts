@@ -14,10 +14,10 @@ import { isObject, stringIn } from './http-response.ts'
 export type Ring = { readonly epoch: number; readonly partitions: readonly (readonly string[])[] }
 
 /** The node at an endpoint, and its current epoch. */
-export type Identity = { readonly nodeId: string; readonly epoch: number }
+export type ServerIdentity = { readonly nodeId: string; readonly epoch: number }
 
 /** Parses a response of `/v1/cluster`. Returns undefined if it is invalid. */
-export function identityIn(document: unknown): Identity | undefined {
+export function identityIn(document: unknown): ServerIdentity | undefined {
   if (!isObject(document)) return undefined
   const nodeId = stringIn(document, 'nodeId')
   const epoch = document['epoch']

@@ -1,5 +1,5 @@
 /** Passes the requests of a bucket to the coordinator of this thread. */
-import type { Found, WriteResponse } from '../api/results.ts'
+import type { FoundValues, TransportWriteResponse } from '../api/results.ts'
 import type { Key } from '../api/store.ts'
 import {
   type BatchRequest,
@@ -22,26 +22,26 @@ import { bytesOfKey } from '../base/to-bytes.ts'
 import { isBucketName } from '../cluster/names.ts'
 import { checkQuorum } from '../replication/quorum.ts'
 import type {
-  BatchOperation,
-  BatchResult,
-  Bucket,
   Callback,
-  TransactionOperation,
+  DataOperation,
+  DataOperationResult,
+  ResolvedBucket,
   TransactionResponse,
-  WriteOptions,
+  TransactOperation,
+  WriteRequestOptions,
 } from '../replication/requests.ts'
 import { Operation as Counted } from '../server/client-counters.ts'
 import { parseContext } from '../server/http/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
 
-const ownedKey: WriteOptions = Object.freeze({ ownsKey: true })
-const copiedKey: WriteOptions = Object.freeze({})
+const ownedKey: WriteRequestOptions = Object.freeze({ ownsKey: true })
+const copiedKey: WriteRequestOptions = Object.freeze({})
 
 export class LocalTransport implements Transport {
   readonly embedded: EmbeddedStore
   readonly #name: string
   /** The bucket's row in version `#foundVersion` of the bucket table. */
-  #found: Bucket | undefined
+  #found: ResolvedBucket | undefined
   #foundVersion = -1
 
   constructor(embedded: EmbeddedStore, name: string) {
@@ -49,7 +49,7 @@ export class LocalTransport implements Transport {
     this.#name = name
   }
 
-  get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result> {
+  get<Result>(key: Key, request: ReadRequest, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result> {
     return new Promise((resolve, reject) => {
       const { r, timeoutMs, signal } = request
       const options = request === noOptions ? noOptions : { r, timeoutMs }
@@ -57,7 +57,7 @@ export class LocalTransport implements Transport {
       const bytes = bytesOfKey(key)
       const { counters } = this.embedded
       const startedAtMs = counters.beginCall()
-      const done: Callback<Found> = (error, found) => {
+      const done: Callback<FoundValues> = (error, found) => {
         counters.call(Counted.get, error, startedAtMs)
         return error === undefined ? resolve(resultOf(found!, key)) : reject(error)
       }
@@ -74,7 +74,7 @@ export class LocalTransport implements Transport {
     key: Key,
     value: Uint8Array | undefined,
     request: WriteRequest,
-    resultOf: (response: WriteResponse) => Result,
+    resultOf: (response: TransportWriteResponse) => Result,
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
       const options = writeOptionsOf(request, typeof key === 'string')
@@ -89,12 +89,12 @@ export class LocalTransport implements Transport {
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
     return new Promise((resolve, reject) => {
       const { r, w, sloppy, durability, timeoutMs, signal } = request
-      const converted = operations.map((operation) => new CoordinatorOperation(operation) as BatchOperation)
+      const converted = operations.map((operation) => new CoordinatorOperation(operation) as DataOperation)
       const options = { r, w, sloppy, durability, timeoutMs, signal }
       const bucket = this.bucket()
       checkQuorum('r', r, bucket)
       checkQuorum('w', w, bucket)
-      const counted = (results: readonly BatchResult[]): readonly OperationResult[] => {
+      const counted = (results: readonly DataOperationResult[]): readonly OperationResult[] => {
         this.embedded.counters.batch(results)
         return results
       }
@@ -108,7 +108,7 @@ export class LocalTransport implements Transport {
       const { timeoutMs, signal, idempotencyKey } = request
       this.embedded.coordinator.transact(
         this.bucket(),
-        operations.map((operation) => new CoordinatorOperation(operation) as TransactionOperation),
+        operations.map((operation) => new CoordinatorOperation(operation) as TransactOperation),
         { timeoutMs, signal, idempotencyKey },
         this.#settling(Counted.transaction, request, ({ results }: TransactionResponse) => results, resolve, reject),
       )
@@ -128,7 +128,7 @@ export class LocalTransport implements Transport {
   }
 
   /** Returns the bucket's row. @throws SunwiseError if it has none, or the store is closed */
-  bucket(): Bucket {
+  bucket(): ResolvedBucket {
     const { failure, runtime } = this.embedded
     if (failure !== undefined) throw failure
     const { buckets } = runtime
@@ -159,7 +159,7 @@ export class LocalTransport implements Transport {
   }
 }
 
-function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteOptions {
+function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteRequestOptions {
   if (request === noOptions) return ownsKey ? ownedKey : copiedKey
   return {
     ownsKey,
@@ -183,7 +183,7 @@ class CoordinatorOperation {
   readonly op: OperationOrCheck['op']
   readonly key: Uint8Array
   readonly value: Uint8Array | undefined
-  readonly options: WriteOptions | undefined
+  readonly options: WriteRequestOptions | undefined
 
   constructor({ op, key, value, write }: OperationOrCheck) {
     this.op = op

@@ -5,7 +5,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { EventOf } from '../base/events.ts'
-import type { BucketProperties } from '../cluster/topology/buckets.ts'
+import type { RequestedBucketProperties } from '../cluster/topology/buckets.ts'
 import { bucketInForce, withBucket, withBuiltInBuckets, withoutBucket } from '../cluster/topology/buckets.ts'
 import { checkRequester, type Requester } from '../cluster/topology/requester.ts'
 import {
@@ -13,8 +13,8 @@ import {
   isRefusal,
   type Metadata,
   type MetadataChange,
-  type Refusal,
   refusal,
+  type TopologyRefusal,
 } from '../cluster/topology/topology.ts'
 import {
   isSameUsers,
@@ -26,11 +26,11 @@ import {
 import type { NodeRecord } from '../data-directory/node-record.ts'
 import type { Logger } from '../env.ts'
 import { logChanges, metadataEvents } from '../monitoring/change-events.ts'
-import type { Bucket } from '../replication/requests.ts'
+import type { ResolvedBucket } from '../replication/requests.ts'
 import type { ThreadMetadata } from '../threads/messages.ts'
 
 /** `unconfirmed`: names of the members that may not apply the change yet. */
-export type Decision = { readonly refusal: Refusal | undefined; readonly unconfirmed: readonly string[] }
+export type Decision = { readonly refusal: TopologyRefusal | undefined; readonly unconfirmed: readonly string[] }
 
 export class MetadataRegistry {
   readonly #record: NodeRecord
@@ -101,9 +101,9 @@ export class MetadataRegistry {
 
   async putBucket(
     name: string,
-    properties: BucketProperties,
+    properties: RequestedBucketProperties,
     requester?: Requester,
-  ): Promise<{ bucket: Bucket; created: boolean }> {
+  ): Promise<{ bucket: ResolvedBucket; created: boolean }> {
     // Check only a newly requested limit. A stored limit that is now too large is capped instead.
     const { valueBytesMax } = properties
     if ((valueBytesMax ?? 0) > this.#valueBytesMax) {
@@ -162,7 +162,7 @@ export class MetadataRegistry {
   }
 
   /** Refuses a requester that may not change a state with these users. */
-  check(agreed: UserSet, requester: Requester | undefined): Refusal | undefined {
+  check(agreed: UserSet, requester: Requester | undefined): TopologyRefusal | undefined {
     return checkRequester(this.#usersOf(agreed), requester)
   }
 
@@ -188,7 +188,7 @@ export class MetadataRegistry {
     return unconfirmed
   }
 
-  #apply(change: (before: Metadata) => Partial<Metadata> | Refusal): Promise<Refusal | undefined> {
+  #apply(change: (before: Metadata) => Partial<Metadata> | TopologyRefusal): Promise<TopologyRefusal | undefined> {
     const result = this.#queue.then(async () => {
       const before = this.#stored
       const changed = change(before)

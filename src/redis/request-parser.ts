@@ -20,7 +20,7 @@ const invalid = -2
 
 const protocolError = (what: string): Refusal => new Refusal(`ERR Protocol error: ${what}`)
 
-export class RequestParser {
+export class RespRequestParser {
   /** Size of the command that `next` has returned last, or of the parsed part of an incomplete one. */
   commandBytes = 0
   #input = ''

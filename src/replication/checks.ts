@@ -12,23 +12,27 @@ import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
 import { etagOfText } from '../versions/strong/key-metadata.ts'
 import { acksNeeded, checkLevel } from './quorum.ts'
 import type {
-  Bucket,
   CommandSequenceRequest,
   ETag,
-  ListOptions,
+  ListRequestOptions,
   QuorumLevel,
   ReadOptions,
-  TransactionOperation,
-  TransactionOptions,
+  ResolvedBucket,
+  TransactOperation,
+  TransactRequestOptions,
   WriteOperation,
-  WriteOptions,
+  WriteRequestOptions,
 } from './requests.ts'
 
 const noBytes = new Uint8Array(0)
 
 const boundNames = ['gt', 'gte', 'lt', 'lte'] as const
 
-export function checkRead(bucket: Bucket, key: Uint8Array, { r, timeoutMs }: ReadOptions): SunwiseError | undefined {
+export function checkRead(
+  bucket: ResolvedBucket,
+  key: Uint8Array,
+  { r, timeoutMs }: ReadOptions,
+): SunwiseError | undefined {
   return (
     checkKey(key) ??
     checkCall(r, bucket, 'r', timeoutMs) ??
@@ -37,11 +41,11 @@ export function checkRead(bucket: Bucket, key: Uint8Array, { r, timeoutMs }: Rea
 }
 
 export function checkWrite(
-  bucket: Bucket,
+  bucket: ResolvedBucket,
   op: MutationKind,
   key: Uint8Array,
   value: Uint8Array,
-  options: WriteOptions,
+  options: WriteRequestOptions,
 ): SunwiseError | undefined {
   return (
     checkValue(bucket, value) ??
@@ -55,9 +59,9 @@ export function checkWrite(
 }
 
 export function checkTransaction(
-  bucket: Bucket,
-  operations: readonly TransactionOperation[],
-  { timeoutMs, idempotencyKey }: TransactionOptions,
+  bucket: ResolvedBucket,
+  operations: readonly TransactOperation[],
+  { timeoutMs, idempotencyKey }: TransactRequestOptions,
 ): SunwiseError | undefined {
   if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a transaction')
   if (operations.length === 0) return new SunwiseError('BAD_REQUEST', 'Cannot run a transaction without operations')
@@ -83,7 +87,7 @@ export function checkTransaction(
 }
 
 export function checkCommandSequence(
-  bucket: Bucket,
+  bucket: ResolvedBucket,
   { key, checks, value, options }: CommandSequenceRequest,
 ): SunwiseError | undefined {
   if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a command sequence')
@@ -100,7 +104,7 @@ export function checkCommandSequence(
  */
 const commandSequenceSpareBytes = 2 * Limits.keyBytesMax
 
-function checkTransactionBytes(bucket: Bucket, bytes: number, spareBytes = 0): SunwiseError | undefined {
+function checkTransactionBytes(bucket: ResolvedBucket, bytes: number, spareBytes = 0): SunwiseError | undefined {
   const bytesMax = transactionBytesMax(bucket.valueBytesMax, spareBytes)
   if (bytes <= bytesMax) return undefined
   return new SunwiseError(
@@ -119,21 +123,25 @@ function crossSlot(): SunwiseError {
  * does not break when it moves to a cluster.
  */
 function checkAvailable(
-  bucket: Bucket,
+  bucket: ResolvedBucket,
   op: MutationKind,
-  { ifMatch, ifNoneMatch, idempotencyKey }: WriteOptions,
+  { ifMatch, ifNoneMatch, idempotencyKey }: WriteRequestOptions,
 ): SunwiseError | undefined {
   if (MutationKinds[op].isAvailable !== true) return needsStrongBucket(bucket, op)
   if (idempotencyKey !== undefined) return needsStrongBucket(bucket, 'an idempotency key')
   return ifMatch === undefined && ifNoneMatch === undefined ? undefined : needsStrongBucket(bucket, 'a condition')
 }
 
-function needsStrongBucket({ name }: Bucket, what: string): SunwiseError {
+function needsStrongBucket({ name }: ResolvedBucket, what: string): SunwiseError {
   const advice = `use the bucket "strong", or create a bucket with consistency "strong"`
   return new SunwiseError('NEEDS_STRONG_BUCKET', `Cannot use ${what} in the available bucket "${name}": ${advice}`)
 }
 
-function checkStrongWrite(bucket: Bucket, key: Uint8Array, { w, context }: WriteOptions): SunwiseError | undefined {
+function checkStrongWrite(
+  bucket: ResolvedBucket,
+  key: Uint8Array,
+  { w, context }: WriteRequestOptions,
+): SunwiseError | undefined {
   if (context === undefined) return checkStrong(bucket, key, w, 'w')
   return new SunwiseError(
     'BAD_CONTEXT',
@@ -142,7 +150,7 @@ function checkStrongWrite(bucket: Bucket, key: Uint8Array, { w, context }: Write
 }
 
 function checkStrong(
-  { name, replicationFactor }: Bucket,
+  { name, replicationFactor }: ResolvedBucket,
   key: Uint8Array,
   level: QuorumLevel | undefined,
   use: 'r' | 'w',
@@ -154,13 +162,13 @@ function checkStrong(
   return new SunwiseError('BAD_QUORUM', `Cannot use ${use}=${level} in the strong bucket "${name}": it uses majorities`)
 }
 
-export function checkValue(bucket: Bucket, value: Uint8Array): SunwiseError | undefined {
+export function checkValue(bucket: ResolvedBucket, value: Uint8Array): SunwiseError | undefined {
   if (value.length <= bucket.valueBytesMax) return undefined
   const message = `Cannot store a value of ${value.length} bytes: bucket "${bucket.name}" takes at most ${bucket.valueBytesMax}`
   return new SunwiseError('VALUE_TOO_LARGE', message, { extra: { limit: bucket.valueBytesMax } })
 }
 
-export function checkList(bucket: Bucket, options: ListOptions): SunwiseError | undefined {
+export function checkList(bucket: ResolvedBucket, options: ListRequestOptions): SunwiseError | undefined {
   const { r, timeoutMs, limit, prefix } = options
   return (
     checkCall(r, bucket, 'r', timeoutMs) ??
@@ -171,10 +179,10 @@ export function checkList(bucket: Bucket, options: ListOptions): SunwiseError | 
 }
 
 /** Returns whether a list relies on the order of its keys. */
-export const isRangeList = (options: ListOptions): boolean =>
+export const isRangeList = (options: ListRequestOptions): boolean =>
   options.reverse === true || boundNames.some((name) => options[name] !== undefined)
 
-function checkRange(options: ListOptions): SunwiseError | undefined {
+function checkRange(options: ListRequestOptions): SunwiseError | undefined {
   const { prefix } = options
   if (options.wholeTransactions === true) {
     return new SunwiseError('BAD_REQUEST', 'Cannot list whole transactions in a range or in reverse; use only a prefix')
@@ -213,7 +221,7 @@ function isDuration(durationMs: number, maxMs: number): boolean {
 /** Checks a timeout, and a quorum level against the replication factor. */
 function checkCall(
   level: QuorumLevel | undefined,
-  { replicationFactor }: Bucket,
+  { replicationFactor }: ResolvedBucket,
   name: 'r' | 'w',
   timeoutMs: number | undefined,
 ): SunwiseError | undefined {
@@ -260,7 +268,7 @@ function checkContentType(contentType: string): SunwiseError | undefined {
 }
 
 /** Checks a time to live. */
-function checkTtl({ ttlMs, expiresAtMs }: WriteOptions): SunwiseError | undefined {
+function checkTtl({ ttlMs, expiresAtMs }: WriteRequestOptions): SunwiseError | undefined {
   if (ttlMs !== undefined && expiresAtMs !== undefined) {
     return new SunwiseError('BAD_TTL', 'Cannot use both ttl and expiresAtMs; give one of them')
   }

@@ -1,7 +1,7 @@
 /**
  * One member of a cluster. Composes the parts that agree on the topology, detect which nodes are
  * alive, and coordinate, store and repair data. Passes each message to the part that handles it. A
- * standalone node has no `Member`: see replication/coordinator/standalone.ts.
+ * standalone node has no `ClusterMember`: see replication/coordinator/standalone.ts.
  *
  * The class has no thread. Requests go to `coordinator` and `change`. `receive` handles messages of
  * peers, `receiveResponse` handles responses of shards, and `tick` runs timers.
@@ -65,13 +65,13 @@ import { ReplicaServer } from './replica/replica-server.ts'
 import { Replicas } from './replica/replicas.ts'
 import type { SharedRouting } from './replica/shared-routing.ts'
 import { TopologyRouting } from './replica/topology-routing.ts'
-import type { Bucket } from './requests.ts'
+import type { ResolvedBucket } from './requests.ts'
 import { candidatesOf, leaderOf } from './strong/candidates.ts'
 import { Forwards } from './strong/forwards.ts'
 import { Leader } from './strong/leader.ts'
 import { Promises } from './strong/promises.ts'
 
-export type MemberOptions = {
+export type ClusterMemberOptions = {
   readonly nodeId: string
   /** The address at which other nodes reach this one. */
   readonly address: string
@@ -170,7 +170,7 @@ const quietTicksMin = 40
 /** With the default pause, the rounds of a busy node cover all partitions in about four seconds. */
 const exchangesPerStabilityRound = 2
 
-export class Member {
+export class ClusterMember {
   readonly localShards: LocalShards
   readonly calls: PeerCalls
   readonly coordinator: Coordinator
@@ -192,7 +192,7 @@ export class Member {
   readonly #resyncList: ResyncList
   readonly backlogs: Backlogs
   #isFounding = false
-  readonly #options: MemberOptions
+  readonly #options: ClusterMemberOptions
   readonly #server: ReplicaServer
   /** Changes when data may have been lost here, which invalidates this node's earlier responses. */
   #bootId: number
@@ -206,7 +206,7 @@ export class Member {
   readonly #moves: MoveDriver
   #routing: TopologyRouting | undefined
   readonly #peers: PeerNetwork
-  #buckets: ReadonlyMap<number, Bucket> = new Map()
+  #buckets: ReadonlyMap<number, ResolvedBucket> = new Map()
   /** Whether the shared routing has all partitions that this node may respond from. */
   #isAllPublished = true
   /** Since when barred voters block changes. Undefined: they do not. */
@@ -216,7 +216,7 @@ export class Member {
   malformed = 0
 
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
-  constructor(options: MemberOptions) {
+  constructor(options: ClusterMemberOptions) {
     const { nodeId, clock, random, catalog, sharedRouting } = options
     this.#options = options
     sharedRouting.clusterKey = options.clusterKey
@@ -260,7 +260,7 @@ export class Member {
       return this.#peers.send(to, Channel.data, bytes)
     }
     const buckets = {
-      bucketOf: (id: number): Bucket | undefined => this.#buckets.get(id),
+      bucketOf: (id: number): ResolvedBucket | undefined => this.#buckets.get(id),
       isRetiredBucket: (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(routing().topology, id),
     }
     this.repairs = new RepairTracker(wallClockOf(clock))
@@ -355,7 +355,7 @@ export class Member {
     const lead: Leader['lead'] = (...request) => leader.lead(...request)
     const { congestion } = this.calls
     this.#server = new ReplicaServer({ ...common, lead, bootId, localShards, credit, congestion, repairFirst, dropsOf })
-    const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
+    const liveBuckets = (): Iterable<ResolvedBucket> => this.#buckets.values()
     const isOnResyncList = (partition: number): boolean => this.#resyncList.has(partition)
     this.transfers = new Transfers({ ...common, localShards, isOnResyncList, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
@@ -601,7 +601,7 @@ export class Member {
   }
 
   /** Returns a bucket of the current topology. */
-  bucket(id: number): Bucket | undefined {
+  bucket(id: number): ResolvedBucket | undefined {
     return this.#buckets.get(id)
   }
 

@@ -6,7 +6,7 @@ import type { ActorRegistry } from '../versions/actor-registry.ts'
 import { decodeSet } from '../versions/set-codec.ts'
 import type { VersionSet } from '../versions/version-set.ts'
 import type { Routing } from './replica/routing.ts'
-import type { Bucket, QuorumLevel } from './requests.ts'
+import type { QuorumLevel, ResolvedBucket } from './requests.ts'
 
 export { acksNeeded }
 
@@ -51,7 +51,7 @@ export function nodesOf(groups: readonly (readonly string[])[]): readonly string
 export function checkQuorum(
   name: 'r' | 'w',
   level: QuorumLevel | undefined,
-  { replicationFactor }: Pick<Bucket, 'replicationFactor'>,
+  { replicationFactor }: Pick<ResolvedBucket, 'replicationFactor'>,
 ): void {
   const error = level === undefined ? undefined : checkLevel(level, replicationFactor, replicationFactor, name)
   if (error !== undefined) throw error

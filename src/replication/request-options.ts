@@ -6,13 +6,13 @@
 import { formatDurationMs } from '../base/duration.ts'
 import { Limits } from '../config.ts'
 import { amountRule, integerRule } from '../versions/counter.ts'
-import type { WriteKind } from '../versions/mutation.ts'
+import type { WriteMutationKind } from '../versions/mutation.ts'
 
 /** A call of the library, or the HTTP route for it. */
 export type CallName = (typeof dataCalls)[number] | 'status' | 'inspect'
 
 /** An operation of a batch or a transaction. */
-export type OperationName = 'get' | 'check' | WriteKind
+export type OperationName = 'get' | 'check' | WriteMutationKind
 
 type OptionRow = {
   /** The kind of value. It selects the server's parser and schema, and the client's format. */

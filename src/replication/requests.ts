@@ -10,14 +10,14 @@
  */
 
 import type { SunwiseError } from '../base/errors.ts'
-import type { BucketInForce, BucketProperties } from '../cluster/topology/buckets.ts'
+import type { BucketInForce, RequestedBucketProperties } from '../cluster/topology/buckets.ts'
 import type { Requester } from '../cluster/topology/requester.ts'
 import type { Durability } from '../config.ts'
-import type { WriteKind } from '../versions/mutation.ts'
+import type { WriteMutationKind } from '../versions/mutation.ts'
 import type { SlotLock } from '../versions/strong/slot-locks.ts'
 
 /** A bucket as requests use it (cluster/topology/buckets.ts: bucketInForce). */
-export type Bucket = BucketInForce
+export type ResolvedBucket = BucketInForce
 
 /** `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */
 export type QuorumLevel = 'one' | 'quorum' | 'all' | number
@@ -40,7 +40,7 @@ export type ReadOptions = {
  * All operations of a batch share one deadline. The other options are defaults for operations that
  * do not set their own.
  */
-export type BatchOptions = {
+export type BatchRequestOptions = {
   readonly r?: QuorumLevel | undefined
   readonly w?: QuorumLevel | undefined
   readonly sloppy?: boolean | undefined
@@ -70,7 +70,7 @@ export type WriteIdentity = {
   readonly isRepeat?: boolean | undefined
 }
 
-export type WriteOptions = {
+export type WriteRequestOptions = {
   readonly w?: QuorumLevel | undefined
   /**
    * Whether other nodes may take the write for replicas that are down. Undefined: the bucket's
@@ -120,7 +120,10 @@ export type WriteOptions = {
   readonly beganMs?: number | undefined
 }
 
-export type TransactionOptions = Pick<WriteOptions, 'timeoutMs' | 'signal' | 'identity' | 'idempotencyKey' | 'user'> & {
+export type TransactRequestOptions = Pick<
+  WriteRequestOptions,
+  'timeoutMs' | 'signal' | 'identity' | 'idempotencyKey' | 'user'
+> & {
   /**
    * Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is
    * locked.
@@ -158,7 +161,7 @@ export type Receipt = {
   readonly linearizable?: boolean | undefined
 }
 
-export type StoredValue = {
+export type ResponseValue = {
   readonly value: Uint8Array
   readonly contentType: string
   /** Milliseconds since 1970. Undefined: the value does not expire. */
@@ -171,7 +174,7 @@ export type ReadResponse = {
   /**
    * Live values: none (absent or deleted), one, or siblings with the deterministic winner first.
    */
-  readonly values: readonly StoredValue[]
+  readonly values: readonly ResponseValue[]
   /** Undefined if the key was never written. */
   readonly etag: ETag | undefined
   /**
@@ -190,7 +193,7 @@ export type WriteResponse = {
   readonly siblings: number
   /** Whether the key had a live value before. Exact in a strong bucket. */
   readonly existed?: boolean | undefined
-  /** When the value of a put was written. See `StoredValue`. */
+  /** When the value of a put was written. See `ResponseValue`. */
   readonly modifiedAtMs?: number | undefined
   /** The key's new value, if the write computed it. */
   readonly value?: Uint8Array | undefined
@@ -200,29 +203,29 @@ export type WriteResponse = {
 
 /** A change of one key. */
 export type WriteOperation = {
-  readonly op: WriteKind
+  readonly op: WriteMutationKind
   readonly key: Uint8Array
   /** The operand, such as the value of a put. */
   readonly value?: Uint8Array | undefined
-  readonly options?: WriteOptions | undefined
+  readonly options?: WriteRequestOptions | undefined
 }
 
-export type BatchOperation = { readonly op: 'get'; readonly key: Uint8Array } | WriteOperation
+export type DataOperation = { readonly op: 'get'; readonly key: Uint8Array } | WriteOperation
 
 /** One result for each operation, in the order of the request. */
-export type BatchResult =
+export type DataOperationResult =
   | { readonly op: 'get'; readonly response: ReadResponse }
   | { readonly op: WriteOperation['op']; readonly response: WriteResponse }
-  | { readonly op: BatchOperation['op']; readonly error: SunwiseError }
+  | { readonly op: DataOperation['op']; readonly error: SunwiseError }
 
 /** An operation that has only a condition. */
-export type Check = {
+export type CheckOperation = {
   readonly op: 'check'
   readonly key: Uint8Array
-  readonly options: Pick<WriteOptions, 'ifMatch' | 'ifNoneMatch'>
+  readonly options: Pick<WriteRequestOptions, 'ifMatch' | 'ifNoneMatch'>
 }
 
-export type TransactionOperation = BatchOperation | Check
+export type TransactOperation = DataOperation | CheckOperation
 
 /**
  * A request to run a Redis command sequence (redis/command-sequence.ts). The commands may use `key`
@@ -230,22 +233,24 @@ export type TransactionOperation = BatchOperation | Check
  */
 export type CommandSequenceRequest = {
   readonly key: Uint8Array
-  readonly checks: readonly Check[]
+  readonly checks: readonly CheckOperation[]
   readonly value: Uint8Array
   /** None of the commands needs more space, so they can run while the replicas are full. */
   readonly neverGrows: boolean
-  readonly options: TransactionOptions
+  readonly options: TransactRequestOptions
 }
 
-export type TransactionResult = Exclude<BatchResult, { readonly error: SunwiseError }> | { readonly op: 'check' }
+export type TransactOperationResult =
+  | Exclude<DataOperationResult, { readonly error: SunwiseError }>
+  | { readonly op: 'check' }
 
 export type TransactionResponse = {
   /** One result for each operation, in order. */
-  readonly results: readonly TransactionResult[]
+  readonly results: readonly TransactOperationResult[]
   readonly receipt: Receipt
 }
 
-export type ListOptions = {
+export type ListRequestOptions = {
   /**
    * In a strong bucket, shows each transaction with all its keys or with none. A page may then exceed
    * `limit`, or fail with LIST_INTERRUPTED.
@@ -278,7 +283,7 @@ export type ListOptions = {
   readonly timeoutMs?: number | undefined
 }
 
-export type ListedKey = {
+export type ListResponseKey = {
   /** Without `response`, this may be a view of all listed keys of its partition. */
   readonly key: Uint8Array
   /** Present if `values` was set. Siblings have the winner first. */
@@ -287,7 +292,7 @@ export type ListedKey = {
 
 /** Keys are ordered by partition, then by their bytes. So they are not sorted across the bucket. */
 export type ListPage = {
-  readonly keys: readonly ListedKey[]
+  readonly keys: readonly ListResponseKey[]
   /** Undefined at the end of the bucket. */
   readonly cursor: Uint8Array | undefined
   /**
@@ -304,33 +309,33 @@ export type Callback<Response> = (error: SunwiseError | undefined, response: Res
  * so the caller may reuse their memory.
  */
 export type DataRequests = {
-  get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void
-  mutate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void
+  get(bucket: ResolvedBucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void
+  mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void
   /**
    * Not atomic. Operations on the same key apply in the order of the request. `done` is called when
    * all have ended. `timeoutMs` is one deadline for all.
    */
   batch(
-    bucket: Bucket,
-    operations: readonly BatchOperation[],
-    options: BatchOptions,
-    done: Callback<readonly BatchResult[]>,
+    bucket: ResolvedBucket,
+    operations: readonly DataOperation[],
+    options: BatchRequestOptions,
+    done: Callback<readonly DataOperationResult[]>,
   ): void
   /**
    * Runs operations on keys of one slot in a strong bucket, in order and as of one moment. If one
    * fails, none applies, and the error has its index as `extra.operation`.
    */
   transact(
-    bucket: Bucket,
-    operations: readonly TransactionOperation[],
-    options: TransactionOptions,
+    bucket: ResolvedBucket,
+    operations: readonly TransactOperation[],
+    options: TransactRequestOptions,
     done: Callback<TransactionResponse>,
   ): void
   /**
    * Runs a Redis command sequence like a transaction. Responds with its output, in pooled memory.
    */
-  runCommandSequence(bucket: Bucket, request: CommandSequenceRequest, done: Callback<Uint8Array>): void
-  list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void
+  runCommandSequence(bucket: ResolvedBucket, request: CommandSequenceRequest, done: Callback<Uint8Array>): void
+  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>): void
 }
 
 /** Asks for other replicas to confirm a group of reads (coordinator/read-groups.ts). */
@@ -359,28 +364,28 @@ export type Confirmed = {
 export type DataRequest = { readonly bucketId: number } & (
   | { readonly op: 'get'; readonly key: Uint8Array; readonly options: ReadOptions }
   | {
-      readonly op: WriteKind
+      readonly op: WriteMutationKind
       readonly key: Uint8Array
       readonly value: Uint8Array
-      readonly options: WriteOptions
+      readonly options: WriteRequestOptions
     }
-  | { readonly op: 'batch'; readonly operations: readonly BatchOperation[]; readonly options: BatchOptions }
+  | { readonly op: 'batch'; readonly operations: readonly DataOperation[]; readonly options: BatchRequestOptions }
   | {
       readonly op: 'transaction'
-      readonly operations: readonly TransactionOperation[]
-      readonly options: TransactionOptions
+      readonly operations: readonly TransactOperation[]
+      readonly options: TransactRequestOptions
     }
   | ({ readonly op: 'commandSequence' } & CommandSequenceRequest)
-  | { readonly op: 'list'; readonly options: ListOptions }
+  | { readonly op: 'list'; readonly options: ListRequestOptions }
   | DigestCheck
 )
 
 /** The response to each kind of request. */
-export type DataResponses = Record<WriteKind, WriteResponse> & {
+export type DataResponses = Record<WriteMutationKind, WriteResponse> & {
   readonly get: ReadResponse
   readonly transaction: TransactionResponse
   readonly commandSequence: Uint8Array
-  readonly batch: readonly BatchResult[]
+  readonly batch: readonly DataOperationResult[]
   readonly list: ListPage
   readonly confirm: Confirmed
 }
@@ -394,16 +399,16 @@ export type Coordinate = <Request extends DataRequest>(
 /** All requests for buckets. Names have 1 to 128 bytes of A-Z a-z 0-9 . _ - */
 export type BucketAdmin = {
   /** Looks the bucket up in memory, without I/O. */
-  find(name: string): Bucket | undefined
+  find(name: string): ResolvedBucket | undefined
   /** Returns the error for a name that `find` does not know. */
   missing(name: string): SunwiseError
-  all(): readonly Bucket[]
+  all(): readonly ResolvedBucket[]
   /** Creates the bucket or changes its properties. `conflict` and `consistency` are immutable: CONFLICT. */
   put(
     name: string,
-    properties: BucketProperties,
+    properties: RequestedBucketProperties,
     requester: Requester | undefined,
-    done: Callback<{ readonly bucket: Bucket; readonly created: boolean }>,
+    done: Callback<{ readonly bucket: ResolvedBucket; readonly created: boolean }>,
   ): void
   /**
    * Retires the bucket's id. Its data is inaccessible at once, and its space is reclaimed later.

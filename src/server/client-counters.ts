@@ -17,7 +17,7 @@
 import { writeKindNames } from '../api/write-kinds.ts'
 import { assert } from '../base/assert.ts'
 import { type ErrorCode, ErrorTable, errorNumberOf, type SunwiseError } from '../base/errors.ts'
-import type { BatchResult } from '../replication/requests.ts'
+import type { DataOperationResult } from '../replication/requests.ts'
 
 /** Stands for the calls of an application that has opened the store itself. */
 export const embeddedProtocol = 'embedded'
@@ -31,9 +31,9 @@ export type CounterMemory = {
 
 /** What a request does. `other` is every request that is not for keys, such as a health check. */
 export const operationNames = ['get', ...writeKindNames, 'list', 'batch', 'transaction', 'other'] as const
-export type OperationName = (typeof operationNames)[number]
+export type CountedOperation = (typeof operationNames)[number]
 export const Operation = Object.fromEntries(operationNames.map((name, index) => [name, index])) as Readonly<
-  Record<OperationName, number>
+  Record<CountedOperation, number>
 >
 
 export const results = ['ok', 'client_error', 'server_error'] as const
@@ -124,7 +124,7 @@ export class ClientCounters {
   }
 
   /** Counts the operations within a batch. */
-  batch(outcomes: readonly BatchResult[]): void {
+  batch(outcomes: readonly DataOperationResult[]): void {
     for (const outcome of outcomes) {
       const operation = Operation[outcome.op]
       this.add(inBatchesAt + operation * resultCount + ('error' in outcome ? resultOf(outcome.error.status) : 0))
@@ -187,11 +187,11 @@ export class ClientTotals {
     return this.#values[counter]!
   }
 
-  requests(operation: OperationName, result: Result): number {
+  requests(operation: CountedOperation, result: Result): number {
     return this.of(requestsAt + Operation[operation] * resultCount + results.indexOf(result))
   }
 
-  inBatches(operation: OperationName, result: Result): number {
+  inBatches(operation: CountedOperation, result: Result): number {
     return this.of(inBatchesAt + Operation[operation] * resultCount + results.indexOf(result))
   }
 
@@ -200,7 +200,7 @@ export class ClientTotals {
   }
 
   /** `counts` has one number per bucket of `durationBoundsMs`, and one for longer times. */
-  durations(operation: OperationName): { readonly counts: Float64Array; readonly sumMs: number } {
+  durations(operation: CountedOperation): { readonly counts: Float64Array; readonly sumMs: number } {
     const at = durationsAt + Operation[operation] * durationStride
     return { counts: this.#values.subarray(at, at + sumOffset), sumMs: this.of(at + sumOffset) }
   }

@@ -5,7 +5,7 @@
  */
 import { anonymous } from '../cluster/topology/requester.ts'
 import { Limits } from '../config.ts'
-import type { Bucket, Callback, DataRequests, ListOptions, ListPage } from '../replication/requests.ts'
+import type { Callback, DataRequests, ListPage, ListRequestOptions, ResolvedBucket } from '../replication/requests.ts'
 import { tooManyRequests } from './admission.ts'
 
 type Waiting = { readonly sinceMs: number; readonly start: (waitedMs: number) => void }
@@ -23,7 +23,7 @@ export class ListQueue {
   }
 
   /** Like `DataRequests.list`. Fails with OVERLOADED if the page has waited for all of its timeout. */
-  list(user: string, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
+  list(user: string, bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>): void {
     if (user === anonymous.name) return this.#coordinator.list(bucket, options, done)
     const own = this.#byUser.get(user) ?? { running: 0, isStarting: false, waiting: [] }
     this.#byUser.set(user, own)

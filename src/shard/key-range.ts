@@ -12,14 +12,14 @@ export type KeySelection = {
 }
 
 /** The keys in [low, high). Without `high`, the range ends with its bucket. */
-export type KeyRange = { readonly low: Uint8Array } & (
+export type ByteKeyRange = { readonly low: Uint8Array } & (
   | { readonly isReverse: false; readonly high: Uint8Array | undefined }
   | { readonly isReverse: true; readonly high: Uint8Array }
 )
 
-export type BucketRange = KeyRange & { readonly bucketId: number }
+export type BucketRange = ByteKeyRange & { readonly bucketId: number }
 
-export function rangeOf({ prefix, after, bounds }: KeySelection): KeyRange {
+export function rangeOf({ prefix, after, bounds }: KeySelection): ByteKeyRange {
   const low = greaterKey(prefix, bounds?.from)
   const end = endOfPrefix(prefix)
   if (bounds?.isReverse === true) return { low, high: lesserKey(lesserKey(bounds.to, end), after), isReverse: true }
@@ -28,10 +28,10 @@ export function rangeOf({ prefix, after, bounds }: KeySelection): KeyRange {
 }
 
 /** Returns where a search of the range starts. A reverse one starts before this key. */
-export const startOf = (range: KeyRange): Uint8Array => (range.isReverse ? range.high : range.low)
+export const startOf = (range: ByteKeyRange): Uint8Array => (range.isReverse ? range.high : range.low)
 
 /** Returns whether the key in `u8[start, end)` is in the range. */
-export function isInRange({ low, high }: KeyRange, u8: Uint8Array, start: number, end: number): boolean {
+export function isInRange({ low, high }: ByteKeyRange, u8: Uint8Array, start: number, end: number): boolean {
   if (compareBytes(u8, start, end, low, 0, low.length) < 0) return false
   return high === undefined || compareBytes(u8, start, end, high, 0, high.length) < 0
 }

@@ -21,7 +21,7 @@ import {
   recordKeyBytes,
   withoutValues,
 } from '../storage/record.ts'
-import type { Store } from '../storage/store.ts'
+import type { ShardStore } from '../storage/store.ts'
 import type { FetchedPage } from '../storage/tables/page-reads.ts'
 import { encodeSet } from '../versions/set-codec.ts'
 import type { ActorTable } from '../versions/version-set.ts'
@@ -31,7 +31,7 @@ import { type KeySelection, rangeOf, startOf } from './key-range.ts'
 import { SortedKeysCache } from './sorted-keys-cache.ts'
 
 export type ListsOptions = {
-  readonly store: Store
+  readonly store: ShardStore
   /** The partition after the shard's last one. */
   readonly endPartition: number
   readonly budgetBytes: number

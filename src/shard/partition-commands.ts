@@ -1,6 +1,6 @@
 /** Applies the shard commands that act on whole partitions: track, drop and compare. */
 import { SunwiseError } from '../base/errors.ts'
-import type { Store } from '../storage/store.ts'
+import type { ShardStore } from '../storage/store.ts'
 import { compareCommandBytes } from './command.ts'
 import { readPartitions } from './command-codec.ts'
 import { PartitionCompare } from './partition-compare.ts'
@@ -9,7 +9,7 @@ import { noOrdinal, ResponseForm, type ShardResponses } from './shard-responses.
 type Refuse = (thread: number, requestId: number, error: SunwiseError) => void
 
 export class PartitionCommands {
-  readonly #store: Store
+  readonly #store: ShardStore
   readonly #responses: ShardResponses
   readonly #refuse: Refuse
   readonly #compare: PartitionCompare
@@ -20,7 +20,7 @@ export class PartitionCommands {
     readonly partitions: readonly number[]
   }[] = []
 
-  constructor(store: Store, responses: ShardResponses, epochMs: () => number, refuse: Refuse) {
+  constructor(store: ShardStore, responses: ShardResponses, epochMs: () => number, refuse: Refuse) {
     this.#store = store
     this.#responses = responses
     this.#refuse = refuse

@@ -8,7 +8,7 @@
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
-import type { Store } from '../storage/store.ts'
+import type { ShardStore } from '../storage/store.ts'
 import { DotSet, type DotSetFault } from '../versions/dot-set.ts'
 import { type HashTree, treeLeaves, treeNodes } from '../versions/hash-tree.ts'
 import { decodeStable, encodeAttested, encodeStable } from '../versions/stability.ts'
@@ -21,7 +21,7 @@ const nothing = new Uint8Array(0)
 type Done = (error: SunwiseError | undefined, result: Uint8Array) => void
 
 export class PartitionCompare {
-  readonly #store: Store
+  readonly #store: ShardStore
   readonly #actors: ActorTable
   readonly #epochMs: () => number
   readonly #leafQueries: LeafQueries
@@ -30,7 +30,7 @@ export class PartitionCompare {
   /** Attestations that wait for the disk. */
   #attesting = 0
 
-  constructor(store: Store, actors: ActorTable, epochMs: () => number) {
+  constructor(store: ShardStore, actors: ActorTable, epochMs: () => number) {
     this.#store = store
     this.#actors = actors
     this.#epochMs = epochMs

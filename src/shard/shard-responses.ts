@@ -16,7 +16,7 @@ import {
   simpleTimeMs,
   withoutValues,
 } from '../storage/record.ts'
-import type { Store } from '../storage/store.ts'
+import type { ShardStore } from '../storage/store.ts'
 import type { TableFinder } from '../storage/tables/table-finder.ts'
 import { encodeSet } from '../versions/set-codec.ts'
 import {
@@ -71,7 +71,7 @@ const emptyBytes = new Uint8Array(0)
 const storeFullNumber = errorNumberOf.get('STORE_FULL')!
 
 export class ShardResponses {
-  readonly #store: Store
+  readonly #store: ShardStore
   readonly #clock: ShardClock
   readonly #responses: Responses
 
@@ -97,7 +97,7 @@ export class ShardResponses {
   #head = 0
   #tail = 0
 
-  constructor(store: Store, clock: ShardClock, responses: Responses) {
+  constructor(store: ShardStore, clock: ShardClock, responses: Responses) {
     this.#store = store
     this.#clock = clock
     this.#responses = responses

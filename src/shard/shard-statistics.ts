@@ -1,9 +1,9 @@
 /** Publishes the statistics of a shard in the control words of shard-memory.ts. */
 import { ControlWord, WriteRefusal } from '../storage/shard-memory.ts'
-import type { Store } from '../storage/store.ts'
+import type { ShardStore } from '../storage/store.ts'
 
 /** Publishes what the node thread needs for its decisions. */
-export function publishStatistics(control: Int32Array, store: Store): void {
+export function publishStatistics(control: Int32Array, store: ShardStore): void {
   control[ControlWord.liveKiB] = Math.floor(store.live.bytes / 1024)
   control[ControlWord.tableKiB] = Math.floor(store.tables.fileBytes / 1024)
   control[ControlWord.logKiB] = Math.floor(store.log.bytesWritten / 1024)

@@ -29,7 +29,7 @@ import {
   stampFlagOf,
 } from '../storage/record.ts'
 import { ControlWord, type ShardMemory } from '../storage/shard-memory.ts'
-import { Store, type StoreOptions } from '../storage/store.ts'
+import { ShardStore, type ShardStoreOptions } from '../storage/store.ts'
 import { Seek } from '../storage/tables/table-finder.ts'
 import type { ContextEntry } from '../versions/context.ts'
 import { DotSet } from '../versions/dot-set.ts'
@@ -71,7 +71,7 @@ import { HeldSteps } from './strong/held-steps.ts'
 import { type RunCommandSequence, Steps } from './strong/steps.ts'
 import { WaitingCommands } from './waiting-commands.ts'
 
-export type ShardOptions = StoreOptions & { readonly runCommandSequence: RunCommandSequence }
+export type ShardOptions = ShardStoreOptions & { readonly runCommandSequence: RunCommandSequence }
 
 export type ShardEvents = {
   /**
@@ -106,11 +106,11 @@ const workBytesPerMs = 128 * 1024
 export class Shard {
   /** Reused, so that a write allocates nothing. */
   readonly #timeStamp = { timeUs: 0, id: noId }
-  readonly store: Store
+  readonly store: ShardStore
   readonly #events: ShardEvents
   readonly #clock: ShardClock
   readonly #control: Int32Array
-  readonly #options: StoreOptions
+  readonly #options: ShardStoreOptions
   readonly #lists: Lists
   readonly #partitions: PartitionCommands
   readonly #steps: Steps
@@ -131,7 +131,7 @@ export class Shard {
     this.#clock = clock
     this.#events = events
     this.#control = new Int32Array((options.memory satisfies ShardMemory).control)
-    this.store = new Store(options, {
+    this.store = new ShardStore(options, {
       published: (through) => this.#responses.published(through),
       failed: (from, error) => this.#responses.failed(from, error),
     })

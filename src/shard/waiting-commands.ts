@@ -9,7 +9,7 @@
  */
 import { pad4 } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
-import type { Store } from '../storage/store.ts'
+import type { ShardStore } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/loaded-blocks.ts'
 import { FrameKind } from './command.ts'
 
@@ -35,7 +35,7 @@ export type Continuation = {
 }
 
 export class WaitingCommands {
-  readonly #store: Store
+  readonly #store: ShardStore
   readonly #continuation: Continuation
 
   /** Size of the frame that the shard is applying. */
@@ -57,7 +57,7 @@ export class WaitingCommands {
   #resuming: ColdKey | undefined
   #mustLoadMore = false
 
-  constructor(store: Store, continuation: Continuation) {
+  constructor(store: ShardStore, continuation: Continuation) {
     this.#store = store
     this.#continuation = continuation
   }

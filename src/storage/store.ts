@@ -58,7 +58,7 @@ import type { LoadedBlock } from './tables/loaded-blocks.ts'
 import { Seek } from './tables/table-finder.ts'
 import { Tables, type TablesOptions } from './tables/tables.ts'
 
-export type StoreOptions = {
+export type ShardStoreOptions = {
   readonly disk: Disk
   readonly directory: string
   readonly memory: ShardMemory
@@ -105,8 +105,8 @@ const openBytesMax = Limits.openGroupBytesMax
 /** The flusher or the recycler runs whenever this share of a segment has been written. */
 const pacingShare = 1 / 128
 
-export class Store {
-  readonly options: StoreOptions
+export class ShardStore {
+  readonly options: ShardStoreOptions
   readonly #events: StoreEvents
   readonly #control: Int32Array
   /** The control block, for its words that hold floats. */
@@ -172,7 +172,7 @@ export class Store {
   /** Bytes of records that were read or written. The shard resets it for each command (shard/backlog.ts). */
   workBytes = 0
 
-  constructor(options: StoreOptions, events: StoreEvents) {
+  constructor(options: ShardStoreOptions, events: StoreEvents) {
     const { memory, crc32, logSecret } = options
     this.options = options
     this.#events = events

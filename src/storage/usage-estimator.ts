@@ -10,11 +10,11 @@ import { Limits } from '../config.ts'
 import { type BucketUsage, noUsage, publishUsage } from './bucket-usage.ts'
 import { slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { isClientValue, RecordFlag, recordBucket, recordBytesAt, recordExpiry, recordFlags } from './record.ts'
-import type { Store } from './store.ts'
+import type { ShardStore } from './store.ts'
 import { filterSeed } from './tables/bloom-filter.ts'
 import { type BucketSample, readKeySample, type SampledKey } from './tables/key-sample.ts'
 
-type EstimatedStore = Pick<Store, 'options' | 'arena' | 'index' | 'live' | 'staged' | 'tables' | 'partitions'>
+type EstimatedStore = Pick<ShardStore, 'options' | 'arena' | 'index' | 'live' | 'staged' | 'tables' | 'partitions'>
 
 /** Sums over a sample: of all its records, and of those that still count. */
 type Tally = { keys: number; bytes: number; readonly live: BucketUsage }

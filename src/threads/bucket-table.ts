@@ -3,9 +3,9 @@
  * changes.
  */
 import { SunwiseError } from '../base/errors.ts'
-import type { BucketProperties } from '../cluster/topology/buckets.ts'
+import type { RequestedBucketProperties } from '../cluster/topology/buckets.ts'
 import type { Requester } from '../cluster/topology/requester.ts'
-import type { Bucket, BucketAdmin, Callback } from '../replication/requests.ts'
+import type { BucketAdmin, Callback, ResolvedBucket } from '../replication/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
 
 export class BucketTable implements BucketAdmin {
@@ -16,17 +16,17 @@ export class BucketTable implements BucketAdmin {
    * this function.
    */
   isCurrent: () => boolean = () => true
-  #byName: Map<string, Bucket>
-  #byId: Map<number, Bucket>
+  #byName: Map<string, ResolvedBucket>
+  #byId: Map<number, ResolvedBucket>
   readonly #calls: AdminCalls
 
-  constructor(buckets: readonly Bucket[], calls: AdminCalls) {
+  constructor(buckets: readonly ResolvedBucket[], calls: AdminCalls) {
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
     this.#byId = new Map(buckets.map((bucket) => [bucket.id, bucket]))
     this.#calls = calls
   }
 
-  find(name: string): Bucket | undefined {
+  find(name: string): ResolvedBucket | undefined {
     return this.#byName.get(name)
   }
 
@@ -36,19 +36,19 @@ export class BucketTable implements BucketAdmin {
     return new SunwiseError('NOT_READY', message)
   }
 
-  all(): readonly Bucket[] {
+  all(): readonly ResolvedBucket[] {
     return [...this.#byName.values()]
   }
 
-  withId(id: number): Bucket | undefined {
+  withId(id: number): ResolvedBucket | undefined {
     return this.#byId.get(id)
   }
 
   put(
     name: string,
-    properties: BucketProperties,
+    properties: RequestedBucketProperties,
     requester: Requester | undefined,
-    done: Callback<{ readonly bucket: Bucket; readonly created: boolean }>,
+    done: Callback<{ readonly bucket: ResolvedBucket; readonly created: boolean }>,
   ): void {
     this.#calls.send({ op: 'putBucket', name, properties, requester }, done)
   }
@@ -57,7 +57,7 @@ export class BucketTable implements BucketAdmin {
     this.#calls.send({ op: 'deleteBucket', name, requester }, done)
   }
 
-  replace(buckets: readonly Bucket[]): void {
+  replace(buckets: readonly ResolvedBucket[]): void {
     this.version++
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
     this.#byId = new Map(buckets.map((bucket) => [bucket.id, bucket]))

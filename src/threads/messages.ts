@@ -7,13 +7,13 @@ import type { MessagePort } from 'node:worker_threads'
 import type { ErrorCode, Outcome } from '../base/errors.ts'
 import type { EventName, FieldsOf } from '../base/events.ts'
 import type { HashSeed } from '../base/key-hash.ts'
-import type { BucketProperties } from '../cluster/topology/buckets.ts'
+import type { RequestedBucketProperties } from '../cluster/topology/buckets.ts'
 import type { Requester } from '../cluster/topology/requester.ts'
 import type { UserChange, UserSet } from '../cluster/topology/users.ts'
 import type { Compression, Durability } from '../config.ts'
 import type { CatalogEdit } from '../env.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
-import type { Bucket } from '../replication/requests.ts'
+import type { ResolvedBucket } from '../replication/requests.ts'
 import type { CounterMemory } from '../server/client-counters.ts'
 import type { ListenOptions } from '../server/listener.ts'
 import type { ProtocolName } from '../server/protocols.ts'
@@ -31,7 +31,7 @@ export type ErrorMessage = { readonly code: ErrorCode; readonly message: string;
 
 /** The buckets, users and tokens, of which each serving thread has a copy. */
 export type ThreadMetadata = UserSet & {
-  readonly buckets: readonly Bucket[]
+  readonly buckets: readonly ResolvedBucket[]
   /** Upper bound of all bucket ids assigned so far (exclusive). */
   readonly bucketsBelow: number
   /** Changes only with the users or tokens. */
@@ -165,7 +165,7 @@ export type ToThread =
   | { readonly type: 'release'; readonly what: 'log' | 'all' }
 
 export type AdminRequest = { readonly requester?: Requester | undefined } & (
-  | { readonly op: 'putBucket'; readonly name: string; readonly properties: BucketProperties }
+  | { readonly op: 'putBucket'; readonly name: string; readonly properties: RequestedBucketProperties }
   | { readonly op: 'deleteBucket'; readonly name: string }
   | { readonly op: 'changeUsers'; readonly change: UserChange }
   | { readonly op: 'metrics' }

@@ -25,9 +25,9 @@ import { FrameKind } from '../shard/command.ts'
 import { decodeMessage, encodeMessage } from './request-codec.ts'
 import type { ThreadLinks } from './thread-links.ts'
 
-export type NodeRequest = DataRequest | ClusterRequest
+export type NodeThreadRequest = DataRequest | ClusterRequest
 /** Runs a request on the node thread. Calls `done` once. */
-export type NodeCall = (request: NodeRequest, done: Callback<unknown>) => void
+export type NodeCall = (request: NodeThreadRequest, done: Callback<unknown>) => void
 
 const nodeThread = 0
 const headBytes = 16
@@ -137,7 +137,7 @@ export function requestServer(
       writeFrame(target, FrameKind.response, requestId, message, 0)
       links.commitResponse(caller)
     }
-    const request = messageAt(u8, i32, start) as NodeRequest
+    const request = messageAt(u8, i32, start) as NodeThreadRequest
     if (!('options' in request)) return run(request, respond)
     const options: { timeoutMs?: number | undefined; signal?: ClientSignal | undefined } = request.options
     const signal = options.signal && new LinkSignal(cancelled, slot)
@@ -174,7 +174,7 @@ const clientGone = (): SunwiseError =>
   new SunwiseError('ABORTED', 'The client closed its connection before the write started', { outcome: 'none' })
 
 /** Returns the signal of a request. An encoded copy of the request does not have it. */
-export function signalOf(request: NodeRequest): ClientSignal | undefined {
+export function signalOf(request: NodeThreadRequest): ClientSignal | undefined {
   return 'options' in request ? (request.options as { readonly signal?: ClientSignal | undefined }).signal : undefined
 }
 
@@ -240,12 +240,12 @@ function messageAt(u8: Uint8Array, i32: Int32Array, start: number): unknown {
   return decodeMessage(u8, start + headBytes, start + headBytes + i32[(start >> 2) + 2]!)
 }
 
-function timeoutOf(request: NodeRequest): number {
+function timeoutOf(request: NodeThreadRequest): number {
   if (request.op === 'change') return changeMs
   return (request.op === 'query' ? undefined : request.options.timeoutMs) ?? Limits.timeoutMsDefault
 }
 
-function isWrite(request: NodeRequest): boolean {
+function isWrite(request: NodeThreadRequest): boolean {
   if (request.op === 'batch') return request.operations.some(({ op }) => op !== 'get')
   return request.op !== 'get' && request.op !== 'confirm' && request.op !== 'list' && request.op !== 'query'
 }

@@ -93,7 +93,8 @@ export class ThreadRuntime {
       memory: init.broadcastMemory,
     })
     links.onBroadcast = this.broadcasts.receive
-    // On the node thread the ring buffers belong to the `Member`, which gets all their responses.
+    // On the node thread the ring buffers belong to the `ClusterMember`, which gets all their
+    // responses.
     const shards = nodeCall === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
     const readerOf = (shard: number): ShardReader => this.readers[shard]!
     this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf })

@@ -122,7 +122,7 @@ const kinds = {
 } as const satisfies Record<string, Kind>
 
 export type MutationKind = keyof typeof kinds
-export type WriteKind = Exclude<MutationKind, 'get' | 'check' | 'commandSequence' | 'undo'>
+export type WriteMutationKind = Exclude<MutationKind, 'get' | 'check' | 'commandSequence' | 'undo'>
 
 /** What each kind of mutation does. */
 export const MutationKinds: Readonly<Record<MutationKind, Kind>> = kinds

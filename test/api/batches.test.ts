@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type BatchSource, LongBatch } from '../../src/api/batches.ts'
-import type { Found } from '../../src/api/results.ts'
+import type { FoundValues } from '../../src/api/results.ts'
 import { noOptions, Operation, type OperationResult } from '../../src/api/transport.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
 import { rejectsWith } from '../support/errors.ts'
 
 const { batchOperationsMax, batchBytesMax } = Limits
-const succeeded: OperationResult = { op: 'get', response: {} as Found }
+const succeeded: OperationResult = { op: 'get', response: {} as FoundValues }
 const put = (key: string, bytes = 0): Operation => new Operation('put', key, new Uint8Array(bytes), noOptions)
 const get = (key: string): Operation => new Operation('get', key, undefined, noOptions)
 const puts = (count: number): Operation[] => Array.from({ length: count }, (_, index) => put(`${index}`))

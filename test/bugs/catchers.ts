@@ -42,11 +42,11 @@ export const certificateTest = (name: string) => ({
 })
 export const pinnedShards = {
   file: 'test/storage/file-pin.test.ts',
-  name: 'Store.pin(): a copy made while 1 shards write recovers to a consistent state (immediate disk)',
+  name: 'ShardStore.pin(): a copy made while 1 shards write recovers to a consistent state (immediate disk)',
 }
 export const droppedTest = (name: string) => ({ file: 'test/storage/partitions/dropped-partitions.test.ts', name })
 export const droppedSweep = droppedTest(
-  'Store.drop(): a power cut at any moment leaves the whole partition or none of it',
+  'ShardStore.drop(): a power cut at any moment leaves the whole partition or none of it',
 )
 export const clusterSimTest = (name: string) => ({
   file: 'test/sim/cluster/cluster-sim.test.ts',

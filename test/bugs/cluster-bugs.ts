@@ -138,7 +138,7 @@ export const bugs: readonly Bug[] = [
     },
     test: {
       file: 'test/cluster/membership/admission.test.ts',
-      name: 'Admission queries all seeds repeatedly, and accepts the first welcome with its nonce',
+      name: 'MemberAdmission queries all seeds repeatedly, and accepts the first welcome with its nonce',
     },
   },
   {

@@ -1,5 +1,5 @@
 /** Deliberate bugs in the fast path of the HTTP server. */
-import { Pipeline } from '../../src/server/http/pipeline.ts'
+import { HttpPipeline } from '../../src/server/http/pipeline.ts'
 import { RequestParser } from '../../src/server/http/request-parser.ts'
 import type { Bug } from './bug.ts'
 import { wrap, wrapGetter } from './inject.ts'
@@ -28,7 +28,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'runs pipelined requests of one key in any order',
     plant: () =>
-      wrap(Pipeline, 'add', (original, request, ...rest) => {
+      wrap(HttpPipeline, 'add', (original, request, ...rest) => {
         original(request, ...rest)
         request.keyHash = -1
       }),
@@ -36,12 +36,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'hands a request over while earlier ones run',
-    plant: () => wrapGetter(Pipeline, 'isEmpty', () => true),
+    plant: () => wrapGetter(HttpPipeline, 'isEmpty', () => true),
     test: keyOrder,
   },
   {
     name: 'starts pipelined requests without a bound',
-    plant: () => wrapGetter(Pipeline, 'hasCapacity', () => true),
+    plant: () => wrapGetter(HttpPipeline, 'hasCapacity', () => true),
     test: pipeliningTest('A client that pipelines and never reads holds bounded memory: writes that do not complete'),
   },
 ]

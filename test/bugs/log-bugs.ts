@@ -8,7 +8,7 @@ import { recoverLog } from '../../src/storage/log/log-recovery.ts'
 import { LoggedTimes } from '../../src/storage/log/logged-times.ts'
 import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { Recycler } from '../../src/storage/space/recycler.ts'
-import { Store } from '../../src/storage/store.ts'
+import { ShardStore } from '../../src/storage/store.ts'
 import type { Bug } from './bug.ts'
 import {
   anyDurability,
@@ -44,7 +44,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'acknowledges a synced write before its sync',
     plant: () =>
-      wrap(Store, 'stage', (original, address, hash, _sync, isCopy) => original(address, hash, false, isCopy)),
+      wrap(ShardStore, 'stage', (original, address, hash, _sync, isCopy) => original(address, hash, false, isCopy)),
     test: synced,
   },
   {
@@ -151,7 +151,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'reports a write whose sync failed as not applied',
     plant: () =>
-      withArguments(Store, (options, events) => [
+      withArguments(ShardStore, (options, events) => [
         options,
         overriding(events, {
           failed: (from, { code, message }) =>
@@ -204,7 +204,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'retires the last segment that holds the dot counters',
-    plant: () => wrap(Store, 'hasSuccessor', () => true),
+    plant: () => wrap(ShardStore, 'hasSuccessor', () => true),
     test: {
       file: 'test/storage/log/log-succession.test.ts',
       name: 'Store: flushing the whole log after a start keeps dot counters through a power cut',

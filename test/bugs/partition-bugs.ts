@@ -16,7 +16,7 @@ import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { DroppedPartitions } from '../../src/storage/partitions/dropped-partitions.ts'
 import { PartitionTrees } from '../../src/storage/partitions/partition-trees.ts'
 import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
-import { Store } from '../../src/storage/store.ts'
+import { ShardStore } from '../../src/storage/store.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
 import { CompactionScheduler } from '../../src/storage/tables/compaction-scheduler.ts'
 import { damageKey } from '../../src/storage/tables/table-health.ts'
@@ -43,15 +43,17 @@ export const bugs: readonly Bug[] = [
   {
     name: 'drops a partition without logging it',
     plant() {
-      stubIf(during(ShardPartitions, 'drop'), Store, 'logControl', true)
+      stubIf(during(ShardPartitions, 'drop'), ShardStore, 'logControl', true)
       wrapGetter(DroppedPartitions, 'all', () => [])
     },
-    test: droppedTest('Store.drop(): a partition leaves memory for good; hints of its keys and other partitions stay'),
+    test: droppedTest(
+      'ShardStore.drop(): a partition leaves memory for good; hints of its keys and other partitions stay',
+    ),
   },
   {
     name: 'deletes a partition before the drop is synced',
     plant: () => stubIf(during(DroppedPartitions, 'tick'), CommitLog, 'isSynced', true),
-    test: droppedTest('Store.drop(): after a power cut, an unsynced drop is complete or undone'),
+    test: droppedTest('ShardStore.drop(): after a power cut, an unsynced drop is complete or undone'),
   },
   {
     name: 'leaves a dropped partition in the tables',
@@ -65,12 +67,14 @@ export const bugs: readonly Bug[] = [
   {
     name: 'keeps its actor when a dropped partition returns',
     plant: () => stubIf(during(ShardPartitions, 'track'), PartitionDotSets, 'nextCounter', 1),
-    test: droppedTest('Store.track(): a dropped partition restarts empty with a new actor, once its data is gone'),
+    test: droppedTest('ShardStore.track(): a dropped partition restarts empty with a new actor, once its data is gone'),
   },
   {
     name: 'deletes the hints of a dropped partition',
-    plant: () => wrap(Store, 'isHint', () => false),
-    test: droppedTest('Store.drop(): a partition leaves memory for good; hints of its keys and other partitions stay'),
+    plant: () => wrap(ShardStore, 'isHint', () => false),
+    test: droppedTest(
+      'ShardStore.drop(): a partition leaves memory for good; hints of its keys and other partitions stay',
+    ),
   },
   {
     name: 'compacts through damaged blocks',
@@ -88,7 +92,7 @@ export const bugs: readonly Bug[] = [
     plant: () => stubIf(during(ShardPartitions, 'track'), PartitionTrees, 'drop', undefined),
     test: {
       file: 'test/storage/partitions/dropped-partitions.test.ts',
-      name: 'Store.track(): a hash tree requested before drop() has no data of the dropped partition',
+      name: 'ShardStore.track(): a hash tree requested before drop() has no data of the dropped partition',
     },
   },
   {
@@ -103,7 +107,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'attests unsynced writes',
-    plant: () => wrap(Store, 'whenSynced', (_, done) => done(undefined)),
+    plant: () => wrap(ShardStore, 'whenSynced', (_, done) => done(undefined)),
     test: mergeCommand('a replica attests only writes that are on stable storage'),
   },
   {
@@ -217,7 +221,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'serves reads from an old disk image',
-    plant: () => withOptions(Store, () => ({ resyncList: [] })),
+    plant: () => withOptions(ShardStore, () => ({ resyncList: [] })),
     test: lossTest('restoring an old disk image does not bring back deleted values'),
   },
   {

@@ -2,7 +2,7 @@
 import { Keyspace } from '../../src/redis/keyspace.ts'
 import { PauseDetector } from '../../src/server/pause-detector.ts'
 import { checksOf } from '../../src/server/redis/data-calls.ts'
-import { Pipeline } from '../../src/server/redis/pipeline.ts'
+import { RedisPipeline } from '../../src/server/redis/pipeline.ts'
 import type { Bug } from './bug.ts'
 import { wrap, wrapFunction } from './inject.ts'
 
@@ -17,7 +17,7 @@ export const bugs: readonly Bug[] = [
     },
     plant: () => {
       let slotQueues = 0
-      wrap(Pipeline, 'addToSlotQueue', (original, call, bytes) => original(call, bytes, slotQueues++))
+      wrap(RedisPipeline, 'addToSlotQueue', (original, call, bytes) => original(call, bytes, slotQueues++))
     },
   },
   {

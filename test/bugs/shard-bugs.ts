@@ -14,7 +14,7 @@ import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.t
 import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
 import { recordBucket, simpleActor } from '../../src/storage/record.ts'
 import { Purger } from '../../src/storage/space/purger.ts'
-import { Store } from '../../src/storage/store.ts'
+import { ShardStore } from '../../src/storage/store.ts'
 import { PageReads } from '../../src/storage/tables/page-reads.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { apply } from '../../src/versions/mutation.ts'
@@ -45,7 +45,7 @@ function handling(...kinds: number[]): () => boolean {
 }
 
 function ignoreUnknownOwnDots(): void {
-  stubIf(handling(FrameKind.merge), Store, 'nextCounter', Number.POSITIVE_INFINITY)
+  stubIf(handling(FrameKind.merge), ShardStore, 'nextCounter', Number.POSITIVE_INFINITY)
 }
 
 export const bugs: readonly Bug[] = [
@@ -90,7 +90,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'skips the delete of a key that is only in tables',
-    plant: () => stubIf(handling(FrameKind.write), Store, 'mayBeInTables', false),
+    plant: () => stubIf(handling(FrameKind.write), ShardStore, 'mayBeInTables', false),
     test: beyondMemory,
   },
   {

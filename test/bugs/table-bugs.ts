@@ -7,7 +7,7 @@ import { SharedCache } from '../../src/storage/memory/shared-cache.ts'
 import { DiskReserve } from '../../src/storage/space/disk-reserve.ts'
 import { Flusher } from '../../src/storage/space/flusher.ts'
 import { Recycler } from '../../src/storage/space/recycler.ts'
-import { Store } from '../../src/storage/store.ts'
+import { ShardStore } from '../../src/storage/store.ts'
 import { addToFilter } from '../../src/storage/tables/bloom-filter.ts'
 import { compact } from '../../src/storage/tables/compaction.ts'
 import { pickCompaction } from '../../src/storage/tables/compaction-policy.ts'
@@ -55,7 +55,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops keys from tables before their deletes are synced',
-    plant: () => wrap(Store, 'whenSynced', (_, done) => done(undefined)),
+    plant: () => wrap(ShardStore, 'whenSynced', (_, done) => done(undefined)),
     test: fullDisk('A compaction that drops keys deleted in memory commits only once those deletes are synced'),
   },
   {
@@ -114,7 +114,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'recycles tombstones of keys that are in tables',
-    plant: () => stubIf(during(Recycler, 'tick'), Store, 'mayBeInTables', false),
+    plant: () => stubIf(during(Recycler, 'tick'), ShardStore, 'mayBeInTables', false),
     test: beyondMemory,
   },
   {

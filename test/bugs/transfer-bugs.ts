@@ -2,7 +2,7 @@
 import { Transfers } from '../../src/replication/repair/transfers.ts'
 import { MemtableReader, ReadResult } from '../../src/storage/memory/memtable-reader.ts'
 import { Ingests } from '../../src/storage/partitions/ingests.ts'
-import { Store } from '../../src/storage/store.ts'
+import { ShardStore } from '../../src/storage/store.ts'
 import { ingest } from '../../src/storage/tables/ingest.ts'
 import { TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
@@ -65,7 +65,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'finishes a drop during an ingest',
-    plant: () => wrapGetter(Store, 'isFlushing', () => false),
+    plant: () => wrapGetter(ShardStore, 'isFlushing', () => false),
     test: ingests('a partition that is dropped meanwhile keeps nothing'),
   },
   {
@@ -83,7 +83,7 @@ export const bugs: readonly Bug[] = [
         original()
         isAdvancing = before
       })
-      wrap(Store, 'announcePosition', (original) => (isAdvancing ? undefined : original()))
+      wrap(ShardStore, 'announcePosition', (original) => (isAdvancing ? undefined : original()))
     },
     test: transfers('a disk that is restored to before its tables is noticed'),
   },

@@ -3,13 +3,13 @@ import { test } from 'node:test'
 import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { mergeEvents } from '../../src/console/pages/overview/merged-events.ts'
 import { axisTicks, stretchesOf, sumOf, valueAt } from '../../src/console/pages/overview/series.ts'
-import { extendHistory, type History, sinceMsOf } from '../../src/console/state/history.ts'
+import { type ClusterHistory, extendHistory, sinceMsOf } from '../../src/console/state/history.ts'
 
 /** The times of all samples and events that a node has. Undefined while it is down. */
 type Times = readonly number[] | undefined
 
 function poller() {
-  let history: History = new Map()
+  let history: ClusterHistory = new Map()
   let status: ClusterStatus | undefined
   /** Returns the `since` of the poll, and the times that the console then has of each node. */
   return (...all: Times[]): string => {

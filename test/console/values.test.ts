@@ -1,7 +1,7 @@
 /** The parts of the console's pages for keys and buckets that need no browser. */
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type Bucket, guaranteesOf } from '../../src/console/pages/buckets/guarantees.ts'
+import { type BucketJson, guaranteesOf } from '../../src/console/pages/buckets/guarantees.ts'
 import {
   decodeBase64,
   formatKey,
@@ -163,11 +163,11 @@ describe('siblings in the console', () => {
 })
 
 describe('buckets in the console', () => {
-  const plain: Bucket = {
+  const plain: BucketJson = {
     ...{ name: 'b', consistency: 'available', r: 'quorum', w: 'quorum', sloppy: false },
     ...{ conflict: 'siblings', durability: null, ttl: null, valueBytesMax: 1, nonAtomicMulti: false },
   }
-  const risks = (changed: Partial<Bucket>, nodes = 3, factor = 3) =>
+  const risks = (changed: Partial<BucketJson>, nodes = 3, factor = 3) =>
     guaranteesOf({ ...plain, ...changed }, nodes, factor).flatMap(({ topic, isRisk }) => (isRisk ? [topic] : []))
 
   it('warns of what a bucket gives up', () => {

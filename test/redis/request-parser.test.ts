@@ -3,13 +3,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Args } from '../../src/redis/command.ts'
 import { Refusal } from '../../src/redis/reply.ts'
-import { RequestParser } from '../../src/redis/request-parser.ts'
+import { RespRequestParser } from '../../src/redis/request-parser.ts'
 import { fc } from '../support/property.ts'
 import { commandText } from '../support/redis.ts'
 
 /** Returns the commands in some pieces of input, and then the error if there is one. */
 function parsed(pieces: readonly string[], bytesMax = 1 << 20): (Args | string)[] {
-  const parser = new RequestParser()
+  const parser = new RespRequestParser()
   const found: (Args | string)[] = []
   for (const piece of pieces) {
     parser.push(piece)

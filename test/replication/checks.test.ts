@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
 import { checkRead, checkTransaction, checkWrite, parseETags } from '../../src/replication/checks.ts'
-import type { TransactionOperation, WriteOptions } from '../../src/replication/requests.ts'
+import type { TransactOperation, WriteRequestOptions } from '../../src/replication/requests.ts'
 import { intentKeyOf } from '../../src/shard/strong/reserved-keys.ts'
 import { bucketOf } from '../support/bucket.ts'
 import { bytesOf } from '../support/bytes.ts'
@@ -12,7 +12,7 @@ const available = bucketOf({ replicationFactor: 3 })
 const strong = bucketOf({ replicationFactor: 3, consistency: 'strong' })
 const key = bytesOf('{tag}a')
 const value = bytesOf('value')
-const get: TransactionOperation = { op: 'get', key }
+const get: TransactOperation = { op: 'get', key }
 
 test('Checks: conditions, touch and transactions need a strong bucket, also with one replica', () => {
   const problemsIn = (bucket: typeof strong) => [
@@ -30,7 +30,7 @@ test('Checks: conditions, touch and transactions need a strong bucket, also with
 
 test('Checks: a strong bucket refuses contexts, levels above a majority, and reserved keys', () => {
   const codesIn = (bucket: typeof strong) => {
-    const writes: WriteOptions[] = [{ context: value }, { w: 'all' }, { w: 3 }]
+    const writes: WriteRequestOptions[] = [{ context: value }, { w: 'all' }, { w: 3 }]
     return [
       ...writes.map((options) => checkWrite(bucket, 'put', key, value, options)),
       checkRead(bucket, key, { r: 'all' }),
@@ -46,7 +46,7 @@ test('Checks: a strong bucket refuses contexts, levels above a majority, and res
 })
 
 test('checkTransaction() names the operation that it refuses, and explains tags', () => {
-  const refusalOf = (operation: TransactionOperation) => checkTransaction(strong, [get, operation], {})
+  const refusalOf = (operation: TransactOperation) => checkTransaction(strong, [get, operation], {})
   assert.equal(refusalOf({ op: 'get', key: bytesOf('b{tag}') }), undefined)
   const crossing = refusalOf({ op: 'get', key: bytesOf('{other}a') })
   assert.deepEqual([crossing?.code, crossing?.extra?.['operation']], ['CROSS_SLOT', 1])
@@ -56,7 +56,7 @@ test('checkTransaction() names the operation that it refuses, and explains tags'
 })
 
 test('checkTransaction() limits the number of operations and the size of their values', () => {
-  const codeOf = (length: number, operation: TransactionOperation = get) =>
+  const codeOf = (length: number, operation: TransactOperation = get) =>
     checkTransaction(
       strong,
       Array.from({ length }, () => operation),

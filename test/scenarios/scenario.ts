@@ -42,8 +42,8 @@ import { abortMoves, movesLeft } from '../../src/cluster/topology/moves.ts'
 import type { ChangeOutcome, TopologyChange } from '../../src/cluster/topology/proposals.ts'
 import { changeMembers, forceRemove, type MemberChange } from '../../src/cluster/topology/transitions.ts'
 import type {
-  BatchOperation,
-  BatchResult,
+  DataOperation,
+  DataOperationResult,
   ListPage,
   QuorumLevel,
   ReadResponse,
@@ -234,13 +234,13 @@ class Scenario {
   }
 
   #batch(at: string, texts: readonly string[]): string[] {
-    const operations = texts.map((text): BatchOperation => {
+    const operations = texts.map((text): DataOperation => {
       const [op, key = '', value = ''] = text.split(' ')
       if (op === 'put') return { op, key: bytesOf(key), value: bytesOf(value) }
       if (op !== 'get' && op !== 'delete') throw new Error(`No such operation: ${text}`)
       return { op, key: bytesOf(key) }
     })
-    const said = this.#wait<readonly BatchResult[]>(at, ({ coordinator }, done) =>
+    const said = this.#wait<readonly DataOperationResult[]>(at, ({ coordinator }, done) =>
       coordinator.batch(this.#cluster.bucket, operations, { timeoutMs: 3000 }, done),
     )
     if (typeof said === 'string') return [said]
@@ -384,7 +384,7 @@ function named(text: string): string {
   return text.replace(/\b[0-9a-f]{16}\b/g, nameOf)
 }
 
-function batchResultText(result: BatchResult): string {
+function batchResultText(result: DataOperationResult): string {
   if ('error' in result) return `${result.error.code}, outcome ${result.error.outcome}`
   if (result.op !== 'get') return 'ok'
   return result.response.values.map(({ value }) => textOf(value)).join(', ') || '(nothing)'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
-import type { Bucket, WriteOperation, WriteResponse } from '../../src/replication/requests.ts'
+import type { ResolvedBucket, WriteOperation, WriteResponse } from '../../src/replication/requests.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
@@ -16,7 +16,7 @@ const touches = 64
 function busyFixture(user: string | undefined) {
   const options = { disk: new SimDisk(), clock: new SimClock(), segmentBytes: 4 * 1024 * 1024, segments: 16 }
   const fixture = new ShardFixture(options).open()
-  const write = (operation: WriteOperation, bucket: Bucket = strongBucket) =>
+  const write = (operation: WriteOperation, bucket: ResolvedBucket = strongBucket) =>
     send<WriteResponse>((done) => fixture.coordinator.mutate(bucket, operation, done))
   assert.equal(fixture.put(large, new Uint8Array(valueBytes), {}, strongBucket).error, undefined)
   const heavy = Array.from({ length: touches }, (_, index) =>

@@ -6,10 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import type {
-  BatchOperation as CoordinatorOperation,
-  BatchResult as CoordinatorResult,
-} from '../../src/replication/requests.ts'
+import type { DataOperation, DataOperationResult } from '../../src/replication/requests.ts'
 import type { LoadedBlock } from '../../src/storage/tables/loaded-blocks.ts'
 import type { Tables } from '../../src/storage/tables/tables.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
@@ -65,10 +62,7 @@ class Run {
   readonly jobs: SimJobs
   /** Expected values by key. */
   readonly model = new Map<string, string>()
-  readonly busy = new Map<
-    string,
-    { result: Result<readonly CoordinatorResult[]>; operations: CoordinatorOperation[] }
-  >()
+  readonly busy = new Map<string, { result: Result<readonly DataOperationResult[]>; operations: DataOperation[] }>()
   /** Percentage of reads that are slow. */
   slowPercent = 50
   /** One in `jobsEvery` steps runs a job. With a higher number, memory runs short. */
@@ -118,7 +112,7 @@ class Run {
     }
   }
 
-  verify(key: string, operations: readonly CoordinatorOperation[], results: readonly CoordinatorResult[]): void {
+  verify(key: string, operations: readonly DataOperation[], results: readonly DataOperationResult[]): void {
     for (const [index, operation] of operations.entries()) {
       const result = results[index]!
       const before = this.model.get(key)
@@ -141,8 +135,8 @@ class Run {
     }
   }
 
-  batch(key: string, operations: CoordinatorOperation[]): void {
-    const result = send<readonly CoordinatorResult[]>((done) =>
+  batch(key: string, operations: DataOperation[]): void {
+    const result = send<readonly DataOperationResult[]>((done) =>
       this.fixture.coordinator.batch(
         isStrong(key) ? strongBucket : bucketOf(),
         operations,
@@ -153,7 +147,7 @@ class Run {
     this.busy.set(key, { result, operations })
   }
 
-  operation(name: string): CoordinatorOperation {
+  operation(name: string): DataOperation {
     const key = bytesOf(name)
     const kind = this.random.below(6)
     const value = bytesOf(`${++this.writes} ${'v'.repeat(this.random.below(1500))}`)

@@ -1,7 +1,7 @@
 /** Lists over long runs of deleted keys. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BatchOperation, BatchResult, ListPage } from '../../src/replication/requests.ts'
+import type { DataOperation, DataOperationResult, ListPage } from '../../src/replication/requests.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { bucketOf, send } from '../support/shard-fixture.ts'
 import { ListFixture } from './list-fixture.ts'
@@ -13,8 +13,10 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
   // Compactions fail in this fixture. They would remove the deleted keys.
   const lists = new ListFixture({ seed: 1, segments: 60 })
   const { fixture } = lists
-  const run = (operations: readonly BatchOperation[]): void => {
-    const result = send<readonly BatchResult[]>((done) => fixture.coordinator.batch(bucketOf(), operations, {}, done))
+  const run = (operations: readonly DataOperation[]): void => {
+    const result = send<readonly DataOperationResult[]>((done) =>
+      fixture.coordinator.batch(bucketOf(), operations, {}, done),
+    )
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 5000)
       lists.step()
@@ -23,7 +25,7 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
     for (const each of result.response!) assert.equal('error' in each && each.error, false)
   }
   const keyOf = (index: number): Uint8Array => bytesOf(`{one}${String(index).padStart(7, '0')}`)
-  const ofAll = (operationOf: (index: number) => BatchOperation | undefined): void => {
+  const ofAll = (operationOf: (index: number) => DataOperation | undefined): void => {
     for (let first = 0; first < deadKeys; first += 1000) {
       const operations = Array.from({ length: 1000 }, (_, offset) => operationOf(first + offset))
       run(operations.filter((operation) => operation !== undefined))

@@ -3,7 +3,12 @@ import assert from 'node:assert/strict'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { DiskFile } from '../../src/env.ts'
-import type { BatchOperation, BatchResult, ListOptions, ListPage } from '../../src/replication/requests.ts'
+import type {
+  DataOperation,
+  DataOperationResult,
+  ListPage,
+  ListRequestOptions,
+} from '../../src/replication/requests.ts'
 import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -33,7 +38,7 @@ class WatchedDisk extends SimDisk {
   }
 }
 
-export type ListRange = Pick<ListOptions, 'gt' | 'gte' | 'lt' | 'lte' | 'reverse'>
+export type ListRange = Pick<ListRequestOptions, 'gt' | 'gte' | 'lt' | 'lte' | 'reverse'>
 
 export type ListFixtureOptions = {
   readonly seed: number
@@ -87,12 +92,12 @@ export class ListFixture {
   }
 
   /** Applies operations in batches of 1000. Retries those that were refused as overloaded. */
-  write(operations: readonly BatchOperation[]): void {
+  write(operations: readonly DataOperation[]): void {
     let left = operations
     for (let rounds = 0; left.length > 0; rounds++) {
       assert.ok(rounds < 5000, 'Writes are admitted eventually')
       const some = left.slice(0, 1000)
-      const result = send<readonly BatchResult[]>((done) =>
+      const result = send<readonly DataOperationResult[]>((done) =>
         this.fixture.coordinator.batch(bucketOf(), some, { timeoutMs: 600_000 }, done),
       )
       for (let round = 0; result.calls === 0; round++) {

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { errorNumberOf } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
-import type { ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
+import type { ReadResponse, WriteRequestOptions, WriteResponse } from '../../src/replication/requests.ts'
 import { ShardResponses } from '../../src/shard/shard-responses.ts'
 import { MemoryBudget } from '../../src/storage/space/memory-budget.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -36,9 +36,14 @@ function openFixture(options: Partial<ShardFixtureOptions> = {}): {
   return { fixture, disk, clock }
 }
 
-const sendPut = (fixture: ShardFixture, text: string, options: WriteOptions = {}, of = key): Result<WriteResponse> =>
+const sendPut = (
+  fixture: ShardFixture,
+  text: string,
+  options: WriteRequestOptions = {},
+  of = key,
+): Result<WriteResponse> =>
   send((done) => fixture.coordinator.mutate(bucket, { op: 'put', key: of, value: bytesOf(text), options }, done))
-const sendDelete = (fixture: ShardFixture, options: WriteOptions = {}): Result<WriteResponse> =>
+const sendDelete = (fixture: ShardFixture, options: WriteRequestOptions = {}): Result<WriteResponse> =>
   send((done) => fixture.coordinator.mutate(bucket, { op: 'delete', key, options }, done))
 const textsOf = ({ values }: ReadResponse): string[] => values.map(({ value }) => textOf(value)).sort()
 /** Reads without running an iteration. */
@@ -126,7 +131,7 @@ test('Shard: writes below sync are synced after the interval', () => {
 
 test('Shard: preconditions see earlier commands of the same iteration', () => {
   const { fixture } = openFixture()
-  const write = (text: string | undefined, options: WriteOptions): Result<WriteResponse> => {
+  const write = (text: string | undefined, options: WriteRequestOptions): Result<WriteResponse> => {
     const operation = text === undefined ? ({ op: 'delete' } as const) : ({ op: 'put', value: bytesOf(text) } as const)
     return send((done) => fixture.coordinator.mutate(strongBucket, { ...operation, key, options }, done))
   }
@@ -146,7 +151,8 @@ test('Shard: preconditions see earlier commands of the same iteration', () => {
 
 test('Shard: If-Match accepts only the current etag of a value that exists', () => {
   const { fixture, clock } = openFixture()
-  const put = (text: string, options: WriteOptions = {}) => fixture.put(key, bytesOf(text), options, strongBucket)
+  const put = (text: string, options: WriteRequestOptions = {}) =>
+    fixture.put(key, bytesOf(text), options, strongBucket)
   const first = put('one').response!.etag!
   const second = put('two', { ifMatch: ['ffffffffffffffff', first] }).response!.etag!
   assert.notEqual(first, second)

@@ -259,7 +259,7 @@ for (const [shards, completions] of [
   [1, 'immediate'],
   [2, 'queued'],
 ] as const) {
-  test(`Store.pin(): a copy made while ${shards} shards write recovers to a consistent state (${completions} disk) (slow)`, (t) => {
+  test(`ShardStore.pin(): a copy made while ${shards} shards write recovers to a consistent state (${completions} disk) (slow)`, (t) => {
     const tally: Tally = {
       inRetirement: 0,
       checkpoints: 0,
@@ -281,7 +281,7 @@ for (const [shards, completions] of [
   })
 }
 
-test('Store.pin(): fails with NOT_READY before recovery, and releasing is harmless', () => {
+test('ShardStore.pin(): fails with NOT_READY before recovery, and releasing is harmless', () => {
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() })
   const { store } = fixture
   let responded = 0

@@ -18,7 +18,7 @@ const newDisk = (): SimDisk => {
   return disk
 }
 
-test('Store.actorIndex() logs an actor again if the group that defined it was dropped', () => {
+test('ShardStore.actorIndex() logs an actor again if the group that defined it was dropped', () => {
   const disk = newDisk()
   const fixture = new StoreFixture(disk).open()
   fixture.put('first', bytesOf('value'))
@@ -64,7 +64,7 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
   assert.notEqual(next.store.actor, foreign, 'The next run has a new actor')
 })
 
-test('Store.changeActor() works with a full log, and the next record uses the new actor', () => {
+test('ShardStore.changeActor() works with a full log, and the next record uses the new actor', () => {
   const disk = newDisk()
   const fixture = new StoreFixture(disk, { segments: 8 }).open()
   fixture.put('old', bytesOf('value'))

@@ -16,14 +16,19 @@ import { runCommandSequence } from '../../src/redis/command-sequence.ts'
 import type { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import type { Bucket, ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
+import type {
+  ReadResponse,
+  ResolvedBucket,
+  WriteRequestOptions,
+  WriteResponse,
+} from '../../src/replication/requests.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import type { ActorId } from '../../src/storage/log/log-control.ts'
 import type { LogPosition } from '../../src/storage/log/log-group.ts'
 import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
-import type { Store } from '../../src/storage/store.ts'
+import type { ShardStore } from '../../src/storage/store.ts'
 import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
 import { strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../src/storage/tables/table-finder.ts'
@@ -46,7 +51,8 @@ import {
 } from './sim-store.ts'
 
 /** A bucket with one replica. */
-export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ replicationFactor: 1, ...parts })
+export const bucketOf = (parts: Partial<ResolvedBucket> = {}): ResolvedBucket =>
+  anyBucketOf({ replicationFactor: 1, ...parts })
 
 export const clusterKey = new Uint8Array(16).fill(3)
 
@@ -253,7 +259,7 @@ export class ShardFixture {
   }
 
   /** The store of the first shard. */
-  get store(): Store {
+  get store(): ShardStore {
     return this.shards[0]!.store
   }
 
@@ -387,11 +393,16 @@ export class ShardFixture {
 
   // Requests that run iterations until they get responses.
 
-  put(key: Uint8Array, value: Uint8Array, options: WriteOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
+  put(
+    key: Uint8Array,
+    value: Uint8Array,
+    options: WriteRequestOptions = {},
+    bucket = bucketOf(),
+  ): Result<WriteResponse> {
     return this.wait((done) => this.coordinator.mutate(bucket, { op: 'put', key, value, options }, done))
   }
 
-  delete(key: Uint8Array, options: WriteOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
+  delete(key: Uint8Array, options: WriteRequestOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
     return this.wait((done) => this.coordinator.mutate(bucket, { op: 'delete', key, options }, done))
   }
 

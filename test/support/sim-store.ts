@@ -8,7 +8,7 @@ import { nativeCrc32 as crc32, zstd } from '../../src/os/native-codecs.ts'
 import type { LogSeal, LogSecret } from '../../src/storage/log/log-group.ts'
 import type { RecoveredLog } from '../../src/storage/log/log-recovery.ts'
 import { createShardMemory } from '../../src/storage/shard-memory.ts'
-import type { Store, StoreOptions } from '../../src/storage/store.ts'
+import type { ShardStore, ShardStoreOptions } from '../../src/storage/store.ts'
 import { type CompactionInput, compact } from '../../src/storage/tables/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
 import { ingest } from '../../src/storage/tables/ingest.ts'
@@ -62,10 +62,10 @@ export function tablesOptions(
 /** Returns tables for a store whose data fits into memory. */
 export const emptyTables = (): TablesOptions => tablesOptions(new SimCatalog())
 
-export type StoreOverrides = Partial<StoreOptions> & { readonly segmentBytes?: number; readonly segments?: number }
+export type StoreOverrides = Partial<ShardStoreOptions> & { readonly segmentBytes?: number; readonly segments?: number }
 
-/** Returns the options for a `Store` or `Shard`. */
-export function storeOptions(disk: Disk, overrides: StoreOverrides = {}): StoreOptions {
+/** Returns the options for a `ShardStore` or `Shard`. */
+export function storeOptions(disk: Disk, overrides: StoreOverrides = {}): ShardStoreOptions {
   const { segmentBytes = 8192, segments = 64, budgetBytes = segments * segmentBytes, ...rest } = overrides
   return {
     disk,
@@ -105,12 +105,12 @@ export function resultOf<Value>(
 }
 
 /** Recovers a store, or throws the error. */
-export function recoverStore(store: Store, settle?: () => void): RecoveredLog | undefined {
+export function recoverStore(store: ShardStore, settle?: () => void): RecoveredLog | undefined {
   const { error, value } = resultOf<RecoveredLog>((done) => store.recover(() => {}, done), settle)
   if (error !== undefined) throw error
   return value
 }
 
 /** Closes a store, and returns the error. */
-export const closeStore = (store: Store, settle?: () => void): SunwiseError | undefined =>
+export const closeStore = (store: ShardStore, settle?: () => void): SunwiseError | undefined =>
   resultOf((done) => store.close(done), settle).error

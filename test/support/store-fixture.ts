@@ -21,7 +21,7 @@ import {
 } from '../../src/storage/record.ts'
 import type { ShardMemory } from '../../src/storage/shard-memory.ts'
 import type { AllocationKind } from '../../src/storage/space/memory-budget.ts'
-import { Store } from '../../src/storage/store.ts'
+import { ShardStore } from '../../src/storage/store.ts'
 import type { VersionSet } from '../../src/versions/version-set.ts'
 import { bytesOf, textOf } from './bytes.ts'
 import {
@@ -40,7 +40,7 @@ export type StoreFixtureOptions = StoreOverrides & { readonly retiredBuckets?: R
 
 /** One run of a store. After a crash or restart, create a new one on the same disk. */
 export class StoreFixture {
-  readonly store: Store
+  readonly store: ShardStore
   readonly memory: ShardMemory
   readonly #hash = new KeyHash(hashSeed)
   published = 0
@@ -61,7 +61,7 @@ export class StoreFixture {
       ...overrides,
     })
     this.memory = all.memory
-    this.store = new Store(all, {
+    this.store = new ShardStore(all, {
       published: (through) => {
         this.published = through
       },

@@ -6,11 +6,11 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
 import { Limits } from '../../src/config.ts'
 import type { FrameTarget } from '../../src/env.ts'
-import type { Callback, WriteOptions } from '../../src/replication/requests.ts'
+import type { Callback, WriteRequestOptions } from '../../src/replication/requests.ts'
 import {
   cancelWaitMs,
   containingBugs,
-  type NodeRequest,
+  type NodeThreadRequest,
   RequestLink,
   requestServer,
   signalOf,
@@ -24,7 +24,7 @@ class Fixture {
   isFull = false
   /** Time that a request waits in the ring buffer. */
   waitMs = 0
-  readonly requested: { readonly request: NodeRequest; readonly done: Callback<unknown> }[] = []
+  readonly requested: { readonly request: NodeThreadRequest; readonly done: Callback<unknown> }[] = []
   readonly responses: unknown[] = []
   readonly link: RequestLink
   readonly #frames: FrameTarget[] = []
@@ -48,7 +48,7 @@ class Fixture {
     this.link = new RequestLink({ beginTo: begin, commitTo }, clock)
   }
 
-  request(request: NodeRequest): void {
+  request(request: NodeThreadRequest): void {
     this.link.request(request, (error, response) => this.responses.push(error ?? response))
   }
 
@@ -64,7 +64,13 @@ class Fixture {
 }
 
 const key = Uint8Array.of(1, 2)
-const put = (options: WriteOptions): NodeRequest => ({ op: 'put', bucketId: 7, key, value: Uint8Array.of(3), options })
+const put = (options: WriteRequestOptions): NodeThreadRequest => ({
+  op: 'put',
+  bucketId: 7,
+  key,
+  value: Uint8Array.of(3),
+  options,
+})
 
 const { data } = fc.letrec((tie) => ({
   data: fc.oneof(
@@ -179,7 +185,7 @@ test('RequestLink: a write that waited out a pause starts only if its client is 
   fixture.link.tick()
   t.mock.timers.tick(cancelWaitMs)
   assert.deepEqual(
-    fixture.requested.map(({ request }) => (request as { options: WriteOptions }).options.contentType),
+    fixture.requested.map(({ request }) => (request as { options: WriteRequestOptions }).options.contentType),
     ['there'],
   )
   assert.deepEqual(fixture.takeErrors(), ['ABORTED none'])
@@ -192,7 +198,7 @@ test('containingBugs: an exception fails its request once, and is logged', () =>
   }
   const logged: unknown[] = []
   const codes: unknown[] = []
-  const request = { op: 'query' } as NodeRequest
+  const request = { op: 'query' } as NodeThreadRequest
   const log = (thrown: unknown): number => logged.push(thrown)
   containingBugs(throwBug, log)(request, (error) => codes.push(error?.code))
   const later: Callback<unknown>[] = []

@@ -7,7 +7,7 @@ import { open } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
-import type { PlainValue, WriteResponse } from '../../api/results.ts'
+import type { PlainValue, TransportWriteResponse } from '../../api/results.ts'
 import type { ClearOptions, ListedEntry, ListedKey } from '../../api/store.ts'
 import { unchanged, type WriteRequest } from '../../api/transport.ts'
 import { incrementOperand } from '../../api/write-kinds.ts'
@@ -116,7 +116,11 @@ async function valueArgument(context: CommandContext, argument: string | undefin
   return Buffer.from(argument!)
 }
 
-async function printReceipt(context: CommandContext, key: string | Uint8Array, written: WriteResponse): Promise<void> {
+async function printReceipt(
+  context: CommandContext,
+  key: string | Uint8Array,
+  written: TransportWriteResponse,
+): Promise<void> {
   const { receipt, expiresAtMs, siblings, etag, context: causal } = written
   if (context.output === 'text') {
     if (siblings > 1) note(context.terminal, `the key now has ${siblings} siblings`)

@@ -13,7 +13,7 @@ import { escapeLine } from '../../base/control-characters.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { formatAddress } from '../quantity.ts'
 
-export type RedisServer = {
+export type RedisSourceServer = {
   readonly host: string
   readonly port: number
   /** Both are empty without a login. */
@@ -60,7 +60,7 @@ type Command = keyof typeof replyShapes
 
 /** Sends commands in a pipeline. Every failure is a SunwiseError `SOURCE_FAILED`. */
 export class RedisConnection implements Disposable {
-  readonly #server: RedisServer
+  readonly #server: RedisSourceServer
   readonly #socket: Socket
   readonly #replies: ReplyReader
   /**
@@ -68,7 +68,7 @@ export class RedisConnection implements Disposable {
    */
   #lastReply: Promise<unknown> = Promise.resolve()
 
-  private constructor(server: RedisServer, socket: Socket) {
+  private constructor(server: RedisSourceServer, socket: Socket) {
     this.#server = server
     this.#socket = socket
     this.#replies = new ReplyReader(socket)
@@ -77,7 +77,7 @@ export class RedisConnection implements Disposable {
   }
 
   /** Connects, logs in, and selects a database. */
-  static async open(server: RedisServer, database: number): Promise<RedisConnection> {
+  static async open(server: RedisSourceServer, database: number): Promise<RedisConnection> {
     const { host, port, username, password, tlsName } = server
     let socket: Socket | undefined
     try {
@@ -136,7 +136,7 @@ export class RedisConnection implements Disposable {
 }
 
 /** The error has no cause, because a server may repeat the password in its errors. */
-function failureOf(server: RedisServer, error: unknown): SunwiseError {
+function failureOf(server: RedisSourceServer, error: unknown): SunwiseError {
   // An error for several addresses of one name has only a code.
   const { message, code } = error as NodeJS.ErrnoException
   const masked = server.password ? message.replaceAll(server.password, '***') : message

@@ -18,14 +18,14 @@ import { formatAddress } from '../quantity.ts'
 import { redisPortDefault } from '../settings.ts'
 import { jsonText, note } from '../terminal.ts'
 import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
-import { isWrongType, RedisConnection, type RedisServer } from './redis-connection.ts'
+import { isWrongType, RedisConnection, type RedisSourceServer } from './redis-connection.ts'
 
 /** Keys or members that one scan asks for. */
 const pageCount = 256
 const windowBytes = 256 * 1024 ** 2
 
 /** The errors do not show the URL, because it may have a password. */
-function parseUrl(text: string, passwordDefault: string | undefined): { server: RedisServer; database: number } {
+function parseUrl(text: string, passwordDefault: string | undefined): { server: RedisSourceServer; database: number } {
   try {
     const url = new URL(text)
     if (
@@ -56,7 +56,7 @@ function parseUrl(text: string, passwordDefault: string | undefined): { server: 
  * login of the URL. So they must be on the host of the URL, or on one that the user has allowed.
  * @throws SunwiseError `BAD_CONFIG` or `SOURCE_FAILED`
  */
-async function primariesOf(context: CommandContext, server: RedisServer): Promise<RedisServer[]> {
+async function primariesOf(context: CommandContext, server: RedisSourceServer): Promise<RedisSourceServer[]> {
   using redis = await RedisConnection.open(server, 0)
   const info = await redis.call('INFO', 'cluster')
   if (!info.includes('cluster_enabled:1')) return [server]

@@ -78,7 +78,7 @@ const claimMs = 3_000
 /** How long a vote is binding. By then the founder has founded its cluster, or has failed. */
 const voteMs = 10_000
 
-export type AdmissionOptions = {
+export type MemberAdmissionOptions = {
   /** The cluster that this node founds when an operator requests it. */
   readonly clusterId: string
   /** Undefined: this node does not become a founding member of another node's cluster. */
@@ -107,8 +107,8 @@ type Claim = {
 
 type Vote = { readonly isGranted: boolean; readonly member: NewMember | undefined }
 
-export class Admission {
-  readonly #options: AdmissionOptions
+export class MemberAdmission {
+  readonly #options: MemberAdmissionOptions
   readonly #nonce = new Uint8Array(nonceBytes)
   #nextMs = 0
   #isOver = false
@@ -116,7 +116,7 @@ export class Admission {
   /** The founder that this node voted for last. */
   #vote: { readonly nodeId: string; readonly clusterId: string; readonly untilMs: number } | undefined
 
-  constructor(options: AdmissionOptions) {
+  constructor(options: MemberAdmissionOptions) {
     this.#options = options
     options.random.fill(this.#nonce)
   }

@@ -86,7 +86,7 @@ export const membershipDefaults: MembershipParameters = {
   pauseMs: 1000,
 }
 
-export type Member = {
+export type GossipMember = {
   readonly nodeId: string
   readonly address: string
   readonly state: MemberState
@@ -109,7 +109,7 @@ export type MembershipOptions = {
   /** Sends bytes to an address. They may be lost. */
   send(address: string, bytes: Uint8Array, priority: Priority): void
   /** Called when a member is new or its state has changed. `before` is undefined for a new one. */
-  changed?(member: Member, before: MemberState | undefined): void
+  changed?(member: GossipMember, before: MemberState | undefined): void
   /** Called with a new incarnation of this node, which must be stored. */
   refuted?(incarnation: number): void
   /**
@@ -218,11 +218,11 @@ export class Membership {
   }
 
   /** All known members, including this node. */
-  get members(): readonly Member[] {
+  get members(): readonly GossipMember[] {
     return [...this.#members.values()].map(memberOf)
   }
 
-  member(nodeId: string): Member | undefined {
+  member(nodeId: string): GossipMember | undefined {
     const known = this.#members.get(nodeId)
     return known === undefined ? undefined : memberOf(known)
   }
@@ -709,6 +709,6 @@ type DistributiveOmit<Type, Keys extends PropertyKey> = Type extends unknown ? O
 
 const isReachable = ({ state }: Pick<Known, 'state'>): boolean => state === 'alive' || state === 'suspect'
 
-function memberOf({ nodeId, address, state, incarnation, sinceMs }: Known): Member {
+function memberOf({ nodeId, address, state, incarnation, sinceMs }: Known): GossipMember {
   return { nodeId, address, state, incarnation, sinceMs }
 }

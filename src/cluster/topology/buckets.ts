@@ -4,7 +4,7 @@ import { type BucketId, bucketIdOf } from '../../base/ids.ts'
 import { isEqual, problemOf } from '../../base/shape.ts'
 import { hintBucketId, Limits } from '../../config.ts'
 import { builtInBucketNames, strongBucketName } from '../names.ts'
-import { isRefusal, type Refusal, refusal, type Topology, type TopologyBucket } from './topology.ts'
+import { isRefusal, refusal, type Topology, type TopologyBucket, type TopologyRefusal } from './topology.ts'
 import { bucketPropertiesShape, bucketShape } from './topology-shapes.ts'
 
 type Properties = Omit<TopologyBucket, 'id' | 'name'>
@@ -13,7 +13,7 @@ type Properties = Omit<TopologyBucket, 'id' | 'name'>
  * Requested properties of a bucket. Undefined leaves a property as it is. Null clears it, so that
  * the server's default applies if there is one.
  */
-export type BucketProperties = {
+export type RequestedBucketProperties = {
   readonly [Name in keyof Properties]?:
     | Properties[Name]
     | undefined
@@ -42,8 +42,8 @@ export function withBuiltInBuckets(set: BucketSet): BucketSet {
 export function withBucket(
   { buckets, nextBucketId, replicationFactor }: BucketSet & Pick<Topology, 'replicationFactor'>,
   name: string,
-  properties: BucketProperties,
-): BucketSet | Refusal {
+  properties: RequestedBucketProperties,
+): BucketSet | TopologyRefusal {
   const present = buckets.find((bucket) => bucket.name === name)
   if (present === undefined && buckets.length >= Limits.bucketsMax)
     return refusal(
@@ -86,7 +86,7 @@ export function withBucket(
 }
 
 /** Deletes a bucket. Its id is retired and never used again. */
-export function withoutBucket({ buckets, nextBucketId }: BucketSet, name: string): BucketSet | Refusal {
+export function withoutBucket({ buckets, nextBucketId }: BucketSet, name: string): BucketSet | TopologyRefusal {
   if (builtInBucketNames.includes(name))
     return refusal('BUCKET_NEEDED', `Cannot delete bucket "${name}": it always exists`)
   if (!buckets.some((bucket) => bucket.name === name))
@@ -117,7 +117,7 @@ export function bucketInForce(
 }
 
 /** Returns the bucket with the requested properties. */
-export function withProperties<Bucket extends object>(bucket: Bucket, properties: BucketProperties): Bucket {
+export function withProperties<Bucket extends object>(bucket: Bucket, properties: RequestedBucketProperties): Bucket {
   const requested = Object.entries(properties).filter(([, value]) => value !== undefined)
   // Null stays in a property that must have a value, so that the check refuses it.
   const cleared = (name: string): null | undefined =>

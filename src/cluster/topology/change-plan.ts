@@ -6,7 +6,13 @@
 import { type Overload, overloadsOf } from './fair-shares.ts'
 import { blockedMovesOf, isAliveOrJoining } from './moves.ts'
 import { acksNeeded, readSet } from './replica-sets.ts'
-import { type PartitionState, placedMembers, type Refusal, type Topology, type TopologyBucket } from './topology.ts'
+import {
+  type PartitionState,
+  placedMembers,
+  type Topology,
+  type TopologyBucket,
+  type TopologyRefusal,
+} from './topology.ts'
 import { changedFrom, changeMembers, changeReplicationFactor, type MemberChange } from './transitions.ts'
 
 /** How many partitions a node holds, before and after the changes. */
@@ -57,7 +63,7 @@ export function planOf(
   topology: Topology,
   changes: readonly MemberChange[],
   isAlive: (nodeId: string) => boolean,
-): ChangePlan | Refusal {
+): ChangePlan | TopologyRefusal {
   const before = withMovesEnded(changedFrom(topology, changes))
   const after = changeMembers(before, changes)
   return 'refused' in after ? after : planBetween(before, after, isAlive)
@@ -68,7 +74,7 @@ export function planOfReplicationFactor(
   topology: Topology,
   replicationFactor: number,
   isAlive: (nodeId: string) => boolean,
-): ChangePlan | Refusal {
+): ChangePlan | TopologyRefusal {
   const before = withMovesEnded(topology)
   const after = changeReplicationFactor(before, replicationFactor)
   if ('refused' in after) return after

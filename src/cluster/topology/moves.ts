@@ -21,11 +21,11 @@ import {
   nextOf,
   type PartitionState,
   planned,
-  type Refusal,
   refusal,
   type Stage,
   stages,
   type Topology,
+  type TopologyRefusal,
 } from './topology.ts'
 
 /** The moves that a transition applies to. */
@@ -61,7 +61,7 @@ export function beginMoves(
   topology: Topology,
   count: number = Limits.movingPartitionsMax,
   canMove: (partition: PartitionState) => boolean = () => true,
-): Topology | Refusal {
+): Topology | TopologyRefusal {
   if (topology.batch !== 0)
     return refusal('MOVES_UNDER_WAY', 'Cannot start moving partitions: earlier moves are still in progress')
   const waiting = [...topology.partitions.entries()].flatMap(([index, partition]) =>
@@ -81,7 +81,7 @@ export function beginMoves(
 }
 
 /** Takes the moves in progress to the next stage. After the last stage they have ended. */
-export function advanceMoves(topology: Topology, transition: MoveTransition): Topology | Refusal {
+export function advanceMoves(topology: Topology, transition: MoveTransition): Topology | TopologyRefusal {
   const stage = stageOfMoves(topology)
   if (topology.batch === 0 || topology.batch !== transition.batch || stage !== transition.from)
     return refusal(
@@ -104,7 +104,7 @@ export function advanceMoves(topology: Topology, transition: MoveTransition): To
 /**
  * Rolls back the moves in progress, unless the new replicas are already read. They stay planned.
  */
-export function abortMoves(topology: Topology, batch: number): Topology | Refusal {
+export function abortMoves(topology: Topology, batch: number): Topology | TopologyRefusal {
   if (topology.batch === 0 || topology.batch !== batch)
     return refusal('STAGE_PASSED', `Cannot abort batch ${batch}: it has ended`)
   if (!canRollBack(stageOfMoves(topology)))

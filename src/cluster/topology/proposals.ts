@@ -19,7 +19,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import { Proposer } from './paxos.ts'
-import { isRefusal, type Refusal, signed, type Topology } from './topology.ts'
+import { isRefusal, signed, type Topology, type TopologyRefusal } from './topology.ts'
 import { decodeTopology, encodeTopology } from './topology-codec.ts'
 import type { TopologyLogRequest, TopologyLogResponse } from './topology-log-messages.ts'
 import { counterCodec, type TopologyLogStore } from './topology-log-store.ts'
@@ -42,7 +42,7 @@ export type ProposalParameters = {
  * Returns the topology one epoch later, or why that is refused. Must be pure: it is called
  * repeatedly.
  */
-export type TopologyChange = (topology: Topology) => Topology | Refusal
+export type TopologyChange = (topology: Topology) => Topology | TopologyRefusal
 
 export type ChangeOutcome =
   /**
@@ -50,7 +50,7 @@ export type ChangeOutcome =
    * latest that this node has.
    */
   | { readonly type: 'decided'; readonly topology: Topology }
-  | { readonly type: 'refused'; readonly refusal: Refusal }
+  | { readonly type: 'refused'; readonly refusal: TopologyRefusal }
   /**
    * TIMEOUT, QUORUM_NOT_MET, OVERLOADED, NOT_READY, or an error of the store. Its outcome says
    * whether the change may have been made.

@@ -9,7 +9,7 @@
  * Changes from an embedding application have no requester.
  */
 import { roles } from '../names.ts'
-import { type Refusal, refusal, type Topology } from './topology.ts'
+import { refusal, type Topology, type TopologyRefusal } from './topology.ts'
 
 /** The rights with which a request was accepted, and its token or the password that it proved. */
 export type Requester = Pick<Topology['users'][number], 'name' | 'role' | 'buckets'> & {
@@ -36,7 +36,7 @@ export function hasCredentials(requester: Requester | undefined): boolean {
 export function checkRequester(
   { users, tokens }: Pick<Topology, 'users' | 'tokens'>,
   requester: Requester | undefined,
-): Refusal | undefined {
+): TopologyRefusal | undefined {
   if (requester === undefined || requester.name === directoryOwner.name) return undefined
   const { name, role, buckets, tokenId, passwordHash } = requester
   if (name === anonymous.name) {

@@ -59,7 +59,7 @@ export type Topology = Infer<typeof topologyShape> & {
 /** The part of a topology that a node outside a cluster has too, and that each thread copies. */
 export type Metadata = Pick<Topology, 'replicationFactor' | 'buckets' | 'nextBucketId' | 'users' | 'tokens'>
 /** Returns the fields that change. */
-export type MetadataChange = (before: Metadata) => Partial<Omit<Metadata, 'replicationFactor'>> | Refusal
+export type MetadataChange = (before: Metadata) => Partial<Omit<Metadata, 'replicationFactor'>> | TopologyRefusal
 
 /** Returns the member with this name, unless it is leaving. */
 export function memberNamed(members: readonly TopologyMember[], name: string): TopologyMember | undefined {
@@ -197,18 +197,18 @@ export type RefusalCode =
   /** The batch has ended, or has left the stage that the transition starts from. */
   | 'STAGE_PASSED'
 
-export type Refusal = { readonly refused: RefusalCode; readonly why: string }
+export type TopologyRefusal = { readonly refused: RefusalCode; readonly why: string }
 
-export function refusal(refused: RefusalCode, why: string): Refusal {
+export function refusal(refused: RefusalCode, why: string): TopologyRefusal {
   return { refused, why }
 }
 
-export function isRefusal(outcome: object): outcome is Refusal {
+export function isRefusal(outcome: object): outcome is TopologyRefusal {
   return 'refused' in outcome
 }
 
 /** Converts a refusal to the client's error. */
-export function errorOfRefusal({ refused, why }: Refusal): SunwiseError {
+export function errorOfRefusal({ refused, why }: TopologyRefusal): SunwiseError {
   const extra = { refused }
   switch (refused) {
     case 'BAD_BUCKET':

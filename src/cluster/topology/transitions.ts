@@ -20,10 +20,10 @@ import {
   nextOf,
   type PartitionState,
   planned,
-  type Refusal,
   refusal,
   type Topology,
   type TopologyMember,
+  type TopologyRefusal,
   votersOf,
 } from './topology.ts'
 
@@ -63,7 +63,7 @@ export type Creation = Partial<Omit<Metadata, 'replicationFactor'>> & {
 }
 
 /** Returns the topology of a cluster of one node. */
-export function create(creation: Creation): Topology | Refusal {
+export function create(creation: Creation): Topology | TopologyRefusal {
   const { partitions = Limits.partitions, buckets = [], nextBucketId = 1, users = [], tokens = [] } = creation
   assert(
     Number.isInteger(Math.log2(partitions)) && partitions <= Limits.partitionsMax,
@@ -97,7 +97,7 @@ export function create(creation: Creation): Topology | Refusal {
 /**
  * Adds members to a cluster that is being founded. No member has data yet, so nothing has to move.
  */
-export function foundedWith(founded: Topology, others: readonly NewMember[]): Topology | Refusal {
+export function foundedWith(founded: Topology, others: readonly NewMember[]): Topology | TopologyRefusal {
   const joining = changeMembers(
     founded,
     others.map((other) => ({ type: 'join', ...other })),
@@ -113,7 +113,7 @@ export function foundedWith(founded: Topology, others: readonly NewMember[]): To
  * Waiting nodes that join no longer wait. A cancelled join or removal also rolls back the moves in
  * progress, unless their new replicas already serve reads. Such moves finish first.
  */
-export function changeMembers(topology: Topology, changes: readonly MemberChange[]): Topology | Refusal {
+export function changeMembers(topology: Topology, changes: readonly MemberChange[]): Topology | TopologyRefusal {
   const members = membersAfter(topology, changes)
   if ('refused' in members) return members
   if (members === topology.members)
@@ -132,7 +132,7 @@ export function changedFrom(topology: Topology, changes: readonly MemberChange[]
 }
 
 /** Returns the members after these changes, or the same list if nothing changes. */
-export function membersAfter(topology: Topology, changes: readonly MemberChange[]): Members | Refusal {
+export function membersAfter(topology: Topology, changes: readonly MemberChange[]): Members | TopologyRefusal {
   let { members } = topology
   for (const change of changes) {
     const outcome = changedMembers(topology, members, change)
@@ -165,7 +165,7 @@ function withoutMoves(topology: Topology): Topology {
   return { ...topology, partitions, batch: 0, isPlanDue: false }
 }
 
-function changedMembers(topology: Topology, members: Members, change: MemberChange): Members | Refusal {
+function changedMembers(topology: Topology, members: Members, change: MemberChange): Members | TopologyRefusal {
   switch (change.type) {
     case 'join':
       return joined(topology, members, change, undefined)
@@ -191,7 +191,7 @@ function joined(
   members: Members,
   joiner: NewMember,
   replaces: string | undefined,
-): Members | Refusal {
+): Members | TopologyRefusal {
   const present = members.find(({ nodeId }) => nodeId === joiner.nodeId)
   if (present?.state === 'leaving')
     return refusal('MEMBER_LEAVING', `Cannot let ${joiner.nodeId} join: it has not yet left`)
@@ -204,7 +204,7 @@ function joined(
   return [...members, member]
 }
 
-function left(topology: Topology, members: Members, nodeId: string, isDown: boolean): Members | Refusal {
+function left(topology: Topology, members: Members, nodeId: string, isDown: boolean): Members | TopologyRefusal {
   const leaver = members.find((member) => member.nodeId === nodeId)
   if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} leave: it is not a member`)
   if (leaver.state === 'leaving') return refusal('MEMBER_LEAVING', `Cannot let ${nodeId} leave: it is already leaving`)
@@ -219,7 +219,7 @@ function left(topology: Topology, members: Members, nodeId: string, isDown: bool
   return members.map((member) => (member === leaver ? { ...member, state: 'leaving', replaces: undefined } : member))
 }
 
-function stayed(members: Members, nodeId: string): Members | Refusal {
+function stayed(members: Members, nodeId: string): Members | TopologyRefusal {
   const leaver = members.find((member) => member.nodeId === nodeId)
   if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} stay: it is not a member`)
   if (leaver.state !== 'leaving') return members
@@ -236,13 +236,13 @@ function mayHoldOnlyCopy({ partitions }: Topology, nodeId: string): boolean {
   )
 }
 
-function nameTaken(members: Members, { nodeId, name }: TopologyMember): Refusal | undefined {
+function nameTaken(members: Members, { nodeId, name }: TopologyMember): TopologyRefusal | undefined {
   const other = name === undefined ? undefined : memberNamed(members, name)
   if (other === undefined || other.nodeId === nodeId) return undefined
   return refusal('BAD_MEMBER', `Cannot use the name "${name}": the member at ${other.address} has that name`)
 }
 
-function adjusted(members: Members, change: MemberChange & { readonly type: 'adjust' }): Members | Refusal {
+function adjusted(members: Members, change: MemberChange & { readonly type: 'adjust' }): Members | TopologyRefusal {
   const member = members.find(({ nodeId }) => nodeId === change.nodeId)
   if (member === undefined) return refusal('MEMBER_UNKNOWN', `Cannot change ${change.nodeId}: it is not a member`)
   const { weight = member.weight, zone = member.zone, address = member.address } = change
@@ -265,7 +265,7 @@ function adjusted(members: Members, change: MemberChange & { readonly type: 'adj
  * their new replicas do not serve reads yet. Otherwise the replicas that serve reads keep the
  * partition, and nothing waits for the removed member.
  */
-export function forceRemove(topology: Topology, nodeId: string): Topology | Refusal {
+export function forceRemove(topology: Topology, nodeId: string): Topology | TopologyRefusal {
   if (!topology.members.some((member) => member.nodeId === nodeId))
     return refusal('MEMBER_UNKNOWN', `Cannot remove ${nodeId}: it is not a member`)
   const rest = topology.members
@@ -298,7 +298,7 @@ export function forceRemove(topology: Topology, nodeId: string): Topology | Refu
  * Records the id under which a member votes and proposes from now on. The member may have forgotten
  * the votes that it cast under an earlier id.
  */
-export function nameAcceptor(topology: Topology, nodeId: string, acceptor: string): Topology | Refusal {
+export function nameAcceptor(topology: Topology, nodeId: string, acceptor: string): Topology | TopologyRefusal {
   const member = topology.members.find((other) => other.nodeId === nodeId)
   if (member === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} vote: it is not a member`)
   if (member.acceptor === acceptor) return refusal('NO_CHANGE', `Cannot let ${nodeId} vote: it is already a voter`)
@@ -310,7 +310,7 @@ export function withAcceptor(members: Members, nodeId: string, acceptor: string)
 }
 
 /** Completes a change of members: joining members become normal, leaving ones are removed. */
-export function finish(topology: Topology): Topology | Refusal {
+export function finish(topology: Topology): Topology | TopologyRefusal {
   const { members } = topology
   if (movesLeft(topology) > 0)
     return refusal('MOVES_LEFT', 'Cannot finish the change of members: some partitions have not moved yet')
@@ -323,7 +323,7 @@ export function finish(topology: Topology): Topology | Refusal {
 }
 
 /** Changes buckets or users. */
-export function changeMetadata(topology: Topology, change: MetadataChange): Topology | Refusal {
+export function changeMetadata(topology: Topology, change: MetadataChange): Topology | TopologyRefusal {
   const changed = change(topology)
   return 'refused' in changed ? changed : nextOf(topology, changed)
 }
@@ -332,7 +332,7 @@ export function changeMetadata(topology: Topology, change: MetadataChange): Topo
  * Sets the number of replicas of each partition. This only plans longer or shorter replica lists.
  * Partitions reach them by ordinary moves, so read and write quorums overlap at every stage.
  */
-export function changeReplicationFactor(topology: Topology, replicationFactor: number): Topology | Refusal {
+export function changeReplicationFactor(topology: Topology, replicationFactor: number): Topology | TopologyRefusal {
   const cannot = `Cannot set the number of replicas to ${replicationFactor}`
   if (!Number.isInteger(replicationFactor) || replicationFactor < 1 || replicationFactor > Limits.replicasMax)
     return refusal('BAD_REPLICATION_FACTOR', `${cannot}: it must be 1 to ${Limits.replicasMax}`)

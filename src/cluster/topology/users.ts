@@ -9,7 +9,7 @@ import { type Infer, isEqual, problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import type { Role } from '../names.ts'
 import type { Requester } from './requester.ts'
-import { type Refusal, refusal } from './topology.ts'
+import { refusal, type TopologyRefusal } from './topology.ts'
 import { tokenShape, userShape } from './topology-shapes.ts'
 
 export type { Role }
@@ -85,7 +85,7 @@ export function describeToken({ id, user, description, createdAtMs }: Token) {
 }
 
 /** Returns the users and tokens after a change. */
-export function usersAfter(before: UserSet, change: UserChange): UserSet | Refusal {
+export function usersAfter(before: UserSet, change: UserChange): UserSet | TopologyRefusal {
   switch (change.type) {
     case 'putUser':
       return withUser(before, change)
@@ -125,7 +125,7 @@ export function userProblems({ users, tokens }: UserSet): readonly string[] {
 function withUser(
   { users, tokens }: UserSet,
   { name, role, buckets, passwordHash }: Omit<UserChange & { type: 'putUser' }, 'type'>,
-): UserSet | Refusal {
+): UserSet | TopologyRefusal {
   const present = users.find((user) => user.name === name)
   const hash = passwordHash ?? present?.passwordHash
   if (hash === undefined) return refusal('BAD_USER', 'Cannot add a user without a password')
@@ -144,14 +144,14 @@ function withUser(
     : lastAdmin('limit', name)
 }
 
-function withoutUser({ users, tokens }: UserSet, name: string): UserSet | Refusal {
+function withoutUser({ users, tokens }: UserSet, name: string): UserSet | TopologyRefusal {
   const after = users.filter((user) => user.name !== name)
   if (after.length === users.length) return unknownUser('remove', name)
   if (!after.some(isFullAdmin)) return lastAdmin('remove', name)
   return { users: after, tokens: tokens.filter(({ user }) => user !== name) }
 }
 
-function withToken({ users, tokens }: UserSet, requested: Token, isSelfService: boolean): UserSet | Refusal {
+function withToken({ users, tokens }: UserSet, requested: Token, isSelfService: boolean): UserSet | TopologyRefusal {
   const { id, user, description, createdAtMs, hash } = requested
   const token = { id, user, description, createdAtMs, hash }
   const problem = problemOf(tokenShape, token)
@@ -168,18 +168,18 @@ function withToken({ users, tokens }: UserSet, requested: Token, isSelfService: 
   return { users, tokens: [...tokens, token] }
 }
 
-function withoutToken({ users, tokens }: UserSet, id: string): UserSet | Refusal {
+function withoutToken({ users, tokens }: UserSet, id: string): UserSet | TopologyRefusal {
   const after = tokens.filter((token) => token.id !== id)
   if (after.length < tokens.length) return { users, tokens: after }
   // The message does not repeat the id, because a caller may have passed the secret by mistake.
   return refusal('TOKEN_UNKNOWN', 'Cannot revoke the token: no token has this id. See "sunwise token list"')
 }
 
-function unknownUser(action: string, name: string): Refusal {
+function unknownUser(action: string, name: string): TopologyRefusal {
   return refusal('USER_UNKNOWN', `Cannot ${action} user "${name.slice(0, Limits.userNameBytesMax)}": it does not exist`)
 }
 
-function lastAdmin(action: string, name: string): Refusal {
+function lastAdmin(action: string, name: string): TopologyRefusal {
   return refusal(
     'ADMIN_NEEDED',
     `Cannot ${action} user "${name}": it is the last admin of all buckets. Add another one first`,

@@ -3,7 +3,7 @@
  * same nodes, also after a restart. They hold no data and have no vote.
  */
 import { Limits } from '../../config.ts'
-import { nextOf, type Refusal, refusal, type Topology } from './topology.ts'
+import { nextOf, refusal, type Topology, type TopologyRefusal } from './topology.ts'
 import { type MemberChange, membersAfter } from './transitions.ts'
 
 /** A change that makes a node a member. */
@@ -14,7 +14,7 @@ export function isWaiting({ waiting }: Topology, nodeId: string): boolean {
 }
 
 /** Lists the joining node as waiting. Refuses a node that could not join now. */
-export function addWaiting(topology: Topology, change: JoinChange): Topology | Refusal {
+export function addWaiting(topology: Topology, change: JoinChange): Topology | TopologyRefusal {
   const { nodeId } = change.type === 'join' ? change : change.joiner
   if (isWaiting(topology, nodeId)) return refusal('NO_CHANGE', `Cannot let ${nodeId} wait: it already waits`)
   if (topology.waiting.length >= Limits.waitingNodesMax)
@@ -26,7 +26,7 @@ export function addWaiting(topology: Topology, change: JoinChange): Topology | R
 }
 
 /** Takes nodes off the list, without adding them. */
-export function dropWaiting(topology: Topology, nodeIds: readonly string[]): Topology | Refusal {
+export function dropWaiting(topology: Topology, nodeIds: readonly string[]): Topology | TopologyRefusal {
   const other = nodeIds.find((nodeId) => !isWaiting(topology, nodeId))
   if (other !== undefined)
     return refusal('MEMBER_UNKNOWN', `Cannot remove ${other} together with waiting nodes: remove it separately`)

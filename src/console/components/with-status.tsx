@@ -1,12 +1,12 @@
 import type { ComponentChildren } from 'preact'
 import type { ClusterStatus } from '../../cluster/status.ts'
-import type { History } from '../state/history.ts'
+import type { ClusterHistory } from '../state/history.ts'
 import { useShared } from '../state/shared.ts'
 import { feed } from '../state/status.ts'
 import { Card } from './page.tsx'
 import { Failed, Loading } from './states.tsx'
 
-type Props = { children(status: ClusterStatus, history: History): ComponentChildren }
+type Props = { children(status: ClusterStatus, history: ClusterHistory): ComponentChildren }
 
 /** Shows content that needs the status. The content fades while the status is out of date. */
 export function WithStatus({ children }: Props) {

@@ -8,7 +8,7 @@ import { RingPage } from '../pages/ring/ring-page.tsx'
 import { UsersPage } from '../pages/users/users-page.tsx'
 import { currentUser } from '../state/session.ts'
 
-export type PageEntry = {
+export type ConsolePage = {
   /** The first part of the address. */
   readonly name: string
   readonly title: string
@@ -19,7 +19,7 @@ export type PageEntry = {
 }
 
 /** The pages, in the order of the navigation. */
-export const pages: readonly PageEntry[] = [
+export const pages: readonly ConsolePage[] = [
   { name: 'overview', title: 'Overview', icon: 'overview', component: OverviewPage },
   { name: 'ring', title: 'Ring', icon: 'ring', component: RingPage },
   { name: 'keys', title: 'Keys', icon: 'key', component: KeysPage, isOffered: () => currentUser()?.role !== 'monitor' },

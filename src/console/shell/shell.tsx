@@ -2,14 +2,14 @@ import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks'
 import { Empty, Failed } from '../components/states.tsx'
 import { Toasts } from '../components/toast.tsx'
 import { useRoute } from '../state/router.ts'
-import type { User } from '../state/session.ts'
+import type { SessionUser } from '../state/session.ts'
 import { watchStatus } from '../state/status.ts'
 import { LostNode } from './lost-node.tsx'
-import { type PageEntry, pages } from './pages.ts'
+import { type ConsolePage, pages } from './pages.ts'
 import { Sidebar } from './sidebar.tsx'
 
 /** The frame around every page. */
-export function Shell({ user }: { user: User }) {
+export function Shell({ user }: { user: SessionUser }) {
   const route = useRoute()
   const page = pages.find(({ name }) => name === route.page)
   const main = useRef<HTMLElement>(null)
@@ -32,7 +32,7 @@ export function Shell({ user }: { user: User }) {
   )
 }
 
-function Content({ page }: { page: PageEntry | undefined }) {
+function Content({ page }: { page: ConsolePage | undefined }) {
   const [error, retry] = useErrorBoundary(reportError)
   if (error) return <Failed error={error} onRetry={retry} />
   if (page === undefined) return <Empty icon="search" title="There is no such page" />

@@ -1,15 +1,15 @@
 import { Button } from '../components/button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { linkTo } from '../state/router.ts'
-import { logOut, type User } from '../state/session.ts'
+import { logOut, type SessionUser } from '../state/session.ts'
 import { useShared } from '../state/shared.ts'
 import { theme, toggleTheme } from '../state/theme.ts'
 import { Brand } from './brand.tsx'
 import { HealthLink } from './health.tsx'
-import { type PageEntry, pages } from './pages.ts'
+import { type ConsolePage, pages } from './pages.ts'
 
 /** On a phone, the links move to the bottom of the screen, and the rest to the top. */
-export function Sidebar({ user, current }: { user: User; current: PageEntry | undefined }) {
+export function Sidebar({ user, current }: { user: SessionUser; current: ConsolePage | undefined }) {
   const isDark = useShared(theme) === 'dark'
   return (
     <header class="sidebar">

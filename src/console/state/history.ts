@@ -12,18 +12,18 @@ export type NodeHistory = {
 }
 
 /** By node id. A node keeps its history here while it is down, and after it restarts. */
-export type History = ReadonlyMap<string, NodeHistory>
+export type ClusterHistory = ReadonlyMap<string, NodeHistory>
 
 const empty: NodeHistory = { samples: [], events: [], completeMs: 0 }
 
 /** Returns the `since` of the next poll: early enough for a node that is new, or that was down. */
-export function sinceMsOf(history: History, status: ClusterStatus | undefined): number {
+export function sinceMsOf(history: ClusterHistory, status: ClusterStatus | undefined): number {
   const up = status?.nodes.filter(({ liveness }) => liveness === 'up') ?? []
   return up.length === 0 ? 0 : Math.min(...up.map(({ nodeId }) => history.get(nodeId)?.completeMs ?? 0))
 }
 
 /** Adds the response to a poll with `since=sinceMs`. */
-export function extendHistory(history: History, status: ClusterStatus, sinceMs: number): History {
+export function extendHistory(history: ClusterHistory, status: ClusterStatus, sinceMs: number): ClusterHistory {
   return new Map(
     status.nodes.map(({ nodeId, liveness, samples = [], events = [], startedMs = 0 }) => {
       const known = history.get(nodeId) ?? empty

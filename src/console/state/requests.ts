@@ -32,7 +32,7 @@ export function useLoad<Value>(load: (signal: AbortSignal) => Promise<Value>, in
   }
 }
 
-export type Action<Inputs extends unknown[]> = {
+export type AsyncAction<Inputs extends unknown[]> = {
   readonly isBusy: boolean
   readonly error: Error | undefined
   /** Does nothing while an earlier run is under way. */
@@ -40,7 +40,7 @@ export type Action<Inputs extends unknown[]> = {
 }
 
 /** Wraps a change that the user starts. */
-export function useAction<Inputs extends unknown[]>(act: (...inputs: Inputs) => unknown): Action<Inputs> {
+export function useAction<Inputs extends unknown[]>(act: (...inputs: Inputs) => unknown): AsyncAction<Inputs> {
   const [{ isBusy, error }, setState] = useState<{ isBusy: boolean; error?: Error }>({ isBusy: false })
   const run = async (...inputs: Inputs): Promise<void> => {
     if (isBusy) return

@@ -7,7 +7,7 @@ import { ApiError, getJson, setCredentials } from '../api.ts'
 import { Shared } from './shared.ts'
 
 /** The response of `/v1/me`. A store without users is open, and its caller is an admin. */
-export type User = {
+export type SessionUser = {
   readonly name: string
   readonly role: Role
   readonly buckets: readonly string[] | null
@@ -18,7 +18,7 @@ export type Session =
   | { readonly state: 'checking' }
   | { readonly state: 'failed'; readonly error: Error }
   | { readonly state: 'loggedOut'; readonly reason?: string }
-  | { readonly state: 'loggedIn'; readonly user: User }
+  | { readonly state: 'loggedIn'; readonly user: SessionUser }
 
 export const session = new Shared<Session>({ state: 'checking' })
 const storageKey = 'sunwise.authorization'
@@ -33,7 +33,7 @@ export function basicAuthorization(name: string, password: string): string {
  * @throws ApiError
  */
 export async function logIn(authorization: string): Promise<void> {
-  const user = await getJson<User>('/v1/me', { headers: authorization ? { Authorization: authorization } : {} })
+  const user = await getJson<SessionUser>('/v1/me', { headers: authorization ? { Authorization: authorization } : {} })
   const reason = user.isOpen ? 'This store has users now.' : 'Your password or token is no longer valid.'
   setCredentials({ authorization, onRefused: () => logOut(reason) })
   if (!user.isOpen) sessionStorage.setItem(storageKey, authorization)
@@ -55,7 +55,7 @@ export function resumeSession(): void {
 }
 
 /** Returns the user. Pages are shown only while there is one. */
-export function currentUser(): User | undefined {
+export function currentUser(): SessionUser | undefined {
   return session.value.state === 'loggedIn' ? session.value.user : undefined
 }
 

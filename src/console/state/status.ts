@@ -1,7 +1,7 @@
 /** Polls the status of the cluster for all pages, while the tab is visible. */
 import type { ClusterStatus } from '../../cluster/status.ts'
 import { type ApiError, getJson } from '../api.ts'
-import { extendHistory, type History, sinceMsOf } from './history.ts'
+import { type ClusterHistory, extendHistory, sinceMsOf } from './history.ts'
 import { Shared, useShared } from './shared.ts'
 
 const pollMs = 1000
@@ -13,7 +13,7 @@ const firstTimeoutMs = 15_000
 export type Feed = {
   /** The last status that arrived. */
   readonly status?: ClusterStatus | undefined
-  readonly history: History
+  readonly history: ClusterHistory
   /** Why the last poll failed. */
   readonly error?: ApiError
 }

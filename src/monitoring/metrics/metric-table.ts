@@ -12,14 +12,14 @@ import { type Impact, impactOperations } from '../../cluster/status.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
 import { residentBytes } from '../../os/resident-memory.ts'
 import { version } from '../../os/version.ts'
-import type { Member } from '../../replication/member.ts'
+import type { ClusterMember } from '../../replication/member.ts'
 import { repairKinds } from '../../replication/repair/repair-budget.ts'
 import {
   type ClientTotals,
+  type CountedOperation,
   Counter,
   durationBoundsMs,
   embeddedProtocol,
-  type OperationName,
   operationNames,
   results,
 } from '../../server/client-counters.ts'
@@ -42,7 +42,7 @@ export type MetricSources = {
   readonly droppedBroadcasts: number
   readonly certificateExpiryMs: Readonly<Record<'clients' | 'peers', number | undefined>>
   /** Only in a cluster, and only once the node has a topology. */
-  readonly member: Member | undefined
+  readonly member: ClusterMember | undefined
   readonly peers: PeerTraffic | undefined
 }
 
@@ -432,11 +432,11 @@ export function sumOverShards(name: string, controls: readonly SharedArrayBuffer
 }
 
 /** Counts only members. A removed node that has stopped would otherwise count as dead forever. */
-function membersIn({ topology, reachability }: Member, state: MemberState): number {
+function membersIn({ topology, reachability }: ClusterMember, state: MemberState): number {
   return topology!.members.filter(({ nodeId }) => (reachability.stateOf(nodeId) ?? 'dead') === state).length
 }
 
-function durationsOf(totals: ClientTotals, operation: OperationName): Histogram {
+function durationsOf(totals: ClientTotals, operation: CountedOperation): Histogram {
   const { counts, sumMs } = totals.durations(operation)
   return { bounds: durationBoundsMs.map((boundMs) => boundMs / 1000), counts, sum: Math.round(sumMs * 1e6) / 1e9 }
 }

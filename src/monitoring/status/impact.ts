@@ -7,10 +7,10 @@ import { ackGroups, readSet } from '../../cluster/topology/replica-sets.ts'
 import type { PartitionState } from '../../cluster/topology/topology.ts'
 import { acksNeeded, nodesOf } from '../../replication/quorum.ts'
 import type { NodeReport } from '../../replication/repair/reports.ts'
-import type { Bucket } from '../../replication/requests.ts'
+import type { ResolvedBucket } from '../../replication/requests.ts'
 import { listOf } from './problems.ts'
 
-export type BucketLevels = Pick<Bucket, 'name' | 'consistency' | 'r' | 'w' | 'sloppy'> & { readonly id: number }
+export type BucketLevels = Pick<ResolvedBucket, 'name' | 'consistency' | 'r' | 'w' | 'sloppy'> & { readonly id: number }
 export type NodeCondition = Pick<NodeReport, 'findings' | 'impaired'>
 
 export type ImpactInput = {

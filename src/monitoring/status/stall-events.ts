@@ -5,7 +5,7 @@
  */
 import type { ClusterStatus } from '../../cluster/status.ts'
 import type { Logger } from '../../env.ts'
-import type { Backlog } from '../../replication/repair/reports.ts'
+import type { RepairBacklog } from '../../replication/repair/reports.ts'
 
 export type StallEventsOptions = {
   readonly logger: Logger
@@ -22,7 +22,7 @@ export class StallEvents {
   readonly #options: StallEventsOptions
   /** The causes that were logged for the work that is stalled now. */
   readonly #logged = new Map<Kind, string>()
-  #backlogs: readonly Backlog[] = []
+  #backlogs: readonly RepairBacklog[] = []
   #nextGatherMs = 0
 
   constructor(options: StallEventsOptions) {
@@ -30,7 +30,7 @@ export class StallEvents {
   }
 
   /** Must be called regularly. `nowMs` is on the clock of the backlogs. Never rejects. */
-  async tick(backlogs: readonly Backlog[], nowMs: number): Promise<void> {
+  async tick(backlogs: readonly RepairBacklog[], nowMs: number): Promise<void> {
     this.#backlogs = backlogs
     for (const kind of this.#logged.keys()) if (this.#backlogOf(kind) === undefined) this.#logged.delete(kind)
     const isIdle = kinds.some((kind) => nowMs - (this.#backlogOf(kind)?.progressMs ?? nowMs) >= idleMsMin)
@@ -41,7 +41,7 @@ export class StallEvents {
     if (status !== undefined) for (const kind of kinds) this.#compare(kind, status)
   }
 
-  #backlogOf(kind: Kind): Backlog | undefined {
+  #backlogOf(kind: Kind): RepairBacklog | undefined {
     return this.#backlogs.find((backlog) => backlog.kind === kind)
   }
 

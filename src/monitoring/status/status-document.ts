@@ -2,7 +2,7 @@
 
 import { compareNames } from '../../cluster/names.ts'
 import type { ClusterStatus, Impact, NodeFigures, NodeStatus, StatusSample, Task } from '../../cluster/status.ts'
-import type { Backlog, NodeReport } from '../../replication/repair/reports.ts'
+import type { NodeReport, RepairBacklog } from '../../replication/repair/reports.ts'
 import { bucketSizesOf } from './bucket-sizes.ts'
 import { type ImpactInput, impactsOf, unimpaired } from './impact.ts'
 import {
@@ -164,12 +164,17 @@ function nodeStatusOf(
   }
 }
 
-function progressMsOf(parts: readonly Backlog[]): number {
+function progressMsOf(parts: readonly RepairBacklog[]): number {
   return Math.max(...parts.map(({ progressMs }) => progressMs))
 }
 
 /** Combines the backlogs that several nodes report for the same task. */
-function taskOf(parts: readonly Backlog[], view: ClusterView, findings: readonly DatedFinding[], atMs: number): Task {
+function taskOf(
+  parts: readonly RepairBacklog[],
+  view: ClusterView,
+  findings: readonly DatedFinding[],
+  atMs: number,
+): Task {
   const { kind, target } = parts[0]!
   // Every node counts all moves, so those are not added up. The ring shows the serving node's epoch.
   const own = view.nodes.find(({ name }) => name === view.node)?.report?.backlogs.find((each) => each.kind === 'moves')

@@ -15,7 +15,7 @@ import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { HostClock } from '../../os/clock.ts'
 import { version } from '../../os/version.ts'
-import type { Backlog, NodeDescription } from '../../replication/repair/reports.ts'
+import type { NodeDescription, RepairBacklog } from '../../replication/repair/reports.ts'
 import { readUsage, sumUsage } from '../../storage/bucket-usage.ts'
 import { ControlWord, type ShardMemory, ShardState, WriteRefusal } from '../../storage/shard-memory.ts'
 import { formatPeerAddress, parsePeerAddress } from '../../transport/peer-address.ts'
@@ -61,7 +61,7 @@ export type MemberView = {
   /** The partitions in which this node may lack data. */
   readonly resyncing: readonly number[]
   /** The long-running work of this node. */
-  readonly backlogs: readonly Backlog[]
+  readonly backlogs: readonly RepairBacklog[]
   /** Returns the problems of this node and of its cluster. */
   findings(): readonly Finding[]
   tick(): void

@@ -1,6 +1,6 @@
 /**
- * Handles the queries of operators about a cluster, and proposes their changes. `Member` does the
- * actual work, and pure functions build the documents.
+ * Handles the queries of operators about a cluster, and proposes their changes. `ClusterMember`
+ * does the actual work, and pure functions build the documents.
  */
 
 import { SunwiseError } from '../../base/errors.ts'
@@ -11,7 +11,13 @@ import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { hasCredentials, type Requester } from '../../cluster/topology/requester.ts'
-import { errorOfRefusal, isRefusal, memberLabel, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
+import {
+  errorOfRefusal,
+  isRefusal,
+  memberLabel,
+  type Topology,
+  type TopologyRefusal,
+} from '../../cluster/topology/topology.ts'
 import {
   changeMembers,
   changeReplicationFactor,
@@ -22,7 +28,7 @@ import {
 import { dropWaiting, isWaiting } from '../../cluster/topology/waiting-nodes.ts'
 import type { Logger } from '../../env.ts'
 import { describeChange, logChanges, requesterName } from '../../monitoring/change-events.ts'
-import type { Member } from '../../replication/member.ts'
+import type { ClusterMember } from '../../replication/member.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import type { Callback } from '../../replication/requests.ts'
 import { forcePlanDocument, type PlanContext, planDocument, silentOf } from './cluster-plan.ts'
@@ -33,7 +39,7 @@ export type ClusterAdminOptions = {
   readonly nodeId: string
   readonly logger: Logger
   /** Refuses a requester that may not change a topology. */
-  readonly check: (topology: Topology, requester: Requester | undefined) => Refusal | undefined
+  readonly check: (topology: Topology, requester: Requester | undefined) => TopologyRefusal | undefined
   /**
    * Returns the peer protocol version used with the node at an address. Undefined while not
    * connected.
@@ -55,7 +61,7 @@ export class ClusterAdmin {
     this.#options = options
   }
 
-  query(member: Member, query: ClusterQuery, done: Callback<unknown>): void {
+  query(member: ClusterMember, query: ClusterQuery, done: Callback<unknown>): void {
     const topology = member.topology!
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
     const known = { isAlive, protocolWith: this.#options.protocolWith }
@@ -79,7 +85,7 @@ export class ClusterAdmin {
     }
   }
 
-  #leaders(member: Member): ClusterLeaders {
+  #leaders(member: ClusterMember): ClusterLeaders {
     const { epoch, members, partitions } = member.topology!
     const { nodeId: self, redisAddressOf } = this.#options
     const alive = new Set([self, ...members.map(({ nodeId }) => nodeId).filter((nodeId) => member.isAlive(nodeId))])
@@ -94,7 +100,7 @@ export class ClusterAdmin {
   }
 
   /** Responds with the effects of a change, once the nodes have reported their sizes. */
-  #plan(member: Member, documentOf: (context: PlanContext) => unknown, done: Callback<unknown>): void {
+  #plan(member: ClusterMember, documentOf: (context: PlanContext) => unknown, done: Callback<unknown>): void {
     const { bytesPerSecond } = member.repairBudget
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
     const respond = (reports: GatheredReports): void => {
@@ -106,7 +112,12 @@ export class ClusterAdmin {
   }
 
   /** Handles every change except `init`. */
-  change(member: Member, change: ClusterChange, requester: Requester | undefined, done: Callback<unknown>): void {
+  change(
+    member: ClusterMember,
+    change: ClusterChange,
+    requester: Requester | undefined,
+    done: Callback<unknown>,
+  ): void {
     const topology = member.topology!
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
     const changed: ChangeDone = (outcome) => {
@@ -152,7 +163,7 @@ export class ClusterAdmin {
   }
 
   #changeMember(
-    member: Member,
+    member: ClusterMember,
     topology: Topology,
     { intent, mode }: ClusterChange & { readonly type: 'member' },
     requester: Requester | undefined,
@@ -177,7 +188,8 @@ export class ClusterAdmin {
     }
     const own = { ...this.#options.self(), acceptor: member.topologyLog.acceptor }
     const context = { own, isAlive }
-    const resolve = (before: Topology): readonly MemberChange[] | Refusal => memberChangesOf(before, intent, context)
+    const resolve = (before: Topology): readonly MemberChange[] | TopologyRefusal =>
+      memberChangesOf(before, intent, context)
     if (mode === 'preview') {
       const wanted = resolve(topology)
       if (!isRefusal(wanted)) return this.#plan(member, (planContext) => planDocument(planContext, wanted), done)
@@ -190,7 +202,7 @@ export class ClusterAdmin {
     })
   }
 
-  #recover({ barredVoters, topologyLog }: Member, done: ChangeDone): void {
+  #recover({ barredVoters, topologyLog }: ClusterMember, done: ChangeDone): void {
     if (barredVoters?.canRecover === true) return topologyLog.recover(done)
     const needless = 'Nothing to recover: no barred voter keeps the cluster from changing. See "sunwise status"'
     done({ type: 'failed', error: barredVoters ? barredError(barredVoters) : new SunwiseError('CONFLICT', needless) })
@@ -198,7 +210,7 @@ export class ClusterAdmin {
 }
 
 /** Returns whether too few voters can vote on the removal of a node. */
-function lacksMajority(member: Member, removed: string): boolean {
+function lacksMajority(member: ClusterMember, removed: string): boolean {
   const { voters } = member.topology!
   const { barred } = member.topologyLog
   const able = voters.filter((voter) => voter !== removed && member.isAlive(voter) && !barred.includes(voter))

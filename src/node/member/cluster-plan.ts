@@ -7,7 +7,7 @@ import { compareNames } from '../../cluster/names.ts'
 import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
-import { isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
+import { isRefusal, type Topology, type TopologyRefusal } from '../../cluster/topology/topology.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { changeDocument } from './cluster-report.ts'
@@ -28,7 +28,7 @@ export type PlanContext = {
 export function planDocument(
   { topology, reports, isAlive, bytesPerSecond }: PlanContext,
   changes: readonly MemberChange[],
-  plan: ChangePlan | Refusal = planOf(topology, changes, isAlive),
+  plan: ChangePlan | TopologyRefusal = planOf(topology, changes, isAlive),
 ): Record<string, unknown> {
   const head = {
     epoch: topology.epoch,

@@ -11,7 +11,7 @@ import type { Topology } from '../../cluster/topology/topology.ts'
 import type { MemberChange } from '../../cluster/topology/transitions.ts'
 import type { InspectedReplica } from '../../replication/coordinator/key-inspector.ts'
 import { acksNeeded } from '../../replication/quorum.ts'
-import type { Bucket } from '../../replication/requests.ts'
+import type { ResolvedBucket } from '../../replication/requests.ts'
 import { explainedWithNames } from './member-names.ts'
 
 type IsAlive = (nodeId: string) => boolean
@@ -79,7 +79,7 @@ export function ringDocument(topology: Topology): Record<string, unknown> {
  */
 export function keyDocument(
   topology: Topology,
-  bucket: Bucket,
+  bucket: ResolvedBucket,
   key: Uint8Array,
   isAlive: IsAlive,
   inspected: readonly InspectedReplica[],

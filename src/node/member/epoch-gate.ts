@@ -8,7 +8,7 @@ import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/propo
 import { memberLabel } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { Member } from '../../replication/member.ts'
+import type { ClusterMember } from '../../replication/member.ts'
 import { tooLate } from '../../replication/quorum.ts'
 import { Channel, framed } from '../../replication/replica/peer-network.ts'
 import type { Callback, DataRequest } from '../../replication/requests.ts'
@@ -18,7 +18,7 @@ import { signalOf } from '../../threads/request-link.ts'
 export type EpochGateOptions = {
   readonly nodeId: string
   /** Must have a topology. */
-  readonly member: Member
+  readonly member: ClusterMember
   readonly clock: Clock
   /** Returns the latest epoch that all threads of this node use. */
   readonly appliedEpoch: () => number

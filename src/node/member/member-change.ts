@@ -1,7 +1,7 @@
 /** Converts an operator's request to a change of the current topology. */
 
 import type { MemberIntent } from '../../cluster/admin-requests.ts'
-import { type Refusal, refusal, type Topology, type WaitingNode } from '../../cluster/topology/topology.ts'
+import { refusal, type Topology, type TopologyRefusal, type WaitingNode } from '../../cluster/topology/topology.ts'
 import type { MemberChange, NewMember } from '../../cluster/topology/transitions.ts'
 
 export type IntentContext = {
@@ -15,7 +15,7 @@ export function memberChangesOf(
   topology: Topology,
   intent: MemberIntent,
   { own, isAlive }: IntentContext,
-): readonly MemberChange[] | Refusal {
+): readonly MemberChange[] | TopologyRefusal {
   const waitingNode = (nodeId: string): WaitingNode | undefined =>
     topology.waiting.find((node) => node.nodeId === nodeId)
   const joinOf = ({ replaces: _, ...joiner }: WaitingNode, leaver: string | undefined): MemberChange =>
@@ -56,6 +56,6 @@ export function memberChangesOf(
   }
 }
 
-function unknownJoiner(nodeId: string): Refusal {
+function unknownJoiner(nodeId: string): TopologyRefusal {
   return refusal('MEMBER_UNKNOWN', `Node ${nodeId} is not waiting to join: start it with --join and --manual-join`)
 }

@@ -19,7 +19,7 @@ import { memberNamed, type Topology, type TopologyMember } from '../../cluster/t
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import { addWaiting, isWaiting, type JoinChange } from '../../cluster/topology/waiting-nodes.ts'
 import type { Clock, Logger } from '../../env.ts'
-import type { Member } from '../../replication/member.ts'
+import type { ClusterMember } from '../../replication/member.ts'
 import { waitsForCluster, waitsForResponse } from './bootstrap-messages.ts'
 import { withNames } from './member-names.ts'
 import type { MemberStatus } from './shared-status.ts'
@@ -138,7 +138,7 @@ export class MemberLifecycle {
    * Takes the next step towards becoming a serving member. `node` is undefined until a cluster has
    * admitted this node.
    */
-  tick(member: Member | undefined, nowMs: number): void {
+  tick(member: ClusterMember | undefined, nowMs: number): void {
     if (this.#status === 'member' && this.#isSettled) return
     const { wanted, canFound, initCommand } = this.#options
     const { join } = wanted
@@ -172,7 +172,7 @@ export class MemberLifecycle {
   }
 
   /** Asks the cluster to add this node, or to list it as waiting. Retries until that succeeds. */
-  #join(member: Member, topology: Topology, nowMs: number): void {
+  #join(member: ClusterMember, topology: Topology, nowMs: number): void {
     const { logger, self, wanted } = this.#options
     const { join, isManualJoin = false, replaces } = wanted
     const { nodeId } = self()
@@ -246,7 +246,7 @@ export class MemberLifecycle {
     return members.find(({ nodeId }) => nodeId === replaces) ?? memberNamed(members, replaces)
   }
 
-  #joining(member: Member, joiner: NewMember): JoinChange {
+  #joining(member: ClusterMember, joiner: NewMember): JoinChange {
     const leaver = this.#memberToReplace(member.topology!.members)?.nodeId
     if (leaver === undefined) return { type: 'join', ...joiner }
     return { type: 'replace', leaver, isDown: !member.isAlive(leaver), joiner }
@@ -255,7 +255,7 @@ export class MemberLifecycle {
   /**
    * Changes this node's own entry in the topology. Runs one change at a time, at a limited rate.
    */
-  #change(member: Member, apply: TopologyChange, nowMs: number): void {
+  #change(member: ClusterMember, apply: TopologyChange, nowMs: number): void {
     if (this.#isChangeUnderWay || nowMs < this.#nextChangeMs) return
     const { logger, clock } = this.#options
     this.#isChangeUnderWay = true
@@ -277,7 +277,7 @@ export class MemberLifecycle {
    * Starts to serve once enough other nodes respond, and updates this node's address or name in the
    * topology.
    */
-  #enter(member: Member, own: TopologyMember, nowMs: number): void {
+  #enter(member: ClusterMember, own: TopologyMember, nowMs: number): void {
     const { name = own.name } = this.#options.wanted
     const hasMoved = own.address !== this.#options.self().address
     this.#isSettled = !hasMoved && own.name === name
@@ -307,7 +307,11 @@ export class MemberLifecycle {
    * Replaces this node's address in the topology, unless another process with its id responds at
    * the old one.
    */
-  async #changeAddress(member: Member, { nodeId, address: known }: TopologyMember, nowMs: number): Promise<void> {
+  async #changeAddress(
+    member: ClusterMember,
+    { nodeId, address: known }: TopologyMember,
+    nowMs: number,
+  ): Promise<void> {
     if (this.#isChangeUnderWay || nowMs < this.#nextChangeMs) return
     this.#isChangeUnderWay = true
     try {
@@ -326,7 +330,7 @@ export class MemberLifecycle {
   }
 
   /** Sets this node's name in the topology. */
-  #takeName(member: Member, name: string, nowMs: number): void {
+  #takeName(member: ClusterMember, name: string, nowMs: number): void {
     const { members } = member.topology!
     const { nodeId } = this.#options.self()
     const other = memberNamed(members, name)
@@ -341,7 +345,7 @@ export class MemberLifecycle {
    * Returns whether this node has the latest epoch of the others. It may have been removed while it
    * was away.
    */
-  #isCurrent(member: Member): boolean {
+  #isCurrent(member: ClusterMember): boolean {
     const { epoch, members } = member.topology!
     if (this.#othersEpoch !== undefined) return epoch >= this.#othersEpoch
     if (this.#isFetchingEpoch) return false
@@ -384,7 +388,7 @@ export class MemberLifecycle {
    * Waits until a removed node has handed over its data. Its hints and left-over partitions may be
    * the only copies.
    */
-  #handOver(member: Member, nowMs: number): void {
+  #handOver(member: ClusterMember, nowMs: number): void {
     const { replicaManager, hints } = member
     const left = replicaManager.hasScanned ? replicaManager.leftOver.length : Number.POSITIVE_INFINITY
     if (left > 0 || hints.count > 0 || hints.isLoading) {

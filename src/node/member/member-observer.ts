@@ -8,8 +8,8 @@ import type { Clock } from '../../env.ts'
 import { type ImpactInput, isImpaired, type NodeCondition, unimpaired } from '../../monitoring/status/impact.ts'
 import { type DatedFinding, dated, type Finding, listOf } from '../../monitoring/status/problems.ts'
 import type { MemberView, NodesView } from '../../monitoring/status/status-monitor.ts'
-import type { Member } from '../../replication/member.ts'
-import type { Backlog, GatheredReports, NodeReport } from '../../replication/repair/reports.ts'
+import type { ClusterMember } from '../../replication/member.ts'
+import type { GatheredReports, NodeReport, RepairBacklog } from '../../replication/repair/reports.ts'
 import { partitionCountsOf } from './cluster-report.ts'
 import type { MemberSettings } from './member-lifecycle.ts'
 import type { MemberStatus } from './shared-status.ts'
@@ -20,7 +20,7 @@ export type MemberObserverOptions = {
   readonly clock: Clock
   readonly address: () => string | undefined
   /** Returns undefined until the node may show its cluster to clients. */
-  readonly member: () => Member | undefined
+  readonly member: () => ClusterMember | undefined
   readonly memberStatus: () => MemberStatus
   readonly waitsFor: () => string
   /** Whether another node has a different topology for the current epoch. */
@@ -65,7 +65,7 @@ export class MemberObserver implements MemberView {
     return own !== undefined && (!isRegistered || this.#options.memberStatus() !== 'member')
   }
 
-  get backlogs(): readonly Backlog[] {
+  get backlogs(): readonly RepairBacklog[] {
     return this.#options.member()?.backlogs.latest ?? []
   }
 
@@ -175,7 +175,7 @@ export class MemberObserver implements MemberView {
   }
 
   #clusterFindings(
-    member: Member,
+    member: ClusterMember,
     isUp: (nodeId: string) => boolean,
     topology: Topology = member.topology!,
   ): Finding[] {
@@ -205,7 +205,7 @@ export function downFindings({ members }: Topology, isUp: (nodeId: string) => bo
 }
 
 /** Rejects if the node stops meanwhile, because its requests then never time out. */
-function gatherAt(member: Member, sinceMs: number | undefined): Promise<GatheredReports> {
+function gatherAt(member: ClusterMember, sinceMs: number | undefined): Promise<GatheredReports> {
   const { promise, resolve, reject } = Promise.withResolvers<GatheredReports>()
   const stopped = (): void => reject(new SunwiseError('NOT_READY', 'Cannot gather the status: the node is stopping'))
   const timer = setTimeout(stopped, continuityMs).unref()

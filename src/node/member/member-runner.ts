@@ -21,7 +21,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
-import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
+import { type ClusterIdentity, MemberAdmission } from '../../cluster/membership/admission.ts'
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import { type Metadata, type MetadataChange, memberLabel, type Topology } from '../../cluster/topology/topology.ts'
@@ -33,7 +33,7 @@ import type { Logger, Network } from '../../env.ts'
 import { nativeCrc32 } from '../../os/native-codecs.ts'
 import { HostRandom } from '../../os/random.ts'
 import { idleTickMs, Ticker } from '../../os/ticker.ts'
-import { Member, type MemberOptions } from '../../replication/member.ts'
+import { ClusterMember, type ClusterMemberOptions } from '../../replication/member.ts'
 import {
   admissionMessage,
   admissionOf,
@@ -110,7 +110,7 @@ export type MemberRunnerOptions = MemberSettings & {
   readonly config: Config
   readonly openPeers: OpenPeers
   readonly onFatal: (error: SunwiseError) => void
-  readonly tuning?: Partial<Pick<MemberOptions, 'membership' | 'exchangePauseMs'>> | undefined
+  readonly tuning?: Partial<Pick<ClusterMemberOptions, 'membership' | 'exchangePauseMs'>> | undefined
 }
 
 /** Tick interval of a node that is not idle. */
@@ -141,8 +141,8 @@ export class MemberRunner {
   readonly #loop: ThreadLoop
   readonly #ticker: Ticker
   #peers: Peers | undefined
-  #admission: Admission | undefined
-  #member: Member | undefined
+  #admission: MemberAdmission | undefined
+  #member: ClusterMember | undefined
   /** The `--join` addresses where nodes of another cluster respond. */
   readonly #seedsWithoutCluster = new Set<string>()
   /** Last logged warning about uneven load. */
@@ -479,9 +479,9 @@ export class MemberRunner {
     this.#fail(new SunwiseError('DIRECTORY_UNUSABLE', message))
   }
 
-  #requestAdmission(admitted: ConstructorParameters<typeof Admission>[0]['admitted']): Admission {
+  #requestAdmission(admitted: ConstructorParameters<typeof MemberAdmission>[0]['admitted']): MemberAdmission {
     const { node, name, zone, weight = 1, isManualJoin = false } = this.#options
-    return new Admission({
+    return new MemberAdmission({
       clusterId: node.identity.clusterId,
       // With a manual join, the node waits until an operator adds it.
       placement: isManualJoin ? undefined : { weight, zone, ...(name === undefined ? {} : { name }) },
@@ -517,7 +517,7 @@ export class MemberRunner {
     const { node, config } = this.#options
     const { links, readers, clock } = this.#runtime
     this.#admission = undefined
-    this.#member = new Member({
+    this.#member = new ClusterMember({
       exchangePauseMs: exchangePauseMsDefault,
       idleExchangeGroup,
       ...this.#options.tuning,

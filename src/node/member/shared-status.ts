@@ -5,7 +5,7 @@
  * The array holds 64-bit floats, in the order of the getters. On 64-bit machines a number is never
  * half written.
  */
-import type { Member } from '../../replication/member.ts'
+import type { ClusterMember } from '../../replication/member.ts'
 
 /**
  * Whether the node is a member of its cluster: not yet, now, or no longer. `noCluster`: it knows no
@@ -50,7 +50,7 @@ export class SharedStatus {
   }
 
   /** Updates all values. */
-  update(member: Member): void {
+  update(member: ClusterMember): void {
     this.#values[2] = Number(member.stalledDisks.shedsClients)
   }
 }

@@ -8,13 +8,13 @@ import { matchesGlob } from '../glob.ts'
 import { type Keyspace, replyTooLarge } from '../keyspace.ts'
 import { Refusal, type Reply, replyBytes } from '../reply.ts'
 import { WorkCost } from '../work.ts'
-import type { Entry } from './group.ts'
+import type { CommandEntry } from './group.ts'
 
 type Read = (collection: Collection, args: Args, keyspace: Keyspace) => Reply
 
 /** Returns a function that declares a command which reads one collection of this type. */
 export function readCommandsOf(type: CollectionType) {
-  return (name: string, arity: number, syntax: string, summary: string, read: Read): Entry => ({
+  return (name: string, arity: number, syntax: string, summary: string, read: Read): CommandEntry => ({
     name,
     arity,
     role: 'read',

@@ -4,7 +4,7 @@ import { integerOf } from '../arguments.ts'
 import type { Args } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal } from '../reply.ts'
-import { commandsOf, type Entry } from './group.ts'
+import { type CommandEntry, commandsOf } from './group.ts'
 
 /** The ways to give an expiry, named like the options of SET. */
 const timeForms = {
@@ -79,7 +79,7 @@ function timeOf(keyspace: Keyspace, key: string, form: TimeForm): number {
   return Math.round(Math.max(0, current.expiresAtMs - (isRelative ? keyspace.nowMs : keyspace.leadMs)) / unitMs)
 }
 
-const setter = (name: string, form: TimeForm, time: string, summary: string): Entry => ({
+const setter = (name: string, form: TimeForm, time: string, summary: string): CommandEntry => ({
   name,
   arity: -3,
   role: 'write',
@@ -89,7 +89,7 @@ const setter = (name: string, form: TimeForm, time: string, summary: string): En
   run: (keyspace, args) => expire(keyspace, args, form),
 })
 
-const getter = (name: string, form: TimeForm, summary: string): Entry => ({
+const getter = (name: string, form: TimeForm, summary: string): CommandEntry => ({
   name,
   arity: 2,
   role: 'read',

@@ -1,13 +1,13 @@
 /** Shortens the declarations of data commands. */
 import { type CommandGroup, type DataCommand, type KeyPositions, oneKey } from '../command.ts'
 
-export type Entry = Omit<DataCommand, 'group' | 'keys' | 'neverGrows'> & {
+export type CommandEntry = Omit<DataCommand, 'group' | 'keys' | 'neverGrows'> & {
   readonly keys?: KeyPositions
   readonly neverGrows?: true
 }
 
 /** Returns the commands of a group. Without `keys`, the first argument is the only key. */
-export function commandsOf(group: CommandGroup, entries: readonly Entry[]): readonly DataCommand[] {
+export function commandsOf(group: CommandGroup, entries: readonly CommandEntry[]): readonly DataCommand[] {
   return entries.map(({ name, arity, role, keys = oneKey, syntax, summary, run, acrossSlots, neverGrows }) => ({
     name,
     group,

@@ -5,7 +5,7 @@ import { type Args, allKeys, twoKeys } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal, type Reply, setOf } from '../reply.ts'
 import { editOf, readCommandsOf, remove, replied, sampleCountOf, sampleOf, scan } from './collections.ts'
-import { commandsOf, type Entry } from './group.ts'
+import { type CommandEntry, commandsOf } from './group.ts'
 
 const setAt = (keyspace: Keyspace, key: string): Collection => keyspace.getCollection(key, 'set')
 const asMember = (): string => ''
@@ -112,7 +112,7 @@ function countIntersection(keyspace: Keyspace, args: Args): number {
 }
 
 /** Returns the command that replies with the result of an operation, and the one that stores it. */
-function combiners(name: string, result: string, operation: Operation): Entry[] {
+function combiners(name: string, result: string, operation: Operation): CommandEntry[] {
   return [
     {
       name,

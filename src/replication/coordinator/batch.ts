@@ -12,14 +12,14 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type {
-  BatchOperation,
-  BatchOptions,
-  BatchResult,
+  BatchRequestOptions,
   Callback,
+  DataOperation,
+  DataOperationResult,
   ReadOptions,
   ReadResponse,
   WriteOperation,
-  WriteOptions,
+  WriteRequestOptions,
   WriteResponse,
 } from '../requests.ts'
 
@@ -34,16 +34,16 @@ export type BatchTarget = {
   readonly write: (write: WriteOperation, done: Callback<WriteResponse>) => void
 }
 
-const noOptions: WriteOptions = {}
+const noOptions: WriteRequestOptions = {}
 /** Maximum number of operations of one batch in flight to other nodes. The others wait in order. */
 const underWayMax = 256
 
 export function runBatch(
   target: BatchTarget,
   clock: Clock,
-  operations: readonly BatchOperation[],
-  options: BatchOptions,
-  done: Callback<readonly BatchResult[]>,
+  operations: readonly DataOperation[],
+  options: BatchRequestOptions,
+  done: Callback<readonly DataOperationResult[]>,
 ): void {
   new Batch(target, clock, operations.length, options, done).run(operations)
 }
@@ -51,13 +51,13 @@ export function runBatch(
 class Batch {
   readonly #target: BatchTarget
   readonly #clock: Clock
-  readonly #options: BatchOptions
+  readonly #options: BatchRequestOptions
   readonly #beganMs: number
   readonly #deadlineMs: number
-  readonly #done: Callback<readonly BatchResult[]>
-  readonly #results: BatchResult[]
+  readonly #done: Callback<readonly DataOperationResult[]>
+  readonly #results: DataOperationResult[]
   /** Copies of the operations that have not started, by index. */
-  readonly #waiting = new Map<number, BatchOperation>()
+  readonly #waiting = new Map<number, DataOperation>()
   /** Maps an operation to the next one on the same key, which waits for it. */
   readonly #followers = new Map<number, number>()
   /** Waiting operations that may start, in the order they became ready. */
@@ -72,8 +72,8 @@ class Batch {
     target: BatchTarget,
     clock: Clock,
     count: number,
-    options: BatchOptions,
-    done: Callback<readonly BatchResult[]>,
+    options: BatchRequestOptions,
+    done: Callback<readonly DataOperationResult[]>,
   ) {
     this.#target = target
     this.#clock = clock
@@ -85,7 +85,7 @@ class Batch {
     this.#left = count
   }
 
-  run(operations: readonly BatchOperation[]): void {
+  run(operations: readonly DataOperation[]): void {
     const { get, getAfterWrites } = this.#target
     const { timeoutMs } = this.#options
     const needsOrder =
@@ -135,7 +135,7 @@ class Batch {
     if (this.#left === 0) this.#done(undefined, this.#results)
   }
 
-  #start(index: number, operation: BatchOperation, timeoutMs: number | undefined, get = this.#target.get): void {
+  #start(index: number, operation: DataOperation, timeoutMs: number | undefined, get = this.#target.get): void {
     const { op, key } = operation
     this.#underWay++
     if (op === 'get') {
@@ -151,7 +151,7 @@ class Batch {
   }
 
   /** Returns the write's own options, with those of the batch as defaults. */
-  #writeOptions(own: WriteOptions, timeoutMs: number | undefined): WriteOptions {
+  #writeOptions(own: WriteRequestOptions, timeoutMs: number | undefined): WriteRequestOptions {
     const { w, sloppy, durability, signal, user } = this.#options
     if ((w ?? sloppy ?? durability ?? timeoutMs ?? signal ?? user) === undefined) return own
     return {
@@ -166,7 +166,7 @@ class Batch {
     }
   }
 
-  #read(response: ReadResponse): BatchResult {
+  #read(response: ReadResponse): DataOperationResult {
     // The first read is exempt from the limit. The siblings of one key can exceed it, and must
     // still be readable.
     const isFirst = this.#valueBytes === 0
@@ -176,7 +176,7 @@ class Batch {
       : { op: 'get', response }
   }
 
-  #settle(index: number, result: BatchResult): void {
+  #settle(index: number, result: DataOperationResult): void {
     this.#results[index] = result
     this.#left--
     this.#underWay--
@@ -197,7 +197,7 @@ class WriteResult {
   }
 }
 
-function copyOfOperation(operation: BatchOperation): BatchOperation {
+function copyOfOperation(operation: DataOperation): DataOperation {
   const key = copyOf(operation.key)
   if (operation.op === 'get') return { op: 'get', key }
   const context = operation.options?.context

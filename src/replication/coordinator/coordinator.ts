@@ -36,24 +36,24 @@ import { acksNeeded, checkLevel, decodedSet } from '../quorum.ts'
 import { type LocalShards, needsBlock } from '../replica/local-shards.ts'
 import { isSoleHolder, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
 import type {
-  BatchOperation,
-  BatchOptions,
-  BatchResult,
-  Bucket,
+  BatchRequestOptions,
   Callback,
   CommandSequenceRequest,
   Coordinate,
+  DataOperation,
+  DataOperationResult,
   DataRequest,
   DataRequests,
-  ListOptions,
   ListPage,
+  ListRequestOptions,
   ReadOptions,
   ReadResponse,
-  TransactionOperation,
-  TransactionOptions,
+  ResolvedBucket,
   TransactionResponse,
+  TransactOperation,
+  TransactRequestOptions,
   WriteOperation,
-  WriteOptions,
+  WriteRequestOptions,
   WriteResponse,
 } from '../requests.ts'
 import type { Forwards } from '../strong/forwards.ts'
@@ -88,7 +88,7 @@ export type CoordinatorOptions = {
 )
 
 const noBytes = new Uint8Array(0)
-const noOptions: WriteOptions = {}
+const noOptions: WriteRequestOptions = {}
 
 export class Coordinator implements DataRequests {
   readonly #options: CoordinatorOptions
@@ -131,7 +131,7 @@ export class Coordinator implements DataRequests {
 
   // Writes.
 
-  mutate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+  mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
     const { op, key, value = noBytes, options = noOptions } = write
     const problem = checkWrite(bucket, op, key, value, options)
     if (problem !== undefined) return done(problem, undefined)
@@ -140,7 +140,7 @@ export class Coordinator implements DataRequests {
   }
 
   /** Writes to a quorum of the key's replicas. */
-  #replicate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+  #replicate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
     const { op, key, value = noBytes, options = noOptions } = write
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op, bucketId: bucket.id, key, value, options }, done)
@@ -158,7 +158,7 @@ export class Coordinator implements DataRequests {
    * Writes on a node outside a cluster. Even the only member of a cluster must not do this: it may
    * have been started from old files, and wrongly believe that it is alone.
    */
-  #writeAlone(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+  #writeAlone(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
     const { key, options = noOptions } = write
     const { localShards, sharedRouting, durability } = this.#options
     const mutation =
@@ -181,7 +181,7 @@ export class Coordinator implements DataRequests {
 
   // Reads.
 
-  get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
+  get(bucket: ResolvedBucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     const problem = checkRead(bucket, key, options)
     if (problem !== undefined) return done(problem, undefined)
     if (!this.#tryRead(bucket, key, options, noBlocks, done)) this.#readCold(bucket, pooledCopyOf(key), options, done)
@@ -189,7 +189,7 @@ export class Coordinator implements DataRequests {
 
   /** Returns false if the read needs a block. Otherwise `done` is called, now or later. */
   #tryRead(
-    bucket: Bucket,
+    bucket: ResolvedBucket,
     key: Uint8Array,
     options: ReadOptions,
     loaded: readonly LoadedBlock[],
@@ -200,7 +200,7 @@ export class Coordinator implements DataRequests {
     return result !== needsBlock
   }
 
-  #readCold(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
+  #readCold(bucket: ResolvedBucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     this.#options.localShards.load<ReadResponse>(
       partitionOfKey(key),
       options.timeoutMs ?? Limits.timeoutMsDefault,
@@ -214,7 +214,7 @@ export class Coordinator implements DataRequests {
    * later, only if it returns true. False: the key must be read in full.
    */
   #readHere(
-    bucket: Bucket,
+    bucket: ResolvedBucket,
     key: Uint8Array,
     options: ReadOptions,
     loaded: readonly LoadedBlock[],
@@ -252,14 +252,14 @@ export class Coordinator implements DataRequests {
   }
 
   /** Returns how many replicas must agree on a read. Undefined if it cannot join a group. */
-  #neededInGroup(routeWord: number, bucket: Bucket, options: ReadOptions): number | undefined {
+  #neededInGroup(routeWord: number, bucket: ResolvedBucket, options: ReadOptions): number | undefined {
     if (this.#readGroups?.isFull !== false) return undefined
     const replicas = replicasInRoute(routeWord)
     const needed = acksNeeded(isLinearizable(bucket, options) ? 'quorum' : (options.r ?? bucket.r), replicas)
     return needed > 1 && needed <= replicas ? needed : undefined
   }
 
-  #mayReadHere(routeWord: number, bucket: Bucket, options: ReadOptions): boolean {
+  #mayReadHere(routeWord: number, bucket: ResolvedBucket, options: ReadOptions): boolean {
     const replicas = replicasInRoute(routeWord)
     // A linearizable read needs a sole holder. Other holders may be taking over the partition, even
     // if they serve no reads yet.
@@ -267,7 +267,7 @@ export class Coordinator implements DataRequests {
     return replicas > 0 && (acksNeeded(options.r ?? bucket.r, replicas) === 1 || isLinearizable(bucket, options))
   }
 
-  #readReplicas(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
+  #readReplicas(bucket: ResolvedBucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op: 'get', bucketId: bucket.id, key, options }, done)
     if (isLinearizable(bucket, options)) return this.#strong!.get(bucket, key, options, done)
@@ -280,15 +280,15 @@ export class Coordinator implements DataRequests {
   // Several keys.
 
   batch(
-    bucket: Bucket,
-    operations: readonly BatchOperation[],
-    options: BatchOptions,
-    done: Callback<readonly BatchResult[]>,
+    bucket: ResolvedBucket,
+    operations: readonly DataOperation[],
+    options: BatchRequestOptions,
+    done: Callback<readonly DataOperationResult[]>,
   ): void {
     const problem = checkBatch(operations.length) ?? checkTimeout(options.timeoutMs)
     if (problem !== undefined) return done(problem, undefined)
     const { sharedRouting, clock, member, nodeThread } = this.#options
-    const isHere = ({ op, key }: BatchOperation): boolean =>
+    const isHere = ({ op, key }: DataOperation): boolean =>
       op === 'get' && this.#mayReadHere(sharedRouting.at(partitionOfKey(key)), bucket, options)
     if (nodeThread !== undefined && !operations.every(isHere)) {
       return nodeThread({ op: 'batch', bucketId: bucket.id, operations, options }, done)
@@ -307,14 +307,14 @@ export class Coordinator implements DataRequests {
    * Reads a key before all writes sent later: at once, or else through its shard, which keeps the
    * order. Used only outside a cluster.
    */
-  #getBeforeWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
+  #getBeforeWrites(bucket: ResolvedBucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     const problem = checkRead(bucket, key, options)
     if (problem !== undefined) return done(problem, undefined)
     if (this.#readHere(bucket, key, options, noBlocks, done) !== true) this.#getAfterWrites(bucket, key, options, done)
   }
 
   /** Reads a key through its shard, after all writes sent earlier. Used only outside a cluster. */
-  #getAfterWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
+  #getAfterWrites(bucket: ResolvedBucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     if (bucket.consistency === 'strong') {
       const problem = checkRead(bucket, key, options)
       return problem === undefined ? this.#strong!.get(bucket, key, options, done) : done(problem, undefined)
@@ -333,9 +333,9 @@ export class Coordinator implements DataRequests {
   }
 
   transact(
-    bucket: Bucket,
-    operations: readonly TransactionOperation[],
-    options: TransactionOptions,
+    bucket: ResolvedBucket,
+    operations: readonly TransactOperation[],
+    options: TransactRequestOptions,
     done: Callback<TransactionResponse>,
   ): void {
     const problem = checkTransaction(bucket, operations, options)
@@ -346,14 +346,14 @@ export class Coordinator implements DataRequests {
     strong.transact(bucket, operations, options, done)
   }
 
-  runCommandSequence(bucket: Bucket, request: CommandSequenceRequest, done: Callback<Uint8Array>): void {
+  runCommandSequence(bucket: ResolvedBucket, request: CommandSequenceRequest, done: Callback<Uint8Array>): void {
     const problem = checkCommandSequence(bucket, request)
     if (problem !== undefined) return done(problem, undefined)
     if (this.#strong !== undefined) return this.#strong.runCommandSequence(bucket, request, done)
     this.#options.nodeThread!({ op: 'commandSequence', bucketId: bucket.id, ...request }, done)
   }
 
-  list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
+  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>): void {
     const problem = checkList(bucket, options)
     if (problem !== undefined) return done(problem, undefined)
     const { quorums, nodeThread } = this.#options
@@ -371,7 +371,7 @@ export class Coordinator implements DataRequests {
   }
 
   /** Runs a request that another thread has sent. */
-  coordinate(bucket: Bucket, request: DataRequest, done: Callback<unknown>): void {
+  coordinate(bucket: ResolvedBucket, request: DataRequest, done: Callback<unknown>): void {
     switch (request.op) {
       case 'get':
         // The sending thread has already tried its own replica and the read groups.
@@ -393,6 +393,6 @@ export class Coordinator implements DataRequests {
 }
 
 /** Whether a read is in a strong bucket, and does not accept an old value. */
-function isLinearizable(bucket: Bucket, { r = bucket.r }: ReadOptions): boolean {
+function isLinearizable(bucket: ResolvedBucket, { r = bucket.r }: ReadOptions): boolean {
   return bucket.consistency === 'strong' && r !== 'one' && r !== 1
 }

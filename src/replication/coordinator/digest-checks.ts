@@ -17,7 +17,7 @@ import { decodeDigestList } from '../replica/digest-list.ts'
 import { type ConfirmResponse, clientCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, Confirmed, DigestCheck, ReceiptNode } from '../requests.ts'
+import type { Callback, Confirmed, DigestCheck, ReceiptNode, ResolvedBucket } from '../requests.ts'
 import type { Promises } from '../strong/promises.ts'
 
 export type DigestChecksOptions = {
@@ -34,7 +34,7 @@ export type DigestChecksOptions = {
 }
 
 type Check = {
-  readonly bucket: Bucket
+  readonly bucket: ResolvedBucket
   readonly request: DigestCheck
   readonly deadlineMs: number
   /** The replicas of the keys, preferred first. */
@@ -61,7 +61,7 @@ export class DigestChecks {
   }
 
   /** Calls `done` once. Fails only with OVERLOADED or TIMEOUT. */
-  check(bucket: Bucket, request: DigestCheck, done: Callback<Confirmed>): void {
+  check(bucket: ResolvedBucket, request: DigestCheck, done: Callback<Confirmed>): void {
     const { self, clock, routing, refusal, budget } = this.#options
     const { digests, needed, isDurable, options } = request
     const problem = refusal(digests.length)

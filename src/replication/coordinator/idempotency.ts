@@ -13,8 +13,8 @@ import { partitionOfKey, tagOrKeyOf } from '../../cluster/slots.ts'
 import { idempotencyRecordKeyOf } from '../../shard/strong/reserved-keys.ts'
 import { encodeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
-import type { Operation } from '../../versions/strong/step-codec.ts'
-import type { TransactionOperation, WriteOperation } from '../requests.ts'
+import type { StrongOperation } from '../../versions/strong/step-codec.ts'
+import type { TransactOperation, WriteOperation } from '../requests.ts'
 
 /** The first word of each hash keeps it apart from all others: 'IDK0', 'IDK1' and 'IDFP'. */
 const recordKeyDomains = [0x304b4449, 0x314b4449]
@@ -42,8 +42,8 @@ export function recordKeyOf(mac: SipHash, user: string, idempotencyKey: string, 
  */
 export function fingerprintOf(
   mac: SipHash,
-  operations: readonly Operation[],
-  requested: readonly TransactionOperation[],
+  operations: readonly StrongOperation[],
+  requested: readonly TransactOperation[],
 ): number {
   mac.start()
   mac.updateU32(fingerprintDomain)

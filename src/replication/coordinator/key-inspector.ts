@@ -12,7 +12,7 @@ import { decodedSet } from '../quorum.ts'
 import type { ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback } from '../requests.ts'
+import type { Callback, ResolvedBucket } from '../requests.ts'
 
 /** The response of one replica. With an `error`, the other fields are unknown. */
 export type InspectedReplica = {
@@ -50,7 +50,12 @@ export class KeyInspector {
    * Queries every node that serves reads or writes of the key. Nodes that do not respond by the
    * deadline are reported with `TIMEOUT`.
    */
-  inspect(bucket: Bucket, key: Uint8Array, timeoutMs: number, done: Callback<readonly InspectedReplica[]>): void {
+  inspect(
+    bucket: ResolvedBucket,
+    key: Uint8Array,
+    timeoutMs: number,
+    done: Callback<readonly InspectedReplica[]>,
+  ): void {
     const { replicas } = this.#options
     const routing = this.#options.routing()
     if (this.#pending >= inspectionsMax)

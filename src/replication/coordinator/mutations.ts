@@ -8,9 +8,9 @@ import { type Context, decodeContext } from '../../versions/context.ts'
 import type { Condition, Mutation } from '../../versions/mutation.ts'
 import { idOfHash, type Stamp } from '../../versions/stamp.ts'
 import { timeMsMax } from '../../versions/strong/key-metadata.ts'
-import { isWrite, type Operation, type Writer } from '../../versions/strong/step-codec.ts'
+import { isWrite, type StrongOperation, type Writer } from '../../versions/strong/step-codec.ts'
 import { parseETags } from '../checks.ts'
-import type { Bucket, TransactionOperation, WriteOperation, WriteOptions } from '../requests.ts'
+import type { ResolvedBucket, TransactOperation, WriteOperation, WriteRequestOptions } from '../requests.ts'
 import { fingerprintOf, recordKeyOf } from './idempotency.ts'
 
 export type MutationsOptions = {
@@ -28,7 +28,7 @@ const idDomain = 0x44495257
  */
 const earlierLeadAgeMs = 600_000
 const noBytes = new Uint8Array(0)
-const noOptions: WriteOptions = {}
+const noOptions: WriteRequestOptions = {}
 
 export class Mutations {
   readonly #options: MutationsOptions
@@ -43,7 +43,7 @@ export class Mutations {
    * Returns the mutation for a key with other replicas, or BAD_CONTEXT. Its operand is still the
    * caller's memory.
    */
-  replicated(bucket: Bucket, write: WriteOperation): Mutation | SunwiseError {
+  replicated(bucket: ResolvedBucket, write: WriteOperation): Mutation | SunwiseError {
     return this.#mutationOf(bucket, write, true)
   }
 
@@ -52,12 +52,12 @@ export class Mutations {
    * gets a stamp only if it has a context. A retry then finds the write by the stamp's id, and a
    * read knows that the value had a context (versions/version-set.ts: returnedVersions).
    */
-  alone(bucket: Bucket, write: WriteOperation): Mutation | SunwiseError {
+  alone(bucket: ResolvedBucket, write: WriteOperation): Mutation | SunwiseError {
     return this.#mutationOf(bucket, write, false)
   }
 
   /** Returns the mutation for an operation in a strong bucket. Its operand is still the caller's memory. */
-  strong(bucket: Bucket, operation: TransactionOperation): Mutation {
+  strong(bucket: ResolvedBucket, operation: TransactOperation): Mutation {
     const { op, value = noBytes, options = noOptions } = operation as WriteOperation
     return {
       kind: op,
@@ -77,9 +77,9 @@ export class Mutations {
    * made from `requested`. A request that changes nothing needs no identity.
    */
   writerOf(
-    options: WriteOptions,
-    operations: readonly Operation[],
-    requested: readonly TransactionOperation[],
+    options: WriteRequestOptions,
+    operations: readonly StrongOperation[],
+    requested: readonly TransactOperation[],
   ): Writer | undefined {
     const { identity, idempotencyKey, user = '' } = options
     if ((identity ?? idempotencyKey) === undefined || !operations.some(isWrite)) return undefined
@@ -102,7 +102,7 @@ export class Mutations {
     return { id: this.#scopedId(id, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
   }
 
-  #mutationOf(bucket: Bucket, write: WriteOperation, isReplicated: boolean): Mutation | SunwiseError {
+  #mutationOf(bucket: ResolvedBucket, write: WriteOperation, isReplicated: boolean): Mutation | SunwiseError {
     const { op, key, value = noBytes, options = noOptions } = write
     const given = options.context && this.#contextIn(bucket, key, options.context)
     if (given instanceof SunwiseError) return given
@@ -125,7 +125,7 @@ export class Mutations {
     }
   }
 
-  #stampOf(options: WriteOptions, context: Uint8Array | undefined): Stamp {
+  #stampOf(options: WriteRequestOptions, context: Uint8Array | undefined): Stamp {
     // The clock has whole milliseconds. The microseconds keep the order of this node's writes.
     const nowMs = Math.floor(this.#options.clock.epochMs())
     this.#lastUs = nowMs === this.#lastMs ? this.#lastUs + 1 : 1000 * nowMs
@@ -133,7 +133,7 @@ export class Mutations {
     return { timeUs: this.#lastUs, id: this.#idOf(options, context) }
   }
 
-  #idOf({ identity, user = '' }: WriteOptions, context: Uint8Array | undefined): number {
+  #idOf({ identity, user = '' }: WriteRequestOptions, context: Uint8Array | undefined): number {
     const { random } = this.#options
     if (identity === undefined) return idOfHash({ low: random.u32(), high: random.u32() })
     const { id, sequence = 0 } = identity
@@ -162,13 +162,13 @@ export class Mutations {
   }
 
   /** Returns when a value that is written now expires, in store time. 0: never. */
-  #expiryOf({ expiresAtMs, ttlMs: ownTtlMs }: WriteOptions, bucket: Bucket): number {
+  #expiryOf({ expiresAtMs, ttlMs: ownTtlMs }: WriteRequestOptions, bucket: ResolvedBucket): number {
     if (expiresAtMs !== undefined) return expiresAtMs + leadMsOf(this.#options.clock)
     const ttlMs = ownTtlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
     return ttlMs === Number.POSITIVE_INFINITY ? 0 : this.#options.clock.epochMs() + Math.ceil(ttlMs)
   }
 
-  #contextIn({ id }: Bucket, key: Uint8Array, token: Uint8Array): Context | SunwiseError {
+  #contextIn({ id }: ResolvedBucket, key: Uint8Array, token: Uint8Array): Context | SunwiseError {
     const decoded = decodeContext(
       this.#options.mac(),
       token,
@@ -186,7 +186,7 @@ export class Mutations {
   }
 }
 
-function conditionOf({ ifMatch, ifNoneMatch }: WriteOptions): Condition | undefined {
+function conditionOf({ ifMatch, ifNoneMatch }: WriteRequestOptions): Condition | undefined {
   if (ifMatch === undefined && ifNoneMatch === undefined) return undefined
   return { ifMatch: parseETags(ifMatch), ifNoneMatch: ifNoneMatch === '*' }
 }

@@ -48,7 +48,7 @@ import type { StoredPage } from '../replica/local-shards.ts'
 import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, ListOptions, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
+import type { Callback, ListRequestOptions, QuorumLevel, Receipt, ReceiptNode, ResolvedBucket } from '../requests.ts'
 import { admitReturned } from './quorum-read.ts'
 
 export type QuorumListOptions = {
@@ -92,12 +92,12 @@ type PageQuery = {
 
 /** A page that is being built. */
 type List = {
-  readonly bucket: Bucket
+  readonly bucket: ResolvedBucket
   readonly scope: CursorScope
   readonly prefix: Uint8Array
   readonly limit: number
   readonly withValues: boolean
-  /** See `ListOptions`. */
+  /** See `ListRequestOptions`. */
   readonly wholePartitions: boolean
   readonly level: QuorumLevel
   readonly deadlineMs: number
@@ -173,7 +173,7 @@ export class QuorumList {
   }
 
   /** With `end`, the list ends before that partition. */
-  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, end?: number): void {
+  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, end?: number): void {
     const { limit, timeoutMs = Limits.timeoutMsDefault } = options
     const prefix = copyOf(options.prefix ?? noBytes)
     const level = options.r ?? bucket.r
@@ -527,7 +527,7 @@ export class QuorumList {
  * Returns the bounds of a range list. Such a list has a tag in its `prefix`, so the prefix always
  * has an upper bound.
  */
-function boundsOf(prefix: Uint8Array, options: ListOptions): ListBounds | undefined {
+function boundsOf(prefix: Uint8Array, options: ListRequestOptions): ListBounds | undefined {
   if (!isRangeList(options)) return undefined
   const { gt, gte, lt, lte, reverse } = options
   return {

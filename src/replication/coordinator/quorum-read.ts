@@ -51,7 +51,7 @@ import {
 import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, QuorumLevel, ReceiptNode } from '../requests.ts'
+import type { Callback, QuorumLevel, ReceiptNode, ResolvedBucket } from '../requests.ts'
 import { hasLeader } from '../strong/term.ts'
 import { NodeMap } from './node-map.ts'
 
@@ -93,7 +93,7 @@ type ReplicaResponse = {
 
 /** A read that is in progress. */
 type Read = {
-  readonly bucket: Bucket
+  readonly bucket: ResolvedBucket
   readonly key: Uint8Array
   readonly partition: number
   readonly level: QuorumLevel
@@ -174,7 +174,7 @@ export class QuorumReads {
    * waits for it until the deadline, unless `retries` is false.
    */
   read(
-    bucket: Bucket,
+    bucket: ResolvedBucket,
     key: Uint8Array,
     level: QuorumLevel,
     deadlineMs: number,

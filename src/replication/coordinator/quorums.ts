@@ -29,15 +29,15 @@ import type { HintSink } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type {
-  Bucket,
   Callback,
   Confirmed,
   DigestCheck,
-  ListOptions,
+  ListRequestOptions,
   QuorumLevel,
   ReadOptions,
   Receipt,
-  WriteOptions,
+  ResolvedBucket,
+  WriteRequestOptions,
 } from '../requests.ts'
 import type { Majorities, TermKey } from '../strong/leader.ts'
 import type { Promises } from '../strong/promises.ts'
@@ -63,7 +63,7 @@ export type QuorumsOptions = {
   /** Returns the current topology. */
   readonly routing: () => Routing
   /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
-  readonly bucketOf?: (id: number) => Bucket | undefined
+  readonly bucketOf?: (id: number) => ResolvedBucket | undefined
   /**
    * Delays writes so that those that arrive together form a group. If undefined, writes are not
    * grouped.
@@ -128,12 +128,12 @@ export class Quorums implements Majorities {
   }
 
   /** Has other replicas confirm a group of reads. */
-  confirm(bucket: Bucket, request: DigestCheck, done: Callback<Confirmed>): void {
+  confirm(bucket: ResolvedBucket, request: DigestCheck, done: Callback<Confirmed>): void {
     this.#checks.check(bucket, request, done)
   }
 
   /** Reads a key. The caller must have validated the request, and must not modify `key`. */
-  read(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<Found>): void {
+  read(bucket: ResolvedBucket, key: Uint8Array, options: ReadOptions, done: Callback<Found>): void {
     const level = options.r ?? bucket.r
     const problem = this.#checkLevel(bucket, key, level, 'r')
     if (problem !== undefined) return done(problem, undefined)
@@ -145,7 +145,7 @@ export class Quorums implements Majorities {
     )
   }
 
-  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, endPartition?: number): void {
+  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, endPartition?: number): void {
     this.#lists.list(bucket, options, done, endPartition)
   }
 
@@ -154,7 +154,7 @@ export class Quorums implements Majorities {
    * leader is sure to start from it (strong-requests.ts). Otherwise `done` gets neither a record
    * nor an error, and the caller must ask the leader.
    */
-  readMajority(bucket: Bucket, key: Uint8Array, deadlineMs: number, done: Callback<Found>): void {
+  readMajority(bucket: ResolvedBucket, key: Uint8Array, deadlineMs: number, done: Callback<Found>): void {
     const { routing } = this.#options
     const partition = partitionOfKey(key)
     const groups = (): readonly (readonly string[])[] => routing().writersOf(partition)
@@ -192,7 +192,7 @@ export class Quorums implements Majorities {
   }
 
   /** Returns what each replica of a key has. */
-  inspect(bucket: Bucket, key: Uint8Array, done: Callback<readonly InspectedReplica[]>): void {
+  inspect(bucket: ResolvedBucket, key: Uint8Array, done: Callback<readonly InspectedReplica[]>): void {
     this.#inspector.inspect(bucket, key, Limits.timeoutMsDefault / 2, done)
   }
 
@@ -208,7 +208,13 @@ export class Quorums implements Majorities {
   }
 
   /** Writes a key. The caller must have validated the request, and must not modify `key`. */
-  write(bucket: Bucket, key: Uint8Array, mutation: Mutation, options: WriteOptions, done: Callback<WriteResult>): void {
+  write(
+    bucket: ResolvedBucket,
+    key: Uint8Array,
+    mutation: Mutation,
+    options: WriteRequestOptions,
+    done: Callback<WriteResult>,
+  ): void {
     const level = options.w ?? bucket.w
     const problem = this.#checkLevel(bucket, key, level, 'w')
     if (problem !== undefined) return done(problem, undefined)
@@ -246,7 +252,7 @@ export class Quorums implements Majorities {
   }
 
   /** Checks a level against the number of replicas that the key has now. */
-  #checkLevel(bucket: Bucket, key: Uint8Array, level: QuorumLevel, name: 'r' | 'w'): SunwiseError | undefined {
+  #checkLevel(bucket: ResolvedBucket, key: Uint8Array, level: QuorumLevel, name: 'r' | 'w'): SunwiseError | undefined {
     if (typeof level !== 'number') return undefined
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)

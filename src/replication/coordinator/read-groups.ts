@@ -12,7 +12,15 @@ import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { tooLate } from '../quorum.ts'
 import { digestsPerListMax, encodeDigestList, type KeyDigest } from '../replica/digest-list.ts'
-import type { Bucket, Callback, Confirmed, DigestCheck, ReadOptions, ReadResponse, Receipt } from '../requests.ts'
+import type {
+  Callback,
+  Confirmed,
+  DigestCheck,
+  ReadOptions,
+  ReadResponse,
+  Receipt,
+  ResolvedBucket,
+} from '../requests.ts'
 
 /** Calls a function, at the latest when the thread has handled all that it has received so far. */
 export type Defer = (run: () => void) => void
@@ -20,8 +28,13 @@ export type Defer = (run: () => void) => void
 export type ReadGroupsOptions = {
   readonly clock: Clock
   readonly defer: Defer
-  readonly check: (bucket: Bucket, request: DigestCheck, done: Callback<Confirmed>) => void
-  readonly readInFull: (bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>) => void
+  readonly check: (bucket: ResolvedBucket, request: DigestCheck, done: Callback<Confirmed>) => void
+  readonly readInFull: (
+    bucket: ResolvedBucket,
+    key: Uint8Array,
+    options: ReadOptions,
+    done: Callback<ReadResponse>,
+  ) => void
 }
 
 /** A read of this node's own replica. It owns its key. */
@@ -33,7 +46,7 @@ export type OwnRead = KeyDigest & {
 }
 
 type Group = {
-  readonly bucket: Bucket
+  readonly bucket: ResolvedBucket
   /** See `SharedRouting.readersAt`. */
   readonly readers: number
   readonly needed: number
@@ -66,7 +79,7 @@ export class ReadGroups {
   }
 
   /** Adds a read that `needed` replicas must agree on, this node's included. */
-  add(bucket: Bucket, readers: number, needed: number, timeoutMs: number | undefined, read: OwnRead): void {
+  add(bucket: ResolvedBucket, readers: number, needed: number, timeoutMs: number | undefined, read: OwnRead): void {
     const { values, receipt } = read.response
     const isFirst = this.#open.length === 0
     const group = this.#groupOf(bucket, readers, needed, timeoutMs ?? Limits.timeoutMsDefault, receipt)
@@ -87,7 +100,13 @@ export class ReadGroups {
     for (const group of groups) this.#send(group)
   }
 
-  #groupOf(bucket: Bucket, readers: number, needed: number, timeoutMs: number, { epoch, replicas }: Receipt): Group {
+  #groupOf(
+    bucket: ResolvedBucket,
+    readers: number,
+    needed: number,
+    timeoutMs: number,
+    { epoch, replicas }: Receipt,
+  ): Group {
     for (const group of this.#open) {
       const hasSameReplicas = group.readers === readers && group.replicas === replicas && group.epoch === epoch
       if (hasSameReplicas && group.bucket === bucket && group.needed === needed && group.timeoutMs === timeoutMs)
@@ -132,7 +151,7 @@ export class ReadGroups {
   }
 }
 
-function receiptOf({ consistency }: Bucket, receipt: Receipt, siblings: number): Receipt {
+function receiptOf({ consistency }: ResolvedBucket, receipt: Receipt, siblings: number): Receipt {
   const { acks, replicas, sloppy, durable, epoch, nodes } = receipt
   return consistency === 'strong'
     ? { acks, replicas, sloppy, durable, epoch, siblings, linearizable: true, nodes }

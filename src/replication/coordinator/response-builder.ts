@@ -26,7 +26,15 @@ import {
 } from '../../versions/version-set.ts'
 import type { Found, FoundPage } from '../found.ts'
 import { epochInRoute, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
-import type { Bucket, ListedKey, ListPage, ReadResponse, Receipt, StoredValue, WriteResponse } from '../requests.ts'
+import type {
+  ListPage,
+  ListResponseKey,
+  ReadResponse,
+  Receipt,
+  ResolvedBucket,
+  ResponseValue,
+  WriteResponse,
+} from '../requests.ts'
 import type { WriteResult } from './quorum-write.ts'
 
 /** See `CoordinatorOptions`. */
@@ -65,7 +73,7 @@ export class ResponseBuilder {
    * shared routing.
    */
   ofOwnReplica(
-    bucket: Bucket,
+    bucket: ResolvedBucket,
     key: Uint8Array,
     partition: number,
     set: VersionSet,
@@ -96,7 +104,7 @@ export class ResponseBuilder {
     return { values: [stored], etag: etagText(etag), context: undefined, receipt: returned }
   }
 
-  ofFound(bucket: Bucket, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadResponse {
+  ofFound(bucket: ResolvedBucket, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadResponse {
     if (bucket.consistency === 'strong') return this.ofStrong(set, receipt, false)
     const values = this.#valuesOf(bucket, set, actors)
     const siblings = values.length
@@ -108,7 +116,7 @@ export class ResponseBuilder {
   }
 
   ofWritten(
-    bucket: Bucket,
+    bucket: ResolvedBucket,
     key: Uint8Array,
     { set, receipt, id, existed, replaced }: WriteResult,
     actors: ActorTable,
@@ -128,9 +136,9 @@ export class ResponseBuilder {
     }
   }
 
-  ofPage(bucket: Bucket, { keys, found, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
+  ofPage(bucket: ResolvedBucket, { keys, found, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
     const isStrong = bucket.consistency === 'strong'
-    const listed: ListedKey[] = []
+    const listed: ListResponseKey[] = []
     for (let index = 0; index < keys.length; index++) {
       const key = keys[index]!
       if (isStrong && isReservedKey(key)) continue
@@ -148,7 +156,7 @@ export class ResponseBuilder {
     partition: number,
     set: VersionSet,
     actors: ActorTable,
-    values: readonly StoredValue[],
+    values: readonly ResponseValue[],
     receipt: Receipt,
   ): ReadResponse {
     // An absent key has a context, too. Otherwise two clients that create it would write blindly.
@@ -156,7 +164,7 @@ export class ResponseBuilder {
     return { values, etag: set.vector.length === 0 ? undefined : digestText(digest(set, actors)), context, receipt }
   }
 
-  #valuesOf(bucket: Bucket, set: VersionSet, actors: ActorTable): readonly StoredValue[] {
+  #valuesOf(bucket: ResolvedBucket, set: VersionSet, actors: ActorTable): readonly ResponseValue[] {
     return this.#returnedVersions(bucket, set, actors).map((version) => ({
       value: version.value,
       contentType: version.contentType,
@@ -169,7 +177,7 @@ export class ResponseBuilder {
    * Returns the versions for a response, winner first. Reads the clock only if a version can
    * expire.
    */
-  #returnedVersions({ conflict }: Bucket, set: VersionSet, actors: ActorTable): readonly Version[] {
+  #returnedVersions({ conflict }: ResolvedBucket, set: VersionSet, actors: ActorTable): readonly Version[] {
     const canExpire = set.versions.some(({ expiresAtMs }) => expiresAtMs !== 0)
     return returnedVersions(set, canExpire ? this.#options.clock.epochMs() : 0, actors, conflict === 'lww')
   }

@@ -6,12 +6,12 @@ import type { Durability } from '../../config.ts'
 import { acksNeeded, nodesOf, type ReplicaRefusal } from '../quorum.ts'
 import { mergeEntriesMax } from '../replica/peer-message.ts'
 import type { MergeResponse } from '../replica/replica.ts'
-import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
+import type { Callback, QuorumLevel, Receipt, ReceiptNode, ResolvedBucket } from '../requests.ts'
 import { NodeMap } from './node-map.ts'
 
 /** The key of a write, and how many of its replicas must have the write by when. */
 export type WriteTarget = {
-  readonly bucket: Bucket
+  readonly bucket: ResolvedBucket
   readonly key: Uint8Array
   readonly level: QuorumLevel
   readonly sloppy: boolean

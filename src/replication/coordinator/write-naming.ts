@@ -10,7 +10,7 @@ import { IntMap } from '../../base/int-map.ts'
 import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import type { Clock } from '../../env.ts'
 import { concernsOneReplica, isTransient, nodesOf, quorumNotMet, stalledLast } from '../quorum.ts'
-import { clientCall, type ReplicaWriteResponse, type WriteRequest } from '../replica/replica.ts'
+import { clientCall, type ReplicaWriteRequest, type ReplicaWriteResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 
@@ -32,7 +32,7 @@ export type FirstWrite = {
 }
 
 type Assignment = {
-  readonly request: WriteRequest
+  readonly request: ReplicaWriteRequest
   readonly deadlineMs: number
   /** Replicas that can still be asked, preferred first. */
   readonly others: string[]
@@ -72,7 +72,12 @@ export class DotAssigner {
   }
 
   /** Asks `nodes` in turn to name a write. Calls `done` once, at the latest at the deadline. */
-  assignDot(request: WriteRequest, nodes: string[], deadlineMs: number, done: (firstWrite: FirstWrite) => void): void {
+  assignDot(
+    request: ReplicaWriteRequest,
+    nodes: string[],
+    deadlineMs: number,
+    done: (firstWrite: FirstWrite) => void,
+  ): void {
     this.#lastId = (this.#lastId + 1) | 0
     const assignment: Assignment = {
       request,

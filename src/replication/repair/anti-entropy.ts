@@ -39,7 +39,7 @@ import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket } from '../requests.ts'
+import type { ResolvedBucket } from '../requests.ts'
 import { type Direction, type ExchangeOptions, ReplicaExchange, responseTimeoutMs } from './exchange.ts'
 import { ExchangeBackoff } from './exchange-backoff.ts'
 import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
@@ -55,7 +55,7 @@ export type AntiEntropyOptions = {
   readonly partitions: ComparedPartitions
   readonly tracker: RepairTracker
   readonly budget: RepairBudget
-  readonly bucketOf: (id: number) => Bucket | undefined
+  readonly bucketOf: (id: number) => ResolvedBucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
   readonly replicas: Pick<Replicas, 'of' | 'own'>

@@ -9,7 +9,7 @@ import type { HintStore } from './hint-store.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairStatus, RepairTracker } from './repair-tracker.ts'
 import type { ReplicaManager } from './replica-manager.ts'
-import type { Backlog } from './reports.ts'
+import type { RepairBacklog } from './reports.ts'
 
 export type BacklogsOptions = {
   readonly self: string
@@ -27,9 +27,9 @@ type Pair = { readonly partition: number; readonly peer: string }
 /** Repair state of a partition with one peer. */
 export type PartitionRepairStatus = RepairStatus & Pair
 
-type Count = Pick<Backlog, 'kind' | 'target' | 'left' | 'blocked' | 'waitsFor'>
+type Count = Pick<RepairBacklog, 'kind' | 'target' | 'left' | 'blocked' | 'waitsFor'>
 /** `steady`: the last time that the backlog grew, paused or was blocked. The rate counts from there. */
-type Tracked = Backlog & { readonly steady: { readonly atMs: number; readonly left: number } }
+type Tracked = RepairBacklog & { readonly steady: { readonly atMs: number; readonly left: number } }
 
 const countIntervalMs = 1_000
 /**
@@ -66,12 +66,12 @@ export class Backlogs {
   }
 
   /** The result of the latest `list`, at most a second old. */
-  get latest(): readonly Backlog[] {
+  get latest(): readonly RepairBacklog[] {
     return this.#tracked
   }
 
   /** Returns the backlogs that are not empty. */
-  list(): readonly Backlog[] {
+  list(): readonly RepairBacklog[] {
     const { clock, budget } = this.#options
     const nowMs = clock.epochMs()
     // A large partition takes long to move, so transferred bytes also count as progress.
@@ -85,7 +85,7 @@ export class Backlogs {
   }
 
   /** Logs the work that has begun or ended since the backlogs were `before`. */
-  #log(before: readonly Backlog[], nowMs: number): void {
+  #log(before: readonly RepairBacklog[], nowMs: number): void {
     const { logger, routing } = this.#options
     const memberOf = (target: string): string => memberLabel(routing().topology.members, target)
     for (const backlog of this.#tracked) {

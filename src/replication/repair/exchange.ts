@@ -15,9 +15,9 @@ import { covers } from '../../versions/version-set.ts'
 import { lacksCapacity } from '../quorum.ts'
 import { emptySet, type LocalShards } from '../replica/local-shards.ts'
 import { comparedNodesMax } from '../replica/peer-message.ts'
-import type { Call } from '../replica/replica.ts'
+import type { ReplicaCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
-import type { Bucket } from '../requests.ts'
+import type { ResolvedBucket } from '../requests.ts'
 import type { OversizedKeys } from './oversized-keys.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { Begun } from './repair-tracker.ts'
@@ -32,7 +32,7 @@ export type ExchangeOptions = {
   readonly localShards: Pick<LocalShards, 'compare'>
   readonly budget: Pick<RepairBudget, 'throttle'>
   readonly oversized?: Pick<OversizedKeys, 'record'>
-  readonly bucketOf: (id: number) => Bucket | undefined
+  readonly bucketOf: (id: number) => ResolvedBucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
   readonly durability: Durability
@@ -71,7 +71,7 @@ const nothing = new Uint8Array(0)
 
 export class ReplicaExchange {
   readonly #options: ExchangeOptions
-  readonly #call: Call
+  readonly #call: ReplicaCall
   readonly begun: Begun
   /** Whether the next exchange may start without a pause. */
   readonly isUrgent: boolean
@@ -313,7 +313,7 @@ export class ReplicaExchange {
    * If there is no space for the first step, the second still runs, so that a full node can hand
    * over its data.
    */
-  #repair(bucket: Bucket, difference: KeyDifference, done: (isHere: boolean, isThere: boolean) => void): void {
+  #repair(bucket: ResolvedBucket, difference: KeyDifference, done: (isHere: boolean, isThere: boolean) => void): void {
     const { replicas, durability } = this.#options
     const { own } = replicas
     const peer = replicas.of(this.peer)

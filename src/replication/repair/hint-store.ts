@@ -36,10 +36,10 @@ import { type HintKey, mergeHintValues } from '../../shard/hint-record.ts'
 import { nodesOf } from '../quorum.ts'
 import { emptySet } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
-import type { Call, HintSink, MergeRequest } from '../replica/replica.ts'
+import type { HintSink, MergeRequest, ReplicaCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket } from '../requests.ts'
+import type { ResolvedBucket } from '../requests.ts'
 import { HintLoader } from './hint-loader.ts'
 import { HintedCounters } from './hinted-counters.ts'
 import type { ListedHint, LocalHints } from './local-hints.ts'
@@ -56,7 +56,7 @@ export type HintStoreOptions = {
   /** Records what targets miss, and marks partitions dirty whose hints were dropped. */
   readonly tracker: Pick<RepairTracker, 'missed' | 'markDirty'>
   readonly budget: Pick<RepairBudget, 'throttle'>
-  readonly bucketOf: (id: number) => Bucket | undefined
+  readonly bucketOf: (id: number) => ResolvedBucket | undefined
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
   readonly replicas: Pick<Replicas, 'of' | 'own'>
@@ -77,7 +77,7 @@ const inFlightFirst = 1
 /** Lost responses do not reduce the limit below this, so that some hints get through. */
 const inFlightMin = 4
 const responseTimeoutMs = 5000
-const ownCall: Call = { purpose: 'handoff', timeoutMs: responseTimeoutMs }
+const ownCall: ReplicaCall = { purpose: 'handoff', timeoutMs: responseTimeoutMs }
 /** A hint without a response after this time counts as lost. */
 const flightMs = 2500
 const retryMs = 1000
@@ -372,14 +372,14 @@ export class HintStore implements HintSink {
   }
 
   /** Sends the data of a hint that `#begin` has marked as in flight. */
-  #send(hint: Hint, to: string, bucket: Bucket): void {
+  #send(hint: Hint, to: string, bucket: ResolvedBucket): void {
     const { replicas, budget, clock } = this.#options
     const { revision } = hint
     const retry = (): void => this.#wait(hint, clock.monotonicMs() + retryMs)
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
       this.#queues.get(hint.target)!.window.record(state.set.length)
-      const call: Call = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
+      const call: ReplicaCall = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
       replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, response) => {
         if (response !== undefined) this.#responded(hint, revision, to, response.credit ?? inFlightMax)
         else if (!(error instanceof CallError)) retry()
@@ -390,7 +390,7 @@ export class HintStore implements HintSink {
     })
   }
 
-  #mergeOf({ bucketId, key }: Hint, bucket: Bucket, set: Uint8Array): MergeRequest {
+  #mergeOf({ bucketId, key }: Hint, bucket: ResolvedBucket, set: Uint8Array): MergeRequest {
     const durability = bucket.durability ?? this.#options.durability
     return { partition: partitionOfKey(key), bucketId, key, set, durability }
   }
@@ -432,7 +432,7 @@ export class HintStore implements HintSink {
   #reassign(
     hint: Hint,
     revision: number,
-    bucket: Bucket,
+    bucket: ResolvedBucket,
     { set, hasOwn }: { readonly set: Uint8Array; readonly hasOwn: boolean },
   ): void {
     const { self, replicas } = this.#options

@@ -24,7 +24,7 @@ const backlogShape = v.object({
   progressMs: uint,
   etaMs: maybe(uint),
 })
-export type Backlog = Infer<typeof backlogShape>
+export type RepairBacklog = Infer<typeof backlogShape>
 
 const figures = v.record(v.string(), v.number())
 const amount = v.pipe(v.number(), v.finite())

@@ -37,10 +37,10 @@ import { compareKeys } from '../../shard/key-range.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
 import { type LocalShards, upTo } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
-import type { Call } from '../replica/replica.ts'
+import type { ReplicaCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback } from '../requests.ts'
+import type { Callback, ResolvedBucket } from '../requests.ts'
 import type { RepairBudget } from './repair-budget.ts'
 
 export type TransfersOptions = {
@@ -51,9 +51,9 @@ export type TransfersOptions = {
   readonly localShards: Pick<LocalShards, 'compare' | 'touch'>
   readonly shards: Pick<Shards, 'count'>
   readonly routing: () => Routing
-  readonly bucketOf: (id: number) => Bucket | undefined
+  readonly bucketOf: (id: number) => ResolvedBucket | undefined
   /** Returns all buckets, ordered by id. */
-  readonly buckets: () => Iterable<Bucket>
+  readonly buckets: () => Iterable<ResolvedBucket>
   /** Whether the partition has lost data that is not restored yet. */
   readonly isOnResyncList: (partition: number) => boolean
   readonly budget: RepairBudget
@@ -144,7 +144,7 @@ const beginning: TransferCursor = { bucketId: 0, after: undefined }
 
 export class Transfers {
   readonly #options: TransfersOptions
-  readonly #call: Call
+  readonly #call: ReplicaCall
   readonly #transfers = new Map<number, Transfer>()
   /** Transfers that the previous run saved, until this run continues them. */
   readonly #stored: Map<number, StoredTransfer>
@@ -357,7 +357,7 @@ export class Transfers {
   }
 
   /** Returns the next bucket to fill. */
-  #bucketFrom(id: number): Bucket | undefined {
+  #bucketFrom(id: number): ResolvedBucket | undefined {
     for (const bucket of this.#options.buckets()) if (bucket.id >= id) return bucket
     return undefined
   }

@@ -7,7 +7,6 @@ import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
 import type {
-  Call,
   CompareRequest,
   CompareResponse,
   HintSink,
@@ -15,11 +14,12 @@ import type {
   MergeRequest,
   MergeResponse,
   MergeResult,
-  ReadRequest,
   Replica,
+  ReplicaCall,
+  ReplicaReadRequest,
   ReplicaReadResponse,
+  ReplicaWriteRequest,
   ReplicaWriteResponse,
-  WriteRequest,
 } from './replica.ts'
 import { mergeEach } from './replica.ts'
 
@@ -48,7 +48,7 @@ export class OwnReplica implements Replica {
     return this.#shards.isResyncing(partition)
   }
 
-  write(request: WriteRequest, call: Call, done: Callback<ReplicaWriteResponse>): void {
+  write(request: ReplicaWriteRequest, call: ReplicaCall, done: Callback<ReplicaWriteResponse>): void {
     const isResyncing = this.isResyncing(request.partition)
     this.#shards.write(request, call.timeoutMs, (error, written) => {
       if (written === undefined) return done(error, undefined)
@@ -59,8 +59,8 @@ export class OwnReplica implements Replica {
 
   /** Reads a key. Unlike a remote replica, it returns the set even if the digest would do. */
   read(
-    request: ReadRequest,
-    { purpose, timeoutMs }: Call,
+    request: ReplicaReadRequest,
+    { purpose, timeoutMs }: ReplicaCall,
     done: Callback<ReplicaReadResponse & { set: Uint8Array }>,
   ): void {
     const { bucketId, key, term } = request
@@ -69,7 +69,7 @@ export class OwnReplica implements Replica {
   }
 
   #readInTerm(
-    { partition, bucketId, key }: ReadRequest,
+    { partition, bucketId, key }: ReplicaReadRequest,
     term: number,
     timeoutMs: number,
     done: Callback<ReplicaReadResponse & { set: Uint8Array }>,
@@ -104,7 +104,7 @@ export class OwnReplica implements Replica {
   }
 
   /** With the `dotSet` of the set's source, also removes the versions that were deleted there. */
-  merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>, dotSet?: Uint8Array): void {
+  merge(request: MergeRequest, call: ReplicaCall, done: Callback<MergeResponse>, dotSet?: Uint8Array): void {
     const { partition, bucketId, key, set, isChecked = false, durability, hintFor, term } = request
     if (term !== undefined) return this.#accept(request, term, call.timeoutMs, done)
     if (hintFor === undefined) {
@@ -119,7 +119,7 @@ export class OwnReplica implements Replica {
     )
   }
 
-  mergeGroup(request: MergeGroupRequest, call: Call, done: Callback<readonly MergeResult[]>): void {
+  mergeGroup(request: MergeGroupRequest, call: ReplicaCall, done: Callback<readonly MergeResult[]>): void {
     const { entries, ...common } = request
     mergeEach(
       entries,
@@ -128,7 +128,7 @@ export class OwnReplica implements Replica {
     )
   }
 
-  page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void {
+  page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void {
     this.#shards.list(request, call.timeoutMs, done)
   }
 
@@ -137,7 +137,7 @@ export class OwnReplica implements Replica {
    * that the dot set covers. The shard gets all commands at once, because waking it costs more than
    * a response. It responds in order.
    */
-  compare(request: CompareRequest, { timeoutMs }: Call, done: Callback<CompareResponse>): void {
+  compare(request: CompareRequest, { timeoutMs }: ReplicaCall, done: Callback<CompareResponse>): void {
     const { partition } = request
     const isResyncing = this.isResyncing(partition)
     let dotSet: Uint8Array = nothing
@@ -165,7 +165,7 @@ export class OwnReplica implements Replica {
     query(CompareVerb[request.of], request.numbers, (result) => end(undefined, { result, dotSet, stable, isResyncing }))
   }
 
-  attest(partitions: readonly number[], { timeoutMs }: Call, done: Callback<readonly Uint8Array[]>): void {
+  attest(partitions: readonly number[], { timeoutMs }: ReplicaCall, done: Callback<readonly Uint8Array[]>): void {
     const attested: Uint8Array[] = partitions.map(() => nothing)
     let left = partitions.length
     for (const [index, partition] of partitions.entries()) {

@@ -30,7 +30,7 @@ import {
   type Unnumbered,
   type WriteResponseMessage,
 } from './peer-message.ts'
-import type { Call } from './replica.ts'
+import type { ReplicaCall } from './replica.ts'
 
 type RequestType = RequestMessage['type']
 type Responses = {
@@ -88,7 +88,7 @@ type PendingCall = {
   readonly expects: ResponseMessage['type'] | object
   readonly deadlineMs: number
   /** Undefined for side calls. */
-  readonly options: Call | undefined
+  readonly options: ReplicaCall | undefined
   readonly done: Callback<never>
 }
 
@@ -133,7 +133,7 @@ export class PeerCalls {
   request<Request extends PeerRequest>(
     to: string,
     request: Request,
-    call: Call,
+    call: ReplicaCall,
     done: Callback<Responses[Request['type']]>,
   ): void {
     const { purpose, throttle } = call
@@ -163,7 +163,14 @@ export class PeerCalls {
     return this.#lastId
   }
 
-  #send(to: string, type: RequestType, requestId: number, bytes: Uint8Array, call: Call, done: Callback<never>): void {
+  #send(
+    to: string,
+    type: RequestType,
+    requestId: number,
+    bytes: Uint8Array,
+    call: ReplicaCall,
+    done: Callback<never>,
+  ): void {
     const { clock, send } = this.#options
     if (!send(to, bytes)) return done(this.#cannotReach(to), undefined)
     const deadlineMs = clock.monotonicMs() + call.timeoutMs

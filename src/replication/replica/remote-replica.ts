@@ -11,7 +11,6 @@ import type { LocalShards, StoredPage } from './local-shards.ts'
 import { type PeerCalls, refusedBy } from './peer-calls.ts'
 import type { ForwardResponseMessage, MergeResponseMessage, PeerFailure } from './peer-message.ts'
 import type {
-  Call,
   CompareRequest,
   CompareResponse,
   ConfirmRequest,
@@ -22,11 +21,12 @@ import type {
   MergeRequest,
   MergeResponse,
   MergeResult,
-  ReadRequest,
   Replica,
+  ReplicaCall,
+  ReplicaReadRequest,
   ReplicaReadResponse,
+  ReplicaWriteRequest,
   ReplicaWriteResponse,
-  WriteRequest,
 } from './replica.ts'
 import type { Routing } from './routing.ts'
 
@@ -49,7 +49,7 @@ export class RemoteReplica implements Replica {
     this.#options = options
   }
 
-  write(request: WriteRequest, call: Call, done: Callback<ReplicaWriteResponse>): void {
+  write(request: ReplicaWriteRequest, call: ReplicaCall, done: Callback<ReplicaWriteResponse>): void {
     const { calls, routing } = this.#options
     const { partition, bucketId, key, mutation, versionSetBytesMax, durability } = request
     const { epoch, minEpoch } = routing().epochsAt(partition)
@@ -63,8 +63,8 @@ export class RemoteReplica implements Replica {
   }
 
   read(
-    { partition, bucketId, key, wantsSet, term }: ReadRequest,
-    call: Call,
+    { partition, bucketId, key, wantsSet, term }: ReplicaReadRequest,
+    call: ReplicaCall,
     done: Callback<ReplicaReadResponse>,
   ): void {
     const { calls, routing } = this.#options
@@ -79,7 +79,7 @@ export class RemoteReplica implements Replica {
   }
 
   /** Compares the digests of a group of keys. */
-  confirm({ epoch, bucketId, digests }: ConfirmRequest, call: Call, done: Callback<ConfirmResponse>): void {
+  confirm({ epoch, bucketId, digests }: ConfirmRequest, call: ReplicaCall, done: Callback<ConfirmResponse>): void {
     const message = {
       type: 'confirm',
       epoch,
@@ -91,7 +91,7 @@ export class RemoteReplica implements Replica {
     this.#options.calls.request(this.#node, message, call, done)
   }
 
-  merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void {
+  merge(request: MergeRequest, call: ReplicaCall, done: Callback<MergeResponse>): void {
     const { bucketId, durability, isChecked, hintFor } = request
     this.mergeGroup({ bucketId, durability, isChecked, hintFor, entries: [request] }, call, (error, results) => {
       const result = error ?? results![0]!
@@ -100,7 +100,7 @@ export class RemoteReplica implements Replica {
     })
   }
 
-  mergeGroup(request: MergeGroupRequest, call: Call, done: Callback<readonly MergeResult[]>): void {
+  mergeGroup(request: MergeGroupRequest, call: ReplicaCall, done: Callback<readonly MergeResult[]>): void {
     const { bucketId, isChecked = false, durability, hintFor, entries } = request
     const routing = this.#options.routing()
     const partitions = entries.map(({ partition }) => partition)
@@ -115,7 +115,11 @@ export class RemoteReplica implements Replica {
     )
   }
 
-  #resultsOf(partitions: readonly number[], call: Call, { results, credit }: MergeResponseMessage): MergeResult[] {
+  #resultsOf(
+    partitions: readonly number[],
+    call: ReplicaCall,
+    { results, credit }: MergeResponseMessage,
+  ): MergeResult[] {
     return partitions.map((partition, at) => {
       const result = results[at] ?? noResult
       if (!('code' in result)) return call.purpose === 'handoff' ? { ...result, credit } : result
@@ -124,7 +128,7 @@ export class RemoteReplica implements Replica {
     })
   }
 
-  page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void {
+  page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void {
     const { calls, routing } = this.#options
     const { epoch } = routing()
     const minEpoch = minEpochOf(routing(), request.partitions)
@@ -135,7 +139,7 @@ export class RemoteReplica implements Replica {
    * A replica that lost data lost its promises, too. So it adopts the promises of the replicas that
    * refill it.
    */
-  compare(request: CompareRequest, call: Call, done: Callback<CompareResponse>): void {
+  compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void {
     const { calls, routing, localShards, promises } = this.#options
     const { partition } = request
     const { epoch, minEpoch } = routing().epochsAt(partition)
@@ -148,7 +152,7 @@ export class RemoteReplica implements Replica {
     })
   }
 
-  attest(partitions: readonly number[], call: Call, done: Callback<readonly Uint8Array[]>): void {
+  attest(partitions: readonly number[], call: ReplicaCall, done: Callback<readonly Uint8Array[]>): void {
     const { calls, routing } = this.#options
     const head = { epoch: routing().epoch, minEpoch: minEpochOf(routing(), partitions), timeoutMs: call.timeoutMs }
     calls.request(this.#node, { ...head, type: 'attest', partitions }, call, (error, response) =>
@@ -159,7 +163,7 @@ export class RemoteReplica implements Replica {
   /** Asks the node to run a request as the leader of its partition. */
   lead(
     { partition, bucketId, request, term, silent, untilMs }: LeadRequest,
-    call: Call,
+    call: ReplicaCall,
     done: Callback<LeaderResponse>,
   ): void {
     const { calls, routing } = this.#options

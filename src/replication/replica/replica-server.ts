@@ -13,7 +13,7 @@ import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { hasKeyMetadata } from '../../versions/set-codec.ts'
 import { isSameDigest, readDigest } from '../../versions/version-set.ts'
 import { bucketNotHere, decodedSet, isTransient, nodesOf, type ReplicaRefusal, tooLate, wrongEpoch } from '../quorum.ts'
-import type { Bucket, Callback } from '../requests.ts'
+import type { Callback, ResolvedBucket } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { Congestion } from './congestion.ts'
 import { decodeDigestList } from './digest-list.ts'
@@ -36,12 +36,12 @@ import {
   type WriteMessage,
 } from './peer-message.ts'
 import {
-  type Call,
   type LeaderResponse,
   type LeadRequest,
   type MergeResponse,
   type MergeResult,
   mergeEach,
+  type ReplicaCall,
 } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
@@ -52,9 +52,14 @@ export type ReplicaServerOptions = {
   readonly clock: Clock
   readonly crc32: Crc32
   /** Runs a request to a strong bucket as its leader (../strong/leader.ts). */
-  readonly lead: (bucket: Bucket, request: LeadRequest, timeoutMs: number, done: Callback<LeaderResponse>) => void
+  readonly lead: (
+    bucket: ResolvedBucket,
+    request: LeadRequest,
+    timeoutMs: number,
+    done: Callback<LeaderResponse>,
+  ) => void
   readonly promises: Pick<Acceptor, 'highestOf' | 'isLatest'>
-  readonly bucketOf: (id: number) => Bucket | undefined
+  readonly bucketOf: (id: number) => ResolvedBucket | undefined
   /** Returns a random number that changes with each start of the node. */
   readonly bootId: () => number
   readonly replicas: Pick<Replicas, 'own'>
@@ -116,7 +121,7 @@ export class ReplicaServer {
     return bucketNotHere(message.bucketId, true)
   }
 
-  #write(from: string, message: WriteMessage, call: Call): void {
+  #write(from: string, message: WriteMessage, call: ReplicaCall): void {
     const { replicas, routing } = this.#options
     const { requestId, bucketId, key, mutation, versionSetBytesMax, durability } = message
     const partition = partitionOfKey(key)
@@ -142,7 +147,7 @@ export class ReplicaServer {
     })
   }
 
-  #merge(from: string, message: MergeMessage, call: Call): void {
+  #merge(from: string, message: MergeMessage, call: ReplicaCall): void {
     const ended = call.purpose === 'handoff' ? this.#options.credit.begin(from) : undefined
     mergeEach(
       message.entries,
@@ -165,7 +170,13 @@ export class ReplicaServer {
     )
   }
 
-  #mergeEntry(from: string, message: MergeMessage, entry: MergeEntry, call: Call, done: Callback<MergeResponse>): void {
+  #mergeEntry(
+    from: string,
+    message: MergeMessage,
+    entry: MergeEntry,
+    call: ReplicaCall,
+    done: Callback<MergeResponse>,
+  ): void {
     const { replicas, routing } = this.#options
     const { bucketId, isChecked, durability, hintFor } = message
     const { key, set, term } = entry
@@ -193,7 +204,7 @@ export class ReplicaServer {
     }
   }
 
-  #read(from: string, message: ReadMessage, call: Call): void {
+  #read(from: string, message: ReadMessage, call: ReplicaCall): void {
     const { replicas, routing } = this.#options
     const { requestId, bucketId, key, wantsSet, term } = message
     const partition = partitionOfKey(key)
@@ -277,7 +288,7 @@ export class ReplicaServer {
     })
   }
 
-  #page(from: string, message: ListMessage, call: Call): void {
+  #page(from: string, message: ListMessage, call: ReplicaCall): void {
     const refusal = this.#refusal(message, message.partitions[0]!)
     if (refusal !== undefined) return this.#fail(from, message, refusal)
     const partitions = upTo(message.partitions, (partition) => this.#refusal(message, partition) !== undefined)
@@ -292,7 +303,7 @@ export class ReplicaServer {
     })
   }
 
-  #attest(from: string, message: AttestMessage, call: Call): void {
+  #attest(from: string, message: AttestMessage, call: ReplicaCall): void {
     this.#options.replicas.own.attest(message.partitions, call, (error, all) => {
       if (all === undefined) return this.#fail(from, message, error!)
       const attested = message.partitions.map((each, index) => (this.#refusal(message, each) ? nothing : all[index]!))
@@ -304,7 +315,7 @@ export class ReplicaServer {
    * Fails if data was lost between reading the dot set and the tree, because the peer would treat
    * the missing keys as deleted. If data is lost later, the next response has another `bootId`.
    */
-  #compare(from: string, message: CompareMessage, call: Call): void {
+  #compare(from: string, message: CompareMessage, call: ReplicaCall): void {
     const { partition, wantsDotSet, timeoutMs } = message
     const { own } = this.#options.replicas
     const refusal = this.#refusal(message, partition)

@@ -22,25 +22,25 @@ export type Replica = {
    * Applies a client's mutation, assigns it a dot of this replica, and returns the key's versions.
    * The caller sends them to the other replicas.
    */
-  write(request: WriteRequest, call: Call, done: Callback<ReplicaWriteResponse>): void
+  write(request: ReplicaWriteRequest, call: ReplicaCall, done: Callback<ReplicaWriteResponse>): void
   /** Reads a key. Fails with RESYNCING if the partition lost data, unless the purpose is repair. */
-  read(request: ReadRequest, call: Call, done: Callback<ReplicaReadResponse>): void
+  read(request: ReplicaReadRequest, call: ReplicaCall, done: Callback<ReplicaReadResponse>): void
   /** Merges versions of a key. Merging the same versions twice is harmless. */
-  merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void
+  merge(request: MergeRequest, call: ReplicaCall, done: Callback<MergeResponse>): void
   /** Like `merge`, for several keys in one call. Each key has its own result. */
-  mergeGroup(request: MergeGroupRequest, call: Call, done: Callback<readonly MergeResult[]>): void
+  mergeGroup(request: MergeGroupRequest, call: ReplicaCall, done: Callback<readonly MergeResult[]>): void
   /** Returns the next keys of partitions, including deleted keys. */
-  page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void
+  page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void
   /** Returns a part of a partition's hash tree. */
-  compare(request: CompareRequest, call: Call, done: Callback<CompareResponse>): void
+  compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void
   /**
    * Returns for each partition which writes are on stable storage (`encodeAttested`), or no bytes if
    * the replica cannot say that now. There is at least one partition, and they are in ascending order.
    */
-  attest(partitions: readonly number[], call: Call, done: Callback<readonly Uint8Array[]>): void
+  attest(partitions: readonly number[], call: ReplicaCall, done: Callback<readonly Uint8Array[]>): void
 }
 
-export type Call = {
+export type ReplicaCall = {
   readonly purpose: Purpose
   /** The timeout, in whole milliseconds after the request is sent. */
   readonly timeoutMs: number
@@ -56,13 +56,13 @@ export type Throttle = {
 }
 
 /** Returns a call for a client's request that ends at `deadlineMs` on the monotonic clock. */
-export function clientCall(clock: Clock, deadlineMs: number): Call {
+export function clientCall(clock: Clock, deadlineMs: number): ReplicaCall {
   return { purpose: 'client', timeoutMs: Math.max(1, Math.ceil(deadlineMs - clock.monotonicMs())) }
 }
 
 type ReplicaKey = { readonly partition: number; readonly bucketId: number; readonly key: Uint8Array }
 
-export type WriteRequest = ReplicaKey & {
+export type ReplicaWriteRequest = ReplicaKey & {
   /** The encoded mutation (versions/mutation-codec.ts). */
   readonly mutation: Uint8Array
   /** Maximum combined size of the key's versions, in bytes. */
@@ -75,7 +75,7 @@ export type ReplicaWriteResponse = WrittenSet & {
   readonly isResyncing: boolean
 }
 
-export type ReadRequest = ReplicaKey & {
+export type ReplicaReadRequest = ReplicaKey & {
   /** If false, the replica may return only the digest. */
   readonly wantsSet: boolean
   /**

@@ -43,7 +43,7 @@ import {
 import { clientCall, type LeaderResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, ClientSignal, Receipt, WriteOptions } from '../requests.ts'
+import type { Callback, ClientSignal, Receipt, ResolvedBucket, WriteRequestOptions } from '../requests.ts'
 import { StallWatch } from '../stall-watch.ts'
 import { Backoff } from './backoff.ts'
 import { candidatesOf, leaderOf } from './candidates.ts'
@@ -76,7 +76,7 @@ export type ForwardRequest = StepRequest & {
 }
 
 type Forward = {
-  readonly bucket: Bucket
+  readonly bucket: ResolvedBucket
   readonly partition: number
   request: Uint8Array
   readonly isWrite: boolean
@@ -130,11 +130,11 @@ export class Forwards {
 
   /** Has the leader of a partition run a request. Copies its bytes, and calls `done` once. */
   send(
-    bucket: Bucket,
+    bucket: ResolvedBucket,
     partition: number,
     { writer, slotLock, operations, neverGrows }: ForwardRequest,
     deadlineMs: number,
-    { signal, beganMs: askedMs }: Pick<WriteOptions, 'signal' | 'beganMs'>,
+    { signal, beganMs: askedMs }: Pick<WriteRequestOptions, 'signal' | 'beganMs'>,
     done: Callback<ForwardResult>,
   ): void {
     const { clock, majorities } = this.#options

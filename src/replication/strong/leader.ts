@@ -52,14 +52,14 @@ import { decodedSet, tooLate, unreachable, withOutcome, wrongEpoch } from '../qu
 import { emptySet, type LocalShards, needsBlock } from '../replica/local-shards.ts'
 import type { LeaderResponse, LeadRequest } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, Receipt } from '../requests.ts'
+import type { Callback, Receipt, ResolvedBucket } from '../requests.ts'
 import { candidatesOf, leaderOf, positionsOf } from './candidates.ts'
 import { notLeader, type Promises } from './promises.ts'
 import { nextTerm } from './term.ts'
 
 /** A key in one term. */
 export type TermKey = {
-  readonly bucket: Bucket
+  readonly bucket: ResolvedBucket
   readonly key: Uint8Array
   readonly term: number
   readonly deadlineMs: number
@@ -106,7 +106,7 @@ type Waiting = {
 
 /** The requests of one bucket in one partition. */
 type Queue = {
-  bucket: Bucket
+  bucket: ResolvedBucket
   readonly partition: number
   waiting: Waiting[]
   /** The term in which this queue has claimed the intent. Requests run only in that term. */
@@ -180,7 +180,7 @@ export class Leader {
 
   /** Runs a request as the leader of its partition, or refuses it. Calls `done` once. */
   lead(
-    bucket: Bucket,
+    bucket: ResolvedBucket,
     { partition, request, term, silent }: LeadRequest,
     timeoutMs: number,
     done: Callback<LeaderResponse>,
@@ -290,7 +290,7 @@ export class Leader {
 
   // Runs.
 
-  #queueOf(bucket: Bucket, partition: number): Queue {
+  #queueOf(bucket: ResolvedBucket, partition: number): Queue {
     const id = bucket.id * Limits.partitions + partition
     const queue = this.#queues.get(id) ?? { bucket, partition, waiting: [], openIn: undefined, running: undefined }
     queue.bucket = bucket

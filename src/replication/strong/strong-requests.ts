@@ -23,9 +23,9 @@ import {
   decodeResponse,
   encodeRequest,
   type Failure,
-  type Operation,
-  type OperationResult,
   type StepRequest,
+  type StrongOperation,
+  type StrongOperationResult,
   type Writer,
 } from '../../versions/strong/step-codec.ts'
 import { encodeUndoRequest, type UndoRequest } from '../../versions/strong/undo-codec.ts'
@@ -34,18 +34,18 @@ import { messageOf } from '../checks.ts'
 import type { Found } from '../found.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type {
-  Bucket,
   Callback,
   CommandSequenceRequest,
   ReadOptions,
   ReadResponse,
   Receipt,
-  TransactionOperation,
-  TransactionOptions,
+  ResolvedBucket,
   TransactionResponse,
-  TransactionResult,
+  TransactOperation,
+  TransactOperationResult,
+  TransactRequestOptions,
   WriteOperation,
-  WriteOptions,
+  WriteRequestOptions,
   WriteResponse,
 } from '../requests.ts'
 import type { ForwardRequest, ForwardResult, Forwards } from './forwards.ts'
@@ -54,16 +54,18 @@ export type StrongRequestsOptions = {
   readonly clock: Clock
   readonly localShards: Pick<LocalShards, 'step'>
   /** Implemented by coordinator/quorums.ts. */
-  readonly quorums: { readMajority(bucket: Bucket, key: Uint8Array, deadlineMs: number, done: Callback<Found>): void }
+  readonly quorums: {
+    readMajority(bucket: ResolvedBucket, key: Uint8Array, deadlineMs: number, done: Callback<Found>): void
+  }
   /** Undefined outside of a cluster. */
   readonly forwards: Pick<Forwards, 'send'> | undefined
   /** Implemented by coordinator/mutations.ts. */
   readonly mutations: {
-    strong(bucket: Bucket, operation: TransactionOperation): Mutation
+    strong(bucket: ResolvedBucket, operation: TransactOperation): Mutation
     writerOf(
-      options: WriteOptions,
-      operations: readonly Operation[],
-      requested: readonly TransactionOperation[],
+      options: WriteRequestOptions,
+      operations: readonly StrongOperation[],
+      requested: readonly TransactOperation[],
     ): Writer | undefined
   }
   /** Implemented by coordinator/response-builder.ts. */
@@ -76,10 +78,10 @@ export type StrongRequestsOptions = {
 /** The response of an undo log. It has no value if there is no such log. */
 export type Undone = { readonly value: Uint8Array | undefined; readonly receipt: Receipt }
 
-type Done = (error: SunwiseError | undefined, results?: readonly OperationResult[], receipt?: Receipt) => void
+type Done = (error: SunwiseError | undefined, results?: readonly StrongOperationResult[], receipt?: Receipt) => void
 
 const getMutation = bareMutation('get')
-const noOptions: TransactionOptions = {}
+const noOptions: TransactRequestOptions = {}
 const receiptAlone: Receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
 
 export class StrongRequests {
@@ -89,7 +91,7 @@ export class StrongRequests {
     this.#options = options
   }
 
-  get(bucket: Bucket, key: Uint8Array, { timeoutMs }: ReadOptions, done: Callback<ReadResponse>): void {
+  get(bucket: ResolvedBucket, key: Uint8Array, { timeoutMs }: ReadOptions, done: Callback<ReadResponse>): void {
     const { clock, quorums, forwards, responses } = this.#options
     const deadlineMs = this.#deadline(timeoutMs)
     const ownKey = pooledCopyOf(key)
@@ -107,7 +109,7 @@ export class StrongRequests {
     })
   }
 
-  mutate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+  mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
     const { mutations } = this.#options
     const { key, options = noOptions } = write
     const operations = [{ key, mutation: mutations.strong(bucket, write) }]
@@ -118,9 +120,9 @@ export class StrongRequests {
   }
 
   transact(
-    bucket: Bucket,
-    requested: readonly TransactionOperation[],
-    options: TransactionOptions,
+    bucket: ResolvedBucket,
+    requested: readonly TransactOperation[],
+    options: TransactRequestOptions,
     done: Callback<TransactionResponse>,
   ): void {
     const { mutations } = this.#options
@@ -133,7 +135,7 @@ export class StrongRequests {
     }
     this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results, receipt) => {
       if (results === undefined) return done(error, undefined)
-      const resultOf = (op: TransactionOperation['op'], index: number): TransactionResult => {
+      const resultOf = (op: TransactOperation['op'], index: number): TransactOperationResult => {
         if (op === 'check') return { op }
         if (op === 'get') return { op, response: this.#readOf(results[index]!, receipt!) }
         return { op, response: this.#writtenOf(results[index]!, receipt!) }
@@ -142,7 +144,11 @@ export class StrongRequests {
     })
   }
 
-  runCommandSequence(bucket: Bucket, commandSequence: CommandSequenceRequest, done: Callback<Uint8Array>): void {
+  runCommandSequence(
+    bucket: ResolvedBucket,
+    commandSequence: CommandSequenceRequest,
+    done: Callback<Uint8Array>,
+  ): void {
     const { key, checks, value, neverGrows, options } = commandSequence
     const { mutations } = this.#options
     const operations = checks.map((check) => ({ key: check.key, mutation: mutations.strong(bucket, check) }))
@@ -154,7 +160,13 @@ export class StrongRequests {
   }
 
   /** Sends a request to an undo log of a partition, ordered with the partition's transactions. */
-  undo(bucket: Bucket, partition: number, request: UndoRequest, deadlineMs: number, done: Callback<Undone>): void {
+  undo(
+    bucket: ResolvedBucket,
+    partition: number,
+    request: UndoRequest,
+    deadlineMs: number,
+    done: Callback<Undone>,
+  ): void {
     const mutation = bareMutation('undo', encodeUndoRequest(request))
     const operations = [{ key: intentKeyOf(partition), mutation }]
     this.#run(bucket, { writer: undefined, operations }, deadlineMs, noOptions, (error, results, receipt) => {
@@ -163,7 +175,13 @@ export class StrongRequests {
     })
   }
 
-  #run(bucket: Bucket, request: ForwardRequest, deadlineMs: number, options: TransactionOptions, done: Done): void {
+  #run(
+    bucket: ResolvedBucket,
+    request: ForwardRequest,
+    deadlineMs: number,
+    options: TransactRequestOptions,
+    done: Done,
+  ): void {
     const { forwards, localShards, clock } = this.#options
     const { key } = request.operations[0]!
     const isRepeat = options.identity?.isRepeat === true
@@ -190,7 +208,7 @@ export class StrongRequests {
     localShards.step(bucket.id, key, step, versionSetBytesMax(bucket.valueBytesMax), timeoutMs, stepped, options.user)
   }
 
-  #readOf({ etag, modifiedAtMs, expiresAtMs, returned }: OperationResult, receipt: Receipt): ReadResponse {
+  #readOf({ etag, modifiedAtMs, expiresAtMs, returned }: StrongOperationResult, receipt: Receipt): ReadResponse {
     const stored = returned && {
       contentType: returned.contentType,
       modifiedAtMs: wallMsOf(this.#options.clock, modifiedAtMs),
@@ -201,7 +219,10 @@ export class StrongRequests {
     return { values, etag: etag && etagText(etag), context: undefined, receipt: receiptOf(receipt, values.length) }
   }
 
-  #writtenOf({ existed, modifiedAtMs, etag, expiresAtMs, returned }: OperationResult, receipt: Receipt): WriteResponse {
+  #writtenOf(
+    { existed, modifiedAtMs, etag, expiresAtMs, returned }: StrongOperationResult,
+    receipt: Receipt,
+  ): WriteResponse {
     const siblings = modifiedAtMs === undefined ? 0 : 1
     return {
       etag: etag && etagText(etag),
@@ -266,7 +287,7 @@ const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
  * Whether the results fit the operations of a request. A cached response may belong to another
  * request with the same id and sequence.
  */
-function fitsRequest(results: readonly OperationResult[], { operations }: StepRequest): boolean {
+function fitsRequest(results: readonly StrongOperationResult[], { operations }: StepRequest): boolean {
   if (results.length !== operations.length) return false
   for (let index = 0; index < results.length; index++) {
     const { isRead, returnsValue } = MutationKinds[operations[index]!.mutation.kind]
@@ -275,12 +296,12 @@ function fitsRequest(results: readonly OperationResult[], { operations }: StepRe
   return true
 }
 
-function setsExpiry({ mutation }: Operation): boolean {
+function setsExpiry({ mutation }: StrongOperation): boolean {
   return mutation.expiresAtMs !== 0 && mutation.kind === 'put'
 }
 
 /** Whether a value expired on arrival although it has time left at `nowMs`. Only a jump of the time does that. */
-function expiredEarly(results: readonly OperationResult[], { operations }: StepRequest, nowMs: number): boolean {
+function expiredEarly(results: readonly StrongOperationResult[], { operations }: StepRequest, nowMs: number): boolean {
   return operations.some((operation, index) => {
     const { expiresAtMs, modifiedAtMs = 0 } = results[index]!
     const hasTimeLeft = operation.mutation.expiresAtMs > nowMs + 2 * Limits.clockOffsetMsMax

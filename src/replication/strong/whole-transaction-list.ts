@@ -30,7 +30,7 @@ import type { ActorTable } from '../../versions/version-set.ts'
 import { badCursor } from '../checks.ts'
 import { CursorCodec, type CursorPosition, type CursorScope } from '../cursor.ts'
 import type { FoundPage } from '../found.ts'
-import type { Bucket, Callback, ListedKey, ListOptions, ListPage, Receipt } from '../requests.ts'
+import type { Callback, ListPage, ListRequestOptions, ListResponseKey, Receipt, ResolvedBucket } from '../requests.ts'
 import type { StrongRequests, Undone } from './strong-requests.ts'
 
 export type WholeTransactionListOptions = {
@@ -39,13 +39,13 @@ export type WholeTransactionListOptions = {
   /** Implemented by coordinator/quorums.ts. */
   readonly quorums: {
     readonly actors: ActorTable
-    list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, endPartition: number): void
+    list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, endPartition: number): void
   }
   readonly strong: Pick<StrongRequests, 'undo'>
   /** Implemented by coordinator/response-builder.ts. */
   readonly responses: {
     readonly mac: SipHash
-    ofPage(bucket: Bucket, page: FoundPage, actors: ActorTable): ListPage
+    ofPage(bucket: ResolvedBucket, page: FoundPage, actors: ActorTable): ListPage
   }
 }
 
@@ -53,7 +53,11 @@ export type WholeTransactionListOptions = {
 type Start = CursorPosition & { readonly window: number; readonly token?: Uint8Array | undefined }
 
 /** What a partition adds to a page. With `after`, the list continues within the partition. */
-type Part = { readonly keys: readonly ListedKey[]; readonly bytes: number; readonly after: Uint8Array | undefined }
+type Part = {
+  readonly keys: readonly ListResponseKey[]
+  readonly bytes: number
+  readonly after: Uint8Array | undefined
+}
 
 /**
  * Number of partitions in the first page. Each partition needs two steps of its leader, which are
@@ -65,8 +69,8 @@ const windowMax = 64
 /** Builds one page of the list. */
 export class WholeTransactionList {
   readonly #options: WholeTransactionListOptions
-  readonly #bucket: Bucket
-  readonly #request: ListOptions
+  readonly #bucket: ResolvedBucket
+  readonly #request: ListRequestOptions
   readonly #done: Callback<ListPage>
   readonly #scope: CursorScope
   readonly #cursors: CursorCodec
@@ -76,7 +80,12 @@ export class WholeTransactionList {
   /** The tokens of the open logs, from the first partition on. */
   #tokens: (Uint8Array | undefined)[] = []
 
-  constructor(options: WholeTransactionListOptions, bucket: Bucket, request: ListOptions, done: Callback<ListPage>) {
+  constructor(
+    options: WholeTransactionListOptions,
+    bucket: ResolvedBucket,
+    request: ListRequestOptions,
+    done: Callback<ListPage>,
+  ) {
     this.#options = options
     this.#bucket = bucket
     this.#request = request
@@ -170,7 +179,7 @@ export class WholeTransactionList {
    * undo log could not be read.
    */
   #partOf(
-    listed: readonly ListedKey[],
+    listed: readonly ListResponseKey[],
     upTo: Uint8Array | undefined,
     result: Undone | SunwiseError | undefined,
   ): Part | undefined {
@@ -185,7 +194,7 @@ export class WholeTransactionList {
     return { keys: keys.sort((a, b) => compareKeys(a.key, b.key)), bytes: result.value.length, after }
   }
 
-  #listedOf({ key, content, metadata }: KeyState, receipt: Receipt): readonly ListedKey[] {
+  #listedOf({ key, content, metadata }: KeyState, receipt: Receipt): readonly ListResponseKey[] {
     const expiresAtMs = content?.expiresAtMs || undefined
     if (content === undefined || (expiresAtMs ?? Infinity) <= this.#options.clock.epochMs()) return []
     if (!this.#request.values) return [{ key, response: undefined }]

@@ -11,7 +11,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { UserAdmin } from '../../cluster/topology/users.ts'
 import { Limits } from '../../config.ts'
 import { Caller } from './caller.ts'
-import { type Login, LoginQueue, sourceOf } from './login-queue.ts'
+import { LoginQueue, type QueuedLogin, sourceOf } from './login-queue.ts'
 import { decoyHash, matchesHash, shareHashLock, withHashLock } from './passwords.ts'
 import { createToken, matchesTokenHash, tokenIdOf } from './tokens.ts'
 import { VerifiedPasswords } from './verified-passwords.ts'
@@ -37,7 +37,7 @@ export type AuthenticatorOptions = {
 }
 
 /** One password from one source, and all requests that wait for its check. */
-type Attempt = Login & {
+type Attempt = QueuedLogin & {
   readonly secret: Password
   /** The user's hash when the attempt arrived. */
   readonly hash: string

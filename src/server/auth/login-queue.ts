@@ -12,7 +12,7 @@ import { Limits } from '../../config.ts'
 /** Recent failures and waiting attempts of a source, or of one user name at a source. */
 type Tally = { failures: number; waiting: number; failedAtMs: number; lastFailedId: string }
 
-export type Login = {
+export type QueuedLogin = {
   /** Equal for attempts with the same source and credentials. It does not reveal them. */
   readonly id: string
   readonly source: string
@@ -35,7 +35,7 @@ export function sourceOf(remoteAddress: string | undefined): string {
   return `${groups.slice(0, 4).join(':')}::/64`
 }
 
-export class LoginQueue<T extends Login> {
+export class LoginQueue<T extends QueuedLogin> {
   readonly #nowMs: () => number
   /** The tallies, least recently used first. */
   readonly #tallies = new Map<string, Tally>()
@@ -75,7 +75,7 @@ export class LoginQueue<T extends Login> {
   }
 
   /** Returns whether the latest failure of the source had the same credentials. */
-  isRepeatedFailure(login: Login): boolean {
+  isRepeatedFailure(login: QueuedLogin): boolean {
     return this.#tallies.get(login.source)?.lastFailedId === login.id
   }
 
@@ -83,7 +83,7 @@ export class LoginQueue<T extends Login> {
    * Records a failure and returns the delay of its response. A client that repeats an outdated
    * secret is not guessing, so it gets the shortest delay.
    */
-  fail(login: Login): number {
+  fail(login: QueuedLogin): number {
     if (this.isRepeatedFailure(login)) return Limits.loginDelayMsMin
     const delayMs = this.delayMsOf(login.source)
     for (const key of [`${login.source} ${login.nameId}`, login.source]) {

@@ -4,7 +4,7 @@ import { tooManyConnections } from '../admission.ts'
 import type { Action, Caller } from '../auth/caller.ts'
 import { challenge } from './credentials.ts'
 import type { HttpRequest } from './http-request.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { bucketNameOf } from './target.ts'
 
 /** Returns the error for a caller that lacks a role in a bucket, or in the whole store. */
@@ -29,7 +29,7 @@ export function refuse(request: HttpRequest, thrown: unknown): void {
  * after each wait that its client controls, and cannot outlast a revocation.
  */
 export function authorize(
-  request: NodeRequest,
+  request: NodeHttpRequest,
   action: Action,
   segment: string | undefined,
   proceed: (caller: Caller) => void,
@@ -67,6 +67,6 @@ export function authorize(
 }
 
 /** Calls `use` with the user of a request. Every user may monitor the store. */
-export function withCaller(request: NodeRequest, use: (caller: Caller) => void): void {
+export function withCaller(request: NodeHttpRequest, use: (caller: Caller) => void): void {
   authorize(request, 'monitor', undefined, use)
 }

@@ -4,8 +4,8 @@
  *     router -> onRequest: Host and Origin, credentials, the route's access rule
  *            -> validation of path, query and headers -> JSON body, if declared -> handler
  *
- * Handlers respond through the `NodeRequest`, which counts responses and limits their memory. So
- * fastify's reply and serializers are not used. Bodies are read under the server's memory budget
+ * Handlers respond through the `NodeHttpRequest`, which counts responses and limits their memory.
+ * So fastify's reply and serializers are not used. Bodies are read under the server's memory budget
  * (request-body.ts), so its body parsers are not used either.
  */
 import type { IncomingMessage } from 'node:http'
@@ -16,14 +16,14 @@ import { Limits } from '../../config.ts'
 import { authorize, refuse } from './access.ts'
 import { checkWriteFields } from './field-checks.ts'
 import { readJsonBody } from './json-body.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { checkRequest } from './request-checks.ts'
 import type { Access, Route, RouteInput } from './route.ts'
 import { compileValidator, requestSchemaOf, urlOf } from './route-schema.ts'
 import { routes } from './routes.ts'
 
 /** Responds to a request, also with errors. Never throws. */
-export type App = (request: NodeRequest) => void
+export type App = (request: NodeHttpRequest) => void
 
 declare module 'fastify' {
   interface FastifyContextConfig {
@@ -33,22 +33,22 @@ declare module 'fastify' {
 }
 
 /**
- * Property that holds the `NodeRequest` while fastify has it. A `WeakMap` would keep all later
+ * Property that holds the `NodeHttpRequest` while fastify has it. A `WeakMap` would keep all later
  * requests in memory until the next major collection.
  */
 const requestKey: unique symbol = Symbol('request')
-type KnownMessage = IncomingMessage & { [requestKey]?: NodeRequest }
+type KnownMessage = IncomingMessage & { [requestKey]?: NodeHttpRequest }
 
 const methods = ['GET', 'HEAD', 'PUT', 'DELETE', 'POST', 'OPTIONS']
 
-function requestOf({ raw }: FastifyRequest): NodeRequest {
+function requestOf({ raw }: FastifyRequest): NodeHttpRequest {
   const request = (raw as KnownMessage)[requestKey]
   assert(request !== undefined, 'A request passed to fastify must have a NodeRequest')
   return request
 }
 
 /** Takes the response over from fastify. */
-function takeOver(routed: FastifyRequest, reply: FastifyReply): NodeRequest {
+function takeOver(routed: FastifyRequest, reply: FastifyReply): NodeHttpRequest {
   reply.hijack()
   return requestOf(routed)
 }
@@ -105,7 +105,7 @@ function handle(route: Route, routed: FastifyRequest, reply: FastifyReply): void
   }
 }
 
-function failWithoutRoute(fastify: FastifyInstance, request: NodeRequest): void {
+function failWithoutRoute(fastify: FastifyInstance, request: NodeHttpRequest): void {
   const url = request.incoming.url ?? ''
   const allowed = methods.filter((method) => fastify.findRoute({ method, url }) !== null).join(', ')
   if (allowed === '') return request.failWith('ROUTE_NOT_FOUND', 'There is no such route')

@@ -18,7 +18,7 @@ import { durationExpected, isExpiryMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { type OperationName, optionsIn, type RequestOption } from '../../replication/request-options.ts'
-import type { BatchOperation, TransactionOperation, WriteOptions } from '../../replication/requests.ts'
+import type { DataOperation, TransactOperation, WriteRequestOptions } from '../../replication/requests.ts'
 import { decodeBase64, decodeBase64Url } from './base64.ts'
 import { identityOf, isWriteId, parseTtlMs, writeIdRule } from './query.ts'
 import { checkContentType, parseContext } from './request-fields.ts'
@@ -163,13 +163,13 @@ function expiryOf(value: unknown): number {
   return refuse('The field expiresAtMs is not a number of milliseconds since 1970', 'BAD_TTL')
 }
 
-function etagsOf(value: unknown, name: string): WriteOptions['ifMatch'] {
+function etagsOf(value: unknown, name: string): WriteRequestOptions['ifMatch'] {
   if (typeof value === 'string') return value === '*' ? value : [value]
   if (Array.isArray(value) && value.every((tag) => typeof tag === 'string')) return value
   return refuse(`The field ${name} is not "*", an etag or a list of etags`)
 }
 
-function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boolean): WriteOptions {
+function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boolean): WriteRequestOptions {
   const options: Record<string, unknown> = { ...noWriteOptions }
   for (const name in object) {
     const parser = parsers.get(name)
@@ -185,26 +185,21 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boo
  * @throws SunwiseError `UNPROCESSABLE`, or the code of a field (`BAD_KEY`, `BAD_CONTEXT`,
  * `BAD_TTL`, `VALUE_TOO_LARGE`)
  */
-export function batchOperationOf(element: unknown, valueBytesMax: number, isRepeat = false): BatchOperation {
-  return operationOf(element, batchFields, valueBytesMax, isRepeat) as BatchOperation
+export function batchOperationOf(element: unknown, valueBytesMax: number, isRepeat = false): DataOperation {
+  return operationOf(element, batchFields, valueBytesMax, isRepeat) as DataOperation
 }
 
 /** Returns the operation of a transaction. @throws SunwiseError as `batchOperationOf` does */
-export function transactionOperationOf(element: unknown, valueBytesMax: number): TransactionOperation {
+export function transactionOperationOf(element: unknown, valueBytesMax: number): TransactOperation {
   return operationOf(element, transactionFields, valueBytesMax, false)
 }
 
-function operationOf(
-  element: unknown,
-  table: FieldTable,
-  valueBytesMax: number,
-  isRepeat: boolean,
-): TransactionOperation {
+function operationOf(element: unknown, table: FieldTable, valueBytesMax: number, isRepeat: boolean): TransactOperation {
   if (typeof element !== 'object' || element === null || Array.isArray(element)) {
     refuse('The operation is not a JSON object')
   }
   const object = element as Readonly<Record<string, unknown>>
-  const op = object['op'] as TransactionOperation['op']
+  const op = object['op'] as TransactOperation['op']
   const fields = table.get(op) ?? refuse(`The field op is not one of ${[...table.keys()].join(', ')}`)
   for (const name in object) {
     if (!fields.includes(name)) refuse(`The field ${quote(name)} is not valid in a ${op}${suggest(name, fields)}`)

@@ -12,7 +12,7 @@ import { writeKinds } from '../../api/write-kinds.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type { BatchOperation, BatchResult, TransactionOperation } from '../../replication/requests.ts'
+import type { DataOperation, DataOperationResult, TransactOperation } from '../../replication/requests.ts'
 import type { Caller } from '../auth/caller.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
@@ -22,7 +22,7 @@ import type { HttpContext } from './http-context.ts'
 import { slowClientsDetail } from './http-request.ts'
 import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { problemOf, problemOfError, problemSchema } from './problem.ts'
 import { parametersOf } from './query.ts'
 import { checkBodyEncoding, readBody } from './request-body.ts'
@@ -35,7 +35,7 @@ import { readMembers, receiptMembers, valueBytesOf, writeMembers } from './store
 /** An operation has a dozen fields and a list of etags as members. */
 export const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: 256 }
 
-type Result = BatchResult | { readonly op: 'check' }
+type Result = DataOperationResult | { readonly op: 'check' }
 
 const lineType = 'application/x-ndjson'
 
@@ -81,7 +81,7 @@ class ResultWriter {
 
 /** The operations of one request in order: those to apply, and the errors of the others. */
 class BatchPlan {
-  readonly operations: BatchOperation[] = []
+  readonly operations: DataOperation[] = []
   readonly #errors: (SunwiseError | undefined)[] = []
   readonly #valueBytesMax: number
   readonly #writeError: SunwiseError | undefined
@@ -118,7 +118,7 @@ class BatchPlan {
   /**
    * Combines the results of the applied operations with the errors of the others, in request order.
    */
-  merge(results: readonly BatchResult[]): BatchResult[] {
+  merge(results: readonly DataOperationResult[]): DataOperationResult[] {
     let next = 0
     return this.#errors.map((error) => (error === undefined ? results[next++]! : { op: 'get', error }))
   }
@@ -184,7 +184,7 @@ export const batchRoute: Route = {
   handle: (request, input) => withCaller(request, (caller) => handleBatch(request, caller, input)),
 }
 
-function handleBatch(request: NodeRequest, caller: Caller, { params, query }: RouteInput<unknown>): void {
+function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }: RouteInput<unknown>): void {
   const { httpContext } = request
   request.operation = Operation.batch
   const bucket = findBucket(httpContext, params.bucket)
@@ -263,13 +263,13 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
 const readObjectBytes = 1200
 
 /** Estimates the memory for the reads of a batch from the size of recent reads. */
-export function bytesExpected({ batchReadBytes }: HttpContext, operations: readonly TransactionOperation[]): number {
+export function bytesExpected({ batchReadBytes }: HttpContext, operations: readonly TransactOperation[]): number {
   let reads = 0
   for (const { op } of operations) if (op === 'get') reads++
   return Math.min(Limits.responseBytesMax, Math.ceil(reads * batchReadBytes)) + reads * readObjectBytes
 }
 
-function recordReads(httpContext: HttpContext, results: readonly BatchResult[]): void {
+function recordReads(httpContext: HttpContext, results: readonly DataOperationResult[]): void {
   let reads = 0
   let bytes = 0
   for (const result of results) {
@@ -286,7 +286,7 @@ const bytesRead = (result: Result): number =>
 /**
  * If there is no capacity for the response, refuses only the reads. Writes were applied already.
  */
-function withinBudget(request: NodeRequest, results: readonly Result[]): readonly Result[] {
+function withinBudget(request: NodeHttpRequest, results: readonly Result[]): readonly Result[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
   if (request.reserveResponse(Math.min(bytes, Limits.responseBytesMax))) return results
   const error = new SunwiseError('OVERLOADED', slowClientsDetail)
@@ -294,7 +294,7 @@ function withinBudget(request: NodeRequest, results: readonly Result[]): readonl
 }
 
 export function writeResults(
-  request: NodeRequest,
+  request: NodeHttpRequest,
   lines: boolean,
   withReceipts: boolean,
   all: readonly Result[],

@@ -3,8 +3,8 @@
  * thread checks that the values are consistent.
  */
 import { formatDurationMs } from '../../base/duration.ts'
-import type { BucketProperties } from '../../cluster/topology/buckets.ts'
-import type { Bucket } from '../../replication/requests.ts'
+import type { RequestedBucketProperties } from '../../cluster/topology/buckets.ts'
+import type { ResolvedBucket } from '../../replication/requests.ts'
 import { withCaller } from './access.ts'
 import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
@@ -33,7 +33,7 @@ const properties = {
 const bucketSchema = named('Bucket', object({ name: text, ...properties }, ['name', ...Object.keys(properties)]))
 
 /** Returns a bucket as clients see it, without its internal id. */
-function bucketJson(bucket: Bucket): Record<string, unknown> {
+function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
   return {
     name: bucket.name,
     consistency: bucket.consistency,
@@ -78,7 +78,7 @@ const getBucket: Route = {
   handle: (request, { params }) => respondWith(request, bucketJson(findBucket(request.httpContext, params.bucket))),
 }
 
-const putBucket: Route<Omit<BucketProperties, 'ttlMs'> & { readonly ttl?: string | null }> = {
+const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl?: string | null }> = {
   operationId: 'putBucket',
   method: 'PUT',
   path,
@@ -93,7 +93,7 @@ const putBucket: Route<Omit<BucketProperties, 'ttlMs'> & { readonly ttl?: string
   handle(request, { params, body: { ttl, ...others } }) {
     const changed =
       ttl === undefined ? others : { ...others, ttlMs: ttl === null || ttl === 'none' ? null : parseTtlMs(ttl) }
-    const respond = ({ created, bucket }: { readonly created: boolean; readonly bucket: Bucket }): void => {
+    const respond = ({ created, bucket }: { readonly created: boolean; readonly bucket: ResolvedBucket }): void => {
       // A relative reference stays valid if a proxy serves the API below a path.
       const headers = created ? ['Location', `./${bucket.name}`] : []
       request.respondJson(created ? 201 : 200, headers, JSON.stringify(bucketJson(bucket)))

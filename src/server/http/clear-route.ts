@@ -5,13 +5,13 @@
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type { BatchOperation, Bucket, ListPage } from '../../replication/requests.ts'
+import type { DataOperation, ListPage, ResolvedBucket } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, refuse } from './access.ts'
 import { encodeBase64Url } from './base64.ts'
 import { findBucket } from './key-routes.ts'
 import { listOptionsOf, requestPage } from './list-route.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { parametersOf, type Query } from './query.ts'
 import { jsonResponse, type Route, respondWith, writeErrors } from './route.ts'
 import { base64url, flag, integer, object } from './schemas.ts'
@@ -44,7 +44,7 @@ export const clearRoute: Route = {
   },
 }
 
-function clear(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {
+function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
   const { coordinator, counters } = request.httpContext
   const { w, sloppy, durability, timeoutMs = Limits.timeoutMsDefault } = query
   const deadlineMs = performance.now() + timeoutMs
@@ -66,7 +66,7 @@ function clear(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): vo
     request.whenCapacityIsFree(0, operations.length, leftMs(), (ended) => runBatch(operations, cursor, ended), fail)
   }
 
-  const runBatch = (operations: readonly BatchOperation[], cursor: Uint8Array | undefined, ended: () => void): void => {
+  const runBatch = (operations: readonly DataOperation[], cursor: Uint8Array | undefined, ended: () => void): void => {
     const user = request.requester.name || undefined
     const options = { w, sloppy, durability, user, timeoutMs: leftMs(), signal: request.connection.signal }
     coordinator.batch(bucket, operations, options, (failure, results) => {

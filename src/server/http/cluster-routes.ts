@@ -17,7 +17,7 @@ import { Limits } from '../../config.ts'
 import { documents } from './cluster-schemas.ts'
 import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { parametersOf } from './query.ts'
 import { jsonResponse, type Route, responding } from './route.ts'
 import { flag, type Schema } from './schemas.ts'
@@ -25,7 +25,7 @@ import { KeyDecoder } from './target.ts'
 
 const errors: readonly ErrorCode[] = ['CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT']
 
-function clusterOf({ httpContext: { cluster } }: NodeRequest): ClusterRequests {
+function clusterOf({ httpContext: { cluster } }: NodeHttpRequest): ClusterRequests {
   if (cluster !== undefined) return cluster
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }

@@ -28,7 +28,7 @@ import { Handover, type HandoverConnection } from './handover.ts'
 import type { HttpContext } from './http-context.ts'
 import { InputQueue } from './input-queue.ts'
 import { type KeyOperation, parseKeyOperation } from './key-routes.ts'
-import { FastRequest, Pipeline } from './pipeline.ts'
+import { FastRequest, HttpPipeline } from './pipeline.ts'
 import { problemOf, problemType } from './problem.ts'
 import { checkRequest } from './request-checks.ts'
 import { canBeginRequest, type RequestHead, RequestParser } from './request-parser.ts'
@@ -101,7 +101,7 @@ export function refusalOf(
   return `${head.join('\r\n')}\r\n\r\n${body}`
 }
 
-export class Connection implements ProtocolConnection, HandoverConnection {
+export class HttpServerConnection implements ProtocolConnection, HandoverConnection {
   readonly socket: Socket
   readonly permit: Permit
   readonly schedule = new Schedule()
@@ -117,7 +117,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   readonly #nodeServer: Server
   readonly #input = new InputQueue()
   readonly #parser = new RequestParser()
-  readonly #pipeline: Pipeline
+  readonly #pipeline: HttpPipeline
   #handover: Handover | undefined
   /** Number of pieces of the next request so far. */
   #pieces = 0
@@ -155,7 +155,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     this.#httpContext = httpContext
     this.#timeouts = timeouts
     this.#nodeServer = nodeServer
-    this.#pipeline = new Pipeline(httpContext, this)
+    this.#pipeline = new HttpPipeline(httpContext, this)
     this.#trafficAtMs = httpContext.clock.monotonicMs()
     const anonymous = httpContext.credentials.known(undefined, undefined)
     if (anonymous !== undefined) permit.logIn(anonymous.name)

@@ -2,7 +2,7 @@
 
 import { reasonsNotReady } from '../services.ts'
 import { type ConsoleFileName, consoleFile, consoleFiles } from './console-files.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import type { Route, RouteResponse } from './route.ts'
 import { text } from './schemas.ts'
 
@@ -16,7 +16,7 @@ const policy = [
   "require-trusted-types-for 'script'",
 ].join('; ')
 
-function respondWithFile(request: NodeRequest, name: ConsoleFileName, status = 200): void {
+function respondWithFile(request: NodeHttpRequest, name: ConsoleFileName, status = 200): void {
   consoleFile(name)
     .then(({ plain, gzipped, etag }) => {
       if (request.over || request.gone) return request.abandon()

@@ -15,7 +15,7 @@ import { freeBuffer } from '../../os/free-memory.ts'
 import { Counter } from '../client-counters.ts'
 import type { HttpContext } from './http-context.ts'
 import type { InputQueue } from './input-queue.ts'
-import { NodeRequest } from './node-request.ts'
+import { NodeHttpRequest } from './node-request.ts'
 import type { PipelineConnection } from './pipeline.ts'
 import { canBeginRequest } from './request-parser.ts'
 
@@ -35,7 +35,7 @@ type ParserError = NodeJS.ErrnoException & { rawPacket?: Buffer }
 type WriteDone = (error?: Error | null) => void
 
 /** Creates Node's HTTP server. It never listens: its connections are `Handover`s. */
-export function createNodeServer(keepAliveMs: number, serve: (request: NodeRequest) => void): Server {
+export function createNodeServer(keepAliveMs: number, serve: (request: NodeHttpRequest) => void): Server {
   const server = createServer({
     // connection.ts enforces the timeouts of both paths. This one is only announced to clients.
     keepAliveTimeout: keepAliveMs,
@@ -89,7 +89,7 @@ export class Handover extends Duplex {
   /** Whether the next input belongs to Node's parser, or a response to its request is pending. */
   isActive = false
   /** The request that was handed over, once its headers are complete. */
-  request: NodeRequest | undefined
+  request: NodeHttpRequest | undefined
   /** Bytes of the request before its first line break. */
   firstLineBytes = 0
   /** Bytes of the request's head that Node has received. */
@@ -184,10 +184,10 @@ export class Handover extends Duplex {
   }
 
   /** Called when Node has parsed the headers. Returns undefined if the request must not be served. */
-  accept(incoming: IncomingMessage, response: ServerResponse): NodeRequest | undefined {
+  accept(incoming: IncomingMessage, response: ServerResponse): NodeHttpRequest | undefined {
     // Node found a second request in one piece. It must not run out of order.
     if (this.request !== undefined) return void this.destroy()
-    const request = new NodeRequest(this.#httpContext, this.#connection, incoming, response)
+    const request = new NodeHttpRequest(this.#httpContext, this.#connection, incoming, response)
     request.queuedMs = this.#queuedMs
     this.request = request
     this.#httpContext.counters.add(Counter.handedOver)

@@ -5,7 +5,7 @@ import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { Limits } from '../../config.ts'
 import { parseJson } from './json-elements.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { mediaTypeOf } from './request-fields.ts'
 import type { ObjectSchema } from './schemas.ts'
@@ -56,7 +56,7 @@ function errorOf(schema: ObjectSchema, faults: readonly ErrorObject[]): SunwiseE
  * `{}`. A field's schema may name the code of its error in `x-error`.
  * @throws SunwiseError if the headers announce another kind of body
  */
-export function readJsonBody(request: NodeRequest, schema: ObjectSchema, take: (body: unknown) => void): void {
+export function readJsonBody(request: NodeHttpRequest, schema: ObjectSchema, take: (body: unknown) => void): void {
   checkBodyEncoding(request)
   if (request.hasBody && mediaTypeOf(request.fields.contentType) !== 'application/json') {
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'The body of this route must be application/json')

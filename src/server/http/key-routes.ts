@@ -11,13 +11,19 @@ import { incrementOperand, writeKinds } from '../../api/write-kinds.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { freeBuffer } from '../../os/free-memory.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
-import type { WriteKind } from '../../versions/mutation.ts'
+import type {
+  ReadOptions,
+  ReadResponse,
+  ResolvedBucket,
+  WriteRequestOptions,
+  WriteResponse,
+} from '../../replication/requests.ts'
+import type { WriteMutationKind } from '../../versions/mutation.ts'
 import { Operation } from '../client-counters.ts'
 import { forbidden, refuse } from './access.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpRequest } from './http-request.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { identityOf, keyParameters, parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { checkContentType, parseContext, parseEntityTags } from './request-fields.ts'
@@ -36,7 +42,7 @@ const plainRead: ReadOptions = Object.freeze({})
  * Returns the bucket named by a raw path segment.
  * @throws SunwiseError `BAD_BUCKET`, `BUCKET_NOT_FOUND`
  */
-export function findBucket(httpContext: HttpContext, segment: string): Bucket {
+export function findBucket(httpContext: HttpContext, segment: string): ResolvedBucket {
   const bucket = httpContext.buckets.find(segment)
   if (bucket !== undefined) return bucket
   const name = bucketNameOf(segment)
@@ -54,7 +60,7 @@ function writeOptionsOf(
   query: Readonly<Query>,
   contentType: string | undefined,
   ownsKey: boolean,
-): WriteOptions {
+): WriteRequestOptions {
   const { fields } = request
   let ifNoneMatch: '*' | undefined
   if (fields.ifNoneMatch !== undefined) {
@@ -94,12 +100,12 @@ function prefersRepresentation(prefer: string | undefined): boolean {
 
 /** A checked request for a key, without the value of a put. */
 export type KeyOperation = {
-  readonly op: 'get' | WriteKind
-  readonly bucket: Bucket
+  readonly op: 'get' | WriteMutationKind
+  readonly bucket: ResolvedBucket
   /** Unless the operation is a put, it is valid only until the next operation is parsed. */
   readonly key: Uint8Array
   readonly query: Readonly<Query>
-  readonly options: ReadOptions & WriteOptions
+  readonly options: ReadOptions & WriteRequestOptions
   /** Only for an increment. */
   readonly operand: Uint8Array | undefined
   /** Maximum size of the value. */
@@ -137,7 +143,7 @@ export function parseKeyOperation(request: HttpRequest): KeyOperation {
 }
 
 /** Returns the write that the query of a POST asks for. */
-function kindOfPost({ fields }: HttpRequest, query: Readonly<Query>): WriteKind {
+function kindOfPost({ fields }: HttpRequest, query: Readonly<Query>): WriteMutationKind {
   if ((fields.contentLength ?? '0') !== '0' || fields.transferEncoding !== undefined) {
     throw new SunwiseError('BAD_REQUEST', 'A POST to a key takes no body; use PUT to write a value')
   }
@@ -201,7 +207,7 @@ export function runIfStillAllowed(request: HttpRequest, operation: KeyOperation,
  * Serves a request for a key that was handed to fastify.
  * @throws SunwiseError that the caller sends as the response. The coordinator was not called then
  */
-export function handleKey(request: NodeRequest): void {
+export function handleKey(request: NodeHttpRequest): void {
   const operation = parseKeyOperation(request)
   request.httpContext.hasServedKeys = true
   if (request.method !== 'PUT') return runKeyOperation(request, operation, undefined)
@@ -220,7 +226,7 @@ function respondToWrite(
   response: WriteResponse,
 ): void {
   const headers = writeHeaders(response, query.receipt)
-  if (writeKinds[op as WriteKind].needsValue && response.existed === false) {
+  if (writeKinds[op as WriteMutationKind].needsValue && response.existed === false) {
     return request.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, headers)
   }
   if (response.value !== undefined) {

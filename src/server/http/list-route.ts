@@ -8,13 +8,19 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type { Bucket, Callback, ListedKey, ListOptions, ListPage } from '../../replication/requests.ts'
+import type {
+  Callback,
+  ListPage,
+  ListRequestOptions,
+  ListResponseKey,
+  ResolvedBucket,
+} from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, refuse } from './access.ts'
 import { encodeBase64Url } from './base64.ts'
 import { slowClientsDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { errorOf, problemOfError } from './problem.ts'
 import { parametersOf, type Query } from './query.ts'
 import { acceptsLines } from './request-fields.ts'
@@ -36,7 +42,7 @@ const streamPageValues = 64
 const keyObjectBytes = 200
 const readObjectBytes = 1200
 
-function listedText(listed: ListedKey): string {
+function listedText(listed: ListResponseKey): string {
   return `{${keyMember(listed.key)}${listed.response === undefined ? '' : readMembers(listed.response)}}`
 }
 
@@ -53,7 +59,7 @@ function bytesOf(page: ListPage): number {
  * Returns the maximum memory that a page needs while it is built. Keys and values count twice,
  * because they are copied once.
  */
-function pageBytesMax({ limit, values }: ListOptions): number {
+function pageBytesMax({ limit, values }: ListRequestOptions): number {
   const { listResponseBytesMax, keyBytesMax } = Limits
   return values
     ? limit * readObjectBytes + 2 * listResponseBytesMax
@@ -64,9 +70,9 @@ function pageBytesMax({ limit, values }: ListOptions): number {
  * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
  */
 export function requestPage(
-  request: NodeRequest,
-  bucket: Bucket,
-  options: ListOptions,
+  request: NodeHttpRequest,
+  bucket: ResolvedBucket,
+  options: ListRequestOptions,
   done: Callback<ListPage>,
 ): void {
   request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, (ended) =>
@@ -111,7 +117,11 @@ export const listRoute: Route = {
   },
 }
 
-export function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array | undefined): ListOptions {
+export function listOptionsOf(
+  query: Readonly<Query>,
+  limit: number,
+  cursor: Uint8Array | undefined,
+): ListRequestOptions {
   const { prefix, gt, gte, lt, lte, reverse, r, timeoutMs } = query
   return {
     prefix,
@@ -129,7 +139,7 @@ export function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uin
   }
 }
 
-function respondWithPage(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {
+function respondWithPage(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
   const options = listOptionsOf(query, query.limit ?? Limits.listLimitDefault, query.cursor)
   requestPage(request, bucket, options, (error, page) => {
     try {
@@ -164,7 +174,7 @@ function respondWithPage(request: NodeRequest, bucket: Bucket, query: Readonly<Q
   })
 }
 
-function streamKeys(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {
+function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
   const stream = new ResponseStream(request, 200, ['Content-Type', 'application/x-ndjson'])
   const pageKeys = query.values ? streamPageValues : streamPageKeys
   let left = query.limit ?? Number.POSITIVE_INFINITY

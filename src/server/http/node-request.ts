@@ -15,7 +15,7 @@ import { RequestFields } from './request-fields.ts'
  */
 const dumpBytesMax = 64 * 1024
 
-export class NodeRequest extends HttpRequest {
+export class NodeHttpRequest extends HttpRequest {
   readonly incoming: IncomingMessage
   readonly response: ServerResponse
   readonly needsHost: boolean

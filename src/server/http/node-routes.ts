@@ -3,7 +3,7 @@
 import { Limits, transactionBytesMax } from '../../config.ts'
 import { reasonsNotReady } from '../services.ts'
 import { documents } from './cluster-schemas.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { pipelineDepthMax } from './pipeline.ts'
 import { parametersOf } from './query.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
@@ -22,7 +22,7 @@ const healthCheck = {
  * Warnings do not change the status.
  */
 function respondWithHealth(
-  request: NodeRequest,
+  request: NodeHttpRequest,
   reasons: readonly string[],
   warnings: readonly string[] = [],
   headers: string[] = [],

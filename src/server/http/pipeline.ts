@@ -57,7 +57,7 @@ function dateFieldAt(nowMs: number): string {
 /** A request on the fast path. */
 export class FastRequest extends HttpRequest {
   readonly needsHost = true
-  readonly #pipeline: Pipeline
+  readonly #pipeline: HttpPipeline
   /** Size of the whole request. */
   readonly bytes: number
   /** Equal for requests of the same key. A collision only costs concurrency. */
@@ -74,7 +74,7 @@ export class FastRequest extends HttpRequest {
   responseHead = ''
   responseBody: Uint8Array | undefined = undefined
 
-  constructor(httpContext: HttpContext, connection: RequestConnection, pipeline: Pipeline, head: RequestHead) {
+  constructor(httpContext: HttpContext, connection: RequestConnection, pipeline: HttpPipeline, head: RequestHead) {
     super(httpContext, connection, head.method, head.target, head.fields)
     this.#pipeline = pipeline
     this.bytes = head.headBytes + head.bodyBytes
@@ -118,7 +118,7 @@ function sharedKindOf({ op, options, query }: KeyOperation): SharedKind | undefi
 const conflict = (a: FastRequest, b: FastRequest): boolean =>
   a.keyHash === b.keyHash && (a.sharedKind === undefined || a.sharedKind !== b.sharedKind)
 
-export class Pipeline {
+export class HttpPipeline {
   readonly #httpContext: HttpContext
   readonly #connection: PipelineConnection
   /** Requests whose responses were not written yet, oldest first. */

@@ -12,7 +12,7 @@ import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { ByteAccumulator, capacityFor } from './byte-accumulator.ts'
 import type { ArrivingBody } from './http-context.ts'
 import type { HttpRequest } from './http-request.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 
 /**
  * Receives a body. Either `end` or `fault` is called once, or neither if the client disconnects.
@@ -26,7 +26,7 @@ export type BodySink = {
 }
 
 /** Returns the length announced by Content-Length, or -1 if the length is unknown. */
-function announcedBytesOf(request: NodeRequest): number {
+function announcedBytesOf(request: NodeHttpRequest): number {
   const length = request.fields.contentLength
   return length === undefined || request.fields.transferEncoding !== undefined ? -1 : Number(length)
 }
@@ -49,7 +49,7 @@ export function checkBodyEncoding(request: HttpRequest): void {
  * Reads the body of a request into `sink`. Refuses it with `tooLarge` above `bytesMax`, and with
  * OVERLOADED if the server holds too many bodies.
  */
-export function readBody(request: NodeRequest, bytesMax: number, tooLarge: ErrorCode, sink: BodySink): void {
+export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: ErrorCode, sink: BodySink): void {
   const { incoming, httpContext } = request
   const announced = announcedBytesOf(request)
   const refuseSize = (): SunwiseError =>
@@ -151,7 +151,7 @@ function ignore(): void {}
  * body is refused.
  */
 export function collectBody(
-  request: NodeRequest,
+  request: NodeHttpRequest,
   bytesMax: number,
   tooLarge: ErrorCode,
   take: (body: Buffer) => void,

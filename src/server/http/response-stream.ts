@@ -8,13 +8,13 @@
  * connection in the middle of the response, so that the client does not mistake it for a complete
  * one.
  */
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 
 const partCharacters = 64 * 1024
 
 /** One streamed response. It writes nothing while the client does not read. */
 export class ResponseStream {
-  readonly #request: NodeRequest
+  readonly #request: NodeHttpRequest
   readonly #status: number
   readonly #headers: string[]
   #pending = ''
@@ -23,7 +23,7 @@ export class ResponseStream {
   #bytesOut = 0
 
   /** The stream takes ownership of `headers`. */
-  constructor(request: NodeRequest, status: number, headers: string[]) {
+  constructor(request: NodeHttpRequest, status: number, headers: string[]) {
     this.#request = request
     this.#status = status
     this.#headers = headers

@@ -8,7 +8,7 @@ import type { ErrorCode } from '../../base/errors.ts'
 import type { Action } from '../auth/caller.ts'
 import { refuse } from './access.ts'
 import type { RequestHeaderName, ResponseHeaderName } from './header-names.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import type { Query } from './query.ts'
 import type { ObjectSchema, Schema } from './schemas.ts'
 
@@ -57,7 +57,7 @@ export type Route<Body = unknown> = {
   /** Error codes in addition to those that follow from the rest of the declaration. */
   readonly errors?: readonly ErrorCode[]
   /** Responds through `request`. @throws SunwiseError that becomes the response */
-  handle(request: NodeRequest, input: RouteInput<Body>): void
+  handle(request: NodeHttpRequest, input: RouteInput<Body>): void
 }
 
 /** Declares a response with a JSON body. */
@@ -66,13 +66,13 @@ export function jsonResponse(description: string, schema: Schema): RouteResponse
 }
 
 /** Responds with a JSON document and status 200. */
-export function respondWith(request: NodeRequest, document: unknown): void {
+export function respondWith(request: NodeHttpRequest, document: unknown): void {
   request.respondJson(200, [], JSON.stringify(document))
 }
 
 /** Returns a callback that passes a result to `respond`, and responds to all errors itself. */
 export function responding<Result>(
-  request: NodeRequest,
+  request: NodeHttpRequest,
   respond: (result: Result) => void = (result) => respondWith(request, result),
 ): (error: unknown, result?: Result) => void {
   return (error, result) => {

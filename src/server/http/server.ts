@@ -9,10 +9,10 @@ import { stackOf } from '../../base/events.ts'
 import { type ListenAddress, Listener, type ListenerOptions, type ListenOptions } from '../listener.ts'
 import type { ServerCertificate } from '../tls-acceptor.ts'
 import type { App } from './app.ts'
-import { Connection, HttpTimeoutDefaults, type HttpTimeouts, refusalOf } from './connection.ts'
+import { HttpServerConnection, HttpTimeoutDefaults, type HttpTimeouts, refusalOf } from './connection.ts'
 import { createNodeServer } from './handover.ts'
 import { HttpContext, type HttpContextOptions } from './http-context.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 
 /** Delay after the start before fastify is loaded. By then the node is less busy. */
 const appLoadMs = 3000
@@ -31,7 +31,7 @@ export class HttpServer {
     const nodeServer = createNodeServer(timeouts.keepAliveMs, (request) => this.#serve(request))
     this.#listener = new Listener(
       options,
-      (socket, permit) => new Connection(this.#httpContext, timeouts, nodeServer, socket, permit),
+      (socket, permit) => new HttpServerConnection(this.#httpContext, timeouts, nodeServer, socket, permit),
       timeouts.checkMs,
       {
         alpn: 'http/1.1',
@@ -81,7 +81,7 @@ export class HttpServer {
     return this.#listener.drain(graceMs)
   }
 
-  #serve(request: NodeRequest): void {
+  #serve(request: NodeHttpRequest): void {
     if (this.#app !== undefined) return this.#app(request)
     this.#loadApp().then(
       (app) => (request.gone || request.over ? request.abandon() : app(request)),

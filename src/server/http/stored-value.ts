@@ -5,7 +5,7 @@
  */
 import { isUtf8 } from 'node:buffer'
 import { isPlainText } from '../../base/control-characters.ts'
-import type { ReadResponse, Receipt, StoredValue, WriteResponse } from '../../replication/requests.ts'
+import type { ReadResponse, Receipt, ResponseValue, WriteResponse } from '../../replication/requests.ts'
 import { bufferOf, encodeBase64, encodeBase64Url } from './base64.ts'
 import { isHeaderText } from './request-fields.ts'
 
@@ -94,7 +94,7 @@ export function keyMember(key: Uint8Array): string {
   return isText ? `"key":${JSON.stringify(text)}` : `"key64":"${encodeBase64Url(key)}"`
 }
 
-function metadataMembers(stored: StoredValue): string {
+function metadataMembers(stored: ResponseValue): string {
   const expiry = stored.expiresAtMs === undefined ? '' : `,"expiresAtMs":${stored.expiresAtMs}`
   // These types need no escaping in JSON, and most values have one of them.
   const type = inertTypes.has(stored.contentType) ? `"${stored.contentType}"` : JSON.stringify(stored.contentType)
@@ -106,7 +106,7 @@ function metadataMembers(stored: StoredValue): string {
  * Returns all values of a key as a JSON list. It always uses `value64`, so that all values have the
  * same form.
  */
-export function siblingsJson(values: readonly StoredValue[]): string {
+export function siblingsJson(values: readonly ResponseValue[]): string {
   return `[${values.map((stored) => `{"value64":"${encodeBase64(stored.value)}",${metadataMembers(stored)}}`).join(',')}]`
 }
 

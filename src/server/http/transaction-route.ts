@@ -7,14 +7,14 @@
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { TransactionOperation } from '../../replication/requests.ts'
+import type { TransactOperation } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize } from './access.ts'
 import { transactionOperationOf, transactionOperationSchema } from './batch-operation.ts'
 import { bytesExpected, elementLimits, resultSchema, writeResults } from './batch-route.ts'
 import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { identityOf, parametersOf } from './query.ts'
 import { checkBodyEncoding, readBody } from './request-body.ts'
 import { mediaTypeOf } from './request-fields.ts'
@@ -52,7 +52,7 @@ export const transactionRoute: Route = {
   handle: handleTransaction,
 }
 
-function handleTransaction(request: NodeRequest, { params, query }: RouteInput<unknown>): void {
+function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInput<unknown>): void {
   const { httpContext, fields } = request
   request.operation = Operation.transaction
   const bucket = findBucket(httpContext, params.bucket)
@@ -64,7 +64,7 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
   const { timeoutMs } = query
   const idempotencyKey = checkIdempotencyKey(fields.idempotencyKey)
   const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
-  const operations: TransactionOperation[] = []
+  const operations: TransactOperation[] = []
   const elements = new JsonElements('array', elementLimits, (element) =>
     addOperation(operations, element, valueBytesMax),
   )
@@ -104,7 +104,7 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
   })
 }
 
-function addOperation(all: TransactionOperation[], element: unknown, valueBytesMax: number): SunwiseError | undefined {
+function addOperation(all: TransactOperation[], element: unknown, valueBytesMax: number): SunwiseError | undefined {
   if (all.length === Limits.transactionOperationsMax) {
     return new SunwiseError('REQUEST_TOO_LARGE', `A transaction may have at most ${all.length} operations`)
   }

@@ -18,7 +18,7 @@ import { hashPassword, isPasswordHash } from '../auth/passwords.ts'
 import { createToken } from '../auth/tokens.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { bodySchema } from './json-body.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { NodeHttpRequest } from './node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
 import { flag, integer, listOf, named, object, text } from './schemas.ts'
 
@@ -50,7 +50,7 @@ const changed = named('UsersChanged', whole({ unconfirmed }))
 const changedUser = named('ChangedUser', whole({ ...userMembers, unconfirmed }))
 
 /** Makes a change, and responds with `document` and the members that have not applied it. */
-function change(request: NodeRequest, change: UserChange, document: object = {}): void {
+function change(request: NodeHttpRequest, change: UserChange, document: object = {}): void {
   const respond = ({ created, unconfirmed }: UserChangeResult): void => {
     const status = created || change.type === 'createToken' ? 201 : 200
     request.respondJson(status, [], JSON.stringify({ ...document, unconfirmed }))
@@ -63,7 +63,7 @@ function change(request: NodeRequest, change: UserChange, document: object = {})
  * that. Otherwise a stolen token could create credentials that outlast its revocation.
  * @throws SunwiseError `FORBIDDEN`
  */
-function checkMayIssue(request: NodeRequest, caller: Caller, user: string): void {
+function checkMayIssue(request: NodeHttpRequest, caller: Caller, user: string): void {
   if (caller.may('admin')) return
   if (caller.name !== user) throw forbidden(caller, 'admin', undefined)
   if (/^basic /i.test(request.fields.authorization ?? '')) return
@@ -72,7 +72,7 @@ function checkMayIssue(request: NodeRequest, caller: Caller, user: string): void
 }
 
 /** Calls `use` with the hash of a password. Hashes wait in a queue, so `use` checks access again. */
-function withHash(request: NodeRequest, password: string, use: (passwordHash: string) => void): void {
+function withHash(request: NodeHttpRequest, password: string, use: (passwordHash: string) => void): void {
   hashPassword(password)
     .then(use)
     .catch((thrown) => request.crash(thrown))

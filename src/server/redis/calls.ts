@@ -6,7 +6,7 @@ import { bytesOf } from '../../redis/binary-text.ts'
 import { type Args, hasArity, keysOf } from '../../redis/command.ts'
 import { Refusal } from '../../redis/reply.ts'
 import { checkKey } from '../../replication/checks.ts'
-import type { Call, Client, Command } from './client.ts'
+import type { Command, CommandCall, RedisClient } from './client.ts'
 import { unsupportedRefusalOf } from './commands/unsupported.ts'
 import { bucketNameOf, noDatabase } from './databases.ts'
 import { refusalOf } from './errors.ts'
@@ -18,7 +18,7 @@ const quotedBytesMax = 128
 const nameBytesMax = 32
 
 /** Returns a command with its keys, or why the client cannot run it. */
-export function callOf(client: Client, args: Args): Call | Refusal {
+export function callOf(client: RedisClient, args: Args): CommandCall | Refusal {
   const command = commandOf(client, args)
   if (command instanceof Refusal) return client.caller === undefined ? noLogin : command
   if (!hasArity(command, args)) return wrongArity(command.name)
@@ -40,7 +40,7 @@ function longKeyRefusal(keys: readonly string[]): Refusal | undefined {
  * user may have lost its rights meanwhile.
  */
 export function permissionRefusal(
-  { caller, database }: Client,
+  { caller, database }: RedisClient,
   { name, role }: Pick<Command, 'name' | 'role'>,
 ): Refusal | undefined {
   if (role === 'anyone') return undefined
@@ -57,7 +57,7 @@ export function permissionRefusal(
  * @throws unless the client is still connected, and its user still has the role
  */
 export function checkStillAllowed(
-  { signal, caller, database: selected }: Client,
+  { signal, caller, database: selected }: RedisClient,
   role: Role,
   database = selected,
 ): void {
@@ -67,7 +67,7 @@ export function checkStillAllowed(
   throw new SunwiseError('FORBIDDEN', `The user has lost the role ${role} in the bucket "${bucket}"`)
 }
 
-function commandOf({ server: { commands } }: Client, args: Args): Command | Refusal {
+function commandOf({ server: { commands } }: RedisClient, args: Args): Command | Refusal {
   const name = args[0]!.length > nameBytesMax || args[0]!.includes('|') ? '' : args[0]!.toLowerCase()
   const command = commands.get(name)
   if (command !== undefined && 'run' in command) return command

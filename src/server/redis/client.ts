@@ -18,7 +18,7 @@ import type { Subscriptions } from './subscriptions.ts'
 export type RedisServer = {
   readonly services: Services
   readonly listener: Listener
-  readonly clients: Set<Client>
+  readonly clients: Set<RedisClient>
   readonly subscriptions: Subscriptions
   /** Every command and subcommand by its name. */
   readonly commands: ReadonlyMap<string, Command>
@@ -31,7 +31,7 @@ export type RedisServer = {
 }
 
 /** One connection. Text that is kept here must be a copy (redis/binary-text.ts: keptTextOf). */
-export type Client = ScheduledConnection & {
+export type RedisClient = ScheduledConnection & {
   readonly server: RedisServer
   /** Unique in this process. */
   readonly id: number
@@ -75,7 +75,7 @@ export type Client = ScheduledConnection & {
 
 export type Transaction = {
   /** The commands since MULTI. Undefined before it. */
-  queued: Call[] | undefined
+  queued: CommandCall[] | undefined
   /** A command was refused, so EXEC must fail. */
   isSpoiled: boolean
   readonly watched: Watched[]
@@ -106,13 +106,13 @@ export type ServerCommand = Declaration & {
    * Runs the command, whose arity and role are already checked. May throw or reject with a Refusal
    * or a SunwiseError.
    */
-  readonly serve: (client: Client, args: Args) => Reply | Promise<Reply>
+  readonly serve: (client: RedisClient, args: Args) => Reply | Promise<Reply>
 }
 
 export type Command = DataCommand | ServerCommand
 
 /** A command with its arguments, checked for arity and role. */
-export type Call<Kind extends Command = Command> = {
+export type CommandCall<Kind extends Command = Command> = {
   readonly command: Kind
   readonly args: Args
   readonly keys: readonly string[]

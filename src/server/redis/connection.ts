@@ -17,7 +17,7 @@ import { freeBuffer, freeUnread } from '../../os/free-memory.ts'
 import { keptTextOf } from '../../redis/binary-text.ts'
 import type { Args } from '../../redis/command.ts'
 import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../redis/reply.ts'
-import { RequestParser } from '../../redis/request-parser.ts'
+import { RespRequestParser } from '../../redis/request-parser.ts'
 import { type Permit, smallBufferBytes, tooManyConnections } from '../admission.ts'
 import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
@@ -26,11 +26,11 @@ import type { ProtocolConnection } from '../protocol.ts'
 import { Schedule, type Scheduler } from '../scheduler.ts'
 import { Reservation } from '../shared-budget.ts'
 import { callOf } from './calls.ts'
-import type { Call, Client, RedisServer, Transaction } from './client.ts'
+import type { CommandCall, RedisClient, RedisServer, Transaction } from './client.ts'
 import { endTransaction, queueInTransaction } from './commands/transactions.ts'
 import { refusalOf } from './errors.ts'
-import { Login } from './login.ts'
-import { mayWrite, Pipeline } from './pipeline.ts'
+import { RedisLogin } from './login.ts'
+import { mayWrite, RedisPipeline } from './pipeline.ts'
 import { commonSlotOf } from './slots.ts'
 
 /** Input and replies of a connection up to this size need no space in the thread's budgets. */
@@ -52,7 +52,7 @@ const paused = new SunwiseError('TIMEOUT', 'The node was paused and did not star
   outcome: 'none',
 })
 
-export class Connection implements Client, ProtocolConnection {
+export class RedisServerConnection implements RedisClient, ProtocolConnection {
   readonly server: RedisServer
   readonly id: number
   readonly socket: Socket
@@ -70,9 +70,9 @@ export class Connection implements Client, ProtocolConnection {
   readonly schedule = new Schedule()
   readonly #permit: Permit
   readonly #scheduler: Scheduler
-  readonly #login: Login
-  readonly #parser = new RequestParser()
-  readonly #pipeline: Pipeline
+  readonly #login: RedisLogin
+  readonly #parser = new RespRequestParser()
+  readonly #pipeline: RedisPipeline
   readonly #output = new ByteWriter()
   /** A parsed command that waits for all earlier ones. */
   #waiting: Args | undefined
@@ -117,12 +117,12 @@ export class Connection implements Client, ProtocolConnection {
     this.#permit = permit
     this.#inputMemory = new Reservation(server.services.admission.bodies)
     this.#replyMemory = new Reservation(server.services.admission.responses)
-    this.#login = new Login(authenticator, socket.remoteAddress, () => {
+    this.#login = new RedisLogin(authenticator, socket.remoteAddress, () => {
       // The user's rights have changed, and may no longer allow its subscriptions or queued
       // commands.
       if (this.subscriptions > 0 || this.transaction !== undefined) socket.destroy()
     })
-    this.#pipeline = new Pipeline(this, this.#onReply)
+    this.#pipeline = new RedisPipeline(this, this.#onReply)
     this.#followLogin()
     server.clients.add(this)
     // Redis connections may be idle for ever, so only TCP can notice that a client has vanished.
@@ -351,7 +351,7 @@ export class Connection implements Client, ProtocolConnection {
   }
 
   /** Refuses a command that the state of this connection does not allow. */
-  #checked(call: Call | Refusal): Call | Refusal {
+  #checked(call: CommandCall | Refusal): CommandCall | Refusal {
     if (call instanceof Refusal) return call
     const { command } = call
     if (this.#isLate && mayWrite(command)) {

@@ -15,15 +15,21 @@ import { encodeCommandSequence, repliesIn, runCommands, unitsMaxOf } from '../..
 import { Keyspace, type KeyspaceOptions, replyTooLarge } from '../../redis/keyspace.ts'
 import { isError, ok, Refusal, type Reply } from '../../redis/reply.ts'
 import { tooMuchWork } from '../../redis/work.ts'
-import type { Bucket, Callback, Check, ReadResponse, TransactionResponse } from '../../replication/requests.ts'
+import type {
+  Callback,
+  CheckOperation,
+  ReadResponse,
+  ResolvedBucket,
+  TransactionResponse,
+} from '../../replication/requests.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { checkStillAllowed, permissionRefusal } from './calls.ts'
-import type { Call, Client, Watched } from './client.ts'
+import type { CommandCall, RedisClient, Watched } from './client.ts'
 import { ensureBucket, findBucket } from './databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from './errors.ts'
 import { commonSlotOf, slotOf } from './slots.ts'
 
-export type DataCall = Call<DataCommand>
+export type DataCall = CommandCall<DataCommand>
 
 /** Commands on keys of one slot. */
 export type Run = {
@@ -48,12 +54,12 @@ export const nothingWatched: readonly Watched[] = []
 /** Slots of one command that run at a time. */
 export const partsMax = 64
 
-export const isDataCall = (call: Call): call is DataCall => 'run' in call.command
+export const isDataCall = (call: CommandCall): call is DataCall => 'run' in call.command
 
 /**
  * Runs commands on keys of one slot, in order and atomically. Calls `done` once, possibly at once.
  */
-export function runInSlot(client: Client, run: Run, done: Replied): void {
+export function runInSlot(client: RedisClient, run: Run, done: Replied): void {
   attempt(client, run, false, (replies) => {
     if (!isTooMuchWork(run, replies)) return done(replies)
     client.server.heavyWork
@@ -67,12 +73,12 @@ const isTooMuchWork = ({ calls }: Run, replies: readonly Reply[] | Refusal): boo
   !(replies instanceof Refusal) && replies.length === 0 && calls.length > 0
 
 /** Like `runInSlot`, but `done` gets no replies if the commands exceed the limit on work. */
-function attempt(client: Client, run: Run, isHeavy: boolean, done: Replied): void {
+function attempt(client: RedisClient, run: Run, isHeavy: boolean, done: Replied): void {
   const writeCall = run.calls.find(isWriteCall)
   const isWrite = writeCall !== undefined
   const refusal = permissionRefusal(client, (writeCall ?? run.calls[0])?.command ?? watchCommand)
   if (refusal !== undefined) return done(refusal)
-  let bucket: Bucket | undefined
+  let bucket: ResolvedBucket | undefined
   try {
     bucket = findBucket(client)
   } catch (thrown) {
@@ -100,7 +106,7 @@ function distinctKeysOf(calls: readonly DataCall[]): readonly string[] {
 }
 
 /** Returns the operations that fail a transaction if a watched key has changed. */
-export function checksOf(watched: readonly Watched[]): Check[] {
+export function checksOf(watched: readonly Watched[]): CheckOperation[] {
   return watched.map(({ key, etag }) => ({
     op: 'check',
     key: bytesOf(key),
@@ -114,7 +120,7 @@ function contentIn({ values: [stored] }: ReadResponse): Content | undefined {
 
 // Reads.
 
-function read(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done: Replied): void {
+function read(client: RedisClient, bucket: ResolvedBucket, run: Run, isHeavy: boolean, done: Replied): void {
   const { calls, watched } = run
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
@@ -128,7 +134,7 @@ function read(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done: 
   )
 }
 
-function optionsOf(client: Client, isHeavy: boolean, contentOf: KeyspaceOptions['contentOf']): KeyspaceOptions {
+function optionsOf(client: RedisClient, isHeavy: boolean, contentOf: KeyspaceOptions['contentOf']): KeyspaceOptions {
   const { clock, limits } = client.server.services
   const { valueBytesMax } = limits
   return { nowMs: clock.epochMs(), valueBytesMax, seed: newSeed(), contentOf, unitsMax: unitsMaxOf(isHeavy) }
@@ -136,7 +142,7 @@ function optionsOf(client: Client, isHeavy: boolean, contentOf: KeyspaceOptions[
 
 /** Never throws, because it runs within callbacks of the coordinator. */
 function runReads(
-  client: Client,
+  client: RedisClient,
   run: Run,
   isHeavy: boolean,
   contentOf: KeyspaceOptions['contentOf'],
@@ -150,8 +156,8 @@ function runReads(
 
 /** Reads keys. The read is atomic if they share a slot and fit into one transaction. */
 async function fetch(
-  client: Client,
-  bucket: Bucket,
+  client: RedisClient,
+  bucket: ResolvedBucket,
   keys: readonly string[],
   watched: readonly Watched[],
 ): Promise<ReadonlyMap<string, Content | undefined>> {
@@ -183,7 +189,7 @@ async function fetch(
 
 // Writes.
 
-function write(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done: Replied): void {
+function write(client: RedisClient, bucket: ResolvedBucket, run: Run, isHeavy: boolean, done: Replied): void {
   const { calls, watched, mayStop } = run
   if (bucket.consistency !== 'strong') {
     return void writeAvailable(client, bucket, run, isHeavy).then(done, (thrown) => done(refusalOf(thrown)))
@@ -233,7 +239,12 @@ const needsStrongBucket = new Refusal(
   'ERR the bucket of this database is available, not strong. It allows only reads, DEL, and SET without conditions',
 )
 
-async function writeAvailable(client: Client, bucket: Bucket, run: Run, isHeavy: boolean): Promise<readonly Reply[]> {
+async function writeAvailable(
+  client: RedisClient,
+  bucket: ResolvedBucket,
+  run: Run,
+  isHeavy: boolean,
+): Promise<readonly Reply[]> {
   if (run.watched.length > 0) throw needsStrongBucket
   const { coordinator } = client.server.services
   const contents = await fetch(client, bucket, distinctKeysOf(run.calls), nothingWatched)
@@ -259,7 +270,7 @@ async function writeAvailable(client: Client, bucket: Bucket, run: Run, isHeavy:
 // Commands with keys in any slots.
 
 /** Runs one command, whichever slots its keys have. Rejects with a Refusal or a SunwiseError. */
-export async function runAnywhere(client: Client, call: DataCall): Promise<Reply> {
+export async function runAnywhere(client: RedisClient, call: DataCall): Promise<Reply> {
   const { command, args, keys } = call
   if (keys.length === 0) return refusalOfArguments(client, call)
   const isInOneSlot = commonSlotOf(keys) !== undefined
@@ -280,11 +291,11 @@ export async function runAnywhere(client: Client, call: DataCall): Promise<Reply
 }
 
 /** Returns the error of a command whose keys cannot be found in its arguments. */
-function refusalOfArguments(client: Client, { command, args }: DataCall): Reply {
+function refusalOfArguments(client: RedisClient, { command, args }: DataCall): Reply {
   return new Keyspace(optionsOf(client, false, () => undefined)).run(command, args)
 }
 
-function runOne(client: Client, call: DataCall): Promise<Reply> {
+function runOne(client: RedisClient, call: DataCall): Promise<Reply> {
   return new Promise((resolve) =>
     runInSlot(client, runOf(call), (replies) => resolve(replies instanceof Refusal ? replies : replies[0]!)),
   )
@@ -311,7 +322,7 @@ function splitBySlot({ command, args, keys }: DataCall, step: number): DataCall[
 
 /** Like `inParts`. After a failure other parts may have been written, and the error says so. */
 async function writeInParts<Item>(
-  client: Client,
+  client: RedisClient,
   items: readonly Item[],
   run: (item: Item) => Promise<unknown>,
 ): Promise<void> {
@@ -334,7 +345,7 @@ function partlyWritten(thrown: unknown): Refusal {
  * waits for the items that have started, and then rejects.
  */
 async function inParts<Item>(
-  client: Client,
+  client: RedisClient,
   role: 'read' | 'write',
   items: readonly Item[],
   run: (item: Item) => Promise<unknown>,
@@ -351,7 +362,7 @@ async function inParts<Item>(
 /**
  * Runs one part of a command: at once if the thread's turn has time left, and else in a later turn.
  */
-export async function inTurn<Result>(client: Client, work: () => Result | Promise<Result>): Promise<Result> {
+export async function inTurn<Result>(client: RedisClient, work: () => Result | Promise<Result>): Promise<Result> {
   const { scheduler } = client.server.services
   if (scheduler.mayWork(client)) return work()
   return new Promise((resolve) => scheduler.defer(client, () => resolve((async () => work())())))

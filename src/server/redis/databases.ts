@@ -1,7 +1,7 @@
 /** Redis databases are buckets: 0 is `strong`, and N is `dbN`, which the first write creates. */
 import { strongBucketName } from '../../cluster/names.ts'
-import type { Bucket } from '../../replication/requests.ts'
-import type { Client } from './client.ts'
+import type { ResolvedBucket } from '../../replication/requests.ts'
+import type { RedisClient } from './client.ts'
 
 export const databaseCount = 16
 /** The database of a client whose SELECT has failed. */
@@ -12,7 +12,10 @@ export function bucketNameOf(database: number): string {
 }
 
 /** Returns undefined if nothing was ever written to the database. @throws NOT_READY */
-export function findBucket({ server, database: selected }: Client, database = selected): Bucket | undefined {
+export function findBucket(
+  { server, database: selected }: RedisClient,
+  database = selected,
+): ResolvedBucket | undefined {
   const { buckets } = server.services
   const name = bucketNameOf(database)
   const bucket = buckets.find(name)
@@ -22,8 +25,8 @@ export function findBucket({ server, database: selected }: Client, database = se
 }
 
 /** Returns the bucket of the selected database, and creates it if necessary. The caller may write there. */
-export async function ensureBucket(client: Client): Promise<Bucket> {
-  const { promise, resolve, reject } = Promise.withResolvers<Bucket>()
+export async function ensureBucket(client: RedisClient): Promise<ResolvedBucket> {
+  const { promise, resolve, reject } = Promise.withResolvers<ResolvedBucket>()
   const found = findBucket(client)
   if (found !== undefined) return found
   client.server.services.buckets.put(

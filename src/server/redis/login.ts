@@ -4,7 +4,7 @@ import type { Authenticator, Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import { settled } from './data-calls.ts'
 
-export class Login {
+export class RedisLogin {
   readonly #authenticator: Authenticator
   readonly #remoteAddress: string | undefined
   readonly #onChange: () => void

@@ -13,7 +13,7 @@ import { isError, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
 import { mayPipeline, tooManyRequests } from '../admission.ts'
 import { Operation } from '../client-counters.ts'
 import { permissionRefusal } from './calls.ts'
-import type { Call, Client, Command } from './client.ts'
+import type { Command, CommandCall, RedisClient } from './client.ts'
 import {
   type DataCall,
   isDataCall,
@@ -47,7 +47,7 @@ const dropped = new SunwiseError(
 )
 
 type Entry = {
-  readonly call: Call | undefined
+  readonly call: CommandCall | undefined
   /** Size of the command, and then of its reply. */
   bytes: number
   readonly startedAtMs: number
@@ -57,10 +57,10 @@ type Entry = {
   reply: Reply | undefined
 }
 
-export class Pipeline {
+export class RedisPipeline {
   /** Size of the replies that are not next in order yet, or were not taken. */
   replyBytes = 0
-  readonly #client: Client
+  readonly #client: RedisClient
   readonly #onReply: () => void
   #entries: (Entry | undefined)[] = []
   /** The entries before this index were taken, and are undefined so that their memory is free. */
@@ -76,7 +76,7 @@ export class Pipeline {
   #expectedBytes = expectedBytesMax / 32
 
   /** `onReply` is called when a command has finished. */
-  constructor(client: Client, onReply: () => void) {
+  constructor(client: RedisClient, onReply: () => void) {
     this.#client = client
     this.#onReply = onReply
   }
@@ -117,7 +117,7 @@ export class Pipeline {
   }
 
   /** Starts a command while no other is in the pipeline. */
-  addAlone(call: Call, bytes: number): void {
+  addAlone(call: CommandCall, bytes: number): void {
     const entry = this.#admit(call, bytes, Math.min(call.keys.length, partsMax))
     if (entry === undefined) return
     this.#isAlone = true
@@ -131,7 +131,7 @@ export class Pipeline {
    * Adds a command whose keys have one slot. Call `startSlotQueues` when no further one follows
    * now.
    */
-  addToSlotQueue(call: Call, bytes: number, slot: number): void {
+  addToSlotQueue(call: CommandCall, bytes: number, slot: number): void {
     const entry = this.#admit(call, bytes, 1)
     if (entry === undefined) return
     const slotQueue = this.#slotQueues.get(slot)
@@ -190,7 +190,7 @@ export class Pipeline {
   }
 
   /** Adds a command that makes this many requests at a time. Refuses it if that exceeds its user's share. */
-  #admit(call: Call, bytes: number, requests: number): Entry | undefined {
+  #admit(call: CommandCall, bytes: number, requests: number): Entry | undefined {
     const { user = anonymous.name, server } = this.#client
     const { admission } = server.services
     // Before a login the permit counts the memory, and AUTH must not fail for lack of it.
@@ -202,7 +202,7 @@ export class Pipeline {
     return undefined
   }
 
-  #add(call: Call | undefined, bytes: number, requests: number): Entry {
+  #add(call: CommandCall | undefined, bytes: number, requests: number): Entry {
     const { user = anonymous.name, server } = this.#client
     const { counters, admission } = server.services
     const entry = { call, bytes, startedAtMs: counters.beginCall(), user, requests, reply: undefined }
@@ -249,7 +249,7 @@ export class Pipeline {
 }
 
 /** Runs any command, and calls `done` once, possibly at once. */
-export function serve(client: Client, call: Call, done: (reply: Reply) => void): void {
+export function serve(client: RedisClient, call: CommandCall, done: (reply: Reply) => void): void {
   let reply: Reply | Promise<Reply>
   try {
     reply =
@@ -262,7 +262,7 @@ export function serve(client: Client, call: Call, done: (reply: Reply) => void):
   else done(reply)
 }
 
-function serveAll(client: Client, entries: readonly Entry[], done: Replied): void {
+function serveAll(client: RedisClient, entries: readonly Entry[], done: Replied): void {
   const replies: Reply[] = []
   let left = entries.length
   for (const [at, { call }] of entries.entries()) {
@@ -284,7 +284,7 @@ const keepsOrder = ({ call }: Entry): boolean => 'keepsOrder' in call!.command
 const dataCallOf = ({ call }: Entry): DataCall => call as DataCall
 
 /** Returns the key of a data command that has only one. */
-function keyOf(call: Call): string | undefined {
+function keyOf(call: CommandCall): string | undefined {
   return call.keys.length === 1 && isDataCall(call) ? call.keys[0] : undefined
 }
 

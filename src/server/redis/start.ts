@@ -5,7 +5,7 @@ import type { ProtocolServer, Services } from '../services.ts'
 import { SharedBudget } from '../shared-budget.ts'
 import type { RedisServer } from './client.ts'
 import { commands } from './command-table.ts'
-import { Connection } from './connection.ts'
+import { RedisServerConnection } from './connection.ts'
 import { HeavyWork } from './heavy-work.ts'
 import { ScanCursors } from './scan-cursors.ts'
 import { ScriptCache } from './scripts/script-cache.ts'
@@ -24,7 +24,7 @@ export function createServer(services: Services): ProtocolServer {
   let connections = 0
   const listener: Listener = new Listener(
     services,
-    (socket, permit) => new Connection(server, ++connections * threadsMax + services.thread, socket, permit),
+    (socket, permit) => new RedisServerConnection(server, ++connections * threadsMax + services.thread, socket, permit),
     tickMs,
     tlsProfile,
   )

@@ -13,7 +13,7 @@ import { slotOfKey } from '../../cluster/slots.ts'
 import { leadMsOf } from '../../cluster/time/store-clock.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../storage/memory/arena.ts'
 import { asViews, encodeRecord, recordBytesOf } from '../../storage/record.ts'
-import type { Store } from '../../storage/store.ts'
+import type { ShardStore } from '../../storage/store.ts'
 import type { LoadedBlock } from '../../storage/tables/loaded-blocks.ts'
 import { type Ballot, sequenceOfStamp, stampOfBallot, termOfStamp } from '../../versions/ballot.ts'
 import { ContentTypes } from '../../versions/content-types.ts'
@@ -45,8 +45,8 @@ import { decodeStepCommand, encodeStepResult, type StepCommand, StepKind } from 
 import { UndoLogs } from './undo-logs.ts'
 
 /**
- * Why a step was not applied: it needs a block of a table, or space (see `Store.refusal`), or a new
- * actor, or it has failed.
+ * Why a step was not applied: it needs a block of a table, or space (see `ShardStore.refusal`), or
+ * a new actor, or it has failed.
  */
 export type Obstacle = 'block' | 'space' | 'actor' | SunwiseError
 
@@ -78,7 +78,7 @@ const spareBytes = 4096
 const noBytes = new Uint8Array(0)
 
 export class Steps {
-  readonly #store: Store
+  readonly #store: ShardStore
   readonly #clock: ShardClock
   readonly #responses: ShardResponses
   readonly #runCommandSequence: RunCommandSequence
@@ -89,7 +89,7 @@ export class Steps {
   #sequence: number | undefined
 
   constructor(
-    store: Store,
+    store: ShardStore,
     clock: ShardClock,
     responses: ShardResponses,
     runCommandSequence: RunCommandSequence,

@@ -59,7 +59,7 @@ import { fittingDotSets } from './partition-dot-sets.ts'
 /** Records are collected into groups of about this size. */
 const groupBytesWanted = 64 * 1024
 
-export type ReshardOptions = {
+export type LogResharderOptions = {
   readonly disk: Disk
   /** Used for both the old and the new logs. */
   readonly seal: LogSeal
@@ -97,7 +97,7 @@ type ReshardDone = (error: SunwiseError | undefined, resharded: Resharded | unde
  * Redistributes all old logs. Calls `done` when every new file and its directory entry are on
  * stable storage.
  */
-export function reshardLogs(options: ReshardOptions, done: ReshardDone): void {
+export function reshardLogs(options: LogResharderOptions, done: ReshardDone): void {
   const resharder = new LogResharder(options)
   let index = 0
   const next = (): void => {
@@ -111,7 +111,7 @@ export function reshardLogs(options: ReshardOptions, done: ReshardDone): void {
 }
 
 class LogResharder {
-  readonly #options: ReshardOptions
+  readonly #options: LogResharderOptions
   readonly #writers: SegmentWriter[]
   readonly #actors: ActorId[] = []
   readonly #actorOfId = new Map<string, number>()
@@ -126,7 +126,7 @@ class LogResharder {
   #records = 0
   #oldPosition = 0
 
-  constructor(options: ReshardOptions) {
+  constructor(options: LogResharderOptions) {
     this.#options = options
     this.#writers = options.newDirectories.map(
       (directory, shard) => new SegmentWriter(options, directory, shard, () => this.#head(shard)),
@@ -354,7 +354,7 @@ class LogResharder {
 class SegmentWriter {
   readonly u8: Uint8Array
   readonly i32: Int32Array
-  readonly #options: ReshardOptions
+  readonly #options: LogResharderOptions
   readonly #directory: string
   readonly #shard: number
   readonly #head: () => Uint8Array[]
@@ -365,7 +365,7 @@ class SegmentWriter {
   #end = 0
   #previousBytes = 0
 
-  constructor(options: ReshardOptions, directory: string, shard: number, head: () => Uint8Array[]) {
+  constructor(options: LogResharderOptions, directory: string, shard: number, head: () => Uint8Array[]) {
     this.#options = options
     this.#directory = directory
     this.#shard = shard

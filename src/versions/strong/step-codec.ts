@@ -42,18 +42,18 @@ export type Writer = {
   readonly isRepeat: boolean
 }
 
-export type Operation = { readonly key: Uint8Array; readonly mutation: Mutation }
+export type StrongOperation = { readonly key: Uint8Array; readonly mutation: Mutation }
 
 /** Operations that apply in order, together or not at all. */
 export type StepRequest = {
   /** Undefined if the request changes nothing, or is never repeated. */
   readonly writer: Writer | undefined
   readonly slotLock?: SlotLock | undefined
-  readonly operations: readonly Operation[]
+  readonly operations: readonly StrongOperation[]
 }
 
 /** The state of a key after an operation. */
-export type OperationResult = {
+export type StrongOperationResult = {
   readonly existed: boolean
   /** Undefined if the key had no value and has none. */
   readonly etag: Ballot | undefined
@@ -76,7 +76,7 @@ export type Failure = {
   readonly closedMs: number
 }
 
-export type StepResponse = readonly OperationResult[] | Failure
+export type StepResponse = readonly StrongOperationResult[] | Failure
 
 /** What a key holds. */
 export type KeyState = {
@@ -96,7 +96,7 @@ function finish(): Uint8Array {
 }
 
 /** Whether an operation may change its key. */
-export function isWrite({ mutation }: Operation): boolean {
+export function isWrite({ mutation }: StrongOperation): boolean {
   return MutationKinds[mutation.kind].isRead !== true
 }
 
@@ -130,7 +130,7 @@ export function decodeRequest(bytes: Uint8Array): StepRequest | undefined {
   const flags = reader.u8()
   const slotLock = flags & 8 ? { id: reader.u64(), ends: (flags & 16) !== 0 } : undefined
   const by = flags & 1 ? readWriter(reader, flags) : undefined
-  const operations: Operation[] = []
+  const operations: StrongOperation[] = []
   while (reader.remaining > 0 && operations.length < Limits.transactionOperationsMax) {
     const key = reader.view()
     const mutation = decodeMutation(reader.view())
@@ -200,8 +200,8 @@ export function decodeResponse(bytes: Uint8Array): StepResponse | undefined {
   return reader.failed || reader.remaining !== 0 ? undefined : response
 }
 
-function readResults(reader: ByteReader): readonly OperationResult[] {
-  const results: OperationResult[] = []
+function readResults(reader: ByteReader): readonly StrongOperationResult[] {
+  const results: StrongOperationResult[] = []
   while (reader.remaining > 0 && !reader.failed && results.length < Limits.transactionOperationsMax) {
     const flags = reader.u8()
     results.push({

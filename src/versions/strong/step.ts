@@ -27,8 +27,8 @@ import {
   isWrite,
   type KeyState,
   keysOfRequest,
-  type OperationResult,
   type StepRequest,
+  type StrongOperationResult,
 } from './step-codec.ts'
 
 export type StepInput = {
@@ -242,8 +242,12 @@ class Step {
     return response
   }
 
-  #resultsOf({ operations }: StepRequest, entries: readonly Entry[], applied: Changes): OperationResult[] | Failure {
-    const results: OperationResult[] = []
+  #resultsOf(
+    { operations }: StepRequest,
+    entries: readonly Entry[],
+    applied: Changes,
+  ): StrongOperationResult[] | Failure {
+    const results: StrongOperationResult[] = []
     let returnedBytes = 0
     for (let index = 0; index < operations.length; index++) {
       const { mutation } = operations[index]!
@@ -331,7 +335,7 @@ class Step {
 }
 
 /** Returns a result that only carries `value`, without the ETag or times of a key. */
-function resultWith(value: Uint8Array | undefined): OperationResult {
+function resultWith(value: Uint8Array | undefined): StrongOperationResult {
   const returned = value && { contentType: '', value }
   return { existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, returned }
 }

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  Admission,
   admissionCodec,
   type ClusterIdentity,
   type FounderPlacement,
+  MemberAdmission,
 } from '../../../src/cluster/membership/admission.ts'
 
 const identity: ClusterIdentity = {
@@ -22,7 +22,7 @@ const placementOf = (name: string): FounderPlacement | undefined =>
 
 /** Nodes that list each other as seeds. Messages arrive at once, unless the receiver is down. */
 class Waiting {
-  readonly nodes = new Map<string, Admission>()
+  readonly nodes = new Map<string, MemberAdmission>()
   readonly down = new Set<string>()
   /** Members of the cluster that was founded last. */
   founders: readonly string[] = []
@@ -44,7 +44,10 @@ class Waiting {
         this.admitted.push(isNew ? `${name} new` : name)
       }
       const clusterId = clusterOf(name)
-      this.nodes.set(address, new Admission({ clusterId, placement: placementOf(name), seeds, random, send, admitted }))
+      this.nodes.set(
+        address,
+        new MemberAdmission({ clusterId, placement: placementOf(name), seeds, random, send, admitted }),
+      )
     }
   }
 
@@ -77,7 +80,7 @@ class Waiting {
   }
 }
 
-test('Admission lets one node found a cluster, and blocks other founders for a while', () => {
+test('MemberAdmission lets one node found a cluster, and blocks other founders for a while', () => {
   const waiting = new Waiting('a', 'b', 'c')
   assert.equal(waiting.claim('a'), 'founded')
   assert.match(waiting.claim('b'), /^Cannot found a cluster: another node is founding one/)
@@ -88,7 +91,7 @@ test('Admission lets one node found a cluster, and blocks other founders for a w
   assert.equal(waiting.claim('b'), 'late: founded')
 })
 
-test('Admission requires a majority of the listed nodes to found a cluster', () => {
+test('MemberAdmission requires a majority of the listed nodes to found a cluster', () => {
   const waiting = new Waiting('a', 'b', 'c')
   waiting.down.add('b:1').add('c:1')
   assert.match(waiting.claim('a'), /^late: .*most of the nodes in --join must be running, and b:1, c:1 did not respond/)
@@ -98,7 +101,7 @@ test('Admission requires a majority of the listed nodes to found a cluster', () 
   assert.equal(new Waiting('alone').claim('alone'), 'founded')
 })
 
-test('Admission gives the founder the other initial members with their names, weights and zones', () => {
+test('MemberAdmission gives the founder the other initial members with their names, weights and zones', () => {
   const waiting = new Waiting('a', 'b', 'manual')
   const found: unknown[] = []
   waiting.nodes.get('a:1')!.claim(0, (error, others) => found.push(error, others))
@@ -165,7 +168,7 @@ test('Admission: a founder that was paused for too long while it counted votes f
 test('Admission: a node whose listed peer is in a cluster joins that one instead of founding', () => {
   const said: (string | undefined)[] = []
   const admitted: ClusterIdentity[] = []
-  const admission: Admission = new Admission({
+  const admission: MemberAdmission = new MemberAdmission({
     clusterId: clusterOf('self'),
     placement: undefined,
     seeds: ['a:1', 'b:1'],
@@ -189,10 +192,10 @@ test('Admission: a node whose listed peer is in a cluster joins that one instead
   assert.equal(admitted.length, 1)
 })
 
-test('Admission queries all seeds repeatedly, and accepts the first welcome with its nonce', () => {
+test('MemberAdmission queries all seeds repeatedly, and accepts the first welcome with its nonce', () => {
   const requested: string[] = []
   const admitted: ClusterIdentity[] = []
-  const admission = new Admission({
+  const admission = new MemberAdmission({
     clusterId: clusterOf('self'),
     placement: undefined,
     seeds: ['a:1', 'b:2'],

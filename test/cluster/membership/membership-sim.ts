@@ -3,7 +3,7 @@
  * A seed determines all events.
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { type Member, Membership, type MembershipParameters } from '../../../src/cluster/membership/membership.ts'
+import { type GossipMember, Membership, type MembershipParameters } from '../../../src/cluster/membership/membership.ts'
 import type { MemberState } from '../../../src/cluster/membership/messages.ts'
 import { SimHost, TcpSim } from './tcp-sim.ts'
 
@@ -87,7 +87,7 @@ export class MembershipSim {
         member.bytesSent += bytes.length
         network.send(host, to, bytes, priority)
       },
-      changed: ({ nodeId, state }: Member) =>
+      changed: ({ nodeId, state }: GossipMember) =>
         this.observations.push({ atMs: this.nowMs, observer: member.nodeId, nodeId, state }),
       refuted: (incarnation) => {
         member.incarnation = incarnation

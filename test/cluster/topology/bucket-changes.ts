@@ -1,14 +1,18 @@
 /** Shorthands for changes to the buckets of a topology. */
 
-import { type BucketProperties, withBucket, withoutBucket } from '../../../src/cluster/topology/buckets.ts'
-import type { Refusal, Topology } from '../../../src/cluster/topology/topology.ts'
+import { type RequestedBucketProperties, withBucket, withoutBucket } from '../../../src/cluster/topology/buckets.ts'
+import type { Topology, TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import { changeMetadata } from '../../../src/cluster/topology/transitions.ts'
 
 /** Creates a bucket, or changes the properties that may change. */
-export function putBucket(topology: Topology, name: string, properties: BucketProperties): Topology | Refusal {
+export function putBucket(
+  topology: Topology,
+  name: string,
+  properties: RequestedBucketProperties,
+): Topology | TopologyRefusal {
   return changeMetadata(topology, (before) => withBucket(before, name, properties))
 }
 
-export function deleteBucket(topology: Topology, name: string): Topology | Refusal {
+export function deleteBucket(topology: Topology, name: string): Topology | TopologyRefusal {
   return changeMetadata(topology, (before) => withoutBucket(before, name))
 }

@@ -11,7 +11,7 @@ import {
 } from '../../../src/cluster/topology/change-plan.ts'
 import { beginMoves, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import type { Placement } from '../../../src/cluster/topology/placement.ts'
-import { isRefusal, type Refusal, stages, type Topology } from '../../../src/cluster/topology/topology.ts'
+import { isRefusal, stages, type Topology, type TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { putBucket } from './bucket-changes.ts'
 import { movedReplicas } from './moved-replicas.ts'
@@ -114,7 +114,7 @@ test('forceRisks() reports which data may be lost with a node', () => {
   assert.match(forceRisks(few, idOf(1))[0]!.why, new RegExp(`^${first} of 16 partitions have their only replica`))
 })
 
-const codeOf = (outcome: Topology | Refusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
+const codeOf = (outcome: Topology | TopologyRefusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
 const idsOf = ({ members }: Topology): readonly string[] => members.map(({ nodeId }) => nodeId)
 
 test('Taking back: a reverted join or leave restores the members and aborts unread moves', () => {

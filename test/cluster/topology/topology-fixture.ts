@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { abortMoves, advanceMoves, beginMoves, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
-import { isRefusal, type Refusal, signed, type Topology } from '../../../src/cluster/topology/topology.ts'
+import { isRefusal, signed, type Topology, type TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import {
   changeMembers,
   changeReplicationFactor,
@@ -21,7 +21,7 @@ import { deleteBucket, putBucket } from './bucket-changes.ts'
 import { transitionInvariantsOf } from './transition-invariants.ts'
 
 export const clusterId = 'c1c2c3c4c5c6c7c8'
-export type Change = (topology: Topology) => Topology | Refusal
+export type Change = (topology: Topology) => Topology | TopologyRefusal
 
 /** The id of node 0, 1, ... */
 export const idOf = (node: number): string => (0xa0 + node).toString(16).padStart(16, '0')
@@ -32,7 +32,7 @@ export const memberOf = (node: number, zone = ''): NewMember => ({ nodeId: idOf(
 export const joinOf = (node: number, zone = ''): MemberChange => ({ type: 'join', ...memberOf(node, zone) })
 
 /** Returns the topology of an outcome, after checking that it is valid. Throws on a refusal. */
-export function given(outcome: Topology | Refusal): Topology {
+export function given(outcome: Topology | TopologyRefusal): Topology {
   if (isRefusal(outcome)) throw new Error(`${outcome.refused}: ${outcome.why}`)
   assert.deepEqual(invariantsOf(outcome), [])
   return outcome

@@ -12,10 +12,10 @@ import {
   isRefusal,
   isRetiredBucket,
   isSettled,
-  type Refusal,
   type Stage,
   stages,
   type Topology,
+  type TopologyRefusal,
   votersOf,
 } from '../../../src/cluster/topology/topology.ts'
 import {
@@ -47,7 +47,7 @@ import {
 } from './topology-fixture.ts'
 import { isAtRest, transitionInvariantsOf } from './transition-invariants.ts'
 
-const codeOf = (outcome: Topology | Refusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
+const codeOf = (outcome: Topology | TopologyRefusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
 const changed = (topology: Topology, ...changes: MemberChange[]): Topology =>
   afterTransition(topology, (before) => changeMembers(before, changes))
 const leaveOf = (node: number, isDown = false): MemberChange => ({ type: 'leave', nodeId: idOf(node), isDown })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { History, sampleIntervalMs } from '../../../src/monitoring/metrics/history.ts'
-import type { BatchResult } from '../../../src/replication/requests.ts'
+import type { DataOperationResult } from '../../../src/replication/requests.ts'
 import { ClientCounters, ClientTotals, createCounterMemory, Operation } from '../../../src/server/client-counters.ts'
 
 function start() {
@@ -21,7 +21,7 @@ test('History: a sample has the rates of all protocols since the previous one, w
   two.request(Operation.put, 503, 1, 0, 0)
   two.request(Operation.batch, 200, 1, 0, 0)
   const failed = { op: 'delete', error: new SunwiseError('TIMEOUT', 'late') }
-  two.batch([{ op: 'get' }, { op: 'get' }, { op: 'put' }, failed] as BatchResult[])
+  two.batch([{ op: 'get' }, { op: 'get' }, { op: 'put' }, failed] as DataOperationResult[])
   one.request(Operation.other, 503, 9000, 0, 0)
   const rest = { diskBytes: 1, memoryBytes: 2 }
   const busy = { readsPerSecond: 2, writesPerSecond: 0.75, errorsPerSecond: 0.5, p99Ms: 0.995 }

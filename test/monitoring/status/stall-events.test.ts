@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
 import { StallEvents } from '../../../src/monitoring/status/stall-events.ts'
-import type { Backlog } from '../../../src/replication/repair/reports.ts'
+import type { RepairBacklog } from '../../../src/replication/repair/reports.ts'
 import { plainLogger } from '../../support/event-log.ts'
 
 test('StallEvents logs each cause of a stall once, and gathers nothing while work progresses', async () => {
@@ -21,7 +21,8 @@ test('StallEvents logs each cause of a stall once, and gathers nothing while wor
       return { node: 'n1', tasks: [task], problems } as unknown as ClusterStatus
     },
   })
-  const tick = (nowMs: number, progressMs: number) => stalls.tick([{ kind: 'moves', progressMs } as Backlog], nowMs)
+  const tick = (nowMs: number, progressMs: number) =>
+    stalls.tick([{ kind: 'moves', progressMs } as RepairBacklog], nowMs)
   await tick(10_000, 9000)
   assert.equal(gathered, 0)
   waitsOn = ['n2 is down']

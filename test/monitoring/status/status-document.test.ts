@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
 import { type ClusterView, type NodeView, statusDocument } from '../../../src/monitoring/status/status-document.ts'
-import type { Backlog, NodeReport } from '../../../src/replication/repair/reports.ts'
+import type { NodeReport, RepairBacklog } from '../../../src/replication/repair/reports.ts'
 import { builtInLevels, partitionsOn, reportWith } from '../../support/node-report.ts'
 
 const nowMs = Date.parse('2030-05-06T12:00:00Z')
@@ -32,7 +32,7 @@ function statusOf(cases: Readonly<Record<string, Case | 'down'>> = {}, view: Par
 
 const having = (kind: string, detail = ''): Case => ({ findings: [{ kind, detail, sinceMs }] })
 
-function working(fields: Partial<Backlog> = {}): Case {
+function working(fields: Partial<RepairBacklog> = {}): Case {
   const counts = { total: 100, left: 60, blocked: 0, waitsFor: [] }
   return {
     backlogs: [{ kind: 'moves', target: undefined, ...counts, sinceMs, progressMs: nowMs, etaMs: 9000, ...fields }],

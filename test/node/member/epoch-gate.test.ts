@@ -4,7 +4,7 @@ import { bucketIdOf } from '../../../src/base/ids.ts'
 import { catchUpMs } from '../../../src/cluster/topology/epoch-sync.ts'
 import type { Clock } from '../../../src/env.ts'
 import { EpochGate } from '../../../src/node/member/epoch-gate.ts'
-import type { Member } from '../../../src/replication/member.ts'
+import type { ClusterMember } from '../../../src/replication/member.ts'
 import { created, idOf } from '../../cluster/topology/topology-fixture.ts'
 
 /** Holds back a read and a change at a member that has just started. Returns how they end. */
@@ -25,7 +25,7 @@ async function outcomesOf(changesUsers: boolean): Promise<readonly unknown[]> {
   let usersVersion = 1
   const gate = new EpochGate({
     nodeId: idOf(0),
-    member: member as unknown as Member,
+    member: member as unknown as ClusterMember,
     clock: { monotonicMs: () => 0 } as Clock,
     appliedEpoch: () => 1,
     usersVersion: () => usersVersion,

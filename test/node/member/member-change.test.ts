@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { MemberIntent } from '../../../src/cluster/admin-requests.ts'
 import { movesLeft } from '../../../src/cluster/topology/moves.ts'
-import { isRefusal, type Refusal, type Topology } from '../../../src/cluster/topology/topology.ts'
+import { isRefusal, type Topology, type TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { addWaiting, dropWaiting, type JoinChange } from '../../../src/cluster/topology/waiting-nodes.ts'
 import { Limits } from '../../../src/config.ts'
@@ -11,11 +11,11 @@ import { clusterOf, given, idOf, memberOf, settled } from '../../cluster/topolog
 
 const join = (node: number): JoinChange => ({ type: 'join', ...memberOf(node) })
 const idsOf = (nodes: readonly { readonly nodeId: string }[]) => nodes.map(({ nodeId }) => nodeId)
-const codeOf = (outcome: Topology | Refusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
+const codeOf = (outcome: Topology | TopologyRefusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
 const threeWith = (changes: readonly JoinChange[]): Topology =>
   changes.reduce((topology, change) => given(addWaiting(topology, change)), clusterOf(3))
 
-function request(topology: Topology, intent: MemberIntent): Topology | Refusal {
+function request(topology: Topology, intent: MemberIntent): Topology | TopologyRefusal {
   const changes = memberChangesOf(topology, intent, { own: memberOf(0), isAlive: () => true })
   return isRefusal(changes) ? changes : changeMembers(topology, changes)
 }

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
-import type { Refusal, Topology } from '../../../src/cluster/topology/topology.ts'
+import type { Topology, TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import { create, type NewMember } from '../../../src/cluster/topology/transitions.ts'
 import {
   MemberLifecycle,
   type MemberLifecycleOptions,
   type MemberSettings,
 } from '../../../src/node/member/member-lifecycle.ts'
-import type { Member } from '../../../src/replication/member.ts'
+import type { ClusterMember } from '../../../src/replication/member.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { plainLogger } from '../../support/event-log.ts'
 
@@ -56,17 +56,17 @@ function joining(
   address: string,
   settings: Partial<MemberSettings> = {},
   topology = founded,
-  refusal?: Refusal,
+  refusal?: TopologyRefusal,
 ): { changes: number; said: string[] } {
   const found = { changes: 0, said: [] as string[] }
   const lifecycle = epochsAt(address, settings, found.said)
-  const change: Member['change'] = (_, done) => {
+  const change: ClusterMember['change'] = (_, done) => {
     found.changes++
     if (refusal !== undefined) done({ type: 'refused', refusal })
   }
   const member = { topology, topologyLog: { acceptor: '0000000000000007' }, isAlive: () => false, change }
   const ticksMs = refusal === undefined ? [20_000] : [20_000, 22_000, 24_000]
-  for (const nowMs of ticksMs) lifecycle.tick(member as unknown as Member, nowMs)
+  for (const nowMs of ticksMs) lifecycle.tick(member as unknown as ClusterMember, nowMs)
   return found
 }
 
@@ -88,7 +88,7 @@ test('A node suggests founding a cluster only after a listed node responded and 
   hasResponse = true
   lifecycle.tick(undefined, 15_000)
   const member = { topology: founded, topologyLog: { acceptor: '0000000000000007' }, change: () => {} }
-  lifecycle.tick(member as unknown as Member, 25_000)
+  lifecycle.tick(member as unknown as ClusterMember, 25_000)
   assert.equal(said.length, 3, said.join('\n'))
   assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071: no other node responds yet/)
   assert.match(said[1]!, /sunwise cluster init$/)
@@ -108,7 +108,7 @@ test('A node does not join at the address of another member and suggests --repla
 })
 
 test('A refusal is logged once, however often the node queries again', () => {
-  const refusal: Refusal = { refused: 'FORCE_NEEDED', why: 'Cannot remove the lost node' }
+  const refusal: TopologyRefusal = { refused: 'FORCE_NEEDED', why: 'Cannot remove the lost node' }
   const { changes, said } = joining('10.0.0.3:7071', { replaces: '000000000000000b' }, founded, refusal)
   assert.equal(changes, 3)
   assert.equal(said.filter((line) => line === refusal.why).length, 1)
@@ -143,7 +143,7 @@ test('A member adopts its name, and fails if the name is taken', () => {
     const lifecycle = epochsAt(own.address, { name }, [], { fail })
     const reports = { gather: () => {} }
     const member = { topology: { ...founded, members }, isAlive: () => true, reports, change }
-    lifecycle.tick(member as unknown as Member, 0)
+    lifecycle.tick(member as unknown as ClusterMember, 0)
     return outcome
   }
   assert.equal(named('db2'), 'is db2')

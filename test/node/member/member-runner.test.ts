@@ -16,7 +16,7 @@ import { type RunningServer, startServer } from '../../../src/node/server.ts'
 import { HostCatalog } from '../../../src/os/catalog.ts'
 import { onIdleTicks, Ticker } from '../../../src/os/ticker.ts'
 import type { InspectedReplica } from '../../../src/replication/coordinator/key-inspector.ts'
-import { Member } from '../../../src/replication/member.ts'
+import { ClusterMember } from '../../../src/replication/member.ts'
 import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { ClientCounters } from '../../../src/server/client-counters.ts'
@@ -670,14 +670,14 @@ test('A member logs once that another node has a different topology of the same 
 test('Idle members tick only with the shared timer of their thread, and a write wakes them (slow)', async (t) => {
   await using started = new Started()
   const [first] = await found({ started, peers: new PeersDouble() }, ['idle-1', 'idle-2'])
-  const ticks = t.mock.method(Member.prototype, 'tick').mock
+  const ticks = t.mock.method(ClusterMember.prototype, 'tick').mock
   // The ticks of both members between two ticks of the shared timer.
   const counts: number[] = []
-  const nodes = new Set<Member>()
+  const nodes = new Set<ClusterMember>()
   t.after(
     onIdleTicks(() => {
       counts.push(ticks.callCount())
-      for (const call of ticks.calls) nodes.add(call.this as Member)
+      for (const call of ticks.calls) nodes.add(call.this as ClusterMember)
       ticks.resetCalls()
     }),
   )

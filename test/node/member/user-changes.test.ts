@@ -10,7 +10,7 @@ import type { Metadata } from '../../../src/cluster/topology/topology.ts'
 import { MetadataRegistry } from '../../../src/node/metadata-registry.ts'
 import { Node } from '../../../src/node/node.ts'
 import { HostCatalog } from '../../../src/os/catalog.ts'
-import { Member } from '../../../src/replication/member.ts'
+import { ClusterMember } from '../../../src/replication/member.ts'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { hashPassword } from '../../../src/server/auth/passwords.ts'
 import type { AdminRequest } from '../../../src/threads/messages.ts'
@@ -179,7 +179,7 @@ test('Changes that are requested at a member without a majority (slow)', async (
     // Gossip still arrives, so the changes wait for as long as the test needs.
     fixture.peers.isLost = (to, bytes) => to === 'c:1' && bytes[0] === Channel.topologyLog
     await fixture.revoke(id)
-    const { mock } = context.mock.method(Member.prototype, 'requestChange')
+    const { mock } = context.mock.method(ClusterMember.prototype, 'requestChange')
     const responses = Promise.all(changes.map((line) => fixture.call('c', bearer, line)))
     await until('all changes wait', () => mock.callCount() === changes.length)
     fixture.peers.isLost = () => false

@@ -5,8 +5,8 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { runBatch } from '../../../src/replication/coordinator/batch.ts'
 import type {
-  BatchOperation,
-  BatchResult,
+  DataOperation,
+  DataOperationResult,
   ReadResponse,
   WriteOperation,
   WriteResponse,
@@ -53,12 +53,13 @@ class SlowMap {
   }
 }
 
-function start(map: SlowMap, operations: readonly BatchOperation[], clock = new SimClock(), timeoutMs?: number) {
-  const said: { error: SunwiseError | undefined; results: readonly BatchResult[] | undefined; times: number } = {
-    error: undefined,
-    results: undefined,
-    times: 0,
-  }
+function start(map: SlowMap, operations: readonly DataOperation[], clock = new SimClock(), timeoutMs?: number) {
+  const said: { error: SunwiseError | undefined; results: readonly DataOperationResult[] | undefined; times: number } =
+    {
+      error: undefined,
+      results: undefined,
+      times: 0,
+    }
   runBatch(map, clock, operations, { timeoutMs }, (error, results) => {
     said.error = error
     said.results = results
@@ -68,7 +69,7 @@ function start(map: SlowMap, operations: readonly BatchOperation[], clock = new 
 }
 
 /** Returns the value that a get of a batch found, as text. */
-function shown(result: BatchResult): string | undefined {
+function shown(result: DataOperationResult): string | undefined {
   assert.ok(result.op === 'get' && 'response' in result)
   const value = result.response.values[0]?.value
   return value === undefined ? undefined : Buffer.from(value).toString()
@@ -80,7 +81,7 @@ test('runBatch() applies operations on one key in request order, whatever the or
     const map = new SlowMap()
     const model = new Map<string, string>()
     const wanted: (string | undefined)[] = []
-    const operations = Array.from({ length: 1 + random.below(60) }, (_, index): BatchOperation => {
+    const operations = Array.from({ length: 1 + random.below(60) }, (_, index): DataOperation => {
       const name = `key${random.below(5)}`
       const key = bytesOf(name)
       const draw = random.below(3)
@@ -110,7 +111,7 @@ test('runBatch() applies operations on one key in request order, whatever the or
 test('runBatch() calls back once when all operations complete synchronously', () => {
   const map = new SlowMap()
   map.isAtOnce = true
-  const operations = Array.from({ length: Limits.batchOperationsMax }, (_, index): BatchOperation => {
+  const operations = Array.from({ length: Limits.batchOperationsMax }, (_, index): DataOperation => {
     return { op: 'put', key: bytesOf(`key${index % 7}`), value: bytesOf(`${index}`) }
   })
   assert.equal(start(map, operations).times, 1)
@@ -125,7 +126,7 @@ test('runBatch(): operations not started by the deadline fail with TIMEOUT and o
   const map = new SlowMap()
   const clock = new SimClock()
   const key = bytesOf('key')
-  const put = (text: string): BatchOperation => ({ op: 'put', key, value: bytesOf(text) })
+  const put = (text: string): DataOperation => ({ op: 'put', key, value: bytesOf(text) })
   const said = start(map, [put('first'), put('second'), { op: 'get', key: bytesOf('other') }], clock, 100)
   clock.advanceTo(clock.monotonicMs() + 101)
   for (const action of map.waiting.splice(0)) action()
@@ -142,7 +143,7 @@ test('runBatch(): refuses reads beyond the response limit', () => {
   map.values.set('key', new Uint8Array(Limits.responseBytesMax / 2))
   const said = start(
     map,
-    Array.from({ length: 4 }, (): BatchOperation => ({ op: 'get', key: bytesOf('key') })),
+    Array.from({ length: 4 }, (): DataOperation => ({ op: 'get', key: bytesOf('key') })),
   )
   assert.deepEqual(
     said.results!.map((result) => ('error' in result ? result.error.code : 'ok')),
@@ -181,7 +182,7 @@ test('runBatch() applies the options of the batch unless an operation sets its o
     },
     write: noting,
   }
-  const operations: BatchOperation[] = [
+  const operations: DataOperation[] = [
     { op: 'get', key: bytesOf('a') },
     { op: 'put', key: bytesOf('b'), value: bytesOf('v'), options: { w: 'one', contentType: 'text/plain' } },
     { op: 'delete', key: bytesOf('c') },

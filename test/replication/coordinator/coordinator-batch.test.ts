@@ -4,13 +4,13 @@ import { test } from 'node:test'
 import { bucketIdOf, type EpochMs, type MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
 import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import type { BatchResult, Bucket } from '../../../src/replication/requests.ts'
+import type { DataOperationResult, ResolvedBucket } from '../../../src/replication/requests.ts'
 import type { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { encodeRecord } from '../../../src/storage/record.ts'
 import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { SingleNode } from './single-node.ts'
 
-const bucket: Bucket = {
+const bucket: ResolvedBucket = {
   id: bucketIdOf(1),
   name: 'default',
   consistency: 'available',
@@ -65,8 +65,8 @@ function coordinatorOver(valueBytes: number): { coordinator: Coordinator; copies
   return { coordinator: new SingleNode(options).coordinator, copies: () => copies }
 }
 
-function getMany(coordinator: Coordinator, count: number): readonly BatchResult[] {
-  let results: readonly BatchResult[] = []
+function getMany(coordinator: Coordinator, count: number): readonly DataOperationResult[] {
+  let results: readonly DataOperationResult[] = []
   const operations = Array.from({ length: count }, () => ({ op: 'get', key }) as const)
   coordinator.batch(bucket, operations, {}, (_error, responses) => {
     results = responses!

@@ -6,13 +6,13 @@ import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import type {
-  BatchOperation,
-  BatchResult,
+  DataOperation,
+  DataOperationResult,
   ETag,
-  ListOptions,
   ListPage,
+  ListRequestOptions,
   ReadResponse,
-  WriteOptions,
+  WriteRequestOptions,
   WriteResponse,
 } from '../../../src/replication/requests.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
@@ -29,9 +29,9 @@ const key = bytesOf('key')
 const value = bytesOf('value')
 const bucket = bucketOf()
 
-const put = (fixture: CoordinatorFixture, options: WriteOptions = {}, of = key): Result<WriteResponse> =>
+const put = (fixture: CoordinatorFixture, options: WriteRequestOptions = {}, of = key): Result<WriteResponse> =>
   send((done) => fixture.coordinator.mutate(bucket, { op: 'put', key: of, value, options }, done))
-const list = (fixture: CoordinatorFixture, options: Partial<ListOptions> = {}): Result<ListPage> =>
+const list = (fixture: CoordinatorFixture, options: Partial<ListRequestOptions> = {}): Result<ListPage> =>
   send((done) => fixture.coordinator.list(bucket, { limit: 10, values: false, ...options }, done))
 /** Starts a read that has to query the shard. */
 const contendedGet = (fixture: CoordinatorFixture, timeoutMs?: number): Result<ReadResponse> => {
@@ -303,7 +303,7 @@ const refusals: readonly Refused[] = [
     'a batch that is too long',
     'REQUEST_TOO_LARGE',
     (c) =>
-      send<readonly BatchResult[]>((d) =>
+      send<readonly DataOperationResult[]>((d) =>
         c.batch(bucket, new Array(Limits.batchOperationsMax + 1).fill({ op: 'get', key }), {}, d),
       ),
   ],
@@ -369,14 +369,14 @@ test('Coordinator: a context is valid only for its own key and bucket', () => {
 
 test('Coordinator.batch() returns one result per operation after all have ended', () => {
   const fixture = new CoordinatorFixture()
-  const operations: BatchOperation[] = [
+  const operations: DataOperation[] = [
     { op: 'put', key, value },
     { op: 'put', key: new Uint8Array(0), value },
     { op: 'delete', key },
     { op: 'get', key: bytesOf('other') },
     { op: 'put', key, value, options: { timeoutMs: 50 } },
   ]
-  const batch = send<readonly BatchResult[]>((done) =>
+  const batch = send<readonly DataOperationResult[]>((done) =>
     fixture.coordinator.batch(bucket, operations, { timeoutMs: 200 }, done),
   )
   assert.equal(fixture.sent.length, 3)
@@ -397,16 +397,16 @@ test('Coordinator.batch() returns one result per operation after all have ended'
 test('Coordinator.batch(): a full queue fails operations with OVERLOADED and outcome none', () => {
   const fixture = new CoordinatorFixture()
   fixture.isQueueFull = true
-  const operations: BatchOperation[] = [
+  const operations: DataOperation[] = [
     { op: 'put', key, value },
     { op: 'delete', key },
   ]
-  const batch = send<readonly BatchResult[]>((done) => fixture.coordinator.batch(bucket, operations, {}, done))
+  const batch = send<readonly DataOperationResult[]>((done) => fixture.coordinator.batch(bucket, operations, {}, done))
   assert.deepEqual(
     batch.response!.map((result) => 'error' in result && `${result.error.code} ${result.error.outcome}`),
     ['OVERLOADED none', 'OVERLOADED none'],
   )
-  const empty = send<readonly BatchResult[]>((done) => fixture.coordinator.batch(bucket, [], {}, done))
+  const empty = send<readonly DataOperationResult[]>((done) => fixture.coordinator.batch(bucket, [], {}, done))
   assert.deepEqual(empty.response, [])
 })
 
@@ -417,7 +417,7 @@ test('Coordinator.batch(): a read after a write of its key is refused if its lev
     { op: 'put', key, value: bytesOf('value') },
     { op: 'get', key },
   ] as const
-  const { response } = fixture.wait<readonly BatchResult[]>((done) =>
+  const { response } = fixture.wait<readonly DataOperationResult[]>((done) =>
     fixture.coordinator.batch({ ...bucketOf(), replicationFactor: 3 }, operations, { r: 2 }, done),
   )
   assert.deepEqual(
@@ -441,12 +441,12 @@ test('Coordinator.batch(): operations on the same key take effect in batch order
         const model = new Map<string, string>()
         let writes = 0
         for (const drawn of batches) {
-          const operations = drawn.map(({ op, key: number, size }): BatchOperation => {
+          const operations = drawn.map(({ op, key: number, size }): DataOperation => {
             const of = bytesOf(`key${number}`)
             if (op === 'put') return { op, key: of, value: bytesOf(`${++writes} ${'v'.repeat(size)}`) }
             return { op: op as 'get' | 'delete', key: of }
           })
-          const { response } = fixture.wait<readonly BatchResult[]>((done) =>
+          const { response } = fixture.wait<readonly DataOperationResult[]>((done) =>
             fixture.coordinator.batch(bucket, operations, {}, done),
           )
           for (const [index, result] of response!.entries()) {
@@ -492,7 +492,7 @@ const keyText = fc.oneof(
   fc.string({ unit: fc.constantFrom('a', 'b', 'ü', '{', '}'), minLength: 1, maxLength: 6 }),
 )
 
-function pageOf(fixture: ShardFixture, options: ListOptions, of = bucket): ListPage {
+function pageOf(fixture: ShardFixture, options: ListRequestOptions, of = bucket): ListPage {
   const { error, response } = fixture.wait<ListPage>((done) => fixture.coordinator.list(of, options, done))
   if (error !== undefined) throw error
   return response!

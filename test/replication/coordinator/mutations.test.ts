@@ -5,7 +5,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Mutations } from '../../../src/replication/coordinator/mutations.ts'
 import { ResponseBuilder } from '../../../src/replication/coordinator/response-builder.ts'
-import type { WriteOptions } from '../../../src/replication/requests.ts'
+import type { WriteRequestOptions } from '../../../src/replication/requests.ts'
 import type { Mutation } from '../../../src/versions/mutation.ts'
 import { emptyKeyMetadata, type KeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
 import { earlierResponse, withoutOldResponses, withResponse } from '../../../src/versions/strong/responses.ts'
@@ -26,13 +26,13 @@ function fixture(bucket = bucketOf({ replicationFactor: 3 }), seed = 'node') {
   const clock = new SimClock()
   const responses = new ResponseBuilder({ member: 'a', clock, sharedRouting: { clusterKey: new Uint8Array(16) } })
   const mutations = new Mutations({ clock, random: new SeededRandom(seed), mac: () => responses.mac })
-  const put = (options: WriteOptions) => ({ op: 'put', key, value: key, options }) as const
+  const put = (options: WriteRequestOptions) => ({ op: 'put', key, value: key, options }) as const
   return {
     clock,
     mutations,
-    replicated: (options: WriteOptions = {}) => accepted(mutations.replicated(bucket, put(options))),
-    alone: (options: WriteOptions = {}) => accepted(mutations.alone(bucket, put(options))),
-    attempt: (options: WriteOptions) => mutations.replicated(bucket, put(options)),
+    replicated: (options: WriteRequestOptions = {}) => accepted(mutations.replicated(bucket, put(options))),
+    alone: (options: WriteRequestOptions = {}) => accepted(mutations.alone(bucket, put(options))),
+    attempt: (options: WriteRequestOptions) => mutations.replicated(bucket, put(options)),
     contextOf(counter: number, ofKey = key): Uint8Array {
       const set = { ...emptyVersionSet, vector: [{ actor: 0, counter }] }
       return responses.contextOf(bucket.id, ofKey, partitionOfKey(ofKey), set, { lowOf: () => 1, highOf: () => 2 })
@@ -50,7 +50,7 @@ test('Mutations: stamps grow within a millisecond', () => {
 test('Mutations: a replicated write is blind without a context, and an lww bucket ignores contexts', () => {
   const { replicated, contextOf } = fixture()
   const context = contextOf(1)
-  const options: WriteOptions[] = [{}, { context }]
+  const options: WriteRequestOptions[] = [{}, { context }]
   assert.deepEqual(
     options.map((each) => replicated(each).isBlind),
     [true, false],
@@ -71,7 +71,7 @@ test('Mutations: all nodes give a repeated write the same id, and other writes d
   const idsAt = (node: string): number[] => {
     const { replicated, contextOf } = fixture(undefined, node)
     const [first, second] = [contextOf(1), contextOf(2)]
-    const repeatable: WriteOptions[] = [
+    const repeatable: WriteRequestOptions[] = [
       { identity: { id: 5 } },
       { identity: { id: 5 }, context: first },
       { identity: { id: 5 }, context: second },
@@ -91,7 +91,7 @@ test('Mutations: all nodes give a repeated write the same id, and other writes d
 test('Mutations keeps the id of a repeat with a context, and no other', () => {
   const { replicated, contextOf } = fixture()
   const context = contextOf(1)
-  const options: WriteOptions[] = [
+  const options: WriteRequestOptions[] = [
     { identity: { id: 5 }, context },
     { identity: { id: 5, isRepeat: true } },
     { identity: { id: 5, isRepeat: true }, context },
@@ -116,7 +116,7 @@ test('Mutations: a sole replica gets a stamp only if the write has a context', (
 test("Mutations: a time of expiry comes before the write's ttl, and that before the bucket's", () => {
   const { clock, replicated } = fixture(bucketOf({ replicationFactor: 3, ttlMs: 100 }))
   const nowMs = clock.epochMs()
-  const options: WriteOptions[] = [
+  const options: WriteRequestOptions[] = [
     {},
     { ttlMs: 4.5 },
     { ttlMs: Number.POSITIVE_INFINITY },

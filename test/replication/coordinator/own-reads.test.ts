@@ -9,11 +9,11 @@ import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 import { epochInRoute, replicasInRoute, SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type {
-  BatchOperation,
-  Bucket,
+  DataOperation,
   DataRequest,
   ReadOptions,
   ReadResponse,
+  ResolvedBucket,
 } from '../../../src/replication/requests.ts'
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -149,7 +149,7 @@ test('A worker sends a batch whole to the node thread, unless this replica can r
   const fixture = new Fixture()
   const one = bucketOf({ replicationFactor: 3, r: 'one' })
   const get = { op: 'get', key } as const
-  const isHere = (bucket: Bucket, operations: readonly BatchOperation[], options: ReadOptions): boolean => {
+  const isHere = (bucket: ResolvedBucket, operations: readonly DataOperation[], options: ReadOptions): boolean => {
     let hasResponse = false
     fixture.coordinator.batch(bucket, operations, options, (_, results) => {
       hasResponse = results!.every((result) => 'response' in result)

@@ -7,7 +7,7 @@ import { leastReceipt, QuorumList } from '../../../src/replication/coordinator/q
 import type { FoundPage } from '../../../src/replication/found.ts'
 import type { Replica } from '../../../src/replication/replica/replica.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
-import type { ListOptions, Receipt } from '../../../src/replication/requests.ts'
+import type { ListRequestOptions, Receipt } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bytesOf } from '../../support/bytes.ts'
@@ -21,7 +21,7 @@ const keyOfPartition = new Map(
  * Lists on the node 'self'. `holder` is the only replica, and responds with one key per partition
  * and no sets. `rounds` has the number of partitions that each round requested.
  */
-function listFrom(holder: string, limit: number, keyOf = keyOfPartition, options: Partial<ListOptions> = {}) {
+function listFrom(holder: string, limit: number, keyOf = keyOfPartition, options: Partial<ListRequestOptions> = {}) {
   const rounds: number[] = []
   const page: Replica['page'] = ({ partitions }, _, done) => {
     rounds.push(partitions.length)

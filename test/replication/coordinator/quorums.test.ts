@@ -15,7 +15,7 @@ import type { LocalShards } from '../../../src/replication/replica/local-shards.
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
-import type { Receipt, WriteOptions } from '../../../src/replication/requests.ts'
+import type { Receipt, WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { Forwards } from '../../../src/replication/strong/forwards.ts'
 import { firstTerm } from '../../../src/replication/strong/term.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -99,7 +99,7 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
     forwards,
   })
   const failures: (SunwiseError | undefined)[] = []
-  const put = (bytes: number, options: WriteOptions = {}, into = bucket): void =>
+  const put = (bytes: number, options: WriteRequestOptions = {}, into = bucket): void =>
     coordinator.mutate(into, { op: 'put', key, value: new Uint8Array(bytes), options }, (error) => failures.push(error))
   return { clock, calls, coordinator, quorums, forwards, writes, sent, targets, failures, put }
 }

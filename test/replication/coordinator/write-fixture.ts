@@ -8,8 +8,8 @@ import type {
   MergeRequest,
   MergeResponse,
   Replica,
+  ReplicaWriteRequest,
   ReplicaWriteResponse,
-  WriteRequest,
 } from '../../../src/replication/replica/replica.ts'
 import { mergeEach } from '../../../src/replication/replica/replica.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
@@ -46,7 +46,7 @@ export class WriteFixture {
   readonly self: string
   readonly clock = new SimClock()
   readonly budget = new ByteBudget(10_000)
-  readonly writes = new Calls<WriteRequest, ReplicaWriteResponse>()
+  readonly writes = new Calls<ReplicaWriteRequest, ReplicaWriteResponse>()
   readonly merges = new Calls<MergeRequest, MergeResponse>()
   /** The number of keys in each call of `mergeGroup`. */
   readonly groupSizes: number[] = []

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { movesLeft } from '../../../src/cluster/topology/moves.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { Backlogs, type BacklogsOptions } from '../../../src/replication/repair/backlogs.ts'
-import type { Backlog } from '../../../src/replication/repair/reports.ts'
+import type { RepairBacklog } from '../../../src/replication/repair/reports.ts'
 import { afterTransition, clusterOf, idOf, joinOf } from '../../cluster/topology/topology-fixture.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
@@ -43,7 +43,7 @@ class Fixture {
   }
 
   /** Returns the only backlog after some time. */
-  after(ms: number, hints = this.hints): Backlog | undefined {
+  after(ms: number, hints = this.hints): RepairBacklog | undefined {
     this.clock.advance(ms)
     this.hints = hints
     const [backlog, ...others] = this.backlogs.list()

@@ -9,7 +9,7 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { ReplicaExchange } from '../../../src/replication/repair/exchange.ts'
 import { emptySet, type LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Replica } from '../../../src/replication/replica/replica.ts'
-import type { Bucket } from '../../../src/replication/requests.ts'
+import type { ResolvedBucket } from '../../../src/replication/requests.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
@@ -85,7 +85,7 @@ class Fixture {
         localShards: shards,
         replicas: { own: replicasOf('n0', this.isFull ? fullShards : shards).own, of: () => this.#peer },
         budget: { throttle: () => ({ admit: (_bytes, send) => send(), charge: () => {} }) },
-        bucketOf: (id) => ({ id, conflict: 'siblings' }) as Bucket,
+        bucketOf: (id) => ({ id, conflict: 'siblings' }) as ResolvedBucket,
         isRetiredBucket: () => false,
         durability: 'sync',
         actors,

@@ -5,7 +5,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import type { StoredPage, StoredSet } from '../../../src/replication/replica/local-shards.ts'
-import type { BatchResult, ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
+import type { DataOperationResult, ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
 import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { blockBufferBytes } from '../../../src/storage/tables/loaded-blocks.ts'
 import { PartitionFlags } from '../../../src/storage/tables/partition-flags.ts'
@@ -131,7 +131,7 @@ test('A cold read in a batch stays before a later write of its key, also if tabl
     { op: 'get', key: keyOf(3) },
     { op: 'put', key: keyOf(3), value: bytesOf('second') },
   ] as const
-  const result = send<readonly BatchResult[]>((done) =>
+  const result = send<readonly DataOperationResult[]>((done) =>
     shard.fixture.coordinator.batch(bucketOf(), operations, { timeoutMs: 600_000 }, done),
   )
   for (let index = keys; index < 2 * keys; index++) shard.put(index, 'first')

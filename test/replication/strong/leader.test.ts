@@ -5,7 +5,7 @@ import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { bucketIdOf } from '../../../src/base/ids.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
-import type { Bucket } from '../../../src/replication/requests.ts'
+import type { ResolvedBucket } from '../../../src/replication/requests.ts'
 import { Leader, type Majorities } from '../../../src/replication/strong/leader.ts'
 import { StepKind } from '../../../src/shard/strong/step-command.ts'
 import { bareMutation } from '../../../src/versions/mutation.ts'
@@ -49,7 +49,7 @@ function leaderFixture() {
     },
   })
   let responses = 0
-  const write = (bucket: Bucket, name: string, value: Uint8Array): void => {
+  const write = (bucket: ResolvedBucket, name: string, value: Uint8Array): void => {
     const key = bytesOf(name)
     const request = encodeRequest({ writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }] })
     leader.lead(
@@ -65,7 +65,8 @@ function leaderFixture() {
   return { sent, write, responses: () => responses }
 }
 
-const strong = (id: number): Bucket => bucketOf({ id: bucketIdOf(id), replicationFactor: 1, consistency: 'strong' })
+const strong = (id: number): ResolvedBucket =>
+  bucketOf({ id: bucketIdOf(id), replicationFactor: 1, consistency: 'strong' })
 
 test('Leader: large records of small requests wait for the window of their own bucket', () => {
   const { sent, write, responses } = leaderFixture()

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { ExportCounts, exportRecords } from '../../../src/cli/data/exporter.ts'
-import type { ListOptions, ListPage, TransactionResponse } from '../../../src/replication/requests.ts'
+import type { ListPage, ListRequestOptions, TransactionResponse } from '../../../src/replication/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
@@ -35,7 +35,7 @@ class Bank {
     for (const [key, value] of changes) value === undefined ? this.content.delete(key) : this.content.set(key, value)
   }
 
-  page(options: Partial<ListOptions>): ListPage {
+  page(options: Partial<ListRequestOptions>): ListPage {
     const all = { limit: 3, values: true, wholeTransactions: true, ...options }
     const { error, response } = this.fixture.wait<ListPage>((done) => this.fixture.coordinator.list(bucket, all, done))
     if (error !== undefined) throw error
@@ -43,7 +43,7 @@ class Bank {
   }
 
   /** Calls `between` after each page. */
-  list(options: Partial<ListOptions>, between: () => void): [string, string][] {
+  list(options: Partial<ListRequestOptions>, between: () => void): [string, string][] {
     const listed: [string, string][] = []
     for (let page = this.page(options); ; page = this.page({ ...options, cursor: page.cursor })) {
       for (const { key, response } of page.keys) listed.push([textOf(key), textOf(response!.values[0]!.value)])

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import { type Login, LoginQueue, sourceOf } from '../../../src/server/auth/login-queue.ts'
+import { LoginQueue, type QueuedLogin, sourceOf } from '../../../src/server/auth/login-queue.ts'
 
 let logins = 0
-const login = (source: string, nameId = 'root'): Login => ({ id: String(logins++), source, nameId })
+const login = (source: string, nameId = 'root'): QueuedLogin => ({ id: String(logins++), source, nameId })
 
 test('the delay doubles with each failure of an address up to a limit, and is reset after a quiet time', () => {
   let nowMs = 0

@@ -3,7 +3,7 @@
  * completes at once. The wrapper records calls, and can fail them or hold their responses back.
  */
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import type { BatchOperation, Callback, DataRequests, Receipt } from '../../../src/replication/requests.ts'
+import type { Callback, DataOperation, DataRequests, Receipt } from '../../../src/replication/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { ShardFixture } from '../../support/shard-fixture.ts'
@@ -25,7 +25,7 @@ export class ControlledCoordinator implements DataRequests {
   /** The options of the last call. */
   lastOptions: object | undefined
   /** The operations of the last batch. */
-  lastOperations: readonly BatchOperation[] = []
+  lastOperations: readonly DataOperation[] = []
   /** The next call fails with this error, and does not reach the node. */
   nextError: SunwiseError | undefined
   /** While true, responses wait in `held`. */

@@ -1,30 +1,30 @@
 /** The buckets of a node in a map, for tests of the front end. */
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { bucketIdOf } from '../../../src/base/ids.ts'
-import type { BucketProperties } from '../../../src/cluster/topology/buckets.ts'
+import type { RequestedBucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import { withProperties } from '../../../src/cluster/topology/buckets.ts'
-import type { Bucket, BucketAdmin, Callback } from '../../../src/replication/requests.ts'
+import type { BucketAdmin, Callback, ResolvedBucket } from '../../../src/replication/requests.ts'
 import { bucketOf } from '../../support/bucket.ts'
 
 export class FakeBuckets implements BucketAdmin {
-  readonly #buckets = new Map<string, Bucket>()
+  readonly #buckets = new Map<string, ResolvedBucket>()
 
   constructor() {
     this.#create('default', {})
   }
 
-  #create(name: string, properties: BucketProperties): Bucket {
+  #create(name: string, properties: RequestedBucketProperties): ResolvedBucket {
     const made = bucketOf({ id: bucketIdOf(this.#buckets.size + 1), name, valueBytesMax: 1024 * 1024 })
     const bucket = withProperties(made, properties)
     this.#buckets.set(name, bucket)
     return bucket
   }
 
-  find(name: string): Bucket | undefined {
+  find(name: string): ResolvedBucket | undefined {
     return this.#buckets.get(name)
   }
 
-  all(): readonly Bucket[] {
+  all(): readonly ResolvedBucket[] {
     return [...this.#buckets.values()]
   }
 
@@ -32,7 +32,12 @@ export class FakeBuckets implements BucketAdmin {
     return new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${name}"; create it first`)
   }
 
-  put(name: string, properties: BucketProperties, _requester: unknown, done: Parameters<BucketAdmin['put']>[3]): void {
+  put(
+    name: string,
+    properties: RequestedBucketProperties,
+    _requester: unknown,
+    done: Parameters<BucketAdmin['put']>[3],
+  ): void {
     const present = this.#buckets.get(name)
     if (present === undefined) {
       done(undefined, { bucket: this.#create(name, properties), created: true })

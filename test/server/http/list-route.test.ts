@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import type { ListOptions } from '../../../src/replication/requests.ts'
+import type { ListRequestOptions } from '../../../src/replication/requests.ts'
 import { until, untilSteady } from '../../support/wait.ts'
 import { Harness, statusesOf } from './http-harness.ts'
 
@@ -39,9 +39,9 @@ test('A list passes r to the coordinator and reports acks', async () => {
   harness.coordinator.receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7 }
   const response = await harness.call('GET', '/v1/kv/default?r=all')
   assert.equal(response.headers['sunwise-acks'], '2/3')
-  assert.equal((harness.coordinator.lastOptions as ListOptions).r, 'all')
+  assert.equal((harness.coordinator.lastOptions as ListRequestOptions).r, 'all')
   await harness.call('GET', '/v1/kv/default?r=1', { headers: lines })
-  assert.equal((harness.coordinator.lastOptions as ListOptions).r, 1)
+  assert.equal((harness.coordinator.lastOptions as ListRequestOptions).r, 1)
 })
 
 test('A list shows a key that contains U+FFFD as text', async () => {

@@ -1,6 +1,6 @@
 /** What the front end tells the coordinator about a write: its ids, and whether its client is there. */
 import assert from 'node:assert/strict'
-import type { WriteOperation, WriteOptions } from '../../../src/replication/requests.ts'
+import type { WriteOperation, WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { until } from '../../support/wait.ts'
 import { testEveryPath } from './every-path.ts'
 
@@ -8,7 +8,7 @@ const path = '/v1/kv/default/k'
 const json = { 'Content-Type': 'application/json' }
 
 const identityOf = (options: unknown): unknown[] => {
-  const { identity, idempotencyKey } = options as WriteOptions
+  const { identity, idempotencyKey } = options as WriteRequestOptions
   return [identity?.id, identity?.isRepeat, idempotencyKey]
 }
 
@@ -73,7 +73,7 @@ testEveryPath(
         const { socket, tcp } = harness.connectWithTcp()
         socket.write(harness.onPath(`${line} ${fields}\r\n\r\n${body}`))
         await until('the write has started', () => coordinator.held.length === 1)
-        const signal = (coordinator.lastOptions as WriteOptions).signal!
+        const signal = (coordinator.lastOptions as WriteRequestOptions).signal!
         assert.equal(signal.aborted, false)
         tcp[leave]()
         await until(`the signal of ${line} aborts after ${leave}`, () => signal.aborted)

@@ -3,7 +3,7 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { textOf } from '../../../src/redis/binary-text.ts'
 import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
-import type { Bucket, DataRequests, ReadResponse } from '../../../src/replication/requests.ts'
+import type { DataRequests, ReadResponse, ResolvedBucket } from '../../../src/replication/requests.ts'
 import { Admission } from '../../../src/server/admission.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import { ClientCounters, createCounterMemory } from '../../../src/server/client-counters.ts'
@@ -34,7 +34,7 @@ export class RedisHarness implements AsyncDisposable {
     version: 0,
     anonymous: Caller.anonymous,
   }
-  readonly bucket: Omit<Bucket, 'nonAtomicMulti'> & { nonAtomicMulti: boolean } = {
+  readonly bucket: Omit<ResolvedBucket, 'nonAtomicMulti'> & { nonAtomicMulti: boolean } = {
     ...strongBucket,
     valueBytesMax: 1 << 20,
   }

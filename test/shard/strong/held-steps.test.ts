@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
-import type { TransactionOperation, TransactionResponse } from '../../../src/replication/requests.ts'
+import type { TransactionResponse, TransactOperation } from '../../../src/replication/requests.ts'
 import type { SlotLock } from '../../../src/versions/strong/slot-locks.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
@@ -10,7 +10,7 @@ import { bytesOf, textOf } from '../../support/bytes.ts'
 import { ShardFixture, send, strongBucket } from '../../support/shard-fixture.ts'
 
 const key = bytesOf('key')
-const put = (text: string): TransactionOperation => ({ op: 'put', key, value: bytesOf(text) })
+const put = (text: string): TransactOperation => ({ op: 'put', key, value: bytesOf(text) })
 
 function heldFixture() {
   const clock = new SimClock()
@@ -20,7 +20,7 @@ function heldFixture() {
     segmentBytes: 65536,
     actor: { low: 1, high: 1 },
   }).open()
-  const begin = (operation: TransactionOperation, slotLock?: SlotLock) => {
+  const begin = (operation: TransactOperation, slotLock?: SlotLock) => {
     const result = send<TransactionResponse>((done) =>
       fixture.coordinator.transact(strongBucket, [operation], { slotLock }, done),
     )

@@ -8,10 +8,10 @@ import { Limits } from '../../../src/config.ts'
 import { recordKeyOf } from '../../../src/replication/coordinator/idempotency.ts'
 import type { Merged } from '../../../src/replication/replica/local-shards.ts'
 import type {
-  TransactionOperation,
-  TransactionOptions,
   TransactionResponse,
-  WriteOptions,
+  TransactOperation,
+  TransactRequestOptions,
+  WriteRequestOptions,
 } from '../../../src/replication/requests.ts'
 import { intentKeyOf } from '../../../src/shard/strong/reserved-keys.ts'
 import { type KeyedSet, type StepCommand, StepKind, type StepResult } from '../../../src/shard/strong/step-command.ts'
@@ -65,7 +65,7 @@ class Run {
   }
 
   /** Puts a value, or deletes it. Returns the ETag, or the code of the error. */
-  write(key: string, text: string | undefined, options: WriteOptions = {}): string | undefined {
+  write(key: string, text: string | undefined, options: WriteRequestOptions = {}): string | undefined {
     const { fixture } = this
     const { error, response } =
       text === undefined
@@ -74,7 +74,10 @@ class Run {
     return error?.code ?? response!.etag
   }
 
-  transact(operations: readonly TransactionOperation[], options: TransactionOptions = {}): Result<TransactionResponse> {
+  transact(
+    operations: readonly TransactOperation[],
+    options: TransactRequestOptions = {},
+  ): Result<TransactionResponse> {
     return this.fixture.wait((done) => this.fixture.coordinator.transact(strongBucket, operations, options, done))
   }
 
@@ -153,7 +156,7 @@ class Run {
   }
 }
 
-const put = (key: string, text: string): TransactionOperation => ({
+const put = (key: string, text: string): TransactOperation => ({
   op: 'put',
   key: bytesOf(key),
   value: bytesOf(text),

@@ -4,7 +4,7 @@
  * (workload.ts) and the torture run (test/torture/torture-clients.ts).
  */
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { QuorumLevel, WriteOptions } from '../../../src/replication/requests.ts'
+import type { QuorumLevel, WriteRequestOptions } from '../../../src/replication/requests.ts'
 import type { Context, History, Space, WriteRecord } from './history.ts'
 
 /** The last response that a client received for a key. */
@@ -29,7 +29,7 @@ export type ReadTask = { readonly key: string; readonly r: QuorumLevel | undefin
 export type WriteTask = {
   readonly key: string
   readonly write: WriteRecord
-  readonly options: WriteOptions
+  readonly options: WriteRequestOptions
   /** Whether the client repeats the write if it fails. */
   readonly isRepeated: boolean
 }
@@ -101,7 +101,7 @@ export function drawWriteTask(
   })
   client.seen.delete(write.key)
   const hasId = hasFeature('retries') && random.chance(3, 4)
-  const options: WriteOptions = {
+  const options: WriteRequestOptions = {
     w: context.drawLevel(),
     context: known?.context,
     ttlMs,

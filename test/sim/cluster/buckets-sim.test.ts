@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BucketProperties } from '../../../src/cluster/topology/buckets.ts'
+import type { RequestedBucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { emptySet } from '../../../src/replication/replica/local-shards.ts'
@@ -35,7 +35,7 @@ function decide({ sim }: SimClient, at: SimNode, apply: TopologyChange): void {
 }
 
 /** Creates a bucket and returns a client for it. */
-function create(client: SimClient, at: SimNode, properties: BucketProperties = {}): SimClient {
+function create(client: SimClient, at: SimNode, properties: RequestedBucketProperties = {}): SimClient {
   decide(client, at, (topology) => putBucket(topology, 'other', properties))
   return client.of('other')
 }

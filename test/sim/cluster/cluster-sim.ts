@@ -29,7 +29,7 @@ import {
 import { type Durability, Limits } from '../../../src/config.ts'
 import { PeerMessageType } from '../../../src/replication/replica/peer-message.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
-import type { Bucket, ReadResponse } from '../../../src/replication/requests.ts'
+import type { ReadResponse, ResolvedBucket } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
 import { join, returnedVersions, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
@@ -276,7 +276,7 @@ export class ClusterSim {
   readonly nodes: SimNode[] = []
   readonly history = new History()
   readonly faultCounts: Record<string, number> = {}
-  readonly bucket: Bucket
+  readonly bucket: ResolvedBucket
   readonly keys: readonly string[]
   readonly workload: Workload
   readonly strong: StrongWorkload | undefined
@@ -1474,7 +1474,11 @@ export function nameOf(nodeId: string): string {
 }
 
 /** Returns a stable topology of these nodes. Each partition is on consecutive nodes. */
-function topologyOf(names: readonly string[], buckets: readonly Bucket[], zoneOf: (name: string) => string): Topology {
+function topologyOf(
+  names: readonly string[],
+  buckets: readonly ResolvedBucket[],
+  zoneOf: (name: string) => string,
+): Topology {
   const members = names.map((name) => ({
     nodeId: idOf(name),
     address: name,

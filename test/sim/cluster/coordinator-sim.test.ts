@@ -7,11 +7,11 @@ import { Limits } from '../../../src/config.ts'
 import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import type {
-  BatchOperation,
-  BatchResult,
+  DataOperation,
+  DataOperationResult,
   Receipt,
   ReceiptNode,
-  WriteOptions,
+  WriteRequestOptions,
   WriteResponse,
 } from '../../../src/replication/requests.ts'
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
@@ -27,7 +27,7 @@ function start(seed: string): ClusterSim {
   return sim
 }
 
-function put(sim: ClusterSim, at: SimNode, options: WriteOptions): SunwiseError | undefined {
+function put(sim: ClusterSim, at: SimNode, options: WriteRequestOptions): SunwiseError | undefined {
   return new SimClient(sim).attempt(at, 'key', 'value', options).error
 }
 
@@ -48,14 +48,14 @@ test('Coordinator: a node with a wrong clock notices that, and still takes write
 test('Coordinator: a batch applies operations on one key in order, at any node', () => {
   for (const at of [0, 1, 2]) {
     const sim = start(`batch ${at}`)
-    const operations: BatchOperation[] = []
+    const operations: DataOperation[] = []
     for (let round = 0; round < 6; round++) {
       for (let index = 0; index < 10; index++) {
         const key = Buffer.from(`key${index}`)
         operations.push({ op: 'put', key, value: Buffer.from(`${round}`) }, { op: 'get', key })
       }
     }
-    let results: readonly BatchResult[] | undefined
+    let results: readonly DataOperationResult[] | undefined
     sim.nodes[at]!.act(({ coordinator }) =>
       coordinator.batch(sim.bucket, operations, {}, (error, responses) => {
         assert.equal(error, undefined)
@@ -290,7 +290,7 @@ test('Coordinator: a write takes 4 peer messages on a replica, and 6 on another 
     return true
   })
   for (const at of sim.nodes) {
-    const counted = (what: string, value: string | undefined, options: WriteOptions): WriteResponse => {
+    const counted = (what: string, value: string | undefined, options: WriteRequestOptions): WriteResponse => {
       messages = 0
       const response = client.put(at, 'key', value, options)
       sim.pass(200)

@@ -15,7 +15,7 @@ import {
   type PeerMessage,
 } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
-import type { ListOptions, ListPage } from '../../../src/replication/requests.ts'
+import type { ListPage, ListRequestOptions } from '../../../src/replication/requests.ts'
 import { scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds } from './cluster-sim.ts'
 import { SimClient } from './sim-client.ts'
@@ -95,7 +95,7 @@ function divided(seed: string): SimClient {
   return client
 }
 
-function page(client: SimClient, at: SimNode, options: Partial<ListOptions>): ListPage | SunwiseError {
+function page(client: SimClient, at: SimNode, options: Partial<ListRequestOptions>): ListPage | SunwiseError {
   const { sim } = client
   let said: ListPage | SunwiseError | undefined
   at.act(({ coordinator }) =>
@@ -108,7 +108,7 @@ function page(client: SimClient, at: SimNode, options: Partial<ListOptions>): Li
 }
 
 /** Lists all keys, page by page, in the order received. */
-function listed(client: SimClient, at: SimNode, options: Partial<ListOptions>): string[] {
+function listed(client: SimClient, at: SimNode, options: Partial<ListRequestOptions>): string[] {
   const found: string[] = []
   for (let cursor: Uint8Array | undefined; ; ) {
     const response = page(client, at, { ...options, cursor })

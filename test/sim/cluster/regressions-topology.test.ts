@@ -13,7 +13,7 @@ import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import { forcedEpochJump } from '../../../src/cluster/topology/topology-log.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
-import type { WriteOptions } from '../../../src/replication/requests.ts'
+import type { WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../../src/transport/frame.ts'
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
@@ -46,7 +46,7 @@ function bucketChange(name: string): TopologyChange {
 }
 
 /** Starts a write. `outcome` becomes `acked` or the outcome of the error. */
-function begin(client: SimClient, at: SimNode, key: string, value: string, options: WriteOptions = {}): Begun {
+function begin(client: SimClient, at: SimNode, key: string, value: string, options: WriteRequestOptions = {}): Begun {
   const begun: Begun = { key, value, outcome: undefined, code: undefined }
   at.act(({ coordinator }) =>
     coordinator.mutate(

@@ -5,11 +5,11 @@ import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topolog
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { Limits } from '../../../src/config.ts'
 import type {
-  Bucket,
   QuorumLevel,
   ReadOptions,
   ReadResponse,
-  WriteOptions,
+  ResolvedBucket,
+  WriteRequestOptions,
   WriteResponse,
 } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -45,7 +45,7 @@ export class SimClient {
   }
 
   /** Begins a put, or a delete if there is no value. Does not advance time. */
-  begin(at: SimNode, key: string, value: string | undefined, given: WriteOptions = {}): Attempt {
+  begin(at: SimNode, key: string, value: string | undefined, given: WriteRequestOptions = {}): Attempt {
     const attempt: Attempt = { error: undefined, response: undefined, isDone: false }
     const target = { key: Buffer.from(key), options: { timeoutMs: 5000, ...given } }
     at.act(({ coordinator }) =>
@@ -59,7 +59,7 @@ export class SimClient {
   }
 
   /** Like `begin`, but waits until the write succeeds or fails. */
-  attempt(at: SimNode, key: string, value: string | undefined, options: WriteOptions = {}): Attempt {
+  attempt(at: SimNode, key: string, value: string | undefined, options: WriteRequestOptions = {}): Attempt {
     const attempt = this.begin(at, key, value, options)
     assert.ok(
       this.sim.passUntil(() => attempt.isDone, responseTimeoutMs),
@@ -69,13 +69,13 @@ export class SimClient {
   }
 
   /** Writes a value, or deletes the key if there is none. The test fails if the write fails. */
-  put(at: SimNode, key: string, value: string | undefined, options: WriteOptions = {}): WriteResponse {
+  put(at: SimNode, key: string, value: string | undefined, options: WriteRequestOptions = {}): WriteResponse {
     const { error, response } = this.attempt(at, key, value, options)
     assert.equal(error, undefined, `A write at ${at.name} failed: ${error?.message}`)
     return response!
   }
 
-  delete(at: SimNode, key: string, options: WriteOptions = {}): WriteResponse {
+  delete(at: SimNode, key: string, options: WriteRequestOptions = {}): WriteResponse {
     return this.put(at, key, undefined, options)
   }
 
@@ -173,7 +173,7 @@ export class SimClient {
   }
 
   /** Returns the bucket as this node knows it. */
-  bucketAt({ name, node }: SimNode): Bucket {
+  bucketAt({ name, node }: SimNode): ResolvedBucket {
     if (this.#name === 'default') return this.sim.bucket
     const bucket = node.bucket(this.#idOf(node.topology) ?? 0)
     assert.ok(bucket !== undefined, `${name} knows the bucket ${this.#name}`)

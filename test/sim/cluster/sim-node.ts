@@ -18,7 +18,7 @@ import type { Catalog, Clock } from '../../../src/env.ts'
 import { zstd } from '../../../src/os/native-codecs.ts'
 import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import { Member } from '../../../src/replication/member.ts'
+import { ClusterMember } from '../../../src/replication/member.ts'
 import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Peer } from '../../../src/replication/replica/peer-network.ts'
@@ -31,7 +31,7 @@ import { type ActorId, recordBytesMaxOf } from '../../../src/storage/log/log-con
 import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../../src/storage/shard-reader.ts'
-import type { StoreOptions } from '../../../src/storage/store.ts'
+import type { ShardStoreOptions } from '../../../src/storage/store.ts'
 import { commitTables, loadTables, strayFiles } from '../../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
 import { plainLogger } from '../../support/event-log.ts'
@@ -108,7 +108,7 @@ const noBuckets: KnownBuckets = { live: new Set(), below: 0 }
 
 /** State that lives as long as the process. */
 type Run = {
-  readonly node: Member
+  readonly node: ClusterMember
   readonly time: TimeAgreement
   readonly clock: Clock
   readonly links: SimShards
@@ -219,7 +219,7 @@ export class SimNode {
   }
 
   /** The node. It must be up. */
-  get node(): Member {
+  get node(): ClusterMember {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
     return this.#run.node
   }
@@ -288,7 +288,7 @@ export class SimNode {
       hashSeed,
       durability: this.#options.durability,
     }
-    const node: Member = new Member({
+    const node: ClusterMember = new ClusterMember({
       ...common,
       crc32,
       nodeId: this.nodeId,
@@ -562,7 +562,7 @@ export class SimNode {
     })
   }
 
-  #tables(): StoreOptions['tables'] {
+  #tables(): ShardStoreOptions['tables'] {
     const { disk, clock } = this
     const catalog = this.#catalog
     const { events } = this.#options
@@ -606,7 +606,7 @@ export class SimNode {
   }
 
   /** Runs an action on the node's thread, now or at the end of its pause. */
-  act(action: (node: Member) => void): void {
+  act(action: (node: ClusterMember) => void): void {
     const run = this.#run
     if (run === undefined) return
     this.#whenAwake(run, () => {
@@ -619,7 +619,7 @@ export class SimNode {
    * Passes a client's request to the node. The time that a request waits during a pause counts
    * towards its timeout. Requests that have timed out are dropped, like in the host.
    */
-  request(timeoutMs: number, action: (node: Member, leftMs: number) => void): void {
+  request(timeoutMs: number, action: (node: ClusterMember, leftMs: number) => void): void {
     const { events } = this.#options
     const endMs = events.nowMs + timeoutMs
     this.act((node) => {

@@ -9,7 +9,7 @@ import { encodeCommandSequence } from '../../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../../src/redis/data-commands.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
-import type { ReadResponse, TransactionOperation, TransactionResponse } from '../../../src/replication/requests.ts'
+import type { ReadResponse, TransactionResponse, TransactOperation } from '../../../src/replication/requests.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { Channel, type Passing, tap } from './message-tap.ts'
@@ -331,7 +331,7 @@ test('Strong buckets: a batch that its client repeated elsewhere does not go on 
 
 test('Strong buckets: a write waits for a slot lock until its commit, or for a second if its node dies', () => {
   const { sim, client, leader, second, third } = simCluster('hold')
-  const transact = (operation: TransactionOperation, id: number, ends: boolean): TransactionResponse => {
+  const transact = (operation: TransactOperation, id: number, ends: boolean): TransactionResponse => {
     let result: TransactionResponse | undefined
     second.act(({ coordinator }) =>
       coordinator.transact(sim.bucket, [operation], { slotLock: { id, ends } }, (error, response) => {

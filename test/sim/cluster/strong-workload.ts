@@ -12,12 +12,12 @@ import { isDeepStrictEqual } from 'node:util'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { TopologyBucket } from '../../../src/cluster/topology/topology.ts'
 import { Limits } from '../../../src/config.ts'
-import type { Member } from '../../../src/replication/member.ts'
+import type { ClusterMember } from '../../../src/replication/member.ts'
 import type {
   ReadResponse,
-  TransactionOperation,
-  TransactionOptions,
-  TransactionResult,
+  TransactOperation,
+  TransactOperationResult,
+  TransactRequestOptions,
 } from '../../../src/replication/requests.ts'
 import { isWrite, type Result } from '../../linearizability/model.ts'
 import { bytesOf } from '../../support/bytes.ts'
@@ -37,7 +37,7 @@ type Pending = {
   readonly client: Client
   readonly bucket: TopologyBucket
   readonly request: StrongRequest
-  readonly name: Pick<TransactionOptions, 'identity' | 'idempotencyKey'>
+  readonly name: Pick<TransactRequestOptions, 'identity' | 'idempotencyKey'>
   /** `ClusterSim.leaps.length` when it began. */
   readonly leaps: number
   attempts: number
@@ -313,15 +313,15 @@ export class StrongWorkload {
 
 /** Passes a request to a node, and translates the response for the history. */
 function send(
-  node: Member,
+  node: ClusterMember,
   { bucket: { id }, request }: Pending,
-  options: TransactionOptions,
+  options: TransactRequestOptions,
   done: (response: Response | SunwiseError) => void,
 ): void {
   const { coordinator } = node
   const bucket = node.bucket(id)
   if (bucket === undefined) return done(new SunwiseError('NOT_READY', 'The node has no topology', { outcome: 'none' }))
-  const end = (error: SunwiseError | undefined, results: () => readonly TransactionResult[]): void => {
+  const end = (error: SunwiseError | undefined, results: () => readonly TransactOperationResult[]): void => {
     if (error === undefined) return done({ kind: 'ok', results: results().map(resultOf) })
     if (error.code !== 'PRECONDITION_FAILED') return done(error)
     const { operation = 0, etag = null } = (error.extra ?? {}) as { operation?: number; etag?: string }
@@ -342,7 +342,7 @@ function send(
   }
 }
 
-function operationOf(operation: StrongOperation): TransactionOperation {
+function operationOf(operation: StrongOperation): TransactOperation {
   const { op, ifMatch, ifNoneMatch, ttlMs } = operation
   const key = bytesOf(operation.key)
   if (op === 'get') return { op, key }
@@ -352,7 +352,7 @@ function operationOf(operation: StrongOperation): TransactionOperation {
   return { op, key, options, value: op === 'put' ? bytesOf(operation.value) : undefined }
 }
 
-function resultOf(result: TransactionResult): Result {
+function resultOf(result: TransactOperationResult): Result {
   if (result.op === 'check') return {}
   if (result.op === 'get') {
     const { values, etag } = result.response

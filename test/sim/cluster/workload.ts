@@ -21,11 +21,11 @@
 
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { refusal, type TopologyBucket } from '../../../src/cluster/topology/topology.ts'
-import type { Member } from '../../../src/replication/member.ts'
+import type { ClusterMember } from '../../../src/replication/member.ts'
 import type {
-  BatchOperation,
-  BatchOptions,
-  BatchResult,
+  BatchRequestOptions,
+  DataOperation,
+  DataOperationResult,
   QuorumLevel,
   Receipt,
 } from '../../../src/replication/requests.ts'
@@ -299,7 +299,7 @@ export class Workload {
     })
   }
 
-  #send(attempt: Attempt, timeoutMs: number, done: (results: readonly BatchResult[]) => void): void {
+  #send(attempt: Attempt, timeoutMs: number, done: (results: readonly DataOperationResult[]) => void): void {
     const { at, signal } = attempt
     at.request(timeoutMs, (node, leftMs) => {
       // After a pause, the host drops the requests of connections that were closed meanwhile.
@@ -307,7 +307,12 @@ export class Workload {
     })
   }
 
-  #call(node: Member, attempt: Attempt, common: BatchOptions, done: (results: readonly BatchResult[]) => void): void {
+  #call(
+    node: ClusterMember,
+    attempt: Attempt,
+    common: BatchRequestOptions,
+    done: (results: readonly DataOperationResult[]) => void,
+  ): void {
     const { coordinator } = node
     const operations = attempt.drawn.map((each) => this.#operationOf(each, attempt))
     const fail = (error: SunwiseError): void => done(operations.map(({ op }) => ({ op, error })))
@@ -328,7 +333,7 @@ export class Workload {
     )
   }
 
-  #operationOf(drawn: Drawn, { repeats }: Attempt): BatchOperation {
+  #operationOf(drawn: Drawn, { repeats }: Attempt): DataOperation {
     const key = bytesOf(drawn.key)
     if (drawn.write === undefined) return { op: 'get', key }
     const { kind, id } = drawn.write
@@ -340,7 +345,7 @@ export class Workload {
   }
 
   /** Records the results of a request. The client gets them only if it still waits. */
-  #take(attempt: Attempt, results: readonly BatchResult[]): void {
+  #take(attempt: Attempt, results: readonly DataOperationResult[]): void {
     let after: ReadonlySet<number> = new Set()
     for (const [index, drawn] of attempt.drawn.entries()) {
       const result = results[index]!
@@ -387,7 +392,7 @@ export class Workload {
     }
   }
 
-  #takeRead(attempt: Attempt, { key, r }: ReadTask, result: BatchResult, after: ReadonlySet<number>): void {
+  #takeRead(attempt: Attempt, { key, r }: ReadTask, result: DataOperationResult, after: ReadonlySet<number>): void {
     const { history, events } = this.#sim
     const { client, bucket, beganMs, drawn } = attempt
     const space = this.spaceOf(bucket)
@@ -411,7 +416,7 @@ export class Workload {
     return bytesOf(String(id).padStart(this.#sim.options.valueBytes ?? valueBytesDefault))
   }
 
-  #takeWrite(attempt: Attempt, drawn: DrawnWrite, result: BatchResult): void {
+  #takeWrite(attempt: Attempt, drawn: DrawnWrite, result: DataOperationResult): void {
     const { history, events } = this.#sim
     const { client } = attempt
     const { write } = drawn

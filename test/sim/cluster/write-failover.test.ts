@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
-import type { WriteOptions } from '../../../src/replication/requests.ts'
+import type { WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { type Attempt, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
@@ -28,7 +28,7 @@ function put(
   sim: ClusterSim,
   at: SimNode,
   value: string | undefined,
-  options: WriteOptions = {},
+  options: WriteRequestOptions = {},
   key = 'key',
 ): Attempt {
   return new SimClient(sim).attempt(at, key, value, { timeoutMs: 3000, ...options })

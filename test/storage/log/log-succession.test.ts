@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import type { Store } from '../../../src/storage/store.ts'
+import type { ShardStore } from '../../../src/storage/store.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { SmallDiskNode } from '../workload/small-disk-node.ts'
 
@@ -16,7 +16,7 @@ test('Store: flushing the whole log after a start keeps dot counters through a p
     for (let ticks = 1; ticks < 40; ticks += 2) {
       const options = { seed: ticks, capacityBytes: 64 * 1024 * KiB, budgetBytes: segments * segmentBytes }
       const node = new SmallDiskNode(options)
-      const storeOf = (): Store => node.fixture.store
+      const storeOf = (): ShardStore => node.fixture.store
       for (let index = 0; storeOf().log.segmentsUsed < segments - 2 && index < 500; index++) {
         assert.equal(node.put(`{tag}key${index}`, `${index}`.padEnd(1000)), undefined)
       }
@@ -39,7 +39,7 @@ test('Store: accepts writes after a restart with less memory and a mostly dead l
   for (const segments of [12, 8, 6]) {
     const options = { seed: 1, capacityBytes: 64 * 1024 * KiB, budgetBytes: 20 * segmentBytes }
     const node = new SmallDiskNode(options)
-    const storeOf = (): Store => node.fixture.store
+    const storeOf = (): ShardStore => node.fixture.store
     for (let index = 0; storeOf().log.segmentsUsed < 7; index++) {
       assert.ok(index < 2000)
       node.put(index % 3 === 0 ? `{tag}key${index}` : `{tag}hot${index % 5}`, `${index}`.padEnd(1000))

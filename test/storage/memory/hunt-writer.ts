@@ -14,7 +14,7 @@ import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/aren
 import { chunkBytes } from '../../../src/storage/memory/hash-index.ts'
 import { encodeSimple, RecordFlag, recordBytesAt, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
-import { Store } from '../../../src/storage/store.ts'
+import { ShardStore } from '../../../src/storage/store.ts'
 import { recoverStore, storeOptions } from '../../support/sim-store.ts'
 import { type HuntReport, type HuntRound, hashSeed } from './hunt-reader.ts'
 import {
@@ -89,7 +89,7 @@ class HuntedStore {
   readonly memory: ShardMemory
   readonly shared: HuntShared
   readonly shape: Shape
-  readonly store: Store
+  readonly store: ShardStore
   readonly #random: SeededRandom
   readonly #names: readonly Uint8Array[]
   readonly #hash = new KeyHash(hashSeed)
@@ -118,7 +118,7 @@ class HuntedStore {
     this.#published = new Int32Array(this.shared.published)
     this.#flags = new Int32Array(this.shared.flags)
     this.#names = Array.from({ length: keys }, (_, key) => new TextEncoder().encode(keyName(key, shape.tags, round)))
-    this.store = new Store(options, { published: () => {}, failed: (_from, error) => assert.fail(error) })
+    this.store = new ShardStore(options, { published: () => {}, failed: (_from, error) => assert.fail(error) })
     recoverStore(this.store)
     Atomics.store(new Int32Array(this.memory.control), ControlWord.state, ShardState.up)
     while (this.#keys < Math.min(keys, 64)) {
@@ -174,7 +174,7 @@ class HuntedStore {
     this.store.commit()
     for (const key of this.#batch) Atomics.store(this.#published, key, this.#staged[key]!)
     this.#batch.length = 0
-    // `Store.tick` would also flush to tables, which these readers do not read.
+    // `ShardStore.tick` would also flush to tables, which these readers do not read.
     this.store.recycler.tick(1, 0, 0)
     this.store.commit()
   }

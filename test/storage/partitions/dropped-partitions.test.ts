@@ -10,7 +10,7 @@ import { hintBucketId } from '../../../src/config.ts'
 import type { StoredHint } from '../../../src/replication/repair/local-hints.ts'
 import type { WriteResponse } from '../../../src/replication/requests.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
-import type { Store } from '../../../src/storage/store.ts'
+import type { ShardStore } from '../../../src/storage/store.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
@@ -54,7 +54,7 @@ class DropRun {
     this.start()
   }
 
-  get store(): Store {
+  get store(): ShardStore {
     return this.fixture.store
   }
 
@@ -165,7 +165,7 @@ function hintOf(index: number) {
 
 for (const hasTables of [true, false]) {
   const where = hasTables ? 'memory and tables' : 'memory'
-  test(`Store.drop(): a partition leaves ${where} for good; hints of its keys and other partitions stay`, () => {
+  test(`ShardStore.drop(): a partition leaves ${where} for good; hints of its keys and other partitions stay`, () => {
     const run = new DropRun(`leaves ${where}`, hasTables)
     run.fill(hasTables ? 700 : 200)
     for (let index = 0; index < 40; index++) run.keepHint(index)
@@ -189,7 +189,7 @@ for (const hasTables of [true, false]) {
   })
 }
 
-test('Store.track(): a dropped partition restarts empty with a new actor, once its data is gone', () => {
+test('ShardStore.track(): a dropped partition restarts empty with a new actor, once its data is gone', () => {
   const run = new DropRun('comes back')
   run.fill(400)
   const { actor } = run.store
@@ -210,7 +210,7 @@ test('Store.track(): a dropped partition restarts empty with a new actor, once i
   }
 })
 
-test('Store.track(): a hash tree requested before drop() has no data of the dropped partition', () => {
+test('ShardStore.track(): a hash tree requested before drop() has no data of the dropped partition', () => {
   const run = new DropRun('tree')
   run.fill(400)
   run.store.partitions.trees.query(moved, () => {})
@@ -237,7 +237,7 @@ test('Store: a dropped partition accepts writes again once its old data is gone'
   assert.equal(run.valueOf('{given}2'), undefined)
 })
 
-test('Store.drop(): changes nothing if the disk is full', () => {
+test('ShardStore.drop(): changes nothing if the disk is full', () => {
   const run = new DropRun('full', false)
   run.fill(100)
   const dotSet = run.store.dotSetOf(moved)
@@ -254,7 +254,7 @@ test('Store.drop(): changes nothing if the disk is full', () => {
   run.until('gone', () => run.recordsLeft() === 0)
 })
 
-test('Store.drop(): after a power cut, an unsynced drop is complete or undone', () => {
+test('ShardStore.drop(): after a power cut, an unsynced drop is complete or undone', () => {
   const run = new DropRun('undone', false)
   run.fill(100)
   run.rest(1)
@@ -293,7 +293,7 @@ function giveAndTake(run: DropRun, reached: Reached, fresh: Map<string, string>)
   run.rest(3)
 }
 
-test('Store.drop(): a power cut at any moment leaves the whole partition or none of it (slow)', (t) => {
+test('ShardStore.drop(): a power cut at any moment leaves the whole partition or none of it (slow)', (t) => {
   const filled = new DropRun('filled')
   filled.fill(500)
   for (let index = 0; index < 20; index++) filled.keepHint(index)

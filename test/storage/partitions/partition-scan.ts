@@ -6,7 +6,7 @@ import { KeyHash } from '../../../src/base/key-hash.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { isLeftOut } from '../../../src/storage/purgeable.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../../../src/storage/record.ts'
-import type { Store } from '../../../src/storage/store.ts'
+import type { ShardStore } from '../../../src/storage/store.ts'
 import { MergingIterator } from '../../../src/storage/tables/merging-iterator.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
 
@@ -20,7 +20,7 @@ const noKey = new Uint8Array(0)
  * come first.
  */
 export function visitPartition(
-  { arena, index, tables }: Store,
+  { arena, index, tables }: ShardStore,
   hashSeed: { readonly low: number; readonly high: number },
   partition: number,
   visit: RecordVisit,
@@ -48,7 +48,7 @@ export function visitPartition(
 
 /** Builds the hash tree of a partition from its current data. */
 export function treeFromScratch(
-  store: Store,
+  store: ShardStore,
   hashSeed: { readonly low: number; readonly high: number },
   partition: number,
 ): HashTree {

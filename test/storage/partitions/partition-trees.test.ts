@@ -11,7 +11,7 @@ import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import type { PartitionPass } from '../../../src/storage/partitions/partition-pass.ts'
 import { RecordTree } from '../../../src/storage/partitions/record-tree.ts'
-import type { Store } from '../../../src/storage/store.ts'
+import type { ShardStore } from '../../../src/storage/store.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
 import type { Version } from '../../../src/versions/version-set.ts'
 import { writeCommand } from '../../shard/write-commands.ts'
@@ -72,7 +72,7 @@ class Run {
     this.start()
   }
 
-  get store(): Store {
+  get store(): ShardStore {
     return this.fixture.store
   }
 

@@ -6,7 +6,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { decodeRecord, encodeRecord, recordBytesOf } from '../../../src/storage/record.ts'
-import { Store } from '../../../src/storage/store.ts'
+import { ShardStore } from '../../../src/storage/store.ts'
 import { commitTables } from '../../../src/storage/tables/table-catalog.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
@@ -28,7 +28,7 @@ class SlowStore {
   readonly #hash = new KeyHash(hashSeed)
   readonly #model = new Map<string, string>()
   readonly jobs = new SimJobs(this.#disk, tableJobs)
-  readonly store: Store
+  readonly store: ShardStore
   /** For each commit of tables: whether the whole log was on stable storage. */
   readonly syncedAtCommit: boolean[] = []
   #writes = 0
@@ -47,7 +47,7 @@ class SlowStore {
       buckets: () => ({ live: new Set([1]), below: 2 }),
     })
     const sizes = { segmentBytes, segments: 32, budgetBytes, indexBytesMax: 1e6 }
-    this.store = new Store(
+    this.store = new ShardStore(
       storeOptions(this.#disk, { ...sizes, hashSeed, actor: { low: 1, high: 2 }, syncIntervalMs: 1e9, tables }),
       { published: () => {}, failed: (_from, error) => assert.fail(error) },
     )

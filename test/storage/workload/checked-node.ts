@@ -8,7 +8,13 @@ import type { ErrorCode } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { firstPartitionOfShard, partitionOfSlot } from '../../../src/cluster/slots.ts'
 import type { Durability } from '../../../src/config.ts'
-import type { Bucket, ListPage, ReadResponse, WriteOptions, WriteResponse } from '../../../src/replication/requests.ts'
+import type {
+  ListPage,
+  ReadResponse,
+  ResolvedBucket,
+  WriteRequestOptions,
+  WriteResponse,
+} from '../../../src/replication/requests.ts'
 import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
 import { reshardTables } from '../../../src/storage/tables/table-catalog.ts'
 import type { SimCatalog } from '../../sim/sim-catalog.ts'
@@ -58,7 +64,7 @@ export type CheckedNodeOptions = FaultPlan & {
 type PendingWrite = {
   readonly key: KeyModel
   readonly state: KeyState
-  readonly options: WriteOptions
+  readonly options: WriteRequestOptions
   readonly result: Result<WriteResponse>
 }
 
@@ -120,7 +126,7 @@ export class CheckedNode {
   // Requests.
 
   /** Sends a put, or a delete without `text`. A context in the options must be `key.context`. */
-  write(key: KeyModel, text: string | undefined, options: WriteOptions): Result<WriteResponse> {
+  write(key: KeyModel, text: string | undefined, options: WriteRequestOptions): Result<WriteResponse> {
     const write = ++this.#writes
     const covered = options.context === undefined ? write : key.context!.write
     const versions = key.present.versions.filter((version) => version.write > covered)
@@ -170,7 +176,7 @@ export class CheckedNode {
   }
 
   /** Lists a bucket in pages of random size, and checks all its keys. */
-  list(bucket: Bucket, limitMax: number): void {
+  list(bucket: ResolvedBucket, limitMax: number): void {
     this.settle()
     const startMs = this.clock.epochMs()
     const listed = new Map<string, string[]>()

@@ -7,7 +7,7 @@
  */
 import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
-import type { Bucket } from '../../../src/replication/requests.ts'
+import type { ResolvedBucket } from '../../../src/replication/requests.ts'
 
 /** How a process ended: cleanly, by a kill, or by a power cut. */
 export type ProcessEnd = 'stop' | 'process' | 'power'
@@ -28,7 +28,7 @@ export const liveTexts = ({ versions }: KeyState, nowMs: number): string[] =>
 
 export class KeyModel {
   readonly name: string
-  readonly bucket: Bucket
+  readonly bucket: ResolvedBucket
   states: KeyState[] = [{ write: 0, versions: [], status: 'acknowledged' }]
   /** The context and the etag of the last read, each with the last write that the read saw. */
   context: { readonly token: Uint8Array; readonly write: number } | undefined
@@ -36,7 +36,7 @@ export class KeyModel {
   /** The last write that must survive a power cut. */
   #durableWrite = 0
 
-  constructor(name: string, bucket: Bucket) {
+  constructor(name: string, bucket: ResolvedBucket) {
     this.name = name
     this.bucket = bucket
   }

@@ -1,6 +1,6 @@
 /** A checked node on a disk of limited size, with the disk reserve that a real node has. */
 import assert from 'node:assert/strict'
-import type { WriteOptions } from '../../../src/replication/requests.ts'
+import type { WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { DiskReserve, writeDiskState } from '../../../src/storage/space/disk-reserve.ts'
 import { SimCrash } from '../../sim/sim-disk.ts'
@@ -99,7 +99,7 @@ export class SmallDiskNode extends CheckedNode {
   }
 
   /** Writes, and retries while the node is overloaded. Returns the code of a final refusal. */
-  put(key: string, value: string | undefined, options: WriteOptions = {}): string | undefined {
+  put(key: string, value: string | undefined, options: WriteRequestOptions = {}): string | undefined {
     for (let tries = 0; ; tries++) {
       const result = this.write(this.key(key), value, options)
       this.settle()
@@ -108,7 +108,7 @@ export class SmallDiskNode extends CheckedNode {
     }
   }
 
-  delete(key: string, options?: WriteOptions): string | undefined {
+  delete(key: string, options?: WriteRequestOptions): string | undefined {
     return this.put(key, undefined, options)
   }
 

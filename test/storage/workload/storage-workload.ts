@@ -9,7 +9,7 @@
 import assert from 'node:assert/strict'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
-import type { WriteOptions } from '../../../src/replication/requests.ts'
+import type { WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { SimCrash } from '../../sim/sim-disk.ts'
 import { bucketOf, strongBucket } from '../../support/shard-fixture.ts'
@@ -217,7 +217,7 @@ export class StorageWorkload extends CheckedNode {
     const { etag, present } = key
     const exists = liveTexts(present, this.clock.epochMs()).length > 0
     const otherEtag = '0123456789abcdef'
-    const cases: [condition: WriteOptions, holds: boolean][] = [
+    const cases: [condition: WriteRequestOptions, holds: boolean][] = [
       [{ ifNoneMatch: '*' }, !exists],
       [{ ifMatch: '*' }, exists],
     ]

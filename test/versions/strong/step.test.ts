@@ -9,10 +9,10 @@ import { encodeKeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
 import { isSettled, runStep } from '../../../src/versions/strong/step.ts'
 import {
   decodeResponse,
-  type Operation,
-  type OperationResult,
   type StepRequest,
   type StepResponse,
+  type StrongOperation,
+  type StrongOperationResult,
 } from '../../../src/versions/strong/step-codec.ts'
 import { emptyVersionSet, metadataHeadBytes, type VersionSet } from '../../../src/versions/version-set.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
@@ -20,7 +20,7 @@ import { scale, seed } from '../../tier.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from './requests.ts'
 
 const ifAbsent = { condition: { ifMatch: undefined, ifNoneMatch: true } }
-const getOf = (key: string): Operation => operationOf('get', key)
+const getOf = (key: string): StrongOperation => operationOf('get', key)
 
 /** Stores the writes of steps, as a shard does. */
 class Keys {
@@ -50,7 +50,7 @@ class Keys {
   }
 
   /** Runs one operation that must succeed. */
-  resultOf(operation: Operation): OperationResult {
+  resultOf(operation: StrongOperation): StrongOperationResult {
     const [response] = this.step(requestOf(operation)).responses
     assert.ok(response !== undefined && !('code' in response))
     return response[0]!
@@ -126,7 +126,7 @@ test('runStep() equals a map that runs each request once, through new terms, exp
     let map: ReadonlyMap<string, Held> = new Map()
     const latest = {}
     const responded = new Map<StepRequest, StepResponse>()
-    const drawOperation = (): Operation => {
+    const drawOperation = (): StrongOperation => {
       const key = random.pick(['a', 'b', 'c'])
       const ifMatch = random.pick<Condition['ifMatch']>([
         undefined,

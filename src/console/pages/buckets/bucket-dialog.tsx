@@ -8,9 +8,9 @@ import { Dialog } from '../../components/dialog.tsx'
 import { Field } from '../../components/field.tsx'
 import { useStatus } from '../../state/status.ts'
 import { GuaranteeList } from './guarantee-list.tsx'
-import type { Bucket } from './guarantees.ts'
+import type { BucketJson } from './guarantees.ts'
 
-const defaults: Bucket = {
+const defaults: BucketJson = {
   name: '',
   consistency: 'available',
   r: 'quorum',
@@ -25,21 +25,21 @@ const defaults: Bucket = {
 
 /** A strong bucket allows no other values of these properties, except `r: 'one'`. */
 const strong = { r: 'quorum', w: 'quorum', sloppy: false, conflict: 'siblings', durability: 'sync' } as const
-const immutable: readonly (keyof Bucket)[] = ['consistency', 'conflict']
+const immutable: readonly (keyof BucketJson)[] = ['consistency', 'conflict']
 
-type Props = { before: Bucket | undefined; onDone(text: string): void; onClose(): void }
+type Props = { before: BucketJson | undefined; onDone(text: string): void; onClose(): void }
 
 const countsUpTo = (length: number): number[] => Array.from({ length }, (_, index) => index + 1)
 
 export function BucketDialog({ before, onDone, onClose }: Props) {
   const [chosen, setBucket] = useState(before ?? defaults)
   const isStrong = chosen.consistency === 'strong'
-  const bucket: Bucket = isStrong ? { ...chosen, ...strong, r: chosen.r === 'one' ? 'one' : 'quorum' } : chosen
+  const bucket: BucketJson = isStrong ? { ...chosen, ...strong, r: chosen.r === 'one' ? 'one' : 'quorum' } : chosen
   const { name, ...properties } = bucket
   // Send only the changed properties. Sending the others would undo a concurrent change, and would
   // store the server's current size limit as the bucket's own.
   const changes = Object.entries(properties).filter(
-    ([property, value]) => value !== 0 && value !== (before ?? defaults)[property as keyof Bucket],
+    ([property, value]) => value !== 0 && value !== (before ?? defaults)[property as keyof BucketJson],
   )
   const save = async (): Promise<void> => {
     if (!isBucketName(name)) throw new Error(`The name of a bucket is ${bucketNameRule}`)
@@ -50,9 +50,9 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
     await sendJson('PUT', path, Object.fromEntries(changes))
     onDone(`The bucket ${name} is ${before ? 'changed' : 'created'}.`)
   }
-  const choice = <Name extends keyof Bucket>(
+  const choice = <Name extends keyof BucketJson>(
     property: Name,
-    options: readonly Bucket[Name][],
+    options: readonly BucketJson[Name][],
     texts?: readonly string[],
   ) => (
     <select

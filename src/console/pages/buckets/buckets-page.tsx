@@ -17,11 +17,11 @@ import { useStatus } from '../../state/status.ts'
 import { listBuckets } from './bucket-api.ts'
 import { BucketDialog } from './bucket-dialog.tsx'
 import { GuaranteeList } from './guarantee-list.tsx'
-import type { Bucket } from './guarantees.ts'
+import type { BucketJson } from './guarantees.ts'
 
 type Opened =
-  | { readonly dialog: 'edit'; readonly bucket?: Bucket }
-  | { readonly dialog: 'delete'; readonly bucket: Bucket }
+  | { readonly dialog: 'edit'; readonly bucket?: BucketJson }
+  | { readonly dialog: 'delete'; readonly bucket: BucketJson }
 
 export function BucketsPage() {
   const buckets = useLoad(listBuckets, [])
@@ -54,7 +54,7 @@ export function BucketsPage() {
   )
 }
 
-function BucketCard({ bucket, open }: { bucket: Bucket; open(opened: Opened): void }) {
+function BucketCard({ bucket, open }: { bucket: BucketJson; open(opened: Opened): void }) {
   const { name, consistency, r, w, sloppy, conflict, valueBytesMax, nonAtomicMulti } = bucket
   const writes = consistency === 'strong' ? [] : [`w = ${w}`, ...(sloppy ? ['sloppy'] : []), conflict]
   const properties = [consistency, `r = ${r}`, ...writes, ...(nonAtomicMulti ? ['non-atomic MULTI'] : [])]

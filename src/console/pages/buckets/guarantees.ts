@@ -3,7 +3,7 @@
 export type Level = 'one' | 'quorum' | 'all' | number
 
 /** A bucket as `/v1/buckets` returns it. */
-export type Bucket = {
+export type BucketJson = {
   readonly name: string
   readonly consistency: 'available' | 'strong'
   readonly r: Level
@@ -29,7 +29,7 @@ function countOf(level: Level, replicas: number): number {
   return typeof level === 'number' ? level : { one: 1, quorum: Math.floor(replicas / 2) + 1, all: replicas }[level]
 }
 
-function reads({ consistency, sloppy }: Bucket, replicas: number, r: number, w: number): Statement {
+function reads({ consistency, sloppy }: BucketJson, replicas: number, r: number, w: number): Statement {
   if (consistency === 'strong') {
     if (r + w <= replicas) return ['A read may return an old value, unless it asks for a quorum.', true]
     return ['Reads and writes of a key are linearizable: all nodes show them in one order.', false]
@@ -50,7 +50,7 @@ function failures(sloppy: boolean, replicas: number, r: number, w: number): Stat
   return [text, Math.max(r, w) === replicas]
 }
 
-function conflicts({ consistency, conflict }: Bucket, isOrdered: boolean): Statement {
+function conflicts({ consistency, conflict }: BucketJson, isOrdered: boolean): Statement {
   if (consistency === 'strong')
     return ['There are no siblings. Conditions, increments and transactions are exact.', false]
   if (conflict === 'lww')
@@ -59,7 +59,7 @@ function conflicts({ consistency, conflict }: Bucket, isOrdered: boolean): State
   return isOrdered ? [kept, false] : [`${kept} Clocks order other writes, so a wrong clock can lose one.`, true]
 }
 
-function durability(bucket: Bucket, w: number): Statement {
+function durability(bucket: BucketJson, w: number): Statement {
   const written = `An acknowledged write is on ${w === 1 ? 'one node' : `${w} nodes`}`
   switch (bucket.durability) {
     case 'sync':
@@ -74,7 +74,7 @@ function durability(bucket: Bucket, w: number): Statement {
 }
 
 /** `nodes`: the number of nodes that hold data. A key cannot have more replicas than that. */
-export function guaranteesOf(bucket: Bucket, nodes: number, replicationFactor: number): readonly Guarantee[] {
+export function guaranteesOf(bucket: BucketJson, nodes: number, replicationFactor: number): readonly Guarantee[] {
   const replicas = Math.min(replicationFactor, nodes)
   const [r, w] = [countOf(bucket.r, replicas), countOf(bucket.w, replicas)]
   const expiry = bucket.ttl === null ? 'Values do not expire' : `Values expire after ${bucket.ttl}`

@@ -2,12 +2,12 @@
 import { useMemo, useState } from 'preact/hooks'
 import { plural } from '../../format.ts'
 import { formatOffset } from './bytes.ts'
-import { hexRowBytes, isTaken, marksOf, type Row, type Selection } from './differences.ts'
+import { type DifferenceRow, hexRowBytes, isTaken, marksOf, type Selection } from './differences.ts'
 import type { Format } from './formats.ts'
 import { JsonText } from './value-view.tsx'
 
 type Props = {
-  rows: readonly Row[]
+  rows: readonly DifferenceRow[]
   format: Format
   /** Undefined if the user cannot merge. */
   selection: Selection | undefined

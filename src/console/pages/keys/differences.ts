@@ -9,7 +9,7 @@ import { draftOf, type Format, textOf } from './formats.ts'
 import { closingOf, compactJson, type JsonNode, parseJson, prettyJson } from './json.ts'
 
 /** Corresponding parts of all siblings. A cell is undefined if its sibling lacks the part. */
-export type Row = { readonly cells: readonly (string | undefined)[]; readonly isSame: boolean }
+export type DifferenceRow = { readonly cells: readonly (string | undefined)[]; readonly isSame: boolean }
 
 /** The siblings whose cells go into the merged value, for each row. */
 export type Selection = readonly (readonly number[])[]
@@ -72,14 +72,14 @@ function align(lists: readonly (readonly string[])[]): Slot[] {
 
 const isInAll = ({ indexes }: Slot): boolean => !indexes.includes(undefined)
 
-function rowOf(cells: Row['cells']): Row {
+function rowOf(cells: DifferenceRow['cells']): DifferenceRow {
   return { cells, isSame: cells.every((cell) => cell === cells[0]) }
 }
 
 /** Returns a row for each common line, and one for each run of other lines. */
-function textRows(texts: readonly string[]): Row[] {
+function textRows(texts: readonly string[]): DifferenceRow[] {
   const lists = texts.map((text) => text.split('\n'))
-  const rows: Row[] = []
+  const rows: DifferenceRow[] = []
   let next = lists.map(() => 0)
   const addRun = (ends: readonly number[]): void => {
     const cells = lists.map((lines, at) =>
@@ -115,7 +115,7 @@ function alignChildren(nodes: readonly JsonNode[]): (JsonNode | undefined)[][] |
 }
 
 /** Returns rows without the commas between members, which depend on what is taken. */
-function jsonRows(nodes: readonly (JsonNode | undefined)[], indent: string): Row[] {
+function jsonRows(nodes: readonly (JsonNode | undefined)[], indent: string): DifferenceRow[] {
   const first = nodes[0]
   const isSameKind = nodes.every(
     (node): node is JsonNode => node?.children !== undefined && node.token === first?.token,
@@ -131,7 +131,7 @@ function jsonRows(nodes: readonly (JsonNode | undefined)[], indent: string): Row
 }
 
 /** Aligns siblings. The format must be one of `editFormatsOf`. */
-export function compare(values: readonly Bytes[], format: Format): Row[] {
+export function compare(values: readonly Bytes[], format: Format): DifferenceRow[] {
   if (format === 'text') return textRows(values.map((bytes) => draftOf(bytes, 'text')))
   if (format === 'json') {
     const roots = values.map((bytes) => parseJson(textOf(bytes)!))
@@ -143,23 +143,28 @@ export function compare(values: readonly Bytes[], format: Format): Row[] {
 }
 
 /** Takes each part from the first sibling that has it. So a part that only one sibling has is kept. */
-export function initialSelection(rows: readonly Row[]): Selection {
+export function initialSelection(rows: readonly DifferenceRow[]): Selection {
   return rows.map(({ cells }) => [cells.findIndex((cell) => cell !== undefined)])
 }
 
 /** Whether the merged value has this cell's text, from this sibling or from an equal one. */
-export function isTaken({ cells }: Row, taken: readonly number[], column: number): boolean {
+export function isTaken({ cells }: DifferenceRow, taken: readonly number[], column: number): boolean {
   return taken.some((each) => cells[each] === cells[column])
 }
 
 /** Takes a cell or leaves it out. Only text can take several cells of a row. */
-export function toggle(row: Row, taken: readonly number[], column: number, format: Format): readonly number[] {
+export function toggle(
+  row: DifferenceRow,
+  taken: readonly number[],
+  column: number,
+  format: Format,
+): readonly number[] {
   if (isTaken(row, taken, column)) return taken.filter((each) => row.cells[each] !== row.cells[column])
   return format === 'text' ? [...taken, column].sort((a, b) => a - b) : [column]
 }
 
 /** Returns the merged value as the text of an editor. */
-export function merge(rows: readonly Row[], selection: Selection, format: Format): string {
+export function merge(rows: readonly DifferenceRow[], selection: Selection, format: Format): string {
   const parts = rows.flatMap(({ cells }, at) => selection[at]!.map((column) => cells[column]!))
   if (format !== 'json') return parts.join('\n')
   const isLast = (at: number): boolean => /^\s*[}\]]/.test(parts[at + 1] ?? ']')
@@ -169,7 +174,7 @@ export function merge(rows: readonly Row[], selection: Selection, format: Format
 export type Mark = { readonly text: string; readonly differs: boolean }
 
 /** Splits each cell of a row into the words that all cells share, and the others. */
-export function marksOf({ cells }: Row, format: Format): (Mark[] | undefined)[] {
+export function marksOf({ cells }: DifferenceRow, format: Format): (Mark[] | undefined)[] {
   const lists = cells.map((cell) => cell?.match(/[\p{L}\p{N}_]+|\s+|./gsu) ?? [])
   const present = lists.filter((_, at) => cells[at] !== undefined)
   const common = format === 'hex' ? [] : align(present).filter(isInAll)

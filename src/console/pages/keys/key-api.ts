@@ -1,26 +1,26 @@
 /** Requests for keys. Keys always travel as `key64`, because a browser resolves `..` in a path. */
 import { ApiError, errorOf, getJson, request } from '../../api.ts'
-import type { Bucket } from '../buckets/guarantees.ts'
+import type { BucketJson } from '../buckets/guarantees.ts'
 import { type Bytes, decodeBase64, formatKey, key64Of, parseKey, utf8Of } from './bytes.ts'
 
 /** `key` is in the notation of `formatKey`. */
-export type Target = { readonly bucket: Bucket; readonly key: string }
+export type KeyTarget = { readonly bucket: BucketJson; readonly key: string }
 
-export type StoredValue = {
+export type LoadedValue = {
   readonly bytes: Bytes
   readonly contentType: string
   readonly expiresAtMs?: number | undefined
 }
 
 /** What a read returned. A key without a value may still have a context. */
-export type Version = {
-  readonly values: readonly StoredValue[]
+export type VersionJson = {
+  readonly values: readonly LoadedValue[]
   readonly context: string | null
   readonly etag: string | null
   readonly receipt: { readonly acks: number; readonly replicas: number; readonly linearizable?: boolean } | null
 }
 
-export type ListedKey = {
+export type ListedKeyJson = {
   readonly key: string
   readonly siblings: number
   readonly bytes: number
@@ -43,7 +43,7 @@ export async function listKeys(bucket: string, prefix: string, cursor: string | 
   const query = { prefix64: key64Of(parseKey(prefix)) || undefined, cursor, limit: pageKeys, values: 1 }
   const page = await getJson<{ keys: JsonKey[]; cursor?: string }>(`/v1/kv/${bucket}`, { query, signal })
   const keys = page.keys.map(
-    (listed): ListedKey => ({
+    (listed): ListedKeyJson => ({
       key: formatKey(bytesOf(listed.key, listed.key64)),
       siblings: listed.values?.length ?? 1,
       bytes: (listed.values ?? [listed]).reduce((sum, { value, value64 }) => sum + bytesOf(value, value64).length, 0),
@@ -54,12 +54,12 @@ export async function listKeys(bucket: string, prefix: string, cursor: string | 
   return { keys: keys.sort((a, b) => compare(a.key, b.key)), cursor: page.cursor }
 }
 
-const pathOf = ({ bucket, key }: Target, route = 'kv'): string =>
+const pathOf = ({ bucket, key }: KeyTarget, route = 'kv'): string =>
   `/v1/${route}/${bucket.name}/${key64Of(parseKey(key))}`
 
 const etagOf = ({ headers }: Response): string | null => headers.get('ETag')?.replace(/^W\/|"/g, '') ?? null
 
-export async function readKey(target: Target, signal: AbortSignal): Promise<Version> {
+export async function readKey(target: KeyTarget, signal: AbortSignal): Promise<VersionJson> {
   const query = { key64: 1, siblings: 'all', receipt: 1 }
   const response = await request('GET', pathOf(target), { query, allow: [404], signal })
   const error = response.ok ? undefined : await errorOf(response)
@@ -70,28 +70,28 @@ export async function readKey(target: Target, signal: AbortSignal): Promise<Vers
   return { values, context: response.headers.get('Sunwise-Context'), etag: etagOf(response), receipt }
 }
 
-export async function hasChanged(target: Target, { etag }: Version): Promise<boolean> {
+export async function hasChanged(target: KeyTarget, { etag }: VersionJson): Promise<boolean> {
   const query = { key64: 1, siblings: 'winner' }
   return etagOf(await request('HEAD', pathOf(target), { query, allow: [404] })) !== etag
 }
 
-export const keepsSiblings = ({ consistency, conflict }: Bucket): boolean =>
+export const keepsSiblings = ({ consistency, conflict }: BucketJson): boolean =>
   consistency === 'available' && conflict === 'siblings'
 
 /** Returns the headers with which a write replaces only what was read. An `lww` bucket has none. */
-function conditionsOf({ bucket }: Target, { context, etag }: Version): Record<string, string> {
+function conditionsOf({ bucket }: KeyTarget, { context, etag }: VersionJson): Record<string, string> {
   if (bucket.consistency === 'strong') return etag === null ? { 'If-None-Match': '*' } : { 'If-Match': `"${etag}"` }
   return context !== null && keepsSiblings(bucket) ? { 'Sunwise-Context': context } : {}
 }
 
 /** `ttl` replaces `expiresAtMs`. It is a duration, `none`, or empty for the bucket's default. */
-export type NewValue = StoredValue & { readonly ttl?: string | undefined }
+export type NewValue = LoadedValue & { readonly ttl?: string | undefined }
 
 /**
  * Replaces the values of `read`, or all values if `read` is undefined. Returns whether the key has
  * siblings afterwards.
  */
-export async function writeKey(target: Target, read: Version | undefined, value: NewValue): Promise<boolean> {
+export async function writeKey(target: KeyTarget, read: VersionJson | undefined, value: NewValue): Promise<boolean> {
   const { bytes, contentType, expiresAtMs } = value
   // Without `none`, a value that never expired would get the bucket's time to live.
   const { ttl = expiresAtMs === undefined ? 'none' : undefined } = value
@@ -108,7 +108,7 @@ export async function writeKey(target: Target, read: Version | undefined, value:
 }
 
 /** Deletes the values of `read`. Returns whether a newer value has survived. */
-export async function deleteKey(target: Target, read: Version): Promise<boolean> {
+export async function deleteKey(target: KeyTarget, read: VersionJson): Promise<boolean> {
   await request('DELETE', pathOf(target), { query: { key64: 1 }, headers: conditionsOf(target, read), allow: [412] })
   return hasChanged(target, { ...read, etag: null })
 }
@@ -116,7 +116,7 @@ export async function deleteKey(target: Target, read: Version): Promise<boolean>
 export const isPreconditionFailure = (error: unknown): boolean =>
   error instanceof ApiError && error.code === 'PRECONDITION_FAILED'
 
-export type Replica = {
+export type ReplicaJson = {
   readonly nodeId: string
   readonly etag?: string
   readonly values?: number
@@ -128,9 +128,9 @@ export type Explanation = {
   readonly partition: number
   readonly read: { readonly needed: number }
   readonly write: readonly { readonly needed: number }[]
-  readonly versions: readonly Replica[]
+  readonly versions: readonly ReplicaJson[]
 }
 
-export function explainKey(target: Target, signal: AbortSignal): Promise<Explanation> {
+export function explainKey(target: KeyTarget, signal: AbortSignal): Promise<Explanation> {
   return getJson(pathOf(target, 'explain'), { query: { key64: 1 }, signal })
 }

@@ -5,13 +5,13 @@ import { Icon } from '../../components/icon.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
 import { formatBytes, formatDuration, plural } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
-import { linkTo, navigate, type Route, useRoute } from '../../state/router.ts'
-import { type ListedKey, listKeys } from './key-api.ts'
+import { linkTo, navigate, type PageRoute, useRoute } from '../../state/router.ts'
+import { type ListedKeyJson, listKeys } from './key-api.ts'
 
 const foldersMax = 8
 
 /** Returns the longer prefixes, up to the next `:` or `/`, that several keys share. Largest first. */
-function foldersOf(keys: readonly ListedKey[], prefix: string): string[] {
+function foldersOf(keys: readonly ListedKeyJson[], prefix: string): string[] {
   const groups = Map.groupBy(keys, ({ key }) => /^[^:/]*[:/]/.exec(key.slice(prefix.length))?.[0])
   return [...groups]
     .filter(([folder, members]) => folder !== undefined && members.length > 1)
@@ -44,7 +44,7 @@ export function KeyList({ bucket, selected, changes }: Props) {
   useEffect(() => setTyped(prefix), [prefix])
   /** The cursor of the page before each visited one. A list cannot go backwards. */
   const previous = useRef(new Map<string, string | undefined>()).current
-  const link = (changed: Route['params']): string =>
+  const link = (changed: PageRoute['params']): string =>
     linkTo('keys', { bucket, prefix, cursor, key: selected, ...changed })
   const search = (event: Event): void => {
     event.preventDefault()
@@ -132,7 +132,7 @@ export function KeyList({ bucket, selected, changes }: Props) {
   )
 }
 
-function KeySummary({ name, siblings, bytes, expiresAtMs }: ListedKey & { name: string }) {
+function KeySummary({ name, siblings, bytes, expiresAtMs }: ListedKeyJson & { name: string }) {
   return (
     <>
       <span class="mono">{name}</span>

@@ -10,13 +10,13 @@ import { toast } from '../../components/toast.tsx'
 import { useLoad } from '../../state/requests.ts'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
 import { may } from '../../state/session.ts'
-import { deleteKey, readKey, type Target, type Version } from './key-api.ts'
+import { deleteKey, type KeyTarget, readKey, type VersionJson } from './key-api.ts'
 import { Replicas } from './replicas.tsx'
 import { Siblings } from './siblings.tsx'
 import { ValueEditor } from './value-form.tsx'
 import { ValueView } from './value-view.tsx'
 
-function StrongFacts({ version: { etag, receipt } }: { version: Version }) {
+function StrongFacts({ version: { etag, receipt } }: { version: VersionJson }) {
   return (
     <dl class="value-facts">
       {etag && (
@@ -38,7 +38,7 @@ function StrongFacts({ version: { etag, receipt } }: { version: Version }) {
   )
 }
 
-export function KeyView({ target, onChange }: { target: Target; onChange(): void }) {
+export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): void }) {
   const { params } = useRoute()
   // Raising `round` reads the key again and drops all edits. So a draft is never saved with the
   // context of a later read.
@@ -74,7 +74,7 @@ export function KeyView({ target, onChange }: { target: Target; onChange(): void
     if (!hasSurvivor) toast('The key is deleted.')
     reload(hasSurvivor ? 'Their value was not deleted.' : undefined)
   }
-  const content = (version: Version) => {
+  const content = (version: VersionJson) => {
     const props = { target, version, onSaved, onReload: () => reload() }
     if (version.values.length > 1) return <Siblings {...props} mayWrite={mayWrite} />
     if (isEditing) return <ValueEditor {...props} onCancel={close} />

@@ -9,7 +9,7 @@ import { useLoad } from '../../state/requests.ts'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
 import { may } from '../../state/session.ts'
 import { listBuckets } from '../buckets/bucket-api.ts'
-import type { Bucket } from '../buckets/guarantees.ts'
+import type { BucketJson } from '../buckets/guarantees.ts'
 import { formatKey, parseKey } from './bytes.ts'
 import { KeyList } from './key-list.tsx'
 import { KeyView } from './key-view.tsx'
@@ -19,7 +19,7 @@ export function KeysPage() {
   return <Loaded load={buckets}>{(all) => <KeyBrowser buckets={all} />}</Loaded>
 }
 
-function KeyBrowser({ buckets }: { buckets: readonly Bucket[] }) {
+function KeyBrowser({ buckets }: { buckets: readonly BucketJson[] }) {
   const { params } = useRoute()
   const [changes, setChanges] = useState(0)
   const [isCreating, setCreating] = useState(false)

@@ -8,34 +8,34 @@ import { type Column, Table } from '../../components/table.tsx'
 import { useLoad } from '../../state/requests.ts'
 import { useStatus } from '../../state/status.ts'
 import { nameOf } from '../members/cluster-api.ts'
-import { explainKey, type Replica, type Target } from './key-api.ts'
+import { explainKey, type KeyTarget, type ReplicaJson } from './key-api.ts'
 
 const followMs = 2000
 
-function contentOf({ etag, values = 0, error }: Replica) {
+function contentOf({ etag, values = 0, error }: ReplicaJson) {
   if (error !== undefined) return <Badge tone="critical">{error === 'TIMEOUT' ? 'no response' : error}</Badge>
   if (values > 0) return values === 1 ? 'one value' : `${values} siblings`
   return etag === undefined ? 'nothing' : 'a deleted or expired value'
 }
 
-const agree = (replicas: readonly Replica[]): boolean =>
+const agree = (replicas: readonly ReplicaJson[]): boolean =>
   replicas.every(({ etag, error }) => error === undefined && etag === replicas[0]!.etag)
 
-function Verdict({ replicas }: { replicas: readonly Replica[] }) {
+function Verdict({ replicas }: { replicas: readonly ReplicaJson[] }) {
   const known = replicas.filter(({ error }) => error === undefined)
   if (new Set(known.map(({ etag }) => etag)).size > 1) return <Badge tone="warning">They differ</Badge>
   if (agree(replicas)) return <Badge tone="ok">All agree</Badge>
   return <Badge tone="warning">{`${known.length} of ${replicas.length} respond`}</Badge>
 }
 
-const columns: readonly Column<Replica>[] = [
+const columns: readonly Column<ReplicaJson>[] = [
   { title: 'Node', cell: ({ nodeId }) => <NodeName node={{ nodeId, name: nameOf(nodeId) }} /> },
   { title: 'Holds', cell: contentOf },
   { title: 'Version', cell: ({ etag }) => etag && <code title={etag}>{etag.slice(0, 8)}</code> },
   { title: 'On disk', cell: ({ etag, isDurable }) => etag && (isDurable ? 'synced' : 'not yet synced') },
 ]
 
-type Props = { target: Target; round: number }
+type Props = { target: KeyTarget; round: number }
 
 export function Replicas(props: Props) {
   return useStatus()?.epoch ? <ReplicaCard {...props} /> : null

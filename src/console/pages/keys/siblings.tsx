@@ -8,16 +8,16 @@ import { type Bytes, hexLines } from './bytes.ts'
 import { DifferenceRows } from './difference-rows.tsx'
 import {
   compare,
+  type DifferenceRow,
   firstDifference,
   hexRowBytes,
   initialSelection,
   isTaken,
   merge,
-  type Row,
   toggle,
 } from './differences.ts'
 import { editableBytesMax, editFormatsOf, type Format, parseDraft } from './formats.ts'
-import { type StoredValue, writeKey } from './key-api.ts'
+import { type LoadedValue, writeKey } from './key-api.ts'
 import { DraftArea, type KeyProps, ValueForm } from './value-form.tsx'
 import { DownloadButton, FormatChoice, formatExpiry } from './value-view.tsx'
 
@@ -88,7 +88,7 @@ function Excerpts({ values }: { values: readonly Bytes[] }) {
   )
 }
 
-function Merge({ rows, format, ...props }: Props & { rows: readonly Row[]; format: Format }) {
+function Merge({ rows, format, ...props }: Props & { rows: readonly DifferenceRow[]; format: Format }) {
   const { values } = props.version
   const [selection, setSelection] = useState(() => initialSelection(rows))
   const [edited, setEdited] = useState<string>()
@@ -145,7 +145,7 @@ function Merge({ rows, format, ...props }: Props & { rows: readonly Row[]; forma
 function SiblingTable({ target, version, mayWrite, onSaved, children }: Props & { children: ComponentChildren }) {
   const { values } = version
   const [kept, setKept] = useState<number>()
-  const fact = (value: StoredValue, textOf: (value: StoredValue) => string) =>
+  const fact = (value: LoadedValue, textOf: (value: LoadedValue) => string) =>
     values.every((other) => textOf(other) === textOf(value)) ? textOf(value) : <mark>{textOf(value)}</mark>
   return (
     <>

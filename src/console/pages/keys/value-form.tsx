@@ -11,10 +11,10 @@ import { draftOf, editableBytesMax, editFormatsOf, type Format, parseDraft } fro
 import {
   hasChanged,
   isPreconditionFailure,
+  type KeyTarget,
   keepsSiblings,
-  type StoredValue,
-  type Target,
-  type Version,
+  type LoadedValue,
+  type VersionJson,
   writeKey,
 } from './key-api.ts'
 import { FormatChoice } from './value-view.tsx'
@@ -23,8 +23,8 @@ export type Draft = { readonly format: Format; readonly text: string }
 
 /** What every view of an open key gets. */
 export type KeyProps = {
-  target: Target
-  version: Version
+  target: KeyTarget
+  version: VersionJson
   /** `hasSiblings`: another write came between the read and this one. */
   onSaved(hasSiblings: boolean): void
   onReload(): void
@@ -33,8 +33,8 @@ export type KeyProps = {
 const changePollMs = 3000
 
 /** Returns whether the key has changed since `version` was read, and a function to report that. */
-function useChanged(target: Target, version: Version): [boolean, () => void] {
-  const [stale, setStale] = useState<Version>()
+function useChanged(target: KeyTarget, version: VersionJson): [boolean, () => void] {
+  const [stale, setStale] = useState<VersionJson>()
   useEffect(() => {
     if (stale === version) return
     let isWaiting = false
@@ -52,7 +52,7 @@ function useChanged(target: Target, version: Version): [boolean, () => void] {
 
 type FormProps = KeyProps & {
   /** The content type and the expiry that the form proposes. */
-  base: StoredValue
+  base: LoadedValue
   submitLabel: string
   /** Returns the bytes to save, or why there are none. */
   bytesOf(): Bytes | string

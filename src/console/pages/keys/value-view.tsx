@@ -6,7 +6,7 @@ import { formatBytes, formatDateTime, formatDuration } from '../../format.ts'
 import { type Bytes, hexDump } from './bytes.ts'
 import { draftOf, type Format, formatsOf, textOf } from './formats.ts'
 import { jsonPieces } from './json.ts'
-import type { StoredValue } from './key-api.ts'
+import type { LoadedValue } from './key-api.ts'
 
 const shownCharactersMax = 64 * 1024
 const shownHexBytesMax = 16 * 1024
@@ -54,7 +54,7 @@ function excerptOf(bytes: Bytes, format: Format): { text: string; isCut: boolean
   return { text: text.slice(0, shownCharactersMax), isCut: text.length > shownCharactersMax }
 }
 
-export function ValueView({ value, name }: { value: StoredValue; name: string }) {
+export function ValueView({ value, name }: { value: LoadedValue; name: string }) {
   const { bytes, contentType, expiresAtMs } = value
   const formats = useMemo(() => formatsOf([bytes]), [bytes])
   const [chosen, setChosen] = useState<Format>()

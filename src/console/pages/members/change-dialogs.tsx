@@ -4,10 +4,10 @@ import { useState } from 'preact/hooks'
 import { Limits } from '../../../config.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field } from '../../components/field.tsx'
-import { type Cluster, type Joiner, labelOf, type Member, nameOf } from './cluster-api.ts'
+import { type Cluster, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
 import { type DialogProps, PlanDialog } from './plan-dialog.tsx'
 
-type MemberProps = DialogProps & { member: Member }
+type MemberProps = DialogProps & { member: MemberJson }
 
 export function JoinDialog({ joiners, ...props }: DialogProps & { joiners: readonly Joiner[] }) {
   return (

@@ -11,7 +11,7 @@ export type Joiner = {
   readonly replaces?: string
 }
 
-export type Member = Joiner & {
+export type MemberJson = Joiner & {
   readonly state: 'joining' | 'normal' | 'leaving'
   readonly isVoter: boolean
   readonly partitions: number
@@ -26,7 +26,7 @@ export type Cluster = {
   readonly epoch: number
   readonly partitions: number
   readonly replicationFactor: number
-  readonly members: readonly Member[]
+  readonly members: readonly MemberJson[]
   readonly waiting: readonly Joiner[]
   readonly barred?: { readonly why: string }
 }

@@ -25,7 +25,7 @@ import {
   ReplicasDialog,
   StayDialog,
 } from './change-dialogs.tsx'
-import { byName, type Cluster, changeCluster, labelOf, type Member, nameOf } from './cluster-api.ts'
+import { byName, type Cluster, changeCluster, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
 import type { DialogProps } from './plan-dialog.tsx'
 
 type OpenDialog = (props: DialogProps) => ComponentChildren
@@ -119,8 +119,8 @@ function NoCluster({ status, open }: Omit<Props, 'cluster'>) {
 function Members(props: Props) {
   const { cluster, status, open } = props
   const most = Math.max(1, ...cluster.members.map(({ partitions }) => partitions))
-  const statusOf = ({ nodeId }: Member) => status.nodes.find((node) => node.nodeId === nodeId)
-  const columns: Column<Member>[] = [
+  const statusOf = ({ nodeId }: MemberJson) => status.nodes.find((node) => node.nodeId === nodeId)
+  const columns: Column<MemberJson>[] = [
     {
       title: 'Node',
       cell: (member) => (
@@ -172,7 +172,7 @@ function Members(props: Props) {
   )
 }
 
-function MemberActions({ member, cluster, status, open }: Props & { member: Member }) {
+function MemberActions({ member, cluster, status, open }: Props & { member: MemberJson }) {
   const joiners = cluster.waiting
   const action = (text: string, dialog: OpenDialog) => (
     <Button isSmall label={`${text} ${nameOf(member.nodeId)}`} onClick={() => open(dialog)}>

@@ -2,14 +2,20 @@ import { useState } from 'preact/hooks'
 import type { ClusterStatus, StatusSample } from '../../../cluster/status.ts'
 import { nodeColor } from '../../components/node-name.tsx'
 import { formatBytes, formatCompact, formatLatency } from '../../format.ts'
-import { chartSpanMs, type History } from '../../state/history.ts'
+import { type ClusterHistory, chartSpanMs } from '../../state/history.ts'
 import { Chart, type Line } from './chart.tsx'
 import { sumOf, valueAt } from './series.ts'
 
 /** A young cluster gets a shorter time axis, so that its lines are more than a speck. */
 const spansMs = [120_000, 300_000]
 
-export function Charts({ status: { nodes, atMs: endMs }, history }: { status: ClusterStatus; history: History }) {
+export function Charts({
+  status: { nodes, atMs: endMs },
+  history,
+}: {
+  status: ClusterStatus
+  history: ClusterHistory
+}) {
   const [pointedMs, onPoint] = useState<number>()
   const firstMs = Math.min(...[...history.values()].map(({ samples }) => samples[0]?.atMs ?? endMs))
   const startMs = endMs - (spansMs.find((spanMs) => endMs - spanMs <= firstMs) ?? chartSpanMs)

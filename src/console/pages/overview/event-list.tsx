@@ -7,7 +7,7 @@ import { Card } from '../../components/page.tsx'
 import { Segments } from '../../components/segments.tsx'
 import { Empty } from '../../components/states.tsx'
 import { formatDateTime, formatTime } from '../../format.ts'
-import type { History } from '../../state/history.ts'
+import type { ClusterHistory } from '../../state/history.ts'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
 import { currentUser } from '../../state/session.ts'
 import { type MergedEvent, mergeEvents } from './merged-events.ts'
@@ -18,7 +18,7 @@ const dayMs = 86_400_000
 const firstCount = 10
 const moreCount = 50
 
-export function EventList({ history, nowMs }: { history: History; nowMs: number }) {
+export function EventList({ history, nowMs }: { history: ClusterHistory; nowMs: number }) {
   const filter = useRoute().params['events'] === 'problems' ? 'problems' : 'all'
   const [count, setCount] = useState(firstCount)
   const all = mergeEvents([...history.values()].flatMap(({ events }) => events))

@@ -4,10 +4,10 @@ import { NodeName, NodeState, nodeColor } from '../../components/node-name.tsx'
 import { Card } from '../../components/page.tsx'
 import { formatCount, plural } from '../../format.ts'
 import { linkTo, useRoute } from '../../state/router.ts'
-import type { Partition, ReplicaState } from './partitions.ts'
+import type { Partition, RingReplicaState } from './partitions.ts'
 
 type Props = { nodes: readonly NodeStatus[]; partitions: readonly Partition[]; chosen: NodeStatus | undefined }
-type Counts = Record<ReplicaState, number>
+type Counts = Record<RingReplicaState, number>
 
 const noReplicas: Counts = { held: 0, behind: 0, leaving: 0, copying: 0, planned: 0, down: 0 }
 

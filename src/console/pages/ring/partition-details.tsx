@@ -1,10 +1,10 @@
 import { Badge } from '../../components/badge.tsx'
 import { NodeName } from '../../components/node-name.tsx'
 import { Card } from '../../components/page.tsx'
-import type { Partition, ReplicaState } from './partitions.ts'
+import type { Partition, RingReplicaState } from './partitions.ts'
 import { partitionStates } from './state-legend.tsx'
 
-const replicaTexts: Readonly<Record<ReplicaState, string>> = {
+const replicaTexts: Readonly<Record<RingReplicaState, string>> = {
   held: 'holds a replica',
   planned: 'will get a replica',
   copying: 'is receiving a replica',

@@ -23,18 +23,18 @@ export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness' | 'condit
  * `planned`: the move to this node has not begun. `copying`: the move is running. `leaving`: the
  * node will delete its replica.
  */
-export type ReplicaState = 'held' | 'behind' | 'planned' | 'copying' | 'leaving' | 'down'
-export type Replica = { readonly node: RingNode; readonly state: ReplicaState }
+export type RingReplicaState = 'held' | 'behind' | 'planned' | 'copying' | 'leaving' | 'down'
+export type RingReplica = { readonly node: RingNode; readonly state: RingReplicaState }
 
-export type PartitionState = 'healthy' | 'moving' | 'recovering' | 'degraded' | 'unavailable'
+export type RingPartitionState = 'healthy' | 'moving' | 'recovering' | 'degraded' | 'unavailable'
 
 export type Partition = {
   readonly id: number
-  readonly state: PartitionState
+  readonly state: RingPartitionState
   /** The replicas after all moves, preferred first. */
-  readonly replicas: readonly Replica[]
+  readonly replicas: readonly RingReplica[]
   /** The replicas that a move takes away. */
-  readonly leaving: readonly Replica[]
+  readonly leaving: readonly RingReplica[]
 }
 
 /** In these stages of a move, the new replicas have the data and serve the reads. */
@@ -55,7 +55,7 @@ export function partitionsOf(
   const nodeOf = (nodeId: string): RingNode =>
     nodes[ranks.get(nodeId) ?? -1] ?? { nodeId, name: nodeId, liveness: 'up' }
   const isDown = (nodeId: string): boolean => nodeOf(nodeId).liveness === 'down'
-  const replicaOf = (nodeId: string, state: ReplicaState): Replica => ({
+  const replicaOf = (nodeId: string, state: RingReplicaState): RingReplica => ({
     node: nodeOf(nodeId),
     state: isDown(nodeId) ? 'down' : state === 'held' && nodeOf(nodeId).isBehind ? 'behind' : state,
   })
@@ -79,18 +79,18 @@ export function partitionsOf(
   return entries.sort((a, b) => (a.order < b.order ? -1 : Number(a.order > b.order))).map(({ partition }) => partition)
 }
 
-function stateOf(holders: readonly RingNode[], isMoving: boolean): PartitionState {
+function stateOf(holders: readonly RingNode[], isMoving: boolean): RingPartitionState {
   if (holders.some(({ liveness, condition }) => liveness === 'down' || (condition && condition.severity !== 'busy')))
     return 'degraded'
   if (holders.some(({ isBehind }) => isBehind)) return 'recovering'
   return isMoving ? 'moving' : 'healthy'
 }
 
-export type Run<Item> = { readonly item: Item; readonly start: number; end: number }
+export type ItemRun<Item> = { readonly item: Item; readonly start: number; end: number }
 
 /** Joins neighbours with the same key, so that the picture needs few shapes. Skips undefined items. */
-export function runsOf<Item>(items: readonly (Item | undefined)[], keyOf: (item: Item) => string): Run<Item>[] {
-  const runs: Run<Item>[] = []
+export function runsOf<Item>(items: readonly (Item | undefined)[], keyOf: (item: Item) => string): ItemRun<Item>[] {
+  const runs: ItemRun<Item>[] = []
   for (const [index, item] of items.entries()) {
     if (item === undefined) continue
     const last = runs.at(-1)

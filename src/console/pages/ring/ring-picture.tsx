@@ -6,7 +6,7 @@ import { useMemo } from 'preact/hooks'
 import { nodeColor } from '../../components/node-name.tsx'
 import { formatCount } from '../../format.ts'
 import { arcPath, pointAt, turnAt } from './geometry.ts'
-import { type Partition, type Replica, type Run, runsOf } from './partitions.ts'
+import { type ItemRun, type Partition, type RingReplica, runsOf } from './partitions.ts'
 import { partitionStates } from './state-legend.tsx'
 
 const radii = { hole: 128, tracks: 272, rimInner: 281, rimOuter: 296, picture: 304 }
@@ -118,8 +118,8 @@ function Tracks({ partitions, chosenNodeId }: Pick<Props, 'partitions' | 'chosen
 }
 
 type NodeArcProps = {
-  run: Run<Replica>
-  replicas: (Replica | undefined)[]
+  run: ItemRun<RingReplica>
+  replicas: (RingReplica | undefined)[]
   inner: number
   outer: number
   isFaded: boolean

@@ -1,8 +1,8 @@
 import type { Tone } from '../../components/badge.tsx'
 import { formatCount } from '../../format.ts'
-import type { Partition, PartitionState } from './partitions.ts'
+import type { Partition, RingPartitionState } from './partitions.ts'
 
-type Description = { state: PartitionState; tone: Tone; title: string; meaning: string }
+type Description = { state: RingPartitionState; tone: Tone; title: string; meaning: string }
 
 /** The states of a partition, healthiest first. */
 export const partitionStates: readonly Description[] = [

@@ -13,15 +13,15 @@ import { useAction, useLoad } from '../../state/requests.ts'
 import { basicAuthorization, currentUser, logIn, resumeSession } from '../../state/session.ts'
 import { listBuckets } from '../buckets/bucket-api.ts'
 
-export type User = { readonly name: string; readonly role: Role; readonly buckets: readonly string[] | null }
-export type Token = {
+export type UserJson = { readonly name: string; readonly role: Role; readonly buckets: readonly string[] | null }
+export type TokenJson = {
   readonly id: string
   readonly user: string
   readonly description: string | null
   readonly createdAtMs: number
 }
 
-export type DialogProps = { onChanged(): void; onClose(): void }
+export type UserDialogProps = { onChanged(): void; onClose(): void }
 
 /** Makes a change, and confirms it. Members that are down still accept the old credentials. */
 async function change<Result>(done: string, ...request: Parameters<typeof sendJson>): Promise<Result> {
@@ -36,7 +36,7 @@ const pathOf = (name: string): string => `/v1/users/${encodeURIComponent(name)}`
 const isSelf = (name: string): boolean => name === currentUser()?.name
 
 /** Returns what a user may do, as the end of a sentence that begins with "may". */
-export function rightsOf({ role, buckets }: Omit<User, 'name'>): string {
+export function rightsOf({ role, buckets }: Omit<UserJson, 'name'>): string {
   const scope = buckets === null ? 'all buckets' : buckets.join(', ') || 'no bucket'
   return {
     monitor: 'see the status and the metrics, but no keys',
@@ -66,8 +66,8 @@ export function UserDialog({
   users,
   onChanged,
   onClose,
-}: DialogProps & { before?: User; users: readonly User[] }) {
-  const [user, setUser] = useState<User>(before ?? { name: '', role: 'read', buckets: null })
+}: UserDialogProps & { before?: UserJson; users: readonly UserJson[] }) {
+  const [user, setUser] = useState<UserJson>(before ?? { name: '', role: 'read', buckets: null })
   const [password, setPassword] = useState<string>()
   const { name, role, buckets } = user
   const existing = useLoad(listBuckets, []).value?.map((bucket) => bucket.name) ?? []
@@ -153,7 +153,7 @@ export function UserDialog({
   )
 }
 
-export function PasswordDialog({ name, onClose }: DialogProps & { name: string }) {
+export function PasswordDialog({ name, onClose }: UserDialogProps & { name: string }) {
   const [password, setPassword] = useState('')
   const save = async (): Promise<void> => {
     const wasSelf = isSelf(name)
@@ -169,7 +169,12 @@ export function PasswordDialog({ name, onClose }: DialogProps & { name: string }
   )
 }
 
-export function RemoveUserDialog({ name, tokens, onChanged, onClose }: DialogProps & { name: string; tokens: number }) {
+export function RemoveUserDialog({
+  name,
+  tokens,
+  onChanged,
+  onClose,
+}: UserDialogProps & { name: string; tokens: number }) {
   const remove = async (): Promise<void> => {
     await change(`The user ${name} is removed.`, 'DELETE', pathOf(name))
     onClose()
@@ -193,7 +198,7 @@ export function RemoveUserDialog({ name, tokens, onChanged, onClose }: DialogPro
 }
 
 /** The secret exists only in the state of this dialog. */
-export function TokenDialog({ users, onChanged, onClose }: DialogProps & { users: readonly User[] }) {
+export function TokenDialog({ users, onChanged, onClose }: UserDialogProps & { users: readonly UserJson[] }) {
   const [user, setUser] = useState(currentUser()!.name)
   const [description, setDescription] = useState('')
   const [secret, setSecret] = useState<string>()
@@ -246,7 +251,7 @@ function SecretDialog({ user, secret, onClose }: { user: string; secret: string;
   )
 }
 
-export function RevokeDialog({ token, onChanged, onClose }: DialogProps & { token: Token }) {
+export function RevokeDialog({ token, onChanged, onClose }: UserDialogProps & { token: TokenJson }) {
   const revoke = async (): Promise<void> => {
     await change('The token is revoked.', 'DELETE', `/v1/tokens/${token.id}`)
     onClose()

@@ -11,19 +11,19 @@ import { formatDateTime } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { currentUser, may } from '../../state/session.ts'
 import {
-  type DialogProps,
   PasswordDialog,
   RemoveUserDialog,
   RevokeDialog,
   rightsOf,
-  type Token,
   TokenDialog,
-  type User,
+  type TokenJson,
   UserDialog,
+  type UserDialogProps,
+  type UserJson,
 } from './user-dialogs.tsx'
 
-type OpenDialog = (props: DialogProps) => ComponentChildren
-type Accounts = { readonly users: readonly User[]; readonly tokens: readonly Token[] }
+type OpenDialog = (props: UserDialogProps) => ComponentChildren
+type Accounts = { readonly users: readonly UserJson[]; readonly tokens: readonly TokenJson[] }
 type Props = Accounts & { open(dialog: OpenDialog): void }
 
 async function loadAccounts(signal: AbortSignal): Promise<Accounts> {
@@ -71,7 +71,7 @@ export function UsersPage() {
 
 function Users({ users, tokens, open }: Props) {
   const tokensOf = (name: string): number => tokens.filter(({ user }) => user === name).length
-  const actions = (user: User, { name } = user) => (
+  const actions = (user: UserJson, { name } = user) => (
     <div class="row">
       <Button
         isSmall
@@ -98,7 +98,7 @@ function Users({ users, tokens, open }: Props) {
       )}
     </div>
   )
-  const columns: readonly Column<User>[] = [
+  const columns: readonly Column<UserJson>[] = [
     {
       title: 'User',
       cell: ({ name }) => (
@@ -120,7 +120,7 @@ function Users({ users, tokens, open }: Props) {
 }
 
 function Tokens({ users, tokens, open }: Props) {
-  const columns: readonly Column<Token>[] = [
+  const columns: readonly Column<TokenJson>[] = [
     {
       title: 'Description',
       cell: ({ description }) => (description ? <strong>{description}</strong> : <span class="muted">none</span>),

@@ -5,7 +5,7 @@ import { integerOf, syntaxError } from '../../../redis/arguments.ts'
 import { keptTextOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
 import { ok, Refusal, type Reply } from '../../../redis/reply.ts'
-import type { Client, ServerCommand } from '../client.ts'
+import type { RedisClient, ServerCommand } from '../client.ts'
 
 /** Checks a name that a client gives itself, and returns a copy. */
 export function nameOf(text: string, what = 'Client names'): string {
@@ -15,14 +15,14 @@ export function nameOf(text: string, what = 'Client names'): string {
 }
 
 /** Refuses a caller that is no admin of the whole store. */
-export function checkStoreAdmin({ caller }: Client, command: string): void {
+export function checkStoreAdmin({ caller }: RedisClient, command: string): void {
   if (caller?.may('admin') === true) return
   throw new Refusal(
     `NOPERM User ${caller?.name} has no permissions to run the '${command}' command: it needs all buckets`,
   )
 }
 
-function userOf({ caller }: Client): string {
+function userOf({ caller }: RedisClient): string {
   return caller?.name || 'default'
 }
 
@@ -36,7 +36,7 @@ function addressOf(host = '', port = 0): string {
  */
 const uncounted = { psub: 0, qbuf: 0, 'qbuf-free': 0, 'argv-mem': 0, obl: 0, oll: 0, omem: 0, 'tot-mem': 0 }
 
-function fieldsOf(client: Client) {
+function fieldsOf(client: RedisClient) {
   const { socket, subscriptions } = client
   const nowMs = client.server.services.clock.monotonicMs()
   const queued = client.transaction?.queued
@@ -59,12 +59,12 @@ function fieldsOf(client: Client) {
   }
 }
 
-function describe(clients: readonly Client[]): Reply {
+function describe(clients: readonly RedisClient[]): Reply {
   const lines = clients.map((client) => Object.entries(fieldsOf(client)).map(([name, value]) => `${name}=${value}`))
   return { type: 'verbatim', text: lines.map((fields) => `${fields.join(' ')}\n`).join('') }
 }
 
-type Filter = (client: Client) => boolean
+type Filter = (client: RedisClient) => boolean
 
 function filterOf(name: string, value: string): Filter {
   const field = name.toLowerCase()
@@ -80,7 +80,7 @@ function filterOf(name: string, value: string): Filter {
   return (client) => type === (client.subscriptions > 0 ? 'pubsub' : 'normal')
 }
 
-function list(client: Client, args: Args): Reply {
+function list(client: RedisClient, args: Args): Reply {
   checkStoreAdmin(client, 'client|list')
   const all = [...client.server.clients]
   const [, , name, ...values] = args
@@ -91,7 +91,7 @@ function list(client: Client, args: Args): Reply {
   return describe(all.filter(({ id }) => ids.has(id)))
 }
 
-function kill(client: Client, args: Args): Reply {
+function kill(client: RedisClient, args: Args): Reply {
   checkStoreAdmin(client, 'client|kill')
   if (args.length === 3) {
     if (close(client, [filterOf('addr', args[2]!)]) === 0) throw new Refusal('ERR No such client')
@@ -109,7 +109,7 @@ function kill(client: Client, args: Args): Reply {
 }
 
 /** Closes the connections that pass all filters, and returns their number. */
-function close(client: Client, filters: readonly Filter[]): number {
+function close(client: RedisClient, filters: readonly Filter[]): number {
   const found = [...client.server.clients].filter((other) => filters.every((passes) => passes(other)))
   for (const other of found) {
     if (other === client) client.quit()
@@ -118,12 +118,12 @@ function close(client: Client, filters: readonly Filter[]): number {
   return found.length
 }
 
-function setName(client: Client, args: Args): Reply {
+function setName(client: RedisClient, args: Args): Reply {
   client.name = nameOf(args[2]!)
   return ok
 }
 
-function setInfo(client: Client, args: Args): Reply {
+function setInfo(client: RedisClient, args: Args): Reply {
   const attribute = args[2]!.toLowerCase()
   if (attribute === 'lib-name') client.libraryName = nameOf(args[3]!, attribute)
   else if (attribute === 'lib-ver') client.libraryVersion = nameOf(args[3]!, attribute)
@@ -131,7 +131,7 @@ function setInfo(client: Client, args: Args): Reply {
   return ok
 }
 
-function ignoreSwitch(_client: Client, args: Args): Reply {
+function ignoreSwitch(_client: RedisClient, args: Args): Reply {
   if (!/^(on|off)$/i.test(args[2]!)) throw syntaxError
   return ok
 }

@@ -7,7 +7,7 @@ import { slotOfKey } from '../../../cluster/slots.ts'
 import { Limits } from '../../../config.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import { mapOf, ok, type Reply } from '../../../redis/reply.ts'
-import type { Client, ServerCommand } from '../client.ts'
+import type { RedisClient, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
 import { linesOf } from './info.ts'
 
@@ -22,7 +22,7 @@ function redisIdOf(nodeId: string): string {
 }
 
 /** Returns the leaders of the partitions. Outside of a cluster, that is this node. */
-export async function leadersOf(client: Client): Promise<ClusterLeaders> {
+export async function leadersOf(client: RedisClient): Promise<ClusterLeaders> {
   const { cluster, nodeId } = client.server.services
   if (cluster === undefined) {
     const { localAddress = '', localPort: port = 0 } = client.socket
@@ -32,7 +32,9 @@ export async function leadersOf(client: Client): Promise<ClusterLeaders> {
   return (await settled<unknown>((done) => cluster.query({ about: 'leaders' }, done))) as ClusterLeaders
 }
 
-async function mastersOf(client: Client): Promise<{ readonly epoch: number; readonly masters: readonly Master[] }> {
+async function mastersOf(
+  client: RedisClient,
+): Promise<{ readonly epoch: number; readonly masters: readonly Master[] }> {
   const { epoch, nodes, leaders } = await leadersOf(client)
   const self = client.server.services.nodeId
   const masters = new Map<string, Master>()
@@ -47,14 +49,14 @@ async function mastersOf(client: Client): Promise<{ readonly epoch: number; read
   return { epoch, masters: [...masters.values()] }
 }
 
-async function slots(client: Client): Promise<Reply> {
+async function slots(client: RedisClient): Promise<Reply> {
   const { masters } = await mastersOf(client)
   return masters
     .flatMap(({ host, port, id, ranges }) => ranges.map((range) => [...range, [host, port, id, mapOf([])]] as const))
     .sort(([a], [b]) => a - b)
 }
 
-async function shards(client: Client): Promise<Reply> {
+async function shards(client: RedisClient): Promise<Reply> {
   const { masters } = await mastersOf(client)
   return masters.map(({ id, host, port, ranges }) => {
     const node = { id, port, ip: host, endpoint: host, role: 'master', 'replication-offset': 0, health: 'online' }
@@ -62,7 +64,7 @@ async function shards(client: Client): Promise<Reply> {
   })
 }
 
-async function nodes(client: Client): Promise<Reply> {
+async function nodes(client: RedisClient): Promise<Reply> {
   const { epoch, masters } = await mastersOf(client)
   const lines = masters.map(({ id, host, port, isSelf, ranges }) => {
     const head = `${id} ${host}:${port}@0 ${isSelf ? 'myself,' : ''}master - 0 0 ${epoch} connected`
@@ -71,7 +73,7 @@ async function nodes(client: Client): Promise<Reply> {
   return { type: 'verbatim', text: lines.join('') }
 }
 
-async function info(client: Client): Promise<Reply> {
+async function info(client: RedisClient): Promise<Reply> {
   const { epoch, masters } = await mastersOf(client)
   const text = linesOf({
     cluster_state: 'ok',

@@ -5,12 +5,12 @@ import { type Args, hasArity, keysOf } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
 import { mapOf, Refusal, type Reply, setOf, status } from '../../../redis/reply.ts'
 import { WorkMeter } from '../../../redis/work.ts'
-import type { Client, Command, ServerCommand } from '../client.ts'
+import type { Command, RedisClient, ServerCommand } from '../client.ts'
 
 /** A row of `COMMAND`. A container, such as `client`, has only subcommands and no `command`. */
 type Entry = { readonly name: string; command: Command | undefined; readonly subcommands: Command[] }
 
-function entriesOf({ server }: Client): Map<string, Entry> {
+function entriesOf({ server }: RedisClient): Map<string, Entry> {
   const entries = new Map<string, Entry>()
   for (const command of server.commands.values()) {
     const name = command.name.split('|')[0]!
@@ -30,7 +30,7 @@ function entryOf(command: Command): Entry {
  * Returns the entries that the arguments name, or else all. Repeated names are ignored, which
  * limits the size of the reply.
  */
-function namedEntriesOf(client: Client, args: Args): (Entry | undefined)[] {
+function namedEntriesOf(client: RedisClient, args: Args): (Entry | undefined)[] {
   const entries = entriesOf(client)
   if (args.length <= 2) return [...entries.values()]
   return [...distinctNamesOf(args.slice(2))].map((name) => {
@@ -102,18 +102,18 @@ function docsOf({ name, command, subcommands }: Entry): Reply[] {
   return [name, mapOf(fields)]
 }
 
-function info(client: Client, args: Args): Reply {
+function info(client: RedisClient, args: Args): Reply {
   return namedEntriesOf(client, args).map((entry) => (entry === undefined ? null : infoOf(entry)))
 }
 
-function namesIn({ server }: Client, category: string): string[] {
+function namesIn({ server }: RedisClient, category: string): string[] {
   const wanted = category.toLowerCase()
   return [...server.commands.values()].flatMap((command) =>
     categoriesOf(command).includes(wanted) ? command.name : [],
   )
 }
 
-function list(client: Client, args: Args): Reply {
+function list(client: RedisClient, args: Args): Reply {
   const names = [...new Set([...entriesOf(client).keys(), ...client.server.commands.keys()])]
   if (args.length === 2) return names
   const [keyword, filter, value = ''] = args.slice(2, 5).map((text) => text.toLowerCase())
@@ -126,7 +126,7 @@ function list(client: Client, args: Args): Reply {
   return names.filter((name) => matchesGlob(pattern, name, work))
 }
 
-function getKeys({ server }: Client, args: Args): Reply {
+function getKeys({ server }: RedisClient, args: Args): Reply {
   const called = args.slice(2)
   const [name = '', subcommand] = called.slice(0, 2).map((text) => text.toLowerCase())
   const command = server.commands.get(`${name}|${subcommand}`) ?? server.commands.get(name)
@@ -138,7 +138,7 @@ function getKeys({ server }: Client, args: Args): Reply {
   throw new Refusal('ERR Invalid arguments specified for command')
 }
 
-function categories(client: Client, args: Args): Reply {
+function categories(client: RedisClient, args: Args): Reply {
   if (args.length > 3) throw syntaxError
   if (args.length === 2) return [...new Set([...client.server.commands.values()].flatMap(categoriesOf))]
   const names = namesIn(client, args[2]!)
@@ -146,7 +146,7 @@ function categories(client: Client, args: Args): Reply {
   return names
 }
 
-function all(client: Client, args: Args): Reply {
+function all(client: RedisClient, args: Args): Reply {
   if (args.length > 1) throw new Refusal(`ERR unknown subcommand '${args[1]!.slice(0, 128)}'. Try COMMAND HELP.`)
   return info(client, args)
 }

@@ -7,7 +7,7 @@ import { mapOf, ok, Refusal, type Reply, status } from '../../../redis/reply.ts'
 import type { Secret } from '../../auth/authenticator.ts'
 import { tokenIdOf } from '../../auth/tokens.ts'
 import { reasonsNotReady } from '../../services.ts'
-import type { Client, ServerCommand } from '../client.ts'
+import type { RedisClient, ServerCommand } from '../client.ts'
 import { databaseCount, noDatabase } from '../databases.ts'
 import { nameOf } from './clients.ts'
 import { redisVersion } from './info.ts'
@@ -22,7 +22,7 @@ function secretOf(name: string, password: string): Secret {
   return { type: 'password', name: decoded(name), password: decoded(password) }
 }
 
-async function logIn(client: Client, name: string, password: string): Promise<void> {
+async function logIn(client: RedisClient, name: string, password: string): Promise<void> {
   try {
     await client.logIn(secretOf(name, password))
   } catch (thrown) {
@@ -31,13 +31,13 @@ async function logIn(client: Client, name: string, password: string): Promise<vo
   }
 }
 
-async function auth(client: Client, args: Args): Promise<Reply> {
+async function auth(client: RedisClient, args: Args): Promise<Reply> {
   if (args.length > 3) throw syntaxError
   await logIn(client, args.length === 3 ? args[1]! : defaultUser, args.at(-1)!)
   return ok
 }
 
-async function hello(client: Client, args: Args): Promise<Reply> {
+async function hello(client: RedisClient, args: Args): Promise<Reply> {
   const notAVersion = new Refusal('ERR Protocol version is not an integer or out of range')
   const version = args.length === 1 ? client.version : integerOf(args[1]!, notAVersion)
   if (version !== 2 && version !== 3) throw new Refusal('NOPROTO unsupported protocol version')
@@ -61,7 +61,7 @@ async function hello(client: Client, args: Args): Promise<Reply> {
   return mapOf(Object.entries({ ...fields, mode: 'standalone', role: 'master', modules: [] }).flat())
 }
 
-function select(client: Client, args: Args): Reply {
+function select(client: RedisClient, args: Args): Reply {
   // Some clients only log a failure, and would go on writing to the previous database.
   client.database = noDatabase
   const database = integerOf(args[1]!)
@@ -70,7 +70,7 @@ function select(client: Client, args: Args): Reply {
   return ok
 }
 
-function ping(client: Client, args: Args): Reply {
+function ping(client: RedisClient, args: Args): Reply {
   if (args.length > 2) throw wrongArity('ping')
   const { services, listener } = client.server
   const reasons = reasonsNotReady({ listener, health: services.health })
@@ -78,7 +78,7 @@ function ping(client: Client, args: Args): Reply {
   return client.subscriptions > 0 && client.version === 2 ? ['pong', args[1] ?? ''] : (args[1] ?? pong)
 }
 
-function reset(client: Client): Reply {
+function reset(client: RedisClient): Reply {
   for (const each of [...client.resets]) each()
   client.logOut()
   client.version = 2
@@ -87,7 +87,7 @@ function reset(client: Client): Reply {
   return status('RESET')
 }
 
-function quit(client: Client): Reply {
+function quit(client: RedisClient): Reply {
   client.quit()
   return ok
 }

@@ -6,7 +6,7 @@ import type { Args } from '../../../redis/command.ts'
 import type { Reply } from '../../../redis/reply.ts'
 import { Counter, operationNames, results } from '../../client-counters.ts'
 import { reasonsNotReady } from '../../services.ts'
-import type { Client, ServerCommand } from '../client.ts'
+import type { RedisClient, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
 import { bucketNameOf, databaseCount } from '../databases.ts'
 
@@ -15,7 +15,7 @@ export const redisVersion = '7.2.4'
 
 type Fields = Readonly<Record<string, string | number>>
 
-function sectionsOf({ server: { services, listener }, socket }: Client): Record<string, Fields> {
+function sectionsOf({ server: { services, listener }, socket }: RedisClient): Record<string, Fields> {
   const totals = services.counters.totals()
   const uptimeSeconds = Math.floor(process.uptime())
   const memoryBytes = process.memoryUsage.rss()
@@ -56,7 +56,7 @@ function sectionsOf({ server: { services, listener }, socket }: Client): Record<
 }
 
 /** Returns the estimates of the status for the databases that the caller may read. */
-async function keyspaceOf(client: Client): Promise<Fields> {
+async function keyspaceOf(client: RedisClient): Promise<Fields> {
   const { requester } = client.caller!
   const { buckets } = await settled<ClusterStatus>((done) => client.server.services.status(undefined, requester, done))
   const fields: Record<string, string> = {}
@@ -68,7 +68,7 @@ async function keyspaceOf(client: Client): Promise<Fields> {
   return fields
 }
 
-async function info(client: Client, args: Args): Promise<Reply> {
+async function info(client: RedisClient, args: Args): Promise<Reply> {
   const wanted = distinctNamesOf(args.slice(1))
   const wantsAll = wanted.size === 0 || ['default', 'all', 'everything'].some((name) => wanted.has(name))
   const sections = sectionsOf(client)

@@ -8,12 +8,12 @@ import type { Args } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
 import { Refusal, type Reply } from '../../../redis/reply.ts'
 import { WorkMeter } from '../../../redis/work.ts'
-import type { Client, ServerCommand } from '../client.ts'
+import type { RedisClient, ServerCommand } from '../client.ts'
 import { refusalOf } from '../errors.ts'
 import { Kind, Operation } from '../subscriptions.ts'
 
 /** @throws Refusal unless the client may use these channels or patterns. */
-function checkChannels(client: Client, action: 'read' | 'write', names: readonly string[]): void {
+function checkChannels(client: RedisClient, action: 'read' | 'write', names: readonly string[]): void {
   if (client.caller?.may(action) !== true)
     throw new Refusal('NOPERM this user has no permissions to access channels, because it is limited to buckets')
   if (names.some((name) => name.length > Limits.redisChannelBytesMax))
@@ -25,7 +25,7 @@ function checkChannels(client: Client, action: 'read' | 'write', names: readonly
  * their responses. It returns no promise unless it has to wait, which keeps a pipeline fast.
  */
 function broadcast(
-  client: Client,
+  client: RedisClient,
   operation: number,
   kind: Kind,
   texts: readonly string[],
@@ -55,14 +55,14 @@ function broadcast(
   )
 }
 
-function confirmation(client: Client, name: string, kind: Kind, channel: string | null): Reply {
+function confirmation(client: RedisClient, name: string, kind: Kind, channel: string | null): Reply {
   return { type: 'push', items: [name, channel, client.server.subscriptions.countOf(client, kind)] }
 }
 
 const forSubscribers = { group: 'pubsub', role: 'read', isForSubscribers: true, inTransaction: 'refused' } as const
 
 function subscribe(name: string, kind: Kind, noun: string, summary: string): ServerCommand {
-  const serve = (client: Client, args: Args): Reply => {
+  const serve = (client: RedisClient, args: Args): Reply => {
     const { subscriptions } = client.server
     const channels = args.slice(1)
     checkChannels(client, 'read', channels)
@@ -77,7 +77,7 @@ function subscribe(name: string, kind: Kind, noun: string, summary: string): Ser
 }
 
 function unsubscribe(name: string, kind: Kind, noun: string, summary: string): ServerCommand {
-  const serve = (client: Client, args: Args): Reply => {
+  const serve = (client: RedisClient, args: Args): Reply => {
     const { subscriptions } = client.server
     const channels = args.length > 1 ? args.slice(1) : subscriptions.namesOf(client, kind)
     if (channels.length === 0) return confirmation(client, name, kind, null)
@@ -99,7 +99,7 @@ const messageBytesOf = ([, channel, message]: Args): number => channel!.length +
  * Returns whether a PUBLISH must wait for its turn: if its channel is long, or its user has too
  * many bytes in flight. A full queue would drop the messages of other users.
  */
-function mustWait(client: Client, kind: Kind, args: Args): boolean {
+function mustWait(client: RedisClient, kind: Kind, args: Args): boolean {
   if (kind === Kind.channel && args[1]!.length > lightChannelBytesMax) return true
   return !client.server.publishing.fits(client.user ?? '', messageBytesOf(args))
 }
@@ -120,7 +120,7 @@ function publish(name: string, kind: Kind, summary: string): ServerCommand {
   return { name, group: 'pubsub', arity: 3, role: 'write', syntax: 'channel message', summary, serve }
 }
 
-function countSubscribers(client: Client, kind: Kind, channels: readonly string[]): Reply | Promise<Reply> {
+function countSubscribers(client: RedisClient, kind: Kind, channels: readonly string[]): Reply | Promise<Reply> {
   checkChannels(client, 'read', channels)
   return broadcast(client, Operation.count, kind, channels, (counts) => {
     const sums = channels.map(() => 0)
@@ -130,7 +130,7 @@ function countSubscribers(client: Client, kind: Kind, channels: readonly string[
 }
 
 /** Other threads compare only the literal start of the pattern, so that their work stays small. */
-function listChannels(client: Client, kind: Kind, args: Args): Reply | Promise<Reply> {
+function listChannels(client: RedisClient, kind: Kind, args: Args): Reply | Promise<Reply> {
   const [, subcommand, pattern = '*'] = args
   if (args.length > 3)
     throw new Refusal(`ERR unknown subcommand or wrong number of arguments for '${subcommand}'. Try PUBSUB HELP.`)
@@ -142,12 +142,17 @@ function listChannels(client: Client, kind: Kind, args: Args): Reply | Promise<R
   })
 }
 
-function countPatterns(client: Client): Promise<Reply> {
+function countPatterns(client: RedisClient): Promise<Reply> {
   return withNames(client, Kind.pattern, '', (patterns) => patterns.size)
 }
 
 /** Collects the subscribed names with a prefix. That is heavy work, because each thread looks at all its names. */
-function withNames(client: Client, kind: Kind, prefix: string, reply: (names: Set<string>) => Reply): Promise<Reply> {
+function withNames(
+  client: RedisClient,
+  kind: Kind,
+  prefix: string,
+  reply: (names: Set<string>) => Reply,
+): Promise<Reply> {
   return client.server.heavyWork.run(client, () => {
     checkChannels(client, 'read', [])
     return broadcast(client, Operation.list, kind, [prefix], (names) => reply(new Set(names)))

@@ -19,20 +19,29 @@ import { type Reply, replyBytes } from '../../../redis/reply.ts'
 import { typeOf } from '../../../redis/values.ts'
 import type { WorkMeter } from '../../../redis/work.ts'
 import { type CursorPosition, positionIn } from '../../../replication/cursor.ts'
-import type { Bucket, ListedKey, ListOptions, ListPage } from '../../../replication/requests.ts'
+import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../../replication/requests.ts'
 import { Reservation } from '../../shared-budget.ts'
 import { checkStillAllowed } from '../calls.ts'
-import type { Client, ServerCommand } from '../client.ts'
+import type { RedisClient, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
 import { findBucket } from '../databases.ts'
 
 export const pageKeys = 1000
 
 /** `next` is undefined at the end of the database. */
-type Page = { readonly bucket: Bucket; readonly keys: readonly ListedKey[]; readonly next: CursorPosition | undefined }
+type Page = {
+  readonly bucket: ResolvedBucket
+  readonly keys: readonly ListResponseKey[]
+  readonly next: CursorPosition | undefined
+}
 
 /** Lists a database, as long as the client is connected and has the role. */
-export async function* pagesOf(client: Client, database: number, role: Role, first: ListOptions): AsyncGenerator<Page> {
+export async function* pagesOf(
+  client: RedisClient,
+  database: number,
+  role: Role,
+  first: ListRequestOptions,
+): AsyncGenerator<Page> {
   const bucket = findBucket(client, database)
   if (bucket === undefined) return
   for (let options = first; ; ) {
@@ -47,7 +56,7 @@ export async function* pagesOf(client: Client, database: number, role: Role, fir
   }
 }
 
-export async function countKeys(client: Client): Promise<number> {
+export async function countKeys(client: RedisClient): Promise<number> {
   let count = 0
   for await (const { keys } of pagesOf(client, client.database, 'read', { limit: pageKeys, values: false }))
     count += keys.length
@@ -59,7 +68,7 @@ function prefixOf(pattern = ''): Uint8Array {
   return bytesOf(pattern.slice(0, Limits.keyBytesMax).split(/[*?[\\]/, 1)[0]!)
 }
 
-function matching(keys: readonly ListedKey[], { pattern, type }: Search, work: WorkMeter): string[] {
+function matching(keys: readonly ListResponseKey[], { pattern, type }: Search, work: WorkMeter): string[] {
   const found: string[] = []
   for (const { key, response } of keys) {
     if (type !== undefined && typeOf(response!.values[0]!) !== type) continue
@@ -73,7 +82,7 @@ type Search = Pick<ScanOptions, 'pattern' | 'type' | 'count'> & { readonly start
 
 /** Collects matches, page by page, until `isEnough` or until they would not fit in a reply. */
 async function search(
-  client: Client,
+  client: RedisClient,
   wanted: Search,
   isEnough: (next: CursorPosition) => boolean,
 ): Promise<{ readonly keys: string[]; readonly next: CursorPosition | undefined }> {
@@ -100,7 +109,7 @@ async function search(
   return { keys, next }
 }
 
-async function scan(client: Client, args: Args): Promise<Reply> {
+async function scan(client: RedisClient, args: Args): Promise<Reply> {
   const { database, server } = client
   const user = client.caller!.name
   const cursor = cursorOf(args[1]!)
@@ -113,7 +122,7 @@ async function scan(client: Client, args: Args): Promise<Reply> {
   return [String(next.partition), keys.filter((key) => partitionOfKey(bytesOf(key)) < next.partition)]
 }
 
-async function allKeys(client: Client, args: Args): Promise<Reply> {
+async function allKeys(client: RedisClient, args: Args): Promise<Reply> {
   const { keys, next } = await search(
     client,
     { pattern: patternOf(args[1]!), type: undefined, count: pageKeys },
@@ -122,7 +131,7 @@ async function allKeys(client: Client, args: Args): Promise<Reply> {
   return next === undefined ? keys : replyTooLarge
 }
 
-async function randomKey(client: Client): Promise<Reply> {
+async function randomKey(client: RedisClient): Promise<Reply> {
   for (const partition of [randomInt(Limits.partitions), 0]) {
     const options = { start: { partition, after: undefined }, limit: 100, values: false }
     for await (const { keys } of pagesOf(client, client.database, 'read', options))

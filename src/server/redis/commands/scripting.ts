@@ -3,9 +3,9 @@ import { Limits } from '../../../config.ts'
 import { integerOf } from '../../../redis/arguments.ts'
 import type { Args } from '../../../redis/command.ts'
 import { isError, ok, Refusal, type Reply } from '../../../redis/reply.ts'
-import type { Bucket } from '../../../replication/requests.ts'
+import type { ResolvedBucket } from '../../../replication/requests.ts'
 import { checkStillAllowed } from '../calls.ts'
-import type { Call, Client, ServerCommand, Watched } from '../client.ts'
+import type { CommandCall, RedisClient, ServerCommand, Watched } from '../client.ts'
 import { inTurn, isDataCall } from '../data-calls.ts'
 import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
 import { crossSlot } from '../errors.ts'
@@ -17,13 +17,13 @@ import { slotOf } from '../slots.ts'
 const noScript = new Refusal('NOSCRIPT No matching script. Please use EVAL.')
 
 /** @throws FORBIDDEN if the user was removed since its command was queued. */
-function userOf(client: Client): string {
+function userOf(client: RedisClient): string {
   checkStillAllowed(client, 'read')
   return client.caller!.name
 }
 
 /** Returns what a command of the EVAL family runs. @throws Refusal */
-function scriptCallOf(client: Client, [name, source, count, ...rest]: Args): ScriptCall {
+function scriptCallOf(client: RedisClient, [name, source, count, ...rest]: Args): ScriptCall {
   const { server, caller, database } = client
   const user = userOf(client)
   const keyCount = integerOf(count!)
@@ -46,7 +46,7 @@ function scriptCallOf(client: Client, [name, source, count, ...rest]: Args): Scr
 
 /** Runs scripts and data commands atomically on keys of one slot. Returns a reply for each. */
 async function runJob(
-  client: Client,
+  client: RedisClient,
   calls: Job['calls'],
   named: readonly string[],
   mayWrite: boolean,
@@ -59,7 +59,7 @@ async function runJob(
     throw new Refusal(`ERR a script may have at most ${Limits.transactionOperationsMax} keys`)
   }
   const hasKeys = keys.length > 0
-  const bucketOf = async (): Promise<Bucket | undefined> =>
+  const bucketOf = async (): Promise<ResolvedBucket | undefined> =>
     findBucket(client, database) ?? (mayWrite ? ensureBucket(client) : undefined)
   const queue = hasKeys ? `slot ${slotOf(keys[0]!)}` : `client ${client.id}`
   const check = (): void => checkStillAllowed(client, mayWrite ? 'write' : 'read')
@@ -80,10 +80,10 @@ async function runJob(
  * For each connection, a promise that resolves when the messages of its earlier scripts are
  * published.
  */
-const published = new WeakMap<Client, Promise<void>>()
+const published = new WeakMap<RedisClient, Promise<void>>()
 
 /** Publishes one message at a time, as a client would. A script may have thousands, and each can be much work. */
-function publishInOrder(client: Client, messages: readonly Args[]): Promise<void> {
+function publishInOrder(client: RedisClient, messages: readonly Args[]): Promise<void> {
   const earlier = published.get(client)
   const publish = async (): Promise<void> => {
     await earlier
@@ -96,17 +96,17 @@ function publishInOrder(client: Client, messages: readonly Args[]): Promise<void
   return published.get(client)!
 }
 
-async function evaluate(client: Client, args: Args): Promise<Reply> {
+async function evaluate(client: RedisClient, args: Args): Promise<Reply> {
   const call = scriptCallOf(client, args)
   return (await runJob(client, [call], call.keys, call.access === 'write', []))[0]!
 }
 
-export const isScriptCall = ({ command }: Call): boolean => 'serve' in command && command.serve === evaluate
+export const isScriptCall = ({ command }: CommandCall): boolean => 'serve' in command && command.serve === evaluate
 
 /** Runs the scripts and data commands of a transaction, which have keys of one slot. Returns their replies. */
 export async function runWithScripts(
-  client: Client,
-  calls: readonly Call[],
+  client: RedisClient,
+  calls: readonly CommandCall[],
   watched: readonly Watched[],
 ): Promise<readonly Reply[]> {
   const parts = calls.map((call) => {
@@ -126,7 +126,7 @@ export async function runWithScripts(
   return parts.map((part) => (part instanceof Refusal ? part : replies.next().value!))
 }
 
-async function load(client: Client, args: Args): Promise<Reply> {
+async function load(client: RedisClient, args: Args): Promise<Reply> {
   const script = scriptOf(args[2]!)
   const { scriptCache } = client.server
   const user = userOf(client)

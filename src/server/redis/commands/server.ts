@@ -7,8 +7,8 @@ import type { Args } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
 import { mapOf, ok, Refusal, type Reply } from '../../../redis/reply.ts'
 import { WorkCost, WorkMeter } from '../../../redis/work.ts'
-import type { BatchResult, ReadResponse } from '../../../replication/requests.ts'
-import type { Client, ServerCommand } from '../client.ts'
+import type { DataOperationResult, ReadResponse } from '../../../replication/requests.ts'
+import type { RedisClient, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
 import { databaseCount, findBucket } from '../databases.ts'
 import { checkStoreAdmin } from './clients.ts'
@@ -27,7 +27,7 @@ const settings = {
   timeout: '0',
 }
 
-function getSettings(_client: Client, args: Args): Reply {
+function getSettings(_client: RedisClient, args: Args): Reply {
   const work = new WorkMeter(Limits.redisLightWorkUnitsMax)
   const patterns = args.slice(2).map((pattern) => {
     work.spend(WorkCost.member + WorkCost.byte * pattern.length)
@@ -42,7 +42,7 @@ function getSettings(_client: Client, args: Args): Reply {
 }
 
 /** Deletes the keys of databases, page by page. */
-async function flush(client: Client, args: Args, databases: readonly number[]): Promise<Reply> {
+async function flush(client: RedisClient, args: Args, databases: readonly number[]): Promise<Reply> {
   if (args.length > 2 || !/^a?sync$/i.test(args[1] ?? 'sync')) throw syntaxError
   const { coordinator } = client.server.services
   const options = { limit: Limits.batchOperationsMax, values: false }
@@ -52,7 +52,7 @@ async function flush(client: Client, args: Args, databases: readonly number[]): 
       for await (const { bucket, keys } of pagesOf(client, database, 'admin', options)) {
         if (keys.length === 0) continue
         const deletes = keys.map(({ key }) => ({ op: 'delete', key }) as const)
-        const results = await settled<readonly BatchResult[]>((done) =>
+        const results = await settled<readonly DataOperationResult[]>((done) =>
           coordinator.batch(bucket, deletes, { signal: client.signal, user: client.caller?.name }, done),
         )
         const errors = results.flatMap((result) => ('error' in result ? result.error : []))
@@ -66,17 +66,17 @@ async function flush(client: Client, args: Args, databases: readonly number[]): 
   return ok
 }
 
-function flushAll(client: Client, args: Args): Promise<Reply> {
+function flushAll(client: RedisClient, args: Args): Promise<Reply> {
   checkStoreAdmin(client, 'flushall')
   return flush(client, args, [...Array(databaseCount).keys()])
 }
 
-function time({ server }: Client): Reply {
+function time({ server }: RedisClient): Reply {
   const nowMs = server.services.clock.epochMs()
   return [String(Math.floor(nowMs / 1000)), String(Math.floor((nowMs % 1000) * 1000))]
 }
 
-async function memoryUsage(client: Client, args: Args): Promise<Reply> {
+async function memoryUsage(client: RedisClient, args: Args): Promise<Reply> {
   if (args.length > 3 && (args.length !== 5 || args[3]!.toLowerCase() !== 'samples' || integerOf(args[4]!) < 0))
     throw syntaxError
   const bucket = findBucket(client)
@@ -93,7 +93,7 @@ async function memoryUsage(client: Client, args: Args): Promise<Reply> {
  * acknowledged only when a majority has it, so there is nothing to wait for. Returns 0 for an
  * available bucket, which has no such guarantee.
  */
-async function durableReplicasOf(client: Client, args: Args): Promise<number> {
+async function durableReplicasOf(client: RedisClient, args: Args): Promise<number> {
   for (const count of args.slice(1, -1)) integerOf(count)
   const timeoutMs = integerOf(args.at(-1)!, new Refusal('ERR timeout is not an integer or out of range'))
   if (timeoutMs < 0) throw new Refusal('ERR timeout is negative')
@@ -101,7 +101,7 @@ async function durableReplicasOf(client: Client, args: Args): Promise<number> {
   return Math.floor((await leadersOf(client)).replicas / 2) + 1
 }
 
-async function waitForDisks(client: Client, args: Args): Promise<Reply> {
+async function waitForDisks(client: RedisClient, args: Args): Promise<Reply> {
   const copies = await durableReplicasOf(client, args)
   return [Math.min(1, copies), Math.max(0, copies - 1)]
 }

@@ -14,7 +14,7 @@ import { replyTooLarge } from '../../../redis/keyspace.ts'
 import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../redis/reply.ts'
 import type { ReadResponse } from '../../../replication/requests.ts'
 import { Reservation } from '../../shared-budget.ts'
-import type { Call, Client, ServerCommand, Transaction, Watched } from '../client.ts'
+import type { CommandCall, RedisClient, ServerCommand, Transaction, Watched } from '../client.ts'
 import { inTurn, isDataCall, runInSlot, settled } from '../data-calls.ts'
 import { bucketNameOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
@@ -31,7 +31,7 @@ const tooLate = refusalOf(
   }),
 )
 
-function transactionOf(client: Client): Transaction {
+function transactionOf(client: RedisClient): Transaction {
   if (client.transaction === undefined) {
     const reset = (): void => {
       client.resets.delete(reset)
@@ -45,7 +45,7 @@ function transactionOf(client: Client): Transaction {
 }
 
 /** Forgets the queued commands and the watched keys. */
-export function endTransaction(client: Client): void {
+export function endTransaction(client: RedisClient): void {
   const { transaction } = client
   if (transaction === undefined) return
   transaction.memory.release()
@@ -54,7 +54,7 @@ export function endTransaction(client: Client): void {
 }
 
 /** Reserves more memory for a transaction. Returns a refusal if that would exceed a limit. */
-function reserve({ user }: Client, { memory }: Transaction, bytes: number): Refusal | undefined {
+function reserve({ user }: RedisClient, { memory }: Transaction, bytes: number): Refusal | undefined {
   if (memory.amount + bytes > Limits.redisRequestBytesMax) {
     return new Refusal(`ERR a transaction may have at most ${Limits.redisRequestBytesMax} bytes; split it`)
   }
@@ -68,7 +68,7 @@ function reserve({ user }: Client, { memory }: Transaction, bytes: number): Refu
  * Queues a command of `bytes` after MULTI, and returns its reply. Returns undefined if the command
  * must run now instead.
  */
-export function queueInTransaction(client: Client, call: Call | Refusal, bytes: number): Reply | undefined {
+export function queueInTransaction(client: RedisClient, call: CommandCall | Refusal, bytes: number): Reply | undefined {
   const { transaction } = client
   if (transaction?.queued === undefined) return undefined
   const mode = call instanceof Refusal || isDataCall(call) ? undefined : (call.command as ServerCommand).inTransaction
@@ -79,7 +79,7 @@ export function queueInTransaction(client: Client, call: Call | Refusal, bytes: 
       : mode === 'refused'
         ? new Refusal('ERR Command not allowed inside a transaction')
         : reserve(client, transaction, callBytes + bytes)
-  if (refusal === undefined) transaction.queued.push(keptCallOf(call as Call))
+  if (refusal === undefined) transaction.queued.push(keptCallOf(call as CommandCall))
   else transaction.isSpoiled = true
   return refusal ?? queued
 }
@@ -88,24 +88,28 @@ export function queueInTransaction(client: Client, call: Call | Refusal, bytes: 
  * Returns a copy of a call. The original arguments would keep all input that arrived with them in
  * memory.
  */
-function keptCallOf({ command, args: given }: Call): Call {
+function keptCallOf({ command, args: given }: CommandCall): CommandCall {
   const args = given.map(keptTextOf)
   return { command, args, keys: keysOf(command, args) }
 }
 
-const isInSequence = (call: Call): boolean => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0)
+const isInSequence = (call: CommandCall): boolean => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0)
 
 /**
  * Whether a command depends on the data or the scripts, but cannot be part of a command sequence.
  */
-function isOutsideSequence(call: Call, hasScripts: boolean): boolean {
+function isOutsideSequence(call: CommandCall, hasScripts: boolean): boolean {
   const { role, group } = call.command
   if (isDataCall(call) || isScriptCall(call) || role === 'monitor') return false
   return group === 'generic' || group === 'server' || (group === 'scripting' && hasScripts)
 }
 
 /** Returns the start of an error that says why a transaction cannot be atomic, if so. */
-function whyNotAtomic(client: Client, calls: readonly Call[], watched: readonly Watched[]): string | undefined {
+function whyNotAtomic(
+  client: RedisClient,
+  calls: readonly CommandCall[],
+  watched: readonly Watched[],
+): string | undefined {
   const keys = [...new Set([...watched.map(({ key }) => key), ...calls.flatMap((call) => call.keys)])]
   const hasSeveralSlots = keys.length > 0 && commonSlotOf(keys) === undefined
   if (hasSeveralSlots || watched.some(({ database }) => database !== client.database)) {
@@ -128,7 +132,7 @@ function whyNotAtomic(client: Client, calls: readonly Call[], watched: readonly 
 }
 
 /** @throws Refusal with this problem, unless the transaction may run without being atomic. */
-function checkNonAtomic(client: Client, problem: string, watched: readonly Watched[]): void {
+function checkNonAtomic(client: RedisClient, problem: string, watched: readonly Watched[]): void {
   if (watched.length > 0) throw new Refusal(problem)
   const bucket = findBucket(client)
   if (bucket?.nonAtomicMulti) return
@@ -137,7 +141,7 @@ function checkNonAtomic(client: Client, problem: string, watched: readonly Watch
   throw new Refusal(`${problem}. If MULTI is only a batch for you, set nonAtomicMulti on the bucket: ${command}`)
 }
 
-async function exec(client: Client): Promise<Reply> {
+async function exec(client: RedisClient): Promise<Reply> {
   const { transaction } = client
   if (transaction?.queued === undefined) throw new Refusal('ERR EXEC without MULTI')
   try {
@@ -151,10 +155,14 @@ async function exec(client: Client): Promise<Reply> {
   }
 }
 
-async function runQueued(client: Client, calls: readonly Call[], watched: readonly Watched[]): Promise<Reply[]> {
+async function runQueued(
+  client: RedisClient,
+  calls: readonly CommandCall[],
+  watched: readonly Watched[],
+): Promise<Reply[]> {
   const data = calls.filter(isInSequence)
   const problem = whyNotAtomic(client, calls, watched)
-  const replies = new Map<Call, Reply>()
+  const replies = new Map<CommandCall, Reply>()
   if (problem !== undefined) checkNonAtomic(client, problem, watched)
   else if (data.length + watched.length > 0) {
     const result = data.every(isDataCall)
@@ -169,7 +177,11 @@ async function runQueued(client: Client, calls: readonly Call[], watched: readon
 }
 
 /** Runs the commands that have no reply yet, one after another. Returns the replies of all. */
-async function runInOrder(client: Client, calls: readonly Call[], known: ReadonlyMap<Call, Reply>): Promise<Reply[]> {
+async function runInOrder(
+  client: RedisClient,
+  calls: readonly CommandCall[],
+  known: ReadonlyMap<CommandCall, Reply>,
+): Promise<Reply[]> {
   const replies: Reply[] = []
   const { clock } = client.server.services
   let bytes = 0
@@ -187,7 +199,7 @@ async function runInOrder(client: Client, calls: readonly Call[], known: Readonl
   return replies
 }
 
-async function watch(client: Client, [, ...keys]: readonly string[]): Promise<Reply> {
+async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promise<Reply> {
   const transaction = transactionOf(client)
   if (transaction.queued !== undefined) throw new Refusal('ERR WATCH inside MULTI is not allowed')
   const { database, server } = client

@@ -9,7 +9,7 @@ import type { Piscina } from 'piscina'
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
 import { moduleUrl, workerOptions } from '../../../os/worker-options.ts'
-import type { Missing, Task, TaskResult } from './task.ts'
+import type { Missing, ScriptTask, TaskResult } from './task.ts'
 
 /** The index of the job that ran too long. The results of all jobs of its task are lost. */
 export type Stopped = { readonly stopped: number }
@@ -17,7 +17,7 @@ export type Stopped = { readonly stopped: number }
 const tickMs = 50
 /** All threads but one end after this time without a script. */
 const idleMs = 10_000
-const emptyTask: Task = { owner: '', jobs: [], contents: new Map(), seed: 0, nowMs: 0, valueBytesMax: 0 }
+const emptyTask: ScriptTask = { owner: '', jobs: [], contents: new Map(), seed: 0, nowMs: 0, valueBytesMax: 0 }
 
 export class ScriptPool {
   #threads: Promise<Piscina> | undefined
@@ -30,7 +30,7 @@ export class ScriptPool {
   }
 
   /** Rejects with a SunwiseError if no thread takes the task in time, or its thread fails. */
-  async run(task: Task): Promise<TaskResult | Missing | Stopped> {
+  async run(task: ScriptTask): Promise<TaskResult | Missing | Stopped> {
     this.#threads ??= makePool()
     const threads = await this.#threads
     const running = new Int32Array(new SharedArrayBuffer(4))

@@ -17,18 +17,18 @@ import { countDropped } from '../../../os/free-memory.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import { Refusal } from '../../../redis/reply.ts'
 import type {
-  Bucket,
   ETag,
-  TransactionOperation,
-  TransactionOptions,
+  ResolvedBucket,
   TransactionResponse,
+  TransactOperation,
+  TransactRequestOptions,
 } from '../../../replication/requests.ts'
 import type { Content } from '../../../versions/mutation.ts'
 import type { Services } from '../../services.ts'
 import { commonSlotOf } from '../slots.ts'
 import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
-import type { Job, JobResult, Missing, TaskResult } from './task.ts'
+import type { Job, Missing, ScriptJobResult, TaskResult } from './task.ts'
 import { Turns } from './turns.ts'
 
 export type Submission = {
@@ -40,7 +40,7 @@ export type Submission = {
    * Returns the bucket, and creates it if the job may write. A job that only reads may find no
    * bucket.
    */
-  readonly bucketOf: () => Promise<Bucket | undefined>
+  readonly bucketOf: () => Promise<ResolvedBucket | undefined>
   readonly job: Job
   /** The declared and the watched keys. Each is named once. */
   readonly keys: readonly string[]
@@ -61,7 +61,7 @@ type Waiting = Submission & {
   /** The undeclared keys that the job needed in its latest run. */
   undeclared: readonly string[]
   hasEnded: boolean
-  readonly resolve: (result: JobResult) => void
+  readonly resolve: (result: ScriptJobResult) => void
   readonly reject: (error: unknown) => void
 }
 
@@ -102,8 +102,8 @@ export class ScriptRunner {
   }
 
   /** Resolves when the job's changes are stored. Rejects with a Refusal or a SunwiseError. */
-  run(submission: Submission): Promise<JobResult> {
-    const { promise, resolve, reject } = Promise.withResolvers<JobResult>()
+  run(submission: Submission): Promise<ScriptJobResult> {
+    const { promise, resolve, reject } = Promise.withResolvers<ScriptJobResult>()
     const deadlineMs = this.#services.clock.monotonicMs() + Limits.timeoutMsDefault
     const waiting = { ...submission, deadlineMs, runsAlone: false, undeclared: [], hasEnded: false, resolve, reject }
     const { user, database } = submission
@@ -162,7 +162,7 @@ export class ScriptRunner {
     const slotLock = writer && { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false }
     const { user } = jobs[0]!
     const ending = { user, slotLock: slotLock && { id: slotLock.id, ends: true } }
-    let bucket: Bucket | undefined
+    let bucket: ResolvedBucket | undefined
     let lockedKey: string | undefined
     try {
       for (let undeclared: readonly string[] | undefined = found; undeclared !== undefined; ) {
@@ -205,12 +205,16 @@ export class ScriptRunner {
       }
     } finally {
       // Release the slot lock. If this request is lost, the lock expires.
-      const check = (key: string): TransactionOperation[] => [{ op: 'check', key: bytesOf(key), options: {} }]
+      const check = (key: string): TransactOperation[] => [{ op: 'check', key: bytesOf(key), options: {} }]
       if (lockedKey !== undefined) void this.#transact(bucket!, check(lockedKey), ending)
     }
   }
 
-  async #read(bucket: Bucket | undefined, keys: readonly string[], options: TransactionOptions): Promise<Copy> {
+  async #read(
+    bucket: ResolvedBucket | undefined,
+    keys: readonly string[],
+    options: TransactRequestOptions,
+  ): Promise<Copy> {
     const copy: Copy = { contents: new Map(keys.map((key) => [key, undefined])), etags: new Map(), bytes: 0 }
     if (bucket === undefined) return copy
     const gets = keys.map((key) => ({ op: 'get', key: bytesOf(key) }) as const)
@@ -230,7 +234,7 @@ export class ScriptRunner {
   /** Runs the jobs on the copy. Returns undefined if one of them has failed, and the others must run again. */
   async #compute(
     batch: readonly Waiting[],
-    bucket: Bucket | undefined,
+    bucket: ResolvedBucket | undefined,
     { contents, etags }: Copy,
     fixed: Fixed,
   ): Promise<TaskResult | Missing | undefined> {
@@ -253,9 +257,9 @@ export class ScriptRunner {
   }
 
   #transact(
-    bucket: Bucket,
-    operations: readonly TransactionOperation[],
-    options: TransactionOptions,
+    bucket: ResolvedBucket,
+    operations: readonly TransactOperation[],
+    options: TransactRequestOptions,
   ): Promise<TransactionResponse | SunwiseError> {
     return new Promise((resolve) =>
       this.#services.coordinator.transact(bucket, operations, options, (error, response) =>
@@ -312,7 +316,7 @@ function tooLate({ undeclared }: Waiting): SunwiseError {
   return new SunwiseError('TIMEOUT', message, { outcome: 'none' })
 }
 
-function finish(batch: readonly Waiting[], results: readonly JobResult[]): void {
+function finish(batch: readonly Waiting[], results: readonly ScriptJobResult[]): void {
   for (const [index, waiting] of batch.entries()) {
     waiting.hasEnded = true
     waiting.resolve(results[index]!)
@@ -320,7 +324,7 @@ function finish(batch: readonly Waiting[], results: readonly JobResult[]): void 
 }
 
 /** Returns the operation that stores the change of a key, if any, on condition that the key is as it was read. */
-function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['changes']): TransactionOperation {
+function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['changes']): TransactOperation {
   const condition: { ifMatch?: ETag[]; ifNoneMatch?: '*' } =
     etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] }
   const content = changes.get(key)

@@ -10,7 +10,7 @@ import { tooMuchWork } from '../../../redis/work.ts'
 import type { Content } from '../../../versions/mutation.ts'
 import { Engine } from './engine.ts'
 import { MissingKeys, ScriptCommands } from './script-commands.ts'
-import type { Job, JobResult, Missing, TaskResult, WatchedTask } from './task.ts'
+import type { Job, Missing, ScriptJobResult, TaskResult, WatchedTask } from './task.ts'
 
 /** A task begins no further job after this time or this much output, because others wait for its slot. */
 const taskMsMax = 50
@@ -29,7 +29,7 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
   const { owner, jobs, contents, nowMs, valueBytesMax, running } = task
   const changes = new Map<string, Content | undefined>()
   const contentOf = (key: string): Content | undefined => (changes.has(key) ? changes : contents).get(key)
-  const results: JobResult[] = []
+  const results: ScriptJobResult[] = []
   const untilMs = performance.now() + taskMsMax
   const random = new SeededRandom(task.seed)
   let bytes = 0
@@ -61,7 +61,7 @@ function runJob(
   engine: Engine,
   keyspace: Keyspace,
   copy: WatchedTask['contents'],
-): JobResult | MissingKeys {
+): ScriptJobResult | MissingKeys {
   const messages: Args[] = []
   const replies: Reply[] = []
   let bytes = 0

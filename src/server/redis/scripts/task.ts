@@ -18,7 +18,7 @@ export type ScriptCall = {
 export type Job = { readonly version: RespVersion; readonly calls: readonly (ScriptCall | Args)[] }
 
 /** Jobs that run one after another on one copy of their keys. */
-export type Task = {
+export type ScriptTask = {
   /** Names the user and the bucket of the jobs. Tasks of different owners never share an engine. */
   readonly owner: string
   readonly jobs: readonly Job[]
@@ -32,9 +32,9 @@ export type Task = {
 }
 
 /** `running[0]` is in shared memory. It is the index of the running job plus 1, or else 0. */
-export type WatchedTask = Task & { readonly running: Int32Array }
+export type WatchedTask = ScriptTask & { readonly running: Int32Array }
 
-export type JobResult = {
+export type ScriptJobResult = {
   /** One reply for each call, or the error message of a job that was stopped. */
   readonly replies: readonly Reply[] | string
   /** The PUBLISH commands to run after the commit. */
@@ -46,7 +46,7 @@ export type Missing = { readonly missing: readonly string[] }
 
 export type TaskResult = {
   /** The results of the jobs that ran, at least one. The task's remaining jobs were not run. */
-  readonly results: readonly JobResult[]
+  readonly results: readonly ScriptJobResult[]
   /** The new value of each changed key. Undefined: it was deleted. */
   readonly changes: ReadonlyMap<string, Content | undefined>
 }

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { Limits } from '../../../../src/config.ts'
 import type { Callback } from '../../../../src/replication/requests.ts'
-import type { Client } from '../../../../src/server/redis/client.ts'
+import type { RedisClient } from '../../../../src/server/redis/client.ts'
 import { pubsubCommands } from '../../../../src/server/redis/commands/pubsub.ts'
 import { HeavyWork } from '../../../../src/server/redis/heavy-work.ts'
 import { SharedBudget } from '../../../../src/server/shared-budget.ts'
@@ -159,7 +159,7 @@ test('the messages of one user beyond its share wait for their turn, and those o
   const { serve } = pubsubCommands.find(({ name }) => name === 'publish')!
   const publish = (user: string, message: string) => {
     const client = { server: shared, user, caller: { name: user, may: () => true }, signal: { aborted: false } }
-    return serve(client as unknown as Client, ['publish', 'news', message])
+    return serve(client as unknown as RedisClient, ['publish', 'news', message])
   }
   const replies = upTo(6).map(() => publish('mallory', 'x'.repeat(1_000_000)))
   assert.equal(confirm.length, 3)
