@@ -4,7 +4,7 @@ import type { LoggedEvent } from '../monitoring/event-log.ts'
 import type { TcpPeersOptions } from '../node/member/tcp-peers.ts'
 import type { ServerOptions } from '../node/server.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
-import type { AdminRequest, ErrorMessage, ThreadInit, ToThread } from '../threads/messages.ts'
+import type { AdminHandlers, ErrorMessage, ThreadInit, ToThread } from '../threads/messages.ts'
 
 /** How the store takes part in a cluster. */
 export type EmbeddedMember = {
@@ -51,14 +51,13 @@ export type FromNode =
   | ({ readonly type: 'started' } & Started)
   | { readonly type: 'startFailed'; readonly error: ErrorMessage }
   | { readonly type: 'fatal'; readonly error: ErrorMessage }
-  | { readonly type: 'stopped'; readonly error: ErrorMessage | undefined }
   | { readonly type: 'logged'; readonly event: LoggedEvent }
   /** Says what a start waits for. The log has the same line. */
   | { readonly type: 'waiting'; readonly line: string }
   | ToThread
 
-/** `stop` also aborts a start in progress. */
-export type ToNode =
-  | { readonly type: 'admin'; readonly id: number; readonly request: AdminRequest }
-  | { readonly type: 'metadataTaken'; readonly version: number }
-  | { readonly type: 'stop' }
+/** What the application's thread can call in the node thread. */
+export type EmbeddedHandlers = AdminHandlers & {
+  /** Closes the node, or aborts a start in progress. */
+  readonly stop: () => Promise<void>
+}

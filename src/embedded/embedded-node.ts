@@ -10,9 +10,11 @@ import { initCommandIn } from '../node/member/bootstrap-messages.ts'
 import type { MemberRunner } from '../node/member/member-runner.ts'
 import { Node } from '../node/node.ts'
 import type { ClusterOptions } from '../node/server.ts'
+import type { CallMessage, MetadataHandlers } from '../threads/messages.ts'
+import { ThreadCalls } from '../threads/thread-calls.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
 import { formatPeerAddress } from '../transport/peer-address.ts'
-import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
+import type { EmbeddedData, EmbeddedHandlers, EmbeddedMember, FromNode, Started } from './embedded-messages.ts'
 
 assert(parentPort !== null, 'The node of an embedded store must run in a worker thread')
 const port = parentPort
@@ -79,7 +81,10 @@ function end({ close }: Running): Promise<void> {
 }
 
 function postStarted({ node, member, url }: Running): void {
-  const mailbox: Mailbox = { post: (message, ports) => port.postMessage(message, [...ports]) }
+  const mailbox: Mailbox = {
+    post: (message, ports) => port.postMessage(message, [...ports]),
+    setMetadata: (metadata) => calls.call('setMetadata', metadata),
+  }
   const { init, transfer } = member === undefined ? node.attachFrontEnd(mailbox) : node.attachApplication(mailbox)
   const { identity, recoveredRecords, directory } = node
   const started: Started = {
@@ -114,27 +119,14 @@ function whenJoined(member: MemberRunner, limitMs: number): Promise<void> {
 const starting = begin(data)
 let isStopped = false
 
-port.on('message', (message: ToNode) => {
-  if (message.type === 'stop') {
+const calls = new ThreadCalls<MetadataHandlers, EmbeddedHandlers>(post, {
+  admin: (request) => starting.then(({ node }) => node.admin(request)),
+  stop: () => {
     isStopped = true
-    starting.then(end).then(
-      () => post({ type: 'stopped', error: undefined }),
-      (error: unknown) => post({ type: 'stopped', error: errorMessageOf(error) }),
-    )
-    return
-  }
-  if (message.type === 'metadataTaken') {
-    void starting.then(({ node }) => node.applicationTookMetadata(message.version))
-    return
-  }
-  const { id, request } = message
-  starting
-    .then(({ node }) => node.admin(request))
-    .then(
-      (result) => post({ type: 'adminResponse', id, error: undefined, result }),
-      (error: unknown) => post({ type: 'adminResponse', id, error: errorMessageOf(error), result: undefined }),
-    )
+    return starting.then(end)
+  },
 })
+port.on('message', (message: CallMessage) => calls.receive(message))
 
 try {
   const running = await starting

@@ -22,10 +22,11 @@ import type { Callback, DataRequests } from '../replication/requests.ts'
 import { ClientCounters, embeddedProtocol } from '../server/client-counters.ts'
 import type { ShardReader } from '../storage/shard-reader.ts'
 import { nodeWorkerLimits } from '../threads/heap-limits.ts'
-import type { ErrorMessage, FromThread } from '../threads/messages.ts'
+import type { ErrorMessage, MetadataHandlers } from '../threads/messages.ts'
+import { ThreadCalls } from '../threads/thread-calls.ts'
 import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
-import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
+import type { EmbeddedData, EmbeddedHandlers, EmbeddedMember, FromNode, Started } from './embedded-messages.ts'
 
 const tickMs = 20
 /** Polling interval of a store that leaves its cluster. */
@@ -78,9 +79,15 @@ export class EmbeddedStore {
   #isPublishDue = false
   #failure: SunwiseError | undefined
   /** Set once the node thread has ended. */
-  #ended: SunwiseError | undefined
+  #hasEnded = false
   #closing: Promise<void> | undefined
-  #stopped: ((error: SunwiseError | undefined) => void) | undefined
+  readonly #calls = new ThreadCalls<EmbeddedHandlers, MetadataHandlers>(
+    (message) => {
+      if (message.type === 'call') this.#refTimer()
+      this.#worker.postMessage(message)
+    },
+    { setMetadata: (metadata) => this.runtime.setMetadata(metadata) },
+  )
   readonly #log: Log
   readonly #name: string | undefined
 
@@ -115,10 +122,11 @@ export class EmbeddedStore {
       resourceLimits: nodeWorkerLimits(data.config.memoryBytes),
     })
     return new Promise((resolve, reject) => {
-      const onAbort = (): void => {
-        const message: ToNode = { type: 'stop' }
-        worker.postMessage(message)
-      }
+      const calls = new ThreadCalls<EmbeddedHandlers>((message) => worker.postMessage(message), {})
+      const onAbort = (): void =>
+        calls.send('stop', undefined, () =>
+          failed(new SunwiseError('ABORTED', 'The caller aborted the start', { cause: signal?.reason })),
+        )
       const failed = (error: Error): void => {
         signal?.removeEventListener('abort', onAbort)
         worker.off('exit', ended)
@@ -136,10 +144,9 @@ export class EmbeddedStore {
         if (message.type === 'logged') return log?.(message.event)
         if (message.type === 'waiting' && log === undefined) return console.error(`sunwise: ${message.line}`)
         if (message.type === 'startFailed') return failed(errorOf(message.error))
-        if (message.type === 'stopped') {
-          return failed(new SunwiseError('ABORTED', 'The caller aborted the start', { cause: signal?.reason }))
-        }
-        if (message.type !== 'started') return
+        if (message.type === 'response') return calls.receive(message)
+        // The node may have started just before it received `stop`.
+        if (message.type !== 'started' || signal?.aborted === true) return
         signal?.removeEventListener('abort', onAbort)
         worker.off('message', waiting)
         worker.off('error', failed)
@@ -165,11 +172,7 @@ export class EmbeddedStore {
     this.peerAddress = started.peerAddress
     this.url = started.url
     const pool = new BytePool()
-    const runtime = new ThreadRuntime(
-      init,
-      (message) => this.#sendRequest(message),
-      (bytes) => pool.allocate(bytes),
-    )
+    const runtime = new ThreadRuntime(init, this.#calls, (bytes) => pool.allocate(bytes))
     const { links, bell, buckets, readers, clock } = runtime
     const { shards, hashSeed, member } = init
     const readerOf = (shard: number): ShardReader => readers[shard]!
@@ -282,12 +285,7 @@ export class EmbeddedStore {
     try {
       if (wasFailed) return
       await this.#drain()
-      // The node thread has ended meanwhile and cannot respond.
-      if (this.#ended !== undefined) throw this.#ended
-      await new Promise<void>((resolve, reject) => {
-        this.#stopped = (error) => (error === undefined ? resolve() : reject(error))
-        this.#post({ type: 'stop' })
-      })
+      await this.#calls.call('stop', undefined)
     } finally {
       this.#release(closedError)
       await this.#worker.terminate()
@@ -355,8 +353,9 @@ export class EmbeddedStore {
       case 'fatal':
         this.#fail(errorOf(message.error))
         return
-      case 'stopped':
-        this.#stopped?.(message.error === undefined ? undefined : errorOf(message.error))
+      case 'call':
+      case 'response':
+        this.#calls.receive(message)
         return
       case 'waiting':
       case 'started':
@@ -364,31 +363,18 @@ export class EmbeddedStore {
         return
       default:
         if (this.runtime.receive(message)) this.#parts.loop.schedule()
-        if (message.type === 'metadata') this.#post({ type: 'metadataTaken', version: message.version })
     }
   }
 
   /** Called when the node thread has failed or ended. */
   #fail(error: SunwiseError): void {
-    if (this.#ended === undefined) {
-      this.#ended = error
-      for (let shard = 0; shard < this.runtime.readers.length; shard++) this.runtime.localShards.shardDown(shard)
-      this.#release(error)
-      if (this.#failure === undefined)
-        this.#log(loggedEvent(this.#name ?? this.nodeId, 'node.failed', { error: error.message, code: error.code }))
-      this.#failure ??= error
-    }
-    this.#stopped?.(error)
-  }
-
-  #sendRequest(message: FromThread): void {
-    if (message.type !== 'admin') return
-    this.#refTimer()
-    this.#post({ type: 'admin', id: message.id, request: message.request })
-  }
-
-  #post(message: ToNode): void {
-    this.#worker.postMessage(message)
+    if (this.#hasEnded) return
+    this.#hasEnded = true
+    for (let shard = 0; shard < this.runtime.readers.length; shard++) this.runtime.localShards.shardDown(shard)
+    this.#release(error)
+    if (this.#failure === undefined)
+      this.#log(loggedEvent(this.#name ?? this.nodeId, 'node.failed', { error: error.message, code: error.code }))
+    this.#failure ??= error
   }
 }
 

@@ -40,7 +40,7 @@ import { logDirectoryOf, partitionsOf, tablesDirectory } from '../data-directory
 import { RunActor } from '../data-directory/run-actor.ts'
 import { checkTableMemory } from '../data-directory/table-memory-check.ts'
 import { salvageTables } from '../data-directory/table-salvage.ts'
-import type { Catalog } from '../env.ts'
+import type { Catalog, CatalogEdit } from '../env.ts'
 import type { EventLog } from '../monitoring/event-log.ts'
 import { NodeMetrics } from '../monitoring/metrics/node-metrics.ts'
 import { StatusMonitor } from '../monitoring/status/status-monitor.ts'
@@ -70,10 +70,8 @@ import type {
   ServingInit,
   ShardInit,
   ThreadInit,
-  ToThread,
   WorkerData,
 } from '../threads/messages.ts'
-import { MetadataBroadcast } from '../threads/metadata-broadcast.ts'
 import {
   type BellPort,
   frontEndThread,
@@ -82,7 +80,7 @@ import {
   ShardWorkers,
 } from '../threads/shard-workers.ts'
 import { createBroadcastMemory, droppedBroadcastsOf } from '../threads/thread-broadcasts.ts'
-import { errorMessageOf, workerFailure } from '../threads/thread-errors.ts'
+import { workerFailure } from '../threads/thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from '../threads/thread-links.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { MetadataRegistry } from './metadata-registry.ts'
@@ -136,13 +134,16 @@ export class Node {
   readonly #workers = new ShardWorkers({
     createMemory: (shard) => this.#createMemory(shard),
     startThread: (shard, links) => this.#startThread(shard, links),
-    receive: (shard, message, respond) => this.#receive(shard, message, respond),
-    changed: () => this.#metadataBroadcast.settle(),
+    handlersOf: (shard) => ({
+      admin: (request) => this.admin(request),
+      runJob: ({ kind, input }) => this.#runJob(kind, input),
+      commitTables: ({ edits, unnamed }) => this.#commitTables(shard, edits, unnamed),
+    }),
+    receive: (message) => this.#receive(message),
     beforeRestart: (cause) => this.#beforeRestart(cause),
     logger: { emit: (name, fields) => this.logger.emit(name, fields) },
     onFatal: (cause) => this.#fatal(cause),
   })
-  readonly #metadataBroadcast = new MetadataBroadcast(this.#workers.all, (message) => this.#workers.broadcast(message))
   /** Shared memory of a cluster member, the same for all workers. */
   readonly #member: Omit<MemberInit, 'nodeId'> | undefined
   /** Resolves when all commits of table rows so far have ended. */
@@ -151,8 +152,6 @@ export class Node {
   #pinLease: PinLease | undefined
   #isFatal = false
   #mayLackWrites = false
-  /** Version of the metadata that the application of a member uses. Undefined: there is none. */
-  #applicationMetadata: number | undefined
   #supervisor: NodeJS.Timeout | undefined
 
   private constructor(
@@ -184,7 +183,7 @@ export class Node {
     this.metadata = new MetadataRegistry(
       record,
       options.config.valueBytesMax,
-      (metadata) => this.#metadataBroadcast.broadcast(metadata),
+      (metadata) => this.#workers.setMetadata(metadata),
       options.logger,
     )
     this.metrics = new NodeMetrics(options.config.shards, () => ({
@@ -331,19 +330,13 @@ export class Node {
     readonly transfer: readonly BellPort[]
   } {
     assert(this.#member !== undefined, 'The node must be a member')
-    this.#applicationMetadata = this.#metadataBroadcast.version
     const application = this.#workers.attachApplication(mailbox)
     return { init: this.#init(applicationThread, [application]), transfer: [application.port!] }
   }
 
-  /** Notes that the application uses this version of the metadata. */
-  applicationTookMetadata(version: number): void {
-    if (this.#applicationMetadata !== undefined) this.#applicationMetadata = version
-  }
-
   /** Whether the application of a member, if there is one, uses the latest metadata. */
   get hasApplicationMetadata(): boolean {
-    return (this.#applicationMetadata ?? this.#metadataBroadcast.version) === this.#metadataBroadcast.version
+    return this.#workers.hasApplicationMetadata
   }
 
   /** Changes buckets or users, or gathers the status, for another thread. */
@@ -530,6 +523,7 @@ export class Node {
     // Supervision continues. Otherwise a worker that hangs now would block the stop forever.
     const ends = await this.#workers.close()
     await this.#terminateAll()
+    this.#workers.failCalls(new SunwiseError('CLOSED', 'The node has stopped'))
     await new Promise<void>((resolve) => this.time.save(resolve))
     if (ends !== undefined) await this.#record.recordCleanStop(this.#logRow.generation, ends)
     await this.#catalog.close()
@@ -614,7 +608,6 @@ export class Node {
         serving: this.#options.listensItself === true ? undefined : this.serving,
       },
     }
-    shard.metadataTaken = this.#metadataBroadcast.version
     return this.#threads.start(data, links)
   }
 
@@ -623,20 +616,10 @@ export class Node {
     return { rows: rows.rows, stats: [...stats.values()], ...others }
   }
 
-  #receive(shard: ShardWorker, message: FromThread, respond: (message: ToThread) => void): void {
+  #receive(message: FromThread): void {
     switch (message.type) {
-      case 'job':
-        this.#runJob(message, respond)
-        return
-      case 'tableCommit':
-        this.#commitTables(shard.shard, message, respond)
-        return
       case 'event':
         this.logger.emit(message.name, message.fields)
-        return
-      case 'metadataTaken':
-        shard.metadataTaken = message.version
-        this.#metadataBroadcast.settle()
         return
       case 'unsyncedWanted':
         void this.#actor.recordUnsynced().catch((error: unknown) => this.#fatal(error))
@@ -644,29 +627,26 @@ export class Node {
       case 'actorIsStale':
         void this.#actor.replace(message).catch((error: unknown) => this.#fatal(error))
         return
-      case 'admin':
-        void this.#carryOut(message.id, message.request).then(respond)
-        return
       default:
     }
   }
 
-  #runJob({ id, kind, input }: FromThread & { type: 'job' }, respond: (message: ToThread) => void): void {
-    this.#jobs.run(kind, input, (error, output) => {
-      this.#diskMonitor.jobEnded(error)
-      respond({ type: 'jobDone', id, error: error && errorMessageOf(error), output })
-    })
+  #runJob(kind: string, input: unknown): Promise<unknown> {
+    return new Promise((resolve, reject) =>
+      this.#jobs.run(kind, input, (error, output) => {
+        this.#diskMonitor.jobEnded(error)
+        if (error === undefined) resolve(output)
+        else reject(error)
+      }),
+    )
   }
 
   /**
    * Commits rows of a shard's tables. Commits run one after the other, because each is checked
    * against the result of the one before.
    */
-  #commitTables(
-    shard: number,
-    { id, edits, unnamed }: FromThread & { type: 'tableCommit' },
-    respond: (message: ToThread) => void,
-  ): void {
+  #commitTables(shard: number, edits: readonly CatalogEdit[], unnamed: readonly string[]): Promise<readonly string[]> {
+    const response = Promise.withResolvers<readonly string[]>()
     const commit = (): Promise<void> =>
       new Promise((resolve) => {
         commitTables(this.#catalog, this.shards, shard, edits, unnamed, (error, orphans) => {
@@ -675,17 +655,12 @@ export class Node {
           // safely assume either outcome.
           if (error?.code === 'DISK_FAILED') return this.#fatal(error)
           if (error?.code === 'DISK_FULL') this.#diskMonitor.onDiskFull()
-          respond({ type: 'tableCommitted', id, error: error && errorMessageOf(error), orphans })
+          if (error === undefined) response.resolve(orphans)
+          else response.reject(error)
         })
       })
     this.#tablesCommitted = this.#tablesCommitted.then(commit).catch((error: unknown) => this.#fatal(error))
-  }
-
-  async #carryOut(id: number, request: AdminRequest): Promise<ToThread> {
-    const [outcome] = await Promise.allSettled([this.admin(request)])
-    return outcome.status === 'fulfilled'
-      ? { type: 'adminResponse', id, error: undefined, result: outcome.value }
-      : { type: 'adminResponse', id, error: errorMessageOf(outcome.reason), result: undefined }
+    return response.promise
   }
 
   // Supervision.
@@ -736,7 +711,7 @@ export class Node {
     const error = checkPinned(this.directory) ?? workerFailure(cause)
     void this.#terminateAll().finally(() => {
       this.#options.onFatal(error)
-      this.#workers.failWaits(error)
+      this.#workers.failCalls(error)
     })
   }
 

@@ -12,7 +12,7 @@ import { stackOf } from '../base/events.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
 import { ShardDisk } from '../data-directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from '../data-directory/reshard.ts'
-import type { Logger } from '../env.ts'
+import type { CatalogEdit, Logger } from '../env.ts'
 import { publishShardMetrics } from '../monitoring/metrics/metric-table.ts'
 import { DiskProbe } from '../os/disk-probe.ts'
 import { DiskTimer, diskTimerWordsOf } from '../os/disk-timer.ts'
@@ -24,8 +24,10 @@ import { idleTickMs, Ticker } from '../os/ticker.ts'
 import { runCommandSequence } from '../redis/command-sequence.ts'
 import { protocols } from '../server/protocols.ts'
 import { Shard } from '../shard/shard.ts'
+import type { PinnedShard } from '../storage/file-pin.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
+import type { LogPosition } from '../storage/log/log-group.ts'
 import { ControlWord, ShardState, shardMetricsOf } from '../storage/shard-memory.ts'
 import { TableManifest } from '../storage/tables/table-manifest.ts'
 import { UsageEstimator } from '../storage/usage-estimator.ts'
@@ -33,13 +35,16 @@ import type {
   ErrorMessage,
   FromThread,
   ListenMode,
+  NodeHandlers,
   ServingInit,
   ThreadInit,
+  ThreadMetadata,
   ToThread,
   WorkerData,
+  WorkerHandlers,
   WorkerStart,
 } from '../threads/messages.ts'
-import { RemoteJobs } from '../threads/remote-jobs.ts'
+import { ThreadCalls } from '../threads/thread-calls.ts'
 import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { DirectoryApi } from './directory-api.ts'
@@ -60,6 +65,7 @@ const describe = (error: unknown): ErrorMessage =>
   error instanceof SunwiseError
     ? { code: error.code, message: error.message }
     : { code: 'INTERNAL', message: error instanceof Error ? (error.stack ?? error.message) : String(error) }
+const fail = (error: unknown): void => post({ type: 'failed', error: describe(error) })
 
 /** Loads while the log is read, and so do the protocols. Embedded stores load none of it. */
 const listenerCode = own.serving && import('./thread-listeners.ts')
@@ -69,28 +75,36 @@ function knownBuckets(init: Pick<ThreadInit, 'buckets' | 'bucketsBelow'>): Known
   return { live: new Set(init.buckets.map((bucket) => bucket.id as number)), below: init.bucketsBelow }
 }
 
+const calls = new ThreadCalls<NodeHandlers, WorkerHandlers>(post, {
+  recover,
+  setMetadata,
+  listen,
+  serveApi,
+  pin,
+  drain,
+  close,
+})
 const memory = init.memories[own.shard]!
 const control = new Int32Array(memory.control)
 Atomics.store(control, ControlWord.runDelayFile, runDelayFile())
 // Responses to clients need Buffers. Small ones come from Node's pool.
-const runtime = new ThreadRuntime(init, post, Buffer.allocUnsafe)
+const runtime = new ThreadRuntime(init, calls, Buffer.allocUnsafe)
 let buckets = knownBuckets(init)
 const controls = init.memories.map((shared) => new Int32Array(shared.control))
 let listeners: ThreadListeners | undefined
 /** Settles when the attempt to listen has ended. */
-let listening: Promise<void> | undefined
+let listening: Promise<unknown> | undefined
 const directoryApi = new DirectoryApi()
 let closing: (() => void) | undefined
 /** A new actor that arrived during recovery. */
 let nextActor: ActorId | undefined
 
 const logger: Logger = { emit: (name, fields) => post({ type: 'event', name, fields }) }
-const jobs = new RemoteJobs(post)
 const diskTimer = new DiskTimer(diskTimerWordsOf(memory.control))
 const diskProbe = new DiskProbe(own.directory, diskTimer)
 const shard = new Shard(
   {
-    disk: new ShardDisk(own.directory, own.logFiles, (edits, done) => jobs.commit(edits, [], done), {
+    disk: new ShardDisk(own.directory, own.logFiles, (edits, done) => commitTables(edits, [], done), {
       timer: diskTimer,
       // A thread that listens must serve reads, `/readyz` and the status while a sync hangs.
       maySyncInline: own.serving === undefined,
@@ -114,7 +128,7 @@ const shard = new Shard(
     resyncList: own.resyncList,
     tables: {
       directory: tablesDirectory,
-      jobs,
+      jobs: { run: (kind, input, done) => calls.send('runJob', { kind, input }, done) },
       idleThreads: () =>
         own.compactionThreads - controls.reduce((sum, each) => sum + each[ControlWord.runningCompactions]!, 0),
       random: new HostRandom(),
@@ -124,7 +138,7 @@ const shard = new Shard(
       flushedThrough: own.tables.flushedThrough,
       damaged: own.tables.damaged,
       scrubBytesPerSecond: own.scrubBytesPerSecond,
-      commit: (edits, unnamed, done) => jobs.commit(edits, unnamed, done),
+      commit: commitTables,
       reader: init.thread,
       readPolicy: runtime.readPolicy,
       compresses: own.compression === 'zstd',
@@ -144,7 +158,7 @@ const shard = new Shard(
       post({ type: 'actorIsStale', low: actors.lowOf(actor), high: actors.highOf(actor) })
     },
     resumed: () => loop.schedule(),
-    failed: (error) => post({ type: 'failed', error: describe(error) }),
+    failed: fail,
     commandFailed: (thrown) => logger.emit('node.error', { what: 'A Redis command failed', error: stackOf(thrown) }),
   },
 )
@@ -227,29 +241,77 @@ function beginService(): void {
   loop.schedule()
 }
 
-Atomics.store(control, ControlWord.state, ShardState.recovering)
-shard.store.recover(
-  (records) => {
-    Atomics.store(control, ControlWord.recovered, records)
-    Atomics.add(control, ControlWord.heartbeat, 1)
-  },
-  (error, log) => {
-    if (error !== undefined || log === undefined) {
-      post({ type: 'failed', error: describe(error) })
-      return
-    }
-    if (nextActor !== undefined) shard.store.changeActor(nextActor)
-    Atomics.store(control, ControlWord.state, ShardState.up)
-    beginService()
-    const { records, bytes, droppedBytes } = log
-    post({ type: 'ready', records, logBytes: bytes, droppedBytes })
-  },
-)
+function commitTables(
+  edits: readonly CatalogEdit[],
+  unnamed: readonly string[],
+  done: (error: SunwiseError | undefined, orphans: readonly string[]) => void,
+): void {
+  calls.send('commitTables', { edits, unnamed }, (error, orphans = []) => done(error, orphans))
+}
 
-async function listen(mode: ListenMode): Promise<ThreadListeners> {
-  assert(own.serving !== undefined, 'The workers of this node must serve clients')
-  const { startListeners } = await listenerCode!
-  return startListeners({ ...listenerOptionsOf(own.serving), thread: own.shard }, mode)
+function recover(): ReturnType<WorkerHandlers['recover']> {
+  // Not in the executor of a promise: an exception must end the thread.
+  const { promise, resolve } = Promise.withResolvers<{ records: number; droppedBytes: number }>()
+  Atomics.store(control, ControlWord.state, ShardState.recovering)
+  shard.store.recover(
+    (records) => {
+      Atomics.store(control, ControlWord.recovered, records)
+      Atomics.add(control, ControlWord.heartbeat, 1)
+    },
+    (error, log) => {
+      if (error !== undefined || log === undefined) return fail(error)
+      if (nextActor !== undefined) shard.store.changeActor(nextActor)
+      Atomics.store(control, ControlWord.state, ShardState.up)
+      beginService()
+      resolve({ records: log.records, droppedBytes: log.droppedBytes })
+    },
+  )
+  return promise
+}
+
+function setMetadata(metadata: ThreadMetadata): void {
+  const before = buckets
+  buckets = knownBuckets(metadata)
+  // A new bucket alone retires no data.
+  if (retiresMore(before, buckets)) shard.store.reclaimRetired()
+  runtime.setMetadata(metadata)
+}
+
+function listen(mode: ListenMode): Promise<{ reusePort: boolean }> {
+  const { serving } = own
+  assert(serving !== undefined, 'The workers of this node must serve clients')
+  const started = listenerCode!.then(async ({ startListeners }) => {
+    listeners = await startListeners({ ...listenerOptionsOf(serving), thread: own.shard }, mode)
+    return { reusePort: listeners.reusePort }
+  })
+  listening = started.catch(() => {})
+  return started
+}
+
+async function serveApi(serving: ServingInit): Promise<void> {
+  await directoryApi.serve(listenerOptionsOf(serving), own.directory.path)
+}
+
+function pin(): Promise<PinnedShard> {
+  const { promise, resolve, reject } = Promise.withResolvers<PinnedShard>()
+  shard.store.pin.begin((error, pinned) => (pinned === undefined ? reject(error) : resolve(pinned)))
+  return promise
+}
+
+async function drain(graceMs: number): Promise<void> {
+  await Promise.all([listeners?.drain(graceMs), directoryApi.drain(graceMs)]).catch(fail)
+}
+
+function close(): Promise<LogPosition> {
+  void directoryApi.drain(0)
+  shard.store.pin.end()
+  return new Promise((resolve) => {
+    closing = () => {
+      closing = undefined
+      loop.stop()
+      shard.store.close((error, end) => (error === undefined ? resolve(end) : fail(error)))
+    }
+  })
 }
 
 function listenerOptionsOf(serving: ServingInit): Omit<ThreadListenersOptions, 'thread'> {
@@ -262,81 +324,31 @@ function listenerOptionsOf(serving: ServingInit): Omit<ThreadListenersOptions, '
 }
 
 port.on('message', (message: ToThread) => {
-  if (message.type === 'metadata') {
-    const before = buckets
-    buckets = knownBuckets(message)
-    // A new bucket alone retires no data.
-    if (retiresMore(before, buckets)) shard.store.reclaimRetired()
-  }
   if (message.type === 'unsyncedRecorded') shard.unsyncedRecorded = true
   if (message.type === 'shardMemory') controls[message.shard] = new Int32Array(message.memory.control)
   if (runtime.receive(message)) {
-    if (message.type === 'metadata') post({ type: 'metadataTaken', version: message.version })
     loop.schedule()
     return
   }
   switch (message.type) {
-    case 'jobDone':
-      jobs.jobDone(message.id, message.error, message.output)
-      loop.schedule()
-      return
-    case 'tableCommitted':
-      jobs.committed(message.id, message.error, message.orphans)
+    case 'call':
+    case 'response':
+      calls.receive(message)
       loop.schedule()
       return
     case 'actor':
       nextActor = { low: message.low, high: message.high }
       if (Atomics.load(control, ControlWord.state) === ShardState.up) shard.store.changeActor(nextActor)
       return
-    case 'listen':
-      listening = listen(message).then(
-        (started) => {
-          listeners = started
-          post({ type: 'listening', reusePort: started.reusePort })
-        },
-        (error: unknown) => post({ type: 'listenFailed', error: describe(error) }),
-      )
-      return
-    case 'serveApi':
-      directoryApi.serve(listenerOptionsOf(message.serving), own.directory.path).then(
-        () => post({ type: 'servesApi', error: undefined }),
-        (error: unknown) => post({ type: 'servesApi', error: describe(error) }),
-      )
-      return
     case 'certificate':
       void listening?.then(() => listeners?.setCertificate(message.certificate))
-      return
-    case 'drain':
-      Promise.all([listeners?.drain(message.graceMs), directoryApi.drain(message.graceMs)]).then(
-        () => post({ type: 'drained' }),
-        (error: unknown) => post({ type: 'failed', error: describe(error) }),
-      )
       return
     case 'probeDisk':
       void diskProbe.run()
       return
-    case 'pin':
-      shard.store.pin.begin((error, pinned) => {
-        post({ type: 'pinned', error: error === undefined ? undefined : describe(error), pinned })
-      })
-      loop.schedule()
-      return
     case 'release':
       if (message.what === 'log') shard.store.pin.releaseLog()
       else shard.store.pin.end()
-      loop.schedule()
-      return
-    case 'close':
-      void directoryApi.drain(0)
-      shard.store.pin.end()
-      closing = () => {
-        closing = undefined
-        loop.stop()
-        shard.store.close((error, end) => {
-          if (error !== undefined) post({ type: 'failed', error: describe(error) })
-          else post({ type: 'closed', end })
-        })
-      }
       loop.schedule()
   }
 })

@@ -126,39 +126,55 @@ export type ListenMode = Pick<ListenOptions, 'reusePort' | 'certificate'>
 export type WorkerStart = { readonly shard: number; readonly data: MessagePort }
 export type WorkerData = { readonly init: ThreadInit; readonly shard: ShardInit }
 
+/** The messages of thread-calls.ts. */
+export type CallMessage =
+  | { readonly type: 'call'; readonly id: number; readonly name: string; readonly args: unknown }
+  | {
+      readonly type: 'response'
+      readonly id: number
+      readonly error: ErrorMessage | undefined
+      readonly result: unknown
+    }
+
+/** What the node thread can call in every thread that serves requests. */
+export type MetadataHandlers = { readonly setMetadata: (metadata: ThreadMetadata) => void }
+
+/** What the node thread can call in a shard worker. */
+export type WorkerHandlers = MetadataHandlers & {
+  /** Reads the log, and then serves. This is the first call. */
+  readonly recover: () => Promise<{ readonly records: number; readonly droppedBytes: number }>
+  readonly listen: (mode: ListenMode) => Promise<{ readonly reusePort: boolean }>
+  /** Serves HTTP on the socket in the data directory. */
+  readonly serveApi: (serving: ServingInit) => Promise<void>
+  /** Pins the shard's files until the message `release`. */
+  readonly pin: () => Promise<PinnedShard>
+  readonly drain: (graceMs: number) => Promise<void>
+  /** Resolves to the end of the log, once everything is on stable storage. */
+  readonly close: () => Promise<LogPosition>
+}
+
+/** What every thread that serves requests can call in the node thread. */
+export type AdminHandlers = { readonly admin: (request: AdminRequest) => Promise<unknown> }
+
+/** What a shard worker can call in the node thread, which owns the job pool and the catalog. */
+export type NodeHandlers = AdminHandlers & {
+  readonly runJob: (job: { readonly kind: string; readonly input: unknown }) => Promise<unknown>
+  /** Resolves to the tables among `unnamed` that no other shard uses. */
+  readonly commitTables: (commit: {
+    readonly edits: readonly CatalogEdit[]
+    readonly unnamed: readonly string[]
+  }) => Promise<readonly string[]>
+}
+
+/** Messages from the node thread. Only calls get a response. */
 export type ToThread =
+  | CallMessage
   | { readonly type: 'connect'; readonly link: Link }
   | { readonly type: 'shardDown'; readonly shard: number }
   | { readonly type: 'shardMemory'; readonly shard: number; readonly memory: ShardMemory }
   | { readonly type: 'unsyncedRecorded' }
   | { readonly type: 'actor'; readonly low: number; readonly high: number }
-  | ({ readonly type: 'metadata'; readonly version: number } & ThreadMetadata)
-  | {
-      readonly type: 'adminResponse'
-      readonly id: number
-      readonly error: ErrorMessage | undefined
-      readonly result: unknown
-    }
-  | {
-      readonly type: 'jobDone'
-      readonly id: number
-      readonly error: ErrorMessage | undefined
-      readonly output: unknown
-    }
-  | {
-      readonly type: 'tableCommitted'
-      readonly id: number
-      readonly error: ErrorMessage | undefined
-      readonly orphans: readonly string[]
-    }
-  | ({ readonly type: 'listen' } & ListenMode)
-  /** Serve HTTP in the data directory. The response is `servesApi`. */
-  | { readonly type: 'serveApi'; readonly serving: ServingInit }
   | { readonly type: 'certificate'; readonly certificate: ServerCertificate }
-  | { readonly type: 'drain'; readonly graceMs: number }
-  | { readonly type: 'close' }
-  /** Pin the files that a checkpoint copies. The response is `pinned`. */
-  | { readonly type: 'pin' }
   /** Asks a shard to time one write and sync (disk-probe.ts). */
   | { readonly type: 'probeDisk' }
   /** Release pinned files: only the log, once it is copied, or everything. */
@@ -172,36 +188,16 @@ export type AdminRequest = { readonly requester?: Requester | undefined } & (
   | { readonly op: 'status'; readonly sinceMs: number | undefined }
 )
 
+/** Messages of a shard worker. Only calls get a response. */
 export type FromThread =
-  | {
-      readonly type: 'ready'
-      readonly records: number
-      readonly logBytes: number
-      readonly droppedBytes: number
-    }
+  | CallMessage
+  /** The shard cannot continue. The node thread ends the worker, which fails its pending calls. */
   | { readonly type: 'failed'; readonly error: ErrorMessage }
-  /** The thread uses this version of the metadata from now on. */
-  | { readonly type: 'metadataTaken'; readonly version: number }
   | { readonly type: 'unsyncedWanted' }
   /**
    * The actor must be replaced: clients or other nodes have seen writes by it that are missing
    * here.
    */
   | { readonly type: 'actorIsStale'; readonly low: number; readonly high: number }
-  | { readonly type: 'listening'; readonly reusePort: boolean }
-  | { readonly type: 'listenFailed'; readonly error: ErrorMessage }
-  | { readonly type: 'servesApi'; readonly error: ErrorMessage | undefined }
-  | { readonly type: 'drained' }
-  | { readonly type: 'pinned'; readonly error: ErrorMessage | undefined; readonly pinned: PinnedShard | undefined }
-  /** Everything is on stable storage, and the log ends at `end`. */
-  | { readonly type: 'closed'; readonly end: LogPosition }
-  | { readonly type: 'admin'; readonly id: number; readonly request: AdminRequest }
-  | { readonly type: 'job'; readonly id: number; readonly kind: string; readonly input: unknown }
-  | {
-      readonly type: 'tableCommit'
-      readonly id: number
-      readonly edits: readonly CatalogEdit[]
-      readonly unnamed: readonly string[]
-    }
   /** For the node's log. */
   | { readonly type: 'event'; readonly name: EventName; readonly fields: FieldsOf<EventName> }

@@ -26,15 +26,27 @@ import { ControlWord, type ShardMemory, ShardState } from '../storage/shard-memo
 import { pinWords } from '../storage/tables/table-view.ts'
 import { createBellPorts } from './doorbell.ts'
 import { HangDetector } from './hang-detector.ts'
-import type { FromThread, ListenMode, ServingInit, ToThread } from './messages.ts'
-import { PendingMessages } from './pending-messages.ts'
+import type {
+  FromThread,
+  ListenMode,
+  NodeHandlers,
+  ServingInit,
+  ThreadMetadata,
+  ToThread,
+  WorkerHandlers,
+} from './messages.ts'
+import { ThreadCalls } from './thread-calls.ts'
 import { errorOf, workerFailure } from './thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from './thread-links.ts'
 
 export type BellPort = ReturnType<typeof createBellPorts>[number]
 
-/** Receives messages for a worker or for the embedder's thread. */
-export type Mailbox = { post(message: ToThread, transfer: readonly BellPort[]): void }
+/** How the node reaches the front end, or the application's thread of a cluster member. */
+export type Mailbox = {
+  post(message: ToThread, transfer: readonly BellPort[]): void
+  /** Resolves when the thread uses the metadata. */
+  setMetadata(metadata: ThreadMetadata): Promise<void>
+}
 
 export type ShardWorker = {
   readonly shard: number
@@ -45,8 +57,8 @@ export type ShardWorker = {
   /** Whether the worker has closed its shard cleanly. Later errors of its thread are ignored. */
   hasEnded: boolean
   recoveredRecords: number
-  /** Version of the metadata that the worker uses. */
-  metadataTaken: number
+  /** Calls to the latest thread of the shard. They fail once that thread has crashed. */
+  calls: ThreadCalls<WorkerHandlers, NodeHandlers> | undefined
   hangWatch: HangDetector
 }
 
@@ -56,13 +68,10 @@ export type ShardWorkersOptions = {
   readonly createMemory: (shard: number) => ShardMemory
   /** Starts the shard's thread with its current memory and these ring buffers. */
   readonly startThread: (shard: ShardWorker, links: readonly Link[]) => Worker
-  /**
-   * Handles a message of a worker. Responses to a worker that has ended are dropped, because its
-   * successor uses the same request ids again.
-   */
-  readonly receive: (shard: ShardWorker, message: FromThread, respond: (message: ToThread) => void) => void
-  /** Called when a worker is no longer up. */
-  readonly changed: () => void
+  /** Returns the functions that the worker of a shard can call. */
+  readonly handlersOf: (shard: number) => NodeHandlers
+  /** Handles the other messages of a worker. */
+  readonly receive: (message: FromThread) => void
   /** Called after a crashed thread has ended, before its successor starts. */
   readonly beforeRestart: (cause: Error) => Promise<void>
   readonly logger: Logger
@@ -82,9 +91,10 @@ const shortageRetryMs = 2000
 export class ShardWorkers {
   readonly #options: ShardWorkersOptions
   readonly #shards: ShardWorker[] = []
-  readonly #awaited = new PendingMessages()
   #frontEnd: Mailbox | undefined
   #application: Mailbox | undefined
+  /** Changes of the metadata that the application has not confirmed yet. */
+  #applicationLag = 0
   #listen: ListenMode | undefined
   readonly #failureTimesMs: number[] = []
   readonly #restarting = new Set<ShardWorker>()
@@ -132,7 +142,7 @@ export class ShardWorkers {
         isUp: false,
         hasEnded: false,
         recoveredRecords: 0,
-        metadataTaken: 0,
+        calls: undefined,
         hangWatch: new HangDetector(),
       })
     }
@@ -145,9 +155,7 @@ export class ShardWorkers {
         if (a !== b) links[b.shard]!.push(second)
       }
     }
-    const ready = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'ready'))
-    for (const shard of this.#shards) this.#startThread(shard, links[shard.shard]!)
-    await Promise.all(ready)
+    await Promise.all(this.#shards.map((shard) => this.#startThread(shard, links[shard.shard]!)))
     this.#lastCheckMs = performance.now()
   }
 
@@ -176,6 +184,36 @@ export class ShardWorkers {
     this.#application?.post(message, [])
   }
 
+  /**
+   * Sends the metadata to all threads, and resolves when every serving worker uses it. A worker
+   * with old buckets would show deleted data, and accept writes that no reader finds. A worker with
+   * old users would accept a revoked token. The front end receives its messages in order, so it
+   * gets the metadata before the response to its change.
+   */
+  async setMetadata(metadata: ThreadMetadata): Promise<void> {
+    // A call fails only if the worker has ended. Its successor starts with the latest metadata.
+    const pending = new Map(
+      this.#shards.map((shard) => [shard, shard.calls?.call('setMetadata', metadata).catch(() => {})]),
+    )
+    void this.#frontEnd?.setMetadata(metadata)
+    if (this.#application !== undefined) {
+      this.#applicationLag++
+      void this.#application.setMetadata(metadata).then(() => this.#applicationLag--)
+    }
+    // A recovery may take long, so a worker counts only from the moment at which it is up.
+    for (;;) {
+      const serving = this.#shards.find((shard) => shard.isUp && pending.has(shard))
+      if (serving === undefined) return
+      await pending.get(serving)
+      pending.delete(serving)
+    }
+  }
+
+  /** Whether the application of a member, if there is one, uses the latest metadata. */
+  get hasApplicationMetadata(): boolean {
+    return this.#applicationLag === 0
+  }
+
   /** Sends a message to all workers that are up. */
   sendToWorkers(message: ToThread): void {
     for (const shard of this.#shards) if (shard.isUp) this.#post(shard, message)
@@ -190,12 +228,7 @@ export class ShardWorkers {
     if (down !== undefined) {
       throw new SunwiseError('SHARD_UNAVAILABLE', `Cannot pin the files: shard ${down.shard} is not running; try again`)
     }
-    const outcomes = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'pinned'))
-    this.sendToWorkers({ type: 'pin' })
-    return (await Promise.all(outcomes)).map(({ error, pinned }) => {
-      if (pinned === undefined) throw errorOf(error!)
-      return pinned
-    })
+    return await Promise.all(this.#shards.map(({ calls }) => calls!.call('pin', undefined)))
   }
 
   /** Makes every worker start its listeners, or only shard 0 if the system cannot share a port. */
@@ -216,10 +249,7 @@ export class ShardWorkers {
     const first = this.#shards[0]!
     if (!first.isUp || this.#isStopping)
       throw new SunwiseError('NOT_READY', 'The node is recovering or stopping; try again')
-    const outcome = this.#awaited.next(first.shard, 'servesApi')
-    this.#post(first, { type: 'serveApi', serving })
-    const { error } = await outcome
-    if (error !== undefined) throw errorOf(error)
+    await first.calls!.call('serveApi', serving)
   }
 
   /** Gives another certificate to the workers that listen, and to those that replace them. */
@@ -260,8 +290,7 @@ export class ShardWorkers {
    */
   async drain(graceMs: number): Promise<void> {
     this.beginStop()
-    const drained = this.#shards.filter(({ isUp }) => isUp).map(({ shard }) => this.#awaited.next(shard, 'drained'))
-    this.sendToWorkers({ type: 'drain', graceMs })
+    const drained = this.#shards.filter(({ isUp }) => isUp).map(({ calls }) => calls!.call('drain', graceMs))
     await Promise.race([
       Promise.allSettled(drained),
       new Promise((resolve) => setTimeout(resolve, graceMs + 1000).unref()),
@@ -275,10 +304,9 @@ export class ShardWorkers {
    */
   async close(): Promise<readonly LogPosition[] | undefined> {
     this.beginStop()
-    const closed = this.#shards.filter(({ isUp }) => isUp).map(({ shard }) => this.#awaited.next(shard, 'closed'))
-    this.sendToWorkers({ type: 'close' })
+    const closed = this.#shards.filter(({ isUp }) => isUp).map((shard) => this.#closeShard(shard))
     const ends = (await Promise.allSettled(closed)).flatMap((outcome) =>
-      outcome.status === 'fulfilled' ? [outcome.value.end] : [],
+      outcome.status === 'fulfilled' ? [outcome.value] : [],
     )
     return ends.length === this.#shards.length ? ends : undefined
   }
@@ -291,72 +319,64 @@ export class ShardWorkers {
       shard.worker = undefined
       shard.isUp = false
     }
-    this.#options.changed()
     await Promise.all(workers.map((worker) => worker.terminate()))
   }
 
-  /**
-   * Rejects everything that waits for a worker's message, such as a start that waits for a
-   * listener.
-   */
-  failWaits(error: SunwiseError): void {
-    this.#awaited.rejectAll(error)
+  /** Fails all calls to the workers after `terminate`, such as that of a start for a listener. */
+  failCalls(error: SunwiseError): void {
+    for (const { calls } of this.#shards) calls?.fail(error)
   }
 
   #post(shard: ShardWorker, message: ToThread, transfer: readonly BellPort[] = []): void {
     shard.worker?.postMessage(message, [...transfer])
   }
 
-  async #startListening(shard: ShardWorker): Promise<FromThread & { readonly type: 'listening' }> {
-    const listening = this.#awaited.next(shard.shard, 'listening')
-    this.#post(shard, { type: 'listen', ...this.#listen! })
-    return await listening
+  #startListening({ calls }: ShardWorker): Promise<{ readonly reusePort: boolean }> {
+    return calls!.call('listen', this.#listen!)
   }
 
-  #startThread(shard: ShardWorker, links: readonly Link[]): void {
+  #closeShard(shard: ShardWorker): Promise<LogPosition> {
+    return new Promise((resolve, reject) =>
+      // With a callback, `hasEnded` is set before an exit of the thread can be handled.
+      shard.calls!.send('close', undefined, (error, end) => {
+        if (end === undefined) return reject(error)
+        shard.hasEnded = true
+        resolve(end)
+      }),
+    )
+  }
+
+  /** Starts a thread for the shard. Resolves when the shard has recovered. */
+  async #startThread(shard: ShardWorker, links: readonly Link[]): Promise<void> {
     const worker = this.#options.startThread(shard, links)
-    shard.worker = worker
-    const respond = (message: ToThread): void => {
+    const calls = new ThreadCalls<WorkerHandlers, NodeHandlers>((message) => {
       if (shard.worker === worker) this.#post(shard, message)
-    }
+    }, this.#options.handlersOf(shard.shard))
+    shard.worker = worker
+    shard.calls = calls
     worker.on('message', (message: FromThread) => {
-      if (shard.worker === worker) this.#receive(shard, message, respond)
+      if (shard.worker !== worker) return
+      if (message.type === 'call' || message.type === 'response') calls.receive(message)
+      else if (message.type === 'failed') this.#crashed(shard, worker, errorOf(message.error))
+      else this.#options.receive(message)
     })
     worker.on('error', (error) => this.#crashed(shard, worker, workerFailure(error)))
     worker.on('exit', (code) => this.#crashed(shard, worker, new Error(`it exited with code ${code}`)))
+    await new Promise<void>((resolve, reject) =>
+      // With a callback, `isUp` is set before a crash of the thread can be handled.
+      calls.send('recover', undefined, (error, log) => {
+        if (log === undefined) return reject(error)
+        this.#ready(shard, log.records, log.droppedBytes)
+        resolve()
+      }),
+    )
   }
 
-  #receive(shard: ShardWorker, message: FromThread, respond: (message: ToThread) => void): void {
-    switch (message.type) {
-      case 'ready':
-        this.#ready(shard, message)
-        break
-      case 'failed':
-        this.#crashed(shard, shard.worker!, errorOf(message.error))
-        return
-      case 'listenFailed':
-        this.#awaited.reject(shard.shard, errorOf(message.error))
-        return
-      case 'closed':
-        shard.hasEnded = true
-        break
-      case 'listening':
-      case 'servesApi':
-      case 'drained':
-      case 'pinned':
-        break
-      default:
-        this.#options.receive(shard, message, respond)
-        return
-    }
-    this.#awaited.receive(shard.shard, message)
-  }
-
-  #ready(shard: ShardWorker, message: FromThread & { readonly type: 'ready' }): void {
+  #ready(shard: ShardWorker, records: number, droppedBytes: number): void {
     const { logger } = this.#options
     shard.isUp = true
-    shard.recoveredRecords = message.records
-    if (message.droppedBytes > 0) logger.emit('storage.tornTail', { shard: shard.shard, bytes: message.droppedBytes })
+    shard.recoveredRecords = records
+    if (droppedBytes > 0) logger.emit('storage.tornTail', { shard: shard.shard, bytes: droppedBytes })
     if (this.#restarting.delete(shard)) logger.emit('shard.restarted', { shard: shard.shard })
   }
 
@@ -366,21 +386,19 @@ export class ShardWorkers {
     shard.worker = undefined
     const wasUp = shard.isUp
     shard.isUp = false
-    this.#options.changed()
+    shard.calls!.fail(workerFailure(cause))
     if (this.#isStopping) {
       this.#crashedWhileStopping(shard, worker, cause)
       return
     }
     Atomics.store(new Int32Array(shard.memory.control), ControlWord.state, ShardState.down)
     Atomics.add(new Int32Array(shard.memory.control), ControlWord.viewVersion, 1)
-    if (!wasUp && this.#awaited.reject(shard.shard, workerFailure(cause))) {
-      // The first start failed. Another one would fail the same way.
+    if (!wasUp) {
+      // The recovery failed. The caller of `#startThread` decides whether to try again.
       void worker.terminate()
       return
     }
     this.crashes++
-    // Commands must not wait for this shard.
-    for (const type of ['pinned', 'servesApi'] as const) this.#awaited.reject(shard.shard, workerFailure(cause), type)
     this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: true })
     this.#restarting.add(shard)
     this.broadcast({ type: 'shardDown', shard: shard.shard })
@@ -407,10 +425,8 @@ export class ShardWorkers {
   #crashedWhileStopping(shard: ShardWorker, worker: Worker, cause: Error): void {
     void worker.terminate()
     if (shard.hasEnded) return
-    const error = workerFailure(cause)
-    this.#stopFailure ??= error
+    this.#stopFailure ??= workerFailure(cause)
     this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: false })
-    this.#awaited.reject(shard.shard, error)
     this.broadcast({ type: 'shardDown', shard: shard.shard })
   }
 
@@ -421,7 +437,11 @@ export class ShardWorkers {
     if (successor === undefined || this.#listen === undefined) return
     if (!this.#listen.reusePort && shard.shard !== 0) return
     await this.#persist(shard, async () => {
-      if (shard.worker === successor) await this.#startListening(shard)
+      if (shard.worker !== successor) return
+      await this.#startListening(shard).catch((error: unknown) => {
+        // If the successor has crashed too, its own restart starts the listeners.
+        if (shard.worker === successor) throw error
+      })
     })
   }
 
@@ -462,8 +482,7 @@ export class ShardWorkers {
       this.#frontEnd.post({ type: 'connect', link: theirs }, [theirs.port!])
     }
     this.#application?.post(replaced, [])
-    this.#startThread(shard, links)
-    await this.#awaited.next(shard.shard, 'ready')
+    await this.#startThread(shard, links)
   }
 
   /** Clears the table pins of an ended thread, so that tables can be closed. */

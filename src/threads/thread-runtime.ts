@@ -23,10 +23,10 @@ import type { ShardMemory } from '../storage/shard-memory.ts'
 import { ShardReader } from '../storage/shard-reader.ts'
 import { InlineReadPolicy, type ReadPolicy } from '../storage/tables/inline-read-policy.ts'
 import { TableFinder } from '../storage/tables/table-finder.ts'
-import { AdminCalls } from './admin-calls.ts'
+import { type AdminCaller, AdminCalls } from './admin-calls.ts'
 import { BucketTable } from './bucket-table.ts'
 import { Doorbell } from './doorbell.ts'
-import type { FromThread, ThreadInit, ToThread } from './messages.ts'
+import type { ThreadInit, ThreadMetadata, ToThread } from './messages.ts'
 import { type NodeCall, RequestLink } from './request-link.ts'
 import { ThreadBroadcasts } from './thread-broadcasts.ts'
 import { ThreadLinks, threadOfShard } from './thread-links.ts'
@@ -73,14 +73,14 @@ export class ThreadRuntime {
    * `allocate` provides the memory for values and contexts in results. The node thread of a cluster
    * member passes `nodeCall`, because it needs no link to itself.
    */
-  constructor(init: ThreadInit, post: (message: FromThread) => void, allocate: Allocate, nodeCall?: NodeCall) {
+  constructor(init: ThreadInit, calls: AdminCaller, allocate: Allocate, nodeCall?: NodeCall) {
     this.clock = new StoreClock(new HostClock(), init.clockMemory)
     this.#thread = init.thread
     this.counterMemory = init.counterMemory
     this.#memories = [...init.memories]
     this.readers = init.memories.map((memory) => this.#readerOf(memory, this.readPolicy))
     this.links = new ThreadLinks(init.shards, this.bell, (shard) => this.readers[shard]!.isUp)
-    this.adminCalls = new AdminCalls(post)
+    this.adminCalls = new AdminCalls(calls)
     this.buckets = new BucketTable(init.buckets, this.adminCalls)
     this.users = new UserTable(init, this.adminCalls)
     const { clock, links } = this
@@ -191,6 +191,11 @@ export class ThreadRuntime {
     for (const link of init.links) this.links.connect(link)
   }
 
+  setMetadata(metadata: ThreadMetadata): void {
+    this.buckets.replace(metadata.buckets)
+    this.users.replace(metadata)
+  }
+
   /** Handles messages that are the same for every thread. Returns false for all others. */
   receive(message: ToThread): boolean {
     switch (message.type) {
@@ -205,13 +210,6 @@ export class ThreadRuntime {
         this.readers[message.shard] = this.#readerOf(message.memory, this.readPolicy)
         this.#memories[message.shard] = message.memory
         this.#blockingReaders[message.shard] = undefined
-        return true
-      case 'metadata':
-        this.buckets.replace(message.buckets)
-        this.users.replace(message)
-        return true
-      case 'adminResponse':
-        this.adminCalls.settle(message.id, message.error, message.result)
         return true
       default:
         return false

@@ -42,9 +42,9 @@ import {
   type Respond,
 } from '../../replication/replica/peer-network.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
-import type { FromThread, ServingInit, ToThread } from '../../threads/messages.ts'
+import type { AdminHandlers, ServingInit, ToThread } from '../../threads/messages.ts'
 import { containingBugs, type NodeCall, requestServer } from '../../threads/request-link.ts'
-import { errorMessageOf } from '../../threads/thread-errors.ts'
+import { ThreadCalls } from '../../threads/thread-calls.ts'
 import { applicationThread } from '../../threads/thread-links.ts'
 import { iterationMsMax, ThreadLoop } from '../../threads/thread-loop.ts'
 import { ThreadRuntime } from '../../threads/thread-runtime.ts'
@@ -235,11 +235,18 @@ export class MemberRunner {
       this.#failed = reject
     })
     this.joined.catch(() => {})
-    const { init } = node.attachFrontEnd({ post: (message) => this.#receiveFromNode(message) })
+    const { init } = node.attachFrontEnd({
+      post: (message) => this.#receiveFromNode(message),
+      setMetadata: async (metadata) => this.#runtime.setMetadata(metadata),
+    })
+    // The `Node` runs on this thread too, so one object is both ends of the calls.
+    const calls: ThreadCalls<AdminHandlers, AdminHandlers> = new ThreadCalls((message) => calls.receive(message), {
+      admin: (request) => node.admin(request),
+    })
     const run = containingBugs(this.#run, (thrown) =>
       node.logger.emit('node.error', { what: 'A request failed', error: stackOf(thrown) }),
     )
-    this.#runtime = new ThreadRuntime(init, (message) => this.#handleAdmin(message), Buffer.allocUnsafe, run)
+    this.#runtime = new ThreadRuntime(init, calls, Buffer.allocUnsafe, run)
     const { links, bell, clock } = this.#runtime
     const { nodeId } = node.identity
     this.#admin = new ClusterAdmin({
@@ -714,21 +721,6 @@ export class MemberRunner {
     if (message.type === 'shardDown') this.#member?.shardDown(message.shard)
     if (message.type === 'connect' && message.link.peer !== applicationThread) this.#member?.shardRestarted()
     this.#loop.schedule()
-  }
-
-  /**
-   * Passes admin requests of this thread, such as bucket changes, to the `Node`, which owns the
-   * catalog.
-   */
-  #handleAdmin(message: FromThread): void {
-    if (message.type !== 'admin') return
-    const { id, request } = message
-    const respond = (error: ReturnType<typeof errorMessageOf> | undefined, result: unknown): void =>
-      this.#receiveFromNode({ type: 'adminResponse', id, error, result })
-    this.#options.node.admin(request).then(
-      (result) => respond(undefined, result),
-      (error: unknown) => respond(errorMessageOf(error), undefined),
-    )
   }
 
   /** Runs a request of a client or an operator, from any thread. */
