@@ -75,10 +75,11 @@ test('A backup has a fixed format, and only its owner can read it', async (t) =>
     files.map((name) => readFileSync(join(backup, name), 'utf8')),
     [
       '{"key":"k0","value":"v","contentType":"a/b"}\n',
-      `{"format":3,"createdMs":1790000000000,"storeId":"c1","buckets":[{"settings":${JSON.stringify(settings)},` +
+      `{"format":4,"createdMs":1790000000000,"storeId":"c1","replicationFactor":3,` +
+        `"buckets":[{"settings":${JSON.stringify(settings)},` +
         '"read":"all","records":1,"largestValueBytes":1,"bytes":45,' +
         '"sha256":"35ed4bcaac608a421d212dbbb245b5d6d34a484083a2e70e85962693967c01b8"}],"users":[],"tokens":[]}\n' +
-        '8dfd54ce4429b9788670f3d331f60bab5b43e36eb1c7ba49839011b285e3d055\n',
+        'dccc3fc04b11a2df3f0cf78042a1a6246cb0fecf61a34cc7c693b8971c782f6c\n',
     ],
   )
   const paths = [directory, backup, ...files.map((name) => join(backup, name))]

@@ -79,7 +79,7 @@ const serving = (replaced: Documents = {}): FakeServer => new FakeServer({ ...do
 test('cluster members, ring and explain print the data of the node, with names', async () => {
   await using stand = serving()
   const members = await stand.print('cluster', 'members')
-  assert.match(members, /^- +00000000000000aa {2}127\.0\.0\.1:7071 {2}- +1 +normal {2}up {2,}yes {4}1024/m)
+  assert.match(members, /^- +00000000000000aa {2}127\.0\.0\.1:7071 {2}- +1 +normal {3}up {2,}yes {4}1024/m)
   assert.match(members, /^db3 .* waiting +- +no +0/m)
   assert.match(members, /^db2 {3}00000000000000bb .* down {2}no/m)
   assert.match(await stand.print('cluster', 'ring'), /\n2 +00000000000000aa db2 +- +0-1\n1 +db2 +db3 +2\n/)

@@ -6,7 +6,7 @@ test('NodeNames: a node and its replacement may share a name, and a command take
   const [old, next] = ['aaaaaaaaaaaaaaaa', 'bbbbbbbbbbbbbbbb']
   const names = new NodeNames({
     members: [{ nodeId: old, name: 'db3', address: 'h:1', state: 'normal' }],
-    planned: [{ type: 'replace', leaver: old, joiner: { nodeId: next, name: 'db3', address: 'h:1' } }],
+    waiting: [{ nodeId: next, name: 'db3', address: 'h:1', replaces: old }],
   })
   assert.deepEqual([old, next].map(names.nameOf), ['db3(aaaaaa)', 'db3(bbbbbb)'])
   assert.deepEqual([names.idOf('db3', 'normal'), names.idOf('h:1', 'waiting')], [old, next])

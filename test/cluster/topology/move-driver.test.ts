@@ -174,9 +174,11 @@ test('MoveDriver skips partitions that need a down node, and reports that node',
 test('MoveDriver aborts a batch blocked by a dead node, or finishes it after a forced removal', () => {
   for (const stage of ['writeBothReadOld', 'streaming', 'writeBothReadNew', 'cleanUp']) {
     const drivers = new Drivers(joining())
+    const dead = idOf(1)
+    // The node dies before it adopts this stage.
+    drivers.isThere = (nodeId) => nodeId !== dead || stageOfMoves(drivers.topology) !== stage
     while (stageOfMoves(drivers.topology) !== stage) drivers.tick()
     const { batch } = drivers.topology
-    const dead = idOf(1)
     drivers.silent.add(dead)
     for (let seconds = 0; seconds < 65; seconds++) drivers.tick(1000)
     drivers.settle()
