@@ -384,7 +384,7 @@ function writeRequestOf(options: PutOptions & { readonly key?: Key }, contentTyp
   }
 }
 
-/** With `isDelayed`, the result shares no bytes with the application. */
+/** Encodes an operation. With `isDelayed`, copies the bytes that belong to the application. */
 function operationOf(operation: BatchOperation, isDelayed: boolean): Operation {
   checkOperation(operation)
   const key = ownKeyOf(operation.key)

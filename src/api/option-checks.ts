@@ -111,7 +111,8 @@ export function checkTouchTtl(ttlMs: number): void {
 }
 
 /**
- * Checks the arguments of a transaction. A check whose etag is undefined would always hold.
+ * Checks the arguments of a transaction. A check whose etag is undefined is refused, because it
+ * would always pass.
  * @throws BAD_REQUEST
  */
 export function checkTransaction(checks: readonly Check[], operations: readonly BatchOperation[]): void {

@@ -419,9 +419,9 @@ export interface Bucket {
   batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<readonly BatchResult[]>
 
   /**
-   * Runs `operations` in order and as of one moment, if all `checks` hold. All writes apply, or
-   * none. Returns one result for each operation. It needs a strong bucket, and all keys must have
-   * the same `{tag}`. Checks and operations together are limited to 256.
+   * Runs `operations` in order and atomically, if all `checks` hold. All writes apply, or none.
+   * Returns one result for each operation. It needs a strong bucket, and all keys must have the
+   * same `{tag}`. Checks and operations together are limited to 256.
    *
    * A failed check rejects with PRECONDITION_FAILED. The error's `extra` has the `key`, its current
    * `etag` if it has a value, and the index of the `check`, or of the `operation` that failed.

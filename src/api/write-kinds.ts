@@ -53,7 +53,10 @@ function integerText(name: string, given: unknown, parse: typeof parseCounter, r
   throw new SunwiseError('BAD_REQUEST', `The ${name} of an increment is ${quote(shown)}; expected ${rule}`)
 }
 
-/** The refusals of a strong key. It stores them like results, so they hold for all attempts of a write. */
+/**
+ * The errors with which a key in a strong bucket refuses a write. The key's reply cache stores them
+ * like results, so every attempt of the write gets the same error.
+ */
 export const refusalCodes: readonly ErrorCode[] = [
   'PRECONDITION_FAILED',
   ...Object.values(writeKinds).flatMap(({ refusals = [] }) => refusals),

@@ -438,7 +438,8 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   cluster.showHelpAfterError('(use --help to see all commands and options)')
   const addCluster = (name: string, description: string, run: Action): Command =>
     add(name, description, clientSettings, {}, run, cluster)
-  // Users of other stores try this. Commander would suggest `stay`.
+  // Users of other stores try `cluster status`. Without this hidden command, Commander would
+  // suggest `stay`.
   cluster
     .command('status', { hidden: true })
     .helpOption(false)

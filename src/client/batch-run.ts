@@ -23,7 +23,10 @@ type Part = {
 /** The parts of the call that do not depend on its operations. */
 type Common = Pick<HttpCall, 'path' | 'headers' | 'options'>
 
-/** Dispose of it when no further call is sent. */
+/**
+ * One batch over all its attempts. Dispose of it after the last attempt, to close its write
+ * numbers.
+ */
 export class BatchRun {
   readonly #numbers: WriteNumbers
   readonly #common: Common
@@ -34,7 +37,7 @@ export class BatchRun {
   constructor(operations: readonly Operation[], common: Common, numbers: WriteNumbers) {
     this.#common = common
     this.#numbers = numbers
-    // A faulty key must throw before any number is open.
+    // Check all keys first, so that an invalid key throws before any write number is opened.
     const keys = operations.map(({ op, key }) => (op === 'get' ? undefined : bytesOfKey(key)))
     this.#all = operations.map((operation, index) => {
       const key = keys[index]
@@ -106,7 +109,10 @@ function mayRepeat(part: Part): boolean {
   return error !== undefined && (error.status === 503 || error.status === 504) && error.code !== 'OVERLOADED'
 }
 
-/** An operation is not repeated after a later one of its key has ended, which would reorder them. */
+/**
+ * Returns the operations to send again. An operation is not repeated once a later operation on its
+ * key has ended, because that would reorder the two.
+ */
 function partsToRepeat(parts: readonly Part[]): Part[] {
   if (!parts.some(mayRepeat)) return []
   const ended = new Set<string>()

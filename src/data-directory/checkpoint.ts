@@ -81,8 +81,9 @@ export async function createCheckpoint(
 }
 
 /**
- * A member holds only some partitions, and may have missed writes, even parts of transactions. Its
- * copy could neither serve alone nor run beside the original under the same id.
+ * Returns the error for a checkpoint of a cluster member. A member holds only some partitions, and
+ * may have missed writes, even parts of transactions. Its copy could neither serve alone nor run
+ * beside the original under the same id.
  */
 function memberError(directory: string): SunwiseError {
   const message = `Cannot make a checkpoint of "${directory}": it belongs to a member of a cluster; use "sunwise backup create"`
@@ -244,7 +245,10 @@ class CheckpointWriter {
     }
   }
 
-  /** A checkpoint without a damaged file would show older values of its keys, or none. */
+  /**
+   * Returns the error for a damaged file. Leaving the file out is no option: the checkpoint would
+   * then show older values of its keys, or none.
+   */
   #damaged(path: string, why: string): SunwiseError {
     const message = `Cannot copy "${join(this.#source.directory, path)}": ${why}. Restore a backup, or start with --salvage`
     return new SunwiseError(path.startsWith(tablesDirectory) ? 'TABLE_CORRUPT' : 'LOG_CORRUPT', message)

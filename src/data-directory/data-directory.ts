@@ -139,8 +139,8 @@ export async function prepareLog(
     await record.putLog(row)
     return row
   }
-  // A start without them would treat their data as never written, and would reuse bucket ids and
-  // counters. Salvage takes a new actor, so it can continue.
+  // If parts of the log are missing, a start would treat their data as never written, and would
+  // reuse bucket ids and counters. Salvage takes a new actor, so it can continue.
   const missing = missingLogParts(catalog, disk, present)
   if (missing.length > 0 && !salvage) throw missingLog(config.directory, missing)
   for (const path of missing) logger.emit('salvage.missing', { path, directory: config.directory })

@@ -99,7 +99,8 @@ export class ShardDisk extends HostDisk {
     this.#commit([{ op: 'delete', key: prefix + path }], (failed) => {
       if (failed !== undefined) return done(failed)
       try {
-        // On this thread, so that the file cannot vanish while a pin lists the directory.
+        // Remove synchronously, so that the file cannot vanish while this thread lists the files to
+        // pin.
         this.removeNow(path)
       } catch (error) {
         return done(error as SunwiseError)

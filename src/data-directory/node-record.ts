@@ -7,7 +7,7 @@
  *   log           { generation, shards, segmentBytes, secret: { low, high },
  *                 retired: [generation ...], positionOffset }
  *   actor         { low, high, device, inode, catalogInode, catalogBornMs }
- *                 the incarnation that names this node's writes
+ *                 the id under which this node assigns dots
  *   unsynced      { since }
  *                 present while acknowledged writes may not be on stable storage
  *   ends          { generation, ends: [{ sequence, bytes } ...] }

@@ -205,7 +205,10 @@ export class EmbeddedStore {
     loop.schedule()
   }
 
-  /** Not in the constructor: an error keeps the scope of the function that created it. */
+  /**
+   * Listens to the node thread. This is not done in the constructor, because an error keeps the
+   * scope of the function that created it in memory.
+   */
   #watch(worker: Worker): void {
     worker.on('message', (message: FromNode) => this.#receive(message))
     worker.on('error', (error) =>

@@ -111,7 +111,8 @@ export function eventWriterOf(logger: ApplicationLogger | undefined): ((event: L
   if (logger === undefined) return undefined
   if (![logger?.info, logger?.warn, logger?.error].every((method) => typeof method === 'function'))
     throw new SunwiseError('BAD_CONFIG', "The option 'logger' needs the methods info, warn and error, as pino has them")
-  // Winston is known by its transports. It takes one object, with the message among the fields.
+  // Recognize Winston by its `transports`. Winston takes one object, with the message among the
+  // fields.
   const isWinston = 'transports' in logger
   return ({ level, event, node, message, fields }) => {
     const all = { event, node, ...(fields as object) }

@@ -171,7 +171,8 @@ export class Node {
     this.#catalog = catalog
     this.#record = record
     this.identity = identity
-    // Files without a topology may be a snapshot from before a cluster, which has later writes.
+    // Even files without a topology may be a snapshot from before this node's cluster was founded.
+    // Other members may then have later writes of this actor.
     const mayBeStale = options.isMember === true && isActorKept
     this.#actor = new RunActor(record, actor, mayBeStale, (message) => this.#workers.broadcast(message))
     this.#logRow = logRow
@@ -233,7 +234,7 @@ export class Node {
       if (options.isMember !== true) refuseMember(record, config.directory)
       else if (options.salvage) refuseSalvage(record, config.directory)
       const identity = await loadIdentity(record)
-      // Members may share a host, so only a node on its own can go by the name of its host.
+      // Members may share a host, so only a single node uses the host name as its name.
       options.logger.identify(options.isMember === true ? identity.nodeId : hostname())
       const before = record.actor
       const wasInterrupted =
@@ -347,7 +348,7 @@ export class Node {
     if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties, requester)
     if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester)
     if (requester?.name !== anonymous.name) return this.metadata.changeUsers(request.change, requester)
-    // Otherwise any client of an open store could lock its owner out.
+    // Refuse anonymous changes of users, or any client of an open store could lock its owner out.
     const advice = 'Add the first admin on the host of a node: sunwise user add NAME --role admin --data-dir DIR'
     throw new SunwiseError('CONFLICT', `Cannot change users over the network while the store has none. ${advice}`)
   }
@@ -378,7 +379,7 @@ export class Node {
     return this.#logRow.positionOffset ?? 0
   }
 
-  /** The actor that names new writes. It can change during a run. */
+  /** The actor under which new writes get their dots. It can change during a run. */
   get actor(): ActorId {
     return this.#actor.row
   }
@@ -421,7 +422,7 @@ export class Node {
     return this.#member!.status
   }
 
-  /** Where the member publishes which reads the workers may respond themselves. */
+  /** Where the member publishes which reads the workers may serve themselves. */
   get sharedRouting(): SharedRouting {
     return new SharedRouting(this.#member!.replicas)
   }

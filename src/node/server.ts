@@ -78,9 +78,9 @@ export type ClusterOptions = {
 }
 
 export type RunningServer = {
-  /** The address on which it serves HTTP. */
+  /** The address on which the server serves HTTP. */
   readonly address: { readonly host: string; readonly port: number }
-  /** Undefined if it serves no Redis clients. */
+  /** The address for Redis clients. Undefined if the server serves none. */
   readonly redisAddress: RunningServer['address'] | undefined
   readonly nodeId: string
   readonly shards: number

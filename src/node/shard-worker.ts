@@ -67,7 +67,10 @@ const describe = (error: unknown): ErrorMessage =>
     : { code: 'INTERNAL', message: error instanceof Error ? (error.stack ?? error.message) : String(error) }
 const fail = (error: unknown): void => post({ type: 'failed', error: describe(error) })
 
-/** Loads while the log is read, and so do the protocols. Embedded stores load none of it. */
+/**
+ * The code of listeners and protocols loads while the log is read. A worker that does not listen
+ * loads none of it.
+ */
 const listenerCode = own.serving && import('./thread-listeners.ts')
 for (const { protocol } of own.serving?.listeners ?? []) void protocols[protocol]()
 
@@ -272,7 +275,7 @@ function recover(): ReturnType<WorkerHandlers['recover']> {
 function setMetadata(metadata: ThreadMetadata): void {
   const before = buckets
   buckets = knownBuckets(metadata)
-  // A new bucket alone retires no data.
+  // Only a deleted bucket leaves data to reclaim.
   if (retiresMore(before, buckets)) shard.store.reclaimRetired()
   runtime.setMetadata(metadata)
 }

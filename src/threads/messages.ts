@@ -52,7 +52,7 @@ export type ThreadInit = ThreadMetadata & {
   readonly hashSeed: HashSeed
   readonly clusterKey: Uint8Array
   readonly durability: Durability
-  /** The catalog notes that acknowledged writes may not be on stable storage yet. */
+  /** Whether the catalog records that acknowledged writes may not be on stable storage yet. */
   readonly unsyncedRecorded: boolean
   /** Undefined if the node is in no cluster. */
   readonly member: MemberInit | undefined

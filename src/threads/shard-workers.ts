@@ -244,7 +244,10 @@ export class ShardWorkers {
     await Promise.all(this.#shards.slice(1).map((shard) => this.#startListening(shard)))
   }
 
-  /** Makes shard 0 serve HTTP in the data directory, unless it does. Rejects if the shard is down. */
+  /**
+   * Makes shard 0 serve HTTP in the data directory, unless it does so already. Rejects if the shard
+   * is down.
+   */
   async serveApi(serving: ServingInit): Promise<void> {
     const first = this.#shards[0]!
     if (!first.isUp || this.#isStopping)
@@ -322,7 +325,9 @@ export class ShardWorkers {
     await Promise.all(workers.map((worker) => worker.terminate()))
   }
 
-  /** Fails all calls to the workers after `terminate`, such as that of a start for a listener. */
+  /**
+   * Fails all pending calls to the workers after `terminate`, such as a call that starts listeners.
+   */
   failCalls(error: SunwiseError): void {
     for (const { calls } of this.#shards) calls?.fail(error)
   }
@@ -413,7 +418,7 @@ export class ShardWorkers {
     void this.#restart(shard, worker, cause).catch(this.#options.onFatal)
   }
 
-  /** Notes a failure of storage, and returns the number of recent ones. */
+  /** Records a failure of storage, and returns the number of recent ones. */
   #countFailure(): number {
     const nowMs = performance.now()
     const timesMs = this.#failureTimesMs

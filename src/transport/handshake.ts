@@ -3,7 +3,7 @@
  * (frame.ts). The dialing node sends hello, and the other one responds with welcome or refused.
  * Numbers are little-endian. These formats never change.
  *
- *   hello     0 u8 lowest version   1 u8 highest version   2 u8 lane: 0 bulk, 1 probe   3 u8 0
+ *   hello     0 u8 lowest version   1 u8 highest version   2 u8 priority: 0 bulk, 1 probe   3 u8 0
  *             4 u64 cluster, 0 if unknown   12 u64 node
  *             20 u8 length of the sender's address, then the address in ASCII
  *   welcome   0 u8 version to use   1 u64 cluster, 0 if unknown   9 u64 node

@@ -91,7 +91,9 @@ const pathOf = (directory: string, number: number): string =>
   join(directory, `backup-${String(number).padStart(6, '0')}`)
 const newPartIn = (directory: string): string => join(directory, `${randomBytes(8).toString('hex')}.part`)
 
-/** The number keeps names apart that differ only in case. */
+/**
+ * Returns the name of a bucket's file. The number separates bucket names that differ only in case.
+ */
 export const bucketFileName = (index: number, bucket: string): string => `${index + 1}-${bucket}.ndjson`
 
 export function totalsOf({ buckets }: Manifest): { readonly records: number; readonly bytes: number } {

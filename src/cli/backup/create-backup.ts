@@ -47,7 +47,8 @@ export async function createBackup(
   const part = await beginBackup(directory)
   try {
     const buckets: BackedUpBucket[] = []
-    // A node that has just returned may not have known all buckets at first.
+    // List the buckets twice, because a node that has just restarted may not know all of them at
+    // first.
     for (let pass = 0; pass < 2; pass++) {
       const all = rowsOf(await reader.read((client) => client.buckets()), 'buckets') as readonly BucketSettings[]
       for (const settings of all) {
@@ -63,7 +64,7 @@ export async function createBackup(
             current.counts,
           )
           const { records, largestValueBytes, bytes } = current.counts
-          // A majority of two replicas is both.
+          // With at most two replicas, a majority is all of them.
           const read = Math.min(store.replicationFactor, store.nodes) <= 2 ? 'all' : reader.level
           buckets.push({ settings, read, records, largestValueBytes, bytes, sha256 })
         } catch (error) {
@@ -110,7 +111,10 @@ function progressOf(bucket: { label: string; counts: ExportCounts; startedMs: nu
   return { label: bucket.label, count: records, unit: 'keys', bytes, bytesTotal, failures: 0, elapsedMs }
 }
 
-/** After a loss, backups of a new, empty cluster would otherwise displace those that matter. */
+/**
+ * Returns the error for a directory with backups of another store. After a data loss, backups of
+ * the new, empty cluster would otherwise displace the backups that have the data.
+ */
 function ofAnotherStore(directory: string): SunwiseError {
   const message = `Cannot back up to "${directory}": it has the backups of another cluster or server. Use a new directory`
   return new SunwiseError('DIRECTORY_UNUSABLE', message)

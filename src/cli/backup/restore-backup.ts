@@ -164,7 +164,8 @@ class Restore {
     const capped = (level: string | number) =>
       typeof level === 'number' ? Math.min(level, store.replicationFactor) : level
     let limit = (await put({ ...settings, r: capped(settings.r), w: capped(settings.w) })).valueBytesMax
-    // Values may be older than the bucket's limit. A limit equal to the server's is not pinned.
+    // Raise the size limit during the restore, because values may date from before it was lowered.
+    // A bucket that uses the server's limit gets no limit of its own.
     if (limit < serverMax) limit = (await put({ valueBytesMax: serverMax })).valueBytesMax
     await this.#restoreKeys(index)
     if (limit !== Math.min(valueBytesMax, serverMax)) await put({ valueBytesMax: Math.min(valueBytesMax, serverMax) })
@@ -203,8 +204,9 @@ class Restore {
   }
 
   /**
-   * A user that exists stays as it is. So the admin who restores cannot be locked out. Names each
-   * user and token that it adds, because anybody who can write to a backup can put them there.
+   * Restores users and tokens. An existing user stays unchanged, so the admin who restores cannot
+   * be locked out. Prints each added user and token, because anybody who can write to a backup
+   * could have put them there.
    */
   async restoreUsers({ users, tokens }: Manifest, present: readonly Row[]): Promise<void> {
     const presentTokens =
@@ -218,7 +220,7 @@ class Restore {
       } else if (existing['role'] === user.role && String(existing['buckets']) === String(user.buckets)) {
         this.note(`user ${name} exists, and keeps its password`)
       } else {
-        // Its old tokens would get rights that they never had.
+        // The user's old tokens would get rights that they never had.
         this.note(`warning: user ${name} exists with other rights and stays so; its tokens are not restored`)
         continue
       }

@@ -68,7 +68,10 @@ export class StoreReader implements Disposable {
   readonly #context: CommandContext
   readonly #signal: AbortSignal
   readonly #note: (line: string) => void
-  /** The first one reaches the endpoints that the user gave. The others are spares. */
+  /**
+   * The first client reaches the endpoints that the user gave. The others are spares, for other
+   * nodes.
+   */
   readonly #clients: HttpClient[]
   #current = 0
   #storeId = ''
@@ -80,7 +83,10 @@ export class StoreReader implements Disposable {
     this.#clients = [clientOf(context)]
   }
 
-  /** Asks the store who it is, and for its other nodes. Fails at once if it cannot be reached. */
+  /**
+   * Fetches the store's id and the addresses of its other nodes. Fails at once if the store cannot
+   * be reached.
+   */
   async open(): Promise<StoreFacts> {
     const context = this.#context
     const client = this.#clients[0]!
@@ -102,7 +108,7 @@ export class StoreReader implements Disposable {
 
   list(bucket: string, request: PageRequest): Promise<Page> {
     return this.read((client, failures) => {
-      // A single failure may be a hiccup.
+      // Lower the level only at the second failure, because a single one may be transient.
       if (failures >= 2) this.level = 'quorum'
       return client.transport(bucket).list({ ...request, r: this.level, signal: this.#signal })
     })

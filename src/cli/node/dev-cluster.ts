@@ -384,7 +384,10 @@ export async function devClusterCommand(context: CommandContext, count: number):
   }
 }
 
-/** An event that ends a warning is not routine: without it, the warning would seem to hold. */
+/**
+ * Returns whether an event may be hidden. An event that ends a warning is always shown, or the
+ * warning would seem to still apply.
+ */
 function isRoutine({ level, event }: LoggedEvent): boolean {
   return level === 'info' && event !== 'member.up' && event !== 'problem.ended'
 }

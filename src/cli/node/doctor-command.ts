@@ -173,7 +173,10 @@ function checkSpace(directory: string): Verdict {
   return { check, state: 'ok', detail: formatBytes(bytes) }
 }
 
-/** Only HTTP says which node listens. The same node is assumed to have the other ports in use. */
+/**
+ * Checks the addresses for clients. Only the HTTP port can tell which node is listening, so other
+ * ports in use are attributed to the same node.
+ */
 async function checkAddresses(settings: Examined): Promise<Verdict[]> {
   const verdicts: Verdict[] = []
   let node: string | undefined

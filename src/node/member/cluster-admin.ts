@@ -135,7 +135,8 @@ export class ClusterAdmin {
       })
     }
     const { check } = this.#options
-    // This is the only check of the changes that bypass the voters.
+    // Changes that bypass the voters get only this check. The others are checked again when
+    // proposed.
     const refused = check(topology, requester)
     if (refused !== undefined) return done(errorOfRefusal(refused), undefined)
     const propose: Propose = (apply) =>
@@ -218,7 +219,8 @@ function lacksMajority(member: ClusterMember, removed: string): boolean {
 }
 
 /**
- * Only the voters know whether credentials still hold. The other nodes would adopt a forced epoch
+ * Returns the error for a forced removal over the network without a majority. Only a majority of
+ * the voters knows whether credentials are still valid. The other nodes would adopt a forced epoch
  * with this node's users, so a revoked token could undo its own revocation.
  */
 function bypassRefused({ members }: Topology, nodeId: string): SunwiseError {

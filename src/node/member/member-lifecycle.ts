@@ -135,8 +135,8 @@ export class MemberLifecycle {
   }
 
   /**
-   * Takes the next step towards becoming a serving member. `node` is undefined until a cluster has
-   * admitted this node.
+   * Takes the next step towards becoming a serving member. `member` is undefined until a cluster
+   * has admitted this node.
    */
   tick(member: ClusterMember | undefined, nowMs: number): void {
     if (this.#status === 'member' && this.#isSettled) return
@@ -176,7 +176,8 @@ export class MemberLifecycle {
     const { logger, self, wanted } = this.#options
     const { join, isManualJoin = false, replaces } = wanted
     const { nodeId } = self()
-    // A node may always ask to replace its own name, so that one command fits its first start too.
+    // A node may pass its own name even if no member has it. So the same command works for its
+    // first start and for its replacement.
     const namesOther = replaces !== undefined && !isNodeId(replaces) && replaces !== wanted.name
     if (namesOther && this.#memberToReplace(topology.members) === undefined) {
       const message = `Cannot replace "${replaces}": the cluster has no member of this name. See "sunwise cluster members"`

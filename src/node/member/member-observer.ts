@@ -27,9 +27,12 @@ export type MemberObserverOptions = {
   readonly isForked: () => boolean
 }
 
-/** How often, and from how many members, reports are collected: for the metrics, and in case they go down. */
+/**
+ * How often, and from how many members at a time, reports are collected. The metrics use them, and
+ * they are the last known state of a member that goes down.
+ */
 const refresh = { intervalMs: 10_000, impairedIntervalMs: 2_000, members: 4 }
-/** A node that misses two requests within this time has been down since the first. */
+/** If a node misses two status requests within this time, it counts as down since the first. */
 const continuityMs = 5_000
 
 export class MemberObserver implements MemberView {
@@ -126,7 +129,8 @@ export class MemberObserver implements MemberView {
   ): Promise<NodesView> {
     const member = this.#options.member()
     if (member === undefined) return alone()
-    // The members as of the request: one that joins meanwhile was not asked, and is not down.
+    // Use the members from before the request. A node that joins meanwhile was not asked, and must
+    // not count as down.
     const topology = member.topology!
     const { members, partitions, epoch, waiting } = topology
     const reports = await gatherAt(member, sinceMs)

@@ -68,7 +68,7 @@ export type Peers = Network & {
   readonly address: string
   /** Returns counters of the traffic with other nodes. */
   traffic(): PeerTraffic
-  /** Returns the bytes that wait on the bulk lane to an address. */
+  /** Returns the bytes that wait on the bulk connection to an address. */
   queueBytesOf(address: string): number
   /**
    * Returns the protocol version used with the node at an address. Undefined while not connected.
@@ -473,7 +473,7 @@ export class MemberRunner {
   }
 
   /**
-   * Notes that a `--join` address belongs to another cluster. If all of them do and no node has
+   * Records that a `--join` address belongs to another cluster. If all of them do and no node has
    * admitted this one, the node exits, because its configuration is wrong.
    */
   #onOtherCluster(address: string): void {
@@ -515,8 +515,8 @@ export class MemberRunner {
   #foundedWith(others: readonly NewMember[]): Topology {
     const alone = this.#founded()
     const together = foundedWith(alone, others)
-    // If the topology refuses them, this node starts alone. The others then join one by one and log
-    // the reason of a refusal.
+    // If the topology refuses the other nodes, this node starts alone. They then join one by one,
+    // and each logs the reason if it is refused.
     return 'refused' in together ? alone : together
   }
 
@@ -592,7 +592,8 @@ export class MemberRunner {
       this.#metadataAdopted.catch((error: unknown) => this.#fail(error))
     }
     const onAdopted = (): void => {
-      // Requests that workers accepted before this epoch must meet `#hasClusterUsers` first.
+      // Workers checked the waiting requests against the old users. Handle these requests now,
+      // while `#hasClusterUsers` is still false and refuses them.
       if (!this.#isClosed && !this.#hasClusterUsers) this.#runtime.links.drain(() => true, iterationMsMax)
       this.#workersEpoch = topology.epoch
       this.#hasAppliedUsers = true

@@ -33,7 +33,7 @@ import { bucketNameOf, KeyDecoder } from './target.ts'
 /** Start of the paths of single keys. */
 export const keyPathStart = '/v1/kv/'
 
-/** Made once, because the fast path meets it at each list. */
+/** This error is created only once, because the fast path throws it for every list request. */
 const notForKey = new SunwiseError('ROUTE_NOT_FOUND', 'There is no such route')
 
 const plainRead: ReadOptions = Object.freeze({})
@@ -191,8 +191,8 @@ export function runKeyOperation(request: HttpRequest, operation: KeyOperation, v
 }
 
 /**
- * Runs an operation that has waited since its access was checked, unless the users have changed
- * against it. A client controls such waits, and could otherwise outlast a revocation.
+ * Runs an operation that has waited since its access was checked, unless its user has lost the
+ * right meanwhile. A client controls such waits, and could otherwise outlast a revocation.
  */
 export function runIfStillAllowed(request: HttpRequest, operation: KeyOperation, value: Buffer | undefined): void {
   const caller = request.httpContext.credentials.known(request.fields.authorization, request.remoteAddress)

@@ -29,7 +29,7 @@ const pathParameters: Readonly<Record<string, { readonly schema: Schema; parse(s
       ...text,
       description: `1 to ${Limits.keyBytesMax} bytes, percent-encoded; the rest of the path, slashes included`,
     },
-    // Its encoding depends on the query, so the handler decodes it.
+    // The key's encoding depends on the query, so the handler decodes it.
     parse: (segment) => segment,
   },
 }

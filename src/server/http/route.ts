@@ -46,7 +46,7 @@ export type Route<Body = unknown> = {
    * parameters against caches, and haproxy uses OPTIONS. A probe accepts all of that.
    */
   readonly isProbe?: true
-  /** From `parametersOf`. */
+  /** The names of the route's query parameters, from `parametersOf`. */
   readonly query?: readonly string[]
   readonly headers?: readonly RequestHeaderName[]
   /** A small JSON object, which is read and validated before the handler runs. */
