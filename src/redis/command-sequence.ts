@@ -4,11 +4,11 @@
  * and a retry is applied only once. The layers in between know nothing about Redis commands. The
  * version of the peer message covers this format. Little-endian:
  *
- *   program   u8 RESP version | u8 flags | u32 seed | u32 valueBytesMax
+ *   sequence  u8 RESP version | u8 flags | u32 seed | u32 valueBytesMax
  *             | commands, each { u32 count, count x { u32 length, argument } }
  *   flags     1: may stop, 2: is heavy
  *   output    for each command that has run { u32 length, its reply in RESP }.
- *             Empty if the program exceeds its limit on work. It has then changed nothing.
+ *             Empty if the sequence exceeds its limit on work. It has then changed nothing.
  */
 import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter, putU32 } from '../base/bytes.ts'
@@ -134,7 +134,7 @@ export function runCommands(
   return replies
 }
 
-/** Runs an encoded program. Returns undefined if it is malformed. */
+/** Runs an encoded command sequence. Returns undefined if it is malformed. */
 export function runCommandSequence(
   operand: Uint8Array,
   nowMs: number,

@@ -51,7 +51,7 @@
  *     dotSet      -
  *                 -> the partition's dot set (versions/dot-set.ts), empty if it has none
  *     children    u16 x inner nodes of the tree
- *                 -> i32 x 2 x 16 per node: the lanes of its children (versions/hash-tree.ts)
+ *                 -> i32 x 2 x 16 per node: the hash halves of its children (versions/hash-tree.ts)
  *     leafKeys    u16 x leaves
  *                 -> u16 number of leaves that fit in the response, then for each of their keys
  *                    { u16 leaf, u16 keyBytes, u32 bucketId, u32 digestLow, u32 digestHigh, key }

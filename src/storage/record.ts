@@ -26,15 +26,15 @@
  * records lack the flag `simple`. Their flag `expiry` means that some version expires, and
  * `tombstone` that no version is live. Their fields from 13 on are:
  *
- *     13 u8 1: has a cutoff that no version has as its stamp   14 u16 versionCount
+ *     13 u8 1: has a lastBlindStamp that no version has   14 u16 versionCount
  *     16 u16 vectorCount   18 u16 dedupIdCount   20 u32 metadataBytes
  *     24 key, padded to 4
  *        vectorCount  x { u16 actor, u16 counterHigh, u32 counterLow }
- *        (cutoff) stamp | dedupIdCount x { u64 expiresAtUs, u64 id }
+ *        (lastBlindStamp) stamp | dedupIdCount x { u64 expiresAtUs, u64 id }
  *        versionCount x { u16 actor, u16 counterHigh, u32 counterLow, u8 flags,
  *                         u8 contentTypeCode, u16 contentTypeBytes, u32 valueBytes,
  *                         expiry, stamp, content type padded, value padded }
- *        note (versions/strong/key-metadata.ts), padded to 4
+ *        metadata (versions/strong/key-metadata.ts), padded to 4
  *
  * A control record (flag `control`) holds metadata about the log itself: see log-control.ts. The
  * format version is logFormatVersion in log-group.ts. Records have no checksums of their own, only

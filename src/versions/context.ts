@@ -2,10 +2,10 @@
  * The causal context: an opaque token that says what a client has seen of a key, so that its next
  * write replaces exactly that. Little-endian:
  *
- *     0 u8  flags: 1 always, 2 cutoff, 4 dot
+ *     0 u8  flags: 1 always, 2 lastBlindStamp, 4 dot
  *     1 u16 partition
  *     3 u16 entries of the vector
- *     5 (cutoff) a stamp (stamp.ts) | (dot) the dot, in the form of an entry
+ *     5 (lastBlindStamp) a stamp (stamp.ts) | (dot) the dot, in the form of an entry
  *       vector, each actor once, ascending by actor id as unsigned 64-bit numbers:
  *         0 u32 actorLow  4 u32 actorHigh  8 u32 counterLow  12 u16 counterHigh
  *    -8 u32 macLow  u32 macHigh

@@ -10,7 +10,7 @@
  *       2 blind          -
  *       4 keeps its id   -
  *       8 context        u16 count, count x { u32 actorLow, u32 actorHigh, u64 counter }
- *      16 its cutoff     stamp
+ *      16 lastBlindStamp stamp, of the context
  *      32 its dot        one such entry
  *      64 ifNoneMatch    -
  *     128 ifMatch any    -

@@ -3,7 +3,7 @@
  * has no actor table. Actors are named by their 64-bit ids. So every node can read it, and equal
  * sets have equal bytes. Little-endian, version 3:
  *
- *     0 u8  format version  1 u8 flags: 1 cutoff, 2 note  2 u16 vectorCount
+ *     0 u8  format version  1 u8 flags: 1 lastBlindStamp, 2 metadata  2 u16 vectorCount
  *     4 u16 versionCount  6 u16 dedupIdCount
  *     8 vector, ascending by actor id as unsigned 64-bit numbers, each
  *         0 u32 actorLow  4 u32 actorHigh  8 u32 counterLow  12 u16 counterHigh
@@ -12,9 +12,9 @@
  *         8 u8  flags: 1 tombstone, 2 expiry, 4 stamp, 8 blind
  *         9 u8  typeBytes  10 u16 0  12 u32 valueBytes
  *        16 (expiry) u64 expiresAtMs | (stamp) stamp | content type | value
- *       (cutoff) stamp, left out if a version is blind: then it is that version's stamp
+ *       (lastBlindStamp) stamp, left out if a version is blind: then it is that version's stamp
  *       dedup ids, ascending by id, each u64 expiresAtUs, u64 id
- *       (note) u32 metadataBytes, note (strong/key-metadata.ts)
+ *       (metadata) u32 metadataBytes, metadata (strong/key-metadata.ts)
  *
  * The vector contains the actor of every version, because it covers the dots of its set. The
  * transport is responsible for a checksum. The decoder accepts only this form and never throws,

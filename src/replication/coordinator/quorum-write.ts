@@ -1,14 +1,15 @@
 /**
  * Coordinates a write on the node that received it. No step depends on a particular replica:
  *
- * 1. A replica names the write, and returns the key's version set (write-naming.ts).
+ * 1. A replica assigns a dot, and returns the key's version set (write-naming.ts).
  * 2. The other replicas merge that set, until W of them have it (write-acks.ts).
  *
  * **A blind write** has no context, and replaces older ones by its stamp. Clocks can be wrong, and a
  * stamp does not replace versions that were written with a context. So this first pass is complete
  * only if W replicas hold the new version alone, and have seen nothing beyond the set that was sent.
- * Otherwise a second pass writes again, above their cutoffs and with their vectors as context. Any
- * two quorums share a replica, so acknowledged writes keep their order whatever the clocks say.
+ * Otherwise a second pass writes again, above their last blind stamps and with their vectors as
+ * context. Any two quorums share a replica, so acknowledged writes keep their order whatever the
+ * clocks say.
  *
  * **A late write** keeps its stamp, so it loses to the writes that followed it. That is why a write
  * takes a new stamp only while its client still waits.
@@ -245,7 +246,8 @@ export class QuorumWrites {
       causalContext !== undefined || timeUs < 1000 * closedMs
     this.#acks.collect(write.request, response.set, node, response, conflicts, (error, acked) => {
       if (acked === undefined) return this.#fail(write, error!)
-      // Every dispute counts. After a move, the replicas that agree may have responded while still empty.
+      // Every conflict counts. After a move, the replicas that agree may have responded while still
+      // empty.
       if (acked.conflicts.length === 0 && isComplete(set, id)) write.done(undefined, this.#resultOf(write, set, acked))
       else this.#secondPass(write, set, acked, node)
     })
@@ -254,7 +256,7 @@ export class QuorumWrites {
   #secondPass(write: Write, set: VersionSet, { conflicts }: Acked, node: string): void {
     let { vector, lastBlindStamp } = set
     let closedMs = 0
-    // Replicas with an outline have seen writes that the naming replica has missed.
+    // Replicas that sent a causal context have seen writes that the first replica has missed.
     const informed = conflicts.filter(({ causalContext }) => causalContext !== undefined)
     if (informed.length > 0) write.hadValue = informed.some(({ hadValue }) => hadValue === true)
     for (const response of conflicts) {
@@ -269,7 +271,7 @@ export class QuorumWrites {
   }
 
   /**
-   * Names the write again with a later stamp, unless its client has gone. The new pass replaces
+   * Applies the write again with a later stamp, unless its client has gone. The new pass replaces
    * `seen`, or else what the last one would have replaced.
    */
   #stampAgain(write: Write, seen: Seen | undefined, closedMs: number, preferred?: string): void {
@@ -294,7 +296,7 @@ export class QuorumWrites {
     }))
     write.mutation = {
       ...write.mutation,
-      // The cutoff and the closed time come from peers, so they may be any number.
+      // The last blind stamp and the closed time come from peers, so they may be any number.
       stamp: { timeUs: Math.min(timeUs, Number.MAX_SAFE_INTEGER), id: stamp.id },
       context: vector === undefined ? context : { vector, lastBlindStamp: seen?.lastBlindStamp, dot: undefined },
     }
@@ -303,7 +305,7 @@ export class QuorumWrites {
   }
 
   /**
-   * Replaces the client's last write, which its context names by a dot that the naming replica has
+   * Replaces the client's last write, which its context names by a dot that the first replica has
    * not seen (version-set.ts: returnedToWriter).
    */
   #replaceUnseen(write: Write, set: VersionSet, dot: Seen['dot']): void {
@@ -347,7 +349,7 @@ function isComplete(set: VersionSet, id: number): boolean {
   return hasDedupId(set, id) || (set.versions.length > 0 && set.versions.every(({ stamp }) => stamp?.id === id))
 }
 
-/** Returns the set that recognizes further copies of a write. For a blind one, its cutoff does. */
+/** Returns the set that recognizes duplicates of a write. A blind write needs no dedup id. */
 function withDedupId(set: VersionSet, { isBlind, stamp }: Write['mutation']): VersionSet {
   return isBlind ? set : addDedupId(set, stamp)
 }

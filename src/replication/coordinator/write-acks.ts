@@ -214,7 +214,7 @@ export class WriteAcks {
     return isSent
   }
 
-  /** Notes that a replica needs hints. If fallbacks are allowed, sends the write to one. */
+  /** Records that a replica needs hints. If fallbacks are allowed, sends the write to one. */
   #miss(group: WriteGroup, node: string): void {
     group.missed.set(node, true)
     if (!group.sloppy || group.hasResponded) return

@@ -59,7 +59,7 @@ export type WriteGroup = Omit<WriteTarget, 'key' | 'term' | 'deadlineMs'> & {
   epoch: number
   /** Nodes that have the sets. */
   readonly acks: NodeMap<ReceiptNode>
-  /** Replicas that dispute the write. Such a write is alone in its group. */
+  /** Replicas that report a conflict with the write. Such a write is alone in its group. */
   readonly conflicts: NodeMap<MergeResponse>
   /** Replicas that lost data, so that they cannot tell what else was written. */
   readonly resyncing: NodeMap<true>

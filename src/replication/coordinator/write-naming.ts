@@ -1,5 +1,5 @@
 /**
- * Finds a replica that names a write, which means giving it a dot. Any replica can. This node's own
+ * Finds a replica that assigns a dot to a write. Any replica can. This node's own
  * is asked first, then the nearest. If a replica fails or is slow, the next one gets the same
  * mutation, and the first response counts. So several replicas may each name a copy of the write
  * (versions/version-set.ts).
@@ -71,7 +71,7 @@ export class DotAssigner {
     return stalledLast(nodes, routing)
   }
 
-  /** Asks `nodes` in turn to name a write. Calls `done` once, at the latest at the deadline. */
+  /** Asks `nodes` in turn to assign a dot. Calls `done` once, at the latest at the deadline. */
   assignDot(
     request: ReplicaWriteRequest,
     nodes: string[],

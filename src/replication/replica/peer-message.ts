@@ -15,7 +15,7 @@
  *   28 key | (2) u64 term
  * 3 mergeResponse
  *   20 failure | u16 credit | u16 count, count x { failure, and if there is none:
- *        u8 flags: 1 durable, 2 resyncing, 4 outline, 8 had a value, u64 closedMs, (4) set }
+ *        u8 flags: 1 durable, 2 resyncing, 4 causal context, 8 had a value, u64 closedMs, (4) set }
  *      credit: limit of hints in flight to this replica from now on; 0 unless the set was a hint
  * 4 readResponse
  *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 term | u32 digestLow

@@ -1,9 +1,10 @@
 /**
  * The commands of one connection, from their start until their replies are next in order.
  *
- * Commands on different slots run concurrently. Those of one slot wait in its **lane**, and run in the
- * order of their arrival. Neighbours in a lane that have the same key run as one request, so that a
- * pipeline on a hot key needs one sync. So do scripts. Any other command runs **alone**.
+ * Commands on different slots run concurrently. Those of one slot wait in its **slot queue**, and
+ * run in the order of their arrival. Neighbours in a queue that have the same key run as one
+ * request, so that a pipeline on a hot key needs one sync. So do scripts. Any other command runs
+ * **alone**.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
@@ -67,7 +68,7 @@ export class RedisPipeline {
   #first = 0
   /** The commands that wait, for each slot that has a running one or will have. */
   readonly #slotQueues = new Map<number, Entry[]>()
-  /** Slots whose lanes have not started, so that more commands can join. */
+  /** Slots whose queues have not started, so that more commands can join. */
   #newSlotQueues: number[] = []
   #unfinished = 0
   #commandBytes = 0
@@ -140,7 +141,7 @@ export class RedisPipeline {
       this.#slotQueues.set(slot, [entry])
       return void this.#newSlotQueues.push(slot)
     }
-    // Most reads on a single node end at once, and never need a lane.
+    // Most reads on a single node end at once, and never need a queue.
     if (!this.#run([entry], slot)) this.#slotQueues.set(slot, [])
   }
 
@@ -167,7 +168,10 @@ export class RedisPipeline {
     this.#client.server.services.scheduler.defer(this.#client, () => this.#advance(slot))
   }
 
-  /** Runs the first commands of a lane. Returns true if they have ended, and else advances the lane later. */
+  /**
+   * Runs the first commands of a queue. Returns true if they have ended, and else advances the
+   * queue later.
+   */
   #run(entries: readonly Entry[], slot: number): boolean {
     let hasEnded = false
     let hasReturned = false
@@ -288,7 +292,7 @@ function keyOf(call: CommandCall): string | undefined {
   return call.keys.length === 1 && isDataCall(call) ? call.keys[0] : undefined
 }
 
-/** Returns how many commands at the front of a lane run as one request. */
+/** Returns how many commands at the front of a queue run as one request. */
 function joinedCount(slotQueue: readonly Entry[]): number {
   const key = keyOf(slotQueue[0]!.call!)
   const joins = (entry: Entry): boolean =>

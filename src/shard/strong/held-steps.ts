@@ -1,6 +1,6 @@
 /**
- * The steps of a single node that wait for a hold (versions/strong/slot-locks.ts), as copies of
- * their frames.
+ * The steps of a single node that wait for a slot lock (versions/strong/slot-locks.ts), as copies
+ * of their frames.
  */
 import { pad4, u16At } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'

@@ -217,7 +217,7 @@ export class Steps {
     return { responses: output.responses, writes: [intentState(step, intent)], isAtomic: false }
   }
 
-  /** A program works on a copy of its keys. So the shard can go on after a bug in it. */
+  /** A command sequence works on a copy of its keys. So the shard can go on after a bug in it. */
   readonly #tryCommandSequence: NonNullable<StepInput['commandSequence']> = (operand, nowMs, contentOf) => {
     try {
       return this.#runCommandSequence(operand, nowMs, contentOf, leadMsOf(this.#clock))
@@ -261,7 +261,7 @@ export class Steps {
       this.#sequence = sequenceOfStamp(stamp)
       store.times.recordETag(this.#sequence / 1000)
     }
-    // A full store must go on with reads and deletes, although they write notes.
+    // A full store must go on with reads and deletes, although they write key metadata.
     const grows =
       step.kind === StepKind.run && writes.some(({ key, content }, at) => needsMoreSpace(key, loaded[at]!.set, content))
     const growthBytes = bytes - loaded.reduce((sum, each) => sum + each.bytes, 0)

@@ -3,14 +3,14 @@
  * responses travel in peer messages and shard commands. Responses and intents are also stored, with
  * the version of the set (../set-codec.ts). Little-endian; "bytes" is a u32 length and the bytes.
  *
- *   request    u8 flags: 1 writer, 2 record key, 4 repeat, 8 hold, 16 ends it | (8) u64 id of the hold
+ *   request    u8 flags: 1 writer, 2 record key, 4 repeat, 8 slot lock, 16 ends it | (8) u64 lock id
  *              | (1) u64 id, u64 sequence, u64 openFrom, u64 timeMs | (2) bytes record key
  *              | operations, each { bytes key, bytes mutation (../mutation-codec.ts) }
  *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
  *                (2) ballot, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
  *   failure    u8 codeBytes, code | u8 flags: 1 final, 2 ETag | u16 operation | u64 closedMs
  *              | (2) ballot
- *   intent     keys, each { bytes key, bytes note (key-metadata.ts), u8 1: live,
+ *   intent     keys, each { bytes key, bytes metadata (key-metadata.ts), u8 1: live,
  *                (live) u64 expiresAtMs, bytes type, bytes value }
  *
  * The decoders never throw. Their results are views of their input.
@@ -144,7 +144,10 @@ export function decodeRequest(bytes: Uint8Array): StepRequest | undefined {
   return slotLock === undefined ? { writer: by, operations } : { writer: by, slotLock, operations }
 }
 
-/** Returns the hold of the request that this node has encoded at `at`, without decoding the rest. */
+/**
+ * Returns the slot lock of the request that this node has encoded at `at`, without decoding the
+ * rest.
+ */
 export function slotLockAt(u8: Uint8Array, at: number): SlotLock | undefined {
   return u8[at]! & 8 ? { id: u64At(u8, at + 1), ends: (u8[at]! & 16) !== 0 } : undefined
 }
