@@ -1,5 +1,5 @@
 /**
- * The backups of a store in a directory. File backups have another layout (data-directory/).
+ * The backups of a store in a directory.
  *
  *   <directory>/
  *     backup-000001/
