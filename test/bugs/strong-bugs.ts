@@ -79,7 +79,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         return isAccepting() ? [this.readersOf(partition)] : original(partition)
       })
     },
-    foundBySeed: 8,
+    foundBySeed: 72,
   },
   {
     name: 'lets a restored disk vote',
