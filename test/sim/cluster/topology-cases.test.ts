@@ -303,15 +303,16 @@ for (const consistency of ['available', 'strong'] as const) {
     const { sim } = client
     const [first, , behind] = sim.nodes as [SimNode, SimNode, SimNode]
     const keys = keysOf(120)
-    // No write or hint reaches this replica, so only the move can bring it the keys.
-    const mend = tap(sim, ({ channel, to, body }) => {
-      return (
-        channel !== Channel.data ||
-        to !== behind.name ||
-        !['merge', 'write', 'lead'].includes(decodePeerMessage(body)!.type)
-      )
-    })
+    const reconnect = tap(sim, ({ to }) => to !== behind.name)
     for (const key of keys) client.put(first, key, key)
+    reconnect()
+    // No hint reaches this replica either, so only the move can bring it the keys.
+    const mend = tap(
+      sim,
+      ({ channel, to, body }) =>
+        channel !== Channel.data || to !== behind.name || decodePeerMessage(body)!.type !== 'merge',
+    )
+    assert.ok(sim.passUntil(() => first.node.isAlive(behind.nodeId), 30_000))
     requestChange(first, (topology) => changeReplicationFactor(topology, 1))
     until(client, 'writeBothReadNew')
     const moved = keys.filter((key) => sim.replicasOf(key).length === 1 && sim.replicasOf(key)[0] === behind)
