@@ -200,6 +200,6 @@ export class LocalStore extends LocalBucket implements Store {
   }
 }
 
-function infoOf({ id: _, durability, ttlMs, ...others }: ResolvedBucket): BucketInfo {
+function infoOf({ id, replicationFactor, durability, ttlMs, ...others }: ResolvedBucket): BucketInfo {
   return { ...others, durability: durability ?? null, ttlMs: ttlMs ?? null }
 }
