@@ -103,7 +103,7 @@ test('get, put and delete pass quorum and durability options to the server', asy
   }
   assert.match(
     await queryOf('put', 'k', 'v', '--w', 'all', '--durability', 'os', '--no-sloppy'),
-    /w=all.*durability=os.*sloppy=0/,
+    /w=all.*sloppy=0.*durability=os/,
   )
   assert.match(await queryOf('get', 'k', '--r', '2'), /r=2/)
   assert.doesNotMatch(await queryOf('put', 'k', 'v'), /w=|durability|sloppy/)

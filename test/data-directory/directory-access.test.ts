@@ -80,7 +80,7 @@ test('makeDirectory() reports the first inaccessible path and how to fix it', { 
 test('a lock of another user is reported as inaccessible, not as in use', { timeout: 90_000 }, (t) => {
   const directory = dataDirectory(rootFor(t), 'data')
   takeAway(join(directory, 'lock.1'))
-  for (const opening of ['holderOf', 'openSource']) {
+  for (const opening of ['holderOf', 'pinFiles']) {
     const [response] = runPeer(opening, [directory])
     assert.equal(response!.code, 'DIRECTORY_UNUSABLE')
     assert.ok(response!.message.includes(join(directory, 'lock.1')), response!.message)

@@ -37,7 +37,7 @@ class Scene {
       idleThreads: undefined,
       sliceBytesMin: 0,
       buckets: () => ({ live: new Set(), below: 0 }),
-      deletions: { restart: () => {}, step: () => false, of: () => 0 } as unknown as MemoryDeletions,
+      deletions: { restart: () => {}, tick: () => false, of: () => 0 } as unknown as MemoryDeletions,
       stableMsOf: (partition) => this.stableMs[partition],
     })
     this.write('0000000000000001', tombstonesUntil(this.nowMs + 15_000))
