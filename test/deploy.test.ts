@@ -132,7 +132,7 @@ test('Deploy: the Dockerfile copies existing files, uses the tested Node, and ru
   assert.ok(routePaths.includes(requested[2]!))
 })
 
-test('Deploy: the health check of the image exits with 0 only if the node is ready', async (context) => {
+test('Deploy: the health check of the image exits with 0 only if the node is ready (slow)', async (context) => {
   const command = JSON.parse(
     /^HEALTHCHECK .*CMD (\[.*\])$/m.exec(instructionsOf(dockerfile).join('\n'))![1]!,
   ) as string[]

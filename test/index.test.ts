@@ -785,7 +785,7 @@ test('open() of a path that is not a directory is DIRECTORY_UNUSABLE', async () 
   await rejectsWith(openAt(join(import.meta.dirname, 'index.test.ts')), 'DIRECTORY_UNUSABLE')
 })
 
-test('A directory can be opened once at a time and is free again after close()', async () => {
+test('A directory can be opened once at a time and is free again after close() (slow)', async () => {
   const dir = temporaryPath()
   const first = await openAt(dir)
   await first.put('key', 'value')
@@ -1104,7 +1104,7 @@ test('An unknown option is refused with the correct name', async () => {
   assert.match(memory.message, /'memory'; use 'memoryBytes' instead/)
 })
 
-test('A store with one key takes about 1 MiB on disk, also after restarts', async () => {
+test('A store with one key takes about 1 MiB on disk, also after restarts (slow)', async () => {
   const dir = temporaryPath()
   for (let run = 0; run < 2; run++) {
     await using small = await open({ dir, shards: 2 })

@@ -31,7 +31,7 @@ const isOfServer = (url: string): boolean => /\/node_modules\/fastify\/|\/src\/s
 const packagesIn = (urls: readonly string[], name: string): string[] =>
   urls.filter((url) => url.includes(`/node_modules/${name}/`))
 
-test('An embedded store loads no HTTP server in any thread', async () => {
+test('An embedded store loads no HTTP server in any thread (slow)', async () => {
   const program = join(directory, 'program.mjs')
   const code = `
     import { open } from ${source('index.ts')}

@@ -29,7 +29,7 @@ async function duringSplit(store: Store, here: () => Promise<unknown>): Promise<
   assert.equal(siblings, 2)
 }
 
-test('Sessions in an available bucket', (t) =>
+test('Sessions in an available bucket (slow)', (t) =>
   runChecks(t, {
     'a logout wins over a concurrent save, and outlives it': async (store) => {
       const sessions = sessionsOf(store)

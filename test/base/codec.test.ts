@@ -111,7 +111,7 @@ test('Codec: other encodings of a valid value are refused', () => {
   for (const [what, hex] of Object.entries(wrong)) assert.equal(decode(hex), undefined, what)
 })
 
-test('Codec: huge lengths and deep nesting are refused before the library allocates for them', (t) => {
+test('Codec: huge lengths and deep nesting are refused before the library allocates for them (slow)', (t) => {
   const any = new Codec(7, v.unknown())
   const repeated = (hex: string, count: number): Uint8Array => fromHex(hex.repeat(count))
   const nested = (depth: number): Uint8Array => framed([...repeated('91', depth), 0])

@@ -17,6 +17,7 @@ test('Errors: docs/errors.md lists exactly the codes of the program', () => {
   const rows = tableRows(sectionOf(pageWith('errors'), 'errors'))
   const documented = new Map(rows.map(([code, ...cells]) => [code!.replaceAll('`', ''), cells]))
   assert.equal(documented.size, rows.length, 'A code appears twice in the table')
+  const reserved = reservedErrorCodes()
   for (const code of codes) {
     const cells = documented.get(code)
     assert.ok(cells !== undefined, `${code} is missing in docs/errors.md; node docs/scripts/readme.ts writes it`)
@@ -25,7 +26,7 @@ test('Errors: docs/errors.md lists exactly the codes of the program', () => {
     assert.deepEqual([statusText, outcomeText, exitText], [String(status), outcome, String(exit)], code)
     assert.equal(retryText, retryable ? 'yes' : 'no', code)
     assert.ok(meaning!.startsWith(title), code)
-    assert.equal(meaning!.endsWith('(reserved: never returned yet)'), reservedErrorCodes().includes(code), code)
+    assert.equal(meaning!.endsWith('(reserved: never returned yet)'), reserved.includes(code), code)
   }
   for (const code of documented.keys()) assert.ok(Object.hasOwn(ErrorTable, code), `${code} is only in docs/errors.md`)
   assert.equal(

@@ -446,7 +446,7 @@ test('Client.merge() merges siblings and writes with their context', async () =>
   )
 })
 
-test('Client.update() retries after conflicting writes until its deadline', async () => {
+test('Client.update() retries after conflicting writes until its deadline (slow)', async () => {
   await using fixture = await Fixture.startStrong(2)
   const { client } = fixture
   await client.put('counter', '0')
@@ -507,7 +507,7 @@ test('Waiting updates of one key share their requests, and all start again after
   assert.ok(fixture.requests < 60, `${fixture.requests} requests`)
 })
 
-test('Updates that share a write whose outcome is unknown all fail, and none is repeated', async () => {
+test('Updates that share a write whose outcome is unknown all fail, and none is repeated (slow)', async () => {
   await using fixture = await Fixture.startStrong(2)
   fixture.intercept(async ({ path }, response) => {
     await delay(20)
@@ -579,7 +579,7 @@ test('An update whose merge never ends times out and does not block later update
   assert.equal(textOf((await client.get('k'))?.value), 'next')
 })
 
-test('Client.update() does not retry a write whose outcome is unknown', async () => {
+test('Client.update() does not retry a write whose outcome is unknown (slow)', async () => {
   await using fixture = await Fixture.startStrong(2)
   fixture.set('counter', '1')
   let merges = 0

@@ -153,7 +153,7 @@ test('sunwise checkpoint copies a stopped store (slow)', async () => {
   assert.equal(other?.ttlMs, 3_600_000)
 })
 
-test('verify reports damage at the end of the log of a checkpoint, and a store refuses it', async () => {
+test('verify reports damage at the end of the log of a checkpoint, and a store refuses it (slow)', async () => {
   const target = temporaryPath()
   {
     await using store = await openStore(temporaryPath())

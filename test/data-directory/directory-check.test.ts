@@ -104,7 +104,7 @@ test('doctor reports table damage that the node has found, also after the node s
   assert.deepEqual([state, /block \d+ at byte \d+ is damaged/.test(detail)], ['bad', true], detail)
 })
 
-test('checkTables() stops if the node no longer holds the tables', async () => {
+test('checkTables() stops if the node no longer holds the tables (slow)', async () => {
   const data = join(root, 'pinned')
   await makeData(data)
   const opened = await pinFiles(data)

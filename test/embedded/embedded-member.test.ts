@@ -146,7 +146,7 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
   for (const key of ['kept', 'missed', 'last']) assert.ok(first.getSync(key) !== undefined, key)
 })
 
-test('An application with a join list waits until "cluster init" founds the cluster', async () => {
+test('An application with a join list waits until "cluster init" founds the cluster (slow)', async () => {
   const port = await unusedPort()
   const address = `127.0.0.1:${port}`
   const opening = openAt('founder', { name: 'app1', peer: address, join: [address] })

@@ -60,7 +60,7 @@ test('open() calls the logger of the application as pino expects, and survives i
   assert.deepEqual(logger.calls[1], [fields, 'Deleted the bucket "carts", by (local)'])
 })
 
-test('When the node thread ends, pending calls settle, later calls fail, and close() resolves', {
+test('When the node thread ends, pending calls settle, later calls fail, and close() resolves (slow)', {
   timeout: 120_000,
 }, async () => {
   const wanted = options()
@@ -112,7 +112,7 @@ test('When the node thread ends during close(), all pending calls settle', {
   await rejectsWith(store.get('key'), 'CLOSED')
 })
 
-test('A program passed to node -e can open a store and run jobs', { timeout: 120_000 }, async () => {
+test('A program passed to node -e can open a store and run jobs (slow)', { timeout: 120_000 }, async () => {
   const source = (...path: string[]): string => JSON.stringify(join(import.meta.dirname, '..', '..', 'src', ...path))
   const program = `
     import { open } from ${source('index.ts')}

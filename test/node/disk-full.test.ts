@@ -136,7 +136,7 @@ function onSmallDisk(t: TestContext, code: string, entry: string): unknown {
   return JSON.parse(stdout)
 }
 
-test('A small store can replace and delete all its keys on a full disk', (t) => {
+test('A small store can replace and delete all its keys on a full disk (slow)', (t) => {
   const code = `
     import { spawnSync } from 'node:child_process'
     import { statfsSync } from 'node:fs'

@@ -129,7 +129,7 @@ test('Node stops when its lock file is removed, before another node uses the dir
   await (await start(directory)).close()
 })
 
-test('Node reshards the log when the shard count changes and deletes the old generation', async () => {
+test('Node reshards the log when the shard count changes and deletes the old generation (slow)', async () => {
   const directory = temporaryPath()
   const log: string[] = []
   await (await start(directory)).close()
@@ -143,7 +143,7 @@ test('Node reshards the log when the shard count changes and deletes the old gen
   assert.deepEqual(row.retired, [])
 })
 
-test('Node.start() finishes deleting a log generation after a crash', async () => {
+test('Node.start() finishes deleting a log generation after a crash (slow)', async () => {
   const directory = temporaryPath()
   await (await start(directory)).close()
   await (await start(directory, { shards: 2, memoryBytes: 160 * MiB })).close()
@@ -209,7 +209,7 @@ test('Node.start() refuses logs without their catalog and works again once it is
   await (await start(directory)).close()
 })
 
-test("Node.start() refuses the logs of two shards in each other's place", async () => {
+test("Node.start() refuses the logs of two shards in each other's place (slow)", async () => {
   const directory = temporaryPath()
   const changes = { shards: 2, memoryBytes: 160 * MiB }
   const log = join(directory, 'log', '1')

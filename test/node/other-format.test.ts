@@ -55,7 +55,7 @@ async function setFormat(directory: string, format: number): Promise<void> {
   await catalog.close()
 }
 
-test('A data directory of an older or newer format is refused everywhere, and stays unchanged', async () => {
+test('A data directory of an older or newer format is refused everywhere, and stays unchanged (slow)', async () => {
   const directory = await newDataDirectory('data')
   const config = { ...ConfigDefaults, directory, shards: 2, memoryBytes: 2 * memory }
   const start = { config, frontEnd: false, salvage: false, logger: testLog(assert.fail), onFatal: assert.fail }

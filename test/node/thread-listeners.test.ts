@@ -47,7 +47,7 @@ async function start(name: string) {
   return { node, first, second, release, [Symbol.asyncDispose]: () => node.close() }
 }
 
-test('Listeners: all start or none, they serve the same data, and a drain ends all', async () => {
+test('Listeners: all start or none, they serve the same data, and a drain ends all (slow)', async () => {
   await using started = await start('plain')
   const { node, first, second, release } = started
   const get = (port: number) => requestAt(port, false, 'GET', pathOf('a'))
@@ -63,7 +63,7 @@ test('Listeners: all start or none, they serve the same data, and a drain ends a
   for (const port of [first, second]) await assert.rejects(get(port), { code: 'ECONNREFUSED' })
 })
 
-test('Listeners: all get a new certificate', async () => {
+test('Listeners: all get a new certificate (slow)', async () => {
   const old = pemOf(await createCertificate(`${root}/authority`, 'old'))
   const renewed = pemOf(await createCertificate(`${root}/authority`, 'renewed'))
   const nameAt = async (port: number): Promise<unknown> => {

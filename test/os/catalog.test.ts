@@ -290,7 +290,7 @@ test('HostCatalog.close() waits for pending commits, and later calls fail', asyn
   await again.close()
 })
 
-test('HostCatalog refuses commits beyond its queue limit without applying them', async (t) => {
+test('HostCatalog refuses commits beyond its queue limit without applying them (slow)', async (t) => {
   const catalog = await HostCatalog.open(join(temporaryDirectory(t), 'catalog'))
   const results = await Promise.all(
     Array.from({ length: Limits.catalogCommitsPendingMax + 10 }, (_, index) =>

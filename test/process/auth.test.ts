@@ -73,7 +73,7 @@ test('a flood of wrong passwords delays neither durable writes nor the login of 
   }
 })
 
-test('revoking a token ends its use on open connections with pipelined requests', async (t) => {
+test('revoking a token ends its use on open connections with pipelined requests (slow)', async (t) => {
   await using server = await startWithAdmin(temporaryPath())
   const [revoked, kept] = [await createToken(server, 'root'), await createToken(server, 'root')]
   const head = (method: string, key: string, token: string): string =>

@@ -54,7 +54,7 @@ test('Work: many commands on a large collection cost about as much as one', () =
   }
 })
 
-test('Work: a transaction beyond the limit has no replies, and changes nothing', () => {
+test('Work: a transaction beyond the limit has no replies, and changes nothing (slow)', () => {
   const unhashed = times(1000, (index) => String(index).padStart(16_384, 'a')).join(' ')
   const transactions = [
     times(100, () => 'append text a'),

@@ -44,15 +44,22 @@ const measuresHeap = 'test/server/http/young-requests.test.ts'
 
 const prelude = fileURLToPath(new URL('./prelude.ts', import.meta.url))
 
+const slowFilesPerProcess = 8
+
+const testLimitMs = 450_000 * scale
 /** Ends a process that hangs. A test's own time limit cannot stop a loop that never yields. */
-const processLimitMs = 900_000 * scale
+const processLimitMs = 4 * testLimitMs
 
 /** Returns the files of each process, largest first, so that both lanes end close together. */
 function batchesOf({ root, tier, files }: TierOptions): readonly (readonly string[])[] {
   const texts = new Map(files.map((file) => [file, readFileSync(join(root, file), 'utf8')]))
-  const batchOf = (file: string): string => {
-    if (tier === 'slow') return texts.get(file)!.includes('(slow)') ? file : 'others'
-    // V8 needs some seconds to reach full speed, so the files of a folder share a process.
+  const hasSlowTests = (file: string): boolean => texts.get(file)!.includes('(slow)')
+  const slowSimulated = files.filter((file) => simulated.test(file) && hasSlowTests(file))
+  // V8 needs some seconds to reach full speed, so neighbouring files share a process.
+  const batchOf = (file: string): string | number => {
+    if (tier === 'slow' && !hasSlowTests(file)) return 'others'
+    if (tier === 'slow')
+      return simulated.test(file) ? Math.floor(slowSimulated.indexOf(file) / slowFilesPerProcess) : file
     return file === measuresHeap ? file : file.split('/').slice(0, -1).slice(0, 2).join('/')
   }
   const sizeOf = (batch: readonly string[]): number => batch.reduce((sum, file) => sum + texts.get(file)!.length, 0)
@@ -66,7 +73,7 @@ async function runBatch({ root, tier, print }: TierOptions, files: readonly stri
   const flags = [
     '--test',
     '--test-isolation=none',
-    `--test-timeout=${processLimitMs / 2}`,
+    `--test-timeout=${testLimitMs}`,
     `--test-${tier === 'slow' ? 'name' : 'skip'}-pattern=${slowTitle.source}`,
     ...['--test-reporter=spec', '--test-reporter-destination=stdout'],
     ...[`--test-reporter=${import.meta.resolve('./json-reporter.ts')}`, `--test-reporter-destination=${report}`],

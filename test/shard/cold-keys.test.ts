@@ -199,7 +199,7 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
   assert.ok(tally.verified > 10_000 && tally.loads > 1000 && tally.flushes > 10, JSON.stringify(tally))
 })
 
-test('Shard: keeps a table block while a command needs it, then reuses its buffer', () => {
+test('Shard: keeps a table block while a command needs it, then reuses its buffer (slow)', () => {
   const run = new Run(1)
   const watch = new BlockWatch(run.fixture.store.tables)
   run.slowPercent = 90

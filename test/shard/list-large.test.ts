@@ -44,7 +44,7 @@ class Visits {
   }
 }
 
-test('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys', () => {
+test('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys (slow)', () => {
   const names = namesOf('one', 40_000 * scale)
   for (const hasTables of [false, true]) {
     const fixture = new ListFixture({ seed: 1, segments: 80 * scale, hasTables })
@@ -128,7 +128,7 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
   assert.ok(iterations > 5 && flushes > 3, `${iterations} iterations for one page, ${flushes} flushes`)
 })
 
-test('Lists do not block on reads of a slow disk', () => {
+test('Lists do not block on reads of a slow disk (slow)', () => {
   let isSlow = false
   const readPolicy = { mayWait: () => !isSlow, begin: () => 0, end: () => false }
   const fixture = new ListFixture({ seed: 4, segments: 12, readPolicy })
@@ -155,7 +155,7 @@ test('Lists do not block on reads of a slow disk', () => {
   }
 })
 
-test('Lists are complete when some disk reads are slow', () => {
+test('Lists are complete when some disk reads are slow (slow)', () => {
   for (let seed = 1; seed <= 6 * scale; seed++) {
     const random = new SeededRandom(seed)
     const percent = random.below(101)

@@ -34,7 +34,7 @@ function checkRanges(fixture: ListFixture, present: ReadonlySet<string>, keys: n
   assert.deepEqual(fixture.list('{one}', 1000, { reverse: true }), sorted.reverse())
 }
 
-test('Lists of ranges merge memory and tables, in both directions and on a disk that is slow at times', () => {
+test('Lists of ranges merge memory and tables, in both directions and on a disk that is slow at times (slow)', () => {
   for (let seed = 1; seed <= 2 * scale; seed++) {
     const random = new SeededRandom(seed)
     const readPolicy = { mayWait: () => seed % 2 === 0 || random.chance(1, 2), begin: () => 0, end: () => false }
@@ -54,7 +54,7 @@ test('Lists of ranges merge memory and tables, in both directions and on a disk 
   }
 })
 
-test('Lists of ranges use the key order of a large tag, also one that does not fit its memory', () => {
+test('Lists of ranges use the key order of a large tag, also one that does not fit its memory (slow)', () => {
   const names = namesOf(30_000)
   for (const isCut of [false, true]) {
     const fixture = new ListFixture({ seed: 3, segments: isCut ? 60 : 140, hasTables: false })

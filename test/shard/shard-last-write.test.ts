@@ -36,7 +36,7 @@ test('Shard: with lww, a write with an old context wins over higher counters of 
   assert.equal(shown(new ShardFixture({ disk, clock, actor: { low: 3, high: 3 } }).open()), 'again')
 })
 
-test('Shard: with lww, a read returns the latest write despite clock changes and restarts', () => {
+test('Shard: with lww, a read returns the latest write despite clock changes and restarts (slow)', () => {
   const step = fc.record({
     kind: fc.constantFrom('put', 'put', 'put', 'delete', 'restart'),
     /** Index of an earlier context, counted from the latest. There may be no such context. */

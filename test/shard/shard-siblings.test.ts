@@ -24,7 +24,7 @@ async function countUntilRefused(write: () => Promise<unknown>): Promise<number>
   return Infinity
 }
 
-test('Shard: deletes with an old context are refused at the cap of versions', () =>
+test('Shard: deletes with an old context are refused at the cap of versions (slow)', () =>
   withStore(async (store) => {
     const { context } = await store.put('key', 'seen')
     await store.put('key', 'not seen')
@@ -39,7 +39,7 @@ test('Shard: writes that expire at once and have an old context are refused at t
     assert.equal(await countUntilRefused(() => store.put('key', 'x', { context, ttlMs: 1 })), Limits.siblingsMax - 1)
   }))
 
-test('Shard: at the cap of versions, a write with the current context replaces them all', () =>
+test('Shard: at the cap of versions, a write with the current context replaces them all (slow)', () =>
   withStore(async (store) => {
     const { context } = await store.put('key', 'seen')
     await store.put('key', 'not seen')

@@ -27,7 +27,7 @@ test('Shard: siblings of the same millisecond have its time, and are not copies 
   )
 })
 
-test('Shard: a delete finds a value that is only in a table, without blocking on a slow disk', () => {
+test('Shard: a delete finds a value that is only in a table, without blocking on a slow disk (slow)', () => {
   let isSlow = false
   const readPolicy = { mayWait: () => !isSlow, begin: () => 0, end: () => false }
   const lists = new ListFixture({ seed: 2, segments: 12, readPolicy })

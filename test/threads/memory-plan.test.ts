@@ -100,7 +100,7 @@ test('checkTableMemory() refuses too little memory, warns if tight, and advises 
   }
 })
 
-test('1 GiB of memory serves 100 million records of 100 bytes or 20 million larger ones', () => {
+test('1 GiB of memory serves 100 million records of 100 bytes or 20 million larger ones (slow)', () => {
   const memory = { memoryBytes: 1024 * MiB, shards: 2 }
   const indexBytes = memory.shards * indexBytesMax(shardBudgetOf(memory, true))
   for (const [valueBytes, millions] of [
@@ -125,7 +125,7 @@ test('1 GiB of memory serves 100 million records of 100 bytes or 20 million larg
   }
 })
 
-test('A start with too little memory for its tables changes nothing and reports the size needed', async (t) => {
+test('A start with too little memory for its tables changes nothing and reports the size needed (slow)', async (t) => {
   const dir = temporaryDirectory(t)
   const options = { dir, shards: 1, memoryBytes: 72 * MiB }
   {

@@ -57,7 +57,7 @@ test('Causal histories: version sets show exactly the maximal writes seen, and c
   testHistories(context, plainKinds, false)
 })
 
-test('Causal histories: with partition dot sets, deleted keys are collected and never resurrected', (context) => {
+test('Causal histories: with partition dot sets, deleted keys are collected and never resurrected (slow)', (context) => {
   testHistories(context, collectingKinds, true)
 })
 

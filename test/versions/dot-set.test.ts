@@ -53,7 +53,7 @@ test('DotSet.add() accepts dots in any order, and the base is the longest run fr
   )
 })
 
-test('DotSet stays exact while its base moves far beyond the bitmap size', () => {
+test('DotSet stays exact while its base moves far beyond the bitmap size (slow)', () => {
   const steps = fc.array(fc.tuple(fc.integer({ min: -4, max: 70 }), fc.nat(9)), { maxLength: 300, size: 'max' })
   fc.assert(
     fc.property(steps, (offsets) => {

@@ -86,7 +86,7 @@ test('decodeSet() rejects truncated sets and trailing bytes', () => {
   )
 })
 
-test('decodeSet() never throws on damaged bytes and accepts only the canonical form', () => {
+test('decodeSet() never throws on damaged bytes and accepts only the canonical form (slow)', () => {
   fc.assert(
     fc.property(arbitrarySet, fc.nat(), fc.integer({ min: 1, max: 255 }), (set, position, flip) => {
       const bytes = encodeSet(set, here)

@@ -261,7 +261,7 @@ test('Membership: each ping to a suspected member tells it about the suspicion',
   assert.ok(pings > 3)
 })
 
-test('Membership: traffic per member does not grow with the cluster', (t) => {
+test('Membership: traffic per member does not grow with the cluster (slow)', (t) => {
   const rates = [10, 30, 100].map((count) => {
     const sim = cluster(`bytes ${count}`, count)
     sim.run(20 * seconds)

@@ -89,7 +89,7 @@ test('fairShares(): shares follow the weights as far as zones and distinct nodes
 
 const nodeCounts = [4, 5, 8, 12, 24, 48, 100, 300]
 
-test('placeReplicas(): replicas are distinct, spread over zones, and independent of member order', () => {
+test('placeReplicas(): replicas are distinct, spread over zones, and independent of member order (slow)', () => {
   const property = fc.property(clusterOf, ({ members, replicationFactor }) => {
     const own = named(members)
     const placement = placeReplicas(own, replicationFactor)
@@ -104,7 +104,7 @@ test('placeReplicas(): replicas are distinct, spread over zones, and independent
   fc.assert(property, { numRuns: Math.ceil(60 * scale) })
 })
 
-test('placeReplicas(): placements stay valid when members, weights, zones or copies change', () => {
+test('placeReplicas(): placements stay valid when members, weights, zones or copies change (slow)', () => {
   const change = fc.oneof(
     fc.record({ kind: fc.constant('join' as const), member: memberOf }),
     fc.record({

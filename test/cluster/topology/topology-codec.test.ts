@@ -133,7 +133,7 @@ test('Topology codec: the longest lists and texts fit the limits of the codec', 
   assert.ok(largest < Limits.topologyBytesMax, `The largest topology takes ${largest} bytes`)
 })
 
-test('Topology codec: topologies and deltas survive encoding and decoding', (t) => {
+test('Topology codec: topologies and deltas survive encoding and decoding (slow)', (t) => {
   const random = new SeededRandom('topology bytes')
   let wholeBytes = 0
   let deltaBytes = 0

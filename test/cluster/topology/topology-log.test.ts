@@ -450,7 +450,7 @@ function areAllNamed({ isConverged, book, nodes }: TopologyLogSim): boolean {
   return isConverged && book.latest.members.every(({ acceptor }) => used.includes(acceptor!))
 }
 
-test('TopologyLog: voters regain their votes after all disks were restored from different times', () => {
+test('TopologyLog: voters regain their votes after all disks were restored from different times (slow)', () => {
   for (let index = 0; index < Math.ceil(12 * scale); index++) {
     const name = `restored ${seed} ${index}`
     const sim = new TopologyLogSim(name)

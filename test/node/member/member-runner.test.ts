@@ -705,7 +705,7 @@ test('An idle shard wakes far less often than the shared timer fires (slow)', as
   await until('its heartbeat goes on', () => beats.at(-1)! > asleep)
 })
 
-test('A member that warms up is not ready, stores nothing, and stops for the first client', async (t) => {
+test('A member that warms up is not ready, stores nothing, and stops for the first client (slow)', async (t) => {
   await using started = new Started()
   const peers = new PeersDouble()
   const first = await begin({ started, peers, warmUpMs: 100 }, 'warm-1', [])

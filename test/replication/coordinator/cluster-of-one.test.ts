@@ -9,7 +9,7 @@ import type { Callback } from '../../../src/replication/requests.ts'
 import { ClusterSim, idOf } from '../../sim/cluster/cluster-sim.ts'
 import { requestChange, SimClient } from '../../sim/cluster/sim-client.ts'
 
-test('Cluster of one: a thread that has not noticed a new member loses no write', () => {
+test('Cluster of one: a thread that has not noticed a new member loses no write (slow)', () => {
   const { sim } = new SimClient(
     new ClusterSim({ seed: 'sole', nodes: 2, members: 1, operations: 0, faults: [] }),
   ).start()

@@ -498,7 +498,7 @@ function pageOf(fixture: ShardFixture, options: ListRequestOptions, of = bucket)
   return response!
 }
 
-test('Coordinator.list() lists keys in order for any page size, prefix and number of shards', () => {
+test('Coordinator.list() lists keys in order for any page size, prefix and number of shards (slow)', () => {
   fc.assert(
     fc.property(
       fc.array(keyText, { maxLength: 150 }),

@@ -59,7 +59,7 @@ test('Redis port: damaged frames get errors, and change nothing (slow)', { timeo
   assert.deepEqual(log.slice(logged), [])
 })
 
-test('Redis port: an HTTP request closes the connection before its body runs', async (t) => {
+test('Redis port: an HTTP request closes the connection before its body runs (slow)', async (t) => {
   const server = await startRedisServer()
   t.after(() => server.close())
   using browser = await RespClient.connect(server.port)

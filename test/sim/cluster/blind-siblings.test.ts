@@ -28,7 +28,7 @@ function checkRun(options: Partial<ClusterSimOptions> & { readonly seed: string 
   sim.dispose()
 }
 
-test('Blind writes: overlapping writes show one value, through faults and wrong clocks', () => {
+test('Blind writes: overlapping writes show one value, through faults and wrong clocks (slow)', () => {
   checkRun({ seed: `blind ${firstSeed}` })
 })
 

@@ -101,7 +101,7 @@ test('Buckets: a forwarded write completes once the coordinator learns of the bu
   assert.equal(attempt.error, undefined)
 })
 
-test('Buckets: deleting a bucket removes all its data, and a new one of the same name is empty', () => {
+test('Buckets: deleting a bucket removes all its data, and a new one of the same name is empty (slow)', () => {
   const { client, sim, replicas } = simCluster('deleted')
   const [first, second, late] = replicas
   const old = create(client, first)

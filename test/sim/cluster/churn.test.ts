@@ -36,7 +36,7 @@ for (const consistency of ['available', 'strong'] as const) {
   })
 }
 
-test('Churn: purging waits for a replica that is down, but not for exchanges', () => {
+test('Churn: purging waits for a replica that is down, but not for exchanges (slow)', () => {
   const sim = new ClusterSim({ seed: 'purging', nodes: 3, operations: 0, faults: [], keys: ['key'] })
   const client = new SimClient(sim).start()
   const [first, , last] = sim.nodes as [SimNode, SimNode, SimNode]
@@ -52,7 +52,7 @@ test('Churn: purging waits for a replica that is down, but not for exchanges', (
   sim.dispose()
 })
 
-test('Churn: purging waits for a replica that is up but lacks the delete', () => {
+test('Churn: purging waits for a replica that is up but lacks the delete (slow)', () => {
   const sim = new ClusterSim({ seed: 'lacking', nodes: 3, operations: 0, faults: [], keys: ['key'] })
   const client = new SimClient(sim).start()
   const [first, , last] = sim.nodes as [SimNode, SimNode, SimNode]

@@ -38,14 +38,14 @@ function sweep(first: number, count: number): void {
   }
 }
 
-test('ClusterSim: the same seed gives the same trace, and a different seed a different trace', () => {
+test('ClusterSim: the same seed gives the same trace, and a different seed a different trace (slow)', () => {
   const hashOf = (seed: string): string =>
     new ClusterSim({ seed, nodes: 5, operations: 100, faults: faultKinds }).run().hash
   assert.equal(hashOf('again'), hashOf('again'))
   assert.notEqual(hashOf('again'), hashOf('other'))
 })
 
-test('ClusterSim: without faults every write succeeds, and a lone blind writer creates no siblings', () => {
+test('ClusterSim: without faults every write succeeds, and a lone blind writer creates no siblings (slow)', () => {
   // Small values, so that all siblings of a key fit into one record.
   const calm = { faults: [], conflict: 'siblings', features: [], nodes: 5, valueBytes: 100 } as const
   const sim = run({ seed: 'calm', ...calm })
@@ -190,7 +190,7 @@ test('ClusterSim: a down replica gets a write whose coordinator was killed befor
   sim.dispose()
 })
 
-test('ClusterSim: hints reach their targets despite lost messages', () => {
+test('ClusterSim: hints reach their targets despite lost messages (slow)', () => {
   for (let seed = 0; seed < 3 * scale; seed++) {
     const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 4}}key${index}`)
     const sim = new ClusterSim({ seed: `hints ${seed}`, nodes: 3, operations: 0, faults: [], keys })

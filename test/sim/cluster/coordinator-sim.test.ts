@@ -181,7 +181,7 @@ function receiptOf(sim: ClusterSim, { receipt }: { readonly receipt: Receipt }):
   return { ...receipt, nodes: nodes.sort((a, b) => (a.node < b.node ? -1 : 1)) }
 }
 
-test('Coordinator: siblings too large for one record can still be read and replaced', () => {
+test('Coordinator: siblings too large for one record can still be read and replaced (slow)', () => {
   const sim = new ClusterSim({
     seed: 'too large',
     nodes: 3,

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ClusterSim } from './cluster-sim.ts'
 
-test('Cluster: while a replica is down, tables with expired data are not rewritten repeatedly', () => {
+test('Cluster: while a replica is down, tables with expired data are not rewritten repeatedly (slow)', () => {
   const keys = Array.from({ length: 600 }, (_, index) => `{tag${index % 4}}key${index}`)
   const sim = new ClusterSim({ seed: 'expired tables', nodes: 3, operations: 0, faults: [], keys })
   sim.start()

@@ -133,7 +133,7 @@ function inListOrder(texts: readonly string[]): string[] {
   return [...texts].sort((a, b) => partitionOf(a) - partitionOf(b) || Buffer.compare(Buffer.from(a), Buffer.from(b)))
 }
 
-test('Lists: a quorum of incomplete replicas lists each live key once, in order', () => {
+test('Lists: a quorum of incomplete replicas lists each live key once, in order (slow)', () => {
   const client = divided('divided')
   const { sim } = client
   const expected = inListOrder(live)
@@ -155,7 +155,7 @@ test('Lists: a quorum of incomplete replicas lists each live key once, in order'
   sim.dispose()
 })
 
-test('Lists: listing 100 keys takes few messages, and is fast when two nodes are disconnected', () => {
+test('Lists: listing 100 keys takes few messages, and is fast when two nodes are disconnected (slow)', () => {
   const few = Array.from({ length: 100 }, (_, index) => `key${index}`)
   for (const nodes of [3, 5]) {
     const client = new SimClient(new ClusterSim({ seed: 'quick', nodes, operations: 0, faults: [], keys: few })).start()

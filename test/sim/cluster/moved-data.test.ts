@@ -138,7 +138,7 @@ test('Moves: a node with a full disk can hand over its data and leave (slow)', (
   for (const key of late) assert.deepEqual(client.values(sim.nodes[0]!, key, 'all'), ['late'])
 })
 
-test('Moves: a node that was down during a move hands over its unique data, then deletes it', () => {
+test('Moves: a node that was down during a move hands over its unique data, then deletes it (slow)', () => {
   const client = simCluster('away', { nodes: 4, members: 4, exchangePauseMs: 1e9 })
   const { sim } = client
   const away = sim.nodes[3]!

@@ -108,7 +108,7 @@ function passUntilWhole(client: SimClient, node: SimNode): void {
   assert.ok(isWhole(), `${node.name} responses for all keys again`)
 }
 
-test('Regression: damaged tables are repaired from other replicas, and no data is deleted', () => {
+test('Regression: damaged tables are repaired from other replicas, and no data is deleted (slow)', () => {
   const { client, sim, first, second, bad } = filled('damage while it runs')
   damage(bad, 2000)
   // After a restart, reads go to the disk instead of the caches.
@@ -212,7 +212,7 @@ test('Regression: damaged tables do not prevent a node from leaving, and no data
   }
 })
 
-test('Regression: damage after an earlier repair does not delete keys on other replicas', () => {
+test('Regression: damage after an earlier repair does not delete keys on other replicas (slow)', () => {
   const { client, sim, first, second, bad } = filled('damage upon damage')
   bad.kill()
   damage(bad, 8000, 100, 0.6)
@@ -233,7 +233,7 @@ for (const [when, isBeforeJoin] of [
   ['between its dot set and its tree', false],
   ['between the comparison and the dot set that it joins', true],
 ] as const) {
-  test(`Regression: damage during an exchange, ${when}. The lost keys are not deleted on other replicas`, () => {
+  test(`Regression: damage during an exchange, ${when}. The lost keys are not deleted on other replicas (slow)`, () => {
     const { client, sim, first, second, bad } = filled('damage in the middle')
     const hit = partitionOf(keys[0]!)
     let wantsDotSet = false
@@ -292,7 +292,7 @@ function passUntilResynced({ sim }: SimClient, node: SimNode): void {
   assert.ok(sim.passUntil(isWhole, 60_000), `${node.name} has finished its resync`)
 }
 
-test('Regression: damage is repaired although the node restarts during the resync', () => {
+test('Regression: damage is repaired although the node restarts during the resync (slow)', () => {
   const { client, sim, first, second, bad } = filled('damage and restart')
   second.kill()
   bad.kill()
@@ -313,7 +313,7 @@ test('Regression: damage is repaired although the node restarts during the resyn
   }
 })
 
-test('Regression: damage of two replicas at once is repaired without a deadlock', () => {
+test('Regression: damage of two replicas at once is repaired without a deadlock (slow)', () => {
   const { client, sim, first, second, bad } = filled('damage of two')
   const others = [second, bad]
   for (const node of others) {
@@ -328,7 +328,7 @@ test('Regression: damage of two replicas at once is repaired without a deadlock'
   }
 })
 
-test('Regression: damage is repaired in tables that also span partitions of other nodes', () => {
+test('Regression: damage is repaired in tables that also span partitions of other nodes (slow)', () => {
   const { client, sim, bad } = filled('damage of others', { nodes: 4, members: 4 })
   bad.kill()
   damage(bad, 2000)
@@ -343,7 +343,7 @@ test('Regression: damage is repaired in tables that also span partitions of othe
   }
 })
 
-test('Regression: damaged tables are replaced by clean ones, and the node works as before', () => {
+test('Regression: damaged tables are replaced by clean ones, and the node works as before (slow)', () => {
   const { client, sim, first, second, bad } = filled('damage mended')
   const deleted = new Set(keys.filter((_, index) => index % 10 === 3))
   for (const key of deleted) client.delete(first, key, { w: 'all' })
@@ -380,7 +380,7 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
 })
 
 for (const met of ['by the compaction', 'by reads']) {
-  test(`Regression: new damage during a salvage is repaired too, if it is found ${met}`, () => {
+  test(`Regression: new damage during a salvage is repaired too, if it is found ${met} (slow)`, () => {
     const { client, sim, first, second, bad } = filled('damage while mended')
     bad.kill()
     damage(bad, 8000, 100, 0.6)
@@ -447,7 +447,7 @@ test('Regression: damage that is removed right before a power cut does not delet
   assertAllHeld(client)
 })
 
-test('Regression: damage in a partition that is not resyncing is not skipped by a salvage', () => {
+test('Regression: damage in a partition that is not resyncing is not skipped by a salvage (slow)', () => {
   const { client, sim, bad } = filled('damage between damage')
   const [low, between, , high] = keys.slice(0, 4).sort((a, b) => partitionOf(a) - partitionOf(b))
   bad.kill()
@@ -459,7 +459,7 @@ test('Regression: damage in a partition that is not resyncing is not skipped by 
   assertAllHeld(client)
 })
 
-test('Regression: damage to a write during a resync is not mistaken for a delete', (t) => {
+test('Regression: damage to a write during a resync is not mistaken for a delete (slow)', (t) => {
   const { client, sim, first, bad } = filled('damage after the fence')
   bad.kill()
   assert.ok(damageValue(bad, keys[0]!))
@@ -479,7 +479,7 @@ test('Regression: damage to a write during a resync is not mistaken for a delete
 
 const tablesOf = ({ disk }: SimNode): string[] => disk.paths().filter((path) => path.endsWith('.sst'))
 
-test('Regression: tables that fail to open at one start are kept while a replica is down', () => {
+test('Regression: tables that fail to open at one start are kept while a replica is down (slow)', () => {
   const client = simCluster('tables fail to open')
   const { sim } = client
   const [away, ...holders] = sim.nodes
@@ -499,7 +499,7 @@ test('Regression: tables that fail to open at one start are kept while a replica
   assertAllHeld(client)
 })
 
-test('Regression: table files that disappear under a running node are replaced without a restart', () => {
+test('Regression: table files that disappear under a running node are replaced without a restart (slow)', () => {
   const { client, sim, bad } = filled('tables disappear')
   assert.ok(damageValue(bad, keys[0]!))
   for (const path of tablesOf(bad)) bad.disk.removeNow(path)
@@ -535,7 +535,7 @@ const readErrors: Readonly<Record<string, (node: SimNode) => void>> = {
 }
 
 for (const [where, breakDisk] of Object.entries(readErrors)) {
-  test(`Regression: a table is replaced after lasting read errors in ${where}`, () => {
+  test(`Regression: a table is replaced after lasting read errors in ${where} (slow)`, () => {
     const { client, sim, bad } = filled('read errors')
     const [path] = locationOf(bad, keys[0]!)
     breakDisk(bad)

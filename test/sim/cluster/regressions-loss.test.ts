@@ -63,7 +63,7 @@ test('Regression: restoring an old disk image does not bring back deleted values
   for (const node of [first!, second!, third!]) assert.notEqual(client.held(node, key), 'old')
 })
 
-test('Regression: a node with an old disk image stays in resync across restarts', () => {
+test('Regression: a node with an old disk image stays in resync across restarts (slow)', () => {
   const client = simCluster('old copy twice')
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
@@ -92,7 +92,7 @@ test('Regression: a node with an old disk image stays in resync across restarts'
   assert.ok(!third!.node.localShards.isResyncing(partition), 'The resync ends after the exchange')
 })
 
-test('Regression: a read never returns nothing because a replica lost its disk', () => {
+test('Regression: a read never returns nothing because a replica lost its disk (slow)', () => {
   const client = simCluster('lost disk')
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
@@ -149,7 +149,7 @@ test('Regression: after a lost disk, a move waits until a majority has the ackno
   for (const node of sim.replicasOf(key)) assert.equal(seen(client, node), 'value')
 })
 
-test('Regression: replacing a dead node completes although the new nodes lose their disks', () => {
+test('Regression: replacing a dead node completes although the new nodes lose their disks (slow)', () => {
   const keys = Array.from({ length: 60 }, (_, index) => `{tag${index}}key`)
   const client = simCluster('all of them are lost', { nodes: 5, members: 3, keys })
   const { sim } = client
@@ -237,7 +237,7 @@ test('Regression: a node restored in place does not reuse the dots of earlier wr
     for (const node of [first!, second!, third!]) assert.equal(client.held(node, name), name, node.name)
 })
 
-test('Regression: a restored node does not reuse dots while the node that knows them is down', () => {
+test('Regression: a restored node does not reuse dots while the node that knows them is down (slow)', () => {
   const client = simCluster('set back alone')
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)

@@ -80,7 +80,7 @@ function observe(client: SimClient, at: SimNode, key: string, r: number | 'one' 
   return said!
 }
 
-test('Regression: kv679 uid. A node with rolled-back files takes a new actor and reuses no dots', () => {
+test('Regression: kv679 uid. A node with rolled-back files takes a new actor and reuses no dots (slow)', () => {
   const keys = keysOf('uid', 12, 3)
   const client = simCluster('uid', { keys })
   const { sim } = client
@@ -439,7 +439,7 @@ test('Regression: a node that pauses and whose clock goes back loses no acknowle
   assert.ok(begun.filter(({ outcome }) => outcome === 'acked').length > 80)
 })
 
-test('Regression: nodes that restarted during a network partition find each other afterwards', () => {
+test('Regression: nodes that restarted during a network partition find each other afterwards (slow)', () => {
   const sim = new ClusterSim({ seed: 'halves anew', nodes: 4, operations: 0, faults: [] })
   sim.start()
   sim.pass(5000)
@@ -459,7 +459,7 @@ test('Regression: nodes that restarted during a network partition find each othe
   sim.dispose()
 })
 
-test('Regression: gossip with a flipped bit. Every single-bit error is detected', () => {
+test('Regression: gossip with a flipped bit. Every single-bit error is detected (slow)', () => {
   const client = simCluster('flipped gossip', { nodes: 4, members: 3 })
   const { sim } = client
   /** One message of each channel and type. */
@@ -572,7 +572,7 @@ test('Regression: all fetch the ring at once. Nodes catch up within 10 s with fe
   assert.ok(meanOf(({ topologies }) => topologies) < 3, JSON.stringify(runs))
 })
 
-test('Regression: split brain without a fault. Only one of many concurrent changes succeeds', () => {
+test('Regression: split brain without a fault. Only one of many concurrent changes succeeds (slow)', () => {
   const client = simCluster('compare and set', { nodes: 5 })
   const { sim } = client
   const watch = new EpochWatch(sim)
@@ -640,7 +640,7 @@ function halfDecided(seed: string, hearers: readonly string[], hearsResponses: b
 const hasBucket = (node: SimNode, bucket: string): boolean =>
   node.node.topology!.buckets.some(({ name }) => name === bucket)
 
-test('Regression: reads of what is being decided. A change is visible only once it is decided', () => {
+test('Regression: reads of what is being decided. A change is visible only once it is decided (slow)', () => {
   // Only one other voter accepted the change. That is no majority, so no node shows it. A proposer
   // that learns of it must complete it before its own change.
   for (const isHeard of [true, false]) {
@@ -682,7 +682,7 @@ test('Regression: reads of what is being decided. A change is visible only once 
   assert.equal(sim.topology.epoch, 3)
 })
 
-test('Regression: slow member. A node that stalls for 5 s does not make others look dead', () => {
+test('Regression: slow member. A node that stalls for 5 s does not make others look dead (slow)', () => {
   const client = simCluster('slow member', { nodes: 5 })
   const { sim } = client
   const slow = sim.nodes[2]!

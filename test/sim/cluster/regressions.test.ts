@@ -85,7 +85,7 @@ test('Regression: kv679 lost clock. A coordinator that lost unsynced writes take
   assert.ok(client.values(second!, key, 'all').includes('later'))
 })
 
-test('Regression: kv679 fallbacks. An old clock from a fallback does not undo later writes', () => {
+test('Regression: kv679 fallbacks. An old clock from a fallback does not undo later writes (slow)', () => {
   const client = simCluster('fallback clocks', { nodes: 6, sloppy: true, exchangePauseMs: neverMs })
   const { sim } = client
   const [first, ...others] = sim.replicasOf(key)
@@ -114,7 +114,7 @@ test('Regression: kv679 fallbacks. An old clock from a fallback does not undo la
   assert.ok(!shown.includes('bob') && !shown.includes('jim') && !shown.includes('jon'), `${shown}`)
 })
 
-test('Regression: kv679 fallbacks, the other order. A primary that lost its disk loses no write', () => {
+test('Regression: kv679 fallbacks, the other order. A primary that lost its disk loses no write (slow)', () => {
   const client = simCluster('fallback order', {
     nodes: 5,
     replicationFactor: 2,
@@ -172,7 +172,7 @@ test('Regression: doomstone. An old tombstone from a fallback does not delete a 
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'jon')
 })
 
-test('Regression: doomstone. An old tombstone from a crashed replica does not delete a new value', () => {
+test('Regression: doomstone. An old tombstone from a crashed replica does not delete a new value (slow)', () => {
   const client = simCluster('crashed doomstone')
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
@@ -193,7 +193,7 @@ test('Regression: doomstone. An old tombstone from a crashed replica does not de
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'jon')
 })
 
-test('Regression: a very late hint to a replica that lost its disk does not undo a delete', () => {
+test('Regression: a very late hint to a replica that lost its disk does not undo a delete (slow)', () => {
   const client = simCluster('late hint', { nodes: 4, sloppy: true })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
@@ -266,7 +266,7 @@ test('Regression: gc grace. Deletes hold although a replica was down for weeks (
   assert.ok(client.recycleUntil(isForgotten), 'Tombstones are purged once all replicas have them')
 })
 
-test('Regression: repair for ever. After many incarnations, replicas converge and repair stops', () => {
+test('Regression: repair for ever. After many incarnations, replicas converge and repair stops (slow)', () => {
   const client = simCluster('incarnations', { durability: 'os' })
   const { sim } = client
   const keys = Array.from({ length: 24 }, (_, index) => `{tag${index % 3}}key${index}`)
@@ -299,7 +299,7 @@ test('Regression: repair for ever. After many incarnations, replicas converge an
   }
 })
 
-test('Regression: expiry. Clock skew does not bring expired values back or trigger repairs', () => {
+test('Regression: expiry. Clock skew does not bring expired values back or trigger repairs (slow)', () => {
   const client = simCluster('expiry')
   const { sim } = client
   const keys = Array.from({ length: 30 }, (_, index) => `{tag${index % 2}}ttl${index}`)
@@ -327,7 +327,7 @@ test('Regression: expiry. Clock skew does not bring expired values back or trigg
   for (const each of keys) assert.deepEqual(client.values(sim.nodes[2]!, each, 'all'), [])
 })
 
-test('Regression: times to live that overflow. A large ttl expires neither early nor late', () => {
+test('Regression: times to live that overflow. A large ttl expires neither early nor late (slow)', () => {
   const client = simCluster('overflow')
   const { sim } = client
   const taken: string[] = []
@@ -383,7 +383,7 @@ function watchHintsTo(client: SimClient, target: SimNode): { first: number; all:
   return most
 }
 
-test('Regression: a repair run includes a node that has only just started', () => {
+test('Regression: a repair run includes a node that has only just started (slow)', () => {
   const client = simCluster('repair at once', { exchangePauseMs: neverMs })
   const { sim } = client
   const keys = Array.from({ length: 60 }, (_, index) => `{tag${index % 30}}repair${index}`)
@@ -414,7 +414,7 @@ test('Regression: a repair run includes a node that has only just started', () =
   }
 })
 
-test('Regression: hint storm. Hints are handed over slowly, and exchanges repair the rest', () => {
+test('Regression: hint storm. Hints are handed over slowly, and exchanges repair the rest (slow)', () => {
   const client = simCluster('storm', { hintBytesMax: 60_000, exchangePauseMs: neverMs })
   const { sim } = client
   const keys = Array.from({ length: 400 }, (_, index) => `{tag${index % 8}}storm${index}`)
@@ -466,7 +466,7 @@ test('Regression: hints of a holder that was restarted reach their target', () =
   )
 })
 
-test('Regression: a replica that lost its disk does not spread deletes', () => {
+test('Regression: a replica that lost its disk does not spread deletes (slow)', () => {
   const client = simCluster('emptiness')
   const { sim } = client
   const keys = Array.from({ length: 60 }, (_, index) => `{tag${index % 3}}key${index}`)
@@ -482,7 +482,7 @@ test('Regression: a replica that lost its disk does not spread deletes', () => {
   }
 })
 
-test('Regression: flipped bits. A replica with damaged tables reports them until it is repaired', () => {
+test('Regression: flipped bits. A replica with damaged tables reports them until it is repaired (slow)', () => {
   const keys = Array.from({ length: 400 }, (_, index) => `{tag${index % 4}}key${index}`)
   const client = simCluster('flipped bits', { keys })
   const { sim } = client
@@ -546,7 +546,7 @@ test('Regression: repair for ever. After members came and went, replicas converg
   for (const each of keys) for (const node of sim.replicasOf(each)) assert.equal(client.held(node, each), 'last')
 })
 
-test('Regression: the last remaining replica discards tombstones and expired values', () => {
+test('Regression: the last remaining replica discards tombstones and expired values (slow)', () => {
   const client = simCluster('left alone', { nodes: 2 })
   const { sim } = client
   client.put(sim.nodes[0]!, key, 'early', { w: 'all' })
@@ -561,7 +561,7 @@ test('Regression: the last remaining replica discards tombstones and expired val
   assert.ok(client.recycleUntil(isForgotten))
 })
 
-test('Regression: clock set back. The last write wins over an older one that arrives late', () => {
+test('Regression: clock set back. The last write wins over an older one that arrives late (slow)', () => {
   const client = simCluster('clock set back', { nodes: 4, sloppy: true, conflict: 'lww' })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)

@@ -202,7 +202,7 @@ test('Restored disks: the voters regain their votes after every disk was restore
   assert.deepEqual(client.values(trio[0], key, 'all'), ['after n1'])
 })
 
-test('Restored disks: while a member is down, a change fails at once and names the barred voters', () => {
+test('Restored disks: while a member is down, a change fails at once and names the barred voters (slow)', () => {
   const { sim, trio } = simCluster('one is down')
   const [first, second, third] = trio
   for (const node of trio) node.stop()

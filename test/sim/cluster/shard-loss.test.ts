@@ -11,7 +11,7 @@ import { SimClient } from './sim-client.ts'
 const key = '{tag}key'
 const keys = Array.from({ length: 20 }, (_, index) => `{tag}key${index}`)
 
-test('Cluster: writes that a shard lost after comparing them with a peer are repaired, not deleted', () => {
+test('Cluster: writes that a shard lost after comparing them with a peer are repaired, not deleted (slow)', () => {
   const sim = new ClusterSim({
     seed: '1',
     nodes: 3,
@@ -69,7 +69,7 @@ test('Cluster: a full disk does not leave a partition without its dot set', () =
   sim.dispose()
 })
 
-test('Cluster: a shard that ends during a flush recovers the records from its log', () => {
+test('Cluster: a shard that ends during a flush recovers the records from its log (slow)', () => {
   const sim = new ClusterSim({ seed: 'flush', nodes: 1, operations: 0, faults: [], keys: [key] })
   const client = new SimClient(sim).start()
   const [node] = sim.nodes
@@ -96,7 +96,7 @@ test('Cluster: a shard that ends during a flush recovers the records from its lo
   sim.dispose()
 })
 
-test('Cluster: a former sole node restored from an old copy resyncs before it serves reads', () => {
+test('Cluster: a former sole node restored from an old copy resyncs before it serves reads (slow)', () => {
   const sim = new ClusterSim({ seed: 'grow', nodes: 3, members: 1, operations: 0, faults: [], keys: [key] })
   const client = new SimClient(sim).start()
   const [first, second] = sim.nodes
@@ -119,7 +119,7 @@ test('Cluster: a former sole node restored from an old copy resyncs before it se
   sim.dispose()
 })
 
-test('Cluster: the other nodes forget a member that left and stopped', () => {
+test('Cluster: the other nodes forget a member that left and stopped (slow)', () => {
   const sim = new ClusterSim({ seed: 'ghosts', nodes: 5, operations: 0, faults: [], keys: [key] })
   sim.start()
   sim.pass(2000)

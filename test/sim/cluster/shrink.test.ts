@@ -40,7 +40,7 @@ test('shrink: violations of one kind are equal regardless of key and time', () =
   assert.notEqual(kindOf('stale read: a at 1'), kindOf('resurrection: value 3 of a'))
 })
 
-test('shrink: reduces a run with a falsified history to one operation without faults', () => {
+test('shrink: reduces a run with a falsified history to one operation without faults (slow)', () => {
   const fails = (trial: Trial): boolean => {
     const sim = new ClusterSim({ seed: 'broken history', ...trial })
     // Adds a write that no client made, but that the history records as acknowledged.

@@ -61,7 +61,7 @@ test('Strong buckets: a few seeds of the sweep are linearizable', () => sweep(fi
 
 test('Strong buckets: seeds of the sweep are linearizable (slow)', () => sweep(firstSeed, 40 * scale))
 
-test('Strong buckets: the same seed gives the same trace', () => {
+test('Strong buckets: the same seed gives the same trace (slow)', () => {
   const hashOf = (): string => new ClusterSim(profileOf(`${strongPrefix}0`, 60)).run().hash
   assert.equal(hashOf(), hashOf())
 })

@@ -106,7 +106,7 @@ class Load {
   }
 }
 
-test('Topology cases: a move to a dead node aborts after a minute, and completes when it returns', () => {
+test('Topology cases: a move to a dead node aborts after a minute, and completes when it returns (slow)', () => {
   const client = simCluster('abort', { nodes: 4, members: 3 })
   const { sim } = client
   const load = new Load(client, keysOf(24))
@@ -158,7 +158,7 @@ test('Topology cases: a dead node delays only moves of data it alone holds, and 
   for (const key of keys) assert.deepEqual(client.values(sim.nodes[4]!, key), [key])
 })
 
-test('Topology cases: a forced removal during a move loses no quorum writes', () => {
+test('Topology cases: a forced removal during a move loses no quorum writes (slow)', () => {
   const client = simCluster('force', { nodes: 5, members: 4 })
   const { sim } = client
   const load = new Load(client, keysOf(24))
@@ -238,7 +238,7 @@ test('Topology cases: writes from a coordinator that is one stage behind survive
   for (const key of moving) assert.deepEqual(client.values(behind, key), ['late'])
 })
 
-test('Topology cases: reads show the last acknowledged write while a member is replaced', () => {
+test('Topology cases: reads show the last acknowledged write while a member is replaced (slow)', () => {
   const client = simCluster('replace', { nodes: 4, members: 3 })
   const { sim } = client
   const load = new Load(client, keysOf(60))

@@ -14,7 +14,7 @@ function start(seed: string, options: Partial<ClusterSimOptions>): ClusterSim {
   return new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], ...options })
 }
 
-test('ClusterSim: membership changes under all faults lose no writes and undo no deletes', () => {
+test('ClusterSim: membership changes under all faults lose no writes and undo no deletes (slow)', () => {
   let epochs = 0
   for (let seed = 0; seed < scale; seed++) {
     const sim = new ClusterSim({

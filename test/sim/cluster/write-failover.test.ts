@@ -142,7 +142,7 @@ test('Coordinator: a blind delete removes a value that the first replica missed 
     assert.ok(['†', undefined].includes(client.held(node, 'key')), node.name)
 })
 
-test('Coordinator: a sequential blind writer creates no siblings while nodes crash and restart', () => {
+test('Coordinator: a sequential blind writer creates no siblings while nodes crash and restart (slow)', () => {
   for (let round = 0; round < 12; round++) {
     const keys = Array.from({ length: 12 }, (_, index) => `{tag${index}}key`)
     const sim = new ClusterSim({ seed: `blind ${round}`, nodes: 3 + (round % 3), operations: 0, faults: [], keys })
@@ -177,7 +177,7 @@ test('Coordinator: a sequential blind writer creates no siblings while nodes cra
   }
 })
 
-test('Coordinator: a blind write creates no siblings after the first replica was paused or cut off', () => {
+test('Coordinator: a blind write creates no siblings after the first replica was paused or cut off (slow)', () => {
   for (const how of ['paused', 'cut off'] as const) {
     for (const sloppy of [false, true]) {
       const { sim, client } = simCluster(`${how} ${sloppy}`, 5)
@@ -299,7 +299,7 @@ test('Coordinator: a write that could not be sent goes to the next replica at on
   assert.ok(sim.events.nowMs - began < 200, `${sim.events.nowMs - began} ms`)
 })
 
-test('Coordinator: a request does not wait for its deadline after its connection is lost', () => {
+test('Coordinator: a request does not wait for its deadline after its connection is lost (slow)', () => {
   const { sim, client } = simCluster('broken', 5)
   const [first, second, third] = sim.replicasOf('key')
   const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!

@@ -213,7 +213,7 @@ function smash(disk: SimDisk, path: string, start: number, bytes: Uint8Array): v
   }
 }
 
-test('Log recovery: damaged sectors are reported or end the log, and never create records', () => {
+test('Log recovery: damaged sectors are reported or end the log, and never create records (slow)', () => {
   const arena = new Arena(createArenaMemory(8192, 24))
   const samples = (['each', 'sometimes', 'never'] as const).map((sync) => sampleLog(sync))
   fc.assert(

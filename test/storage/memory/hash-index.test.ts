@@ -332,7 +332,7 @@ test('HashIndex.hasCapacity(): guarantees space for a key in each partition; a f
   fixture.check()
 })
 
-test('HashIndex.hasCapacity(): directories never run out before chunks, not even with all keys in one partition', () => {
+test('HashIndex.hasCapacity(): directories never run out before chunks, not even with all keys in one partition (slow)', () => {
   const fixture = new Fixture(2 * Limits.partitions + 600, 1024)
   const random = new SeededRandom('one partition')
   let index = 0

@@ -189,7 +189,7 @@ const run = fc.record({
   indices: fc.constantFrom(undefined, Uint16Array.of(0, 1, 2), Uint16Array.of(2, 0, 1), Uint16Array.of(7, 3, 300)),
 })
 
-test('MergingIterator: gives the same result as a model with maps', () => {
+test('MergingIterator: gives the same result as a model with maps (slow)', () => {
   fc.assert(
     fc.property(
       fc.array(run, { minLength: 1, maxLength: 6 }),

@@ -202,7 +202,7 @@ test('Tables: after a bit flip, each key returns its value or TABLE_CORRUPT, als
   assert.ok(detected > 0)
 })
 
-test('Tables: a damaged block does not stop flushes, compactions of newer runs, or access to other keys', () => {
+test('Tables: a damaged block does not stop flushes, compactions of newer runs, or access to other keys (slow)', () => {
   const run = new DamageRun('wall', { tags: 6 })
   run.fill(300)
   run.damage(1 / 3)
