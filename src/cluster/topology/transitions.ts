@@ -11,7 +11,7 @@ import { Limits } from '../../config.ts'
 import { levelAbove, withBuiltInBuckets } from './buckets.ts'
 import { memberProblem } from './invariants.ts'
 import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
-import { readSet, replicasOf } from './replica-sets.ts'
+import { ackGroups, readSet, replicasOf } from './replica-sets.ts'
 import {
   electableMembers,
   type Metadata,
@@ -263,7 +263,8 @@ function adjusted(members: Members, change: MemberChange & { readonly type: 'adj
  *
  * A partition that only this member held starts empty on another node. Moves are rolled back if
  * their new replicas do not serve reads yet. Otherwise the replicas that serve reads keep the
- * partition, and nothing waits for the removed member.
+ * partition, and nothing waits for the removed member. If it was the only one of them, the old
+ * replicas keep the partition, provided that they still acknowledge every write.
  */
 export function forceRemove(topology: Topology, nodeId: string): Topology | TopologyRefusal {
   if (!topology.members.some((member) => member.nodeId === nodeId))
@@ -283,8 +284,10 @@ export function forceRemove(topology: Topology, nodeId: string): Topology | Topo
   const partitions = topology.partitions.map((partition) => {
     const back = canRollBack(partition.stage) ? rolledBack(partition, epoch) : partition
     if (replicasOf(back, 'stability').includes(nodeId)) {
-      const left = readSet(back).filter((replica) => replica !== nodeId)
-      return settledAt(left.length > 0 ? left : [spare], epoch)
+      const left = [readSet(back), ...ackGroups(back)]
+        .map((list) => list.filter((replica) => replica !== nodeId))
+        .find((list) => list.length > 0)
+      return settledAt(left ?? [spare], epoch)
     }
     // The partition cannot move to the removed member. `planned` finds another place for it, but
     // only after the moves in progress have ended.

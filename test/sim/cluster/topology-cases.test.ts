@@ -325,3 +325,23 @@ for (const consistency of ['available', 'strong'] as const) {
     sim.dispose()
   })
 }
+
+test('Topology cases: if the only new replica is removed by force, the old replicas serve again (slow)', () => {
+  const client = simCluster('lower and lose', { nodes: 4, consistency: 'strong' })
+  const { sim } = client
+  const [first, lost] = sim.nodes as [SimNode, SimNode]
+  // A partition without any replica would go to the first node, which has none of these keys.
+  const keys = keysOf(400).filter((key) => !sim.replicasOf(key).includes(first))
+  for (const key of keys) client.put(first, key, key)
+  requestChange(first, (topology) => changeReplicationFactor(topology, 1))
+  const isReadFromLost = (key: string): boolean => sim.replicasOf(key).every((node) => node === lost)
+  assert.ok(
+    sim.passUntil(() => stageOfMoves(sim.topology) === 'writeBothReadNew' && keys.some(isReadFromLost), movesMs),
+  )
+  lost.kill()
+  const moved = keys.filter(isReadFromLost)
+  const removal = requestChange(first, (topology) => forceRemove(topology, lost.nodeId))
+  assert.ok(sim.passUntil(() => removal.outcome?.type === 'decided', 30_000))
+  for (const key of moved) assert.deepEqual(client.values(first, key), [key])
+  sim.dispose()
+})
