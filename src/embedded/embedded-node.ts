@@ -24,7 +24,7 @@ const logger = new EventLog((event) => post({ type: 'logged', event }), data.clu
 const onFatal = (error: unknown): void => post({ type: 'fatal', error: errorMessageOf(error) })
 
 const pollIntervalMs = 100
-const firstNoteMs = 5_000
+const firstReportMs = 5_000
 const reportEveryMs = 30_000
 /** At a close, HTTP requests in progress get this long to end. */
 const drainMs = 1_000
@@ -101,15 +101,15 @@ function postStarted({ node, member, url }: Running): void {
 /** Resolves when the member serves. Until then it regularly says what it waits for. */
 function whenJoined(member: MemberRunner, limitMs: number): Promise<void> {
   const beganMs = performance.now()
-  let recordMs = firstNoteMs
+  let nextReportMs = firstReportMs
   const { promise: late, reject } = Promise.withResolvers<never>()
   const timer = setInterval(() => {
     const waitedMs = performance.now() - beganMs
     if (waitedMs >= limitMs) {
       const message = `Cannot open the store within ${limitMs} ms: ${member.waitsFor}. To wait longer, set joinTimeoutMs`
       reject(new SunwiseError('TIMEOUT', message))
-    } else if (waitedMs >= recordMs) {
-      recordMs = waitedMs + reportEveryMs
+    } else if (waitedMs >= nextReportMs) {
+      nextReportMs = waitedMs + reportEveryMs
       post({ type: 'waiting', line: member.waitsFor })
     }
   }, pollIntervalMs)

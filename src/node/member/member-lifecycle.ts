@@ -70,9 +70,9 @@ export type MemberLifecycleOptions = {
 /** Minimum time between two attempts to change the topology. */
 const joinRetryMs = 1000
 /** Interval between log lines that say what the node waits for. */
-const waitingNoteMs = 10_000
+const reportEveryMs = 10_000
 /** Delay of the first such line. Joining a running cluster is faster, so it logs nothing. */
-const firstNoteMs = 5_000
+const firstReportMs = 5_000
 /**
  * After this time a member serves even if it reaches too few other nodes. They may be waiting for
  * this node to become ready.
@@ -107,7 +107,7 @@ export class MemberLifecycle {
    * once.
    */
   #refusal = ''
-  #nextNoteMs: number
+  #nextReportMs: number
   /** What the node last had to wait for, with advice. */
   waitsFor: string | undefined
   #isClosed = false
@@ -115,7 +115,7 @@ export class MemberLifecycle {
   constructor(options: MemberLifecycleOptions) {
     this.#options = options
     this.#wasMember = options.wasMember
-    this.#nextNoteMs = options.clock.monotonicMs() + firstNoteMs
+    this.#nextReportMs = options.clock.monotonicMs() + firstReportMs
   }
 
   get status(): MemberStatus {
@@ -409,8 +409,8 @@ export class MemberLifecycle {
   /** Logs what the node waits for, at a limited rate. */
   #report(nowMs: number, line: string): void {
     this.waitsFor = line
-    if (nowMs < this.#nextNoteMs) return
-    this.#nextNoteMs = nowMs + waitingNoteMs
+    if (nowMs < this.#nextReportMs) return
+    this.#nextReportMs = nowMs + reportEveryMs
     this.#options.logger.emit('node.waiting', { reason: line })
   }
 }
