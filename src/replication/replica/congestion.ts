@@ -9,8 +9,8 @@
 
 /** Latencies are averaged over windows of this length. */
 const windowMs = 200
-/** Each window moves the baseline by this share of its distance. */
-const baselineWeight = 1 / 16
+/** The baseline is a moving average over about this many windows. */
+const baselineWindows = 16
 /** A node is congested if the latency is above both limits. */
 const tolerated = { ms: 25, timesBaseline: 2 }
 /** Transfers have ended after this time without a chunk. It spans the gap between two batches. */
@@ -24,6 +24,7 @@ export class Congestion {
   #recentMs = 0
   /** Mean latency without transfers. */
   #baselineMs = 0
+  #windowsInBaseline = 0
   #lastChunkMs = Number.NEGATIVE_INFINITY
 
   /** Records the round trip of a call that this node made for a client. */
@@ -42,8 +43,12 @@ export class Congestion {
 
   #nextWindow(nowMs: number): void {
     this.#recentMs = this.#sumMs / Math.max(1, this.#count)
-    if (this.#count > 0 && nowMs - this.#lastChunkMs > transferGapMsMax)
-      this.#baselineMs += baselineWeight * (this.#recentMs - this.#baselineMs)
+    // A node whose first requests come during a transfer has nothing else to compare with.
+    const lacksBaseline = this.#windowsInBaseline < baselineWindows
+    if (this.#count > 0 && (lacksBaseline || nowMs - this.#lastChunkMs > transferGapMsMax)) {
+      if (lacksBaseline) this.#windowsInBaseline++
+      this.#baselineMs += (this.#recentMs - this.#baselineMs) / this.#windowsInBaseline
+    }
     this.#windowEndMs = nowMs + windowMs
     this.#sumMs = 0
     this.#count = 0
