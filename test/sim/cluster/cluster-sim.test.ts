@@ -70,6 +70,11 @@ test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstS
 
 test('ClusterSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 40 * scale, 110 * scale))
 
+test('ClusterSim: clusters with one or two replicas break no promise under all faults (slow)', () => {
+  for (let seed = firstSeed; seed < firstSeed + 8 * scale; seed++)
+    run({ seed: `few replicas ${seed}`, replicationFactor: 1 + (seed % 2), operations: sweepOperations })
+})
+
 test('ClusterSim: sloppy quorums lose no acknowledged writes, also if one disk is lost (slow)', () => {
   const faults = [...faultKinds.filter((kind) => kind !== 'skew'), 'lostDisk'] as const
   for (let seed = 0; seed < 8 * scale; seed++) {
