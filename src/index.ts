@@ -157,6 +157,8 @@ export class LocalStore extends LocalBucket implements Store {
    */
   async checkpoint(directory: string, options: CheckpointOptions = {}): Promise<CheckpointSummary> {
     if (this.#embedded.failure !== undefined) throw this.#embedded.failure
+    if (typeof directory !== 'string')
+      throw new SunwiseError('BAD_CONFIG', 'Cannot make a checkpoint: give the path of a new directory')
     optionsOfCheckpoint.check(options)
     // Before the first `await`, during which the caller may change its working directory.
     const target = realPathOf(directory)

@@ -39,7 +39,7 @@ export const ErrorTable = {
   BAD_USER: row(400, 'The name, role, buckets or password of a user, or a token, is invalid', 'none', false, 2),
   BAD_CONTEXT: row(400, 'The causal context is unreadable or belongs to another key', 'none', false, 2),
   BAD_CURSOR: row(400, 'The list cursor is unreadable or belongs to another list', 'none', false, 2),
-  BAD_QUORUM: row(400, 'R or W is not between 1 and N', 'none', false, 2),
+  BAD_QUORUM: row(400, 'R or W is not between 1 and the number of replicas', 'none', false, 2),
   BAD_TTL: row(400, 'The time to live is not a positive duration within the limit', 'none', false, 2),
   BAD_TIMEOUT: row(400, 'The timeout is not a positive duration within the limit', 'none', false, 2),
   NEEDS_STRONG_BUCKET: row(400, 'The operation needs a strong bucket, such as the bucket "strong"', 'none', false, 2),

@@ -498,7 +498,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--zone <name>', 'failure domain of the node, such as its rack')
   addChange(
     'remove <nodes...>',
-    'remove nodes that are down and will not come back, or waiting nodes',
+    'remove nodes that are down and will not come back, or waiting nodes; a running node leaves',
     ofChanges('clusterRemoveCommand'),
   ).option('--force', 'remove one node even if it had the only copy of some writes')
   addChange('replicas [count]', 'show or set the number of replicas of each key', ofChanges('clusterReplicasCommand'))

@@ -228,6 +228,7 @@ test('a checkpoint must not be inside the data directory', async () => {
     assert.equal(existsSync(inside) && inside !== data, false, inside)
   }
   await rejectsWith(store.checkpoint(''), 'DIRECTORY_UNUSABLE')
+  await rejectsWith(store.checkpoint(undefined as never), 'BAD_CONFIG')
 })
 
 test('a target that cannot be a directory is refused with DIRECTORY_UNUSABLE', { timeout: 60_000 }, async () => {

@@ -9,6 +9,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
+import { Limits } from '../../config.ts'
 import { type CommandContext, clientOf, hasSeveralNodes, integerFrom } from '../command-context.ts'
 import { blockedText, type Row, rowsOf, show } from '../document.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
@@ -170,8 +171,10 @@ export async function clusterReplicasCommand(context: CommandContext, count: str
     return await show(context, { replicationFactor }, () => `${replicationFactor}\n`)
   }
   const replicationFactor = integerFrom(1)(count)
-  if (replicationFactor === undefined)
-    throw new SunwiseError('BAD_CONFIG', `Cannot set the number of replicas to "${count}": give a positive integer`)
+  if (replicationFactor === undefined || replicationFactor > Limits.replicasMax) {
+    const message = `Cannot set the number of replicas to "${count}": give a number from 1 to ${Limits.replicasMax}`
+    throw new SunwiseError('BAD_CONFIG', message)
+  }
   await change(context, client, 'replicas', { replicationFactor }, `the number of replicas is ${replicationFactor}`)
 }
 

@@ -91,7 +91,7 @@ function replicationFactorRisks(before: Topology, factor: number): readonly Risk
   }
   if (factor < before.replicationFactor) {
     const spare = factor - acksNeeded('quorum', factor)
-    const effect = factor === 1 ? 'a lost disk loses its keys' : `a quorum works with ${spare || 'none'} of them down`
+    const effect = factor === 1 ? 'a lost disk loses its keys' : `a quorum fails with ${spare + 1} of them down`
     const why = `The replicas of each key drop from ${before.replicationFactor} to ${factor}: ${effect}`
     risks.push({ risk: 'FEWER_REPLICAS', why })
   }
