@@ -4,7 +4,7 @@ import type { Config } from '../config.ts'
 import type { Catalog } from '../env.ts'
 import { indexBytesByRange } from '../storage/tables/table-catalog.ts'
 import { indexBytesMax, indexBytesReserved, memoryMiBFor } from '../storage/tables/table-memory.ts'
-import { shardBudgetOf } from '../threads/memory-plan.ts'
+import { type NodeRole, shardBudgetOf } from '../threads/memory-plan.ts'
 import { partitionsOf } from './reshard.ts'
 
 /**
@@ -17,12 +17,12 @@ export function checkTableMemory(
   catalog: Catalog,
   shardsBefore: number,
   config: Pick<Config, 'memoryBytes' | 'shards'>,
-  hasFrontEnd: boolean,
+  role: NodeRole,
 ): string | undefined {
   const { memoryBytes, shards } = config
   const ranges = Array.from({ length: shards }, (_, shard) => partitionsOf(shard, shards))
   const most = Math.max(...indexBytesByRange(catalog, shardsBefore, ranges))
-  const budgetBytes = shardBudgetOf(config, hasFrontEnd)
+  const budgetBytes = shardBudgetOf(config, role)
   if (most <= indexBytesMax(budgetBytes)) return undefined
   const advice = `start with --memory ${memoryMiBFor(most, budgetBytes, memoryBytes)}mb`
   const what = `the table filters and indexes of one shard need ${most} bytes`

@@ -240,7 +240,7 @@ export class Node {
       const wasInterrupted =
         before !== undefined && record.log !== undefined && record.cleanEnds(record.log.generation) === undefined
       const actor = await loadActor(record, config.directory, options.salvage, options.logger)
-      const shortage = checkTableMemory(catalog, record.log?.shards ?? 0, config, options.frontEnd)
+      const shortage = checkTableMemory(catalog, record.log?.shards ?? 0, config, options)
       if (shortage !== undefined) options.logger.emit('memory.low', { reason: shortage })
       const logRow = await prepareLog(catalog, record, disk, config, options.salvage, options.logger)
       prepareTables(catalog, disk)
@@ -565,7 +565,7 @@ export class Node {
   }
 
   #budget(): number {
-    return shardBudgetOf(this.#options.config, this.#options.frontEnd)
+    return shardBudgetOf(this.#options.config, this.#options)
   }
 
   #init(thread: number, links: readonly Link[]): ThreadInit {

@@ -5,6 +5,12 @@ import { type Config, Limits, versionSetBytesMax } from '../config.ts'
 
 type Memory = Pick<Config, 'memoryBytes' | 'shards'>
 
+/** What a node runs beside its shards (node/node.ts: NodeOptions). */
+export type NodeRole = { readonly frontEnd: boolean; readonly isMember?: boolean }
+
+/** Memory for a member's node thread: a share of what is left above `shardBytesMin` for each shard. */
+const nodeThread = { bytesMax: 48 * 2 ** 20, share: 3 / 8, shardBytesMin: 64 * 2 ** 20 }
+
 const segmentBytesDefault = 16 * 1024 * 1024
 /** Minimum number of segments that a shard's budget must hold. */
 const segmentsMin = 8
@@ -19,12 +25,15 @@ export function youngHeapMiB({ memoryBytes, shards }: Memory, listens: boolean):
   return listens ? Math.min(64, Math.max(24, Math.round(memoryBytes / shards / 2 ** 24))) : 12
 }
 
-/** Returns a shard's share of the memory that ring buffers and jobs leave free. */
-export function shardBudgetOf({ memoryBytes, shards }: Memory, hasFrontEnd: boolean): number {
-  const threads = shards + (hasFrontEnd ? 1 : 0)
+/** Returns a shard's share of the memory that ring buffers, jobs and the node thread leave free. */
+export function shardBudgetOf({ memoryBytes, shards }: Memory, { frontEnd, isMember }: NodeRole): number {
+  const threads = shards + (frontEnd ? 1 : 0)
   const rings = threads * threads * Limits.ringBytes
   const jobs = Math.min(jobThreads() * Limits.jobMemoryBytes, memoryBytes * Limits.jobMemoryShare)
-  return Math.floor((memoryBytes - rings - jobs) / shards)
+  // `residentBytesMax` allows for two busy threads. Beside two shards, a member's node thread is a third.
+  const spare = isMember === true && shards > 1 ? Math.max(0, memoryBytes - shards * nodeThread.shardBytesMin) : 0
+  const heap = Math.min(nodeThread.bytesMax, nodeThread.share * spare)
+  return Math.floor((memoryBytes - rings - jobs - heap) / shards)
 }
 
 /**

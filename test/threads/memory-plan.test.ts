@@ -70,16 +70,26 @@ function tableWith(indexBytes: number): CatalogEdit[] {
   ]
 }
 
+const member = { frontEnd: true, isMember: true }
+
+test('The shards of a member leave memory to its node thread, unless they have the least that works', () => {
+  const leftMiB = (memoryMiB: number, shards: number): number => {
+    const memory = { memoryBytes: memoryMiB * MiB, shards }
+    return (shards * (shardBudgetOf(memory, { frontEnd: true }) - shardBudgetOf(memory, member))) / MiB
+  }
+  assert.deepEqual([leftMiB(128, 2), leftMiB(256, 2), leftMiB(4096, 4), leftMiB(256, 1)], [0, 48, 48, 0])
+})
+
 test('checkTableMemory() refuses too little memory, warns if tight, and advises a size', () => {
   for (const shards of [1, 2, 4]) {
     for (const memoryBytes of [128 * MiB, 2048 * MiB]) {
-      const budgetBytes = shardBudgetOf({ memoryBytes, shards }, true)
+      const budgetBytes = shardBudgetOf({ memoryBytes, shards }, member)
       const check = (indexBytes: number, memory: number): string | undefined => {
         const catalog = new SimCatalog()
         // Two tables. Each shard loads both completely.
         const half = Math.ceil(indexBytes / 2)
         catalog.commit([...tableWith(half), ...tableWith(half + 1)], () => {})
-        return checkTableMemory(catalog, 1, { memoryBytes: memory, shards }, true)
+        return checkTableMemory(catalog, 1, { memoryBytes: memory, shards }, member)
       }
       const advised = (text: string): number => Number(/--memory (\d+)mb/.exec(text)![1]) * MiB
       assert.equal(check(budgetBytes / 4, memoryBytes), undefined)
@@ -102,7 +112,7 @@ test('checkTableMemory() refuses too little memory, warns if tight, and advises 
 
 test('1 GiB of memory serves 100 million records of 100 bytes or 20 million larger ones (slow)', () => {
   const memory = { memoryBytes: 1024 * MiB, shards: 2 }
-  const indexBytes = memory.shards * indexBytesMax(shardBudgetOf(memory, true))
+  const indexBytes = memory.shards * indexBytesMax(shardBudgetOf(memory, { frontEnd: true }))
   for (const [valueBytes, millions] of [
     [100, 100],
     [1_000, 20],

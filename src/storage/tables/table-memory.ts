@@ -57,7 +57,7 @@ export function liveIndex(tables: Iterable<TableStats>): { readonly bytes: numbe
 /**
  * Returns the recommended memory of a node in MiB, if a shard's filters and indexes need
  * `indexBytes`. `budgetBytes` is the shard's current share of the node's `memoryBytes`. The node's
- * other needs grow no faster than its memory, so the result is never too low.
+ * other needs grow hardly faster than its memory, and `advisedGrowth` covers the difference.
  */
 export function memoryMiBFor(indexBytes: number, budgetBytes: number, memoryBytes: number): number {
   const wantedBytes = (indexBytes * advisedGrowth) / Limits.tableIndexShare
