@@ -86,12 +86,12 @@ test('Client and server understand each other (slow)', async () => {
   )
   assert.match(
     await sunwise('bucket', 'list'),
-    /^long +available +3 +quorum +all +true +siblings +- +7d +65536 +false$/m,
+    /^long +available +quorum +all +true +siblings +- +7d +65536 +false$/m,
   )
   assert.match(await sunwise('bucket', 'put', 'long', '--non-atomic-multi'), /^0 .*changed/)
   assert.match(await sunwise('bucket', 'list'), /^long .* 65536 +true$/m)
   assert.match(await sunwise('bucket', 'create', 'exact', '--consistency', 'strong'), /^0 .*created/)
-  assert.match(await sunwise('bucket', 'list'), /^exact +strong +3 +quorum +quorum +false +siblings +sync /m)
+  assert.match(await sunwise('bucket', 'list'), /^exact +strong +quorum +quorum +false +siblings +sync /m)
   await client.deleteBucket('exact')
   assert.match(await sunwise('bucket', 'delete', 'long'), /^2 .*--yes/)
   assert.match(await sunwise('bucket', 'delete', 'long', '--yes'), /^0 .*deleted/)
