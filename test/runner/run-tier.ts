@@ -39,6 +39,9 @@ const realProcesses =
 /** These files have no deadlines in real time, so they yield the processor to the others. */
 const simulated = /^test\/(base|cluster|fuzz|replication|scenarios|shard|sim|storage|versions)\//
 
+/** A short file whose slow tests take longest. It starts first. */
+const longest = 'test/bench/smoke.test.ts'
+
 /** Measures the heap of its process, so it cannot share one. */
 const measuresHeap = 'test/server/http/young-requests.test.ts'
 
@@ -63,7 +66,8 @@ function batchesOf({ root, tier, files }: TierOptions): readonly (readonly strin
     return file === measuresHeap ? file : file.split('/').slice(0, -1).slice(0, 2).join('/')
   }
   const sizeOf = (batch: readonly string[]): number => batch.reduce((sum, file) => sum + texts.get(file)!.length, 0)
-  return [...Map.groupBy(files, batchOf).values()].sort((a, b) => sizeOf(b) - sizeOf(a))
+  const rankOf = (batch: readonly string[]): number => Number(batch[0] === longest)
+  return [...Map.groupBy(files, batchOf).values()].sort((a, b) => rankOf(b) - rankOf(a) || sizeOf(b) - sizeOf(a))
 }
 
 /** Runs the files in one process, and prints its output when it has ended. */
