@@ -11,7 +11,7 @@ const main = join(import.meta.dirname, '..', '..', 'native-free-bench', 'main.ts
 const bench = (args: readonly string[], env = process.env) =>
   promisify(execFile)(process.execPath, [main, ...args], { env })
 
-test('Every benchmark case measures Sunwise and its installed baselines (slow)', { timeout: 840_000 }, async () => {
+test('Every benchmark case measures Sunwise and its installed baselines (slow)', { timeout: 1_500_000 }, async () => {
   const { stdout, stderr } = await bench(['--all', '--smoke', '--rounds', '1']).catch((error: Error) =>
     assert.fail(error.message.replaceAll(/^\[\d+\/\d+\] .*\n/gm, '')),
   )

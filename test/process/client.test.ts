@@ -84,10 +84,7 @@ test('Client and server understand each other (slow)', async () => {
     await sunwise('bucket', 'create', 'long', '--w', 'all', '--sloppy', '--ttl', '7d', '--value-max', '64kb'),
     /^0 .*created/,
   )
-  assert.match(
-    await sunwise('bucket', 'list'),
-    /^long +available +quorum +all +true +siblings +- +7d +65536 +false$/m,
-  )
+  assert.match(await sunwise('bucket', 'list'), /^long +available +quorum +all +true +siblings +- +7d +65536 +false$/m)
   assert.match(await sunwise('bucket', 'put', 'long', '--non-atomic-multi'), /^0 .*changed/)
   assert.match(await sunwise('bucket', 'list'), /^long .* 65536 +true$/m)
   assert.match(await sunwise('bucket', 'create', 'exact', '--consistency', 'strong'), /^0 .*created/)
