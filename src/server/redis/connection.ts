@@ -87,8 +87,8 @@ export class RedisServerConnection implements RedisClient, ProtocolConnection {
    */
   #isCatchingUp = false
   /**
-   * Whether the buffered input waited through so long a pause that its client may have timed out.
-   * Writes in that input are refused.
+   * Whether the buffered input waited through a long pause. Its client may have timed out, so the
+   * connection refuses the writes in that input.
    */
   #isLate = false
   #hasEnded = false
@@ -97,10 +97,7 @@ export class RedisServerConnection implements RedisClient, ProtocolConnection {
   /** Memory for input and for replies that is reserved in the thread's budgets. */
   readonly #inputMemory: Reservation
   readonly #replyMemory: Reservation
-  /**
-   * Whether the latest flush left so many bytes in the socket that they count towards a memory
-   * limit.
-   */
+  /** Whether the unsent bytes of the latest flush count towards a memory limit. */
   #awaitsSocket = false
   /** Memory of the messages that wait for the connection's turn. Commands and replies wait behind them. */
   #deferredBytes = 0
