@@ -20,7 +20,7 @@ import { wallClockOf } from '../cluster/time/store-clock.ts'
 import type { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { type BarredVoters, barredError, barredVotersOf } from '../cluster/topology/barred-voters.ts'
 import { bucketInForce } from '../cluster/topology/buckets.ts'
-import { MoveDriver, type MoveParameters } from '../cluster/topology/move-driver.ts'
+import { MoveDriver } from '../cluster/topology/move-driver.ts'
 import type { ChangeDone, TopologyChange, WhyHopeless } from '../cluster/topology/proposals.ts'
 import { replicasOf } from '../cluster/topology/replica-sets.ts'
 import { whyNoMajority } from '../cluster/topology/silent-voters.ts'
@@ -122,7 +122,6 @@ export type ClusterMemberOptions = {
   /** Maximum size of all hints. Default: `Limits.hintBytesMax`. */
   readonly hintBytesMax?: number
   readonly membership?: Partial<MembershipParameters>
-  readonly moves?: Partial<MoveParameters>
   /** Describes this node to operators, with its history after `sinceMs`. Default: says nothing. */
   readonly describe?: (sinceMs: number | undefined) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
@@ -413,7 +412,6 @@ export class ClusterMember {
       isAlive: (other) => this.isAlive(other),
       change: (apply, done) => this.topologyLog.change(apply, done),
       send: (to, bytes) => this.#peers.send(to, Channel.moves, bytes),
-      ...(options.moves === undefined ? {} : { parameters: options.moves }),
     })
     this.backlogs = new Backlogs({
       ...common,
