@@ -14,7 +14,7 @@ import { isReservedKey } from '../../src/shard/strong/reserved-keys.ts'
 import { StepKind } from '../../src/shard/strong/step-command.ts'
 import { withResponse } from '../../src/versions/strong/responses.ts'
 import { isSettled } from '../../src/versions/strong/step.ts'
-import { decodeResponse } from '../../src/versions/strong/step-codec.ts'
+import { decodeResponse, isWrite } from '../../src/versions/strong/step-codec.ts'
 import { emptyVersionSet } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { strongSweep } from './catchers.ts'
@@ -122,6 +122,15 @@ const found: readonly Omit<Bug, 'test'>[] = [
         return set === emptySet ? done(undefined, receipt) : original(target, set, done)
       }),
     foundBySeed: 0,
+  },
+  {
+    name: 'runs Redis commands again when a node repeats them at a new leader',
+    plant: () =>
+      wrapFunction(
+        isWrite,
+        (original, operation) => operation.mutation.kind !== 'commandSequence' && original(operation),
+      ),
+    foundBySeed: 24,
   },
 ]
 

@@ -8,7 +8,11 @@ import type { Call, Operation, Outcome } from '../../linearizability/model.ts'
 import { type Clocks, HistoryViolation } from './history.ts'
 
 /** An operation as a client states it. */
-export type StrongOperation = Operation & { readonly ttlMs?: number | undefined }
+export type StrongOperation = Operation & {
+  readonly ttlMs?: number | undefined
+  /** The Redis command that is sent for it. All operations of a request have one, or none. */
+  readonly command?: readonly string[]
+}
 
 export type Response = Extract<Outcome, { readonly kind: 'ok' | 'refused' }>
 
@@ -80,7 +84,7 @@ export class StrongHistory {
 
 function callOf(request: StrongRequest, clocks: Clocks): Call {
   const { bucket, label, startedAt, endedAt, receivedAt, response, unsettled } = request
-  const operations = request.operations.map(({ ttlMs, ...operation }): Operation => {
+  const operations = request.operations.map(({ ttlMs, command: _, ...operation }): Operation => {
     const located = { ...operation, key: `${bucket}/${operation.key}` }
     if (ttlMs === undefined) return located
     const latest = receivedAt + ttlMs + clocks.apartMs + roundingMs

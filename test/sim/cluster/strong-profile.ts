@@ -118,6 +118,8 @@ const themes: readonly Theme[] = [deposals, mixed, moves, disks, tornSteps, oneF
 const slowThemes: Readonly<Record<number, Theme>> = { 48: members, 49: replicas }
 const slowOneIn = 50
 const clocksOneIn = 30
+/** In the last of this many rounds through the themes, some clients send Redis commands. */
+const redisOneIn = 3
 
 /** Returns one of the seeds whose clocks jump. */
 export function clockSeedOf(index: number): string {
@@ -130,7 +132,7 @@ export function strongProfileOf(seed: string, operations: number): ClusterSimOpt
   const theme = slowThemes[number % slowOneIn] ?? themes[number % themes.length] ?? mixed
   const { faults, ...themed } = (seed === clockSeedOf(Math.floor(number / clocksOneIn)) ? wrongClocks : theme)(random)
   const offsetMsMax = themed.usesStoreTime === true ? 0 : random.pick([0, 5, 240])
-  return {
+  const profile = {
     seed,
     operations,
     consistency: 'strong',
@@ -146,5 +148,7 @@ export function strongProfileOf(seed: string, operations: number): ClusterSimOpt
     ...themed,
     faults: offsetMsMax > 0 ? [...faults, 'offset'] : faults,
     offsetMsMax,
-  }
+  } satisfies ClusterSimOptions
+  const hasRedis = Math.floor(number / themes.length) % redisOneIn === redisOneIn - 1 && themed.usesStoreTime !== true
+  return hasRedis ? { ...profile, features: [...profile.features, 'redis'] } : profile
 }

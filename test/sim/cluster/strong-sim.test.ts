@@ -61,6 +61,21 @@ test('Strong buckets: a few seeds of the sweep are linearizable', () => sweep(fi
 
 test('Strong buckets: seeds of the sweep are linearizable (slow)', () => sweep(firstSeed, 40 * scale))
 
+test('Strong buckets: seeds with Redis clients send every kind of command, and are linearizable', () => {
+  const sent = new Set<string>()
+  for (const number of [20, 24]) {
+    const profile = profileOf(strongPrefix + number, sweepOperations)
+    assert.ok(profile.features!.includes('redis'))
+    const sim = new ClusterSim({ ...profile, features: ['redis', 'registers', 'counters', 'transfers'] })
+    assert.deepEqual(sim.run().violations, [])
+    for (const { operations, response } of sim.strong!.history.requests) {
+      for (const { command } of operations) if (command && response) sent.add(`${command[0]} ${response.kind}`)
+    }
+    sim.dispose()
+  }
+  assert.deepEqual([...sent].sort(), ['decr ok', 'del ok', 'get ok', 'incr ok', 'set ok', 'set refused'])
+})
+
 test('Strong buckets: the same seed gives the same trace (slow)', () => {
   const hashOf = (): string => new ClusterSim(profileOf(`${strongPrefix}0`, 60)).run().hash
   assert.equal(hashOf(), hashOf())

@@ -7,6 +7,7 @@
  *   impatience   clients give up early, with or without their node noticing it
  *   retries      some responses are lost, and clients repeat writes at other nodes, with a number or
  *                an idempotency key
+ *   redis        half of the tasks send Redis commands (redis-tasks.ts)
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SunwiseError } from '../../../src/base/errors.ts'
@@ -22,6 +23,7 @@ import type {
 import { isWrite, type Result } from '../../linearizability/model.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import type { ClusterSim, ClusterSimOptions } from './cluster-sim.ts'
+import { commandSequenceOf, redisTasks, responseOfOutput } from './redis-tasks.ts'
 import type { SimNode } from './sim-node.ts'
 import { type Response, StrongHistory, type StrongOperation, type StrongRequest } from './strong-history.ts'
 import { get, keysOf, sumOf, type Task, type TaskKind, taskKinds, tasks } from './strong-tasks.ts'
@@ -136,7 +138,8 @@ export class StrongWorkload {
   #nextTask(client: Client): void {
     const { random, options } = this.#sim
     const kind = random.pick(kindsOf(options))
-    const task = tasks[kind]({
+    const redisTask = this.#features.has('redis') && random.chance(1, 2) ? redisTasks[kind] : undefined
+    const task = (redisTask ?? tasks[kind])({
       random,
       keys: keysOf(kind, random.below(options.tags ?? 1)),
       newValue: () => `v${++this.#values}`,
@@ -186,7 +189,9 @@ export class StrongWorkload {
     const sequence = ++library.lastSequence
     const identity = { id: library.id, sequence }
     const names = [{}, { identity }, { identity }, { idempotencyKey: `key${number}` }]
-    const name = this.#features.has('retries') && operations.some(isWrite) ? random.pick(names) : {}
+    // A Redis client cannot identify a write, so only its node repeats it.
+    const mayRepeat = this.#features.has('retries') && operations.some(isWrite) && !isRedis(request)
+    const name = mayRepeat ? random.pick(names) : {}
     library.open.add(sequence)
     const end = (): void => {
       library.open.delete(sequence)
@@ -311,6 +316,8 @@ export class StrongWorkload {
   }
 }
 
+const isRedis = ({ operations }: StrongRequest): boolean => operations[0]!.command !== undefined
+
 /** Passes a request to a node, and translates the response for the history. */
 function send(
   node: ClusterMember,
@@ -321,6 +328,12 @@ function send(
   const { coordinator } = node
   const bucket = node.bucket(id)
   if (bucket === undefined) return done(new SunwiseError('NOT_READY', 'The node has no topology', { outcome: 'none' }))
+  if (isRedis(request)) {
+    const sequence = commandSequenceOf(request.operations, bucket.valueBytesMax, options)
+    return coordinator.runCommandSequence(bucket, sequence, (error, output) =>
+      done(error ?? responseOfOutput(request.operations, output!)),
+    )
+  }
   const end = (error: SunwiseError | undefined, results: () => readonly TransactOperationResult[]): void => {
     if (error === undefined) return done({ kind: 'ok', results: results().map(resultOf) })
     if (error.code !== 'PRECONDITION_FAILED') return done(error)

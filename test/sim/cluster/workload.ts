@@ -56,7 +56,7 @@ export const featureKinds = [
   'retries',
 ] as const
 /** Features with their own rules in a profile, or that only `--features` enables. */
-export const otherFeatureKinds = ['weakReads', 'ownResponses', 'streaks', ...taskKinds] as const
+export const otherFeatureKinds = ['weakReads', 'ownResponses', 'streaks', 'redis', ...taskKinds] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]
 
 type Client = ClientMemory & {
