@@ -16,13 +16,20 @@ import { moveCodec } from '../src/cluster/topology/move-messages.ts'
 import { digestOf, encodeDelta, encodeTopology } from '../src/cluster/topology/topology-codec.ts'
 import { topologyLogCodec } from '../src/cluster/topology/topology-log-messages.ts'
 import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/topology-log-store.ts'
-import { Limits } from '../src/config.ts'
+import { hintBucketId, Limits } from '../src/config.ts'
 import { incarnationCodec } from '../src/replication/member.ts'
 import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
 import { type NodeReport, reportCodec } from '../src/replication/repair/reports.ts'
 import { rollbackCodec } from '../src/replication/repair/rollback-messages.ts'
 import { runsCodec } from '../src/replication/repair/run-history.ts'
 import { transfersCodec } from '../src/replication/repair/transfers.ts'
+import {
+  attestedPartitionsMax,
+  comparedNodesMax,
+  decodePartitionMessage,
+  encodePartitionMessage,
+  partitionFailure,
+} from '../src/replication/replica/partition-messages.ts'
 import { created, goldenTopology } from './cluster/topology/topology-fixture.ts'
 import { fuzz } from './fuzz/fuzzing.ts'
 import { toHex } from './support/bytes.ts'
@@ -211,3 +218,90 @@ format('report messages', reportCodec, [
   { type: 'request', requestId: 0xffff_ffff, request: { startsRepair: true } },
   { type: 'response', requestId: 7, report },
 ])
+
+const response = { requestId: 0x0102_0304, epoch: 5 }
+const request = { ...response, minEpoch: 4, timeoutMs: 6 }
+const none = new Uint8Array(0)
+const compare = {
+  ...request,
+  type: 'compare',
+  partition: 9,
+  wantsDotSet: true,
+  of: 'children',
+  numbers: none,
+  stable: value,
+} as const
+const attest = { ...request, type: 'attest', purpose: 'repair', partitions: [9, 1023] } as const
+const listed = {
+  partitions: [0, 1],
+  bucketId: 7,
+  withValues: true,
+  limit: 1,
+  bytesMax: 0x100,
+  prefix: none,
+  after: undefined,
+}
+const list = { ...request, ...listed, type: 'list' } as const
+const bounds = { from: value, to: value, isReverse: true }
+const page = { ...response, type: 'listResponse', isDurable: true, covered: 2, end: undefined, entries: none } as const
+const tree = { dotSet: Uint8Array.of(0xaa), stable: Uint8Array.of(0xbb), result: value }
+const quorum = { needed: 3, acks: 1, replicas: 5, refusals: [{ node: a, code: 'STORE_FULL' }] } as const
+const upTo = (length: number): number[] => Array.from({ length }, (_, at) => at)
+const partitionCodec = {
+  encode: encodePartitionMessage,
+  decode: (bytes: Uint8Array) => {
+    const message = decodePartitionMessage(bytes)
+    // Every unknown code becomes INTERNAL, so that failure has many forms. It is tested below.
+    return message?.type === 'failure' && message.failure.code === 'INTERNAL' ? undefined : message
+  },
+}
+
+format(
+  'partition messages',
+  partitionCodec,
+  [
+    compare,
+    { ...response, ...tree, type: 'compareResponse', bootId: 3, isResyncing: true, promised: 2 ** 40 },
+    attest,
+    { ...response, type: 'attestResponse', attested: [value, none] },
+    list,
+    { ...list, prefix: value, after: value, bounds },
+    page,
+    { ...page, end: value, entries: value, checksum: 0x0403_0201, isCongested: true },
+    partitionFailure(1, 2, { code: 'NOT_LEADER', outcome: 'none', term: 2 ** 40 }),
+    partitionFailure(1, 2, { code: 'QUORUM_NOT_MET', outcome: 'partial', quorum }),
+  ],
+  [
+    { ...compare, partition: Limits.partitions },
+    { ...compare, numbers: new Uint8Array(2 * comparedNodesMax + 1) },
+    { ...attest, partitions: upTo(attestedPartitionsMax + 1) },
+    { ...list, limit: 0 },
+    { ...list, limit: Limits.listLimitMax + 1 },
+    { ...list, bytesMax: Limits.listResponseBytesMax + 1 },
+    ...[[], [0, Limits.partitions], [1, 0], [1, 1]].map((partitions) => ({ ...list, partitions })),
+    { ...list, prefix: new Uint8Array(Limits.keyBytesMax + 1) },
+    { ...list, after: none },
+    { ...list, bucketId: hintBucketId },
+    ...[none, new Uint8Array(Limits.keyBytesMax + 2)].map((to) => ({ ...list, bounds: { ...bounds, to } })),
+    { ...page, end: none },
+  ],
+)
+
+test('Format of partition messages: the largest ones are accepted, and a page is not copied', () => {
+  for (const message of [
+    { ...compare, numbers: new Uint8Array(2 * comparedNodesMax) },
+    { ...attest, partitions: upTo(attestedPartitionsMax) },
+    { ...list, partitions: upTo(Limits.partitions), bounds: { ...bounds, to: new Uint8Array(Limits.keyBytesMax + 1) } },
+  ])
+    assert.deepEqual(decodePartitionMessage(encodePartitionMessage(message)), message)
+  const bytes = encodePartitionMessage({ ...page, entries: new Uint8Array(Limits.valueBytesMax) })
+  const decoded = decodePartitionMessage(bytes)
+  assert.ok(decoded?.type === 'listResponse' && decoded.entries.buffer === bytes.buffer)
+  assert.equal(decoded.entries.length, Limits.valueBytesMax)
+})
+
+test('Format of partition messages: an unknown error code is decoded as INTERNAL', () => {
+  const sent = partitionFailure(1, 2, { code: 'NEWER' as 'CLOSED', outcome: 'unknown' })
+  const received = decodePartitionMessage(encodePartitionMessage(sent))
+  assert.deepEqual(received, partitionFailure(1, 2, { code: 'INTERNAL', outcome: 'unknown' }))
+})

@@ -4,8 +4,7 @@
  */
 import type { Durability } from '../../config.ts'
 import { acksNeeded, nodesOf, type ReplicaRefusal } from '../quorum.ts'
-import { mergeEntriesMax } from '../replica/peer-message.ts'
-import type { MergeResponse } from '../replica/replica.ts'
+import { type MergeResponse, mergeEntriesMax } from '../replica/replica.ts'
 import type { Callback, QuorumLevel, Receipt, ReceiptNode, ResolvedBucket } from '../requests.ts'
 import { NodeMap } from './node-map.ts'
 

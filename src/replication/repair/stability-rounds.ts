@@ -20,7 +20,7 @@ import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { type Attested, decodeAttested, encodeStable, type Stable, stableOf } from '../../versions/stability.ts'
 import { counterOf } from '../../versions/version-set.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
-import { attestedPartitionsMax } from '../replica/peer-message.ts'
+import { attestedPartitionsMax } from '../replica/partition-messages.ts'
 import type { Replica } from '../replica/replica.ts'
 import { responseTimeoutMs } from './exchange.ts'
 

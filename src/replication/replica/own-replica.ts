@@ -6,9 +6,8 @@ import { withOutcome } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
+import type { CompareRequest, CompareResponse } from './partition-messages.ts'
 import type {
-  CompareRequest,
-  CompareResponse,
   HintSink,
   MergeGroupRequest,
   MergeRequest,

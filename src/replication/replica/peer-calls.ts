@@ -15,34 +15,12 @@ import { messageOf } from '../checks.ts'
 import { refusalsText } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import { Congestion } from './congestion.ts'
-import {
-  type AttestResponseMessage,
-  type CompareResponseMessage,
-  type ConfirmResponseMessage,
-  encodeNumbered,
-  type ForwardResponseMessage,
-  type ListResponseMessage,
-  type MergeResponseMessage,
-  type PeerFailure,
-  type ReadResponseMessage,
-  type RequestMessage,
-  type ResponseMessage,
-  type Unnumbered,
-  type WriteResponseMessage,
-} from './peer-message.ts'
+import type { PeerFailure } from './partition-messages.ts'
+import { encodeNumbered, type RequestMessage, type ResponseMessage, type Unnumbered } from './peer-message.ts'
 import type { ReplicaCall } from './replica.ts'
 
 type RequestType = RequestMessage['type']
-type Responses = {
-  readonly write: WriteResponseMessage
-  readonly merge: MergeResponseMessage
-  readonly read: ReadResponseMessage
-  readonly confirm: ConfirmResponseMessage
-  readonly forward: ForwardResponseMessage
-  readonly compare: CompareResponseMessage
-  readonly attest: AttestResponseMessage
-  readonly list: ListResponseMessage
-}
+type ResponseTo<Type extends RequestType> = Extract<ResponseMessage, { type: `${Type}Response` }>
 /** A request without its id and purpose. */
 export type PeerRequest<Type extends RequestType = RequestType> = Unnumbered<Extract<RequestMessage, { type: Type }>>
 
@@ -134,7 +112,7 @@ export class PeerCalls {
     to: string,
     request: Request,
     call: ReplicaCall,
-    done: Callback<Responses[Request['type']]>,
+    done: Callback<ResponseTo<Request['type']>>,
   ): void {
     const { purpose, throttle } = call
     const { type } = request
@@ -195,7 +173,7 @@ export class PeerCalls {
       const nowMs = this.#options.clock.monotonicMs()
       this.congestion.recordLatency(nowMs - (call.deadlineMs - timeoutMs), nowMs)
     }
-    const { failure } = response
+    const failure = 'failure' in response ? response.failure : undefined
     if (failure === undefined) call.done(undefined, response as never)
     else call.done(refusedBy(from, failure), undefined)
     return true
@@ -203,7 +181,9 @@ export class PeerCalls {
 
   #take(from: string, requestId: number, type: PendingCall['expects']): PendingCall | undefined {
     const call = this.#calls.get(requestId | 0)
-    if (call === undefined || call.to !== from || call.expects !== type) return undefined
+    if (call === undefined || call.to !== from) return undefined
+    // A failure ends any call but a side call.
+    if (type === 'failure' ? call.options === undefined : call.expects !== type) return undefined
     this.#calls.delete(requestId | 0)
     return call
   }

@@ -1,7 +1,7 @@
 /**
  * Messages about keys between the coordinators and replicas of different nodes. One message is one
  * call. The transport packs many into a frame, and adds checksum, cluster and sender.
- * Little-endian, version 10:
+ * Little-endian, version 11:
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
@@ -35,29 +35,7 @@
  * 6 forwardResponse
  *   20 failure | u8 replicas | u8 count, count x node that confirmed it | response
  *
- * 7 compare   return part of a partition's hash tree
- *   20 u16 partition   22 u8 wants: 1 dot set, 2 children, 4 keys of leaves   23 u8 0
- *   24 numbers of nodes or leaves, u16 each | what the sender knows to be stable
- * 8 compareResponse, in the shard's format (shard/command.ts)
- *   20 failure | u32 bootId | u8 1: the replica lost data and has not recovered it
- *      | u64 promised | dotSet | stable | response
- *
- * 15 attest   say which writes of these partitions are on stable storage
- *   20 u16 count, count x u16 partition, ascending
- * 16 attestResponse
- *   20 failure | u8 count, count x attested, which is empty if the replica cannot say
- *
- * 9 list      return the next keys of these partitions
- *   20 u8 flags: 1 with values, 2 after a key of the first partition, 4 bounds, 8 reverse
- *   21 u8 0   22 u32 bucketId   26 u32 limit   30 u32 bytesMax
- *   34 u16 count, count x u16 partition, ascending | prefix | (2) after | (4) from | (4) to
- * 10 listResponse: keys in the order of partitions and keys, including dead keys
- *   20 failure | u16 number of partitions covered | u8 flags: 1 an end, 2 durable, 4 checksum,
- *      8 congested
- *      | (1) end | (4) u32 CRC-32 of the entries, in responses to repairs
- *      | entries without gaps { u16 keyBytes, u32 setBytes, key, set }
- *      The last covered partition is covered up to the end, all others completely. Sets have
- *      values only on request. A failure is that of the first partition.
+ * The functions here pass calls about whole partitions on to partition-messages.ts.
  *
  * `bootId` is a random number for each start of a node. In responses to repairs, it also changes
  * when the partition loses data or is dropped. After a change, data that the node reported earlier
@@ -69,23 +47,31 @@
  * text, because error numbers may change between releases.
  *
  * Digests and verdicts are each a u32 length and the bytes.
- * Key, set, mutation (versions/mutation-codec.ts), target, node, prefix, after, end, entries, numbers,
- * dot set, stable, attested (versions/stability.ts), request and response are each a u32 length and
- * the bytes. The decoder accepts only this form and never throws.
+ * So are key, set, mutation (versions/mutation-codec.ts), target, node, request and response.
+ * The decoder accepts only this form and never throws.
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
-import { type ErrorCode, ErrorTable, type Outcome, OutcomeNumber, outcomeOf } from '../../base/errors.ts'
+import { type ErrorCode, ErrorTable, OutcomeNumber, outcomeOf } from '../../base/errors.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
-import type { ListBounds } from '../../shard/key-range.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { ReplicaRefusal } from '../quorum.ts'
+import {
+  decodePartitionMessage,
+  encodePartitionMessage,
+  isPartitionRequest,
+  isPartitionResponse,
+  type PartitionRequest,
+  type PartitionResponse,
+  type PeerFailure,
+  type Purpose,
+  partitionFailure,
+  partitionRefusal,
+} from './partition-messages.ts'
+import { mergeEntriesMax } from './replica.ts'
 
-export const peerMessageVersion = 10
-
-/** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
-export type Purpose = 'client' | 'handoff' | 'repair'
+export const peerMessageVersion = 11
 
 type Head = {
   readonly requestId: number
@@ -98,23 +84,6 @@ type Head = {
   readonly timeoutMs: number
   /** Undefined in responses, and in requests for clients. */
   readonly purpose?: Exclude<Purpose, 'client'> | undefined
-}
-
-/** An error as one node reports it to another. */
-export type PeerFailure = {
-  readonly code: ErrorCode
-  readonly outcome: Outcome
-  /** With NOT_LEADER: the highest term that the node knows. */
-  readonly term?: number | undefined
-  /** Set if too few replicas responded. */
-  readonly quorum?:
-    | {
-        readonly needed: number
-        readonly acks: number
-        readonly replicas: number
-        readonly refusals?: readonly ReplicaRefusal[]
-      }
-    | undefined
 }
 
 export type WriteMessage = Head & {
@@ -210,83 +179,20 @@ export type ForwardResponseMessage = Head & {
   readonly acks: readonly string[]
   readonly response: Uint8Array
 }
-export type CompareMessage = Head & {
-  readonly type: 'compare'
-  readonly partition: number
-  readonly wantsDotSet: boolean
-  /** What to return: hashes of the children of nodes, or the keys of leaves. */
-  readonly of: 'children' | 'leafKeys'
-  readonly numbers: Uint8Array
-  /**
-   * Sent if `wantsDotSet`: what the sender knows to be stable (versions/stability.ts). Otherwise
-   * empty.
-   */
-  readonly stable: Uint8Array
-}
-export type CompareResponseMessage = Head & {
-  readonly type: 'compareResponse'
-  readonly failure: PeerFailure | undefined
-  readonly bootId: number
-  /** The replica lost data, so it may lack keys that it once acknowledged. */
-  readonly isResyncing: boolean
-  /** The highest term that the replica knows in the partition, or 0. */
-  readonly promised: number
-  readonly dotSet: Uint8Array
-  /** Sent with the dot set: what the replica knows to be stable. Otherwise empty. */
-  readonly stable: Uint8Array
-  readonly result: Uint8Array
-}
-export type AttestMessage = Head & { readonly type: 'attest'; readonly partitions: readonly number[] }
-export type AttestResponseMessage = Head & {
-  readonly type: 'attestResponse'
-  readonly failure: PeerFailure | undefined
-  /** One attestation for each partition of the request. */
-  readonly attested: readonly Uint8Array[]
-}
-export type ListMessage = Head & {
-  readonly type: 'list'
-  /** In ascending order. */
-  readonly partitions: readonly number[]
-  readonly bucketId: number
-  readonly withValues: boolean
-  readonly limit: number
-  readonly bytesMax: number
-  readonly prefix: Uint8Array
-  /** Undefined: from the beginning of the first partition. */
-  readonly after: Uint8Array | undefined
-  readonly bounds?: ListBounds | undefined
-}
-export type ListResponseMessage = Head & {
-  readonly type: 'listResponse'
-  readonly failure: PeerFailure | undefined
-  readonly isDurable: boolean
-  /** Number of partitions covered by the response. */
-  readonly covered: number
-  /** The last covered partition may have more keys after this one. Undefined: it has none. */
-  readonly end: Uint8Array | undefined
-  readonly entries: Uint8Array
-  readonly checksum?: number | undefined
-  /** Whether transfers slow down the clients of the node that sent the page (congestion.ts). */
-  readonly isCongested?: boolean
-}
 export type RequestMessage =
   | WriteMessage
   | MergeMessage
   | ReadMessage
   | ConfirmMessage
   | ForwardMessage
-  | CompareMessage
-  | AttestMessage
-  | ListMessage
+  | PartitionRequest
 export type ResponseMessage =
   | WriteResponseMessage
   | MergeResponseMessage
   | ReadResponseMessage
   | ConfirmResponseMessage
   | ForwardResponseMessage
-  | CompareResponseMessage
-  | AttestResponseMessage
-  | ListResponseMessage
+  | PartitionResponse
 export type PeerMessage = RequestMessage | ResponseMessage
 
 /** A message without its request id. */
@@ -301,16 +207,10 @@ export const PeerMessageType = {
   readResponse: 4,
   forward: 5,
   forwardResponse: 6,
-  compare: 7,
-  compareResponse: 8,
-  list: 9,
-  listResponse: 10,
   write: 11,
   writeResponse: 12,
   confirm: 13,
   confirmResponse: 14,
-  attest: 15,
-  attestResponse: 16,
 } as const
 const purposes = [undefined, 'handoff', 'repair'] as const
 const durabilityByNumber: (Durability | undefined)[] = []
@@ -318,26 +218,20 @@ for (const durability of Object.keys(DurabilityNumber) as Durability[]) {
   durabilityByNumber[DurabilityNumber[durability]] = durability
 }
 const nameBytesMax = 256
-/** Maximum number of tree nodes or leaves in one message. */
-export const comparedNodesMax = 1024
-/** Maximum number of partitions in one attest message. */
-export const attestedPartitionsMax = 64
-/** Maximum number of version sets in one merge message. */
-export const mergeEntriesMax = 128
 const nothing = new Uint8Array(0)
 const texts = new AsciiStringCache()
 const noQuorum = { needed: 0, acks: 0, replicas: 0 }
 
 /**
- * Size of the reused buffer. It fits all but the largest messages. Without reuse, each page of a
- * transfer would allocate twice its size, and V8 would collect garbage more often.
+ * Size of the reused buffer. It fits all but the largest messages. Without reuse, each large
+ * message would allocate twice its size, and V8 would collect garbage more often.
  */
 const scratchBytesMax = 512 * 1024
 /** Every message is written here and copied once. */
 const writer = new ByteWriter(scratchBytesMax)
 
 export function isRequest(message: PeerMessage): message is RequestMessage {
-  return !('failure' in message)
+  return !('failure' in message || isPartitionResponse(message))
 }
 
 /** Returns the response that reports a failure of a request. `epoch` is that of this node. */
@@ -358,43 +252,34 @@ export function failedResponse(
       return { ...head, type: 'confirmResponse', areSame: nothing }
     case 'forward':
       return { ...head, type: 'forwardResponse', replicas: 0, acks: [], response: nothing }
-    case 'compare':
-      return {
-        ...head,
-        type: 'compareResponse',
-        bootId: 0,
-        isResyncing: false,
-        promised: 0,
-        dotSet: nothing,
-        stable: nothing,
-        result: nothing,
-      }
-    case 'attest':
-      return { ...head, type: 'attestResponse', attested: [] }
-    case 'list':
-      return { ...head, type: 'listResponse', covered: 0, end: undefined, entries: nothing }
+    default:
+      return partitionFailure(requestId, epoch, failure)
   }
 }
 
 /**
  * Returns the response to a request whose target is down or does not serve yet. So the caller need
- * not wait for its deadline. Comparisons get no response, because they are repeated anyway.
+ * not wait for its deadline.
  */
 export function refusalOf(message: PeerMessage, epoch: number): ResponseMessage | undefined {
-  if (!isRequest(message) || message.type === 'compare') return undefined
+  if (isPartitionRequest(message)) return partitionRefusal(message, epoch)
+  if (!isRequest(message)) return undefined
   return failedResponse(message, epoch, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
 }
 
 export function encodePeerMessage(message: PeerMessage): Uint8Array {
+  if (isPartitionResponse(message)) return encodePartitionMessage(message)
   return encodeNumbered(message, message.requestId, message.purpose)
 }
 
 /** Like `encodePeerMessage`, for a message that has no request id yet. */
 export function encodeNumbered(
-  message: Unnumbered,
+  message: Unnumbered<Exclude<PeerMessage, PartitionResponse>>,
   requestId: number,
   purpose: Exclude<Purpose, 'client'> | undefined,
 ): Uint8Array {
+  if (message.type === 'compare' || message.type === 'attest' || message.type === 'list')
+    return encodePartitionMessage({ ...message, requestId, purpose })
   writer.clear(scratchBytesMax)
   writer.u8(peerMessageVersion)
   writer.u8(PeerMessageType[message.type])
@@ -468,54 +353,6 @@ export function encodeNumbered(
       writeNodes(writer, message.silent)
       writer.bytes(message.request)
       break
-    case 'compare':
-      writer.u16(message.partition)
-      writer.u8((message.wantsDotSet ? 1 : 0) | (message.of === 'children' ? 2 : 4))
-      writer.u8(0)
-      writer.bytes(message.numbers)
-      writer.bytes(message.stable)
-      break
-    case 'compareResponse':
-      writeFailure(writer, message.failure)
-      writer.u32(message.bootId)
-      writer.u8(message.isResyncing ? 1 : 0)
-      writer.u64(message.promised)
-      writer.bytes(message.dotSet)
-      writer.bytes(message.stable)
-      writer.bytes(message.result)
-      break
-    case 'attest':
-      writePartitions(writer, message.partitions)
-      break
-    case 'attestResponse':
-      writeFailure(writer, message.failure)
-      writer.u8(message.attested.length)
-      for (const each of message.attested) writer.bytes(each)
-      break
-    case 'list':
-      writer.u8((message.withValues ? 1 : 0) | (message.after === undefined ? 0 : 2) | flagsOfBounds(message.bounds))
-      writer.u8(0)
-      writer.u32(message.bucketId)
-      writer.u32(message.limit)
-      writer.u32(message.bytesMax)
-      writePartitions(writer, message.partitions)
-      writer.bytes(message.prefix)
-      if (message.after !== undefined) writer.bytes(message.after)
-      if (message.bounds !== undefined) for (const key of [message.bounds.from, message.bounds.to]) writer.bytes(key)
-      break
-    case 'listResponse':
-      writeFailure(writer, message.failure)
-      writer.u16(message.covered)
-      writer.u8(
-        (message.end === undefined ? 0 : 1) |
-          (message.isDurable ? 2 : 0) |
-          (message.checksum === undefined ? 0 : 4) |
-          (message.isCongested ? 8 : 0),
-      )
-      if (message.end !== undefined) writer.bytes(message.end)
-      if (message.checksum !== undefined) writer.u32(message.checksum)
-      writer.bytes(message.entries)
-      break
     case 'forwardResponse':
       writeFailure(writer, message.failure)
       writer.u8(message.replicas)
@@ -533,14 +370,13 @@ export function encodeNumbered(
  * refers to parts of `bytes`, which must not change.
  */
 export function decodePeerMessage(bytes: Uint8Array): PeerMessage | undefined {
-  const reader = new ByteReader(bytes)
-  const version = reader.u8()
+  if (bytes[0] !== peerMessageVersion) return decodePartitionMessage(bytes)
+  const reader = new ByteReader(bytes, 1)
   const type = reader.u8()
   const purposeNumber = reader.u8()
   const reserved = reader.u8()
   const head: Head = { requestId: reader.u32(), epoch: reader.u32(), minEpoch: reader.u32(), timeoutMs: reader.u32() }
-  if (reader.failed || version !== peerMessageVersion || reserved !== 0 || purposeNumber >= purposes.length)
-    return undefined
+  if (reader.failed || reserved !== 0 || purposeNumber >= purposes.length) return undefined
   const message = readBody(reader, type, head)
   if (message === undefined || reader.failed || reader.remaining !== 0) return undefined
   const purpose = purposes[purposeNumber]
@@ -551,7 +387,7 @@ export function decodePeerMessage(bytes: Uint8Array): PeerMessage | undefined {
  * Messages of common requests are built field by field, because `...head` costs as much as the rest
  * of the decoding.
  */
-function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | undefined {
+function readBody(reader: ByteReader, type: number, head: Head): Exclude<PeerMessage, PartitionResponse> | undefined {
   const { requestId, epoch, minEpoch, timeoutMs } = head
   switch (type) {
     case PeerMessageType.write: {
@@ -647,85 +483,6 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     }
     case PeerMessageType.forward:
       return readForward(reader, head)
-    case PeerMessageType.compare: {
-      const partition = reader.u16()
-      const wants = reader.u8()
-      const isWhole = (wants & ~1) === 2 || (wants & ~1) === 4
-      if (partition >= Limits.partitions || !isWhole || reader.u8() !== 0) return undefined
-      const of = (wants & 2) !== 0 ? 'children' : 'leafKeys'
-      const wantsDotSet = (wants & 1) !== 0
-      const numbers = reader.view()
-      // Limit the request, because its response is many times larger.
-      if (numbers.length > 2 * comparedNodesMax) return undefined
-      return { ...head, type: 'compare', partition, wantsDotSet, of, numbers, stable: reader.view() }
-    }
-    case PeerMessageType.compareResponse: {
-      const failure = readFailure(reader)
-      if (failure === null) return undefined
-      const bootId = reader.u32()
-      const flags = reader.u8()
-      if (flags > 1) return undefined
-      const response = { failure, bootId, isResyncing: flags === 1, promised: reader.u64(), dotSet: reader.view() }
-      return { ...head, type: 'compareResponse', ...response, stable: reader.view(), result: reader.view() }
-    }
-    case PeerMessageType.attest: {
-      const partitions = readPartitions(reader)
-      if (partitions === undefined || partitions.length > attestedPartitionsMax) return undefined
-      return { ...head, type: 'attest', partitions }
-    }
-    case PeerMessageType.attestResponse: {
-      const failure = readFailure(reader)
-      if (failure === null) return undefined
-      const attested = Array.from({ length: reader.u8() }, () => reader.view())
-      return { ...head, type: 'attestResponse', failure, attested }
-    }
-    case PeerMessageType.list: {
-      const flags = reader.u8()
-      if (flags > 15 || (flags & 12) === 8 || reader.u8() !== 0) return undefined
-      const bucketId = reader.u32()
-      const limit = reader.u32()
-      const bytesMax = reader.u32()
-      const partitions = readPartitions(reader)
-      if (partitions === undefined) return undefined
-      const prefix = reader.view()
-      const after = (flags & 2) !== 0 ? reader.view() : undefined
-      const isUsable = limit > 0 && limit <= Limits.listLimitMax && bytesMax <= Limits.listResponseBytesMax
-      if (!isUsable || !isBucket(bucketId) || prefix.length > Limits.keyBytesMax) return undefined
-      if (after !== undefined && !isKey(after)) return undefined
-      const bounds = (flags & 4) === 0 ? undefined : { from: reader.view(), to: reader.view(), isReverse: flags >= 8 }
-      if (bounds !== undefined && !(isBound(bounds.from) && isBound(bounds.to))) return undefined
-      return {
-        ...head,
-        type: 'list',
-        partitions,
-        bucketId,
-        withValues: (flags & 1) !== 0,
-        limit,
-        bytesMax,
-        prefix,
-        after,
-        ...(bounds && { bounds }),
-      }
-    }
-    case PeerMessageType.listResponse: {
-      const failure = readFailure(reader)
-      const covered = reader.u16()
-      const flags = reader.u8()
-      if (failure === null || flags > 15) return undefined
-      const end = (flags & 1) !== 0 ? reader.view() : undefined
-      if (end !== undefined && !isKey(end)) return undefined
-      return {
-        ...head,
-        type: 'listResponse',
-        failure,
-        isDurable: (flags & 2) !== 0,
-        covered,
-        end,
-        ...((flags & 4) !== 0 && { checksum: reader.u32() }),
-        ...((flags & 8) !== 0 && { isCongested: true }),
-        entries: reader.view(),
-      }
-    }
     case PeerMessageType.forwardResponse: {
       const failure = readFailure(reader)
       const replicas = reader.u8()
@@ -746,23 +503,6 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     default:
       return undefined
   }
-}
-
-/** Returns the flags of a list message for its bounds. */
-const flagsOfBounds = (bounds: ListBounds | undefined): number => (bounds === undefined ? 0 : bounds.isReverse ? 12 : 4)
-
-/**
- * Whether a bound has a valid length. It may be the successor of a key, which has one more byte.
- */
-const isBound = ({ length }: Uint8Array): boolean => length >= 1 && length <= Limits.keyBytesMax + 1
-
-/** Reads a list of at least one partition. The partitions must be in ascending order. */
-function readPartitions(reader: ByteReader): readonly number[] | undefined {
-  const count = reader.u16()
-  if (count === 0 || count > Limits.partitions) return undefined
-  const partitions = Array.from({ length: count }, () => reader.u16())
-  const isAscending = partitions.every((partition, index) => index === 0 || partition > partitions[index - 1]!)
-  return isAscending && partitions.at(-1)! < Limits.partitions ? partitions : undefined
 }
 
 function writeNodes(writer: ByteWriter, nodes: readonly string[]): void {
@@ -894,9 +634,4 @@ function isKey(key: Uint8Array): boolean {
 /** Reserved buckets are private to each node. */
 function isBucket(bucketId: number): boolean {
   return bucketId < hintBucketId
-}
-
-function writePartitions(writer: ByteWriter, partitions: readonly number[]): void {
-  writer.u16(partitions.length)
-  for (const partition of partitions) writer.u16(partition)
 }

@@ -8,11 +8,10 @@ import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback, Receipt } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
+import type { CompareRequest, CompareResponse, PeerFailure } from './partition-messages.ts'
 import { type PeerCalls, refusedBy } from './peer-calls.ts'
-import type { ForwardResponseMessage, MergeResponseMessage, PeerFailure } from './peer-message.ts'
+import type { ForwardResponseMessage, MergeResponseMessage } from './peer-message.ts'
 import type {
-  CompareRequest,
-  CompareResponse,
   ConfirmRequest,
   ConfirmResponse,
   LeaderResponse,
@@ -129,10 +128,12 @@ export class RemoteReplica implements Replica {
   }
 
   page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void {
-    const { calls, routing } = this.#options
-    const { epoch } = routing()
-    const minEpoch = minEpochOf(routing(), request.partitions)
-    calls.request(this.#node, { ...request, type: 'list', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
+    this.#options.calls.request(
+      this.#node,
+      { ...request, ...this.#headOf(request.partitions, call), type: 'list' },
+      call,
+      done,
+    )
   }
 
   /**
@@ -140,10 +141,9 @@ export class RemoteReplica implements Replica {
    * refill it.
    */
   compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void {
-    const { calls, routing, localShards, promises } = this.#options
+    const { calls, localShards, promises } = this.#options
     const { partition } = request
-    const { epoch, minEpoch } = routing().epochsAt(partition)
-    const message = { ...request, type: 'compare', epoch, minEpoch, timeoutMs: call.timeoutMs } as const
+    const message = { ...request, ...this.#headOf([partition], call), type: 'compare' } as const
     calls.request(this.#node, message, call, (error, response) => {
       if (response === undefined || !localShards.isResyncing(partition)) return done(error, response)
       promises.adopt(partition, response.promised, (failure) =>
@@ -153,11 +153,13 @@ export class RemoteReplica implements Replica {
   }
 
   attest(partitions: readonly number[], call: ReplicaCall, done: Callback<readonly Uint8Array[]>): void {
-    const { calls, routing } = this.#options
-    const head = { epoch: routing().epoch, minEpoch: minEpochOf(routing(), partitions), timeoutMs: call.timeoutMs }
-    calls.request(this.#node, { ...head, type: 'attest', partitions }, call, (error, response) =>
-      done(error, response?.attested),
-    )
+    const message = { ...this.#headOf(partitions, call), type: 'attest', partitions } as const
+    this.#options.calls.request(this.#node, message, call, (error, response) => done(error, response?.attested))
+  }
+
+  #headOf(partitions: readonly number[], { timeoutMs }: ReplicaCall) {
+    const routing = this.#options.routing()
+    return { epoch: routing.epoch, minEpoch: minEpochOf(routing, partitions), timeoutMs }
   }
 
   /** Asks the node to run a request as the leader of its partition. */

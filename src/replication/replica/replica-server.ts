@@ -19,17 +19,14 @@ import type { Congestion } from './congestion.ts'
 import { decodeDigestList } from './digest-list.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalShards, needsBlock, upTo } from './local-shards.ts'
+import type { PartitionRequest, PeerFailure } from './partition-messages.ts'
 import {
-  type AttestMessage,
-  type CompareMessage,
   type ConfirmMessage,
   encodePeerMessage,
   type ForwardMessage,
   failedResponse,
-  type ListMessage,
   type MergeEntry,
   type MergeMessage,
-  type PeerFailure,
   type ReadMessage,
   type RequestMessage,
   type ResponseMessage,
@@ -288,7 +285,7 @@ export class ReplicaServer {
     })
   }
 
-  #page(from: string, message: ListMessage, call: ReplicaCall): void {
+  #page(from: string, message: PartitionRequest<'list'>, call: ReplicaCall): void {
     const refusal = this.#refusal(message, message.partitions[0]!)
     if (refusal !== undefined) return this.#fail(from, message, refusal)
     const partitions = upTo(message.partitions, (partition) => this.#refusal(message, partition) !== undefined)
@@ -303,7 +300,7 @@ export class ReplicaServer {
     })
   }
 
-  #attest(from: string, message: AttestMessage, call: ReplicaCall): void {
+  #attest(from: string, message: PartitionRequest<'attest'>, call: ReplicaCall): void {
     this.#options.replicas.own.attest(message.partitions, call, (error, all) => {
       if (all === undefined) return this.#fail(from, message, error!)
       const attested = message.partitions.map((each, index) => (this.#refusal(message, each) ? nothing : all[index]!))
@@ -315,7 +312,7 @@ export class ReplicaServer {
    * Fails if data was lost between reading the dot set and the tree, because the peer would treat
    * the missing keys as deleted. If data is lost later, the next response has another `bootId`.
    */
-  #compare(from: string, message: CompareMessage, call: ReplicaCall): void {
+  #compare(from: string, message: PartitionRequest<'compare'>, call: ReplicaCall): void {
     const { partition, wantsDotSet, timeoutMs } = message
     const { own } = this.#options.replicas
     const refusal = this.#refusal(message, partition)
@@ -359,9 +356,9 @@ export class ReplicaServer {
     })
   }
 
-  /** Returns the head of a successful response. Reads and writes inline it for speed. */
-  #headOf({ requestId }: RequestMessage) {
-    return { requestId, epoch: this.#options.routing().epoch, minEpoch: 0, timeoutMs: 0, failure: undefined }
+  /** Returns the head of a response. */
+  #headOf({ requestId }: PartitionRequest) {
+    return { requestId, epoch: this.#options.routing().epoch }
   }
 
   #fail(to: string, request: Pick<RequestMessage, 'type' | 'requestId'>, error: SunwiseError): void {
@@ -371,7 +368,7 @@ export class ReplicaServer {
   /** Sends a response. If the send queue is too full for its data, a short failure may still fit. */
   #respond(to: string, message: ResponseMessage): void {
     const { send } = this.#options
-    if (send(to, encodePeerMessage(message)) || message.failure !== undefined) return
+    if (send(to, encodePeerMessage(message)) || ('failure' in message && message.failure !== undefined)) return
     const type = readTypes[message.type]
     if (type === undefined) return
     const request = { type, requestId: message.requestId }

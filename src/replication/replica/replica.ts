@@ -15,7 +15,10 @@ import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { Callback, Receipt } from '../requests.ts'
 import type { Merged, StoredPage, WrittenSet } from './local-shards.ts'
-import type { Purpose } from './peer-message.ts'
+import type { CompareRequest, CompareResponse, Purpose } from './partition-messages.ts'
+
+/** Maximum number of version sets in one merge request. */
+export const mergeEntriesMax = 128
 
 export type Replica = {
   /**
@@ -92,7 +95,7 @@ export type ReplicaReadResponse = {
   readonly isDurable: boolean
   /** If the request had a term: the replica's promise after the read. */
   readonly promised?: number | undefined
-  /** Set by other nodes. Changes when the node may have lost data (peer-message.ts). */
+  /** Set by other nodes. Changes when the node may have lost data (partition-messages.ts). */
   readonly bootId?: number
 }
 
@@ -173,30 +176,6 @@ export type LeadRequest = {
 
 /** The encoded response of a leader, and the replicas that confirmed it. */
 export type LeaderResponse = { readonly response: Uint8Array; readonly receipt: Receipt }
-
-export type CompareRequest = {
-  readonly partition: number
-  /** What to return: the hashes of the children of tree nodes, or the keys of leaves. */
-  readonly of: 'children' | 'leafKeys'
-  /** The tree nodes or leaves, a u16 each. */
-  readonly numbers: Uint8Array
-  readonly wantsDotSet: boolean
-  /** With `wantsDotSet`: what the caller knows to be stable (versions/stability.ts). */
-  readonly stable: Uint8Array
-}
-
-export type CompareResponse = {
-  /** The hashes or keys, in the shard's format (shard/command.ts). */
-  readonly result: Uint8Array
-  /** The partition's dot set from before the tree was read. Empty without `wantsDotSet`. */
-  readonly dotSet: Uint8Array
-  /** What the replica knows to be stable. Empty without `wantsDotSet`. */
-  readonly stable: Uint8Array
-  /** The replica lost data, so it may lack keys that it acknowledged. */
-  readonly isResyncing: boolean
-  /** See `ReplicaReadResponse`. */
-  readonly bootId?: number
-}
 
 /** Keeps hints for an unreachable replica and delivers them when it responds again. */
 export type HintSink = {

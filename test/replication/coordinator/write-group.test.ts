@@ -5,8 +5,7 @@ import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { WriteAcks } from '../../../src/replication/coordinator/write-acks.ts'
 import type { AckCheck, WriteTarget } from '../../../src/replication/coordinator/write-group.ts'
 import { retryDelayMs } from '../../../src/replication/quorum.ts'
-import { mergeEntriesMax } from '../../../src/replication/replica/peer-message.ts'
-import type { MergeResponse } from '../../../src/replication/replica/replica.ts'
+import { type MergeResponse, mergeEntriesMax } from '../../../src/replication/replica/replica.ts'
 import { failure, WriteFixture } from './write-fixture.ts'
 
 const ack = { isDurable: true }

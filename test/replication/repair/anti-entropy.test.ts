@@ -9,8 +9,9 @@ import { AntiEntropy, type ComparedPartition } from '../../../src/replication/re
 import type { PartitionReplica, WantedPartition } from '../../../src/replication/repair/partition-replica.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { RepairTracker } from '../../../src/replication/repair/repair-tracker.ts'
+import { type PartitionRequest, partitionFailure } from '../../../src/replication/replica/partition-messages.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
-import { type CompareMessage, decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
@@ -61,7 +62,7 @@ class Fixture {
   readonly calls = new PeerCalls({
     clock: this.clock,
     random: new SeededRandom(`life ${boots++}`),
-    send: (to, bytes) => this.#send(to, decodePeerMessage(bytes) as CompareMessage),
+    send: (to, bytes) => this.#send(to, decodePeerMessage(bytes) as PartitionRequest<'compare'>),
   })
   readonly exchanges = new AntiEntropy({
     self: 'n0',
@@ -122,7 +123,7 @@ class Fixture {
     return this.held.find((each) => each.partition === partition)?.others ?? []
   }
 
-  #send(to: string, message: CompareMessage): boolean {
+  #send(to: string, message: PartitionRequest<'compare'>): boolean {
     const name = `${message.partition} ${to}`
     this.begun.push(name)
     this.requestIds.add(message.requestId)
@@ -131,17 +132,11 @@ class Fixture {
     this.mostUnderWay = Math.max(this.mostUnderWay, this.underWay.length)
     this.#responses.push(() => {
       this.underWay.splice(this.underWay.indexOf(message.partition), 1)
-      const failure = this.failing.has(name) ? ({ code: 'OVERLOADED', outcome: 'none' } as const) : undefined
-      const head = { requestId: message.requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, bootId: 1, isResyncing: false }
-      this.calls.receive(to, {
-        type: 'compareResponse',
-        ...head,
-        promised: 0,
-        failure,
-        dotSet: noDotSet,
-        stable,
-        result: halves,
-      })
+      const { requestId } = message
+      const head = { requestId, epoch: 1, bootId: 1, isResyncing: false, promised: 0 }
+      if (this.failing.has(name))
+        this.calls.receive(to, partitionFailure(requestId, 1, { code: 'OVERLOADED', outcome: 'none' }))
+      else this.calls.receive(to, { type: 'compareResponse', ...head, dotSet: noDotSet, stable, result: halves })
     })
     return true
   }

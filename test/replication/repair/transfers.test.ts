@@ -9,8 +9,9 @@ import type { PartitionState, Stage, Topology } from '../../../src/cluster/topol
 import { Limits } from '../../../src/config.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { Transfers } from '../../../src/replication/repair/transfers.ts'
+import { type PartitionRequest, partitionFailure } from '../../../src/replication/replica/partition-messages.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
-import { decodePeerMessage, type ListMessage } from '../../../src/replication/replica/peer-message.ts'
+import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -69,7 +70,7 @@ class Fixture {
     this.calls = new PeerCalls({
       clock: this.clock,
       random: new SeededRandom('transfers'),
-      send: (to, bytes) => this.#send(to, decodePeerMessage(bytes) as ListMessage),
+      send: (to, bytes) => this.#send(to, decodePeerMessage(bytes) as PartitionRequest<'list'>),
     })
     this.transfers = new Transfers({
       self,
@@ -145,18 +146,18 @@ class Fixture {
     return result.toBytes()
   }
 
-  #send(to: string, message: ListMessage): boolean {
+  #send(to: string, message: PartitionRequest<'list'>): boolean {
     const { after, bucketId } = message
     this.requested.push({ to, bucketId, after: after === undefined ? '' : `${Buffer.from(after)}` })
     if (!this.silent.has(to)) this.#responses.push(() => this.#respond(to, message))
     return true
   }
 
-  #respond(to: string, { requestId, after, limit }: ListMessage): void {
-    const head = { type: 'listResponse', requestId, epoch: 5, minEpoch: 0, timeoutMs: 0, isDurable: true } as const
+  #respond(to: string, { requestId, after, limit }: PartitionRequest<'list'>): void {
+    const head = { type: 'listResponse', requestId, epoch: 5, isDurable: true } as const
     if (this.failing.has(to)) {
       const failure = { code: 'NOT_READY', outcome: 'none' } as const
-      this.calls.receive(to, { ...head, failure, covered: 0, end: undefined, entries: new Uint8Array(0) })
+      this.calls.receive(to, partitionFailure(requestId, 5, failure))
       return
     }
     const first = after === undefined ? 0 : keys.findIndex((key) => key > `${Buffer.from(after)}`)
@@ -164,7 +165,7 @@ class Fixture {
     const entries = new ByteWriter()
     for (const key of page) writeEntry(entries, key)
     const end = first + limit < keys.length ? Buffer.from(page.at(-1)!) : undefined
-    this.calls.receive(to, { ...head, failure: undefined, covered: 1, end, entries: entries.toBytes(), checksum: 77 })
+    this.calls.receive(to, { ...head, covered: 1, end, entries: entries.toBytes(), checksum: 77 })
   }
 
   /** Stops the responses of a node, also to earlier requests. */

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { partitionFailure } from '../../../src/replication/replica/partition-messages.ts'
 import { CallError, PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import type { Throttle } from '../../../src/replication/replica/replica.ts'
@@ -70,6 +71,25 @@ test('PeerCalls: a response to another kind of request is ignored', () => {
   assert.equal(fixture.calls.pendingCount, 1)
 })
 
+test('PeerCalls: a failure ends the call to its sender, but no side call', () => {
+  const fixture = new Fixture()
+  const fail = (from: string, requestId: number): boolean =>
+    fixture.calls.receive(from, partitionFailure(requestId, 1, { code: 'OVERLOADED', outcome: 'none' }))
+  fixture.request(read)
+  assert.deepEqual(
+    ['c', 'b'].map((from) => fail(from, fixture.sent[0]!.requestId)),
+    [false, true],
+  )
+  assert.deepEqual(fixture.responses, ['refused'])
+  fixture.calls.side().request(
+    'b',
+    100,
+    (requestId) => assert.equal(fail('b', requestId), false),
+    () => {},
+  )
+  assert.equal(fixture.calls.pendingCount, 1)
+})
+
 test('PeerCalls: a request without a response ends at its deadline', () => {
   const fixture = new Fixture()
   fixture.request(read)
@@ -106,7 +126,7 @@ test('PeerCalls: the receiver learns the purpose', () => {
   fixture.request(read)
   fixture.request(read, 'repair')
   assert.deepEqual(
-    fixture.sent.map(({ purpose }) => purpose),
+    fixture.sent.map((sent) => (sent.type === 'read' ? sent.purpose : sent.type)),
     [undefined, 'repair'],
   )
 })

@@ -4,12 +4,11 @@ import { type ErrorCode, ErrorTable } from '../../../src/base/errors.ts'
 import { hintBucketId, Limits } from '../../../src/config.ts'
 import { emptySet } from '../../../src/replication/replica/local-shards.ts'
 import {
-  comparedNodesMax,
   decodePeerMessage,
   encodePeerMessage,
-  mergeEntriesMax,
   type PeerMessage,
 } from '../../../src/replication/replica/peer-message.ts'
+import { mergeEntriesMax } from '../../../src/replication/replica/replica.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
@@ -128,50 +127,6 @@ const arbitraryMessage = fc
       acks: nodes,
       response: bytes,
     }),
-    fc.record({
-      ...head,
-      type: fc.constant('compare'),
-      partition: fc.integer({ min: 0, max: Limits.partitions - 1 }),
-      wantsDotSet: fc.boolean(),
-      of: fc.constantFrom('children', 'leafKeys'),
-      numbers: bytes,
-      stable: bytes,
-    }),
-    fc.record({
-      ...head,
-      type: fc.constant('compareResponse'),
-      failure,
-      bootId: u32,
-      isResyncing: fc.boolean(),
-      promised: term,
-      dotSet: bytes,
-      stable: bytes,
-      result: bytes,
-    }),
-    fc.record({ ...head, type: fc.constant('attest'), partitions: fc.subarray([0, 7, 1023], { minLength: 1 }) }),
-    fc.record({ ...head, type: fc.constant('attestResponse'), failure, attested: fc.array(bytes) }),
-    fc.record({
-      ...head,
-      type: fc.constant('list'),
-      partitions: fc
-        .uniqueArray(fc.integer({ min: 0, max: Limits.partitions - 1 }), { minLength: 1, maxLength: 20 })
-        .map((numbers) => numbers.sort((a, b) => a - b)),
-      bucketId,
-      withValues: fc.boolean(),
-      limit: fc.integer({ min: 1, max: Limits.listLimitMax }),
-      bytesMax: fc.integer({ min: 0, max: Limits.listResponseBytesMax }),
-      prefix: bytes,
-      after: fc.option(key, { nil: undefined }),
-    }),
-    fc.record({
-      ...head,
-      type: fc.constant('listResponse'),
-      failure,
-      isDurable: fc.boolean(),
-      covered: fc.nat(Limits.partitions),
-      end: fc.option(key, { nil: undefined }),
-      entries: bytes,
-    }),
   )
   .map((message) => structuredClone(message)) as fc.Arbitrary<PeerMessage>
 
@@ -224,19 +179,9 @@ test('decodePeerMessage() refuses empty and oversized keys', () => {
   }
 })
 
-test('decodePeerMessage() refuses oversized comparisons and merges, and invalid hint targets', () => {
+test('decodePeerMessage() refuses oversized merges and invalid hint targets', () => {
   const isTaken = (message: PeerMessage): boolean => decodePeerMessage(encodePeerMessage(message)) !== undefined
   const head = { requestId: 1, ...epochs, timeoutMs: 1 } as const
-  const compare = {
-    type: 'compare',
-    ...head,
-    partition: 0,
-    wantsDotSet: false,
-    of: 'children',
-    stable: new Uint8Array(0),
-  } as const
-  assert.ok(isTaken({ ...compare, numbers: new Uint8Array(2 * comparedNodesMax) }))
-  assert.ok(!isTaken({ ...compare, numbers: new Uint8Array(2 * comparedNodesMax + 1) }))
   const write = {
     type: 'merge',
     ...head,
@@ -252,27 +197,6 @@ test('decodePeerMessage() refuses oversized comparisons and merges, and invalid 
   assert.ok(hintFor('n'.repeat(Limits.hintTargetBytesMax)))
   assert.ok(!hintFor('n'.repeat(Limits.hintTargetBytesMax + 1)))
   assert.ok(!hintFor(''))
-})
-
-test('decodePeerMessage() refuses list requests with invalid limits, partitions or keys', () => {
-  const list = { type: 'list', requestId: 1, ...epochs, timeoutMs: 1, bucketId: 1, withValues: true } as const
-  const usual = { ...list, partitions: [0, 1], limit: 1, bytesMax: 1, prefix: new Uint8Array(0), after: undefined }
-  const isTaken = (message: PeerMessage): boolean => decodePeerMessage(encodePeerMessage(message)) !== undefined
-  assert.ok(isTaken(usual))
-  assert.ok(!isTaken({ ...usual, limit: 0 }))
-  assert.ok(!isTaken({ ...usual, limit: Limits.listLimitMax + 1 }))
-  assert.ok(!isTaken({ ...usual, bytesMax: Limits.listResponseBytesMax + 1 }))
-  for (const partitions of [[], [0, Limits.partitions], [1, 0], [1, 1]]) assert.ok(!isTaken({ ...usual, partitions }))
-  assert.ok(!isTaken({ ...usual, prefix: new Uint8Array(Limits.keyBytesMax + 1) }))
-  assert.ok(!isTaken({ ...usual, after: new Uint8Array(0) }))
-  assert.ok(!isTaken({ ...usual, bucketId: hintBucketId }))
-  const bounds = { from: Uint8Array.of(1), to: new Uint8Array(Limits.keyBytesMax + 1), isReverse: true }
-  assert.deepEqual(decodePeerMessage(encodePeerMessage({ ...usual, bounds })), {
-    ...decodePeerMessage(encodePeerMessage(usual)),
-    bounds,
-  })
-  for (const bytes of [0, Limits.keyBytesMax + 2])
-    assert.ok(!isTaken({ ...usual, bounds: { ...bounds, to: new Uint8Array(bytes) } }))
 })
 
 test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
@@ -295,7 +219,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {
   const hexOf = (message: PeerMessage): string => Buffer.from(encodePeerMessage(message)).toString('hex')
   const common = { requestId: 0x0102_0304, epoch: 5, minEpoch: 4, timeoutMs: 6 }
-  const start = '0aTT0000 04030201 05000000 04000000 06000000'
+  const start = '0bTT0000 04030201 05000000 04000000 06000000'
   const expected = (type: string, rest: string): string => (start.replace('TT', type) + rest).replaceAll(' ', '')
   assert.equal(
     hexOf({
@@ -329,7 +253,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     key: Uint8Array.of(0xaa),
     wantsSet: true,
   })
-  assert.equal(ofRepair.slice(0, 8), '0a020200')
+  assert.equal(ofRepair.slice(0, 8), '0b020200')
   const found = { ...common, type: 'readResponse', failure: undefined, bootId: 8, isDurable: true } as const
   assert.equal(
     hexOf({
@@ -377,67 +301,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     }),
     expected('04', '00 03000000 02 01000000 02000000'),
   )
-  assert.equal(
-    hexOf({
-      ...common,
-      type: 'compare',
-      partition: 9,
-      wantsDotSet: true,
-      of: 'children',
-      numbers: Uint8Array.of(0, 0),
-      stable: Uint8Array.of(0xdd),
-    }),
-    expected('07', '0900 03 00 02000000 0000 01000000 dd'),
-  )
-  const bytes = { dotSet: Uint8Array.of(0xaa), stable: Uint8Array.of(0xbb), result: Uint8Array.of(0xcc) }
-  assert.equal(
-    hexOf({
-      ...common,
-      type: 'compareResponse',
-      failure: undefined,
-      bootId: 3,
-      isResyncing: true,
-      promised: 9,
-      ...bytes,
-    }),
-    expected('08', '00 03000000 01 0900000000000000 01000000 aa 01000000 bb 01000000 cc'),
-  )
-  assert.equal(hexOf({ ...common, type: 'attest', partitions: [9, 0x102] }), expected('0f', '0200 0900 0201'))
-  assert.equal(
-    hexOf({ ...common, type: 'attestResponse', failure: undefined, attested: [Uint8Array.of(0xaa), Uint8Array.of()] }),
-    expected('10', '00 02 01000000 aa 00000000'),
-  )
-  const position = { partitions: [9, 0x102], bucketId: 7, limit: 2, bytesMax: 0x100, prefix: Uint8Array.of(0xaa) }
-  assert.equal(
-    hexOf({ ...common, ...position, type: 'list', withValues: true, after: Uint8Array.of(0xaa, 0xbb) }),
-    expected('09', '03 00 07000000 02000000 00010000 0200 0900 0201 01000000 aa 02000000 aabb'),
-  )
-  assert.equal(
-    hexOf({ ...common, ...position, type: 'list', withValues: false, after: undefined }),
-    expected('09', '00 00 07000000 02000000 00010000 0200 0900 0201 01000000 aa'),
-  )
-  const bounds = { from: Uint8Array.of(0xab), to: Uint8Array.of(0xac), isReverse: true }
-  assert.equal(
-    hexOf({ ...common, ...position, type: 'list', withValues: false, after: undefined, bounds }),
-    expected('09', '0c 00 07000000 02000000 00010000 0200 0900 0201 01000000 aa 01000000 ab 01000000 ac'),
-  )
   const entries = Uint8Array.of(0xcc, 0xdd)
-  assert.equal(
-    hexOf({
-      ...common,
-      type: 'listResponse',
-      failure: undefined,
-      isDurable: true,
-      covered: 2,
-      end: Uint8Array.of(0xaa),
-      entries,
-    }),
-    expected('0a', '00 0200 03 01000000 aa 02000000 ccdd'),
-  )
-  const page = { failure: undefined, isDurable: false, covered: 1, end: undefined, entries }
-  const checked = { ...common, ...page, type: 'listResponse', checksum: 0x0403_0201, isCongested: true } as const
-  assert.equal(hexOf(checked), expected('0a', '00 0100 0c 01020304 02000000 ccdd'))
-  assert.deepEqual(decodePeerMessage(encodePeerMessage(checked)), checked)
   const write = { bucketId: 7, key: Uint8Array.of(0xaa), mutation: Uint8Array.of(0xbb), durability: 'sync' } as const
   assert.equal(
     hexOf({ ...common, ...write, type: 'write', versionSetBytesMax: 0x100 }),

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
-import { type CompareResponseMessage, decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { decodePartitionMessage, type PartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
 import { ReplicaServer, type ReplicaServerOptions } from '../../../src/replication/replica/replica-server.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import { replicasOf } from '../replicas-double.ts'
@@ -17,7 +17,7 @@ class Fixture {
   refusals = 0
   /** Pending requests to the shard. */
   readonly queries: (() => void)[] = []
-  readonly said: CompareResponseMessage[] = []
+  readonly said: PartitionMessage[] = []
   readonly #shards: Pick<LocalShards, 'isResyncing' | 'compare'> = {
     isResyncing: () => false,
     compare: (_verb, _partition, _payload, _timeoutMs, done) => {
@@ -33,8 +33,7 @@ class Fixture {
     routing: () => ({ epoch: 1, accepts: () => true, holds: () => true }) as unknown as Routing,
     localShards: this.#shards as LocalShards,
     replicas: replicasOf('n0', this.#shards),
-    send: (_to, bytes) =>
-      this.refusals-- <= 0 && this.said.push(decodePeerMessage(bytes) as CompareResponseMessage) > 0,
+    send: (_to, bytes) => this.refusals-- <= 0 && this.said.push(decodePartitionMessage(bytes)!) > 0,
   } as Partial<ReplicaServerOptions> as ReplicaServerOptions)
 
   request(): void {
@@ -60,8 +59,8 @@ test('ReplicaServer responds to a comparison after a second check with the shard
   )
   fixture.respondToAll()
   assert.deepEqual(
-    fixture.said.map(({ failure, promised }) => [failure, promised]),
-    [[undefined, 77]],
+    fixture.said.map((said) => said.type === 'compareResponse' && said.promised),
+    [77],
   )
 })
 
@@ -71,7 +70,7 @@ test('ReplicaServer sends a short failure if its response does not fit the send 
   fixture.request()
   fixture.respondToAll()
   assert.deepEqual(
-    fixture.said.map(({ requestId, failure }) => [requestId, failure]),
+    fixture.said.map((said) => said.type === 'failure' && [said.requestId, said.failure]),
     [[0xc000_0001, { code: 'OVERLOADED', outcome: 'none' }]],
   )
 })
@@ -86,7 +85,7 @@ test('ReplicaServer fails a comparison if its partition is dropped or its shard 
       fixture[change]++
       fixture.respondToAll()
       assert.deepEqual(
-        fixture.said.map(({ failure }) => failure?.code),
+        fixture.said.map((said) => said.type === 'failure' && said.failure.code),
         ['NOT_READY'],
         `${change} after ${responses} responses`,
       )

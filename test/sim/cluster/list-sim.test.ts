@@ -11,7 +11,6 @@ import type { StoredPage } from '../../../src/replication/replica/local-shards.t
 import {
   decodePeerMessage,
   encodePeerMessage,
-  type ListResponseMessage,
   type PeerMessage,
 } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
@@ -247,9 +246,10 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
   client.put(first!, 'key7', 'key7!', { w: 'all' })
   const { deliver } = sim.network
   const responses: PeerMessage[] = []
-  let change: (message: ListResponseMessage) => ListResponseMessage = (message) => message
+  let change: (message: Extract<PeerMessage, { type: 'listResponse' }>) => PeerMessage = (message) => message
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    if (message?.type === 'failure') responses.push(message)
     if (message?.type !== 'listResponse') return deliver(from, to, bytes)
     responses.push(message)
     deliver(from, to, dataMessage(0, 0, encodePeerMessage(change(message))))
@@ -269,23 +269,23 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
     after: undefined,
   } as const
   const peer = { nodeId: first!.nodeId, address: first!.name }
-  const request = (message: PeerMessage): ListResponseMessage => {
+  const request = (message: PeerMessage): PeerMessage => {
     responses.length = 0
     second!.receive(peer, dataMessage(0, 0, encodePeerMessage(message)))
     assert.ok(sim.passUntil(() => responses.length > 0, 5000))
-    const [response] = responses
-    assert.ok(response?.type === 'listResponse')
-    return response
+    return responses[0]!
   }
-  assert.equal(request(query).failure?.code, 'WRONG_EPOCH')
+  const refused = request(query)
+  assert.equal(refused.type === 'failure' && refused.failure.code, 'WRONG_EPOCH')
   const reported = request({ ...query, epoch: 1, minEpoch: 1 })
-  assert.deepEqual([reported.failure, reported.end], [undefined, undefined])
+  assert.ok(reported.type === 'listResponse')
+  assert.equal(reported.end, undefined)
   assert.ok(reported.entries.length > 0)
 
   let refusals = 20
   change = (message) => {
     if (refusals-- <= 0) return message
-    return { ...message, failure: { code: 'WRONG_EPOCH', outcome: 'none' }, entries: new Uint8Array(0) }
+    return { ...message, type: 'failure', failure: { code: 'WRONG_EPOCH', outcome: 'none' } }
   }
   assert.deepEqual(listed(client, first!, {}), ['key7'])
   assert.ok(refusals <= 0)

@@ -1,0 +1,186 @@
+/**
+ * Calls between nodes about whole partitions: compare, attest and list. One message is one request,
+ * response or failure. The transport adds checksum, cluster and sender.
+ *
+ *   the declared fields (base/codec.ts)   payload   u32 length of the payload, little-endian
+ *
+ * The payload is the `entries` of a page or the `result` of a comparison, and otherwise empty. It
+ * may have many MiB, so it bypasses the codec, and the decoder does not copy it.
+ */
+import * as v from 'valibot'
+import { pooledBytes } from '../../base/byte-pool.ts'
+import { ByteReader } from '../../base/bytes.ts'
+import { Codec, messageBytesMax } from '../../base/codec.ts'
+import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
+import { bytes, flag, type Infer, integer, list, maybe, oneOf, text, u32, uint } from '../../base/shape.ts'
+import { hintBucketId, Limits } from '../../config.ts'
+
+/** The first byte. Other messages of the data channel start with a byte below 128. */
+const version = 128
+/** Maximum number of tree nodes or leaves in one request. Its response is many times larger. */
+export const comparedNodesMax = 1024
+/** Maximum number of partitions in one attest request. */
+export const attestedPartitionsMax = 64
+
+const count = integer(0, 255)
+const key = bytes(1, Limits.keyBytesMax)
+/** A bound may be the successor of a key, which has one more byte. */
+const bound = bytes(1, Limits.keyBytesMax + 1)
+const encoded = bytes(0, messageBytesMax)
+const partition = integer(0, Limits.partitions - 1)
+const isAscending = (numbers: number[]): boolean => numbers.every((each, at) => at === 0 || each > numbers[at - 1]!)
+const partitions = (most: number) => v.pipe(list(partition, most), v.nonEmpty(), v.check(isAscending))
+/** Codes travel as text, because error numbers may change between releases. */
+const code = text(1, 255) as v.GenericSchema<ErrorCode>
+const isKnown = (code: ErrorCode): boolean => Object.hasOwn(ErrorTable, code)
+const refusals = list(v.object({ node: text(0, 256), code: v.pipe(code, v.check(isKnown)) }), 255)
+
+const failureShape = v.object({
+  /** A code that this release does not know is decoded as INTERNAL. */
+  code,
+  outcome: oneOf(['none', 'partial', 'unknown']),
+  /** With NOT_LEADER: the highest term that the node knows. */
+  term: v.optional(uint),
+  /** Set if too few replicas responded. `refusals` names the replicas without capacity. */
+  quorum: v.optional(v.object({ needed: count, acks: count, replicas: count, refusals: v.exactOptional(refusals) })),
+})
+
+const compareShape = v.object({
+  partition,
+  /** What to return: the hashes of the children of tree nodes, or the keys of leaves. */
+  of: oneOf(['children', 'leafKeys']),
+  /** The tree nodes or leaves, a u16 each. */
+  numbers: bytes(0, 2 * comparedNodesMax),
+  wantsDotSet: flag,
+  /** With `wantsDotSet`: what the caller knows to be stable (versions/stability.ts). */
+  stable: encoded,
+})
+
+const comparedShape = v.object({
+  /** The partition's dot set from before the tree was read. Empty without `wantsDotSet`. */
+  dotSet: encoded,
+  /** What the replica knows to be stable. Empty without `wantsDotSet`. */
+  stable: encoded,
+  /** The replica lost data, so it may lack keys that it acknowledged. */
+  isResyncing: flag,
+})
+
+const response = { requestId: u32, epoch: u32 }
+const request = {
+  ...response,
+  /** With `epoch`: the sender's view of the partitions (cluster/topology/replica-sets.ts). */
+  minEpoch: u32,
+  timeoutMs: u32,
+  /** Undefined in requests for clients. */
+  purpose: v.optional(oneOf(['handoff', 'repair'])),
+}
+
+const messageShape = v.variant('type', [
+  v.object({ type: v.literal('compare'), ...request, ...compareShape.entries }),
+  v.object({
+    type: v.literal('compareResponse'),
+    ...response,
+    ...comparedShape.entries,
+    /**
+     * A random number that changes when the node starts, and when the partition loses data or is
+     * dropped. After a change, data that the node reported earlier may be gone.
+     */
+    bootId: u32,
+    /** The highest term that the replica knows in the partition, or 0. */
+    promised: uint,
+  }),
+  // See `Replica.attest`.
+  v.object({ type: v.literal('attest'), ...request, partitions: partitions(attestedPartitionsMax) }),
+  v.object({ type: v.literal('attestResponse'), ...response, attested: list(encoded, attestedPartitionsMax) }),
+  // See `ReplicaListRequest` and `StoredPage`.
+  v.object({
+    type: v.literal('list'),
+    ...request,
+    partitions: partitions(Limits.partitions),
+    // Reserved buckets are private to each node.
+    bucketId: integer(0, hintBucketId - 1),
+    withValues: flag,
+    limit: integer(1, Limits.listLimitMax),
+    bytesMax: integer(0, Limits.listResponseBytesMax),
+    prefix: bytes(0, Limits.keyBytesMax),
+    after: maybe(key),
+    bounds: v.optional(v.object({ from: bound, to: bound, isReverse: flag })),
+  }),
+  v.object({
+    type: v.literal('listResponse'),
+    ...response,
+    covered: integer(0, Limits.partitions),
+    end: maybe(key),
+    isDurable: flag,
+    checksum: v.optional(u32),
+    isCongested: v.exactOptional(flag),
+  }),
+  // The response to any request that failed. For a list, it is the failure of the first partition.
+  v.object({ type: v.literal('failure'), ...response, failure: failureShape }),
+])
+
+type Declared<Type> = Extract<Infer<typeof messageShape>, { type: Type }>
+/** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
+export type Purpose = 'client' | NonNullable<PartitionRequest['purpose']>
+/** An error as one node reports it to another. */
+export type PeerFailure = Infer<typeof failureShape>
+export type CompareRequest = Infer<typeof compareShape>
+/** `result` has the hashes or keys, in the shard's format. Only other nodes set `bootId`. */
+export type CompareResponse = Infer<typeof comparedShape> & { readonly result: Uint8Array; readonly bootId?: number }
+export type PartitionRequest<Type = string> = Declared<Type & ('compare' | 'attest' | 'list')>
+export type PartitionResponse =
+  | (Declared<'compareResponse'> & CompareResponse)
+  | (Declared<'listResponse'> & { readonly entries: Uint8Array })
+  | Declared<'attestResponse' | 'failure'>
+export type PartitionMessage = PartitionRequest | PartitionResponse
+
+const codec = new Codec(version, messageShape)
+const nothing = new Uint8Array(0)
+
+export function isPartitionRequest(message: { readonly type: string }): message is PartitionRequest {
+  return message.type === 'compare' || message.type === 'attest' || message.type === 'list'
+}
+
+export function isPartitionResponse(message: { readonly type: string }): message is PartitionResponse {
+  const { type } = message
+  return type === 'compareResponse' || type === 'attestResponse' || type === 'listResponse' || type === 'failure'
+}
+
+/** Returns the response that reports a failure of a request. `epoch` is that of this node. */
+export function partitionFailure(requestId: number, epoch: number, failure: PeerFailure): PartitionResponse {
+  return { type: 'failure', requestId, epoch, failure }
+}
+
+/**
+ * Returns the response to a request whose target is down or does not serve yet. So the caller need
+ * not wait for its deadline. Comparisons get no response, because they are repeated anyway.
+ */
+export function partitionRefusal({ type, requestId }: PartitionRequest, epoch: number): PartitionResponse | undefined {
+  if (type === 'compare') return undefined
+  return partitionFailure(requestId, epoch, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
+}
+
+export function encodePartitionMessage(message: PartitionMessage): Uint8Array {
+  const fields = codec.encode(message)
+  const payload =
+    message.type === 'listResponse' ? message.entries : message.type === 'compareResponse' ? message.result : nothing
+  const end = fields.length + payload.length
+  const bytes = pooledBytes(end + 4)
+  bytes.set(fields)
+  bytes.set(payload, fields.length)
+  new DataView(bytes.buffer, bytes.byteOffset).setUint32(end, payload.length, true)
+  return bytes
+}
+
+/** Returns undefined for other bytes, and never throws. The payload is a view of `bytes`. */
+export function decodePartitionMessage(bytes: Uint8Array): PartitionMessage | undefined {
+  const end = bytes.length - 4
+  if (end < 0 || bytes[0] !== version) return undefined
+  const start = end - new ByteReader(bytes, end).u32()
+  const message = start > 0 ? codec.decode(bytes.subarray(0, start)) : undefined
+  if (message?.type === 'listResponse') return { ...message, entries: bytes.subarray(start, end) }
+  if (message?.type === 'compareResponse') return { ...message, result: bytes.subarray(start, end) }
+  if (start !== end) return undefined
+  if (message?.type !== 'failure' || isKnown(message.failure.code)) return message
+  return { ...message, failure: { ...message.failure, code: 'INTERNAL' } }
+}
