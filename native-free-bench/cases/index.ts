@@ -9,6 +9,7 @@ import { clusterIdle } from './cluster-idle.ts'
 import { clusterJoin } from './cluster-join.ts'
 import { clusterList } from './cluster-list.ts'
 import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
+import { countCases } from './counts.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
 import { mixCpu, mixLatency, mixNodeThreads } from './mix.ts'
@@ -34,6 +35,7 @@ export const allCases: readonly Case[] = [
   ...[strongGet, strongPut, strongSwap, strongIncrement],
   ...redisCases,
   ...[mixCpu, mixNodeThreads, mixLatency],
+  ...countCases,
   ...[steadyOverwrite, steadyChurn, soak],
 ]
 

@@ -40,7 +40,7 @@ class MixLoad {
   static async ofCluster(settings: Settings, shards: number): Promise<MixLoad> {
     const data = dataOf(settings)
     const flags = [`--shards=${shards}`, '--memory=1gb']
-    return new MixLoad(await Cluster.start(settings.directory, data, 'default', flags), data)
+    return new MixLoad(await Cluster.start(settings.directory, data, 'default', { flagsOf: () => flags }), data)
   }
 
   /** Returns the result, and the CPU time per request of all threads and of the main threads. */

@@ -4,17 +4,15 @@ import { type Case, type Settings, type Start, scaled } from '../harness/case.ts
 import { isOnPath, programVersion } from '../harness/machine.ts'
 import { Dataset } from '../load/dataset.ts'
 import { setPipelines } from '../load/redis-pipelines.ts'
-import { Processes } from '../systems/processes.ts'
 import { loadRecords, type RedisProgram, startRedis } from '../systems/redis.ts'
 import { type BenchmarkLoad, underRedisBenchmark } from '../systems/redis-benchmark.ts'
 import { type Servers, underLoad } from '../systems/server-under-load.ts'
-import { Cluster, SunwiseNode } from '../systems/sunwise-servers.ts'
+import { Cluster, redisFlag, startRedisServer } from '../systems/sunwise-servers.ts'
 
 type StartServers = (directory: string, data: Dataset) => Promise<Servers>
 
 const connections = 64
 const dataOf = (settings: Settings): Dataset => new Dataset(scaled(100_000, settings))
-const redisFlag = (port: number): string => `--redis=127.0.0.1:${port}`
 
 /** Returns Valkey, or else Redis if it is installed and has at least the given version. */
 function baselineOf(redisVersionMin: string): { readonly name: string; readonly program: RedisProgram } {
@@ -23,15 +21,6 @@ function baselineOf(redisVersionMin: string): { readonly name: string; readonly 
   const usesRedis = !isOnPath('valkey-server') && isOnPath('redis-server') && isRecent()
   return usesRedis ? { name: 'Redis', program: 'redis-server' } : { name: 'Valkey', program: 'valkey-server' }
 }
-
-const startSunwise: StartServers = (directory, data) =>
-  Processes.start(async (processes) => {
-    const port = await unusedPort()
-    const node = await SunwiseNode.start(processes, directory, [redisFlag(port)])
-    await node.ready()
-    await loadRecords(port, data)
-    return { ports: [port], processes }
-  })
 
 const single = baselineOf('6.2')
 const titles = { get: 'GET', set: 'synced SET', incr: 'synced INCR' }
@@ -53,7 +42,7 @@ function benchmarkCase(command: BenchmarkLoad['command'], depth: number, target:
     unit: 'op/s',
     estimatedSeconds: 30,
     program: 'redis-benchmark',
-    sunwise: measure(startSunwise),
+    sunwise: measure(startRedisServer),
     baselines: [
       {
         ...single,
@@ -71,7 +60,7 @@ export const redisSet = benchmarkCase('set', 16, 1)
 const startCluster: StartServers = async (directory, data) => {
   const ports = await Promise.all([unusedPort(), unusedPort(), unusedPort()])
   const flagsOf = (node: number): string[] => [redisFlag(ports[node]!)]
-  const { processes } = await Cluster.found(directory, () => loadRecords(ports[0], data), flagsOf)
+  const { processes } = await Cluster.found(directory, { flagsOf, prepare: () => loadRecords(ports[0], data) })
   return { ports, processes }
 }
 

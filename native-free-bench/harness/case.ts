@@ -6,6 +6,7 @@ export type Unit =
   | 'keys/s'
   | 'ns/op'
   | 'µs/op'
+  | 'bytes/op'
   | 'x normal p99'
   | '% of a core'
   | '% below 1 ms'
@@ -71,6 +72,8 @@ export type Case = {
   readonly runsOnce?: boolean
   /** For a case without baselines: the worst value that the project is content with. */
   readonly limit?: number
+  /** The highest values of metrics that the project is content with. */
+  readonly metricLimits?: Metrics
   /** A program that generates the load. Without it on the PATH, the case is skipped. */
   readonly program?: Program
   readonly sunwise: Start

@@ -16,7 +16,7 @@ export type BaselineResult = Pick<Baseline, 'name' | 'usage' | 'program' | 'targ
   readonly spread?: number
 }
 
-export type CaseResult = Pick<Case, 'name' | 'title' | 'setup' | 'unit' | 'limit'> & {
+export type CaseResult = Pick<Case, 'name' | 'title' | 'setup' | 'unit' | 'limit' | 'metricLimits'> & {
   readonly sunwise: Medians
   readonly baselines: readonly BaselineResult[]
   /** Says why the result is less reliable than usual. */
@@ -40,7 +40,7 @@ export async function runCase(
   rounds: number,
   onStep: (step: string, roundsDone: number) => void,
 ): Promise<CaseResult> {
-  const { name, title, setup, unit, limit } = benchmark
+  const { name, title, setup, unit, limit, metricLimits } = benchmark
   const installed = benchmark.baselines.filter(isInstalled)
   onStep('starting and loading data', 0)
   const systems = await startAll([benchmark.sunwise, ...installed.map(({ start }) => start)], settings)
@@ -77,6 +77,7 @@ export async function runCase(
   return {
     ...{ name, title, setup, unit, sunwise: mediansOf(sunwise), baselines },
     ...(limit === undefined ? {} : { limit }),
+    ...(metricLimits && { metricLimits }),
     ...(busy > busyCoresMax ? { warning: `other processes used ${busy.toFixed(1)} cores` } : {}),
   }
 }

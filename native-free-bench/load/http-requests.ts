@@ -1,6 +1,7 @@
 /** Prepared HTTP requests for the sample of a dataset. */
 import type { SwapProtocol } from './compare-and-swap.ts'
 import { type Dataset, isWriteOfMix, keyText } from './dataset.ts'
+import type { RequestSource } from './socket-load.ts'
 
 export function httpRequest(
   method: string,
@@ -23,6 +24,12 @@ export function httpGets(data: Dataset, token?: string, bucket = 'default'): Uin
 
 export function httpPuts(data: Dataset, token?: string, bucket = 'default'): Uint8Array[] {
   return Array.from(data.sample, (index) => httpRequest('PUT', pathOf(index, bucket), data.value(index), token))
+}
+
+/** Returns puts of keys that are not in `data`. No key is used twice. */
+export function httpNewPuts(data: Dataset, token?: string, bucket = 'default'): RequestSource {
+  let index = data.count
+  return { request: () => httpRequest('PUT', pathOf(index, bucket), data.value(index++), token), onResponse() {} }
 }
 
 export function httpMix(data: Dataset, token?: string): Uint8Array[] {

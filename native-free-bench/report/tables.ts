@@ -23,38 +23,52 @@ function spreadText({ spread }: BaselineResult): string {
   return spread === undefined ? '' : `${Math.round(100 * spread)} %${spread > spreadMax ? ', noisy' : ''}`
 }
 
+const goalText = (goal: string, isMissed: boolean): string => (isMissed ? `${goal}, missed` : goal)
+
+function targetText({ target }: BaselineResult, ratio: number): string {
+  return target === undefined ? '' : goalText(`${target}x`, ratio < target)
+}
+
 function limitText({ limit, unit, sunwise }: CaseResult): string {
   if (limit === undefined) return ''
-  const [text, isMissed] =
-    unit === '% below 1 ms'
-      ? [`at least ${limit} %`, sunwise.value < limit]
-      : unit === 'x the rate before'
-        ? [`at least ${limit}x`, sunwise.value < limit]
-        : [`at most ${limit}x`, sunwise.value > limit]
-  return isMissed ? `${text}, missed` : text
+  const text = `${numberText(limit)}${unit.startsWith('x') ? 'x' : unit.startsWith('%') ? ' %' : ''}`
+  return unit === '% below 1 ms' || unit === 'x the rate before'
+    ? goalText(`at least ${text}`, sunwise.value < limit)
+    : goalText(`at most ${text}`, sunwise.value > limit)
+}
+
+/** Returns Sunwise's value and its limit, and then each metric that has a limit. */
+function limitedFigures(result: CaseResult): [figure: string, limit: string][] {
+  const { sunwise, unit, metricLimits = {} } = result
+  const metrics = Object.entries(metricLimits).map(([metric, limit]): [string, string] => {
+    const value = sunwise.metrics[metric]!
+    return [`${numberText(value)} ${metric}`, goalText(`at most ${numberText(limit)}`, value > limit)]
+  })
+  return [[valueText(sunwise.value, unit), limitText(result)], ...metrics]
 }
 
 /** The table at the end of a run. */
 export function terminalTable(results: readonly CaseResult[]): string {
   const rows = results.flatMap((result) => [
-    ['', '', '', ''],
-    [result.name, '', '', ''],
-    ['  Sunwise', valueText(result.sunwise.value, result.unit), '', ''],
+    ['', '', '', '', ''],
+    [result.name, '', '', '', ''],
+    ...limitedFigures(result).map(([figure, limit]) => ['  Sunwise', figure, '', limit, '']),
     ...comparisonsOf(result).map(({ baseline, value, ratio }) => [
       `  ${labelOf(baseline)}`,
       valueText(value, result.unit),
       speedText(ratio),
+      targetText(baseline, ratio),
       spreadText(baseline),
     ]),
     ...result.baselines
       .filter(({ medians }) => medians === undefined)
-      .map((baseline) => [`  ${labelOf(baseline)}`, 'not installed', '', '']),
+      .map((baseline) => [`  ${labelOf(baseline)}`, 'not installed', '', '', '']),
   ])
   // The titles are added afterwards, so that they do not widen the first column.
   return results.reduce(
     (table, { name, title, warning }) =>
       table.replace(`\n${name}\n`, `\n${title} [${name}]${warning === undefined ? '' : `. Warning: ${warning}`}\n`),
-    textTable(['', 'MEDIAN', 'SUNWISE IS', 'SPREAD'], rows),
+    textTable(['', 'MEDIAN', 'SUNWISE IS', 'TARGET', 'SPREAD'], rows),
   )
 }
 
@@ -73,13 +87,15 @@ export function summaryTable(results: readonly CaseResult[]): string {
 export function resultsTable(results: readonly CaseResult[]): string {
   const rows = results.flatMap((result) => {
     const { name, title, unit, sunwise } = result
-    const own = [`\`${name}\``, title, valueText(sunwise.value, unit)]
-    if (result.baselines.length === 0) return [[...own, '', '', limitText(result), '']]
+    const own = [`\`${name}\``, title]
+    if (result.baselines.length === 0)
+      return limitedFigures(result).map(([figure, limit]) => [...own, figure, '', '', limit, ''])
     return comparisonsOf(result).map(({ baseline, value, ratio }) => [
       ...own,
+      valueText(sunwise.value, unit),
       `${labelOf(baseline)}: ${valueText(value, unit)}`,
       `${numberText(ratio)}x`,
-      baseline.target === undefined ? '' : `${baseline.target}x${ratio < baseline.target ? ', missed' : ''}`,
+      targetText(baseline, ratio),
       spreadText(baseline),
     ])
   })

@@ -14,9 +14,9 @@ type Options = { readonly directory: string; readonly keys: number; readonly pha
 export async function hungDisk({ directory, keys, phaseMs }: Options): Promise<System> {
   const data = new Dataset(keys)
   const ordersOf = (node: number): string => join(directory, `orders-${node}`)
-  const cluster = await Cluster.found(directory, undefined, undefined, (node) =>
-    faultEnvironment({ data: directory, orders: ordersOf(node) }),
-  )
+  const cluster = await Cluster.found(directory, {
+    environmentOf: (node) => faultEnvironment({ data: directory, orders: ordersOf(node) }),
+  })
   let round = 0
   const run = async (): Promise<Measurement> => {
     await waitUntil('the cluster has recovered', async () => {

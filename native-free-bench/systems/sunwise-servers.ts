@@ -10,6 +10,7 @@ import { unusedPort } from '../../test/support/unused-port.ts'
 import { root } from '../harness/machine.ts'
 import { type Dataset, keyText } from '../load/dataset.ts'
 import { Processes, waitUntil, waitUntilOk } from './processes.ts'
+import { loadRecords } from './redis.ts'
 import type { Servers } from './server-under-load.ts'
 
 const sources = join(root, 'src', 'main.ts')
@@ -127,63 +128,71 @@ export function startServer(directory: string, data: Dataset, security: Security
   })
 }
 
+export const redisFlag = (port: number): string => `--redis=127.0.0.1:${port}`
+
+/** Starts one server that is in no cluster, and loads `data`. Returns its Redis port. */
+export function startRedisServer(directory: string, data: Dataset, env?: NodeJS.ProcessEnv): Promise<Servers> {
+  return Processes.start(async (processes) => {
+    const port = await unusedPort()
+    const node = await SunwiseNode.start(processes, directory, [redisFlag(port)], env)
+    await node.ready()
+    await loadRecords(port, data)
+    return { ports: [port], processes }
+  })
+}
+
 const peerAddress = async (): Promise<string> => `127.0.0.1:${await unusedPort()}`
 
-/** Returns flags that override the defaults of a node, given by its index. */
-type FlagsOf = (node: number) => readonly string[]
-type EnvironmentOf = (node: number) => NodeJS.ProcessEnv
+type ClusterOptions = {
+  /** The number of nodes that found the cluster. Default 3. */
+  readonly size?: number
+  /** Returns flags that override the defaults of a node, given by its index. */
+  readonly flagsOf?: (node: number) => readonly string[]
+  readonly environmentOf?: (node: number) => NodeJS.ProcessEnv
+  readonly program?: string
+  /** Runs when all nodes are ready. They are stopped if it fails. */
+  readonly prepare?: () => Promise<void>
+}
 
 export class Cluster implements Servers {
   readonly nodes: SunwiseNode[] = []
   readonly processes: Processes
   readonly #directory: string
-  /** The peer addresses of the first three nodes. */
+  /** The peer addresses of the nodes that founded the cluster. */
   readonly #seeds: readonly string[]
-  readonly #flagsOf: FlagsOf
-  #environmentOf: EnvironmentOf | undefined
-  #program = sources
+  readonly #options: ClusterOptions
 
-  private constructor(processes: Processes, directory: string, seeds: readonly string[], flagsOf: FlagsOf) {
+  private constructor(processes: Processes, directory: string, seeds: readonly string[], options: ClusterOptions) {
     this.processes = processes
     this.#seeds = seeds
-    this.#flagsOf = flagsOf
+    this.#options = options
     this.#directory = directory
   }
 
-  /** Founds a cluster of three nodes, and loads `data` into a bucket. */
-  static start(directory: string, data: Dataset, bucket = 'default', flags: readonly string[] = []): Promise<Cluster> {
-    return Cluster.found(
-      directory,
-      ({ origin }) => load({ endpoints: [origin] }, data, bucket),
-      () => flags,
-    )
+  /** Founds a cluster, and loads `data` into a bucket. */
+  static async start(directory: string, data: Dataset, bucket = 'default', options?: ClusterOptions): Promise<Cluster> {
+    const cluster = await Cluster.found(directory, options)
+    await cluster.load(data, bucket)
+    return cluster
   }
 
-  /** Founds a cluster of three nodes. Calls `prepare` with one of them when all are ready. */
-  static found(
-    directory: string,
-    prepare?: (node: SunwiseNode) => Promise<void>,
-    flagsOf: FlagsOf = () => [],
-    environmentOf?: EnvironmentOf,
-    program = sources,
-  ): Promise<Cluster> {
+  /** Founds a cluster without data. */
+  static found(directory: string, options: ClusterOptions = {}): Promise<Cluster> {
     return Processes.start(async (processes) => {
-      const seeds = await Promise.all([peerAddress(), peerAddress(), peerAddress()])
-      const cluster = new Cluster(processes, directory, seeds, flagsOf)
-      cluster.#environmentOf = environmentOf
-      cluster.#program = program
+      const seeds = await Promise.all(Array.from({ length: options.size ?? 3 }, peerAddress))
+      const cluster = new Cluster(processes, directory, seeds, options)
       for (const seed of seeds) await cluster.addNode(seed)
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
       await cluster.balanced()
-      await prepare?.(cluster.nodes[0]!)
+      await options.prepare?.()
       return cluster
     })
   }
 
   /** Founds a cluster of three nodes that run the built program. */
   static async foundBuilt(directory: string, flags: readonly string[]): Promise<Cluster> {
-    return Cluster.found(directory, undefined, () => flags, undefined, await buildProgram(directory))
+    return Cluster.found(directory, { flagsOf: () => flags, program: await buildProgram(directory) })
   }
 
   get ports(): number[] {
@@ -203,16 +212,9 @@ export class Cluster implements Servers {
   /** Starts another node. Its share of the data moves to it without a rate limit. */
   async addNode(peer?: string): Promise<void> {
     const addresses = [`--peer=${peer ?? (await peerAddress())}`, `--join=${this.#seeds.join(',')}`]
-    const flags = [...addresses, '--memory=288mb', '--repair-rate=1tb', ...this.#flagsOf(this.nodes.length)]
-    this.nodes.push(
-      await SunwiseNode.start(
-        this.processes,
-        this.#directory,
-        flags,
-        this.#environmentOf?.(this.nodes.length),
-        this.#program,
-      ),
-    )
+    const [{ flagsOf, environmentOf, program }, index] = [this.#options, this.nodes.length]
+    const flags = [...addresses, '--memory=288mb', '--repair-rate=1tb', ...(flagsOf?.(index) ?? [])]
+    this.nodes.push(await SunwiseNode.start(this.processes, this.#directory, flags, environmentOf?.(index), program))
   }
 
   /** Resolves when all nodes serve requests and no data moves. */

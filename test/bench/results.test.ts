@@ -61,6 +61,13 @@ test("Ratios follow the direction of the unit, and the README shows a case's str
   assert.match(resultsTable([rates]), /\| 2x \| 2x \| 0 % \|\n.*\| 0\.25x \| 2x, missed \| 0 % \|$/)
 })
 
+test('A limit of a metric has its own row, which says whether it is missed', () => {
+  const sunwise = { value: 900, metrics: { 'messages/op': 0.5 } }
+  const limits = { limit: 1000, metricLimits: { 'messages/op': 0.4 } }
+  const table = resultsTable([{ name: '', title: '', setup: '', unit: 'bytes/op', baselines: [], sunwise, ...limits }])
+  assert.match(table, /900 bytes\/op .*\| at most 1,000 \|.*\n.* 0\.5 messages\/op .*\| at most 0\.4, missed \|/)
+})
+
 test('Publishing keeps the results of other cases, and of cases with a missing baseline', () => {
   const sunwise = { value: 1, metrics: {} }
   const resultOf = (name: string, environment: string, isMissing = false) => ({
