@@ -8,6 +8,7 @@ import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import {
+  type Allocate,
   RecordFlag,
   recordBytesAt,
   simpleActor,
@@ -27,6 +28,7 @@ import {
   type ReturnedSet,
   returnedToWriter,
   type VectorEntry,
+  type VersionSet,
 } from '../versions/version-set.ts'
 import { dotBit, FrameKind, highHalf, setResponseBytes, vectorEntryBytes, writeResponseBytes } from './command.ts'
 
@@ -57,6 +59,8 @@ const pendingMax = Limits.shardResponsesPendingMax
 /** Placeholder ordinals for pending writes and reads that staged no record. */
 export const noOrdinal = -1
 export const readOrdinal = -2
+/** Stands for the address of a record in a table, which is `store.found`. No record has it. */
+export const inTable = 1
 /**
  * What a response says about the key's record: a summary for the client, nothing, the whole set, or
  * the set without its values. With `bytes`, the caller has already encoded the response.
@@ -132,7 +136,7 @@ export class ShardResponses {
     form: number = ResponseForm.summary,
     actor: ActorIndex = this.#store.actor,
   ): void {
-    if (ordinal === noOrdinal && this.#head === this.#tail && this.#store.isPublished) {
+    if (address === inTable || (ordinal === noOrdinal && this.#head === this.#tail && this.#store.isPublished)) {
       return this.#respond(thread, requestId, address, errorNumber, durable, form, actor)
     }
     const at = this.#tail++ % pendingMax
@@ -224,17 +228,9 @@ export class ShardResponses {
       return this.toWrite(thread, requestId, errorNumber, OutcomeNumber.none, address, durable, actor, hadValue)
     }
     if (form === ResponseForm.set) {
-      return this.bytes(
-        thread,
-        requestId,
-        encodeSet(this.#store.setAt(address), actors),
-        durable,
-        this.closedMs,
-        hadValue,
-      )
+      return this.bytes(thread, requestId, encodeSet(this.setAt(address), actors), durable, this.closedMs, hadValue)
     }
-    const set =
-      form === ResponseForm.causalContext ? encodeSet(this.#store.setAt(address, withoutValues), actors) : emptyBytes
+    const set = form === ResponseForm.causalContext ? encodeSet(this.setAt(address, withoutValues), actors) : emptyBytes
     // Report the horizon instead of `closedMs`, which also depends on this node's clock. Otherwise
     // one fast clock would push all stamps into the future.
     this.bytes(thread, requestId, set, durable, times.current.horizonMs, hadValue)
@@ -269,11 +265,11 @@ export class ShardResponses {
     actor: ActorIndex = 0,
     hadValue = false,
   ): void {
-    if (address !== 0 && !hadValue && this.#isPlainLive(address)) {
+    if (address > inTable && !hadValue && this.#isPlainLive(address)) {
       this.#respondPlain(thread, requestId, errorNumber, outcome, address, durable)
       return
     }
-    const set = this.#store.setAt(address)
+    const set = this.setAt(address)
     const live = address === 0 ? [] : liveVersions(set, this.#clock.epochMs())
     // With an error, the client uses only the current ETag, not the context.
     const written = set.versions.findLast((version) => version.actor === actor)
@@ -300,6 +296,11 @@ export class ShardResponses {
     for (const [index, entry] of returned.vector.entries()) this.#putEntry(i32, word + 11 + index * 4, entry, 0)
     if (returned.dot !== undefined) this.#putEntry(i32, word + 7 + count * 4, returned.dot, dotBit)
     this.#responses.commitResponse(thread)
+  }
+
+  /** Like `ShardStore.setAt`, but accepts `inTable` too. */
+  setAt(address: number, allocate?: Allocate): VersionSet {
+    return address === inTable ? this.#store.setOf(this.#store.found, allocate) : this.#store.setAt(address, allocate)
   }
 
   #memoryMiBFor(errorNumber: number): number {

@@ -42,7 +42,7 @@
  */
 import { assert } from '../base/assert.ts'
 import { pooledBytes } from '../base/byte-pool.ts'
-import { copyBytes, pad4, u16At, u32At, u64At } from '../base/bytes.ts'
+import { copyBytes, copyWords, pad4, u16At, u32At, u64At } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
 import { metadataPurgeTimeMs } from '../versions/strong/key-metadata.ts'
@@ -552,11 +552,8 @@ export function purgeTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number
   for (let stamps = u8[at + 13]! + recordDedupIdCount(u8, at); stamps > 0; stamps--, field += stampBytes) {
     latestMs = Math.max(latestMs, Math.floor(u64At(u8, field) / 1000))
   }
-  for (let versions = recordVersionCount(u8, at); versions > 0; versions--) {
-    const kinds = i32[(field >>> 2) + 2]!
-    latestMs = Math.max(latestMs, purgeTimeOfVersion(u8, field + versionHeaderBytes, kinds))
-    const timesBytes = (kinds & RecordFlag.expiry ? 8 : 0) + (kinds & RecordFlag.stamp ? stampBytes : 0)
-    field += versionHeaderBytes + timesBytes + pad4(kinds >>> 16) + pad4(u32At(u8, field + 12))
+  for (let versions = recordVersionCount(u8, at); versions > 0; versions--, field = versionEnd(i32, field)) {
+    latestMs = Math.max(latestMs, purgeTimeOfVersion(u8, field + versionHeaderBytes, u8[field + 8]!))
   }
   return recordHasMetadata(u8, at) ? Math.max(latestMs, metadataPurgeTimeMs(u8, field)) : latestMs
 }
@@ -567,6 +564,45 @@ function purgeTimeOfVersion(u8: Uint8Array, field: number, flags: number): numbe
   const blindStampMs = flags & RecordFlag.blind ? Math.floor(u64At(u8, field + (expires ? 8 : 0)) / 1000) : 0
   if (flags & RecordFlag.tombstone) return blindStampMs
   return expires ? Math.max(blindStampMs, u64At(u8, field)) : Number.POSITIVE_INFINITY
+}
+
+/** Returns where the first version of a record starts. The record must not be simple. */
+export function firstVersionAt(u8: Uint8Array, at: number): number {
+  return at + keyEndPadded(u8, at) + 8 * u16At(u8, at + 16) + stampBytes * (u8[at + 13]! + u16At(u8, at + 18))
+}
+
+/** Returns the end of the version at `field`. The next version or the metadata starts there. */
+export function versionEnd(i32: Int32Array, field: number): number {
+  const kinds = i32[(field >>> 2) + 2]!
+  return field + versionHeaderBytes + optionalBytesOf(kinds & 0xff) + pad4(kinds >>> 16) + pad4(i32[(field >>> 2) + 3]!)
+}
+
+/**
+ * Copies a record to `target[to...]`, with all its values empty. Returns the words of the copy.
+ * Without a target, it only counts them.
+ */
+export function copyWithoutValues(u8: Uint8Array, i32: Int32Array, at: number, target?: Int32Array, to = 0): number {
+  const isSimple = (u8[at + 12]! & RecordFlag.simple) !== 0
+  let field = isSimple ? simpleValueStart(u8, at) : firstVersionAt(u8, at)
+  let words = (field - at) >>> 2
+  if (target !== undefined) copyWords(i32, at >>> 2, target, to, words)
+  for (let versions = isSimple ? 0 : u16At(u8, at + 14); versions > 0; versions--) {
+    const end = versionEnd(i32, field)
+    const headWords = (end - pad4(i32[(field >>> 2) + 3]!) - field) >>> 2
+    if (target !== undefined) {
+      copyWords(i32, field >>> 2, target, to + words, headWords)
+      target[to + words + 3] = 0
+    }
+    words += headWords
+    field = end
+  }
+  const metadataWords = isSimple ? 0 : pad4(i32[(at >>> 2) + 5]!) >>> 2
+  if (target !== undefined) {
+    copyWords(i32, field >>> 2, target, to + words, metadataWords)
+    target[to] = (words + metadataWords) << 2
+    target[to + 3]! &= ~RecordFlag.paddingMask
+  }
+  return words + metadataWords
 }
 
 function dedupIdsAt(i32: Int32Array, word: number, count: number): readonly DedupId[] {

@@ -44,7 +44,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'acknowledges a synced write before its sync',
     plant: () =>
-      wrap(ShardStore, 'stage', (original, address, hash, _sync, isCopy) => original(address, hash, false, isCopy)),
+      wrap(ShardStore, 'stage', (original, address, hash, _sync, old) => original(address, hash, false, old)),
     test: synced,
   },
   {

@@ -15,9 +15,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'leaves replaced records in the tree',
     plant: () =>
-      wrap(PartitionPass, 'published', (original, hash, address, gone, hidden, isCopy) =>
-        original(hash, address, isCopy ? gone : 0, hidden, isCopy),
-      ),
+      wrap(PartitionPass, 'published', (original, hash, address, _gone, hidden) => original(hash, address, 0, hidden)),
     test: {
       file: 'test/shard/merge-command.test.ts',
       name: 'Shard: the hash tree follows each merge, and a restart rebuilds it identically',
@@ -47,18 +45,18 @@ export const bugs: readonly Bug[] = [
     test: whatTheDataGives,
   },
   {
-    name: 'counts a record twice after a write fetched it from a table',
+    name: 'leaves a table record in the tree that a write has replaced',
     plant: () =>
-      wrap(PartitionPass, 'published', (original, hash, address, gone, _hidden, isCopy) =>
-        original(hash, address, gone, 0, isCopy),
+      wrap(PartitionPass, 'published', (original, hash, address, gone, hidden) =>
+        original(hash, address, gone, hidden?.isInTable ? undefined : hidden),
       ),
     test: whatTheDataGives,
   },
   {
     name: 'leaves a record in the tree that was flushed during its overwrite',
     plant: () =>
-      wrap(PartitionPass, 'published', (original, hash, address, gone, hidden, isCopy) =>
-        original(hash, address, gone, isCopy ? hidden : 0, isCopy),
+      wrap(PartitionPass, 'published', (original, hash, address, gone, hidden) =>
+        original(hash, address, gone, hidden?.isInTable ? hidden : undefined),
       ),
     test: whatTheDataGives,
   },

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
+  copyWithoutValues,
   decodeRecord,
   encodeRecord,
   encodeSimple,
@@ -368,6 +369,10 @@ test('Record: encoded version sets decode to the same values', () => {
       assert.deepEqual(bytes.slice(24, 24 + key.length), Uint8Array.from(key))
       assert.equal(recordDedupIdCount(bytes, 0), set.dedupIds.length)
       assert.deepEqual(decoded(bytes), set)
+      const versions = set.versions.map((each) => ({ ...each, value: new Uint8Array(0) }))
+      const copy = new Int32Array(1 + copyWithoutValues(bytes, i32, 0))
+      copyWithoutValues(bytes, i32, 0, copy, 1)
+      assert.deepEqual(new Uint8Array(copy.buffer, 4), encoded({ ...set, versions }, key, slot, bucketId))
     }),
     { numRuns: 1000 * scale },
   )

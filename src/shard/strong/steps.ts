@@ -11,10 +11,12 @@ import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
 import { leadMsOf } from '../../cluster/time/store-clock.ts'
+import type { FoundRecord } from '../../storage/found-record.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../storage/memory/arena.ts'
 import { asViews, encodeRecord, recordBytesOf } from '../../storage/record.ts'
 import type { ShardStore } from '../../storage/store.ts'
 import type { LoadedBlock } from '../../storage/tables/loaded-blocks.ts'
+import { Seek } from '../../storage/tables/table-finder.ts'
 import { type Ballot, sequenceOfStamp, stampOfBallot, termOfStamp } from '../../versions/ballot.ts'
 import { ContentTypes } from '../../versions/content-types.ts'
 import { type Content, versionOf } from '../../versions/mutation.ts'
@@ -63,7 +65,7 @@ export type RunCommandSequence = (
 ) => CommandSequenceOutput | undefined
 
 /** A key of a step, with what it holds before. */
-type Loaded = { readonly key: Uint8Array; readonly hash: number; readonly bytes: number; set: VersionSet }
+type Loaded = { readonly key: Uint8Array; readonly hash: number; readonly old: FoundRecord; set: VersionSet }
 
 /** A step in progress. */
 type Step = StepCommand & {
@@ -152,23 +154,25 @@ export class Steps {
   #load(step: Step, keys: readonly Uint8Array[]): Obstacle | undefined {
     const store = this.#store
     const { partition, bucketId, blocks } = step
+    let copiedBytes = 0
     for (const key of keys) {
       const text = keyText(key)
       if (step.keys.has(text)) continue
       this.#hash.update(bucketId, key, 0, key.length)
       const hash = this.#hash.low
-      let address = store.find(partition, hash, bucketId, key, 0, key.length)
       try {
-        // The copy must not fail on a full disk, because the step may be a read or a delete.
-        if (address === 0) address = store.fetch(partition, hash, bucketId, key, 0, key.length, blocks, true)
+        if (store.lookup(partition, hash, bucketId, key, 0, key.length, blocks) === Seek.waits) return 'block'
       } catch (error) {
         if (!(error instanceof SunwiseError)) throw error
         return error
       }
-      if (address < 0) return address === -1 ? 'space' : 'block'
-      // A small request may name hundreds of large values. Their memory is not reused during a step.
-      const set = store.setAt(address, asViews)
-      step.keys.set(text, { key, hash, bytes: address === 0 ? 0 : store.bytesAt(address), set })
+      // A small request may name hundreds of large values. Only those from tables are copied.
+      if (store.found.isInTable) copiedBytes += store.found.bytes
+      if (copiedBytes > store.options.budgetBytes / 2) {
+        return new SunwiseError('REQUEST_TOO_LARGE', 'The values of the keys do not fit into memory; name fewer keys')
+      }
+      const old = store.found.keep()
+      step.keys.set(text, { key, hash, old, set: store.setOf(old, asViews) })
     }
     const dotSet = store.dotSetOf(partition)
     for (const { key, set } of step.known) {
@@ -264,12 +268,15 @@ export class Steps {
     // A full store must go on with reads and deletes, although they write key metadata.
     const grows =
       step.kind === StepKind.run && writes.some(({ key, content }, at) => needsMoreSpace(key, loaded[at]!.set, content))
-    const growthBytes = bytes - loaded.reduce((sum, each) => sum + each.bytes, 0)
-    const isNew = loaded.some((each) => each.bytes === 0)
+    const growthBytes = bytes - loaded.reduce((sum, { old }) => sum + (old.isInTable ? 0 : old.bytes), 0)
+    const isNew = loaded.some(
+      ({ key, old }, at) =>
+        old.bytes === 0 || (old.isInTable && writes[at]!.content !== undefined && !isReservedKey(key)),
+    )
     let address = store.allocate(bytes, grows ? growthBytes : 0, grows || isNew ? 'grow' : 'delete')
     if (address === 0) return 'space'
     let ordinal = noOrdinal
-    for (const [index, { key, hash }] of loaded.entries()) {
+    for (const [index, { key, hash, old }] of loaded.entries()) {
       const { u8, i32 } = store.arena
       const slab = address >>> wordsPerSlabBits
       const slot = slotOfKey(key, 0, key.length)
@@ -285,8 +292,7 @@ export class Steps {
         sets[index]!,
       )
       store.useCounter(partition, counter + index)
-      store.find(partition, hash, bucketId, key, 0, key.length)
-      ordinal = store.stage(address, hash, true)
+      ordinal = store.stage(address, hash, true, old)
       address += size >>> 2
     }
     const written =

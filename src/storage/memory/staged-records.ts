@@ -5,16 +5,22 @@
  * bucket, newest first.
  *
  *   ordinals:   published <= staged records < end
+ *
+ * A staged record may replace a record in a table. Hash trees must subtract that one when the new
+ * one is published. It waits in a queue until then, without its values.
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
+import { FoundRecord } from '../found-record.ts'
+import { copyWithoutValues, recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 
 const slotsMax = Limits.stagedRecordsMax
 const buckets = 1 << 15
 /** Entries kept as a reserve: see `isNearlyFull`. */
 const slotsKept = 1024
+/** Size of the queue of replaced table records at which new commands must wait. */
+const hiddenWordsMax = Limits.openGroupBytesMax / 4
 
 /** Position of an index entry, as the last search found it. */
 export type IndexPosition = { readonly foundSlab: number; readonly foundWord: number }
@@ -30,6 +36,13 @@ export class StagedRecords {
   readonly #slab = new Uint8Array(slotsMax)
   readonly #word = new Uint32Array(slotsMax)
   readonly #old = new Uint32Array(slotsMax)
+  /** Words that the record has in the queue `#hidden`. 0: it replaces no table record. */
+  readonly #hiddenWords = new Int32Array(slotsMax)
+  #hidden = new Int32Array(0)
+  #hiddenBytes = new Uint8Array(0)
+  #hiddenStart = 0
+  #hiddenEnd = 0
+  readonly #replaced = new FoundRecord()
   /** Ordinal of the newest record in each bucket. -1: none. */
   readonly #heads = new Float64Array(buckets).fill(-1)
   /** Ordinal of the next record. */
@@ -43,7 +56,7 @@ export class StagedRecords {
 
   /** Whether only the reserve is left. New commands, expiry and the recycler must then wait. */
   get isNearlyFull(): boolean {
-    return this.end - this.published >= slotsMax - slotsKept
+    return this.end - this.published >= slotsMax - slotsKept || this.#hiddenEnd - this.#hiddenStart >= hiddenWordsMax
   }
 
   /** Returns the address of the newest staged record of a key. 0: none. */
@@ -58,10 +71,10 @@ export class StagedRecords {
   }
 
   /**
-   * Adds a record. `old` is the address that it replaces in the index, found at `position`. Returns
-   * its ordinal.
+   * Adds a record that replaces `old`, and returns its ordinal. `position` is a guess where the
+   * index has `old`.
    */
-  add(address: number, hash: number, isCopy: boolean, old: number, position: IndexPosition): number {
+  add(address: number, hash: number, isCopy: boolean, old: FoundRecord, position: IndexPosition): number {
     assert(this.end - this.published < slotsMax, 'The staged table must have space')
     const ordinal = this.end++
     const at = ordinal % slotsMax
@@ -69,12 +82,41 @@ export class StagedRecords {
     this.#address[at] = address
     this.#hash[at] = hash
     this.#isCopy[at] = isCopy ? 1 : 0
-    this.#old[at] = old
+    this.#old[at] = old.isIndexed ? old.address : 0
+    this.#hiddenWords[at] = old.isInTable ? this.#hide(old) : 0
     this.#slab[at] = position.foundSlab
     this.#word[at] = position.foundWord
     this.#next[at] = this.#heads[bucket]!
     this.#heads[bucket] = ordinal
     return ordinal
+  }
+
+  /** Appends a table record to the queue, and returns its words there. */
+  #hide({ u8, i32, at }: FoundRecord): number {
+    const words = copyWithoutValues(u8, i32, at)
+    if (this.#hiddenEnd + words > this.#hidden.length) {
+      const used = this.#hidden.subarray(this.#hiddenStart, this.#hiddenEnd)
+      if (2 * (used.length + words) > this.#hidden.length) {
+        this.#hidden = new Int32Array(Math.max(4096, 3 * (used.length + words)))
+        this.#hiddenBytes = new Uint8Array(this.#hidden.buffer)
+      }
+      this.#hidden.set(used)
+      this.#hiddenStart = 0
+      this.#hiddenEnd = used.length
+    }
+    this.#hiddenEnd += copyWithoutValues(u8, i32, at, this.#hidden, this.#hiddenEnd)
+    return words
+  }
+
+  /**
+   * Returns the published record that the oldest staged one replaces, in memory or in a table. Call
+   * it before `leave`. The result is valid until the next call or `add`.
+   */
+  replacedBy(ordinal: number): FoundRecord {
+    const replaced = this.#replaced
+    if (this.#hiddenWords[ordinal % slotsMax] === 0) replaced.inArena(this.#arena, this.oldOf(ordinal), false)
+    else replaced.inBuffer(this.#hiddenBytes, this.#hidden, this.#hiddenStart << 2)
+    return replaced
   }
 
   addressOf(ordinal: number): number {
@@ -112,6 +154,7 @@ export class StagedRecords {
 
   /** Removes the oldest record from the hash table, because it is being published. */
   leave(ordinal: number): void {
+    this.#hiddenStart += this.#hiddenWords[ordinal % slotsMax]!
     const bucket = this.hashOf(ordinal) & (buckets - 1)
     if (this.#heads[bucket] === ordinal) {
       this.#heads[bucket] = -1
@@ -133,6 +176,7 @@ export class StagedRecords {
     for (let ordinal = this.end - 1; ordinal >= from; ordinal--) {
       const at = ordinal % slotsMax
       this.#heads[this.#hash[at]! & (buckets - 1)] = this.#next[at]!
+      this.#hiddenEnd -= this.#hiddenWords[at]!
     }
     this.end = from
   }

@@ -9,14 +9,15 @@
  * A change at a visited position is applied at once. The pass picks up other changes when it
  * reaches them.
  *
- * Records also move: a flush moves them from memory to tables, and a write moves a key back. A move
- * counts as a removal at the old position and an addition at the new one. Each of them applies only
- * if the pass has visited that position.
+ * Records also move: a flush moves them from memory to tables, and a write moves a key back. A
+ * move counts as a removal at the old position and an addition at the new one. Each of them applies
+ * only if the pass has visited that position.
  *
  * Tables never change, but compaction replaces them. The pass then continues in the new tables,
  * after the same key.
  */
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
+import type { FoundRecord } from '../found-record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
 import { recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
@@ -29,7 +30,7 @@ export type RecordCollector = {
   /** Discards everything, because the pass restarts. */
   clear(): void
   add(u8: Uint8Array, i32: Int32Array, at: number): void
-  /** Removes a record that was added, because its key has changed. */
+  /** Removes a record that was added, because its key has changed. Its values may be left out. */
   remove(u8: Uint8Array, i32: Int32Array, at: number): void
 }
 
@@ -159,15 +160,14 @@ export class PartitionPass {
 
   /**
    * Updates the pass after a record was published in memory. `gone` is the record that it replaced
-   * there. If there was none, `hidden` is the address of an in-memory copy of the table record that
-   * it now hides. Either may be 0. `isCopy` says that the record only copies what the store already
-   * had.
+   * there. If that is 0, `hidden` is the table record that it now hides, if any.
    */
-  published(hash: number, address: number, gone: number, hidden: number, isCopy: boolean): void {
-    if (isCopy && (gone !== 0 || this.#isDone)) return
+  published(hash: number, address: number, gone: number, hidden: FoundRecord | undefined): void {
     const isBehind = hash >>> 0 < this.#hashEnd
     if (gone !== 0 && isBehind) this.#remove(gone)
-    if (hidden !== 0 && this.#isVisitedInTables(hidden)) this.#remove(hidden)
+    if (hidden !== undefined && (this.#isDone || this.#isVisited(hidden.u8, hidden.i32, hidden.at))) {
+      this.collector.remove(hidden.u8, hidden.i32, hidden.at)
+    }
     if (isBehind) this.#add(address)
   }
 
@@ -179,7 +179,6 @@ export class PartitionPass {
   }
 
   #isVisitedInTables(address: number): boolean {
-    if (this.#isDone) return true
     const { arena } = this.#source
     const slab = address >>> wordsPerSlabBits
     return this.#isVisited(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)

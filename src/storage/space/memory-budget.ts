@@ -156,8 +156,8 @@ export class MemoryBudget {
    * is the increase in live data.
    */
   refusal(bytes: number, growthBytes: number, kind: AllocationKind): SunwiseError | undefined {
-    // Deletes and strong reads first copy their record from a table. After a failed flush, such
-    // copies may use the reserve for deletes, so that these requests still succeed.
+    // A strong read in a new term writes its record again. After a failed flush, such copies may
+    // use the reserve for deletes, so that reads still succeed.
     const isNeededCopy = kind === 'grow' && growthBytes === 0 && this.#flusher.failure?.code === 'DISK_FAILED'
     const purpose = isNeededCopy ? 'delete' : kind
     if (purpose === 'grow') {

@@ -20,6 +20,7 @@ import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { readKeySample } from '../../../src/storage/tables/key-sample.ts'
 import { Seek } from '../../../src/storage/tables/table-finder.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import type { Mutation } from '../../../src/versions/mutation.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
 import { contentOf, isSettled } from '../../../src/versions/strong/step.ts'
 import { decodeResponse, encodeRequest, type StepRequest } from '../../../src/versions/strong/step-codec.ts'
@@ -30,6 +31,7 @@ import { bytesOf, textOf } from '../../support/bytes.ts'
 import { clusterKey, directoryOf, type Result, ShardFixture, strongBucket } from '../../support/shard-fixture.ts'
 import { seal } from '../../support/sim-store.ts'
 import { operationOf, putOf, requestOf, writerOf } from '../../versions/strong/requests.ts'
+import { writeCommand } from '../write-commands.ts'
 
 const [a, b, c] = ['{tag}a', '{tag}b', '{tag}c'] as const
 const partition = partitionOfKey(bytesOf(a))
@@ -122,9 +124,9 @@ class Run {
     }
   }
 
-  fillDisk(): void {
+  fillDisk(freeKiB = 1 << 20): void {
     const words = new Int32Array(this.fixture.memories[0]!.control)
-    Atomics.store(words, ControlWord.diskFreeKiB, 1 << 20)
+    Atomics.store(words, ControlWord.diskFreeKiB, freeKiB)
     Atomics.store(words, ControlWord.diskFull, 1)
     Atomics.add(words, ControlWord.diskVersion, 1)
     this.fixture.tick()
@@ -393,6 +395,47 @@ test('Steps: a replica with a full disk accepts what reads, deletes and begun tr
   ]
   assert.deepEqual(replica.merge(records), Array(5).fill('synced'))
   assert.deepEqual(replica.merge(next.run(2, requestOf(putOf(b, 'x'.repeat(100))))), ['DISK_FULL'])
+})
+
+test('Steps: with full memory and disk, deletes of large values in tables need only their tombstones', () => {
+  const [node, other] = [new Replica(), new Replica(10)]
+  const { fixture, clock } = node
+  const named = (name: string, length = 20): string[] => Array.from({ length }, (_, index) => `{tag}${name}${index}`)
+  const [led, merged, available, read] = [named('led'), named('merged'), named('available'), named('read', 80)]
+  const value = 'x'.repeat(filler.length)
+  const write = (key: string, parts: Partial<Mutation>): void => {
+    const command = writeCommand(bytesOf(key), clock.epochMs(), { ...parts, isBlind: true }, { durability: 'sync' })
+    assert.ifError(fixture.wait((done) => fixture.replica.write(command, 1000, done)).error)
+  }
+  for (const key of [...led, ...read]) node.run(1, requestOf(putOf(key, value)))
+  for (const key of merged) node.merge(other.run(1, requestOf(putOf(key, value))))
+  for (const key of available) write(key, { operand: bytesOf(value) })
+  node.run(1, requestOf(putOf(a, '1')))
+  node.flush(a, ...led, ...merged, ...read)
+  node.idle(10_000)
+  node.fillDisk(0)
+  // A new term writes each key again when it is first read.
+  const refusals = read.map((key) => node.attempt(2, { items: [encodeRequest(requestOf(operationOf('get', key)))] }))
+  assert.equal(refusals.at(-1)!.error?.code, 'DISK_FULL')
+  const before = fixture.store.log.position
+  for (const key of led) node.run(2, requestOf(operationOf('delete', key)))
+  for (const key of merged)
+    assert.deepEqual(node.merge(other.run(2, requestOf(operationOf('delete', key)))), ['synced'])
+  for (const key of available) write(key, { kind: 'delete' })
+  assert.ok(fixture.store.log.position - before < 2 * segmentBytes, 'The log has no copies of the values')
+  node.cutPower()
+  assert.match(node.values(...led, ...merged), /^[- ]+$/)
+  for (const key of available) assert.deepEqual(node.fixture.get(bytesOf(key)).values, [])
+})
+
+test('Steps: a step is refused if its values from tables would take half of the memory', () => {
+  const run = new Run()
+  const keys = Array.from({ length: 60 }, (_, index) => `{tag}${index}`)
+  for (const key of keys) assert.ifError(run.fixture.put(bytesOf(key), filler, {}, strongBucket).error)
+  run.flush(...keys)
+  const deletes = keys.map((key): TransactOperation => ({ op: 'delete', key: bytesOf(key) }))
+  assert.equal(run.transact(deletes).error?.code, 'REQUEST_TOO_LARGE')
+  assert.ifError(run.transact(deletes.slice(0, 5)).error)
 })
 
 test('Steps: a shard refuses malformed requests, intents and sets', () => {
