@@ -10,6 +10,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { noId } from '../src/base/ids.ts'
 import { admissionCodec } from '../src/cluster/membership/admission.ts'
+import { memberStates } from '../src/cluster/membership/member-state.ts'
+import { decodeMessage, encodeMessage } from '../src/cluster/membership/messages.ts'
 import { clockCodec } from '../src/cluster/time/clock-sync.ts'
 import { epochSyncCodec } from '../src/cluster/topology/epoch-sync.ts'
 import { moveCodec } from '../src/cluster/topology/move-messages.ts'
@@ -30,6 +32,7 @@ import {
   encodePartitionMessage,
   partitionFailure,
 } from '../src/replication/replica/partition-messages.ts'
+import { helloCodec, welcomeCodec } from '../src/transport/handshake.ts'
 import { created, goldenTopology } from './cluster/topology/topology-fixture.ts'
 import { fuzz } from './fuzz/fuzzing.ts'
 import { toHex } from './support/bytes.ts'
@@ -218,6 +221,46 @@ format('report messages', reportCodec, [
   { type: 'request', requestId: 0xffff_ffff, request: { startsRepair: true } },
   { type: 'response', requestId: 7, report },
 ])
+
+const update = { nodeId: b, state: 'suspect', incarnation: 7, from: a, address: 'a:1' } as const
+const gossip = { sender: a, updates: [] }
+
+format(
+  'membership messages',
+  { encode: encodeMessage, decode: decodeMessage },
+  [
+    { ...gossip, type: 'ping', sequence: 0x0102_0304, target: b, updates: [update] },
+    { ...gossip, type: 'pingRequest', sequence: 1, target: b, address: 'b:1' },
+    { ...gossip, type: 'ack', sequence: 1 },
+    { ...gossip, type: 'nack', sequence: 1 },
+    { ...gossip, type: 'gossip', updates: memberStates.map((state) => ({ ...update, state })) },
+    { ...gossip, type: 'pull', digest: noId },
+    { ...gossip, type: 'state', wantsResponse: true },
+  ],
+  [{ ...gossip, type: 'gossip', updates: [{ ...update, address: 'a'.repeat(Limits.memberAddressBytesMax + 1) }] }],
+)
+
+const hello = {
+  versions: { lowest: 1, highest: 3 },
+  priority: 'probe',
+  clusterId,
+  nodeId: a,
+  address: 'n:7071',
+} as const
+
+format(
+  'hellos',
+  helloCodec,
+  [hello, { ...hello, priority: 'bulk', clusterId: undefined }],
+  [
+    { ...hello, versions: { lowest: 0, highest: 1 } },
+    { ...hello, versions: { lowest: 2, highest: 1 } },
+    { ...hello, nodeId: noId },
+    { ...hello, address: 'n' },
+  ],
+)
+
+format('welcomes', welcomeCodec, [{ version: 2, clusterId, nodeId: a }], [{ version: 0, clusterId, nodeId: a }])
 
 const response = { requestId: 0x0102_0304, epoch: 5 }
 const request = { ...response, minEpoch: 4, timeoutMs: 6 }

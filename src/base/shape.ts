@@ -38,6 +38,8 @@ const utf8 = new TextEncoder()
 /** A text that takes `least` to `most` bytes in UTF-8. */
 export function text(least: number, most: number): v.GenericSchema<string> {
   const fits = (value: string): boolean => {
+    // One UTF-16 unit takes one to three bytes, so most texts need no encoding.
+    if (value.length >= least && 3 * value.length <= most) return true
     const { length } = utf8.encode(value)
     return length >= least && length <= most
   }

@@ -1,6 +1,6 @@
 /** Logs what happens to the members of a cluster, as this node sees it. */
 import type { Logger } from '../env.ts'
-import type { MemberState } from './membership/messages.ts'
+import type { MemberState } from './membership/member-state.ts'
 import type { Reachability } from './membership/reachability.ts'
 import type { TopologyMember } from './topology/topology.ts'
 

@@ -1,35 +1,43 @@
 /**
  * Handshake of two nodes before they exchange messages, as payloads of frames of version 0
  * (frame.ts). The dialing node sends hello, and the other one responds with welcome or refused.
- * Numbers are little-endian. These formats never change.
+ * Hello and welcome are declared (base/codec.ts). A hello of another format is refused like one
+ * without a common version. Every release must be able to read that refusal, so it never changes:
  *
- *   hello     0 u8 lowest version   1 u8 highest version   2 u8 priority: 0 bulk, 1 probe   3 u8 0
- *             4 u64 cluster, 0 if unknown   12 u64 node
- *             20 u8 length of the sender's address, then the address in ASCII
- *   welcome   0 u8 version to use   1 u64 cluster, 0 if unknown   9 u64 node
  *   refused   0 u8 reason   1 u8 lowest version   2 u8 highest version
- *
- * The decoders accept any bytes and never throw.
  */
-import { ByteReader, ByteWriter } from '../base/bytes.ts'
-import { noId, readId, writeId } from '../base/ids.ts'
+import * as v from 'valibot'
+import { Codec } from '../base/codec.ts'
+import { hexId, type Infer, integer, maybe, oneOf, textWhere } from '../base/shape.ts'
 import { Limits } from '../config.ts'
-import type { Priority } from '../env.ts'
 import { parsePeerAddress } from './peer-address.ts'
 
-export type Versions = { readonly lowest: number; readonly highest: number }
-
-export type Hello = {
-  readonly versions: Versions
-  readonly priority: Priority
+const version = integer(1, 255)
+const versionsShape = v.pipe(
+  v.object({ lowest: version, highest: version }),
+  v.check(({ lowest, highest }) => lowest <= highest),
+)
+const identity = {
   /** Undefined if the node has not joined a cluster yet. */
-  readonly clusterId: string | undefined
-  readonly nodeId: string
-  /** Address where other nodes reach the sender. */
-  readonly address: string
+  clusterId: maybe(hexId),
+  nodeId: hexId,
 }
+const helloShape = v.object({
+  ...identity,
+  versions: versionsShape,
+  priority: oneOf(['bulk', 'probe']),
+  /** Address where other nodes reach the sender. */
+  address: textWhere((text) => parsePeerAddress(text) !== undefined, 'it must be a host and a port'),
+})
 
-export type Welcome = { readonly version: number; readonly clusterId: string | undefined; readonly nodeId: string }
+export type Versions = Infer<typeof versionsShape>
+export type Hello = Infer<typeof helloShape>
+
+/** The first byte of hello and welcome. */
+export const handshakeFormat = 1
+export const helloCodec = new Codec(handshakeFormat, helloShape)
+/** `version` is the protocol version that both nodes use from now on. */
+export const welcomeCodec = new Codec(handshakeFormat, v.object({ ...identity, version }))
 
 /** Reasons to refuse a node. The index is the number on the wire. */
 export const refusals = ['', 'version', 'cluster', 'sameNode', 'certificate', 'full', 'closing'] as const
@@ -38,51 +46,7 @@ export type HandshakeRefusal = Exclude<(typeof refusals)[number], ''>
 export type Refused = { readonly reason: HandshakeRefusal; readonly versions: Versions }
 
 /** Maximum payload length during the handshake. */
-export const handshakeBytesMax = 21 + Limits.memberAddressBytesMax
-
-export function encodeHello({ versions, priority, clusterId, nodeId, address }: Hello): Uint8Array {
-  const writer = new ByteWriter()
-  writer.u8(versions.lowest)
-  writer.u8(versions.highest)
-  writer.u8(priority === 'probe' ? 1 : 0)
-  writer.u8(0)
-  writeId(writer, clusterId ?? noId)
-  writeId(writer, nodeId)
-  writer.u8(address.length)
-  writer.raw(Buffer.from(address, 'latin1'))
-  return writer.toBytes()
-}
-
-export function decodeHello(bytes: Uint8Array): Hello | undefined {
-  const reader = new ByteReader(bytes)
-  const versions = { lowest: reader.u8(), highest: reader.u8() }
-  const priority = reader.u8()
-  const reserved = reader.u8()
-  const clusterId = readId(reader)
-  const nodeId = readId(reader)
-  const address = Buffer.from(reader.raw(reader.u8())).toString('latin1')
-  if (reader.failed || reader.remaining > 0 || priority > 1 || reserved !== 0 || !areVersions(versions))
-    return undefined
-  if (nodeId === noId || parsePeerAddress(address) === undefined) return undefined
-  return { versions, priority: priority === 1 ? 'probe' : 'bulk', clusterId: knownId(clusterId), nodeId, address }
-}
-
-export function encodeWelcome({ version, clusterId, nodeId }: Welcome): Uint8Array {
-  const writer = new ByteWriter()
-  writer.u8(version)
-  writeId(writer, clusterId ?? noId)
-  writeId(writer, nodeId)
-  return writer.toBytes()
-}
-
-export function decodeWelcome(bytes: Uint8Array): Welcome | undefined {
-  const reader = new ByteReader(bytes)
-  const version = reader.u8()
-  const clusterId = readId(reader)
-  const nodeId = readId(reader)
-  if (reader.failed || reader.remaining > 0 || version === 0 || nodeId === noId) return undefined
-  return { version, clusterId: knownId(clusterId), nodeId }
-}
+export const handshakeBytesMax = 256 + Limits.memberAddressBytesMax
 
 export function encodeRefused({ reason, versions }: Refused): Uint8Array {
   return Uint8Array.of(refusals.indexOf(reason), versions.lowest, versions.highest)
@@ -92,7 +56,7 @@ export function decodeRefused(bytes: Uint8Array): Refused | undefined {
   if (bytes.length !== 3) return undefined
   const reason = refusals[bytes[0]!]
   const versions = { lowest: bytes[1]!, highest: bytes[2]! }
-  return reason === undefined || reason === '' || !areVersions(versions) ? undefined : { reason, versions }
+  return reason === undefined || reason === '' || !v.is(versionsShape, versions) ? undefined : { reason, versions }
 }
 
 /** Describes the versions of two nodes that have none in common. */
@@ -119,12 +83,4 @@ export function identityMismatch(
   if (self.nodeId === other.nodeId) return 'sameNode'
   const areOfOne = self.clusterId === undefined || other.clusterId === undefined || self.clusterId === other.clusterId
   return areOfOne ? undefined : 'cluster'
-}
-
-function areVersions({ lowest, highest }: Versions): boolean {
-  return lowest > 0 && lowest <= highest
-}
-
-function knownId(id: string): string | undefined {
-  return id === noId ? undefined : id
 }

@@ -11,14 +11,15 @@ import type { Respond } from '../replication/replica/peer-network.ts'
 import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes, responseBytesMax } from './frame.ts'
 import {
   commonVersion,
-  decodeHello,
   encodeRefused,
-  encodeWelcome,
   type HandshakeRefusal,
   type Hello,
   handshakeBytesMax,
+  handshakeFormat,
+  helloCodec,
   identityMismatch,
   versionMismatch,
+  welcomeCodec,
 } from './handshake.ts'
 import { MessageReader } from './message-reader.ts'
 import type { PeerContext } from './peer-context.ts'
@@ -169,8 +170,13 @@ export class InboundConnection {
   }
 
   #takeHello(payload: Uint8Array): FrameFault | undefined {
-    const hello = decodeHello(payload)
-    if (hello === undefined) return 'content'
+    const hello = helloCodec.decode(payload)
+    if (hello === undefined) {
+      // No format has the number 0.
+      if (!payload[0] || payload[0] === handshakeFormat) return 'content'
+      this.#refuse('version', 'its handshake has another format')
+      return undefined
+    }
     const { nodeId, address, clusterId, isProven, versions, counters } = this.#context
     const self = { nodeId, clusterId: clusterId() }
     const isSelf = hello.nodeId === nodeId && hello.address === address()
@@ -189,7 +195,7 @@ export class InboundConnection {
     this.peer = hello
     this.#decoder.version = version
     this.#decoder.payloadBytesMax = Limits.peerFrameBytesMax - frameHeaderBytes
-    this.#write(encodeFrame(0, FrameType.welcome, encodeWelcome({ ...self, version })))
+    this.#write(encodeFrame(0, FrameType.welcome, welcomeCodec.encode({ ...self, version })))
     return undefined
   }
 

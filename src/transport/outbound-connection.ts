@@ -35,11 +35,11 @@ import { encodeFrame, FrameDecoder, type FrameFault, FrameType, responseBytesMax
 import {
   commonVersion,
   decodeRefused,
-  decodeWelcome,
-  encodeHello,
   handshakeBytesMax,
+  helloCodec,
   identityMismatch,
   versionMismatch,
+  welcomeCodec,
 } from './handshake.ts'
 import { parsePeerAddress } from './peer-address.ts'
 import type { PeerContext } from './peer-context.ts'
@@ -265,7 +265,7 @@ export class OutboundConnection {
     this.#phaseBeganMs = this.#context.nowMs()
     this.#selfGreetings = counters.selfGreetings
     const hello = { versions, priority: this.#priority, clusterId: clusterId(), nodeId, address: address() }
-    this.#write(encodeFrame(0, FrameType.hello, encodeHello(hello)))
+    this.#write(encodeFrame(0, FrameType.hello, helloCodec.encode(hello)))
   }
 
   #take(bytes: Uint8Array): void {
@@ -294,7 +294,7 @@ export class OutboundConnection {
   }
 
   #takeWelcome(payload: Uint8Array): FrameFault | undefined {
-    const welcome = decodeWelcome(payload)
+    const welcome = welcomeCodec.decode(payload)
     if (welcome === undefined) return 'content'
     const { version } = welcome
     const { nodeId, clusterId, isProven, versions } = this.#context

@@ -17,14 +17,7 @@ import {
   readU32,
   writeU32,
 } from '../../src/transport/frame.ts'
-import {
-  decodeHello,
-  decodeRefused,
-  decodeWelcome,
-  encodeHello,
-  encodeRefused,
-  encodeWelcome,
-} from '../../src/transport/handshake.ts'
+import { decodeRefused, encodeRefused, helloCodec, welcomeCodec } from '../../src/transport/handshake.ts'
 import { MessageReader, pieceBytesMin } from '../../src/transport/message-reader.ts'
 import { SendQueue } from '../../src/transport/send-queue.ts'
 import { fuzz } from './fuzzing.ts'
@@ -101,7 +94,7 @@ function cut(bytes: Uint8Array, random: SeededRandom): Uint8Array[] {
 
 fuzz('frames of any bytes are read alike in whatever pieces they come, or end the connection', () => ({
   inputs: [
-    Buffer.concat([encodeFrame(0, FrameType.hello, encodeHello(hello)), framesOf(0, 5, 300)]),
+    Buffer.concat([encodeFrame(0, FrameType.hello, helloCodec.encode(hello)), framesOf(0, 5, 300)]),
     framesOf(3, 9000, 2, 5000),
     Buffer.concat([
       encodeFrame(1, FrameType.ping, new Uint8Array(4)),
@@ -120,16 +113,16 @@ fuzz('frames of any bytes are read alike in whatever pieces they come, or end th
 
 fuzz('what peers say before all else has one form in bytes, and others are refused', () => ({
   inputs: [
-    encodeHello(hello),
-    encodeHello({ ...hello, priority: 'probe', clusterId: undefined, address: '[::1]:1' }),
-    encodeWelcome({ version: 1, clusterId, nodeId }),
+    helloCodec.encode(hello),
+    helloCodec.encode({ ...hello, priority: 'probe', clusterId: undefined, address: '[::1]:1' }),
+    welcomeCodec.encode({ version: 1, clusterId, nodeId }),
     encodeRefused({ reason: 'full', versions: { lowest: 1, highest: 2 } }),
   ],
   check: (input) => {
-    const said = decodeHello(input)
-    if (said !== undefined) assert.ok(equal(encodeHello(said), input))
-    const welcome = decodeWelcome(input)
-    if (welcome !== undefined) assert.ok(equal(encodeWelcome(welcome), input))
+    const said = helloCodec.decode(input)
+    if (said !== undefined) assert.ok(equal(helloCodec.encode(said), input))
+    const welcome = welcomeCodec.decode(input)
+    if (welcome !== undefined) assert.ok(equal(welcomeCodec.encode(welcome), input))
     const refused = decodeRefused(input)
     if (refused !== undefined) assert.ok(equal(encodeRefused(refused), input))
     return said !== undefined || welcome !== undefined || refused !== undefined

@@ -11,7 +11,7 @@
 
 import { connect, createServer, type Server, type Socket } from 'node:net'
 import { frameHeaderBytes, readU32 } from '../../src/transport/frame.ts'
-import { decodeHello, handshakeBytesMax } from '../../src/transport/handshake.ts'
+import { handshakeBytesMax, helloCodec } from '../../src/transport/handshake.ts'
 import { unusedPort } from '../support/unused-port.ts'
 
 const host = '127.0.0.1'
@@ -148,7 +148,7 @@ export class PeerLinks implements AsyncDisposable {
         if (head.length > frameHeaderBytes + handshakeBytesMax) socket.destroy()
         return
       }
-      const hello = decodeHello(head.subarray(frameHeaderBytes, frameHeaderBytes + readU32(head, 12)))
+      const hello = helloCodec.decode(head.subarray(frameHeaderBytes, frameHeaderBytes + readU32(head, 12)))
       const from = [...this.#endpoints].find(([, { advertised }]) => advertised === hello?.address)?.[0]
       socket.off('data', take)
       if (from === undefined) socket.destroy()

@@ -4,40 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteBudget } from '../../src/base/byte-budget.ts'
 import { encodeFrame, FrameDecoder, FrameType } from '../../src/transport/frame.ts'
-import {
-  decodeHello,
-  decodeRefused,
-  decodeWelcome,
-  encodeHello,
-  encodeRefused,
-  encodeWelcome,
-  refusals,
-} from '../../src/transport/handshake.ts'
+import { decodeRefused, encodeRefused, refusals } from '../../src/transport/handshake.ts'
 import { SendQueue } from '../../src/transport/send-queue.ts'
 import { fromHex, toHex } from '../support/bytes.ts'
 
-const clusterId = 'c1c2c3c4c5c6c7c8'
-const nodeId = 'a1a2a3a4a5a6a7a8'
-const address = 'n:7071'
-const clusterHex = 'c8c7c6c5c4c3c2c1'
-const nodeHex = 'a8a7a6a5a4a3a2a1'
-/** Length and text of `n:7071`. */
-const addressHex = '06 6e3a37303731'
 const hexOf = (text: string): string => text.replaceAll(' ', '')
 
-test('Handshake: wire format of each part (golden)', () => {
-  const hello = { versions: { lowest: 1, highest: 3 }, priority: 'probe', clusterId, nodeId, address } as const
-  const newcomer = { ...hello, priority: 'bulk', clusterId: undefined } as const
-  for (const [said, hex] of [
-    [hello, `01 03 01 00 ${clusterHex} ${nodeHex} ${addressHex}`],
-    [newcomer, `01 03 00 00 0000000000000000 ${nodeHex} ${addressHex}`],
-  ] as const) {
-    assert.equal(toHex(encodeHello(said)), hexOf(hex))
-    assert.deepEqual(decodeHello(encodeHello(said)), said)
-  }
-  const welcome = { version: 2, clusterId, nodeId }
-  assert.equal(toHex(encodeWelcome(welcome)), hexOf(`02 ${clusterHex} ${nodeHex}`))
-  assert.deepEqual(decodeWelcome(encodeWelcome(welcome)), welcome)
+test('Handshake: wire format of a refusal (golden)', () => {
   const refused = { reason: 'cluster', versions: { lowest: 1, highest: 3 } } as const
   assert.equal(toHex(encodeRefused(refused)), '020103')
   assert.deepEqual(decodeRefused(encodeRefused(refused)), refused)

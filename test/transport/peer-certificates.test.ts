@@ -8,7 +8,7 @@ import { type TestContext, test } from 'node:test'
 import { connect as connectSecurely, createServer } from 'node:tls'
 import { type CertificateFiles, Limits } from '../../src/config.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../src/transport/frame.ts'
-import { encodeHello, encodeWelcome } from '../../src/transport/handshake.ts'
+import { helloCodec, welcomeCodec } from '../../src/transport/handshake.ts'
 import { isCertificateFor } from '../../src/transport/peer-certificates.ts'
 import type { PeerTransportOptions } from '../../src/transport/peer-transport.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -41,7 +41,11 @@ async function impersonate(
     socket.once('data', () => {
       socket.on('data', () => heard++)
       socket.write(
-        encodeFrame(0, FrameType.welcome, encodeWelcome({ version: protocolVersions.highest, clusterId, nodeId })),
+        encodeFrame(
+          0,
+          FrameType.welcome,
+          welcomeCodec.encode({ version: protocolVersions.highest, clusterId, nodeId }),
+        ),
       )
     })
   })
@@ -49,7 +53,7 @@ async function impersonate(
   const hello = { versions: protocolVersions, priority: 'bulk', clusterId, nodeId, address } as const
   const dial = (port: number): void => {
     const socket = connectSecurely({ ...options, port, checkServerIdentity: () => undefined }, () => {
-      socket.write(encodeFrame(0, FrameType.hello, encodeHello(hello)))
+      socket.write(encodeFrame(0, FrameType.hello, helloCodec.encode(hello)))
     })
     socket.on('error', () => {})
   }

@@ -7,7 +7,7 @@ import type { TestContext } from 'node:test'
 import { HostClock } from '../../src/os/clock.ts'
 import { HostRandom } from '../../src/os/random.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../src/transport/frame.ts'
-import { encodeHello, type Hello } from '../../src/transport/handshake.ts'
+import { type Hello, helloCodec } from '../../src/transport/handshake.ts'
 import { PeerTransport, type PeerTransportOptions } from '../../src/transport/peer-transport.ts'
 import { testLog } from '../support/event-log.ts'
 import { listen } from '../support/listen.ts'
@@ -115,5 +115,5 @@ export async function listening(t: TestContext, server: Server): Promise<string>
 export function helloFrame(change: Partial<Hello> = {}): Uint8Array {
   const versions = protocolVersions
   const hello = { versions, priority: 'bulk', clusterId, nodeId: idOf(9), address: '127.0.0.1:9' } as const
-  return encodeFrame(0, FrameType.hello, encodeHello({ ...hello, ...change }))
+  return encodeFrame(0, FrameType.hello, helloCodec.encode({ ...hello, ...change }))
 }

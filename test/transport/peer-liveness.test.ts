@@ -9,7 +9,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Limits } from '../../src/config.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../src/transport/frame.ts'
-import { encodeWelcome } from '../../src/transport/handshake.ts'
+import { welcomeCodec } from '../../src/transport/handshake.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { until } from '../support/wait.ts'
 import { clusterId, helloFrame, idOf, listening, pair, rawConnection, textOf, ways } from './peer-fixture.ts'
@@ -53,7 +53,7 @@ test('PeerTransport: a peer that stops reading uses bounded memory and is declar
         encodeFrame(
           0,
           FrameType.welcome,
-          encodeWelcome({ version: protocolVersions.highest, clusterId, nodeId: idOf(9) }),
+          welcomeCodec.encode({ version: protocolVersions.highest, clusterId, nodeId: idOf(9) }),
         ),
       )
     })
@@ -110,7 +110,7 @@ test('PeerTransport: a lost peer is reported even if a proxy still accepts conne
         encodeFrame(
           0,
           FrameType.welcome,
-          encodeWelcome({ version: protocolVersions.highest, clusterId, nodeId: idOf(9) }),
+          welcomeCodec.encode({ version: protocolVersions.highest, clusterId, nodeId: idOf(9) }),
         ),
       )
       // The peer receives the query and closes without a response.

@@ -1,7 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
-import { encodeFrame, FrameType, protocolVersions, responseBytesMax } from '../../src/transport/frame.ts'
+import {
+  encodeFrame,
+  FrameType,
+  frameHeaderBytes,
+  protocolVersions,
+  responseBytesMax,
+} from '../../src/transport/frame.ts'
+import { decodeRefused, handshakeBytesMax, handshakeFormat } from '../../src/transport/handshake.ts'
 import { networkSuite } from '../conformance/network-suite.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { until } from '../support/wait.ts'
@@ -195,6 +202,22 @@ test('PeerTransport: nodes with overlapping version ranges agree on the highest,
   assert.match(b.warnings[0]!, /no protocol version in common .* \(it speaks version 1, this node versions 2 to 3\)/)
   for (const { warnings } of [a, b]) assert.match(warnings[0]!, /"sunwise export" and "sunwise import"$/)
   assert.deepEqual(b.come, [])
+})
+
+test('PeerTransport: a hello of another format is refused with the versions of this node', async (t) => {
+  const [, b] = await pair(t, [{}, {}])
+  const { socket, closed, came } = await rawConnection(t, b.transport.port)
+  socket.write(encodeFrame(0, FrameType.hello, Uint8Array.of(handshakeFormat + 1, 2, 3)))
+  await until('the connection is closed', closed)
+  const refused = decodeRefused(Buffer.concat(came).subarray(frameHeaderBytes))
+  assert.deepEqual(refused, { reason: 'version', versions: protocolVersions })
+  assert.match(b.warnings[0]!, /no protocol version in common .* \(its handshake has another format\)/)
+})
+
+test('PeerTransport: the longest hello fits the limit of a handshake', () => {
+  const address = 'a'.repeat(Limits.memberAddressBytesMax)
+  const frame = helloFrame({ address, priority: 'probe', versions: { lowest: 255, highest: 255 } })
+  assert.ok(frame.length - frameHeaderBytes <= handshakeBytesMax)
 })
 
 test('PeerTransport: a response uses the connection of the request, not the advertised address', async (t) => {

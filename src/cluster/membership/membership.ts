@@ -29,11 +29,11 @@
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
 import type { Priority, Random } from '../../env.ts'
+import type { MemberState } from './member-state.ts'
 import {
   decodeMessage,
   encodeMessage,
   headBytesMax,
-  type MemberState,
   type MembershipMessage,
   type MemberUpdate,
   updateBytes,

@@ -1,32 +1,12 @@
 /**
- * Messages between members. Each is followed by updates about members. Full state syncs (`pull`,
- * `state`) use the bulk priority, because the member list may be long. All others use the probe
- * priority. Numbers are little-endian.
- *
- *   0 u8 version (1)  1 u8 type  2 u64 sender  then by type:
- *     ping         u32 sequence  u64 target
- *     pingRequest  u32 sequence  u64 target  address of the target
- *     ack          u32 sequence
- *     nack         u32 sequence
- *     gossip       -
- *     pull         u64 digest of what the sender knows
- *     state        u8 1: a response is wanted; updates for all known members follow
- *   u16 count   count x update
- *
- *   update   u8 state  u64 member  u32 incarnation  u64 reporting member  address
- *   address  u8 length  bytes of UTF-8
- *
- * `ping` names its target, because the address may have passed to another node. The decoder takes
- * any bytes and never throws.
+ * Messages between members. Each carries updates about members. Full state syncs (`pull`, `state`)
+ * use the bulk priority, because the member list may be long. All others use the probe priority.
  */
-
-import { assert } from '../../base/assert.ts'
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
-import { readId, writeId } from '../../base/ids.ts'
-
-export const membershipVersion = 1
-export const memberStates = ['alive', 'suspect', 'dead', 'left'] as const
-export type MemberState = (typeof memberStates)[number]
+import * as v from 'valibot'
+import { Codec } from '../../base/codec.ts'
+import { flag, hex64, type Infer, integer, list, text, u32 } from '../../base/shape.ts'
+import { Limits } from '../../config.ts'
+import { type MemberState, memberStates } from './member-state.ts'
 
 /** The state of a member, as another one reports it. */
 export type MemberUpdate = {
@@ -39,137 +19,56 @@ export type MemberUpdate = {
   readonly address: string
 }
 
-export type MembershipMessage = {
-  readonly sender: string
-  readonly updates: readonly MemberUpdate[]
-} & (
-  | { readonly type: 'ping'; readonly sequence: number; readonly target: string }
-  | { readonly type: 'pingRequest'; readonly sequence: number; readonly target: string; readonly address: string }
-  | { readonly type: 'ack' | 'nack'; readonly sequence: number }
-  | { readonly type: 'gossip' }
-  | { readonly type: 'pull'; readonly digest: string }
-  | { readonly type: 'state'; readonly wantsResponse: boolean }
-)
+const address = text(0, Limits.memberAddressBytesMax)
+/** An update travels as a row, because the names of its fields would take half of the message. */
+const row = v.tuple([hex64, integer(0, memberStates.length - 1), u32, hex64, address])
+const common = { sender: hex64, updates: list(row, 0xffff) }
 
-const types = ['ping', 'pingRequest', 'ack', 'nack', 'gossip', 'pull', 'state'] as const
-const addressBytesMax = 255
-const updatesMax = 0xffff
+const messageShape = v.variant('type', [
+  // A ping names its target, because the address may have passed to another node.
+  v.object({ type: v.literal('ping'), ...common, sequence: u32, target: hex64 }),
+  v.object({ type: v.literal('pingRequest'), ...common, sequence: u32, target: hex64, address }),
+  v.object({ type: v.picklist(['ack', 'nack']), ...common, sequence: u32 }),
+  v.object({ type: v.literal('gossip'), ...common }),
+  // `digest` covers all that the sender knows.
+  v.object({ type: v.literal('pull'), ...common, digest: hex64 }),
+  // Has updates for all known members.
+  v.object({ type: v.literal('state'), ...common, wantsResponse: flag }),
+])
 
-/** Returns the size of an update in a message. */
+type WithUpdates<Message> = Message extends unknown
+  ? Omit<Message, 'updates'> & { readonly updates: readonly MemberUpdate[] }
+  : never
+export type MembershipMessage = WithUpdates<Infer<typeof messageShape>>
+
+const codec = new Codec(2, messageShape)
+
+/** Returns the maximum size of an update in a message. */
 export function updateBytes({ address }: MemberUpdate): number {
-  return 22 + new TextEncoder().encode(address).length
+  return 43 + new TextEncoder().encode(address).length
 }
 
 /** Maximum size of a message without its updates, in bytes. */
-export const headBytesMax = 2 + 8 + 4 + 8 + 1 + addressBytesMax + 2
+export const headBytesMax = 102 + Limits.memberAddressBytesMax
 
 export function encodeMessage(message: MembershipMessage): Uint8Array {
-  const writer = new ByteWriter(256)
-  writer.u8(membershipVersion)
-  writer.u8(types.indexOf(message.type))
-  writeId(writer, message.sender)
-  switch (message.type) {
-    case 'ping':
-      writer.u32(message.sequence)
-      writeId(writer, message.target)
-      break
-    case 'pingRequest':
-      writer.u32(message.sequence)
-      writeId(writer, message.target)
-      writeAddress(writer, message.address)
-      break
-    case 'ack':
-    case 'nack':
-      writer.u32(message.sequence)
-      break
-    case 'pull':
-      writeId(writer, message.digest)
-      break
-    case 'state':
-      writer.u8(message.wantsResponse ? 1 : 0)
-      break
-    default:
-  }
-  writer.u16(message.updates.length)
-  for (const { state, nodeId, incarnation, from, address } of message.updates) {
-    writer.u8(memberStates.indexOf(state))
-    writeId(writer, nodeId)
-    writer.u32(incarnation)
-    writeId(writer, from)
-    writeAddress(writer, address)
-  }
-  return writer.toBytes()
+  const updates = message.updates.map(
+    ({ nodeId, state, incarnation, from, address }) =>
+      [nodeId, memberStates.indexOf(state), incarnation >>> 0, from, address] as const,
+  )
+  return codec.encode({ ...message, updates })
 }
 
 /** Returns the message, or undefined for malformed bytes. */
 export function decodeMessage(bytes: Uint8Array): MembershipMessage | undefined {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== membershipVersion) return undefined
-  const type = types[reader.u8()]
-  if (type === undefined) return undefined
-  const sender = readId(reader)
-  const head = readHead(reader, type)
-  if (head === undefined) return undefined
-  const count = reader.u16()
-  const updates: MemberUpdate[] = []
-  for (let index = 0; index < count && !reader.failed; index++) {
-    const state = memberStates[reader.u8()]
-    if (state === undefined) return undefined
-    const nodeId = readId(reader)
-    const incarnation = reader.u32()
-    const from = readId(reader)
-    const address = readAddress(reader)
-    if (address === undefined) return undefined
-    updates.push({ nodeId, state, incarnation, from, address })
-  }
-  if (reader.failed || reader.remaining > 0 || count > updatesMax) return undefined
-  return { ...head, sender, updates }
-}
-
-type Head = MembershipMessage extends infer Message
-  ? Message extends MembershipMessage
-    ? Omit<Message, 'sender' | 'updates'>
-    : never
-  : never
-
-function readHead(reader: ByteReader, type: (typeof types)[number]): Head | undefined {
-  switch (type) {
-    case 'ping':
-      return { type, sequence: reader.u32(), target: readId(reader) }
-    case 'pingRequest': {
-      const sequence = reader.u32()
-      const target = readId(reader)
-      const address = readAddress(reader)
-      return address === undefined ? undefined : { type, sequence, target, address }
-    }
-    case 'ack':
-    case 'nack':
-      return { type, sequence: reader.u32() }
-    case 'gossip':
-      return { type }
-    case 'pull':
-      return { type, digest: readId(reader) }
-    case 'state': {
-      const flag = reader.u8()
-      return flag > 1 ? undefined : { type, wantsResponse: flag === 1 }
-    }
-    default:
-      return undefined
-  }
-}
-
-function writeAddress(writer: ByteWriter, address: string): void {
-  const bytes = new TextEncoder().encode(address)
-  assert(bytes.length <= addressBytesMax, 'An address must fit its length field')
-  writer.u8(bytes.length)
-  writer.raw(bytes)
-}
-
-function readAddress(reader: ByteReader): string | undefined {
-  const bytes = reader.raw(reader.u8())
-  try {
-    return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes)
-  } catch {
-    return undefined
-  }
+  const message = codec.decode(bytes)
+  if (message === undefined) return undefined
+  const updates = message.updates.map(([nodeId, state, incarnation, from, address]) => ({
+    nodeId,
+    state: memberStates[state]!,
+    incarnation,
+    from,
+    address,
+  }))
+  return { ...message, updates }
 }

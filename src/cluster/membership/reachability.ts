@@ -13,8 +13,9 @@
  *
  * The object has no thread, clock or socket of its own: its caller reports events and calls `tick`.
  */
+
+import type { MemberState } from './member-state.ts'
 import type { Membership } from './membership.ts'
-import type { MemberState } from './messages.ts'
 
 export type ReachabilityOptions = {
   readonly self: string

@@ -7,7 +7,7 @@
 import { getHeapStatistics } from 'node:v8'
 import { assert } from '../../base/assert.ts'
 import { errorNumberOf } from '../../base/errors.ts'
-import { type MemberState, memberStates } from '../../cluster/membership/messages.ts'
+import { type MemberState, memberStates } from '../../cluster/membership/member-state.ts'
 import { type Impact, impactOperations } from '../../cluster/status.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
 import { residentBytes } from '../../os/resident-memory.ts'

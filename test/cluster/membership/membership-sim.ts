@@ -3,8 +3,8 @@
  * A seed determines all events.
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { MemberState } from '../../../src/cluster/membership/member-state.ts'
 import { type GossipMember, Membership, type MembershipParameters } from '../../../src/cluster/membership/membership.ts'
-import type { MemberState } from '../../../src/cluster/membership/messages.ts'
 import { SimHost, TcpSim } from './tcp-sim.ts'
 
 const tickMs = 50

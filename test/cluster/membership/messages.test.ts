@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { memberStates } from '../../../src/cluster/membership/member-state.ts'
 import {
   decodeMessage,
   encodeMessage,
   headBytesMax,
   type MembershipMessage,
-  memberStates,
   updateBytes,
 } from '../../../src/cluster/membership/messages.ts'
-import { toHex } from '../../support/bytes.ts'
+import { Limits } from '../../../src/config.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
@@ -54,22 +54,12 @@ test('Membership messages: encoding round-trips and stays within the calculated 
   fc.assert(property, { numRuns: Math.ceil(500 * scale) })
 })
 
-test('Membership messages: the encoding of a ping is fixed', () => {
-  const message: MembershipMessage = {
-    type: 'ping',
-    sender: '0123456789abcdef',
-    sequence: 0x01020304,
-    target: 'fedcba9876543210',
-    updates: [
-      { nodeId: '00000000000000aa', state: 'suspect', incarnation: 7, from: '0123456789abcdef', address: 'a:1' },
-    ],
-  }
-  const hex = [
-    '01 00 efcdab8967452301', // version, ping, sender
-    '04030201 1032547698badcfe 0100', // sequence, target, one update
-    '01 aa00000000000000 07000000 efcdab8967452301 03 613a31', // suspect, member, incarnation, reporter, address
-  ]
-  assert.equal(toHex(encodeMessage(message)), hex.join('').replaceAll(' ', ''))
+test('Membership messages: the calculated sizes are those of the largest head and update', () => {
+  const [id, address, most] = ['f'.repeat(16), 'a'.repeat(Limits.memberAddressBytesMax), 0xffff_ffff]
+  const update = { nodeId: id, state: 'suspect', incarnation: most, from: id, address } as const
+  const updates = new Array(100).fill(update)
+  const bytes = encodeMessage({ type: 'pingRequest', sender: id, sequence: most, target: id, address, updates })
+  assert.equal(bytes.length, headBytesMax + updates.length * updateBytes(update))
 })
 
 test('Membership messages: decoding never throws, and truncated messages are refused', () => {

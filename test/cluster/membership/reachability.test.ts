@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { MemberState } from '../../../src/cluster/membership/messages.ts'
+import type { MemberState } from '../../../src/cluster/membership/member-state.ts'
 import { Reachability, silenceMs } from '../../../src/cluster/membership/reachability.ts'
 
 const tickMs = 25

@@ -1,0 +1,3 @@
+/** The states of a member. They are apart from messages.ts, so that metrics need no codec. */
+export const memberStates = ['alive', 'suspect', 'dead', 'left'] as const
+export type MemberState = (typeof memberStates)[number]
