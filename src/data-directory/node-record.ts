@@ -41,7 +41,7 @@ import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
  * Format version of data directories. Raise it with any format on disk, so that data of another
  * version is refused before anything reads or changes it.
  */
-export const directoryFormatVersion = 13
+export const directoryFormatVersion = 14
 
 export type Identity = {
   readonly format: number

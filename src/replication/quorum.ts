@@ -2,8 +2,8 @@
 
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { acksNeeded } from '../cluster/topology/replica-sets.ts'
+import { decodeSet } from '../storage/portable-record.ts'
 import type { ActorRegistry } from '../versions/actor-registry.ts'
-import { decodeSet } from '../versions/set-codec.ts'
 import type { VersionSet } from '../versions/version-set.ts'
 import type { Routing } from './replica/routing.ts'
 import type { QuorumLevel, ResolvedBucket } from './requests.ts'

@@ -128,7 +128,7 @@ export function encodeGetCommand(
 
 /**
  * Encodes a merge command. `set` is another replica's version set for the key, from
- * versions/set-codec.ts.
+ * storage/portable-record.ts.
  */
 export function encodeMergeCommand(
   { u8, i32, start }: FrameTarget,

@@ -9,7 +9,7 @@
  *      0 u8 targetBytes   1 target (printable ASCII)   then u32 bucketId | key
  *
  * The value is empty if this node is a replica of the key too. Its current versions are then sent
- * when the hint is delivered. Otherwise the value is a version set (versions/set-codec.ts). The
+ * when the hint is delivered. Otherwise the value is a version set (storage/portable-record.ts). The
  * stamp has the time when the hint was stored.
  *
  * Hints are local and are not versions of the partition. Their records name this run's actor with
@@ -21,8 +21,8 @@
  */
 import { equalBytes } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
+import { decodeSet, encodeSet } from '../storage/portable-record.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
-import { decodeSet, encodeSet } from '../versions/set-codec.ts'
 import { join } from '../versions/version-set.ts'
 
 /** The key that a hint is about, and the node that missed it. */

@@ -12,6 +12,7 @@ import { errorNumberOf, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { writeEntry } from '../storage/page-entries.ts'
+import { encodeSet } from '../storage/portable-record.ts'
 import {
   asViews,
   decodeRecord,
@@ -23,7 +24,6 @@ import {
 } from '../storage/record.ts'
 import type { ShardStore } from '../storage/store.ts'
 import type { FetchedPage } from '../storage/tables/page-reads.ts'
-import { encodeSet } from '../versions/set-codec.ts'
 import type { ActorTable } from '../versions/version-set.ts'
 import { FrameKind, joinHalves, ListEnd, ListFlag, listCommandBytes, recordsResponseBytes } from './command.ts'
 import { KeyLister, type KeyPage, keyOf, type ListedRecord } from './key-lister.ts'

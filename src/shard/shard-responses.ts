@@ -7,6 +7,7 @@ import { errorNumberOf, OutcomeNumber, type SunwiseError } from '../base/errors.
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
+import { encodeSet } from '../storage/portable-record.ts'
 import {
   type Allocate,
   RecordFlag,
@@ -19,7 +20,6 @@ import {
 } from '../storage/record.ts'
 import type { ShardStore } from '../storage/store.ts'
 import type { TableFinder } from '../storage/tables/table-finder.ts'
-import { encodeSet } from '../versions/set-codec.ts'
 import {
   type ActorIndex,
   digest,

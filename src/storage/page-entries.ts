@@ -2,7 +2,7 @@
  * Reads and writes the entries of a page of keys, as lists and transfers send them. Little-endian,
  * without gaps:
  *
- *   u16 keyBytes, u32 setBytes, key, set (versions/set-codec.ts)
+ *   u16 keyBytes, u32 setBytes, key, set (storage/portable-record.ts)
  */
 import { type ByteWriter, u16At, u32At } from '../base/bytes.ts'
 import { Limits } from '../config.ts'

@@ -68,7 +68,7 @@ export const RecordFlag = {
 
 export const recordHeaderBytes = 24
 const paddingShift = 4
-const versionHeaderBytes = 16
+export const versionHeaderBytes = 16
 /**
  * Tells the encoder of a simple record to write a short stamp: a time in milliseconds, without an
  * id. The flag itself is not stored.
@@ -223,7 +223,7 @@ export function simpleCounter(u8: Uint8Array, i32: Int32Array, at: number): numb
 }
 
 /** Writes the first 12 bytes and the key of a record. The caller writes the rest. */
-function encodeHead(
+export function encodeHead(
   u8: Uint8Array,
   i32: Int32Array,
   at: number,
@@ -271,24 +271,9 @@ export function encodeSimple(
 ): number {
   const recordBytes = simpleRecordBytes(flags, keyBytes, typeBytes, valueBytes)
   encodeHead(u8, i32, at, recordBytes, slot, bucketId, key, keyStart, keyBytes)
-  const word = at >>> 2
-  const padding = pad4(valueBytes) - valueBytes
-  i32[word + 3] =
-    (flags & 0xff) | RecordFlag.simple | (padding << paddingShift) | (contentTypeCode << 8) | (actor << 16)
-  i32[word + 4] = counter
-  i32[word + 5] = Math.floor(counter / 0x1_0000_0000) | (typeBytes << 16)
-  let next = at + recordHeaderBytes + pad4(keyBytes)
-  if (flags & RecordFlag.expiry) {
-    i32[next >>> 2] = expiresAtMs
-    i32[(next >>> 2) + 1] = Math.floor(expiresAtMs / 0x1_0000_0000)
-    next += 8
-  }
-  if (flags & shortStampFlag) {
-    const timeMs = stamp!.timeUs / 1000
-    u8[at + 23] = timeHighOf(timeMs)
-    i32[next >>> 2] = timeMs
-    next += 4
-  } else if (stamp !== undefined) next = putStamp(i32, next >>> 2, stamp) << 2
+  let next =
+    4 *
+    encodeSimpleFields(u8, i32, at, flags, contentTypeCode, actor, counter, expiresAtMs, stamp, typeBytes, valueBytes)
   if (typeBytes > 0) {
     i32[(next + pad4(typeBytes) - 4) >>> 2] = 0
     copyBytes(type, typeStart, u8, next, typeBytes)
@@ -299,6 +284,36 @@ export function encodeSimple(
     copyBytes(value, valueStart, u8, next, valueBytes)
   }
   return recordBytes
+}
+
+/** Writes the rest of a simple record up to its content type, after `encodeHead`. Returns the next word. */
+export function encodeSimpleFields(
+  u8: Uint8Array,
+  i32: Int32Array,
+  at: number,
+  flags: number,
+  contentTypeCode: number,
+  actor: number,
+  counter: number,
+  expiresAtMs: number,
+  stamp: Stamp | undefined,
+  typeBytes: number,
+  valueBytes: number,
+): number {
+  const word = at >>> 2
+  const padding = pad4(valueBytes) - valueBytes
+  i32[word + 3] =
+    (flags & 0xff) | RecordFlag.simple | (padding << paddingShift) | (contentTypeCode << 8) | (actor << 16)
+  i32[word + 4] = counter
+  i32[word + 5] = Math.floor(counter / 0x1_0000_0000) | (typeBytes << 16)
+  let next = (at + keyEndPadded(u8, at)) >>> 2
+  if (flags & RecordFlag.expiry) next = putTwoWords(i32, next, expiresAtMs)
+  if (flags & RecordFlag.stamp) return putStamp(i32, next, stamp!)
+  if ((flags & shortStampFlag) === 0) return next
+  const timeMs = stamp!.timeUs / 1000
+  u8[at + 23] = timeHighOf(timeMs)
+  i32[next] = timeMs
+  return next + 1
 }
 
 function isSimpleSet(set: VersionSet): boolean {
@@ -324,13 +339,13 @@ function stampAt(i32: Int32Array, word: number): Stamp {
 }
 
 /** Writes a u64 at `word`, and returns the next word. */
-function putTwoWords(i32: Int32Array, word: number, value: number): number {
+export function putTwoWords(i32: Int32Array, word: number, value: number): number {
   i32[word] = value
   i32[word + 1] = Math.floor(value / 0x1_0000_0000)
   return word + 2
 }
 
-function twoWordsAt(i32: Int32Array, word: number): number {
+export function twoWordsAt(i32: Int32Array, word: number): number {
   return (i32[word]! >>> 0) + i32[word + 1]! * 0x1_0000_0000
 }
 

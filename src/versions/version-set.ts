@@ -607,7 +607,7 @@ export function digestOfDot(actorLow: number, actorHigh: number, counter: number
 }
 
 /** Only the empty set has the digest 0, 0. */
-function keepFromZero(sum: MutableDigest): void {
+export function keepFromZero(sum: MutableDigest): void {
   if (sum.low === 0 && sum.high === 0) sum.low = 1
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { Quorums } from '../../src/replication/coordinator/quorums.ts'
-import { emptySet, LocalShards } from '../../src/replication/replica/local-shards.ts'
+import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
 import { Leader } from '../../src/replication/strong/leader.ts'
@@ -12,6 +12,7 @@ import { Promises } from '../../src/replication/strong/promises.ts'
 import { hasLeader, nextTerm, positionOf } from '../../src/replication/strong/term.ts'
 import { isReservedKey } from '../../src/shard/strong/reserved-keys.ts'
 import { StepKind } from '../../src/shard/strong/step-command.ts'
+import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { withResponse } from '../../src/versions/strong/responses.ts'
 import { isSettled } from '../../src/versions/strong/step.ts'
 import { decodeResponse, isWrite } from '../../src/versions/strong/step-codec.ts'
@@ -119,7 +120,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
     plant: () =>
       wrap(Quorums, 'accept', (original, target, set, done) => {
         const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
-        return set === emptySet ? done(undefined, receipt) : original(target, set, done)
+        return set === emptyRecord ? done(undefined, receipt) : original(target, set, done)
       }),
     foundBySeed: 0,
   },

@@ -13,10 +13,10 @@ import { open } from '../../src/index.ts'
 import { Node } from '../../src/node/node.ts'
 import { HostCatalog } from '../../src/os/catalog.ts'
 import { logFormatVersion } from '../../src/storage/log/log-group.ts'
+import { portableRecordVersion } from '../../src/storage/portable-record.ts'
 import { tableFormatVersion } from '../../src/storage/tables/sstable.ts'
 import { rowFormatVersion, statsFormatVersion } from '../../src/storage/tables/table-manifest.ts'
 import { dotSetFormatVersion } from '../../src/versions/dot-set.ts'
-import { setFormatVersion } from '../../src/versions/set-codec.ts'
 import { testLog } from '../support/event-log.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
@@ -82,8 +82,8 @@ test('A data directory of an older or newer format is refused everywhere, and st
 test('The format version of the data directory is raised with the version of any of its files', () => {
   const parts = [logFormatVersion, tableFormatVersion, rowFormatVersion, statsFormatVersion]
   assert.deepEqual(
-    { directory: directoryFormatVersion, parts: [...parts, setFormatVersion, dotSetFormatVersion] },
-    { directory: 13, parts: [6, 6, 1, 5, 4, 1] },
+    { directory: directoryFormatVersion, parts: [...parts, portableRecordVersion, dotSetFormatVersion] },
+    { directory: 14, parts: [6, 6, 1, 5, 5, 1] },
     'Raise directoryFormatVersion too, then update both here',
   )
 })

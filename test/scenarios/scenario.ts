@@ -50,8 +50,8 @@ import type {
   Receipt,
   WriteResponse,
 } from '../../src/replication/requests.ts'
+import { decodeSet } from '../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
-import { decodeSet } from '../../src/versions/set-codec.ts'
 import type { VectorEntry } from '../../src/versions/version-set.ts'
 import { acceptorOf, ClusterSim, idOf, nameOf } from '../sim/cluster/cluster-sim.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'

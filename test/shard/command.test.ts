@@ -8,7 +8,6 @@ import { KeyHash } from '../../src/base/key-hash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
-import { emptySet } from '../../src/replication/replica/local-shards.ts'
 import {
   CommandFlag,
   FrameKind,
@@ -22,6 +21,7 @@ import {
 } from '../../src/shard/command.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import { ReadResult } from '../../src/storage/memory/memtable-reader.ts'
+import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { noId } from '../../src/versions/stamp.ts'
 import { digestOfDot } from '../../src/versions/version-set.ts'
 import { CoordinatorFixture, type SentFrame } from '../replication/coordinator/coordinator-fixture.ts'
@@ -377,7 +377,7 @@ test('Command: commands on hints have a fixed encoding', () => {
     u32(hash.low),
     '00000000',
   ]
-  const set = emptySet
+  const set = emptyRecord
   hints.keep(about, set, 'sync', 1000, ignored)
   assertFrame(fixture.sent[0]!, [
     ...head('08 00', fixture.sent[0]!),

@@ -7,9 +7,9 @@ import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import type { Topology } from '../../src/cluster/topology/topology.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
+import { emptyRecord, encodeSet } from '../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import type { ContextEntry } from '../../src/versions/context.ts'
-import { encodeSet } from '../../src/versions/set-codec.ts'
 import { decodeAttested, decodeStable, encodeStable, type Stable } from '../../src/versions/stability.ts'
 import { type ActorTable, emptyVersionSet, type Vector, type Version } from '../../src/versions/version-set.ts'
 import { deleteBucket, putBucket } from '../cluster/topology/bucket-changes.ts'
@@ -112,7 +112,7 @@ test('Shard: a merge of an invalid version set is refused and changes nothing', 
   const { sim, node } = nodeAlone()
   assert.equal(merge(sim, node, Uint8Array.of(1, 2, 3)), 'UNPROCESSABLE')
   assert.ok(node.isUp)
-  assert.equal(textOf(sim, node).length, 8)
+  assert.equal(textOf(sim, node).length, emptyRecord.length)
 })
 
 test('Shard: merging an unknown version of its own actor makes the shard take a new actor', () => {

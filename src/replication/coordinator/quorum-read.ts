@@ -27,8 +27,8 @@ import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { encodeSet } from '../../storage/portable-record.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
-import { encodeSet } from '../../versions/set-codec.ts'
 import {
   type Digest,
   digest,

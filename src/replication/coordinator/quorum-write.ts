@@ -24,10 +24,10 @@
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
+import { encodeSet } from '../../storage/portable-record.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { hasApplied, type Mutation, seenIn } from '../../versions/mutation.ts'
 import { decodeMutation, encodeMutation } from '../../versions/mutation-codec.ts'
-import { encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../../versions/stamp.ts'
 import {
   addDedupId,

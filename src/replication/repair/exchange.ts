@@ -8,12 +8,13 @@
 import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
 import type { Durability } from '../../config.ts'
 import { CompareVerb } from '../../shard/command.ts'
+import { decodeSet, emptyRecord } from '../../storage/portable-record.ts'
+import { recordVersionCount } from '../../storage/record.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { isLeaf, leafOfNode, treeArity } from '../../versions/hash-tree.ts'
-import { decodeSet } from '../../versions/set-codec.ts'
 import { covers } from '../../versions/version-set.ts'
 import { lacksCapacity } from '../quorum.ts'
-import { emptySet, type LocalShards } from '../replica/local-shards.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
 import { comparedNodesMax } from '../replica/partition-messages.ts'
 import type { ReplicaCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -329,7 +330,7 @@ export class ReplicaExchange {
         const isThereToo = isHere
           ? set.length === theirs.length && equalBytes(set, 0, theirs, 0, theirs.length)
           : this.#hasSeen(theirs, set)
-        if (isEmptySet(set) || isThereToo) return done(isHere, true)
+        if (recordVersionCount(set, 0) === 0 || isThereToo) return done(isHere, true)
         peer.merge({ ...merge, set }, this.#call, (error) => {
           if (error !== undefined && lacksCapacity(error.code)) this.#isOneFull = true
           done(isHere, error === undefined)
@@ -348,7 +349,7 @@ export class ReplicaExchange {
         this.#dotSet,
       )
     // If the peer has seen a version but no longer stores it, the version was deleted there.
-    if (!difference.isThere) return pull(emptySet)
+    if (!difference.isThere) return pull(emptyRecord)
     peer.read(read, this.#call, (_error, response) => {
       if (response?.set === undefined || response.bootId !== this.#bootId) done(false, false)
       else pull(response.set)
@@ -432,10 +433,6 @@ function differencesOf(mine: LeafList['keys'], theirs: LeafList['keys'], leaves:
 }
 
 /** Whether a set has no versions, so that there is nothing to send. */
-function isEmptySet(set: Uint8Array): boolean {
-  return set[4] === 0 && set[5] === 0
-}
-
 function nameOf(bucketId: number, key: Uint8Array): string {
   let name = `${bucketId}:`
   for (const byte of key) name += String.fromCharCode(byte)

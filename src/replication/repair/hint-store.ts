@@ -33,8 +33,8 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { type HintKey, mergeHintValues } from '../../shard/hint-record.ts'
+import { emptyRecord } from '../../storage/portable-record.ts'
 import { nodesOf } from '../quorum.ts'
-import { emptySet } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { HintSink, MergeRequest, ReplicaCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -420,7 +420,7 @@ export class HintStore implements HintSink {
         // An empty set adds nothing to a merge and needs no delivery.
         const own = isEmptySet(held.set) ? undefined : held.set
         const merged = set === undefined ? own : own === undefined ? set : mergeHintValues(set, own)
-        done({ set: merged ?? emptySet, hasOwn: set === undefined })
+        done({ set: merged ?? emptyRecord, hasOwn: set === undefined })
       })
     })
   }
@@ -621,7 +621,7 @@ function hintBytes({ key }: HintKey, setBytes: number): number {
 }
 
 function isEmptySet(set: Uint8Array): boolean {
-  return set.length === emptySet.length
+  return set.length === emptyRecord.length
 }
 
 function nameOf({ target, bucketId, key }: HintKey): string {

@@ -5,7 +5,7 @@
  */
 import { Limits } from '../../config.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
-import { vectorOf } from '../../versions/set-codec.ts'
+import { vectorOf } from '../../storage/portable-record.ts'
 
 export class HintedCounters {
   /** By actor, then by partition. */

@@ -1,6 +1,6 @@
 /**
  * Sends commands to the shards of this node and matches their responses. own-replica.ts builds the
- * `Replica` calls on it. Version sets have the encoding used between nodes (versions/set-codec.ts).
+ * `Replica` calls on it. Version sets have the encoding used between nodes (storage/portable-record.ts).
  *
  * Reads of single keys run on the calling thread, which also loads the table blocks that they need.
  *
@@ -50,10 +50,10 @@ import {
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
+import { emptyRecord, encodeSet } from '../../storage/portable-record.ts'
 import { type Allocate, decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
-import { encodeSet } from '../../versions/set-codec.ts'
 import { emptyVersionSet, type VersionSet } from '../../versions/version-set.ts'
 import { messageOf } from '../checks.ts'
 import { wrongEpoch } from '../quorum.ts'
@@ -160,8 +160,6 @@ type ContinueRead<Response> = (loaded: readonly LoadedBlock[], done: Done<Respon
 export const needsBlock = 'needs a block'
 
 const noDotSet = new Uint8Array(0)
-/** The encoded set of a key that was never written. */
-export const emptySet = encodeSet(emptyVersionSet, { lowOf: () => 0, highOf: () => 0 })
 
 export class LocalShards {
   readonly #options: LocalShardsOptions
@@ -714,7 +712,7 @@ export class LocalShards {
 
   #encoded(set: VersionSet | undefined, shard: number): Uint8Array {
     return set === undefined || set === emptyVersionSet
-      ? emptySet
+      ? emptyRecord
       : encodeSet(set, this.#options.readerOf(shard).actors)
   }
 

@@ -8,9 +8,8 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Crc32 } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
-import { withoutValues } from '../../storage/record.ts'
+import { recordHasMetadata, withoutValues } from '../../storage/record.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
-import { hasKeyMetadata } from '../../versions/set-codec.ts'
 import { isSameDigest, readDigest } from '../../versions/version-set.ts'
 import { bucketNotHere, decodedSet, isTransient, nodesOf, type ReplicaRefusal, tooLate, wrongEpoch } from '../quorum.ts'
 import type { Callback, ResolvedBucket } from '../requests.ts'
@@ -188,7 +187,7 @@ export class ReplicaServer {
     }
     // Ignore strong records from a former replica. The move has copied every record that a majority
     // accepted. Any other record may be older than a tombstone that was purged since.
-    if (term === undefined && hasKeyMetadata(set) && !nodesOf(routing().writersOf(partition)).includes(from)) {
+    if (term === undefined && recordHasMetadata(set, 0) && !nodesOf(routing().writersOf(partition)).includes(from)) {
       return done(undefined, { isDurable: true })
     }
     replicas.own.merge({ partition, bucketId, key, set, isChecked, durability, hintFor, term }, call, done)

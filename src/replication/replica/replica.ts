@@ -6,7 +6,7 @@
  *   another node   remote-replica.ts -> peer-calls.ts -> replica-server.ts -> own-replica.ts
  *
  * Each call runs its callback exactly once, possibly before it returns. Version sets are encoded
- * (versions/set-codec.ts).
+ * (storage/portable-record.ts).
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { Durability } from '../../config.ts'

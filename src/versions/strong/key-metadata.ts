@@ -1,7 +1,7 @@
 /**
  * The metadata that a key of a strong bucket keeps beside its value. The key's record is one blind
  * version, whose stamp is the leader's term and a sequence within that term. So the later record
- * wins every merge, together with its metadata. The version of the set format (../set-codec.ts)
+ * wins every merge, together with its metadata. The version of the set format (storage/portable-record.ts)
  * covers this layout. Little-endian:
  *
  *     0 u64 keptUntilMs   8 ballot etag  24 u64 modifiedAtMs   32 u64 forgottenMs

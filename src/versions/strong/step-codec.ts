@@ -1,7 +1,7 @@
 /**
  * The requests to a strong bucket, their responses, and the intent of a transaction. Requests and
  * responses travel in peer messages and shard commands. Responses and intents are also stored, with
- * the version of the set (../set-codec.ts). Little-endian; "bytes" is a u32 length and the bytes.
+ * the version of the set (storage/portable-record.ts). Little-endian; "bytes" is a u32 length and the bytes.
  *
  *   request    u8 flags: 1 writer, 2 record key, 4 repeat, 8 slot lock, 16 ends it | (8) u64 lock id
  *              | (1) u64 id, u64 sequence, u64 openFrom, u64 timeMs | (2) bytes record key

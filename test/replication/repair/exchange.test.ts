@@ -7,10 +7,11 @@ import { test } from 'node:test'
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { ReplicaExchange } from '../../../src/replication/repair/exchange.ts'
-import { emptySet, type LocalShards } from '../../../src/replication/replica/local-shards.ts'
+import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Replica } from '../../../src/replication/replica/replica.ts'
 import type { ResolvedBucket } from '../../../src/replication/requests.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
+import { emptyRecord } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
@@ -53,7 +54,7 @@ const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = 
     if (verb === CompareVerb.leafKeys) return done(undefined, keysOf(0))
     done(undefined, verb === CompareVerb.children ? childrenOf(ownTree, payload) : dotSet)
   },
-  read: (_bucketId, _key, _timeoutMs, done) => done(undefined, { set: emptySet, isDurable: true }),
+  read: (_bucketId, _key, _timeoutMs, done) => done(undefined, { set: emptyRecord, isDurable: true }),
   merge: (_bucketId, _key, _set, _lww, _durability, _timeoutMs, done) => done(undefined, { isDurable: true }),
 }
 const full = new SunwiseError('DISK_FULL', 'The disk is full')
@@ -103,12 +104,12 @@ class Fixture {
 
   readonly #peer: Replica = {
     read: ({ partition }, _call, done) => {
-      if (this.isFull) return done(undefined, { bootId: 1, isDurable: true, set: emptySet })
+      if (this.isFull) return done(undefined, { bootId: 1, isDurable: true, set: emptyRecord })
       if (this.isGone) {
         this.readsFailed++
         return done(gone, undefined)
       }
-      this.reads.push({ partition, respond: () => done(undefined, { bootId: 1, isDurable: true, set: emptySet }) })
+      this.reads.push({ partition, respond: () => done(undefined, { bootId: 1, isDurable: true, set: emptyRecord }) })
       this.mostReads = Math.max(this.mostReads, this.reads.length)
     },
     compare: ({ of, numbers }, _call, done) => {

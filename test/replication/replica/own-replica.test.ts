@@ -1,10 +1,10 @@
 /** How a replica keeps its promises to the leaders of strong buckets. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { emptySet } from '../../../src/replication/replica/local-shards.ts'
 import { OwnReplica, type OwnReplicaOptions } from '../../../src/replication/replica/own-replica.ts'
 import { Promises } from '../../../src/replication/strong/promises.ts'
 import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
+import { emptyRecord } from '../../../src/storage/portable-record.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 
 const floor = firstTerm(1)
@@ -23,7 +23,7 @@ class Fixture {
   readonly #localShards: Partial<OwnReplicaOptions['localShards']> = {
     isResyncing: () => this.isResyncing,
     read: (_bucketId, _key, _timeoutMs, done) => {
-      this.commands.push(() => done(undefined, { set: emptySet, isDurable: true }))
+      this.commands.push(() => done(undefined, { set: emptyRecord, isDurable: true }))
     },
     merge: (_bucketId, _key, _set, _isChecked, durability, _timeoutMs, done) => {
       this.commands.push(() =>
@@ -48,7 +48,7 @@ class Fixture {
   }
 
   merge(term: number | undefined): void {
-    const request = { ...ofKey, set: emptySet, durability: 'os', hintFor: undefined, term } as const
+    const request = { ...ofKey, set: emptyRecord, durability: 'os', hintFor: undefined, term } as const
     this.#replica.merge(request, call, (error, merged) =>
       this.results.push(error?.code ?? (merged!.isDurable ? 'synced' : 'ack')),
     )

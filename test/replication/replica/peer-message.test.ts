@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type ErrorCode, ErrorTable } from '../../../src/base/errors.ts'
 import { hintBucketId, Limits } from '../../../src/config.ts'
-import { emptySet } from '../../../src/replication/replica/local-shards.ts'
 import {
   decodePeerMessage,
   encodePeerMessage,
   type PeerMessage,
 } from '../../../src/replication/replica/peer-message.ts'
 import { mergeEntriesMax } from '../../../src/replication/replica/replica.ts'
+import { emptyRecord } from '../../../src/storage/portable-record.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
@@ -377,7 +377,7 @@ test("decodePeerMessage() takes no message about a bucket that is another node's
     const write = {
       isChecked: false,
       durability: 'sync',
-      entries: [{ ...head, set: emptySet }],
+      entries: [{ ...head, set: emptyRecord }],
       hintFor: undefined,
     } as const
     const mutation = new Uint8Array(0)

@@ -8,8 +8,8 @@ import { test } from 'node:test'
 import type { RequestedBucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
-import { emptySet } from '../../../src/replication/replica/local-shards.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { emptyRecord } from '../../../src/storage/portable-record.ts'
 import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
@@ -137,7 +137,7 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
     assert.equal(node.node.hints.count, 0)
     for (const key of keys) {
       assert.deepEqual(next.values(node, key, 'all'), key === keys[0] ? ['new'] : [])
-      assert.equal(sim.held(node, key, id).length, emptySet.length, `${node.name} has nothing of the deleted bucket`)
+      assert.equal(sim.held(node, key, id).length, emptyRecord.length, `${node.name} has nothing of the deleted bucket`)
     }
   }
 })

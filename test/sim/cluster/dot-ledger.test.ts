@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { encodeSet } from '../../../src/versions/set-codec.ts'
+import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { emptyVersionSet, type VersionSet } from '../../../src/versions/version-set.ts'
 import { DotLedger } from './dot-ledger.ts'
 

@@ -4,8 +4,8 @@
  * they already had it.
  */
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
-import { decodeSet } from '../../../src/versions/set-codec.ts'
 
 export class DotLedger {
   readonly #actors = new ActorRegistry()

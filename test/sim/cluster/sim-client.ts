@@ -12,8 +12,8 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../../src/replication/requests.ts'
+import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
-import { decodeSet } from '../../../src/versions/set-codec.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 

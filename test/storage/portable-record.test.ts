@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeSet, encodeSet, hasKeyMetadata } from '../../src/versions/set-codec.ts'
+import { decodeSet, encodeSet } from '../../src/storage/portable-record.ts'
+import { encodeRecord, recordBytesOf, recordHasMetadata } from '../../src/storage/record.ts'
+import { RecordCursor } from '../../src/storage/record-cursor.ts'
 import type { ActorTable, Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
-import { counterMax, emptyVersionSet, metadataHeadBytes } from '../../src/versions/version-set.ts'
+import { counterMax, digest, emptyVersionSet, metadataHeadBytes, readDigest } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
-import { dedupIdOf, setOf, versionOf } from './sets.ts'
+import { dedupIdOf, setOf, versionOf } from '../versions/sets.ts'
 
 /** Two nodes with different indices for the same actors. */
 const idHigh = (actor: number): number => 0xa000_0000 - actor
@@ -118,7 +120,7 @@ test('decodeSet() returns an error if the actor table is full', () => {
 })
 
 test('encodeSet() is part of the peer protocol: its bytes never change', () => {
-  assert.equal(hex(encodeSet(emptyVersionSet, here)), '0400000000000000')
+  assert.equal(hex(encodeSet(emptyVersionSet, here)), `180000000500000000000000${'02'.padEnd(24, '0')}`)
   const set: VersionSet = {
     versions: [
       {
@@ -155,18 +157,17 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
   assert.equal(
     hex(encodeSet(set, here)),
     [
-      '0401020002000200',
-      '0e000000feffff9f090000000100',
-      '07000000ffffff9f040000000000',
-      '00000100090000000100000000000000',
-      '0100000003000000060a000003000000',
-      '0500000000000000',
-      '00000000020000000600000000000000',
-      '746578742f706c61696e',
-      '010203',
+      '940000000500000000000000040102000200020000000000',
+      '00000100090000000100000004000000',
       '07000000000000000800000000000000',
       '0b000000000000000600000000000000',
       '0a000000000000000000000000001000',
+      '00000100090000000200000000000000',
+      '01000000030000000c02000003000000',
+      '0500000000000000',
+      '00000000020000000600000000000000',
+      '01020300',
+      '0e000000feffff9f07000000ffffff9f',
     ].join(''),
   )
 })
@@ -178,11 +179,10 @@ test('encodeSet() stores the last blind stamp only once if a version is blind', 
   const version = blindAt(3, 7)
   const set = { ...setOf([version], [{ actor: 0, counter: 3 }]), lastBlindStamp: version.stamp }
   const expected = [
-    '0400010001000000',
-    '00000000000000a0030000000000',
-    '00000000030000000c00000002000000',
+    '2c0000000500000000000000a90000000300000000000000',
     '07000000000000000800000000000000',
-    '0003',
+    '00030000',
+    '00000000000000a0',
   ]
   assert.equal(hex(encodeSet(set, here)), expected.join(''))
 })
@@ -192,8 +192,8 @@ test('encodeSet() ends with the metadata, which needs a last blind stamp and a w
   const plain = { ...setOf([version], [{ actor: 0, counter: 3 }]), lastBlindStamp: version.stamp }
   const metadata = new Uint8Array(metadataHeadBytes).fill(0xab)
   const bytes = encodeSet({ ...plain, metadata }, here)
-  assert.equal(hex(bytes), `${hex(encodeSet(plain, here).with(1, 2))}29000000${hex(metadata)}`)
-  assert.deepEqual([hasKeyMetadata(bytes), hasKeyMetadata(encodeSet(plain, here))], [true, false])
+  assert.ok(hex(bytes).endsWith(`${hex(metadata)}00000000000000000000a0`))
+  assert.deepEqual([recordHasMetadata(bytes, 0), recordHasMetadata(encodeSet(plain, here), 0)], [true, false])
   const decoded = (set: VersionSet, of = encodeSet(set, here)) => decodeSet(of, 0, of.length, indexHere)
   assert.deepEqual(decoded({ ...plain, metadata }), { ...plain, metadata })
   assert.deepEqual(
@@ -207,13 +207,71 @@ test('decodeSet() rejects sets that break the rules of stamps', () => {
   const faultOf = (bytes: Uint8Array) => decodeSet(bytes, 0, bytes.length, indexHere)
   assert.equal(faultOf(encodeSet(setOf([blindAt(2, 6), blindAt(3, 7)], vector), here)), 'form', 'two blind writes')
   assert.equal(faultOf(encodeSet(setOf([{ ...blindAt(3, 7), stamp: undefined }], vector), here)), 'form', 'no stamp')
-  const withLastBlindStamp = Uint8Array.of(
-    ...encodeSet(setOf([blindAt(3, 7)], vector), here).with(1, 1),
-    ...new Uint8Array(16),
-  )
-  assert.equal(faultOf(withLastBlindStamp), 'form', 'a second last blind stamp')
   const dedupIds = [1, 2].map((expiresAtUs) => ({ expiresAtUs, id: 5 }))
   assert.equal(faultOf(encodeSet({ ...emptyVersionSet, dedupIds }, here)), 'order', 'an id twice')
+})
+
+const wordsOf = (bytes: Uint8Array): Int32Array => new Int32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2)
+const key = Uint8Array.of(1, 2, 3, 4, 5)
+
+function recordOf(set: VersionSet): Uint8Array {
+  const u8 = new Uint8Array(recordBytesOf(set, key.length))
+  encodeRecord(u8, wordsOf(u8), 0, 7, 9, key, 0, key.length, set)
+  return u8
+}
+
+/** Sets with one version, which most records are. */
+const arbitraryCommonSet = fc
+  .tuple(arbitrarySet, fc.boolean(), fc.option(fc.uint8Array({ minLength: metadataHeadBytes, maxLength: 60 })))
+  .filter(([{ versions }]) => versions.length > 0)
+  .map(([{ versions, vector }, isSimple, metadata]): VersionSet => {
+    const version = versions[0]!
+    const own = [{ actor: version.actor, counter: version.counter }]
+    const set = setOf([version], isSimple ? own : vector)
+    return version.isBlind ? { ...set, lastBlindStamp: version.stamp, ...(metadata && { metadata }) } : set
+  })
+
+test('RecordCursor converts a common record to the same bytes and digests as its version set', () => {
+  const cursor = new RecordCursor()
+  fc.assert(
+    fc.property(arbitraryCommonSet, (set) => {
+      const record = recordOf(set)
+      assert.ok(cursor.load(record, wordsOf(record), 0, here))
+      const portable = new Uint8Array(cursor.portableBytes).fill(0xee)
+      cursor.storePortable(portable, wordsOf(portable), 0)
+      assert.deepEqual(portable, encodeSet(set, here))
+      assert.ok(cursor.loadPortable(portable, wordsOf(portable), 0, portable.length))
+      const sum = { low: 0, high: 0 }
+      cursor.digest(sum, false)
+      assert.deepEqual(sum, digest(set, here))
+      cursor.digest(sum, true)
+      assert.deepEqual(sum, readDigest(set, here, false))
+      assert.ok(cursor.resolve({ indexOf: indexThere }))
+      const stored = new Uint8Array(cursor.bytes(key.length)).fill(0xee)
+      cursor.store(stored, wordsOf(stored), 0, 7, 9, key, 0, key.length)
+      assert.deepEqual(stored, recordOf(decodeSet(portable, 0, portable.length, indexThere) as VersionSet))
+    }),
+    { numRuns: 400 * scale },
+  )
+})
+
+test('RecordCursor stores a valid set for whatever bytes it loads, and loads no set with siblings', () => {
+  const cursor = new RecordCursor()
+  const damage = fc.tuple(fc.nat(), fc.nat(255))
+  fc.assert(
+    fc.property(fc.oneof(arbitraryCommonSet, arbitrarySet), damage, (set, [position, flip]) => {
+      const bytes = encodeSet(set, here)
+      const loads = (): boolean => cursor.loadPortable(bytes, wordsOf(bytes), 0, bytes.length)
+      if (set.versions.length !== 1 || set.dedupIds.length > 0) assert.ok(!loads())
+      bytes[position % bytes.length]! ^= flip
+      if (!loads()) return
+      const stored = new Uint8Array(cursor.portableBytes)
+      cursor.storePortable(stored, wordsOf(stored), 0)
+      let actors = 0
+      assert.equal(typeof decodeSet(stored, 0, stored.length, () => actors++), 'object')
+    }),
+    { numRuns: 2000 * scale },
+  )
 })
 
 function hex(bytes: Uint8Array): string {
