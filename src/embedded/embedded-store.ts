@@ -20,6 +20,7 @@ import { MemberReads } from '../replication/coordinator/member-reads.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
 import type { Callback, DataRequests } from '../replication/requests.ts'
 import { ClientCounters, embeddedProtocol } from '../server/client-counters.ts'
+import { withJsonCollections } from '../server/json-collections.ts'
 import type { ShardReader } from '../storage/shard-reader.ts'
 import { nodeWorkerLimits } from '../threads/heap-limits.ts'
 import type { ErrorMessage, MetadataHandlers } from '../threads/messages.ts'
@@ -56,6 +57,7 @@ const pauseMs = 1
 /** Everything that refers to the store's shared memory. */
 type Attached = {
   readonly runtime: ThreadRuntime
+  readonly coordinator: DataRequests
   readonly reads: SynchronousReads
   readonly loop: ThreadLoop
 }
@@ -191,7 +193,7 @@ export class EmbeddedStore {
       buckets.isCurrent = () => clock.monotonicMs() < sharedStatus.currentUntilMs
     }
     const loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
-    this.#attached = { runtime, reads, loop }
+    this.#attached = { runtime, coordinator: withJsonCollections(runtime.coordinator), reads, loop }
     links.handle(
       () => {},
       this.runtime.receiveResponse,
@@ -227,7 +229,7 @@ export class EmbeddedStore {
 
   /** Handles asynchronous requests. */
   get coordinator(): DataRequests {
-    return this.#parts.runtime.coordinator
+    return this.#parts.coordinator
   }
 
   /** Reads on this thread. They block it while the disk is read. */

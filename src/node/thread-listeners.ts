@@ -10,6 +10,7 @@ import { Admission } from '../server/admission.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { Caller } from '../server/auth/caller.ts'
 import { ClientCounters, Counter } from '../server/client-counters.ts'
+import { withJsonCollections } from '../server/json-collections.ts'
 import { ListQueue } from '../server/list-queue.ts'
 import { protocols } from '../server/protocols.ts'
 import { Scheduler } from '../server/scheduler.ts'
@@ -132,7 +133,7 @@ function servicesOf(
       onFailure: () => authCounters.add(Counter.authFailures),
     }),
     coordinator: runtime.coordinator,
-    lists: new ListQueue(runtime.coordinator, runtime.readers.length),
+    lists: new ListQueue(withJsonCollections(runtime.coordinator), runtime.readers.length),
     cluster: runtime.cluster,
     buckets: runtime.buckets,
     users: runtime.users,

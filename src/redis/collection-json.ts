@@ -1,6 +1,6 @@
 /**
- * The stored form of hashes and sets: a JSON object of strings, and a JSON array of strings. Valid
- * UTF-8 is plain JSON text. Any other byte XX is the lone surrogate `\udcXX`, as in Python's PEP 383.
+ * The JSON of hashes and sets: an object of strings, and an array of strings. Valid UTF-8 is
+ * plain JSON text. Any other byte XX is the lone surrogate `\udcXX`, as in Python's PEP 383.
  *
  * `JSON.parse` cannot read the whole value: it would move fields that look like integers to the
  * front, and build whatever an HTTP client has nested there.
@@ -11,7 +11,7 @@ import { WorkCost, type WorkMeter } from './work.ts'
 
 export type CollectionType = 'hash' | 'set'
 
-const brackets = { hash: '{}', set: '[]' } as const
+export const brackets = { hash: '{}', set: '[]' } as const
 const quote = 0x22
 const backslash = 0x5c
 const encoder = new TextEncoder()
@@ -22,37 +22,17 @@ const encoder = new TextEncoder()
  */
 const separatorOf = (type: CollectionType, index: number): string => (type === 'hash' && index % 2 === 1 ? ':' : ',')
 
-export function encodeHash(hash: ReadonlyMap<string, string>): Uint8Array {
-  const fields: string[] = []
-  for (const [field, value] of hash) fields.push(`${JSON.stringify(field)}:${JSON.stringify(value)}`)
-  return jsonBytesOf(`{${fields.join(',')}}`)
+/** Returns a field, value or member as a JSON string in binary text. Each item has only one such form. */
+export function encodeString(item: string, work: WorkMeter): string {
+  work.spend(WorkCost.byte * item.length)
+  if (!needsEscape.test(item)) return `"${item}"`
+  const json = textOf(jsonBytesOf(JSON.stringify(item)))
+  work.spend(WorkCost.member + 2 * WorkCost.byte * json.length)
+  return json
 }
 
-export function encodeSet(members: Iterable<string>): Uint8Array {
-  return jsonBytesOf(JSON.stringify([...members]))
-}
-
-/** Returns the size of an item in the stored form, with its quotes. */
-export function encodedBytesOf(item: string): number {
-  let bytes = item.length + 2
-  let raw: Uint8Array | undefined
-  for (let at = 0; at < item.length; at++) {
-    const code = item.charCodeAt(at)
-    if (code < 0x80) bytes += addedByEscape[code]!
-    else {
-      raw ??= bytesOf(item)
-      const length = utf8LengthAt(raw, at)
-      if (length === 0) bytes += byteEscapes[0]!.length - 1
-      else at += length - 1
-    }
-  }
-  return bytes
-}
-
-const addedByEscape = Uint8Array.from(
-  { length: 0x80 },
-  (_, code) => JSON.stringify(textOf(Uint8Array.of(code))).length - 3,
-)
+/** Matches all but the printable ASCII characters that stand for themselves. */
+const needsEscape = /[^ !#-[\]-~]/
 
 /** `json` is binary text. */
 function jsonBytesOf(json: string): Uint8Array {
@@ -86,19 +66,27 @@ export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkM
     }
     if (bytes[at] !== quote) return undefined
     const start = ++at
-    let hasEscape = false
-    for (; at < bytes.length && bytes[at] !== quote; at++) {
-      if (bytes[at] !== backslash) continue
-      hasEscape = true
-      at++
-    }
-    work.spend(WorkCost.member + (hasEscape ? WorkCost.member + WorkCost.escapedByte * (at - start) : 0))
-    const item = hasEscape ? unescaped(json.slice(start, at)) : json.slice(start, at)
+    at = closingQuoteAt(bytes, start)
+    const item = decodeString(json.slice(start, at), work)
     if (item === undefined) return undefined
     items.push(item)
   }
   const isWhole = skipSpace(bytes, at + 1) === bytes.length && separatorOf(type, items.length) === ','
   return isWhole ? items : undefined
+}
+
+/** Returns the position of the first unescaped quote from `start` on, or one after the last byte. */
+export function closingQuoteAt(bytes: Uint8Array, start: number): number {
+  let at = start
+  while (at < bytes.length && bytes[at] !== quote) at += bytes[at] === backslash ? 2 : 1
+  return at
+}
+
+/** Returns the item that the text between two quotes stands for. Undefined if it is malformed. */
+export function decodeString(text: string, work: WorkMeter): string | undefined {
+  const hasEscape = text.includes('\\')
+  work.spend(WorkCost.member + (hasEscape ? WorkCost.member + WorkCost.escapedByte * text.length : 0))
+  return hasEscape ? unescaped(text) : text
 }
 
 function skipSpace(bytes: Uint8Array, start: number): number {

@@ -1,110 +1,186 @@
 /**
- * A decoded hash or set. All commands that run together share it, so it is decoded once and encoded
- * once.
+ * A hash or a set: its stored form, and the changes of the commands that run together. They share
+ * it, so the value is copied only once. Only commands that need all fields decode it.
  */
-import { type CollectionType, decodeItems, encodedBytesOf, encodeHash, encodeSet } from './collection-json.ts'
+import { isSameBytes } from '../base/bytes.ts'
+import { allocateCollection, jsonStartOf, offsetPosition } from '../versions/collection-format.ts'
+import { CollectionIndex, type FieldChange } from './collection-index.ts'
+import { type CollectionType, decodeItems, encodeString } from './collection-json.ts'
 import { Refusal } from './reply.ts'
 import { WorkCost, type WorkMeter } from './work.ts'
 
 /** New values by field. Undefined removes the field. A member of a set is a field with the value ''. */
 export type Edit = ReadonlyMap<string, string | undefined>
 
+type Change = FieldChange & { readonly value: string | undefined }
+
 const forms = { hash: 'object', set: 'array' } as const
+const noBytes = new Uint8Array(0)
 
 export class Collection {
   readonly type: CollectionType
-  readonly #fields = new Map<string, string>()
+  readonly #index: CollectionIndex
   readonly #work: WorkMeter
-  /** Size of the encoded fields, each with a comma. Undefined until the first edit needs it. */
-  #fieldBytes: number | undefined
+  /** The changes to the indexed fields. Appended fields are in their order. */
+  readonly #changes = new Map<string, Change>()
+  /** All current fields, once a command has needed them. */
+  #decoded: Map<string, string> | undefined
+  /** The value was stored without an index. Its first edit turns all fields into changes. */
+  #needsIndex: boolean
+  #size: number
+  #jsonBytes: number
 
-  /** Decodes a stored value. If `value` is undefined, the collection is empty. @throws Refusal */
-  constructor(type: CollectionType, value: Uint8Array | undefined, work: WorkMeter) {
+  /** If `stored` is undefined, the collection is empty. @throws Refusal */
+  constructor(type: CollectionType, stored: Uint8Array | undefined, work: WorkMeter) {
     this.type = type
     this.#work = work
-    const items = value === undefined ? [] : decodeItems(value, type, work)
-    if (items === undefined) {
-      throw new Refusal(
-        `ERR the key has the content type of a ${type}, but is no JSON ${forms[type]} of strings; replace or delete it`,
-      )
-    }
-    for (let at = 0; at < items.length; at++) {
-      work.spendOnLookup(items[at]!)
-      this.#fields.set(items[at]!, type === 'hash' ? items[++at]! : '')
-    }
+    this.#index = new CollectionIndex(type, stored ?? noBytes, work)
+    const { count, json } = this.#index
+    this.#needsIndex = stored !== undefined && count === 0
+    this.#size = this.#needsIndex ? this.#decode().size : count
+    // The closing bracket takes the place of the last entry's comma.
+    this.#jsonBytes = count === 0 ? 1 : json.length
   }
 
   get size(): number {
-    return this.#fields.size
+    return this.#size
   }
 
+  /** @throws Refusal */
   get(field: string): string | undefined {
     this.#work.spendOnLookup(field)
-    return this.#fields.get(field)
+    if (this.#decoded !== undefined) return this.#decoded.get(field)
+    const change = this.#changes.get(field)
+    if (change !== undefined) return change.value
+    const place = this.#index.find(encodeString(field, this.#work))
+    return place.start < 0 ? undefined : (this.#index.valueAt(place) ?? this.#refuse())
   }
 
   has(field: string): boolean {
-    return this.get(field) !== undefined
+    if (this.#decoded !== undefined || this.#changes.has(field)) return this.get(field) !== undefined
+    this.#work.spendOnLookup(field)
+    return this.#index.find(encodeString(field, this.#work)).start >= 0
   }
 
   /** Returns the fields or members in the order in which they were added. */
   fields(): string[] {
     this.#work.spend(WorkCost.listedMember * this.size)
-    return [...this.#fields.keys()]
+    return [...this.#decode().keys()]
   }
 
   /** Returns the values in the order of `fields`. */
   values(): string[] {
     this.#work.spend(WorkCost.listedMember * this.size)
-    return [...this.#fields.values()]
+    return [...this.#decode().values()]
   }
 
   /**
-   * Returns the field count and encoded size that the collection would have after an edit. The
-   * collection changes only when `apply` is called.
+   * Returns the field count and the size of the JSON that the collection would have after an edit.
+   * The collection changes only when `apply` is called.
    */
   plan(edit: Edit): { readonly size: number; readonly bytes: number; readonly apply: () => void } {
-    let { size } = this
-    let fieldBytes = this.#countBytes()
+    if (this.#needsIndex) {
+      const all = this.#planFrom(0, this.#decode())
+      this.#decoded = undefined
+      this.#needsIndex = false
+      all.apply()
+    }
+    return this.#planFrom(this.#size, edit)
+  }
+
+  #planFrom(sizeBefore: number, edit: Edit): ReturnType<Collection['plan']> {
+    const work = this.#work
+    const planned: [field: string, change: Change, existed: boolean][] = []
+    let size = sizeBefore
+    let bytes = this.#jsonBytes
     for (const [field, value] of edit) {
-      const old = this.get(field)
-      size += Number(value !== undefined) - Number(old !== undefined)
-      fieldBytes += this.#bytesOf(field, value) - this.#bytesOf(field, old)
+      work.spendOnLookup(field)
+      const earlier = this.#changes.get(field)
+      // A new change is put into a table, and `encode` sorts it.
+      if (earlier === undefined)
+        work.spend(WorkCost.member + WorkCost.comparison * bitsOf(this.#changes.size + edit.size))
+      const place = earlier ?? this.#index.find(encodeString(field, work))
+      const { name, rank, start } = place
+      const end = earlier?.end ?? this.#index.endOf(place)
+      const oldBytes = earlier?.entry.length ?? end - start
+      const existed = oldBytes > 0
+      const isAppended = !existed || earlier?.isAppended === true
+      const entry =
+        value === undefined ? '' : this.type === 'set' ? `${name},` : `${name}:${encodeString(value, work)},`
+      size += Number(value !== undefined) - Number(existed)
+      bytes += entry.length - oldBytes
+      planned.push([field, { name, rank, start, end, entry, isAppended, value }, existed])
     }
     const apply = (): void => {
-      this.#fieldBytes = fieldBytes
-      for (const [field, value] of edit) {
-        if (value === undefined) this.#fields.delete(field)
-        else this.#fields.set(field, value)
+      this.#size = size
+      this.#jsonBytes = bytes
+      for (const [field, change, existed] of planned) {
+        if (!existed) this.#changes.delete(field)
+        this.#changes.set(field, change)
+        if (change.value === undefined) this.#decoded?.delete(field)
+        else this.#decoded?.set(field, change.value)
       }
     }
-    // There are two brackets, and the last field has no comma.
-    return { size, bytes: fieldBytes + 1, apply }
+    return { size, bytes, apply }
   }
 
   /**
    * Charges the work meter for one call of `encode` in advance, because `encode` must not fail.
-   * `bytes` is the size of the encoded collection.
+   * `bytes` is the size of the JSON.
    */
-  payForEncoding(size: number, bytes: number): void {
-    this.#work.spend(WorkCost.member * size * (this.type === 'hash' ? 2 : 1) + 2 * WorkCost.byte * bytes)
+  payForEncoding(bytes: number): void {
+    this.#work.spend(WorkCost.comparison * this.#index.count + WorkCost.byte * bytes)
   }
 
+  /** Returns the stored form. Call it after `plan` and `apply`. */
   encode(): Uint8Array {
-    return this.type === 'hash' ? encodeHash(this.#fields) : encodeSet(this.#fields.keys())
+    return this.#index.spliced([...this.#changes.values()])
   }
 
-  #countBytes(): number {
-    if (this.#fieldBytes !== undefined) return this.#fieldBytes
-    let bytes = 0
-    for (const [field, value] of this.#fields) bytes += this.#bytesOf(field, value)
-    this.#fieldBytes = bytes
-    return bytes
+  #decode(): Map<string, string> {
+    if (this.#decoded !== undefined) return this.#decoded
+    const { count, json } = this.#index
+    const items = count > 0 || this.#needsIndex ? (decodeItems(json, this.type, this.#work) ?? this.#refuse()) : []
+    const fields = new Map<string, string>()
+    for (let at = 0; at < items.length; at++) {
+      this.#work.spendOnLookup(items[at]!)
+      fields.set(items[at]!, this.type === 'hash' ? items[++at]! : '')
+    }
+    for (const [field, { value, isAppended }] of this.#changes) {
+      this.#work.spendOnLookup(field)
+      if (value === undefined || isAppended) fields.delete(field)
+      if (value !== undefined) fields.set(field, value)
+    }
+    this.#decoded = fields
+    return fields
   }
 
-  #bytesOf(field: string, value: string | undefined): number {
-    if (value === undefined) return 0
-    this.#work.spend(WorkCost.byte * (field.length + value.length))
-    return encodedBytesOf(field) + 1 + (this.type === 'hash' ? encodedBytesOf(value) + 1 : 0)
+  #refuse(): never {
+    const { type } = this
+    throw new Refusal(
+      `ERR the key has the content type of a ${type}, but is no JSON ${forms[type]} of strings; replace or delete it`,
+    )
+  }
+}
+
+const bitsOf = (count: number): number => 32 - Math.clz32(count)
+
+/**
+ * Returns the stored form of what a client has put with the content type of a collection. The client
+ * must read the same bytes back. So they get an index only if Redis commands would write the same
+ * JSON, and if `work` allows it. Otherwise the first such command adds the index.
+ */
+export function storedFormOf(type: CollectionType, json: Uint8Array, work: WorkMeter): Uint8Array {
+  // The header keeps a client from passing off its bytes as an index.
+  const unindexed = allocateCollection(0, json.length)
+  unindexed.set(json, offsetPosition(0))
+  try {
+    const collection = new Collection(type, unindexed, work)
+    collection.payForEncoding(collection.plan(new Map()).bytes)
+    const indexed = collection.encode()
+    return isSameBytes(indexed.subarray(jsonStartOf(indexed)), json) ? indexed : unindexed
+  } catch (thrown) {
+    if (thrown instanceof Refusal) return unindexed
+    throw thrown
   }
 }

@@ -1,11 +1,12 @@
 /** Runs data commands on a copy of their keys, and collects what they change. */
 import { SeededRandom } from '../base/seeded-random.ts'
 import { Limits } from '../config.ts'
+import { hashContentType, setContentType, withoutIndex } from '../versions/collection-format.ts'
 import type { Content } from '../versions/mutation.ts'
 import { Collection, type Edit } from './collection.ts'
 import type { CollectionType } from './collection-json.ts'
 import { Refusal, type Reply, replyBytes } from './reply.ts'
-import { hashContentType, setContentType, typeOf, wrongType } from './values.ts'
+import { typeOf, wrongType } from './values.ts'
 import { WorkCost, WorkMeter } from './work.ts'
 
 /**
@@ -54,7 +55,7 @@ export class Keyspace {
   #pending: Map<string, Content | undefined> | undefined
   /** Functions that apply the running command's edits to collections, once the command succeeds. */
   #pendingEdits: (() => void)[] | undefined
-  /** The hashes and sets that have been decoded, by key. */
+  /** The hashes and sets that commands have used, by key. */
   #collections: Map<string, Collection> | undefined
   #random: SeededRandom | undefined
 
@@ -104,7 +105,7 @@ export class Keyspace {
   }
 
   /**
-   * Drops a key's decoded collection if `next` replaces the value. An edit of the collection or a
+   * Drops a key's collection if `next` replaces the value. An edit of the collection or a
    * new expiry keeps it valid.
    */
   #forgetReplaced(key: string, next: Content | undefined): void {
@@ -120,6 +121,8 @@ export class Keyspace {
     const content = this.#changes?.get(key)
     if (content?.value !== notEncoded) return
     this.#changes!.set(key, { ...content, value: this.#collections!.get(key)!.encode() })
+    // A later edit starts from these bytes, so that no change is encoded twice.
+    this.#collections!.delete(key)
   }
 
   // Methods for command handlers. A handler charges `work` for the value bytes that it reads.
@@ -147,7 +150,7 @@ export class Keyspace {
 
   /** Sets the content of a key. Content that is undefined or has expired deletes the key. */
   set(key: string, content: Content | undefined): void {
-    if (content !== undefined) this.checkSize(content.value.length)
+    if (content !== undefined) this.checkSize(withoutIndex(content.contentType, content.value).length)
     const isExpired = content !== undefined && content.expiresAtMs !== 0 && content.expiresAtMs <= this.nowMs
     this.#pending ??= new Map()
     this.#pending.set(key, isExpired ? undefined : content)
@@ -190,7 +193,7 @@ export class Keyspace {
     if (size === 0) return this.set(key, undefined)
     this.checkSize(bytes)
     const current = this.find(key)
-    if (current?.value !== notEncoded) collection.payForEncoding(size, bytes)
+    if (current?.value !== notEncoded) collection.payForEncoding(bytes)
     this.set(key, { expiresAtMs: current?.expiresAtMs ?? 0, contentType: contentTypeOf(type), value: notEncoded })
     this.#pendingEdits ??= []
     this.#pendingEdits.push(apply)
@@ -202,7 +205,7 @@ export class Keyspace {
     const { size, bytes, apply } = collection.plan(fields)
     if (size === 0) return this.set(key, undefined)
     this.checkSize(bytes)
-    collection.payForEncoding(size, bytes)
+    collection.payForEncoding(bytes)
     apply()
     this.set(key, { expiresAtMs: 0, contentType: contentTypeOf(type), value: collection.encode() })
   }

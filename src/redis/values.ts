@@ -1,14 +1,12 @@
 /**
- * How the types of Redis are stored. A hash or a set is one JSON value with its own content type
- * (collection-json.ts). Any other value is a string, wherever it was written.
+ * How the types of Redis are stored. A hash or a set is one value with its own content type
+ * (versions/collection-format.ts). Any other value is a string, wherever it was written.
  */
+import { hashContentType, setContentType } from '../versions/collection-format.ts'
 import type { Content } from '../versions/mutation.ts'
 import { Refusal } from './reply.ts'
 
 export type ValueType = 'string' | 'hash' | 'set'
-
-export const hashContentType = 'application/vnd.sunwise.hash+json'
-export const setContentType = 'application/vnd.sunwise.set+json'
 
 export const wrongType = new Refusal('WRONGTYPE Operation against a key holding the wrong kind of value')
 

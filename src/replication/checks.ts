@@ -8,6 +8,7 @@ import { slotOfKey, slotOfTag, tagOrKeyOf } from '../cluster/slots.ts'
 import { Limits, transactionBytesMax } from '../config.ts'
 import { isReservedKey } from '../shard/strong/reserved-keys.ts'
 import type { Ballot } from '../versions/ballot.ts'
+import { withoutIndex } from '../versions/collection-format.ts'
 import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
 import { etagOfText } from '../versions/strong/key-metadata.ts'
 import { acksNeeded, checkLevel } from './quorum.ts'
@@ -48,7 +49,7 @@ export function checkWrite(
   options: WriteRequestOptions,
 ): SunwiseError | undefined {
   return (
-    checkValue(bucket, value) ??
+    checkValue(bucket, withoutIndex(options.contentType, value)) ??
     checkKey(key) ??
     checkCall(options.w, bucket, 'w', options.timeoutMs) ??
     checkContentType(options.contentType ?? '') ??

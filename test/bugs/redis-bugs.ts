@@ -1,5 +1,6 @@
 /** Deliberate bugs in the Redis protocol. */
 import { Keyspace } from '../../src/redis/keyspace.ts'
+import { withJsonCollections } from '../../src/server/json-collections.ts'
 import { PauseDetector } from '../../src/server/pause-detector.ts'
 import { checksOf } from '../../src/server/redis/data-calls.ts'
 import { RedisPipeline } from '../../src/server/redis/pipeline.ts'
@@ -36,6 +37,15 @@ export const bugs: readonly Bug[] = [
     },
     plant: () =>
       wrapFunction(checksOf, (original, watched) => original(watched).map((check) => ({ ...check, options: {} }))),
+  },
+  {
+    name: 'lists a hash with its index',
+    test: {
+      file: 'test/server/json-collections.test.ts',
+      name: 'Hashes and sets are JSON for the library, in memory and after a restart',
+    },
+    plant: () =>
+      wrapFunction(withJsonCollections, (original, store) => ({ ...original(store), list: store.list.bind(store) })),
   },
   {
     name: 'keeps what a failed Redis command has written',

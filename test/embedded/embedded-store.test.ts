@@ -2,6 +2,7 @@
  * Tests an embedded store whose node thread fails. A patched Worker class gives access to the
  * thread.
  */
+
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -14,6 +15,7 @@ import workerThreads, { type Worker } from 'node:worker_threads'
 import type { FromNode } from '../../src/embedded/embedded-messages.ts'
 import type { SunwiseError } from '../../src/index.ts'
 import { InlineReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
+import { setContentType } from '../../src/versions/collection-format.ts'
 import { hasCode, rejectsWith } from '../support/errors.ts'
 import { applicationLogger } from '../support/event-log.ts'
 import { temporaryDirectory, temporaryPath } from '../support/temporary-directory.ts'
@@ -160,6 +162,7 @@ test('Synchronous reads return values that only a slow disk holds (slow)', { tim
   // All threads consider the disk slow, so they leave reads to the pool.
   const mayWait = t.mock.method(InlineReadPolicy.prototype, 'mayWait', () => false)
   await using store = await open({ ...options(), memoryBytes: 68 * 1024 * 1024, durability: 'os' })
+  await store.put('set', '["a"]', { contentType: setContentType })
   const count = 400
   for (let index = 0; index < count; index++) {
     await store.put(`key ${index}`, new Uint8Array(256 * 1024).fill(index), { timeoutMs: 30_000 })
@@ -171,6 +174,7 @@ test('Synchronous reads return values that only a slow disk holds (slow)', { tim
     assert.equal(store.getInto(`key ${index}`, into.fill(0)), into.length)
     assert.equal(into[9], index % 256)
   }
+  assert.equal(Buffer.from(store.getSync('set')!).toString(), '["a"]', 'A Redis set is returned as JSON')
   assert.ok(mayWait.mock.callCount() > 0, 'Some values are on the disk only')
 })
 

@@ -1,16 +1,15 @@
 import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { test } from 'node:test'
-import {
-  type CollectionType,
-  decodeItems,
-  encodedBytesOf,
-  encodeHash,
-  encodeSet,
-} from '../../src/redis/collection-json.ts'
+import { type CollectionType, decodeItems, encodeString } from '../../src/redis/collection-json.ts'
 import { WorkMeter } from '../../src/redis/work.ts'
+import { jsonStartOf } from '../../src/versions/collection-format.ts'
 import { fc } from '../support/property.ts'
+import { storedHashOf, storedSetOf } from './database.ts'
 
+const jsonIn = (stored: Uint8Array) => stored.subarray(jsonStartOf(stored))
+const encodeHash = (hash: Map<string, string>) => jsonIn(storedHashOf(hash))
+const encodeSet = (members: Iterable<string>) => jsonIn(storedSetOf(members))
 const decoded = (bytes: Uint8Array, type: CollectionType) => decodeItems(bytes, type, new WorkMeter())
 const binaryOf = (text: string | Uint8Array): string => Buffer.from(text).toString('latin1')
 const unicodeText = fc.string({ unit: 'binary' })
@@ -19,12 +18,13 @@ const binaryText = fc.array(piece.map(binaryOf), { maxLength: 4 }).map((pieces) 
 
 test('Any bytes are stored as valid JSON, and come back the same', () => {
   fc.assert(
-    fc.property(fc.array(fc.tuple(binaryText, binaryText)), (pairs) => {
+    fc.property(fc.array(fc.tuple(binaryText, binaryText), { minLength: 1 }), (pairs) => {
       const hash = new Map(pairs)
       const members = new Set(pairs.flat())
       assert.deepEqual(decoded(encodeHash(hash), 'hash'), [...hash].flat())
       assert.deepEqual(decoded(encodeSet(members), 'set'), [...members])
-      for (const member of members) assert.equal(encodedBytesOf(member), encodeSet([member]).length - 2)
+      for (const member of members)
+        assert.equal(encodeString(member, new WorkMeter()).length, encodeSet([member]).length - 2)
       assert.ok(isUtf8(encodeHash(hash)))
       assert.equal(Object.keys(JSON.parse(Buffer.from(encodeHash(hash)).toString())).length, hash.size)
     }),

@@ -3,11 +3,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
 import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
-import { encodeSet } from '../../src/redis/collection-json.ts'
 import { encodeCommandSequence, runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
-import { setContentType } from '../../src/redis/values.ts'
 import { stampOfBallot } from '../../src/versions/ballot.ts'
+import { setContentType } from '../../src/versions/collection-format.ts'
 import { bareMutation, versionOf } from '../../src/versions/mutation.ts'
 import { encodeKeyMetadata } from '../../src/versions/strong/key-metadata.ts'
 import { runStep, type StepOutput } from '../../src/versions/strong/step.ts'
@@ -15,6 +14,7 @@ import { decodeResponse, type StepRequest } from '../../src/versions/strong/step
 import { emptyVersionSet, type VersionSet } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { nowMs, writerOf } from '../versions/strong/requests.ts'
+import { storedSetOf } from './database.ts'
 
 function sequenceOf(...lines: string[]): Uint8Array {
   const calls = lines.map((line) => line.split(' ')).map((args) => ({ command: dataCommands.get(args[0]!)!, args }))
@@ -107,7 +107,7 @@ test('CommandSequence: a repeat gets the first output, and counts once', () => {
 
 test('CommandSequence: after much work, a step leaves the other requests to the next', () => {
   const content = {
-    value: encodeSet(['m'.repeat(Limits.redisLightWorkUnitsMax / 4)]),
+    value: storedSetOf(['m'.repeat(Limits.redisLightWorkUnitsMax / 4)]),
     contentType: setContentType,
     expiresAtMs: 0,
   }
@@ -125,6 +125,6 @@ test('CommandSequence: after much work, a step leaves the other requests to the 
     nextETag: () => ({ term: 1, sequence: 1 }),
     setOf: () => set,
   }
-  const requests = Array(5).fill(requestOf('a', 'scard a'))
+  const requests = Array(5).fill(requestOf('a', 'sintercard 1 a'))
   assert.equal(runStep({ ...input, commandSequence: runCommandSequence }, requests).responses.length, 2)
 })

@@ -1,11 +1,29 @@
 /** Runs data commands on values in memory. */
 import assert from 'node:assert/strict'
 import { textOf } from '../../src/redis/binary-text.ts'
+import { Collection } from '../../src/redis/collection.ts'
+import type { CollectionType } from '../../src/redis/collection-json.ts'
 import { hasArity } from '../../src/redis/command.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
 import { Keyspace } from '../../src/redis/keyspace.ts'
 import type { Reply } from '../../src/redis/reply.ts'
+import { WorkMeter } from '../../src/redis/work.ts'
+import { withoutIndex } from '../../src/versions/collection-format.ts'
 import type { Content } from '../../src/versions/mutation.ts'
+
+/** Returns the stored form of a hash or set with these fields. */
+export function storedOf(type: CollectionType, fields: Iterable<readonly [string, string]>): Uint8Array {
+  const collection = new Collection(type, undefined, new WorkMeter())
+  collection.plan(new Map(fields)).apply()
+  return collection.encode()
+}
+
+export const storedHashOf = (fields: Iterable<readonly [string, string]>): Uint8Array => storedOf('hash', fields)
+export const storedSetOf = (members: Iterable<string>): Uint8Array =>
+  storedOf(
+    'set',
+    [...members].map((member) => [member, '']),
+  )
 
 /** Bytes and a status are text. An error is its text after a minus sign. */
 function plain(reply: Reply): unknown {
@@ -52,7 +70,7 @@ export class Database {
     }
   }
 
-  /** Stores a value as HTTP does. */
+  /** Stores any bytes, as a peer can. */
   put(key: string, contentType: string, value: string | Uint8Array): void {
     this.contents.set(key, { contentType, value: new Uint8Array(Buffer.from(value)), expiresAtMs: 0 })
   }
@@ -60,6 +78,6 @@ export class Database {
   /** Returns the content type and the value, as HTTP shows them. */
   shown(key: string): [string, string] {
     const { contentType, value } = this.contents.get(key)!
-    return [contentType, Buffer.from(value).toString()]
+    return [contentType, Buffer.from(withoutIndex(contentType, value)).toString()]
   }
 }

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { isUtf8 as isUtf8InNode } from 'node:buffer'
 import { test } from 'node:test'
-import { hashContentType, isUtf8, setContentType } from '../../src/redis/values.ts'
+import { isUtf8 } from '../../src/redis/values.ts'
+import { hashContentType, setContentType } from '../../src/versions/collection-format.ts'
 import { contentTypeCodeOf } from '../../src/versions/content-types.ts'
 import { fc } from '../support/property.ts'
 

@@ -3,23 +3,23 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Limits } from '../../src/config.ts'
-import { encodeHash, encodeSet } from '../../src/redis/collection-json.ts'
 import { hasArity } from '../../src/redis/command.ts'
 import { encodeCommandSequence, repliesIn, runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
 import { isError } from '../../src/redis/reply.ts'
-import { hashContentType, setContentType } from '../../src/redis/values.ts'
+import { WorkCost } from '../../src/redis/work.ts'
+import { hashContentType, setContentType, withoutIndex } from '../../src/versions/collection-format.ts'
 import { scale, seed } from '../tier.ts'
-import { Database } from './database.ts'
+import { Database, storedHashOf, storedSetOf } from './database.ts'
 import { randomArgs } from './random-commands.ts'
 
 const times = <Item>(count: number, itemAt: (index: number) => Item): Item[] =>
   Array.from({ length: count }, (_, index) => itemAt(index))
 
 const large = new Database()
-large.put('s', setContentType, encodeSet(times(110_000, String)))
-large.put('h', hashContentType, encodeHash(new Map(times(20_000, (index) => [`field${index}`, '1']))))
-large.put('long', setContentType, encodeSet(times(200, (index) => `${index}${'a'.repeat(4000)}`)))
+large.put('s', setContentType, storedSetOf(times(110_000, String)))
+large.put('h', hashContentType, storedHashOf(new Map(times(20_000, (index) => [`field${index}`, '1']))))
+large.put('long', setContentType, storedSetOf(times(200, (index) => `${index}${'a'.repeat(4000)}`)))
 large.put('text', 'text/plain', 'a'.repeat(1_000_000))
 
 /** Runs commands as a transaction, or as a part of a pipeline. It stores nothing. */
@@ -51,6 +51,34 @@ test('Work: many commands on a large collection cost about as much as one', () =
       assert.equal(replies.filter((reply) => !isError(reply)).length, many.length, many[0]!)
       assert.ok(workUnits < 1.05 * run(one).workUnits, many[0]!)
     }
+  }
+})
+
+test('Work: a read of one field does not grow with the collection', () => {
+  large.put('small h', hashContentType, storedHashOf([['field7', '1']]))
+  large.put('small s', setContentType, storedSetOf(['7']))
+  const lines = ['hget h field7', 'hget h none', 'hmget h field7', 'hexists h field7', 'hstrlen h field7', 'hlen h']
+  for (const line of [...lines, 'sismember s 7', 'smismember s none', 'scard s']) {
+    const [name, key, ...rest] = line.split(' ') as [string, string]
+    const keyspace = large.keyspace()
+    keyspace.run(dataCommands.get(name)!, [name, `small ${key}`, ...rest])
+    // A binary search takes at most 17 steps here, and each compares at most the name.
+    const searchUnitsMax = 17 * (WorkCost.comparison + '"field7"'.length)
+    assert.ok(run([line]).workUnits <= keyspace.work.units + searchUnitsMax, line)
+  }
+})
+
+test('Work: a write of one field costs about one copy of the value', () => {
+  for (const line of [
+    'hset h field7 2',
+    'hset h new 1',
+    'hdel h field7',
+    'hincrby h field7 1',
+    'sadd s new',
+    'srem s 7',
+  ]) {
+    const ratio = run([line]).workUnits / large.contents.get(line.split(' ')[1]!)!.value.length
+    assert.ok(ratio > 0.99 && ratio < 1.01, `${line}: ${ratio}`)
   }
 })
 
@@ -99,6 +127,7 @@ test('Commands that share decoded collections act as if each ran alone', () => {
     for (const [key, content] of before) together.contents.set(key, content)
     together.store(shared)
     assert.deepEqual(together.contents, alone.contents, `Seed ${seed}: ${lines}`)
-    for (const { value } of alone.contents.values()) assert.ok(value.length <= alone.valueBytesMax)
+    for (const { contentType, value } of alone.contents.values())
+      assert.ok(withoutIndex(contentType, value).length <= alone.valueBytesMax)
   }
 })

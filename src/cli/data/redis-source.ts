@@ -12,6 +12,7 @@ import { Limits } from '../../config.ts'
 import { dataCommands } from '../../redis/data-commands.ts'
 import { Keyspace } from '../../redis/keyspace.ts'
 import { bucketNameOf, databaseCount } from '../../server/redis/databases.ts'
+import { withoutIndex } from '../../versions/collection-format.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { type CommandContext, textOption } from '../command-context.ts'
 import { formatAddress } from '../quantity.ts'
@@ -130,7 +131,8 @@ async function readKey(redis: RedisConnection, key: Buffer, valueBytesMax: numbe
   if (ttlMs > Limits.ttlMsMax) return skipped('expiry too late')
   const content = contentOf(type, items, valueBytesMax)
   if (content === undefined) return skipped('value too large')
-  const { value, contentType } = content
+  const { contentType } = content
+  const value = withoutIndex(contentType, content.value)
   const expiresAtMs = ttlMs === -1 ? undefined : Date.now() + ttlMs
   return { kind: 'record', record: { key, value, contentType, ttlMs: undefined, expiresAtMs } }
 }

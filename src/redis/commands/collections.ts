@@ -84,8 +84,7 @@ export function sampleOf<Item>(keyspace: Keyspace, items: Item[], count: number)
 }
 
 /**
- * Returns all matches at once, as Redis does for small values. One page would cost as much, because
- * the whole collection must be decoded.
+ * Returns all matches at once, as Redis does for small values.
  */
 export function scan(keyspace: Keyspace, args: Args, type: CollectionType): Reply {
   cursorOf(args[2]!)

@@ -1,7 +1,7 @@
 /**
  * Synchronous reads on the calling thread, for R=1 when this node holds the key. They use no
  * promise, no frame and no other thread. The fast path copies the value of a plain record straight
- * to its destination. Siblings, expiry and tombstones go through the version set.
+ * to its destination. Siblings, expiry, tombstones and Redis collections go through the version set.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
@@ -9,6 +9,7 @@ import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slot
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
+import { withoutIndex } from '../../versions/collection-format.ts'
 import { liveVersions, winnerFirst } from '../../versions/version-set.ts'
 
 export type LocalReadsOptions = {
@@ -169,7 +170,8 @@ export class LocalReads {
       if (result > 0) {
         const set = decodeRecord(this.#recordBytes, this.#record, 0)
         const live = liveVersions(set, this.#options.epochMs())
-        return live.length > 1 ? winnerFirst(live, reader.actors)[0]!.value : live[0]?.value
+        const winner = live.length > 1 ? winnerFirst(live, reader.actors)[0] : live[0]
+        return winner && withoutIndex(winner.contentType, winner.value)
       }
       if (result === ReadResult.absent) return undefined
       if (result === ReadResult.tooSmall) {

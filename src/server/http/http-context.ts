@@ -9,6 +9,7 @@ import type { Clock, Logger } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import type { Admission } from '../admission.ts'
 import type { ClientCounters } from '../client-counters.ts'
+import { withJsonCollections } from '../json-collections.ts'
 import type { ListQueue } from '../list-queue.ts'
 import type { Listener } from '../listener.ts'
 import type { Scheduler } from '../scheduler.ts'
@@ -81,7 +82,7 @@ export class HttpContext {
     this.nodeId = options.nodeId
     this.hosts = new HostList(options.allowedHosts)
     this.credentials = new HttpCredentials(options.authenticator)
-    this.coordinator = options.coordinator
+    this.coordinator = withJsonCollections(options.coordinator)
     this.lists = options.lists
     this.buckets = options.buckets
     this.users = options.users

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hashContentType } from '../../../src/redis/values.ts'
+import { hashContentType } from '../../../src/versions/collection-format.ts'
 import { Database } from '../database.ts'
 
 test('A hash is a JSON object that keeps the order of any fields', () => {

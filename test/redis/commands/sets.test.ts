@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { setContentType } from '../../../src/redis/values.ts'
+import { setContentType } from '../../../src/versions/collection-format.ts'
 import { Database } from '../database.ts'
 
 test('Sets combine, and a stored result replaces its destination with its expiry', () => {
