@@ -45,6 +45,13 @@ export function equalBytes(a: Uint8Array, aStart: number, b: Uint8Array, bStart:
   return true
 }
 
+/** Whether the bytes from `at` on begin with a text of one-byte characters. */
+export function hasTextAt(bytes: Uint8Array, at: number, text: string): boolean {
+  if (at + text.length > bytes.length) return false
+  for (let index = 0; index < text.length; index++) if (bytes[at + index] !== text.charCodeAt(index)) return false
+  return true
+}
+
 export function isSameBytes(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && equalBytes(a, 0, b, 0, a.length)
 }

@@ -13,11 +13,3 @@ export function bytesOf(text: string): Uint8Array {
   for (let index = 0; index < text.length; index++) bytes[index] = text.charCodeAt(index)
   return bytes
 }
-
-/**
- * Returns a copy of an argument. Use it for text that is kept: an argument is a slice of the
- * connection's input, and would keep all of that input in memory.
- */
-export function keptTextOf(text: string): string {
-  return textOf(bytesOf(text))
-}

@@ -4,6 +4,8 @@
  */
 import type { ByteWriter } from '../base/bytes.ts'
 
+type ReplyWriter = Pick<ByteWriter, 'u8' | 'u16' | 'rawText'> & { raw(bytes: Uint8Array): void }
+
 export type RespVersion = 2 | 3
 
 /** A number or a bigint is an integer. A string or bytes are a bulk string. */
@@ -76,7 +78,7 @@ const Mark = {
 const aggregateMarks = { map: 0x25, set: 0x7e, push: 0x3e } as const
 const lineEnd = 0x0a0d
 
-export function writeReply(writer: ByteWriter, reply: Reply, version: RespVersion): void {
+export function writeReply(writer: ReplyWriter, reply: Reply, version: RespVersion): void {
   if (reply instanceof Uint8Array) {
     writeLine(writer, Mark.bulk, String(reply.length))
     writer.raw(reply)
@@ -88,7 +90,7 @@ export function writeReply(writer: ByteWriter, reply: Reply, version: RespVersio
   else writeItems(writer, Mark.array, reply.length, reply, version)
 }
 
-function writeTyped(writer: ByteWriter, reply: TypedReply, version: RespVersion): void {
+function writeTyped(writer: ReplyWriter, reply: TypedReply, version: RespVersion): void {
   switch (reply.type) {
     case 'encoded':
       return writer.raw(reply.bytes)
@@ -113,7 +115,7 @@ function writeTyped(writer: ByteWriter, reply: TypedReply, version: RespVersion)
 }
 
 function writeAggregate(
-  writer: ByteWriter,
+  writer: ReplyWriter,
   type: 'map' | 'pairs' | 'set' | 'push',
   items: readonly Reply[],
   version: RespVersion,
@@ -127,7 +129,7 @@ function writeAggregate(
 }
 
 function writeItems(
-  writer: ByteWriter,
+  writer: ReplyWriter,
   mark: number,
   count: number,
   items: readonly Reply[],
@@ -137,13 +139,13 @@ function writeItems(
   for (const item of items) writeReply(writer, item, version)
 }
 
-function writeText(writer: ByteWriter, mark: number, text: string): void {
+function writeText(writer: ReplyWriter, mark: number, text: string): void {
   writeLine(writer, mark, String(text.length))
   writer.rawText(text)
   writer.u16(lineEnd)
 }
 
-function writeLine(writer: ByteWriter, mark: number, text: string): void {
+function writeLine(writer: ReplyWriter, mark: number, text: string): void {
   writer.u8(mark)
   writer.rawText(text)
   writer.u16(lineEnd)

@@ -79,6 +79,8 @@ class Queue {
 }
 
 export class Scheduler {
+  /** The time at which the latest unit of work was allowed. Saves a look at the clock. */
+  nowMs = 0
   readonly #clock: { monotonicMs(): number }
   readonly #logger: Logger | undefined
   readonly #queues = new Map<string | undefined, { readonly light: Queue; readonly heavy: Queue }>()
@@ -110,6 +112,7 @@ export class Scheduler {
       return true
     }
     const nowMs = this.#clock.monotonicMs()
+    this.nowMs = nowMs
     if (nowMs < this.#untilMs) return true
     if (this.#isTurnPending) {
       this.add(connection)
@@ -219,6 +222,7 @@ export class Scheduler {
     const { schedule } = connection
     const { tasks } = schedule
     this.#entitled = connection
+    this.nowMs = startMs
     while (tasks.length > 0 && this.mayWork(connection)) this.#guard(connection, tasks.shift()!)
     this.#guard(connection, startRequests)
     this.#entitled = undefined

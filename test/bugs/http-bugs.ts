@@ -1,5 +1,5 @@
 /** Deliberate bugs in the fast path of the HTTP server. */
-import { HttpPipeline } from '../../src/server/http/pipeline.ts'
+import { Connection } from '../../src/server/connection.ts'
 import { RequestParser } from '../../src/server/http/request-parser.ts'
 import type { Bug } from './bug.ts'
 import { wrap, wrapGetter } from './inject.ts'
@@ -18,6 +18,7 @@ const misread = (pattern: RegExp, replacement: string) => (): void =>
     original(Buffer.from(bytes.toString('latin1').replaceAll(pattern, replacement), 'latin1'), start),
   )
 
+let orderKeys = 0
 const ignoreCoding = misread(/Transfer-Encoding/g, 'Transfer-Ignoring')
 
 export const bugs: readonly Bug[] = [
@@ -28,20 +29,20 @@ export const bugs: readonly Bug[] = [
   {
     name: 'runs pipelined requests of one key in any order',
     plant: () =>
-      wrap(HttpPipeline, 'add', (original, request, ...rest) => {
-        original(request, ...rest)
-        request.keyHash = -1
+      wrap(Connection, 'add', (original, request) => {
+        request.orderKey = orderKeys++
+        original(request)
       }),
     test: keyOrder,
   },
   {
     name: 'hands a request over while earlier ones run',
-    plant: () => wrapGetter(HttpPipeline, 'isEmpty', () => true),
+    plant: () => wrapGetter(Connection, 'isIdle', () => true),
     test: keyOrder,
   },
   {
     name: 'starts pipelined requests without a bound',
-    plant: () => wrapGetter(HttpPipeline, 'hasCapacity', () => true),
+    plant: () => wrapGetter(Connection, 'hasCapacity', () => true),
     test: pipeliningTest('A client that pipelines and never reads holds bounded memory: writes that do not complete'),
   },
 ]

@@ -1,9 +1,9 @@
 /** Deliberate bugs in the Redis protocol. */
 import { Keyspace } from '../../src/redis/keyspace.ts'
+import { Connection } from '../../src/server/connection.ts'
 import { withJsonCollections } from '../../src/server/json-collections.ts'
 import { PauseDetector } from '../../src/server/pause-detector.ts'
 import { checksOf } from '../../src/server/redis/data-calls.ts'
-import { RedisPipeline } from '../../src/server/redis/pipeline.ts'
 import type { Bug } from './bug.ts'
 import { wrap, wrapFunction } from './inject.ts'
 
@@ -17,8 +17,11 @@ export const bugs: readonly Bug[] = [
       name: 'Redis connection: slots run concurrently, one slot in order, and replies stay in order',
     },
     plant: () => {
-      let slotQueues = 0
-      wrap(RedisPipeline, 'addToSlotQueue', (original, call, bytes) => original(call, bytes, slotQueues++))
+      let slots = 0
+      wrap(Connection, 'add', (original, request) => {
+        if (request.orderKey >= 0) request.orderKey = slots++
+        original(request)
+      })
     },
   },
   {

@@ -13,10 +13,10 @@ import type { ErrorCode } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { freeBuffer } from '../../os/free-memory.ts'
 import { Counter } from '../client-counters.ts'
+import type { InputQueue } from '../input-queue.ts'
 import type { HttpContext } from './http-context.ts'
-import type { InputQueue } from './input-queue.ts'
+import type { RequestConnection } from './http-request.ts'
 import { NodeHttpRequest } from './node-request.ts'
-import type { PipelineConnection } from './pipeline.ts'
 import { canBeginRequest } from './request-parser.ts'
 
 // An import of node:http would also load Node's `fetch`.
@@ -25,11 +25,6 @@ const { createServer, METHODS } = process.getBuiltinModule('node:http')
 const emptyLine = Buffer.from('\r\n\r\n')
 const lineFeed = 0x0a
 const carriageReturn = 0x0d
-
-export type HandoverConnection = PipelineConnection & {
-  /** Sends a last response that has no request, and closes the connection. */
-  refuse(code: ErrorCode, detail: string, requestId?: string): void
-}
 
 type ParserError = NodeJS.ErrnoException & { rawPacket?: Buffer }
 type WriteDone = (error?: Error | null) => void
@@ -85,7 +80,7 @@ function faultOf({ code }: ParserError, firstLineBytes: number): [ErrorCode, str
 
 export class Handover extends Duplex {
   readonly #httpContext: HttpContext
-  readonly #connection: HandoverConnection
+  readonly #connection: RequestConnection
   /** Whether the next input belongs to Node's parser, or a response to its request is pending. */
   isActive = false
   /** The request that was handed over, once its headers are complete. */
@@ -101,7 +96,7 @@ export class Handover extends Duplex {
   #bodyBytesLeft = 0
   #hasResponded = false
 
-  constructor(httpContext: HttpContext, connection: HandoverConnection, server: Server) {
+  constructor(httpContext: HttpContext, connection: RequestConnection, server: Server) {
     super({ decodeStrings: false })
     this.#httpContext = httpContext
     this.#connection = connection

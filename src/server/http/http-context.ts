@@ -66,8 +66,10 @@ export class HttpContext {
   readonly admission: Admission
   /** Moving average of the bytes returned per read in a batch. */
   batchReadBytes = 0
-  readonly #requestIdPrefix: string
-  #requests = 0
+  /** A request id is this prefix and a decimal number. */
+  readonly requestIdPrefix: string
+  /** The number in the latest request id. */
+  requests = 0
   /** Whether a client has requested a key. */
   hasServedKeys = false
   /** Bodies that can be refused to free memory. */
@@ -94,15 +96,7 @@ export class HttpContext {
     this.budgetQueue = new BudgetQueue(options.limits.pendingResponseBytesMax, options.admission.requests)
     this.scheduler = options.scheduler
     this.admission = options.admission
-    this.#requestIdPrefix = options.requestIdPrefix
-  }
-
-  /**
-   * Returns a new request id. It is decimal because other bases take five times as long to format.
-   */
-  nextRequestId(): string {
-    this.#requests++
-    return `${this.#requestIdPrefix}${this.#requests}`
+    this.requestIdPrefix = options.requestIdPrefix
   }
 
   /**

@@ -1,9 +1,8 @@
 /**
- * One request and its response, on either path: pipeline.ts or node-request.ts. All responses
+ * One request and its response, on either path: fast-request.ts or node-request.ts. All responses
  * pass through this class. It ensures that each has a request id and is counted once, and that
  * nothing is written to a closed connection.
  */
-import type { Socket } from 'node:net'
 import { assert } from '../../base/assert.ts'
 import { parseTimeoutMs } from '../../base/duration.ts'
 import { type ErrorCode, ErrorTable, type Outcome, type SunwiseError } from '../../base/errors.ts'
@@ -11,16 +10,17 @@ import { stackOf } from '../../base/events.ts'
 import { anonymous, type Requester } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
 import { countDropped } from '../../os/free-memory.ts'
-import type { ClientSignal } from '../../replication/requests.ts'
-import type { Permit } from '../admission.ts'
+import { smallBufferBytes } from '../admission.ts'
 import { Counter, Operation } from '../client-counters.ts'
-import type { ScheduledConnection } from '../scheduler.ts'
+import type { Connection, PipelinedRequest } from '../connection.ts'
+import type { Output } from '../output.ts'
 import type { HttpContext } from './http-context.ts'
 import { errorOf, type ProblemFields, problemOf, problemType, retryAfterSeconds } from './problem.ts'
 import type { RequestFields } from './request-fields.ts'
+import { noFields } from './request-parser.ts'
 
 /** Responses up to this size need no reservation of memory. */
-export const smallResponseBytesMax = 4096
+export const smallResponseBytesMax = smallBufferBytes
 
 /** A shorter wait in the input is not deducted from a request's timeout. */
 export const waitMsMin = 20
@@ -28,38 +28,34 @@ export const waitMsMin = 20
 /** The error message of a read that is refused for lack of memory for its response. */
 export const slowClientsDetail = 'Too many responses are waiting for slow clients; try again'
 
-/** What a request needs from its connection. */
-export type RequestConnection = ScheduledConnection & {
-  readonly socket: Socket
-  readonly permit: Permit
+/** Without this field, a cache may keep a 200, 300 or 404 for a time of its own choice. */
+export const writeFields = ['Cache-Control', 'no-cache']
+/**
+ * Browsers send no Sec-Fetch-Site over plain HTTP to other machines, so `checkRequest` cannot refuse
+ * a page that embeds a value. Errors have these fields too, or the page could tell one from a value.
+ */
+export const readFields = [...writeFields, 'Cross-Origin-Resource-Policy', 'same-origin', 'X-Frame-Options', 'DENY']
+
+/** What a request needs from its connection. See connection.ts. */
+export type RequestConnection = Connection<PipelinedRequest> & {
+  readonly keepAliveEnd: Buffer
   readonly remoteAddress: string | undefined
-  /** Whether the client has closed its side. It may have given up its requests. */
-  readonly hasEnded: boolean
-  /** Aborts when the client has closed its side, or the connection is lost. */
-  readonly signal: ClientSignal
-  /** How long the input may have waited during a pause of this thread, or 0. */
-  readonly pausedMs: number
-  /** The Authorization field and the error of the latest token that was refused. */
   refusedToken: { readonly authorization: string; readonly error: SunwiseError } | undefined
-  /** Starts no further request, and closes the connection after the pending responses. */
-  dismiss(): void
-  /**
-   * Returns whether the connection closes after the pending responses. During a stop, this call
-   * makes that decision.
-   */
   isClosing(): boolean
+  refuse(code: ErrorCode, detail: string, requestId?: string): void
 }
 
 export abstract class HttpRequest {
   readonly httpContext: HttpContext
-  readonly method: string
+  method = ''
   /** The raw request target: path and query, percent-encoded. */
-  readonly target: string
-  readonly fields: RequestFields
-  readonly requestId: string
+  target = ''
+  fields = noFields
+  /** The number in `requestId`. */
+  number = 0
   /** Whether the method changes nothing: GET or HEAD. */
-  readonly safe: boolean
-  readonly startedAtMs: number
+  safe = false
+  startedAtMs = 0
   /** How long the request waited in the input, behind earlier ones, before it was parsed. */
   queuedMs = 0
   /** The user that passed the latest check of access. */
@@ -75,21 +71,26 @@ export abstract class HttpRequest {
   #begun = false
   #settled = false
 
-  constructor(
-    httpContext: HttpContext,
-    connection: RequestConnection,
-    method: string,
-    target: string,
-    fields: RequestFields,
-  ) {
+  constructor(httpContext: HttpContext, connection: RequestConnection) {
     this.httpContext = httpContext
     this.connection = connection
+  }
+
+  /** Makes this object stand for a new request. Its previous request must be over. */
+  reset(method: string, target: string, fields: RequestFields, nowMs: number): void {
     this.method = method
     this.target = target
     this.fields = fields
     this.safe = method === 'GET' || method === 'HEAD'
-    this.requestId = httpContext.nextRequestId()
-    this.startedAtMs = httpContext.clock.monotonicMs()
+    this.number = ++this.httpContext.requests
+    this.startedAtMs = nowMs
+    this.operation = Operation.other
+    this.#user = undefined
+    this.#begun = this.#settled = false
+  }
+
+  get requestId(): string {
+    return `${this.httpContext.requestIdPrefix}${this.number}`
   }
 
   /** Whether the request must have a Host field. HTTP/1.0 does not require it. */
@@ -101,6 +102,9 @@ export abstract class HttpRequest {
    * sends only the headers.
    */
   abstract respond(status: number, headers: string[], body: Uint8Array | undefined): void
+
+  /** Like `respond`, but takes the encoded header lines out of `lines`. */
+  abstract respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void
 
   /** Whether a response was started. */
   get begun(): boolean {
@@ -242,11 +246,6 @@ export abstract class HttpRequest {
     this.#end()
   }
 
-  /** Whether a write can start at once, without the checks of `unlessAbandoned`. */
-  get isFresh(): boolean {
-    return !this.httpContext.listener.pauses.isCatchingUp && this.connection.pausedMs === 0 && !this.connection.hasEnded
-  }
-
   /**
    * Starts a write, unless its client may have given it up and written the key elsewhere. That is
    * so if the client has disconnected, or if its timeout passed behind earlier requests or during a
@@ -269,17 +268,14 @@ export abstract class HttpRequest {
       const detail = 'The node was paused past the deadline and did not start the request; send it again'
       this.failWith('TIMEOUT', detail, 'none')
     }
-    const { pauses } = this.httpContext.listener
-    pauses.poll()
-    if (pauses.isCatchingUp) pauses.whenCaughtUp(decide)
-    else decide(connection.pausedMs)
+    connection.whenCaughtUp(decide)
   }
 
   /**
-   * Starts the response and adds the headers that all responses have. Returns false if the client
-   * has disconnected, and then the request has ended.
+   * Starts the response. Returns false if the client has disconnected, and then the request has
+   * ended.
    */
-  begin(headers: string[]): boolean {
+  protected mayRespond(): boolean {
     if (this.gone) {
       this.abandon()
       return false
@@ -287,19 +283,13 @@ export abstract class HttpRequest {
     assert(!this.#begun || this.#settled, 'A request must get one response')
     if (this.#settled) return false
     this.#begun = true
-    // Without Cache-Control, a cache may keep a 200, 300 or 404 for a time of its own choice.
-    headers.push('Sunwise-Request-Id', this.requestId, 'Cache-Control', 'no-cache')
-    // Browsers send no Sec-Fetch-Site over plain HTTP to other machines, so `checkRequest` cannot
-    // refuse a page that embeds a value. Errors have these fields too, or the page could tell an
-    // error from a value.
-    if (this.safe) headers.push('Cross-Origin-Resource-Policy', 'same-origin', 'X-Frame-Options', 'DENY')
     return true
   }
 
   /** Counts the response and releases the memory of the request's body. */
-  settle(status: number, bytesOut: number): void {
+  settle(status: number, bytesOut: number, nowMs: number = this.httpContext.clock.monotonicMs()): void {
     if (this.#settled) return
-    const durationMs = this.httpContext.clock.monotonicMs() - this.startedAtMs
+    const durationMs = nowMs - this.startedAtMs
     this.httpContext.counters.request(this.operation, status, durationMs, this.bytesIn, bytesOut)
     this.#end()
   }

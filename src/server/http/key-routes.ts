@@ -20,14 +20,16 @@ import type {
 } from '../../replication/requests.ts'
 import type { WriteMutationKind } from '../../versions/mutation.ts'
 import { Operation } from '../client-counters.ts'
+import { Output } from '../output.ts'
 import { forbidden, refuse } from './access.ts'
+import { takeFields, writeContentType, writeNumber, writeReceipt, writeVersion } from './header-lines.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpRequest } from './http-request.ts'
 import type { NodeHttpRequest } from './node-request.ts'
-import { identityOf, keyParameters, parseQuery, type Query } from './query.ts'
+import { identityOf, keyParameters, noQuery, parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
-import { checkContentType, parseContext, parseEntityTags } from './request-fields.ts'
-import { octetStream, pushContentType, pushReceipt, pushVersion, siblingsJson, valueBytesOf } from './stored-value.ts'
+import { checkContentType, parseContext, parseEntityTags, type RequestFields } from './request-fields.ts'
+import { octetStream, siblingsJson, valueBytesOf } from './stored-value.ts'
 import { bucketNameOf, KeyDecoder } from './target.ts'
 
 /** Start of the paths of single keys. */
@@ -37,6 +39,14 @@ export const keyPathStart = '/v1/kv/'
 const notForKey = new SunwiseError('ROUTE_NOT_FOUND', 'There is no such route')
 
 const plainRead: ReadOptions = Object.freeze({})
+const noKey = new Uint8Array(0)
+
+/** The header lines of the response that is being built. */
+const lines = new Output()
+const siblingsName = Buffer.from('Sunwise-Siblings: ')
+const expiresName = Buffer.from('Sunwise-Expires: ')
+const modifiedName = Buffer.from('Sunwise-Modified: ')
+const existedName = Buffer.from('Sunwise-Existed: ')
 
 /**
  * Returns the bucket named by a raw path segment.
@@ -55,13 +65,9 @@ function readOptionsOf({ r, timeoutMs }: Readonly<Query>): ReadOptions {
   return r === undefined && timeoutMs === undefined ? plainRead : { r, timeoutMs }
 }
 
-function writeOptionsOf(
-  request: HttpRequest,
-  query: Readonly<Query>,
-  contentType: string | undefined,
-  ownsKey: boolean,
-): WriteRequestOptions {
+function writeOptionsOf(request: HttpRequest, query: Readonly<Query>): WriteRequestOptions {
   const { fields } = request
+  const contentType = request.method === 'PUT' ? contentTypeOf(request) : undefined
   let ifNoneMatch: '*' | undefined
   if (fields.ifNoneMatch !== undefined) {
     if (fields.ifNoneMatch.trim() !== '*') {
@@ -84,7 +90,6 @@ function writeOptionsOf(
     expiresAtMs: query.expiresAtMs,
     contentType,
     durability: query.durability,
-    ownsKey,
     identity,
     idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
     user: request.requester.name || undefined,
@@ -98,48 +103,80 @@ function prefersRepresentation(prefer: string | undefined): boolean {
   return prefer.split(',').some((preference) => /^\s*return\s*=\s*"?representation"?\s*(;|$)/i.test(preference))
 }
 
-/** A checked request for a key, without the value of a put. */
-export type KeyOperation = {
-  readonly op: 'get' | WriteMutationKind
-  readonly bucket: ResolvedBucket
-  /** Unless the operation is a put, it is valid only until the next operation is parsed. */
-  readonly key: Uint8Array
-  readonly query: Readonly<Query>
-  readonly options: ReadOptions & WriteRequestOptions
-  /** Only for an increment. */
-  readonly operand: Uint8Array | undefined
-  /** Maximum size of the value. */
-  readonly valueBytesMax: number
-}
-
 const keyDecoder = new KeyDecoder()
 
-/**
- * Checks the target and the fields of a request for a key.
- * @throws SunwiseError that the caller sends as the response
- */
-export function parseKeyOperation(request: HttpRequest): KeyOperation {
-  const { httpContext, method, target, safe } = request
-  const questionMark = target.indexOf('?')
-  const end = questionMark === -1 ? target.length : questionMark
-  const slash = target.indexOf('/', keyPathStart.length)
-  if (slash === -1 || slash > end) throw notForKey
-  const isPut = method === 'PUT'
-  const route = safe ? 'get' : isPut ? 'put' : method === 'DELETE' ? 'delete' : 'post'
-  if (route !== 'post') request.operation = Operation[route]
-  const query = parseQuery(target, questionMark, keyParameters[route])
-  const op = route === 'post' ? kindOfPost(request, query) : route
-  request.operation = Operation[op]
-  const operand = op === 'increment' ? incrementOperand(query.increment, query) : undefined
-  const bucket = findBucket(httpContext, target.slice(keyPathStart.length, slash))
-  if (safe) checkQuorum('r', query.r, bucket)
-  else checkQuorum('w', query.w, bucket)
-  const contentType = isPut ? contentTypeOf(request) : undefined
-  const options = safe ? readOptionsOf(query) : writeOptionsOf(request, query, contentType, isPut)
-  const key = query.key64 ? keyDecoder.decode64(target, slash + 1, end) : keyDecoder.decode(target, slash + 1, end)
-  const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
-  // The coordinator may keep the key of a put.
-  return { op, bucket, key: isPut ? Buffer.from(key) : key, query, options, operand, valueBytesMax }
+/** A checked request for a key. The fast path reuses it together with its `request`. */
+export class KeyOperation {
+  readonly request: HttpRequest
+  op: 'get' | WriteMutationKind = 'get'
+  bucket!: ResolvedBucket
+  /** Valid only until the next operation is parsed, unless `keepKey` was called. */
+  key: Uint8Array = noKey
+  query = noQuery
+  options: ReadOptions & WriteRequestOptions = plainRead
+  /** The operand of an increment. The caller sets the value of a put. */
+  value: Uint8Array | undefined = undefined
+  /** Maximum size of the value. */
+  valueBytesMax = 0
+  /** The options of the latest write without a query, and the fields that they came from. */
+  #plainWrite: { readonly fields: RequestFields; readonly options: WriteRequestOptions } | undefined
+
+  constructor(request: HttpRequest) {
+    this.request = request
+  }
+
+  /**
+   * Checks the target and the fields of the request.
+   * @throws SunwiseError that the caller sends as the response
+   */
+  parse(): void {
+    const { request } = this
+    const { httpContext, method, target, safe } = request
+    const questionMark = target.indexOf('?')
+    const end = questionMark === -1 ? target.length : questionMark
+    const slash = target.indexOf('/', keyPathStart.length)
+    if (slash === -1 || slash > end) throw notForKey
+    const route = safe ? 'get' : method === 'PUT' ? 'put' : method === 'DELETE' ? 'delete' : 'post'
+    if (route !== 'post') request.operation = Operation[route]
+    const query = parseQuery(target, questionMark, keyParameters[route])
+    this.query = query
+    this.op = route === 'post' ? kindOfPost(request, query) : route
+    if (route === 'post') request.operation = Operation[this.op]
+    this.value = this.op === 'increment' ? incrementOperand(query.increment, query) : undefined
+    this.bucket = findBucket(httpContext, target.slice(keyPathStart.length, slash))
+    if (safe) checkQuorum('r', query.r, this.bucket)
+    else checkQuorum('w', query.w, this.bucket)
+    this.options = safe ? readOptionsOf(query) : this.#writeOptions()
+    this.key = query.key64 ? keyDecoder.decode64(target, slash + 1, end) : keyDecoder.decode(target, slash + 1, end)
+    this.valueBytesMax = Math.min(httpContext.limits.valueBytesMax, this.bucket.valueBytesMax)
+  }
+
+  /** Copies the key, so that the operation can wait. */
+  keepKey(): void {
+    this.key = Buffer.from(this.key)
+  }
+
+  #writeOptions(): WriteRequestOptions {
+    const { request, query } = this
+    if (query !== noQuery) return writeOptionsOf(request, query)
+    const { fields, requester } = request
+    if (this.#plainWrite?.fields !== fields || (this.#plainWrite.options.user ?? '') !== requester.name)
+      this.#plainWrite = { fields, options: writeOptionsOf(request, query) }
+    return this.#plainWrite.options
+  }
+
+  /** Sends the coordinator's response to the client. */
+  readonly done = (error: SunwiseError | undefined, response: ReadResponse | WriteResponse | undefined): void => {
+    const { request } = this
+    try {
+      if (response === undefined) request.crash(error)
+      else if (request.safe) respondToRead(request, this.query, response as ReadResponse)
+      else respondToWrite(this, response as WriteResponse)
+    } catch (thrown) {
+      lines.clear()
+      request.crash(thrown)
+    }
+  }
 }
 
 /** Returns the write that the query of a POST asks for. */
@@ -169,22 +206,12 @@ function contentTypeOf(request: HttpRequest): string | undefined {
   return contentType === undefined ? undefined : checkContentType(contentType)
 }
 
-/** Runs an operation and sends its response. Only a put has a `value`. Never throws. */
-export function runKeyOperation(request: HttpRequest, operation: KeyOperation, value: Buffer | undefined): void {
+/** Runs an operation and sends its response. Never throws. */
+export function runKeyOperation({ request, op, bucket, key, value, options, done }: KeyOperation): void {
   const { coordinator } = request.httpContext
-  const { op, bucket, key, options } = operation
-  const done = (error: SunwiseError | undefined, response: ReadResponse | WriteResponse | undefined): void => {
-    try {
-      if (response === undefined) request.crash(error)
-      else if (request.safe) respondToRead(request, operation.query, response as ReadResponse)
-      else respondToWrite(request, operation, value, response as WriteResponse)
-    } catch (thrown) {
-      request.crash(thrown)
-    }
-  }
   try {
     if (op === 'get') coordinator.get(bucket, key, options, done)
-    else coordinator.mutate(bucket, { op, key, value: value ?? operation.operand, options }, done)
+    else coordinator.mutate(bucket, { op, key, value, options }, done)
   } catch (thrown) {
     request.crash(thrown)
   }
@@ -194,11 +221,12 @@ export function runKeyOperation(request: HttpRequest, operation: KeyOperation, v
  * Runs an operation that has waited since its access was checked, unless its user has lost the
  * right meanwhile. A client controls such waits, and could otherwise outlast a revocation.
  */
-export function runIfStillAllowed(request: HttpRequest, operation: KeyOperation, value: Buffer | undefined): void {
+export function runIfStillAllowed(operation: KeyOperation): void {
+  const { request } = operation
   const caller = request.httpContext.credentials.known(request.fields.authorization, request.remoteAddress)
   const action = request.safe ? 'read' : 'write'
   const { name } = operation.bucket
-  if (caller?.may(action, name) === true) runKeyOperation(request, operation, value)
+  if (caller?.may(action, name) === true) runKeyOperation(operation)
   else if (caller !== undefined) refuse(request, forbidden(caller, action, name))
   else refuse(request, new SunwiseError('UNAUTHENTICATED', 'The credentials were revoked while the request waited'))
 }
@@ -208,49 +236,43 @@ export function runIfStillAllowed(request: HttpRequest, operation: KeyOperation,
  * @throws SunwiseError that the caller sends as the response. The coordinator was not called then
  */
 export function handleKey(request: NodeHttpRequest): void {
-  const operation = parseKeyOperation(request)
+  const operation = new KeyOperation(request)
+  operation.parse()
   request.httpContext.hasServedKeys = true
-  if (request.method !== 'PUT') return runKeyOperation(request, operation, undefined)
+  if (request.method !== 'PUT') return runKeyOperation(operation)
+  operation.keepKey()
   collectBody(request, operation.valueBytesMax, 'VALUE_TOO_LARGE', (value) => {
-    runIfStillAllowed(request, operation, value)
+    operation.value = value
+    runIfStillAllowed(operation)
     // The coordinator has copied the value. The response may still need it if the client sent a
     // Prefer field.
     if (request.fields.prefer === undefined) freeBuffer(value)
   })
 }
 
-function respondToWrite(
-  request: HttpRequest,
-  { op, query, options }: KeyOperation,
-  value: Buffer | undefined,
-  response: WriteResponse,
-): void {
-  const headers = writeHeaders(response, query.receipt)
-  if (writeKinds[op as WriteMutationKind].needsValue && response.existed === false) {
-    return request.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, headers)
-  }
+function failNotFound(request: HttpRequest): void {
+  request.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, takeFields(lines))
+}
+
+function respondToWrite({ request, op, query, options, value }: KeyOperation, response: WriteResponse): void {
+  writeVersion(lines, response)
+  if (response.siblings > 1) writeNumber(lines, siblingsName, response.siblings)
+  writeNumber(lines, expiresName, response.expiresAtMs)
+  writeNumber(lines, modifiedName, response.modifiedAtMs)
+  if (response.existed !== undefined) writeNumber(lines, existedName, response.existed ? 1 : 0)
+  writeReceipt(lines, response.receipt, query.receipt)
+  if (response.existed === false && writeKinds[op as WriteMutationKind].needsValue) return failNotFound(request)
   if (response.value !== undefined) {
-    pushContentType(headers, 'application/json')
-    return request.respond(200, headers, response.value)
+    writeContentType(lines, 'application/json')
+    return request.respondWithLines(200, lines, response.value)
   }
   // The repeat of a numbered write may have changed nothing, so the key may have another value than the body.
   const isStored = response.siblings === 1 && !query.isRepeat
-  const returnsValue = value !== undefined && isStored && prefersRepresentation(request.fields.prefer)
-  if (!returnsValue || !request.reserveResponse(value.length)) return request.respond(204, headers, undefined)
-  headers.push('Preference-Applied', 'return=representation')
-  pushContentType(headers, options.contentType ?? octetStream)
-  request.respond(200, headers, value)
-}
-
-function writeHeaders(response: WriteResponse, isWhole: boolean): string[] {
-  const headers: string[] = []
-  pushVersion(headers, response)
-  if (response.siblings > 1) headers.push('Sunwise-Siblings', String(response.siblings))
-  if (response.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(response.expiresAtMs))
-  if (response.modifiedAtMs !== undefined) headers.push('Sunwise-Modified', String(response.modifiedAtMs))
-  if (response.existed !== undefined) headers.push('Sunwise-Existed', response.existed ? '1' : '0')
-  pushReceipt(headers, response.receipt, isWhole)
-  return headers
+  const returnsValue = op === 'put' && isStored && prefersRepresentation(request.fields.prefer)
+  if (!returnsValue || !request.reserveResponse(value!.length)) return request.respondWithLines(204, lines, undefined)
+  lines.rawText('Preference-Applied: return=representation\r\n')
+  writeContentType(lines, options.contentType ?? octetStream)
+  request.respondWithLines(200, lines, value)
 }
 
 /** Evaluates `If-Match` and `If-None-Match` of a read (RFC 9110 section 13.2.2). */
@@ -272,48 +294,33 @@ function respondToRead(
   { siblings, values, receipt: isWhole }: Readonly<Query>,
   response: ReadResponse,
 ): void {
-  const headers: string[] = []
+  const { fields } = request
   const winner = response.values[0]
   if (winner === undefined) {
-    if (response.context !== undefined) pushVersion(headers, { ...response, etag: undefined })
-    pushReceipt(headers, response.receipt, isWhole)
-    request.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, headers)
-    return
+    writeVersion(lines, { etag: undefined, context: response.context })
+    writeReceipt(lines, response.receipt, isWhole)
+    return failNotFound(request)
   }
-  const { fields } = request
-  if (fields.ifMatch !== undefined || fields.ifNoneMatch !== undefined) {
-    const condition = conditionOf(request, response)
-    if (condition === 'failed') {
-      const extra = { etag: response.etag }
-      const detail = 'The ETag of the key does not match If-Match'
-      request.failWith('PRECONDITION_FAILED', detail, 'none', extra, headers)
-      return
-    }
-    if (condition === 'unmodified') {
-      pushVersion(headers, response)
-      pushReceipt(headers, response.receipt, isWhole)
-      request.respond(304, headers, undefined)
-      return
-    }
+  const condition = (fields.ifMatch ?? fields.ifNoneMatch) === undefined ? 'proceed' : conditionOf(request, response)
+  if (condition === 'failed') {
+    const detail = 'The ETag of the key does not match If-Match'
+    return request.failWith('PRECONDITION_FAILED', detail, 'none', { etag: response.etag })
   }
-  pushVersion(headers, response)
   const count = response.values.length
-  if (count > 1) headers.push('Sunwise-Siblings', String(count))
-  if (values !== false && (siblings === 'all' || (count > 1 && siblings !== 'winner'))) {
-    pushReceipt(headers, response.receipt, isWhole)
-    // The values are sent as base64.
-    if (!request.reserveResponse(Math.ceil((valueBytesOf(response) * 4) / 3))) return request.failOverloaded()
-    request.respondJson(siblings === 'all' ? 200 : 300, headers, siblingsJson(response.values))
-    return
+  const hasBody = condition === 'proceed' && values !== false
+  const isList = hasBody && (siblings === 'all' || (count > 1 && siblings !== 'winner'))
+  // A list has its values as base64.
+  const bodyBytes = isList ? Math.ceil((valueBytesOf(response) * 4) / 3) : winner.value.length
+  if (hasBody && !request.reserveResponse(bodyBytes)) return request.failOverloaded()
+  writeVersion(lines, response)
+  if (condition === 'proceed' && count > 1) writeNumber(lines, siblingsName, count)
+  if (condition === 'proceed' && !isList) {
+    writeNumber(lines, expiresName, winner.expiresAtMs)
+    writeNumber(lines, modifiedName, winner.modifiedAtMs)
+    if (hasBody) writeContentType(lines, winner.contentType)
   }
-  if (winner.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(winner.expiresAtMs))
-  if (winner.modifiedAtMs !== undefined) headers.push('Sunwise-Modified', String(winner.modifiedAtMs))
-  if (values === false) {
-    pushReceipt(headers, response.receipt, isWhole)
-    return request.respond(204, headers, undefined)
-  }
-  if (!request.reserveResponse(winner.value.length)) return request.failOverloaded()
-  pushContentType(headers, winner.contentType)
-  pushReceipt(headers, response.receipt, isWhole)
-  request.respond(200, headers, winner.value)
+  writeReceipt(lines, response.receipt, isWhole)
+  if (isList) request.respondJson(siblings === 'all' ? 200 : 300, takeFields(lines), siblingsJson(response.values))
+  else if (hasBody) request.respondWithLines(200, lines, winner.value)
+  else request.respondWithLines(condition === 'proceed' ? 204 : 304, lines, undefined)
 }

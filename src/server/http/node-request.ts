@@ -4,9 +4,11 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Limits } from '../../config.ts'
+import type { Output } from '../output.ts'
 import { bufferOf } from './base64.ts'
+import { takeFields } from './header-lines.ts'
 import type { HttpContext } from './http-context.ts'
-import { HttpRequest, type RequestConnection, smallResponseBytesMax } from './http-request.ts'
+import { HttpRequest, type RequestConnection, readFields, smallResponseBytesMax, writeFields } from './http-request.ts'
 import { RequestFields } from './request-fields.ts'
 
 /**
@@ -32,7 +34,9 @@ export class NodeHttpRequest extends HttpRequest {
     incoming: IncomingMessage,
     response: ServerResponse,
   ) {
-    super(httpContext, connection, incoming.method ?? '', incoming.url ?? '', new RequestFields(incoming.rawHeaders))
+    super(httpContext, connection)
+    const { method = '', url = '', rawHeaders } = incoming
+    this.reset(method, url, new RequestFields(rawHeaders), httpContext.clock.monotonicMs())
     this.incoming = incoming
     this.response = response
     this.needsHost = incoming.httpVersionMinor !== 0
@@ -105,8 +109,14 @@ export class NodeHttpRequest extends HttpRequest {
     this.settle(status, this.method === 'HEAD' ? 0 : bytes)
   }
 
-  override begin(headers: string[]): boolean {
-    if (!super.begin(headers)) return false
+  respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void {
+    this.respond(status, takeFields(lines), body)
+  }
+
+  /** Like `mayRespond`, and adds the headers that all responses have. */
+  begin(headers: string[]): boolean {
+    if (!this.mayRespond()) return false
+    headers.push('Sunwise-Request-Id', this.requestId, ...(this.safe ? readFields : writeFields))
     if (this.connection.isClosing()) headers.push('Connection', 'close')
     return true
   }

@@ -1,10 +1,10 @@
 /** Information about the node itself: its health, metrics, version and limits. */
 
 import { Limits, transactionBytesMax } from '../../config.ts'
+import { pipelineDepthMax } from '../connection.ts'
 import { reasonsNotReady } from '../services.ts'
 import { documents } from './cluster-schemas.ts'
 import type { NodeHttpRequest } from './node-request.ts'
-import { pipelineDepthMax } from './pipeline.ts'
 import { parametersOf } from './query.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
 import { flag, integer, listOf, named, object, text } from './schemas.ts'

@@ -11,6 +11,7 @@
  * it ends. Node's parser also gets all requests with fields that change the framing or the life of
  * the connection.
  */
+import { hasTextAt } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import { RequestFields } from './request-fields.ts'
 
@@ -20,57 +21,74 @@ export const fastBodyBytesMax = 64 * 1024
 const headBytesMax = Limits.headerBytesMax / 2
 const fieldsMax = 100
 
-const requestLine = /(GET|PUT|POST|DELETE) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/y
 const fieldLine = /([!#$%&'*+\-.^_`|~0-9A-Za-z]+): *((?:[\x21-\x7e][\x20-\x7e]*)?)\r\n/y
 const framingField = /^(?:transfer-encoding|expect|upgrade|connection|proxy-connection)$/i
 const lengthValue = /^(?:0|[1-9]\d{0,5})$/
+const methods = ['GET', 'PUT', 'POST', 'DELETE'] as const
 const starts = ['GET /v1/kv/', 'PUT /v1/kv/', 'POST /v1/kv/', 'DELETE /v1/kv/']
+const lineEnd = ' HTTP/1.1\r\n'
 /** A byte that no accepted head has, or a line break that is not CRLF. */
 const foreignByte = /[^\x20-\x7e\r\n]|\r[^\n]|[^\r]\n/
 const headEnd = Buffer.from('\r\n\r\n')
 
-export type FastMethod = 'GET' | 'PUT' | 'POST' | 'DELETE'
-
 export type RequestHead = {
-  readonly method: FastMethod
-  readonly target: string
+  method: (typeof methods)[number]
+  target: string
   /** May be shared with other requests of the connection. */
-  readonly fields: RequestFields
+  fields: RequestFields
   /** Size of the request line, the fields and the empty line. */
-  readonly headBytes: number
-  readonly bodyBytes: number
+  headBytes: number
+  bodyBytes: number
 }
 
-/** The fields of a request, and their text with the final line break of each. */
+/** The fields of a request, and their text up to the end of the head. */
 type FieldBlock = { readonly text: string; readonly fields: RequestFields; readonly bodyBytes: number }
+
+export const noFields = new RequestFields([])
 
 /** Each connection has its own parser, because most clients send the same fields every time. */
 export class RequestParser {
+  readonly #head: RequestHead = { method: 'GET', target: '', fields: noFields, headBytes: 0, bodyBytes: 0 }
   #latestWithBody: FieldBlock | undefined
   #latestWithoutBody: FieldBlock | undefined
 
   /**
    * Parses the head of the request that begins at `start`. Returns `incomplete` if more bytes could
-   * make it acceptable, and `other` if it is a request for Node's parser.
+   * make it acceptable, and `other` if it is a request for Node's parser. The next call overwrites
+   * the result.
    */
-  parse(bytes: Buffer, start: number): RequestHead | 'incomplete' | 'other' {
-    const end = bytes.indexOf(headEnd, start)
-    if (end === -1) return couldBecomeHead(bytes, start) ? 'incomplete' : 'other'
-    if (end - start > headBytesMax) return 'other'
-    const text = bytes.toString('latin1', start, end + 2)
-    requestLine.lastIndex = 0
-    const line = requestLine.exec(text)
-    if (line === null) return 'other'
-    const method = text[0] === 'G' ? 'GET' : text[0] === 'D' ? 'DELETE' : text[1] === 'U' ? 'PUT' : 'POST'
-    const block = this.#blockOf(text.slice(requestLine.lastIndex), method === 'PUT')
-    if (block === undefined) return 'other'
-    return { method, target: line[2]!, fields: block.fields, headBytes: text.length + 2, bodyBytes: block.bodyBytes }
+  parse(bytes: Buffer, start: number): Readonly<RequestHead> | 'incomplete' | 'other' {
+    if (this.#parseHead(bytes, start)) return this.#head
+    return bytes.indexOf(headEnd, start) === -1 && couldBecomeHead(bytes, start) ? 'incomplete' : 'other'
   }
 
-  #blockOf(text: string, hasBody: boolean): FieldBlock | undefined {
+  #parseHead(bytes: Buffer, start: number): boolean {
+    let index = 0
+    while (!hasTextAt(bytes, start, starts[index]!)) if (++index === methods.length) return false
+    const method = methods[index]!
+    const pathAt = start + starts[index]!.length
+    let end = pathAt
+    while (end < bytes.length && bytes[end]! > 0x20 && bytes[end]! < 0x7f) end++
+    if (end === pathAt || !hasTextAt(bytes, end, lineEnd)) return false
+    const fieldsAt = end + lineEnd.length
+    const block = this.#blockAt(bytes, fieldsAt, method === 'PUT')
+    if (block === undefined) return false
+    const head = this.#head
+    head.method = method
+    head.target = bytes.toString('latin1', start + method.length + 1, end)
+    head.fields = block.fields
+    head.headBytes = fieldsAt + block.text.length - start
+    head.bodyBytes = block.bodyBytes
+    return head.headBytes - headEnd.length <= headBytesMax
+  }
+
+  #blockAt(bytes: Buffer, start: number, hasBody: boolean): FieldBlock | undefined {
     const latest = hasBody ? this.#latestWithBody : this.#latestWithoutBody
-    if (latest?.text === text) return latest
-    const block = parseFields(text, hasBody)
+    if (latest !== undefined && hasTextAt(bytes, start, latest.text)) return latest
+    // Without fields, the end of the head begins in the request line.
+    const end = bytes.indexOf(headEnd, start - 2)
+    if (end === -1 || end - start > headBytesMax) return undefined
+    const block = parseFields(bytes.toString('latin1', start, end + headEnd.length), hasBody)
     if (hasBody) this.#latestWithBody = block
     else this.#latestWithoutBody = block
     return block
@@ -94,7 +112,7 @@ function couldBecomeHead(bytes: Buffer, start: number): boolean {
 /** Returns undefined if a field is malformed, or needs Node's parser. */
 function parseFields(text: string, hasBody: boolean): FieldBlock | undefined {
   const raw: string[] = []
-  for (fieldLine.lastIndex = 0; fieldLine.lastIndex < text.length; ) {
+  for (fieldLine.lastIndex = 0; fieldLine.lastIndex < text.length - 2; ) {
     const line = fieldLine.exec(text)
     if (line === null || raw.length === 2 * fieldsMax) return undefined
     const name = line[1]!
@@ -106,5 +124,6 @@ function parseFields(text: string, hasBody: boolean): FieldBlock | undefined {
   const { contentLength = hasBody ? '' : '0', repeated } = fields
   if (repeated !== undefined || !lengthValue.test(contentLength)) return undefined
   const bodyBytes = Number(contentLength)
-  return bodyBytes <= (hasBody ? fastBodyBytesMax : 0) ? { text, fields, bodyBytes } : undefined
+  if (bodyBytes > (hasBody ? fastBodyBytesMax : 0)) return undefined
+  return { text, fields, bodyBytes }
 }

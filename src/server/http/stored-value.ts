@@ -70,14 +70,6 @@ export function receiptMembers(receipt: Receipt, isWhole: boolean): string {
   return `${text}${sloppy ? ',"sloppy":true' : ''}${isWhole ? `,"receipt":${JSON.stringify(receipt)}` : ''}`
 }
 
-/** Appends the ETag and the context of a response. */
-export function pushVersion(headers: string[], response: ReadResponse | WriteResponse): void {
-  // Read each of these only once: the response to a write computes them on access.
-  const { etag, context } = response
-  if (etag !== undefined) headers.push('ETag', `"${etag}"`)
-  if (context !== undefined) headers.push('Sunwise-Context', encodeBase64Url(context))
-}
-
 /** Returns a value as JSON member: `"value":"text"` or `"value64":"..."`. */
 function valueMember(value: Uint8Array): string {
   const text = isUtf8(value) ? bufferOf(value).toString('utf8') : undefined

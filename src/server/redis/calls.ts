@@ -67,20 +67,30 @@ export function checkStillAllowed(
   throw new SunwiseError('FORBIDDEN', `The user has lost the role ${role} in the bucket "${bucket}"`)
 }
 
+/** The latest data command, and its name as it was sent. Most pipelines repeat it. */
+let latest: { readonly name: string; readonly command: Command } | undefined
+
 function commandOf({ server: { commands } }: RedisClient, args: Args): Command | Refusal {
+  if (latest !== undefined && latest.name === args[0]) return latest.command
   const name = args[0]!.length > nameBytesMax || args[0]!.includes('|') ? '' : args[0]!.toLowerCase()
   const command = commands.get(name)
-  if (command !== undefined && 'run' in command) return command
+  if (command !== undefined && 'run' in command) {
+    latest = { name: args[0]!, command }
+    return command
+  }
   const second = args[1]?.slice(0, quotedBytesMax)
   const subcommand = second === undefined ? undefined : commands.get(`${name}|${second.toLowerCase()}`)
   if (subcommand !== undefined) return subcommand
   if (command !== undefined) return command
   const unsupported = unsupportedRefusalOf(name, second?.toLowerCase())
   if (unsupported !== undefined) return unsupported
-  if (!commands.keys().some((other) => other.startsWith(`${name}|`))) return unknownCommand(args)
+  if (!hasSubcommands(commands, name)) return unknownCommand(args)
   if (second === undefined) return wrongArity(name)
   return new Refusal(`ERR unknown subcommand '${second}'. Try ${name.toUpperCase()} HELP.`)
 }
+
+const hasSubcommands = (commands: ReadonlyMap<string, Command>, name: string): boolean =>
+  commands.keys().some((other) => other.startsWith(`${name}|`))
 
 function unknownCommand([name, ...args]: Args): Refusal {
   let quoted = ''

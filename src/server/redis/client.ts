@@ -30,7 +30,7 @@ export type RedisServer = {
   readonly publishing: SharedBudget
 }
 
-/** One connection. Text that is kept here must be a copy (redis/binary-text.ts: keptTextOf). */
+/** One connection. */
 export type RedisClient = ScheduledConnection & {
   readonly server: RedisServer
   /** Unique in this process. */

@@ -12,7 +12,7 @@
 import { ByteWriter, copyOf } from '../../base/bytes.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
-import { bytesOf, keptTextOf, textOf } from '../../redis/binary-text.ts'
+import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import { matchesGlob } from '../../redis/glob.ts'
 import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../redis/reply.ts'
 import type { Broadcasts, Parts } from '../broadcasts.ts'
@@ -93,10 +93,9 @@ export class Subscriptions {
       throw new Refusal('ERR the patterns of this node would take too long to match; use fewer, or end them with *')
   }
 
-  add(client: Subscriber, kind: Kind, argument: string): void {
+  add(client: Subscriber, kind: Kind, name: string): void {
     const held = this.#held.get(client) ?? this.#enter(client)
-    if (held.names[kind]!.has(argument)) return
-    const name = keptTextOf(argument)
+    if (held.names[kind]!.has(name)) return
     const byName = this.#subscribers[kind]!
     if (!byName.has(name)) byName.set(name, new Set())
     if (kind === Kind.pattern) this.#countPattern(held.user, name, 1)

@@ -254,7 +254,6 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the coordina
     idempotencyKey: undefined,
     user: undefined,
     signal: { aborted: false },
-    ownsKey: true,
     sloppy: undefined,
   })
   const read = await harness.call('GET', '/v1/kv/default/k?r=1&timeout=1500ms')

@@ -2,15 +2,14 @@
 
 import { Limits } from '../../../config.ts'
 import { integerOf, syntaxError } from '../../../redis/arguments.ts'
-import { keptTextOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
 import { ok, Refusal, type Reply } from '../../../redis/reply.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
 
-/** Checks a name that a client gives itself, and returns a copy. */
+/** Checks a name that a client gives itself, and returns it. */
 export function nameOf(text: string, what = 'Client names'): string {
   if (!/^[!-~]*$/.test(text)) throw new Refusal(`ERR ${what} cannot contain spaces, newlines or special characters.`)
-  if (text.length <= Limits.redisNameBytesMax) return keptTextOf(text)
+  if (text.length <= Limits.redisNameBytesMax) return text
   throw new Refusal(`ERR ${what} cannot have more than ${Limits.redisNameBytesMax} bytes.`)
 }
 

@@ -9,7 +9,7 @@ import type { CommandCall, RedisClient, ServerCommand, Watched } from '../client
 import { inTurn, isDataCall } from '../data-calls.ts'
 import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
 import { crossSlot } from '../errors.ts'
-import { serve } from '../pipeline.ts'
+import { serve } from '../pipelined-command.ts'
 import { isCompileError, quoted, scriptOf } from '../scripts/script.ts'
 import type { Job, ScriptCall } from '../scripts/task.ts'
 import { slotOf } from '../slots.ts'

@@ -8,8 +8,8 @@
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
-import { bytesOf, keptTextOf } from '../../../redis/binary-text.ts'
-import { allKeys, keysOf } from '../../../redis/command.ts'
+import { bytesOf } from '../../../redis/binary-text.ts'
+import { allKeys } from '../../../redis/command.ts'
 import { replyTooLarge } from '../../../redis/keyspace.ts'
 import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../redis/reply.ts'
 import type { ReadResponse } from '../../../replication/requests.ts'
@@ -18,7 +18,7 @@ import type { CommandCall, RedisClient, ServerCommand, Transaction, Watched } fr
 import { inTurn, isDataCall, runInSlot, settled } from '../data-calls.ts'
 import { bucketNameOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
-import { serve } from '../pipeline.ts'
+import { serve } from '../pipelined-command.ts'
 import { commonSlotOf } from '../slots.ts'
 import { isScriptCall, runWithScripts } from './scripting.ts'
 
@@ -79,18 +79,9 @@ export function queueInTransaction(client: RedisClient, call: CommandCall | Refu
       : mode === 'refused'
         ? new Refusal('ERR Command not allowed inside a transaction')
         : reserve(client, transaction, callBytes + bytes)
-  if (refusal === undefined) transaction.queued.push(keptCallOf(call as CommandCall))
+  if (refusal === undefined) transaction.queued.push(call as CommandCall)
   else transaction.isSpoiled = true
   return refusal ?? queued
-}
-
-/**
- * Returns a copy of a call. The original arguments would keep all input that arrived with them in
- * memory.
- */
-function keptCallOf({ command, args: given }: CommandCall): CommandCall {
-  const args = given.map(keptTextOf)
-  return { command, args, keys: keysOf(command, args) }
 }
 
 const isInSequence = (call: CommandCall): boolean => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0)
@@ -220,7 +211,7 @@ async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promi
       bucket && (await settled<ReadResponse>((done) => server.services.coordinator.get(bucket, bytesOf(key), {}, done)))
     const refusal = client.transaction === transaction ? reserve(client, transaction, key.length) : undefined
     if (refusal !== undefined) throw refusal
-    watched.push({ database, key: keptTextOf(key), etag: found?.values.length ? found.etag : undefined })
+    watched.push({ database, key, etag: found?.values.length ? found.etag : undefined })
   }
   transaction.isSpoiled = wasSpoiled
   return ok

@@ -1,9 +1,13 @@
 /** The bytes that a connection has received and not yet parsed. */
+import { freeBuffer } from '../os/free-memory.ts'
 
 const empty = Buffer.alloc(0)
 /** A chunk counts as at least this many bytes, because each has its own objects. */
 const chunkBytesMin = 1024
+/** A longer request gets space to grow, so that not every further chunk copies all of it. */
+const copiedBytesMax = 16 * 1024
 
+/** The queue never overwrites bytes, so a request may keep ranges of `chunk`. */
 export class InputQueue {
   /** The oldest chunk. Its unread bytes begin at `start`. */
   chunk: Buffer = empty
@@ -12,6 +16,8 @@ export class InputQueue {
   arrivedAtMs = 0
   #later: { readonly chunk: Buffer; readonly atMs: number }[] = []
   #laterBytes = 0
+  /** The buffer at whose start `chunk` lies, if `join` has made it. */
+  #joined: Buffer = empty
 
   get isEmpty(): boolean {
     return this.chunk.length === 0
@@ -42,6 +48,7 @@ export class InputQueue {
     this.start += bytes
     if (this.start < this.chunk.length) return
     this.chunk = this.#takeLater() ?? empty
+    this.#joined = empty
     this.start = 0
   }
 
@@ -49,13 +56,20 @@ export class InputQueue {
   join(): boolean {
     const next = this.#takeLater()
     if (next === undefined) return false
-    this.chunk = Buffer.concat([this.chunk.subarray(this.start), next])
-    this.start = 0
+    let end = this.chunk.length
+    if (end + next.length > this.#joined.length) {
+      end -= this.start
+      this.#joined = Buffer.allocUnsafe((end > copiedBytesMax ? 2 * end : end) + next.length)
+      this.chunk.copy(this.#joined, 0, this.start)
+      this.start = 0
+    }
+    this.chunk = this.#joined.subarray(0, end + next.copy(this.#joined, end))
+    freeBuffer(next)
     return true
   }
 
   clear(): void {
-    this.chunk = empty
+    this.chunk = this.#joined = empty
     this.start = 0
     this.#later = []
     this.#laterBytes = 0

@@ -1,21 +1,26 @@
 /** Commands in any pieces, and bytes that are no commands. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Args } from '../../src/redis/command.ts'
-import { Refusal } from '../../src/redis/reply.ts'
-import { RespRequestParser } from '../../src/redis/request-parser.ts'
-import { fc } from '../support/property.ts'
-import { commandText } from '../support/redis.ts'
+import type { Args } from '../../../src/redis/command.ts'
+import { Refusal } from '../../../src/redis/reply.ts'
+import { InputQueue } from '../../../src/server/input-queue.ts'
+import { RespRequestParser } from '../../../src/server/redis/request-parser.ts'
+import { fc } from '../../support/property.ts'
+import { commandText } from '../../support/redis.ts'
 
 /** Returns the commands in some pieces of input, and then the error if there is one. */
 function parsed(pieces: readonly string[], bytesMax = 1 << 20): (Args | string)[] {
   const parser = new RespRequestParser()
   const found: (Args | string)[] = []
+  const input = new InputQueue()
   for (const piece of pieces) {
-    parser.push(piece)
-    for (let next = parser.next(bytesMax); next !== undefined; next = parser.next(bytesMax)) {
+    input.push(Buffer.from(piece, 'latin1'), 0)
+    while (!input.isEmpty) {
+      const next = parser.next(input.chunk, input.start, bytesMax)
       if (next instanceof Refusal) return [...found, next.text.replace('ERR Protocol error: ', '')]
-      found.push(next)
+      if (next !== undefined) input.skip(parser.inputBytes)
+      else if (!input.join()) break
+      if (next?.length) found.push(next)
     }
   }
   return found

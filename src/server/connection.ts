@@ -1,0 +1,638 @@
+/**
+ * One client connection, whatever its protocol:
+ *
+ *     socket -> InputQueue -> parseNext -> add -> PipelinedRequest.run -> finish -> Output -> socket
+ *
+ * A protocol extends this class. It parses a request, says what it must be ordered with, runs it,
+ * and encodes its reply.
+ *
+ * Requests run concurrently, except that those with the same `orderKey` run in the order of their
+ * arrival. Replies leave in order, and those of one loop iteration in one write. Beyond a limit, the
+ * connection parses no further request and stops reading, so TCP slows the client down.
+ *
+ * The scheduler decides when requests start (scheduler.ts). The permit limits a connection without a
+ * login, and the memory that no other budget counts (admission.ts).
+ */
+import type { Socket } from 'node:net'
+import { anonymous } from '../cluster/topology/requester.ts'
+import { Limits } from '../config.ts'
+import { freeBuffer, freeUnread } from '../os/free-memory.ts'
+import { type Admission, mayPipeline, type Permit, smallBufferBytes } from './admission.ts'
+import { InputQueue } from './input-queue.ts'
+import type { Listener } from './listener.ts'
+import { Output } from './output.ts'
+import type { ProtocolConnection } from './protocol.ts'
+import { Schedule, type ScheduledConnection, type Scheduler } from './scheduler.ts'
+import { Reservation } from './shared-budget.ts'
+
+/** Maximum number of requests of one connection whose replies are not in its output yet. */
+export const pipelineDepthMax = 256
+/** Maximum size of the unfinished requests. */
+const requestBytesMax = 512 * 1024
+/** Unfinished requests up to this size never wait for the thread's budget for bodies. */
+export const smallRequestBytesMax = 1024
+/** If more bytes of replies wait for earlier ones or for the client, no request is parsed. */
+const unsentBytesMax = 256 * 1024
+/** Maximum expected size of the replies to the unfinished requests. */
+const expectedBytesMax = 8 * 1024 * 1024
+/** The connection stops reading while this much input waits behind the current chunk. */
+const backlogBytesMax = 64 * 1024
+/** The same limit after a pause of the process. A reset may wait behind all that was pipelined. */
+const catchUpBytesMax = 512 * 1024
+/** At most this many cheap requests share one look at the clock, if they take less than `strideMs`. */
+const strideMax = 16
+const strideMs = 0.2
+/** Size of the hash table of unfinished requests. A power of two. */
+const chainCount = 64
+/** Maximum number of request objects that the connections of a thread keep for reuse. */
+const spareRequestsMax = Limits.pendingRequestsMax
+let spareRequests = 0
+
+/** The `orderKey` of a request that runs after all earlier requests, and before all later ones. */
+export const alone = -1
+/** The `orderKey` of a request that waits for no other, such as one that is refused. */
+export const unordered = -2
+
+/** A request from its parsing until its reply is in the output. Then the object is reused. */
+export abstract class PipelinedRequest {
+  // The protocol sets these fields before it calls `add`.
+
+  /** A natural number, `alone` or `unordered`. A collision only costs concurrency. */
+  orderKey = unordered
+  /** Requests of one `orderKey` run together if they have the same kind here. */
+  sharedKind: string | undefined = undefined
+  /** Whether it starts only after the input was parsed, so that later requests can join it. */
+  awaitsNeighbours = false
+  /** Whether it takes microseconds to start, so that the turn's time need not be checked after it. */
+  isCheap = false
+  mayHaveLargeReply = false
+  bytes = 0
+  /** What it counts in `Admission.requests`. */
+  weight = 0
+
+  // The connection sets these fields.
+
+  state: 'waiting' | 'ready' | 'running' | 'finished' = 'finished'
+  /** Whether it could not start when it was parsed. */
+  hasWaited = false
+  user: string = anonymous.name
+  /** The next request of the connection, and the next one that is ready. */
+  next: this | undefined = undefined
+  nextReady: this | undefined = undefined
+  /** The neighbours in its chain of the hash table. */
+  earlier: this | undefined = undefined
+  later: this | undefined = undefined
+  /** Holds the reply while earlier requests are unfinished. */
+  readonly reply = new Output()
+
+  /**
+   * Starts the request. It must lead to one call of `finish`, possibly at once. It is also called
+   * after the socket has closed, and must then only finish.
+   */
+  abstract run(): void
+
+  /** Returns the next unfinished request with the same `orderKey`. */
+  get successor(): this | undefined {
+    let other = this.later
+    while (other !== undefined && other.orderKey !== this.orderKey) other = other.later
+    return other
+  }
+
+  get predecessor(): this | undefined {
+    let other = this.earlier
+    while (other !== undefined && other.orderKey !== this.orderKey) other = other.earlier
+    return other
+  }
+}
+
+export type ConnectionOptions = {
+  readonly clock: { monotonicMs(): number }
+  readonly scheduler: Scheduler
+  readonly admission: Admission
+  readonly listener: Listener
+  /** The connection is closed if its client reads nothing of the waiting replies for this long. */
+  readonly stalledMs: number
+  /** Whether replies may pile up while the thread's budget has space, for clients that read late. */
+  readonly buffersReplies: boolean
+}
+
+type Handle = { readonly writeQueueSize?: number; readonly _parent?: Handle }
+
+/** Returns how many bytes the operating system has taken. It grows while a large write proceeds. */
+function sentBytesOf(socket: Socket): number {
+  const handle = (socket as Socket & { _handle?: Handle })._handle
+  // The queue of a TLS handle does not shrink until its parent, the TCP handle, has written all.
+  return socket.bytesWritten - socket.writableLength - ((handle?._parent ?? handle)?.writeQueueSize ?? 0)
+}
+
+export abstract class Connection<Request extends PipelinedRequest> implements ProtocolConnection, ScheduledConnection {
+  readonly socket: Socket
+  readonly permit: Permit
+  readonly schedule = new Schedule()
+  /** Aborts when the client has gone. */
+  readonly signal = { aborted: false }
+  /** Whether the client has closed its side. */
+  hasEnded = false
+  /** Whether the connection starts requests now. It writes their replies afterwards. */
+  isAdvancing = false
+  /** How long the input may have waited during a pause of this thread, or 0. */
+  pausedMs = 0
+  /** When the latest input arrived. */
+  activeAtMs: number
+  protected readonly input = new InputQueue()
+  /** Set by `parseNext` if the input ends within a request. */
+  protected needsInput = false
+  protected readonly output = new Output()
+  /** No further request is parsed, and the connection closes after the last reply. */
+  protected isDismissed = false
+  /** Whether requests wait until the thread has read the input that arrived during a pause. */
+  protected isCatchingUp = false
+  readonly #options: ConnectionOptions
+
+  #first: Request | undefined = undefined
+  #last: Request | undefined = undefined
+  #firstReady: Request | undefined = undefined
+  #lastReady: Request | undefined = undefined
+  /** The unfinished request that runs alone. */
+  #alone: Request | undefined = undefined
+  /** For each hash of an `orderKey`, the latest unfinished request. */
+  readonly #chains = new Array<Request | undefined>(chainCount).fill(undefined)
+  readonly #spare: Request[] = []
+  #isDropping = false
+  #depth = 0
+  #unfinished = 0
+  #requestBytes = 0
+  /** Number of unfinished requests that may have a large reply. */
+  #expectedReplies = 0
+  /** Expected size of such a reply. It follows recent ones, and starts cautiously. */
+  #expectedBytes = expectedBytesMax / 32
+
+  /** Units of work that need no look at the clock, and how many the next look allows. */
+  #unitsLeft = 0
+  #stride = 1
+  /** When the clock was last read in this call of `startRequests`, or -1. */
+  #checkedAtMs = -1
+
+  /** Length of the output before the reply that is being encoded. */
+  #replyStart = 0
+  /** Size of the replies that wait for earlier ones. */
+  #earlyBytes = 0
+  /** Upper bound of the size of the unsent replies that exceed `smallBufferBytes`. */
+  #largeBytes = 0
+  readonly #replyMemory: Reservation
+  /** Calls of `socket.write` whose callback has not run. */
+  #pendingWrites = 0
+  /** Whether the operating system has not taken all of the latest write. */
+  #isSending = false
+  /** Bytes of input that were discarded after the last reply. -1 until the connection closes. */
+  #lingerBytes = -1
+  #sentBytes = 0
+  #tickedAtMs: number
+  /** When a tick last found that bytes were sent, and since when unsent ones may have waited. */
+  #sentAtMs = 0
+  #stalledSinceMs: number
+
+  constructor(options: ConnectionOptions, socket: Socket, permit: Permit) {
+    this.#options = options
+    this.socket = socket
+    this.permit = permit
+    this.#replyMemory = new Reservation(options.admission.responses)
+    this.activeAtMs = this.#tickedAtMs = this.#stalledSinceMs = options.clock.monotonicMs()
+    socket.on('data', (chunk: Buffer) => this.#receive(chunk))
+    socket.on('end', () => this.onEnd())
+    // A reset is reported as an error one iteration before the socket closes.
+    socket.on('error', () => {
+      this.signal.aborted = true
+    })
+    socket.on('close', () => this.onClose())
+  }
+
+  // What a protocol supplies.
+
+  protected abstract createRequest(): Request
+
+  /** Parses one request of the input and calls `add`. Returns false if the connection has to wait. */
+  protected abstract parseNext(): boolean
+
+  /** Whether the protocol does work outside of the pipeline. No request starts meanwhile. */
+  protected abstract get isOccupied(): boolean
+
+  /** Memory that the protocol holds for this connection, less what it has reserved elsewhere. */
+  protected abstract get extraBytes(): number
+
+  /** Enforces the protocol's timeouts. `silentMs` is the time without traffic. */
+  protected abstract checkTimeouts(nowMs: number, silentMs: number): void
+
+  abstract closeIfIdle(): void
+
+  /** Continues the work of `isOccupied`. Returns true if it has ended. */
+  protected continueOutside(): boolean {
+    return false
+  }
+
+  /** Called when the client has gone, or has only closed its side and still waits for replies. */
+  protected onEnd(): void {
+    this.hasEnded = true
+    this.#options.scheduler.advance(this)
+  }
+
+  /** Called when the thread has read all that arrived during its pause. */
+  protected onCaughtUp(): void {
+    this.#options.scheduler.advance(this)
+  }
+
+  protected onClose(): void {
+    this.signal.aborted = true
+    this.dismiss()
+    this.input.clear()
+    freeUnread(this.socket)
+    this.#dropRequests()
+  }
+
+  // Input.
+
+  get user(): string | undefined {
+    return this.permit.user
+  }
+
+  #receive(chunk: Buffer): void {
+    if (this.socket.destroyed) return freeBuffer(chunk)
+    if (this.#lingerBytes >= 0) return this.#discard(chunk)
+    const { listener, scheduler, clock } = this.#options
+    listener.arrivals++
+    this.needsInput = false
+    this.activeAtMs = clock.monotonicMs()
+    this.input.push(chunk, this.activeAtMs)
+    listener.pauses.poll()
+    // The end of the connection may be waiting behind this input, and is read in a later iteration.
+    if (listener.pauses.isCatchingUp && !this.isCatchingUp) this.#catchUp()
+    if (this.isOccupied) scheduler.advance(this)
+    else scheduler.serve(this)
+    if (this.#hasBacklog) this.socket.pause()
+    this.countMemory()
+  }
+
+  #discard(chunk: Buffer): void {
+    this.#lingerBytes += chunk.length
+    freeBuffer(chunk)
+    if (this.#lingerBytes > Limits.lingerBytesMax && this.socket.writableFinished) this.socket.destroy()
+    else if (!this.#options.scheduler.mayWork(this)) this.socket.pause()
+  }
+
+  /** Whether so much input waits that the connection should stop reading. */
+  get #hasBacklog(): boolean {
+    if (this.input.isEmpty) return false
+    const wantedBytes = this.isCatchingUp ? catchUpBytesMax : backlogBytesMax
+    const bytesMax = this.permit.bufferBytesMax(wantedBytes)
+    return (bytesMax === wantedBytes || this.needsInput ? this.input.backlogBytes : this.input.bytes) > bytesMax
+  }
+
+  // Pauses of the thread. A client may have timed out meanwhile, and written its keys elsewhere.
+
+  #catchUp(): void {
+    this.isCatchingUp = true
+    this.#options.listener.pauses.whenCaughtUp((pausedMs) => {
+      this.isCatchingUp = false
+      this.pausedMs = Math.max(this.pausedMs, pausedMs)
+      this.onCaughtUp()
+    })
+  }
+
+  /** Whether there is no sign that the client may have given up its requests. */
+  get isFresh(): boolean {
+    return !this.#options.listener.pauses.isCatchingUp && this.pausedMs === 0 && !this.hasEnded
+  }
+
+  /** Calls `act` at once, or when the thread has caught up after a pause. */
+  whenCaughtUp(act: (pausedMs: number) => void): void {
+    const { pauses } = this.#options.listener
+    pauses.poll()
+    if (pauses.isCatchingUp) pauses.whenCaughtUp(act)
+    else act(this.pausedMs)
+  }
+
+  // Requests.
+
+  protected get canAdvance(): boolean {
+    return !this.isAdvancing && this.#mayStart
+  }
+
+  get #mayStart(): boolean {
+    // A login must not wait: the connections that arrive meanwhile would displace it (admission.ts).
+    return !(this.isCatchingUp && this.user !== undefined) && !this.socket.destroyed && this.#lingerBytes < 0
+  }
+
+  /** Whether the replies to all requests are in the output, or have left. */
+  get isIdle(): boolean {
+    return this.#first === undefined
+  }
+
+  /** Returns whether no request was parsed after this one. */
+  isLast(request: Request): boolean {
+    return request === this.#last
+  }
+
+  startRequests(): void {
+    if (!this.canAdvance) return
+    this.isAdvancing = true
+    this.#unitsLeft = 0
+    this.#checkedAtMs = -1
+    do this.#parseAll()
+    while (this.#startAllReady())
+    // Large replies must not wait for other connections, whose reads would lack their memory.
+    if (this.#largeBytes > 0) this.flush()
+    this.isAdvancing = false
+  }
+
+  /** Does all that can be done now: starts requests, sends replies, or closes the connection. */
+  advance(): void {
+    const { socket, input } = this
+    if (this.#lingerBytes >= 0) socket.resume()
+    this.startRequests()
+    if (this.isAdvancing || socket.destroyed) return
+    this.flush()
+    if (this.canAdvance && !this.isOccupied) {
+      if (input.isEmpty) this.pausedMs = 0
+      if (this.isIdle && (this.isDismissed || (this.hasEnded && (input.isEmpty || this.needsInput)))) this.close()
+    }
+    if (socket.isPaused() && this.canAdvance && input.backlogBytes === 0 && !this.#hasBacklog) socket.resume()
+    this.countMemory()
+  }
+
+  #parseAll(): void {
+    while (this.#mayStart && (this.isOccupied ? this.continueOutside() : this.#mayParse() && this.parseNext()))
+      this.#unitsLeft--
+  }
+
+  /** Returns whether any request has started. If it has also finished, there is capacity again. */
+  #startAllReady(): boolean {
+    let count = 0
+    for (; this.#firstReady !== undefined && this.#mayStart && !this.isOccupied && this.#mayWork(); count++) {
+      this.#startReady()
+      this.#unitsLeft--
+    }
+    return count > 0
+  }
+
+  #mayParse(): boolean {
+    if (this.input.isEmpty || this.needsInput || this.isDismissed || !this.hasCapacity) return false
+    if (this.output.length > unsentBytesMax || !this.hasOutputSpace) {
+      this.flush()
+      if (!this.hasOutputSpace) return false
+    }
+    return this.#mayWork()
+  }
+
+  /** Whether another request may join the unfinished ones. */
+  get hasCapacity(): boolean {
+    if (this.#unfinished === 0) return true
+    const { requests, bodies } = this.#options.admission
+    const { user = anonymous.name } = this
+    if (this.#alone !== undefined || this.#depth >= pipelineDepthMax || !mayPipeline(requests, user)) return false
+    if (this.#requestBytes > smallRequestBytesMax && !bodies.fits(user, bodies.max / 2)) return false
+    return this.#requestBytes < requestBytesMax && this.#expectedReplies * this.#expectedBytes < expectedBytesMax
+  }
+
+  /** Like `Scheduler.mayWork`, but reads the clock less often while requests are fast. */
+  #mayWork(): boolean {
+    if (this.#unitsLeft > 0) return true
+    const { scheduler } = this.#options
+    const mayWork = scheduler.mayWork(this)
+    if (this.#checkedAtMs >= 0)
+      this.#stride = scheduler.nowMs - this.#checkedAtMs < strideMs ? Math.min(strideMax, 2 * this.#stride) : 1
+    this.#checkedAtMs = scheduler.nowMs
+    if (mayWork) this.#unitsLeft = this.#stride
+    return mayWork
+  }
+
+  /** Returns an unused request object. Until `add` is called, it is the same one each time. */
+  protected get nextRequest(): Request {
+    if (this.#spare.length === 0) this.#keep(this.createRequest())
+    return this.#spare[this.#spare.length - 1]!
+  }
+
+  /** Starts `nextRequest`, now or when the earlier requests of its `orderKey` have finished. */
+  add(request: Request): void {
+    this.#spare.pop()
+    spareRequests--
+    if (this.#last === undefined) this.#first = request
+    else this.#last.next = request
+    this.#last = request
+    this.#depth++
+    this.#unfinished++
+    this.#requestBytes += request.bytes
+    if (request.mayHaveLargeReply) this.#expectedReplies++
+    request.user = this.user ?? anonymous.name
+    this.#options.admission.requests.reserve(request.user, request.weight)
+    request.state = 'waiting'
+    request.hasWaited = !this.#order(request)
+    if (request.hasWaited) return
+    if (request.awaitsNeighbours) this.#setReady(request)
+    else this.#start(request)
+  }
+
+  /** Records the place of a new request among the unfinished ones. Returns whether it may start. */
+  #order(request: Request): boolean {
+    const { orderKey, sharedKind } = request
+    if (orderKey === alone) this.#alone = request
+    if (orderKey < 0) return orderKey === unordered || this.#unfinished === 1
+    const earlier = this.#chains[orderKey & (chainCount - 1)]
+    this.#chains[orderKey & (chainCount - 1)] = request
+    if (earlier === undefined) return true
+    request.earlier = earlier
+    earlier.later = request
+    const before = request.predecessor
+    return (
+      before === undefined ||
+      (before.state === 'running' && sharedKind !== undefined && sharedKind === before.sharedKind)
+    )
+  }
+
+  /** Removes a finished request from its chain, and readies the request that waited for it. */
+  #unorder(request: Request): void {
+    const { earlier, later, successor } = request
+    if (successor?.state === 'waiting' && request.predecessor === undefined) this.#setReady(successor)
+    if (earlier !== undefined) earlier.later = later
+    if (later !== undefined) later.earlier = earlier
+    else this.#chains[request.orderKey & (chainCount - 1)] = earlier
+    request.earlier = request.later = undefined
+  }
+
+  #setReady(request: Request): void {
+    request.state = 'ready'
+    if (this.#lastReady === undefined) this.#firstReady = request
+    else this.#lastReady.nextReady = request
+    this.#lastReady = request
+  }
+
+  #startReady(): void {
+    const request = this.#firstReady!
+    const { successor, sharedKind } = request
+    this.#firstReady = request.nextReady
+    request.nextReady = undefined
+    if (this.#firstReady === undefined) this.#lastReady = undefined
+    if (sharedKind !== undefined && successor?.sharedKind === sharedKind) this.#setReady(successor)
+    this.#start(request)
+  }
+
+  #start(request: Request): void {
+    if (!request.isCheap || request.hasWaited || request.bytes > smallBufferBytes) this.#unitsLeft = 0
+    request.state = 'running'
+    request.run()
+  }
+
+  // Replies.
+
+  /** Returns where to encode the reply to a request. Call `finish` right after encoding it. */
+  outputFor(request: Request): Output {
+    this.#replyStart = this.output.length
+    return request === this.#first ? this.output : request.reply
+  }
+
+  /** Ends a request whose reply was encoded. The caller must not use the request afterwards. */
+  finish(request: Request): void {
+    const isFirst = request === this.#first
+    const bytes = isFirst ? this.output.length - this.#replyStart : request.reply.length
+    request.state = 'finished'
+    this.#unfinished--
+    this.#requestBytes -= request.bytes
+    this.#options.admission.requests.release(request.user, request.weight)
+    if (request.mayHaveLargeReply) {
+      this.#expectedReplies--
+      this.#expectedBytes = Math.max(bytes, this.#expectedBytes - (this.#expectedBytes >> 3))
+    }
+    if (request.orderKey >= 0) this.#unorder(request)
+    if (request === this.#alone) this.#alone = undefined
+    else if (this.#unfinished === 1 && this.#alone?.state === 'waiting') this.#setReady(this.#alone)
+    if (isFirst) this.#takeReplies()
+    else this.#earlyBytes += bytes
+    if (this.socket.destroyed) return this.#dropRequests()
+    if (bytes > smallBufferBytes) {
+      this.#largeBytes += bytes
+      this.#unitsLeft = 0
+    }
+    if (bytes > smallBufferBytes || this.#earlyBytes > unsentBytesMax) this.countMemory()
+    if (this.isAdvancing || !(isFirst || this.#firstReady !== undefined)) return
+    const { scheduler } = this.#options
+    // More replies may become ready in this iteration.
+    if (this.#unfinished > 0) scheduler.add(this)
+    else if (this.#largeBytes > 0) scheduler.advance(this)
+    else scheduler.serve(this)
+  }
+
+  /** Moves the replies that are next in order to the output. */
+  #takeReplies(): void {
+    for (let request = this.#first; request?.state === 'finished'; request = this.#first) {
+      this.#earlyBytes -= request.reply.length
+      if (request.reply.length > 0) request.reply.moveTo(this.output)
+      this.#first = request.next
+      request.next = undefined
+      this.#depth--
+      if (spareRequests < spareRequestsMax || this.#spare.length === 0) this.#keep(request)
+    }
+    if (this.#first === undefined) this.#last = undefined
+  }
+
+  #keep(request: Request): void {
+    this.#spare.push(request)
+    spareRequests++
+  }
+
+  #dropSpare(): void {
+    spareRequests -= this.#spare.length
+    this.#spare.length = 0
+  }
+
+  /** Ends the requests that are ready, and frees the replies, because the socket has closed. */
+  #dropRequests(): void {
+    if (this.#isDropping) return
+    this.#isDropping = true
+    while (this.#firstReady !== undefined) this.#startReady()
+    this.#isDropping = false
+    for (let request = this.#first; request !== undefined; request = request.next) request.reply.clear()
+    this.output.clear()
+    this.#replyMemory.release()
+    this.#dropSpare()
+  }
+
+  get #unsentBytes(): number {
+    return this.#earlyBytes + this.output.length + this.socket.writableLength
+  }
+
+  protected get hasOutputSpace(): boolean {
+    const bytes = this.#unsentBytes
+    if (bytes <= smallBufferBytes || bytes <= this.permit.bufferBytesMax(unsentBytesMax)) return true
+    const { buffersReplies, admission } = this.#options
+    return buffersReplies && this.user !== undefined && admission.responses.fits(this.user, bytes)
+  }
+
+  /** Writes the output to the socket. Unless `isUrgent`, it first waits for the previous write. */
+  protected flush(isUrgent = false): void {
+    const { socket, output } = this
+    if (output.length === 0 || !socket.writable || (this.#isSending && !isUrgent)) return
+    this.#pendingWrites++
+    output.sendTo(socket, this.#onWritten)
+    this.#isSending = socket.writableLength > 0
+    if (!this.#isSending) output.releaseSent()
+    if (this.#replyMemory.amount > 0) this.countMemory()
+  }
+
+  readonly #onWritten = (): void => {
+    if (--this.#pendingWrites > 0 || !this.#isSending || this.socket.destroyed) return
+    this.#isSending = false
+    this.output.releaseSent()
+    this.#options.scheduler.advance(this)
+  }
+
+  /**
+   * Reserves large replies, and piles of small ones, in the thread's budget for responses. The permit
+   * counts all other memory, and what does not fit there. It may close the connection.
+   */
+  protected countMemory(): void {
+    if (this.socket.destroyed) return
+    const unsentBytes = this.#unsentBytes
+    const memory = this.#replyMemory
+    this.#largeBytes = Math.min(this.#largeBytes, unsentBytes)
+    const reservedBytes = unsentBytes > unsentBytesMax ? unsentBytes : this.#largeBytes
+    if (reservedBytes === 0 || this.user === undefined) memory.release()
+    else memory.resize(this.user, reservedBytes)
+    const bytes = Math.max(0, this.input.bytes + this.extraBytes) + Math.max(0, unsentBytes - memory.amount)
+    this.permit.setBuffered(bytes, this.socket.isPaused())
+  }
+
+  // Closing.
+
+  /** Parses no further request, and closes the connection after the pending replies. */
+  dismiss(): void {
+    this.isDismissed = true
+  }
+
+  /**
+   * Closes the connection after its output. If the socket closed while the client still sends, the
+   * kernel would reset the connection and drop the replies. So input is discarded for a moment.
+   */
+  protected close(): void {
+    const { socket } = this
+    this.flush(true)
+    this.dismiss()
+    this.#lingerBytes = 0
+    this.input.clear()
+    socket.resume()
+    socket.end(() => {
+      const timer = setTimeout(() => socket.destroy(), Limits.lingerMs).unref()
+      socket.once('close', () => clearTimeout(timer))
+    })
+  }
+
+  tick(nowMs: number): void {
+    const sentBytes = sentBytesOf(this.socket)
+    if (sentBytes !== this.#sentBytes) this.#sentAtMs = nowMs
+    if (this.socket.writableLength === 0) this.#stalledSinceMs = nowMs
+    else if (sentBytes !== this.#sentBytes) this.#stalledSinceMs = this.#tickedAtMs
+    else if (nowMs - this.#stalledSinceMs >= this.#options.stalledMs) this.socket.destroy()
+    if (this.activeAtMs < this.#tickedAtMs) this.#dropSpare()
+    this.#sentBytes = sentBytes
+    this.#tickedAtMs = nowMs
+    this.checkTimeouts(nowMs, nowMs - Math.max(this.activeAtMs, this.#sentAtMs))
+  }
+}

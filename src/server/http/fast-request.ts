@@ -1,0 +1,167 @@
+/**
+ * A request for a key on the fast path. A write and any other request of the same key run in the
+ * order of their arrival. So the client sees the same results as if they ran one by one (RFC 9112
+ * section 9.3.2). Commutative writes need not wait for each other, and so can share a sync.
+ */
+import { Limits } from '../../config.ts'
+import { tooManyRequests } from '../admission.ts'
+import { PipelinedRequest, unordered } from '../connection.ts'
+import { Output } from '../output.ts'
+import { lineEnd, linesOf, writeNumber } from './header-lines.ts'
+import type { HttpContext } from './http-context.ts'
+import { HttpRequest, type RequestConnection, readFields, waitMsMin, writeFields } from './http-request.ts'
+import { KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
+import { checkRequest } from './request-checks.ts'
+import type { RequestHead } from './request-parser.ts'
+
+// An import of node:http would also load Node's `fetch`.
+const { STATUS_CODES } = process.getBuiltinModule('node:http')
+
+const statusLines: Buffer[] = []
+const requestIdName = Buffer.from('Sunwise-Request-Id: ')
+const readLines = Buffer.from(linesOf(readFields))
+const writeLines = Buffer.from(linesOf(writeFields))
+const lengthName = Buffer.from('Content-Length: ')
+const closingEnd = Buffer.from('Connection: close\r\n\r\n')
+const givenLines = new Output()
+
+let dateLine = Buffer.alloc(0)
+let dateValidUntilMs = 0
+
+/** Returns the Date field, which changes once a second. */
+function dateLineAt(nowMs: number): Buffer {
+  if (nowMs < dateValidUntilMs && nowMs >= dateValidUntilMs - 60_000) return dateLine
+  const date = new Date()
+  dateValidUntilMs = nowMs + 1000 - date.getMilliseconds()
+  dateLine = Buffer.from(`Date: ${date.toUTCString()}\r\n`)
+  return dateLine
+}
+
+/** FNV-1a of the bucket's id and the key, as a small natural number. */
+function keyHashOf({ bucket, key }: KeyOperation): number {
+  let hash = 0x811c9dc5 ^ bucket.id
+  for (let at = 0; at < key.length; at++) hash = Math.imul(hash ^ key[at]!, 0x01000193)
+  return hash >>> 2
+}
+
+/** Requests of one such kind may run on one key in any order. */
+function sharedKindOf({ op, options, query }: KeyOperation): string | undefined {
+  if (op === 'get') return op
+  if (op !== 'increment' || (options.ifMatch ?? options.ifNoneMatch) !== undefined) return undefined
+  if ((query.min ?? query.max) === undefined) return op
+  // The buyers of a stock may pass each other, but not the increment that fills it.
+  return query.increment!.startsWith('-') ? 'boundedDown' : 'boundedUp'
+}
+
+export class PipelinedKeyRequest extends PipelinedRequest {
+  readonly request: FastRequest
+  readonly operation: KeyOperation
+
+  constructor(httpContext: HttpContext, connection: RequestConnection) {
+    super()
+    this.request = new FastRequest(httpContext, connection, this)
+    this.operation = new KeyOperation(this.request)
+    this.isCheap = true
+    this.weight = 1
+  }
+
+  /**
+   * Prepares the request, whose body ends at `end` of `input`. Returns false if it may have to be
+   * refused.
+   */
+  prepare(head: Readonly<RequestHead>, input: Buffer, end: number): boolean {
+    const { request, operation } = this
+    const { credentials, scheduler, admission } = request.httpContext
+    request.reset(head.method, head.target, head.fields, scheduler.nowMs)
+    request.bytesIn = head.bodyBytes
+    const caller = credentials.known(head.fields.authorization, request.remoteAddress)
+    if (caller === undefined || !request.logIn(caller.requester)) return false
+    try {
+      checkRequest(request)
+      operation.parse()
+    } catch {
+      return false
+    }
+    if (!caller.may(request.safe ? 'read' : 'write', operation.bucket.name)) return false
+    if (head.bodyBytes > operation.valueBytesMax || !request.reserveBody(head.bodyBytes)) return false
+    if (operation.op === 'put') operation.value = input.subarray(end - head.bodyBytes, end)
+    this.orderKey = admission.requests.fits(request.user, 1) ? keyHashOf(operation) : unordered
+    this.sharedKind = sharedKindOf(operation)
+    this.bytes = head.headBytes + head.bodyBytes
+    this.mayHaveLargeReply = request.safe
+    return true
+  }
+
+  run(): void {
+    const { request, operation } = this
+    if (request.gone) return request.abandon()
+    if (this.orderKey === unordered) return request.fail(tooManyRequests)
+    const isOnTime = request.safe || (request.connection.isFresh && request.queuedMs < waitMsMin)
+    if (isOnTime && !this.hasWaited) return runKeyOperation(operation)
+    if (request.safe) return this.#runLate()
+    if (!this.hasWaited) operation.keepKey()
+    request.unlessAbandoned(this.#runLate.bind(this))
+  }
+
+  /** The time that a request has waited counts against its timeout. */
+  #runLate(): void {
+    const { request, operation } = this
+    const waitedMs = Math.floor(request.httpContext.clock.monotonicMs() - request.startedAtMs + request.queuedMs)
+    const timeoutMs = (operation.options.timeoutMs ?? Limits.timeoutMsDefault) - waitedMs
+    if (timeoutMs <= 0) return request.failLate()
+    operation.options = { ...operation.options, timeoutMs }
+    runIfStillAllowed(operation)
+  }
+}
+
+class FastRequest extends HttpRequest {
+  readonly needsHost = true
+  readonly #pipelined: PipelinedKeyRequest
+
+  constructor(httpContext: HttpContext, connection: RequestConnection, pipelined: PipelinedKeyRequest) {
+    super(httpContext, connection)
+    this.#pipelined = pipelined
+  }
+
+  respond(status: number, headers: string[], body: Uint8Array | undefined): void {
+    givenLines.rawText(linesOf(headers))
+    this.respondWithLines(status, givenLines, body)
+  }
+
+  respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void {
+    if (this.gone || this.over) lines.clear()
+    if (!this.mayRespond()) return
+    const { connection, httpContext } = this
+    const bytes = body === undefined ? 0 : body.length
+    const output = connection.outputFor(this.#pipelined)
+    statusLines[status] ??= Buffer.from(`HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n`)
+    output.raw(statusLines[status])
+    lines.moveTo(output)
+    output.raw(requestIdName)
+    output.rawText(httpContext.requestIdPrefix)
+    output.decimal(this.number)
+    output.u16(lineEnd)
+    output.raw(this.safe ? readLines : writeLines)
+    if (status !== 204 && status !== 304) writeNumber(output, lengthName, bytes)
+    output.raw(dateLineAt(this.startedAtMs))
+    output.raw(connection.isLast(this.#pipelined) && connection.isClosing() ? closingEnd : connection.keepAliveEnd)
+    if (body !== undefined) output.raw(body)
+    this.settle(status, bytes, connection.isAdvancing ? httpContext.scheduler.nowMs : httpContext.clock.monotonicMs())
+    this.#finish()
+  }
+
+  override abandon(): void {
+    if (this.over) return
+    super.abandon()
+    this.connection.outputFor(this.#pipelined)
+    this.#finish()
+  }
+
+  #finish(): void {
+    // From here on, the connection accounts for the memory of the response.
+    this.releaseResponse()
+    // The value would keep its chunk of the input alive.
+    this.#pipelined.operation.value = undefined
+    this.connection.finish(this.#pipelined)
+  }
+}

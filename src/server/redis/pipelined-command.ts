@@ -1,0 +1,211 @@
+/**
+ * A command of a connection, from its parsing until its reply is encoded.
+ *
+ * Commands on different slots run concurrently, and those of one slot in the order of their arrival.
+ * Neighbours in a slot that have the same key run as one request, so that a pipeline on a hot key
+ * needs one sync. So do scripts. Any other command runs alone.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { stackOf } from '../../base/events.ts'
+import { countDropped } from '../../os/free-memory.ts'
+import { isError, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
+import { tooManyRequests } from '../admission.ts'
+import { Operation } from '../client-counters.ts'
+import { alone, type Connection, PipelinedRequest, smallRequestBytesMax, unordered } from '../connection.ts'
+import type { Output } from '../output.ts'
+import { permissionRefusal } from './calls.ts'
+import type { Command, CommandCall, RedisClient } from './client.ts'
+import {
+  type DataCall,
+  isDataCall,
+  nothingWatched,
+  partsMax,
+  type Replied,
+  runAnywhere,
+  runInSlot,
+} from './data-calls.ts'
+import { refusalOf, StoreRefusal } from './errors.ts'
+import { commonSlotOf } from './slots.ts'
+
+/** Size of the commands that run as one request. */
+const joinedBytesMax = 64 * 1024
+/** A larger reply must fit into the thread's budget. */
+const smallReplyBytesMax = 64 * 1024
+
+const clientError = new SunwiseError('BAD_REQUEST', 'The command was refused')
+const overloaded = new SunwiseError('OVERLOADED', 'Too many large replies wait for slow clients; try again')
+const abandoned = new Refusal('ERR the connection is closed')
+const dropped = new SunwiseError(
+  'OVERLOADED',
+  'The command has run, but its reply was dropped, because too many large replies wait for slow clients',
+  { outcome: 'unknown' },
+)
+
+type CommandConnection = RedisClient & Connection<PipelinedRequest> & { encode(output: Output, reply: Reply): void }
+
+/** Replaces a finished call, so that its arguments are freed. */
+const noCall = {} as DataCall
+
+export class PipelinedCommand extends PipelinedRequest {
+  readonly #client: CommandConnection
+  /** Undefined for a command that needs no work. It has its reply in `#known`. */
+  #call: CommandCall | undefined = undefined
+  #known: Reply = null
+  #startedAtMs = 0
+  /** What it has reserved in `Admission.bodies`. */
+  #bodyBytes = 0
+  /** The later commands that run in the same request. */
+  readonly #joined: PipelinedCommand[] = []
+  readonly #run = { calls: [noCall], watched: nothingWatched, mayStop: true }
+
+  constructor(client: CommandConnection) {
+    super()
+    this.#client = client
+    this.mayHaveLargeReply = true
+  }
+
+  /** Prepares a command that needs no work. */
+  withReply(reply: Reply): this {
+    this.#known = reply
+    this.#startedAtMs = this.#client.server.services.counters.beginCall()
+    this.orderKey = unordered
+    this.awaitsNeighbours = this.isCheap = false
+    this.bytes = this.weight = 0
+    return this
+  }
+
+  /** Prepares a command of this size, or its refusal if it exceeds its user's share of a budget. */
+  withCall(call: CommandCall, bytes: number): this {
+    const { command, keys } = call
+    const { user, server } = this.#client
+    const { bodies, requests } = server.services.admission
+    const slot = command.group === 'transactions' ? undefined : commonSlotOf(keys)
+    this.withReply(null)
+    // Before a login the permit counts the memory, and AUTH must not fail for lack of it.
+    if (user !== undefined) {
+      const weight = slot === undefined ? Math.min(keys.length, partsMax) : 1
+      const isLarge = bytes > smallRequestBytesMax
+      if ((isLarge && !bodies.admits(user, bytes)) || (weight > 0 && !requests.fits(user, weight)))
+        return this.withReply(refusalOf(tooManyRequests))
+      this.weight = weight
+      this.bytes = bytes
+      this.#bodyBytes = isLarge ? bytes : 0
+      if (isLarge) bodies.reserve(user, bytes)
+    }
+    this.#call = call
+    this.orderKey = slot ?? alone
+    // Most reads on a single node end at once.
+    this.awaitsNeighbours = slot !== undefined && (command.role === 'write' || keepsOrder(call))
+    this.isCheap = command.group === 'string' && keys.length === 1
+    return this
+  }
+
+  run(): void {
+    const client = this.#client
+    const call = this.#call
+    if (call === undefined) return this.#finish(this.#known)
+    // Nothing may start after the client has given up: it may have written the key elsewhere since.
+    if (client.socket.destroyed) return this.#finish(abandoned)
+    if (this.orderKey === alone) return serve(client, call, this.#finish)
+    const { calls } = this.#run
+    calls[0] = call as DataCall
+    let bytes = this.bytes
+    for (let next = this.successor; next !== undefined && joins(call, next.#call!); next = next.successor) {
+      bytes += next.bytes
+      if (bytes > joinedBytesMax) break
+      next.state = 'running'
+      this.#joined.push(next)
+      calls.push(next.#call as DataCall)
+    }
+    if (keyOf(call) === undefined) serveAll(client, calls, this.#replied)
+    else runInSlot(client, this.#run, this.#replied)
+  }
+
+  readonly #replied: Replied = (replies) => {
+    const isRefused = replies instanceof Refusal
+    this.#run.calls[0] = noCall
+    if (this.#joined.length === 0) return this.#finish(isRefused ? replies : replies[0]!)
+    this.#run.calls = [noCall]
+    const commands = [this, ...this.#joined.splice(0)]
+    // The commands without a reply have not run.
+    if (!isRefused) for (const command of commands.splice(replies.length)) command.state = 'waiting'
+    for (let at = 0; at < commands.length; at++) commands[at]!.#finish(isRefused ? replies : replies[at]!)
+  }
+
+  readonly #finish = (given: Reply): void => {
+    const client = this.#client
+    const { admission, counters, logger } = client.server.services
+    const command = this.#call?.command
+    const bytes = replyBytes(given)
+    const isRefused = bytes > smallReplyBytesMax && !this.#hasSpace(command, bytes)
+    const reply = isRefused ? refusalOf(mayWrite(command) ? dropped : overloaded) : given
+    if (isRefused) countDropped(bytes)
+    if (this.#bodyBytes > 0) admission.bodies.release(this.user, this.#bodyBytes)
+    this.#bodyBytes = 0
+    this.#call = undefined
+    this.#known = null
+    const error = reply instanceof StoreRefusal ? reply.error : isError(reply) ? clientError : undefined
+    if (error?.code === 'INTERNAL' && error.cause !== undefined)
+      logger?.emit('node.error', { what: `The Redis command ${command?.name} failed`, error: stackOf(error.cause) })
+    counters.call(operationOf(command), error, this.#startedAtMs)
+    client.encode(client.outputFor(this), reply)
+    client.finish(this)
+  }
+
+  /** A write cannot be sent again, so its reply may also use half of the memory for buffers. */
+  #hasSpace(command: Command | undefined, bytes: number): boolean {
+    const { responses, buffers } = this.#client.server.services.admission
+    return responses.admits(this.user, bytes) || (mayWrite(command) && buffers.fits(this.user, bytes + buffers.max / 2))
+  }
+}
+
+/** Runs any command, and calls `done` once, possibly at once. */
+export function serve(client: RedisClient, call: CommandCall, done: (reply: Reply) => void): void {
+  let reply: Reply | Promise<Reply>
+  try {
+    reply =
+      permissionRefusal(client, call.command) ??
+      ('serve' in call.command ? call.command.serve(client, call.args) : runAnywhere(client, call as DataCall))
+  } catch (thrown) {
+    reply = refusalOf(thrown)
+  }
+  if (reply instanceof Promise) reply.then(done, (thrown) => done(refusalOf(thrown)))
+  else done(reply)
+}
+
+function serveAll(client: RedisClient, calls: readonly CommandCall[], done: Replied): void {
+  const replies: Reply[] = []
+  let left = calls.length
+  for (const [at, call] of calls.entries()) {
+    serve(client, call, (reply) => {
+      replies[at] = reply
+      if (--left === 0) done(replies)
+    })
+  }
+}
+
+/** Scripts and EXEC have a lower role than the commands within them. */
+export function mayWrite(command: Command | undefined): boolean {
+  if (command === undefined) return false
+  const { name, role } = command
+  return role === 'write' || role === 'admin' || name === 'exec' || name === 'eval' || name === 'evalsha'
+}
+
+const keepsOrder = (call: CommandCall): boolean => 'keepsOrder' in call.command
+
+/** Returns the key of a data command that has only one. */
+function keyOf(call: CommandCall): string | undefined {
+  return call.keys.length === 1 && isDataCall(call) ? call.keys[0] : undefined
+}
+
+/** Returns whether a later command of the same slot may run in one request with the first. */
+function joins(first: CommandCall, later: CommandCall): boolean {
+  const key = keyOf(first)
+  return key === undefined ? keepsOrder(first) && keepsOrder(later) : keyOf(later) === key
+}
+
+function operationOf(command: Command | undefined): number {
+  if (command === undefined) return Operation.other
+  if ('run' in command) return command.role === 'read' ? Operation.get : Operation.put
+  return command.name === 'exec' || command.keys?.countAt !== undefined ? Operation.transaction : Operation.other
+}

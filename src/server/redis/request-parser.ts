@@ -1,0 +1,160 @@
+/**
+ * Parses the commands of a Redis client, as they arrive in pieces:
+ *
+ *     *2 CRLF $3 CRLF GET CRLF $1 CRLF k CRLF     an array of bulk strings
+ *     GET "k" CRLF                                inline, as people type it
+ *
+ * Memory grows with the bytes received, never with a length that the client announces. No byte is
+ * parsed twice, except in a line that is not complete.
+ */
+import { hasTextAt } from '../../base/bytes.ts'
+import { Limits } from '../../config.ts'
+import { bytesOf, textOf } from '../../redis/binary-text.ts'
+import type { Args } from '../../redis/command.ts'
+import { Refusal } from '../../redis/reply.ts'
+
+/** Overhead that each argument adds to a command's size, because each is an object on the heap. */
+const argumentBytes = 32
+const inlineBytesMax = 64 * 1024
+const lengthDigitsMax = 10
+/** The parser keeps no longer name, and the bounds of no more arguments, for the next command. */
+const keptLengthMax = 32
+const incomplete = -1
+const invalid = -2
+
+const protocolError = (what: string): Refusal => new Refusal(`ERR Protocol error: ${what}`)
+
+export class RespRequestParser {
+  /** Size in memory of the command that `next` has returned last, or of the parsed part of one. */
+  commandBytes = 0
+  /** Number of bytes of the input that the command took, once `next` has returned it. */
+  inputBytes = 0
+  /** For an array, the start and the end of each argument, as offsets from the command's start. */
+  bounds: number[] = []
+  /** Number of arguments of an incomplete array, or -1, and how many of them are parsed. */
+  #count = -1
+  #parsed = 0
+  /** The number in the latest length line. */
+  #length = 0
+  /** The name of the latest command. Most pipelines repeat it. */
+  #name = ''
+  /** Empty lines and empty arrays since the latest command. */
+  #emptyCommands = 0
+
+  /**
+   * Returns the command that begins at `start`, which has no arguments if it is an empty line. Returns
+   * undefined if it is not complete. The next call must then pass the same command, at any offset.
+   * After a Refusal the connection must close. A command of more than `bytesMax` gets a Refusal.
+   */
+  next(input: Buffer, start: number, bytesMax: number): Args | Refusal | undefined {
+    const args =
+      input[start] === 0x2a
+        ? this.#array(input, start, bytesMax)
+        : this.#inline(input, start, Math.min(bytesMax, inlineBytesMax))
+    if (args === undefined || args instanceof Refusal) return args
+    this.#emptyCommands = args.length > 0 ? 0 : this.#emptyCommands + 1
+    return this.#emptyCommands > Limits.emptyLinesMax ? protocolError('too many empty lines') : args
+  }
+
+  #array(input: Buffer, start: number, bytesMax: number): Args | Refusal | undefined {
+    if (this.#count < 0) {
+      const at = this.#lengthLine(input, start)
+      if (at === incomplete) return undefined
+      if (at === invalid || this.#length * argumentBytes > bytesMax) return protocolError('invalid multibulk length')
+      this.#count = this.#length
+      this.#parsed = this.commandBytes = 0
+      this.inputBytes = at - start
+    }
+    for (; this.#parsed < this.#count; this.#parsed++) {
+      const lineAt = start + this.inputBytes
+      if (lineAt === input.length) return undefined
+      if (input[lineAt] !== 0x24) return protocolError(`expected '$', got '${String.fromCharCode(input[lineAt]!)}'`)
+      const at = this.#lengthLine(input, lineAt)
+      if (at === incomplete) return undefined
+      if (at === invalid) return protocolError('invalid bulk length')
+      if (this.commandBytes + argumentBytes + this.#length > bytesMax) {
+        return protocolError(`invalid bulk length: a command may have at most ${bytesMax} bytes`)
+      }
+      const end = at + this.#length
+      if (end + 2 > input.length) return undefined
+      if (input[end] !== 0x0d || input[end + 1] !== 0x0a) {
+        return protocolError('a bulk string does not end where its length says')
+      }
+      this.bounds[2 * this.#parsed] = at - start
+      this.bounds[2 * this.#parsed + 1] = end - start
+      this.commandBytes += argumentBytes + this.#length
+      this.inputBytes = end + 2 - start
+    }
+    this.#count = -1
+    return this.#argsIn(input, start)
+  }
+
+  #argsIn(input: Buffer, start: number): Args {
+    const { bounds } = this
+    const args = new Array<string>(this.#parsed)
+    for (let index = 0; index < args.length; index++) {
+      const at = start + bounds[2 * index]!
+      const end = start + bounds[2 * index + 1]!
+      const isKnown = index === 0 && end - at === this.#name.length && hasTextAt(input, at, this.#name)
+      args[index] = isKnown ? this.#name : input.toString('latin1', at, end)
+    }
+    if (args.length > 0 && args[0]!.length <= keptLengthMax) this.#name = args[0]!
+    if (args.length > keptLengthMax) this.bounds = []
+    return args
+  }
+
+  /** Parses a line such as `*2` or `$3` into `#length`. Returns its end, `incomplete` or `invalid`. */
+  #lengthLine(input: Buffer, start: number): number {
+    const first = start + 1
+    let length = 0
+    for (let at = first; at + 1 < input.length; at++) {
+      const code = input[at]!
+      if (code === 0x0d && at > first && input[at + 1] === 0x0a) {
+        this.#length = length
+        return at + 2
+      }
+      if (code < 0x30 || code > 0x39 || at - first === lengthDigitsMax) return invalid
+      length = 10 * length + code - 0x30
+    }
+    return incomplete
+  }
+
+  #inline(input: Buffer, start: number, bytesMax: number): Args | Refusal | undefined {
+    const end = input.indexOf(0x0a, start)
+    if ((end < 0 ? input.length : end) - start > bytesMax) return protocolError('too big inline request')
+    if (end < 0) return undefined
+    const line = input.toString('latin1', start, end)
+    this.inputBytes = end + 1 - start
+    // A web page can make a browser send a request here, with commands in its body.
+    if (/ HTTP\/\d\.\d\r?$|^(POST|Host:) /i.test(line)) return protocolError('this port speaks Redis, not HTTP')
+    const args = wordsOf(line)
+    this.commandBytes = line.length + argumentBytes * (args?.length ?? 0)
+    // Each word is a slice, which would keep the whole line alive.
+    return args?.map((each) => textOf(bytesOf(each))) ?? protocolError('unbalanced quotes in request')
+  }
+}
+
+const word = /[ \t\r]*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^ \t\r"']+))(?![^ \t\r])/sy
+const escapes: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' }
+
+/**
+ * Splits an inline command. Returns undefined if a quote is not closed, or text directly follows a
+ * closing quote.
+ */
+function wordsOf(line: string): string[] | undefined {
+  const words: string[] = []
+  let end = 0
+  word.lastIndex = 0
+  for (let match = word.exec(line); match !== null; match = word.exec(line)) {
+    const [, doubleQuoted, singleQuoted, plain] = match
+    words.push(plain ?? singleQuoted?.replaceAll("\\'", "'") ?? unescaped(doubleQuoted!))
+    end = word.lastIndex
+  }
+  return /^[ \t\r]*$/.test(line.slice(end)) ? words : undefined
+}
+
+function unescaped(text: string): string {
+  return text.replace(/\\(?:x([0-9a-fA-F]{2})|(.))/gs, (_all, hex: string | undefined, other: string) =>
+    hex === undefined ? (escapes[other] ?? other) : String.fromCharCode(Number.parseInt(hex, 16)),
+  )
+}
