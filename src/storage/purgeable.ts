@@ -5,23 +5,23 @@
  * metadata. The decision depends only on the record and on what is stable. Replicas that agree on
  * what is stable therefore purge the same records.
  */
+import { u16At, u32At, u64At } from '../base/bytes.ts'
 import { hintBucketId } from '../config.ts'
 import type { Stable } from '../versions/stability.ts'
+import { stampBytes } from '../versions/stamp.ts'
 import { keptUntilMsOf, metadataPurgeTimeMs } from '../versions/strong/key-metadata.ts'
-import { counterOf, descends, joinVectors, type Vector, type VersionSet } from '../versions/version-set.ts'
+import { counterOf, descends, joinVectors, type Vector } from '../versions/version-set.ts'
 import {
-  decodeRecord,
+  firstVersionAt,
+  keyEndPadded,
   purgeTimeMs,
   RecordFlag,
   recordBucket,
   recordDedupIdCount,
   recordFlags,
   recordHasMetadata,
-  simpleActor,
-  simpleCounter,
-  simpleExpiry,
-  withoutValues,
 } from './record.ts'
+import { RecordVersions } from './record-versions.ts'
 
 /** What must be stable before hash trees omit a record: the dots of its versions. */
 export type PurgeCondition = {
@@ -33,6 +33,13 @@ export type PurgeCondition = {
   readonly expiresAtMs: number
 }
 
+// Reused, so that a record with one version needs no allocation.
+const versions = new RecordVersions()
+const firstDot = { actor: 0, counter: 0 }
+const firstDotOnly: Vector = [firstDot]
+const noDots: Vector = []
+const condition = { vector: noDots, expiresAtMs: 0 }
+
 /** Whether the horizon has passed a record's `purgeTimeMs`. The time 0 needs no horizon. */
 export function isDue(timeMs: number, horizonMs: number): boolean {
   return timeMs === 0 || timeMs < horizonMs
@@ -42,18 +49,23 @@ export function isDue(timeMs: number, horizonMs: number): boolean {
 export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
   if (!isDue(purgeTimeMs(u8, i32, at), stable.horizonMs)) return false
   if (recordFlags(u8, at) & RecordFlag.simple) return isLeftOut(u8, i32, at, stable)
-  return stable.vector.length > 0 && descends(stable.vector, decodeRecord(u8, i32, at, withoutValues).vector)
+  for (let left = u16At(u8, at + 16), field = at + keyEndPadded(u8, at); left > 0; left--, field += 8) {
+    const counter = u16At(u8, field + 2) * 0x1_0000_0000 + u32At(u8, field + 4)
+    if (counterOf(stable.vector, u16At(u8, field)) < counter) return false
+  }
+  return stable.vector.length > 0
 }
 
 /** Whether a record of a partition without other replicas may be purged at `nowMs`. */
 export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
   if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) return false
-  if (recordDedupIdCount(u8, at) === 0 && !recordHasMetadata(u8, at)) return true
-  const { dedupIds, metadata } = decodeRecord(u8, i32, at, withoutValues)
-  return (
-    dedupIds.every(({ expiresAtUs }) => expiresAtUs < 1000 * nowMs) &&
-    (metadata === undefined || keptUntilMsOf(metadata) <= nowMs)
-  )
+  // The dedup ids are right before the versions, and start with their expiry.
+  for (let id = recordDedupIdCount(u8, at); id > 0; id--) {
+    if (u64At(u8, firstVersionAt(u8, at) - id * stampBytes) >= 1000 * nowMs) return false
+  }
+  if (!recordHasMetadata(u8, at)) return true
+  for (versions.start(u8, at); versions.next(i32); );
+  return keptUntilMsOf(u8, versions.field) <= nowMs
 }
 
 /**
@@ -68,35 +80,32 @@ export function isLeftOut(u8: Uint8Array, i32: Int32Array, at: number, stable: S
   const isDeleted = (flags & RecordFlag.tombstone) !== 0
   // Hints exist only on this node.
   if (recordBucket(i32, at) === hintBucketId) return isDeleted
-  if (stable.vector.length === 0) return false
-  if ((flags & RecordFlag.simple) === 0) return isMet(purgeConditionOf(u8, i32, at), stable)
-  if (!isDeleted && simpleExpiry(u8, i32, at) >= stable.horizonMs) return false
-  return counterOf(stable.vector, simpleActor(u8, at)) >= simpleCounter(u8, i32, at)
-}
-
-function isMet(condition: PurgeCondition | undefined, { vector, horizonMs }: Stable): boolean {
-  if (condition === undefined || !descends(vector, condition.vector)) return false
-  return condition.expiresAtMs === 0 || condition.expiresAtMs < horizonMs
+  if (stable.vector.length === 0 || purgeConditionOf(u8, i32, at) === undefined) return false
+  const { vector, expiresAtMs } = condition
+  return (expiresAtMs === 0 || expiresAtMs < stable.horizonMs) && descends(stable.vector, vector)
 }
 
 /**
  * Returns what must be stable before trees omit a record. Undefined if they keep it until it is
- * replaced.
+ * replaced. The next call reuses the result.
  */
 export function purgeConditionOf(u8: Uint8Array, i32: Int32Array, at: number): PurgeCondition | undefined {
   const flags = recordFlags(u8, at)
   if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return undefined
-  if (flags & RecordFlag.simple) {
-    const vector = [{ actor: simpleActor(u8, at), counter: simpleCounter(u8, i32, at) }]
-    return { vector, expiresAtMs: (flags & RecordFlag.tombstone) !== 0 ? 0 : simpleExpiry(u8, i32, at) }
+  condition.vector = noDots
+  condition.expiresAtMs = 0
+  for (versions.start(u8, at); versions.next(i32); ) {
+    const { actor, counter, isTombstone, expiresAtMs } = versions
+    if (!isTombstone && expiresAtMs === 0) return undefined
+    if (!isTombstone && expiresAtMs > condition.expiresAtMs) condition.expiresAtMs = expiresAtMs
+    if (condition.vector === noDots) {
+      firstDot.actor = actor
+      firstDot.counter = counter
+      condition.vector = firstDotOnly
+    } else condition.vector = joinVectors(condition.vector, [{ actor, counter }])
   }
-  return purgeConditionOfSet(decodeRecord(u8, i32, at, withoutValues))
-}
-
-function purgeConditionOfSet({ versions, metadata }: VersionSet): PurgeCondition | undefined {
-  const values = versions.filter(({ tombstone }) => !tombstone)
-  if (values.some(({ expiresAtMs }) => expiresAtMs === 0)) return undefined
-  const vector = versions.reduce<Vector>((dots, { actor, counter }) => joinVectors(dots, [{ actor, counter }]), [])
-  const keptUntilMs = metadata === undefined ? 0 : metadataPurgeTimeMs(metadata)
-  return { vector, expiresAtMs: values.reduce((latest, { expiresAtMs }) => Math.max(latest, expiresAtMs), keptUntilMs) }
+  if (recordHasMetadata(u8, at)) {
+    condition.expiresAtMs = Math.max(condition.expiresAtMs, metadataPurgeTimeMs(u8, versions.field))
+  }
+  return condition
 }

@@ -560,8 +560,19 @@ export function decodeRecord(
 export function purgeTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number {
   const flags = u8[at + 12]!
   if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return Number.POSITIVE_INFINITY
+  findPurgeTime(u8, i32, at)
+  return purgeTime[0]!
+}
+
+/** The result of `findPurgeTime`. That is too long to be inlined, so returning a time would allocate. */
+const purgeTime = new Float64Array(1)
+
+function findPurgeTime(u8: Uint8Array, i32: Int32Array, at: number): void {
   let field = at + keyEndPadded(u8, at)
-  if (flags & RecordFlag.simple) return purgeTimeOfVersion(u8, field, flags)
+  if (u8[at + 12]! & RecordFlag.simple) {
+    purgeTime[0] = purgeTimeOfVersion(u8, field, u8[at + 12]!)
+    return
+  }
   let latestMs = 0
   field += 8 * u16At(u8, at + 16)
   for (let stamps = u8[at + 13]! + recordDedupIdCount(u8, at); stamps > 0; stamps--, field += stampBytes) {
@@ -570,7 +581,7 @@ export function purgeTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number
   for (let versions = recordVersionCount(u8, at); versions > 0; versions--, field = versionEnd(i32, field)) {
     latestMs = Math.max(latestMs, purgeTimeOfVersion(u8, field + versionHeaderBytes, u8[field + 8]!))
   }
-  return recordHasMetadata(u8, at) ? Math.max(latestMs, metadataPurgeTimeMs(u8, field)) : latestMs
+  purgeTime[0] = recordHasMetadata(u8, at) ? Math.max(latestMs, metadataPurgeTimeMs(u8, field)) : latestMs
 }
 
 /** Like `purgeTimeMs`, for one version, whose expiry and stamp start at `field`. */

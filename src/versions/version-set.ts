@@ -159,8 +159,8 @@ export function covers(vector: Vector, actor: ActorIndex, counter: number): bool
 
 /** Whether `a` covers all that `b` covers; equal vectors descend each other. */
 export function descends(a: Vector, b: Vector): boolean {
-  let at = 0
-  for (const entry of b) {
+  for (let at = 0, index = 0; index < b.length; index++) {
+    const entry = b[index]!
     while (at < a.length && a[at]!.actor < entry.actor) at++
     if (at === a.length || a[at]!.actor !== entry.actor || a[at]!.counter < entry.counter) return false
   }

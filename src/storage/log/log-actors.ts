@@ -43,10 +43,10 @@ export class LogActors implements ActorTable {
     }))
   }
 
-  /** Returns the index of an actor, or -1. */
+  /** Returns the index of an actor, or -1. The halves may be signed, which avoids heap numbers. */
   find(low: number, high: number): number {
     for (let index = 0; index < this.#count; index++) {
-      if (this.lowOf(index) === low && this.highOf(index) === high) return index
+      if (this.#words[index * 2] === (low | 0) && this.#words[index * 2 + 1] === (high | 0)) return index
     }
     return -1
   }

@@ -280,7 +280,8 @@ export class HashIndex {
 
   /**
    * Calls `visit(address, hash)` for every entry of the chunk at directory position `position`.
-   * Returns the next position that has another chunk. A position beyond the end visits nothing.
+   * Returns the next position that has another chunk. A position beyond the end visits nothing. The
+   * hash is signed, because an unsigned one would be allocated on the heap.
    */
   visitChunk(partition: number, position: number, visit: (address: number, hash: number) => void): number {
     const packed = this.#partitions[partition * 4 + 1]!
@@ -294,7 +295,7 @@ export class HashIndex {
     for (let bucket = 0; bucket < bucketsPerChunk; bucket++) {
       for (let entry = 0; entry < entriesPerBucket; entry++) {
         const address = view[base + bucket * 16 + 9 + entry]! >>> 0
-        if (address !== 0) visit(address, view[base + bucket * 16 + 2 + entry]! >>> 0)
+        if (address !== 0) visit(address, view[base + bucket * 16 + 2 + entry]!)
       }
     }
     const span = 1 << (depth - this.#chunkDepth[chunk]!)

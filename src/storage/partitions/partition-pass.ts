@@ -119,7 +119,7 @@ export class PartitionPass {
   }
 
   readonly #visit = (address: number, hash: number): void => {
-    if (hash < this.#hashEnd) return
+    if (hash >>> 0 < this.#hashEnd) return
     this.#add(address)
     this.#left--
   }

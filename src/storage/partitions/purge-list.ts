@@ -24,6 +24,8 @@ const writeWords = 3
 const firstWords = 64
 const wordsMax = Limits.purgeListBytesMax / 4
 const noWords = new Int32Array(0)
+/** Scratch memory of `#dropPairs`. It has more slots than a list has entries. */
+const pairSlots = new Int32Array(wordsMax / 2)
 
 export class PurgeList {
   #words: Int32Array = noWords
@@ -55,10 +57,9 @@ export class PurgeList {
     words[at + 2] = high
     setNumber(words, at + 3, expiresAtMs)
     at += headWords
-    for (const { actor, counter } of vector) {
-      words[at] = actor
-      setNumber(words, at + 1, counter)
-      at += writeWords
+    for (let index = 0; index < vector.length; index++, at += writeWords) {
+      words[at] = vector[index]!.actor
+      setNumber(words, at + 1, vector[index]!.counter)
     }
     this.#end = at
   }
@@ -105,16 +106,18 @@ export class PurgeList {
 
   /** Drops the pairs of entries of records that were added and removed. */
   #dropPairs(): void {
-    const open = new Map<number, number>()
     const words = this.#words
+    // A hash table of positions plus 1. A hash and its negation start at the same slot.
+    const slots = pairSlots.fill(0)
     for (let at = 0; at < this.#end; at += words[at]! & 0xffff) {
-      const opposite = open.get(nameOf(-words[at + 1]!, -words[at + 2]!))
-      if (opposite === undefined) {
-        open.set(nameOf(words[at + 1]!, words[at + 2]!), at)
-        continue
+      const low = -words[at + 1]! | 0
+      const high = -words[at + 2]! | 0
+      let slot = Math.abs(low) % slots.length
+      while (slots[slot] !== 0 && (words[slots[slot]!] !== low || words[slots[slot]! + 1] !== high)) {
+        slot = (slot + 1) % slots.length
       }
-      open.delete(nameOf(-words[at + 1]!, -words[at + 2]!))
-      for (const one of [at, opposite]) words.fill(0, one + 1, one + 3)
+      if (slots[slot] === 0) slots[slot] = at + 1
+      else words.fill(0, at + 1, at + 3).fill(0, slots[slot]!, slots[slot]! + 2)
     }
     this.#keep((at) => words[at + 1] !== 0 || words[at + 2] !== 0)
   }
@@ -147,11 +150,6 @@ export class PurgeList {
     }
     this.#end = end
   }
-}
-
-/** Packs 53 bits of a 64-bit hash, given as two halves, into one number. */
-function nameOf(low: number, high: number): number {
-  return (high >>> 11) * 0x1_0000_0000 + (low >>> 0)
 }
 
 function numberAt(words: Int32Array, at: number): number {

@@ -81,6 +81,12 @@ export class Purger {
   #transientSeen = 0
   /** By partition: the sequence of the log's newest segment when a record was last purged. */
   readonly #purgedIn = new Float64Array(Limits.partitions)
+  // The scan of the current chunk. `#due` has pairs of address and hash.
+  #isAlone = false
+  #horizonMs = 0
+  #visited = 0
+  readonly #due: number[] = []
+  #dueEnd = 0
   /** Number of records whose expired values were removed. */
   expired = 0
 
@@ -153,25 +159,31 @@ export class Purger {
 
   /** Scans the next chunk of the index, and returns the work that this took. */
   #scanChunk(epochMs: number): number {
-    const { arena, index, options, partitions } = this.#store
+    const { index, partitions } = this.#store
     const partition = this.#partition
     const stableMs = partitions.stableMsOf(partition)
-    const horizonMs = Math.max(0, stableMs ?? epochMs - Limits.expiryGraceMs)
-    const due: number[] = []
-    let visited = 0
-    this.#position = index.visitChunk(partition, this.#position, (address, hash) => {
-      const u8 = arena.u8[address >>> wordsPerSlabBits]!
-      const i32 = arena.i32[address >>> wordsPerSlabBits]!
-      const at = (address & slabWordMask) << 2
-      // A sole replica also removes a sibling that expires before the others.
-      const mayHaveExpiredSibling =
-        stableMs === undefined && (recordFlags(u8, at) & RecordFlag.expiry) !== 0 && recordVersionCount(u8, at) > 1
-      const isDue = mayHaveExpiredSibling || purgeTimeMs(u8, i32, at) <= horizonMs
-      if (isDue || options.isRetiredBucket(recordBucket(i32, at))) due.push(address, hash)
-      visited++
-    })
-    for (let at = 0; at < due.length; at += 2) this.#handle(partition, due[at]!, due[at + 1]!, epochMs)
-    return cost.chunk + visited + (cost.dueRecord * due.length) / 2
+    this.#isAlone = stableMs === undefined
+    this.#horizonMs = Math.max(0, stableMs ?? epochMs - Limits.expiryGraceMs)
+    this.#visited = this.#dueEnd = 0
+    this.#position = index.visitChunk(partition, this.#position, this.#visit)
+    const due = this.#due
+    for (let at = 0; at < this.#dueEnd; at += 2) this.#handle(partition, due[at]!, due[at + 1]!, epochMs)
+    return cost.chunk + this.#visited + (cost.dueRecord * this.#dueEnd) / 2
+  }
+
+  readonly #visit = (address: number, hash: number): void => {
+    const { arena, options } = this.#store
+    const u8 = arena.u8[address >>> wordsPerSlabBits]!
+    const i32 = arena.i32[address >>> wordsPerSlabBits]!
+    const at = (address & slabWordMask) << 2
+    this.#visited++
+    // A sole replica also removes a sibling that expires before the others.
+    const mayHaveExpiredSibling =
+      this.#isAlone && (recordFlags(u8, at) & RecordFlag.expiry) !== 0 && recordVersionCount(u8, at) > 1
+    const isDue = mayHaveExpiredSibling || purgeTimeMs(u8, i32, at) <= this.#horizonMs
+    if (!isDue && !options.isRetiredBucket(recordBucket(i32, at))) return
+    this.#due[this.#dueEnd++] = address
+    this.#due[this.#dueEnd++] = hash
   }
 
   #handle(partition: number, address: number, hash: number, epochMs: number): void {

@@ -106,8 +106,8 @@ export function encodeKeyMetadata({
   return pooledCopyOf(writer.written)
 }
 
-export function keptUntilMsOf(metadata: Uint8Array): number {
-  return u64At(metadata, 0)
+export function keptUntilMsOf(bytes: Uint8Array, at = 0): number {
+  return u64At(bytes, at)
 }
 
 /**

@@ -133,7 +133,7 @@ class Fixture {
         const next = this.index.visitChunk(partition, position, (address, hash) => {
           const entry = byAddress.get(address)
           assert.ok(
-            entry !== undefined && entry.partition === partition && entry.hash === hash,
+            entry !== undefined && entry.partition === partition && entry.hash === hash >>> 0,
             'The iterator returns entries of the partition',
           )
           byAddress.delete(address)
