@@ -4,10 +4,10 @@
  * record cache. Then it looks for the one block that can hold the key, first in the block cache and
  * then in the file.
  *
- * `find` blocks until the block is read. `seek` reads the file only while reads are fast
- * (inline-read-policy.ts). Otherwise it returns that it needs a block, which `load` reads without
- * blocking. Every block from the file is checked before it is searched. A damaged block throws
- * TABLE_CORRUPT, and is never mistaken for a value or a missing key.
+ * `seek` reads the file only while reads are fast (inline-read-policy.ts). Otherwise it returns
+ * that it needs a block, which `load` reads without blocking. Every block from the file is checked
+ * before it is searched. A damaged block throws TABLE_CORRUPT, and is never mistaken for a value or
+ * a missing key.
  *
  * table-view.ts explains why no table disappears during a search. There is one finder per thread
  * and shard.
@@ -90,7 +90,7 @@ export class TableFinder {
   #buffer = new Uint8Array(0)
   #words = new Int32Array(this.#buffer.buffer)
 
-  /** Position of the record that `find` found. Valid until the next call. */
+  /** Position of the record that `seek` found. Valid until the next call. */
   u8: Uint8Array = this.#buffer
   i32: Int32Array = this.#words
   at = 0
@@ -99,7 +99,6 @@ export class TableFinder {
   version = 0
   /** The block that the last `seek` needs, if it returned `waits`. */
   readonly wanted: WantedBlock = { handle: 0, opening: 0, block: 0, offset: 0, bytes: 0 }
-  #mustWait = true
   #loaded: readonly LoadedBlock[] = noBlocks
 
   /** Counters for statistics and tests. */
@@ -130,22 +129,9 @@ export class TableFinder {
   }
 
   /**
-   * Finds the newest record of a key, and sets `u8`, `i32` and `at`. False: no table has the key.
-   * May block on the disk.
-   *
-   * @throws TABLE_CORRUPT, DISK_FAILED
-   */
-  find(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
-    this.#mustWait = true
-    this.#loaded = noBlocks
-    const found = this.#lookup(partition, bucketId, key, keyStart, keyBytes, false)
-    assert(found === Seek.found || found === Seek.absent, 'A lookup by the writer of the view must complete')
-    return found === Seek.found
-  }
-
-  /**
-   * Like `find`, but returns Seek.waits instead of blocking on a slow disk. Then call `load`, and
-   * call again with all blocks that were loaded for this search.
+   * Finds the newest record of a key, and sets `u8`, `i32` and `at`. After Seek.waits, call `load`,
+   * and call again with all blocks that were loaded for this search. The shard thread never gets
+   * Seek.changing, but any other thread must expect it.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
@@ -157,7 +143,6 @@ export class TableFinder {
     keyBytes: number,
     loaded: readonly LoadedBlock[] = noBlocks,
   ): number {
-    this.#mustWait = false
     this.#loaded = loaded
     return this.#lookup(partition, bucketId, key, keyStart, keyBytes, false)
   }
@@ -407,7 +392,7 @@ export class TableFinder {
    */
   #read(slot: number, block: number, offset: number, bytes: number): number {
     const { disk, readPolicy } = this.#options
-    if (!this.#mustWait && readPolicy !== undefined && !readPolicy.mayWait()) {
+    if (readPolicy !== undefined && !readPolicy.mayWait()) {
       const { wanted } = this
       wanted.handle = this.#slots[slot + SlotWord.handle]!
       wanted.opening = this.#slots[slot + SlotWord.opening]!

@@ -8,6 +8,7 @@ import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/aren
 import { decodeRecord, encodeRecord, recordBytesOf } from '../../../src/storage/record.ts'
 import { ShardStore } from '../../../src/storage/store.ts'
 import { commitTables } from '../../../src/storage/tables/table-catalog.ts'
+import { Seek } from '../../../src/storage/tables/table-finder.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
@@ -131,7 +132,7 @@ class SlowStore {
     this.#hash.update(1, key, 0, key.length)
     const address = this.store.index.find(partition, this.#hash.low, 1, key, 0, key.length)
     const { finder } = this.store.tables
-    if (address === 0 && !finder.find(partition, 1, key, 0, key.length)) return undefined
+    if (address === 0 && finder.seek(partition, 1, key, 0, key.length) === Seek.absent) return undefined
     const { u8, i32, at } = address === 0 ? finder : this.#locationOf(address)
     return textOf(decodeRecord(u8, i32, at).versions[0]!.value)
   }

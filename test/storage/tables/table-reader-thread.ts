@@ -6,7 +6,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { HostDisk } from '../../../src/os/disk.ts'
 import { nativeCrc32 } from '../../../src/os/native-codecs.ts'
 import { decodeRecord } from '../../../src/storage/record.ts'
-import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
+import { Seek, TableFinder } from '../../../src/storage/tables/table-finder.ts'
 import type { TableMemory } from '../../../src/storage/tables/table-view.ts'
 
 export const partitionOfTables = 5
@@ -36,7 +36,10 @@ function read({ memory, reader, stop, tables }: ReaderThreadInit): ReaderReport 
     const key = keysOfTable[finds++ % keysOfTable.length]!
     Atomics.store(stopped, reader, finds)
     try {
-      if (!finder.find(partitionOfTables, 1, key, 0, key.length)) wrong.push(`${key} is not found`)
+      const result = finder.seek(partitionOfTables, 1, key, 0, key.length)
+      // The writer lost its CPU during a change. A real reader then queries the shard thread.
+      if (result === Seek.changing) finds--
+      else if (result !== Seek.found) wrong.push(`${key} is not found`)
       else {
         const { value } = decodeRecord(finder.u8, finder.i32, finder.at).versions[0]!
         if (value.length !== 50 || value[0]! >= tables || value.some((byte) => byte !== value[0])) {

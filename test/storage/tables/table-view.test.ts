@@ -148,13 +148,13 @@ test('TableView: remaps the actor indices of a table with 60,000 actors', () => 
   const finder = new TableFinder({ disk, memory, crc32: nativeCrc32, codec: undefined, reader: 0 })
   for (const [position, actor] of written.entries()) {
     const key = keys[position]!
-    assert.ok(finder.find(partitionOfTables, 1, key, 0, key.length))
+    assert.equal(finder.seek(partitionOfTables, 1, key, 0, key.length), Seek.found)
     assert.equal(decodeRecord(finder.u8, finder.i32, finder.at).versions[0]!.actor, actorIndex(actor))
   }
   // The memory after the actor map is intact.
   view.publish(() => [next], 1)
   const [first] = keysOfTable
-  assert.ok(finder.find(partitionOfTables, 1, first!, 0, first!.length))
+  assert.equal(finder.seek(partitionOfTables, 1, first!, 0, first!.length), Seek.found)
 })
 
 test('TableView: reuses the memory of closed tables and throws STORE_FULL when it is full', () => {
@@ -224,7 +224,7 @@ test('TableFinder on other threads finds every key while tables are replaced', {
   assert.ok(closed > 100, `${closed} tables were closed under the readers`)
   assert.ok(readersMax > 2)
   const finder = new TableFinder({ disk, memory, crc32: nativeCrc32, codec: undefined, reader: 0 })
-  assert.ok(finder.find(partitionOfTables, 1, keysOfTable[0]!, 0, keysOfTable[0]!.length))
+  assert.equal(finder.seek(partitionOfTables, 1, keysOfTable[0]!, 0, keysOfTable[0]!.length), Seek.found)
 })
 
 test('TableFinder: a new finder reads intact records from caches that another finder filled', () => {
@@ -238,11 +238,11 @@ test('TableFinder: a new finder reads intact records from caches that another fi
   let recordHits = 0
   let blockHits = 0
   for (const [index, key] of keysOfTable.entries()) {
-    assert.ok(first.find(partitionOfTables, 1, key, 0, key.length))
+    assert.equal(first.seek(partitionOfTables, 1, key, 0, key.length), Seek.found)
     // The next key may be in the block that was read for this one.
     for (const wanted of [key, keysOfTable[(index + 1) % keysOfTable.length]!]) {
       const fresh = new TableFinder({ ...options, reader: 2 })
-      assert.ok(fresh.find(partitionOfTables, 1, wanted, 0, wanted.length))
+      assert.equal(fresh.seek(partitionOfTables, 1, wanted, 0, wanted.length), Seek.found)
       assert.deepEqual(decodeRecord(fresh.u8, fresh.i32, fresh.at).versions[0]?.value, new Uint8Array(50).fill(3))
       recordHits += fresh.recordHits
       blockHits += fresh.blockHits
