@@ -246,15 +246,16 @@ test('A pipelined request that waits for an earlier one does not outlast a chang
   let text = ''
   socket.on('error', () => {}).on('data', (chunk) => (text += chunk))
   harness.coordinator.holding = true
-  socket.write(put(revoked) + put(revoked) + put(demoted))
-  await until('the first write runs', () => harness.coordinator.held.length === 1)
+  // The write of another key shows that the server has parsed all requests before it.
+  socket.write(put(revoked) + put(revoked) + put(demoted) + put(demoted).replace('mine/a', 'mine/b'))
+  await until('the first write of each key runs', () => harness.coordinator.held.length === 2)
   harness.users.apply({ type: 'revokeToken', id: revoked.id })
   harness.users.apply({ type: 'putUser', name: 'bea', role: 'read' })
   harness.coordinator.holding = false
-  harness.coordinator.held.pop()!()
-  await until('the server responds', () => statusesOf(text).length === 3)
-  assert.deepEqual(statusesOf(text), [204, 401, 403])
-  assert.equal(harness.coordinator.writes, 1)
+  for (const finish of harness.coordinator.held.splice(0)) finish()
+  await until('the server responds', () => statusesOf(text).length === 4)
+  assert.deepEqual(statusesOf(text), [204, 401, 403, 204])
+  assert.equal(harness.coordinator.writes, 2)
 })
 
 test('A streamed list ends when its token is revoked', async () => {
