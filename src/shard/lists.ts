@@ -22,6 +22,7 @@ import {
   recordKeyBytes,
   withoutValues,
 } from '../storage/record.ts'
+import { RecordCursor } from '../storage/record-cursor.ts'
 import type { ShardStore } from '../storage/store.ts'
 import type { FetchedPage } from '../storage/tables/page-reads.ts'
 import type { ActorTable } from '../versions/version-set.ts'
@@ -98,6 +99,12 @@ type ListStop = {
 }
 
 const nothingFound: Found = { partitions: 0, entries: [], visits: 0 }
+
+// Common records up to this size are converted without decoding them. For larger ones the copy
+// takes most of the time anyway.
+const cursor = new RecordCursor()
+const portable = new Uint8Array(16 * 1024)
+const portableWords = new Int32Array(portable.buffer)
 
 export class Lists {
   readonly #options: ListsOptions
@@ -354,15 +361,25 @@ export class Lists {
   /** Encodes the records as keys with version sets. The result is valid until the next call. */
   #entriesOf(chosen: readonly ListedRecord[], { withValues, isMerged }: ListCommand): Uint8Array {
     const needsOnlyKeys = !withValues && !isMerged
+    const { actors } = this.#options
     const entries = this.#entries
     entries.clear(entriesBytesKept)
     for (const { u8, i32, at } of chosen) {
+      const keyStart = at + recordHeaderBytes
       const keyBytes = recordKeyBytes(u8, at)
-      const set =
-        needsOnlyKeys && (u8[at + 12]! & RecordFlag.simple) !== 0
-          ? emptyBytes
-          : encodeSet(decodeRecord(u8, i32, at, withValues ? asViews : withoutValues), this.#options.actors)
-      writeEntry(entries, u8, at + recordHeaderBytes, keyBytes, set)
+      if (needsOnlyKeys && (u8[at + 12]! & RecordFlag.simple) !== 0) {
+        writeEntry(entries, u8, keyStart, keyBytes, emptyBytes)
+        continue
+      }
+      const isCommon = cursor.load(u8, i32, at, actors)
+      if (!withValues) cursor.value.length = 0
+      if (isCommon && cursor.portableBytes <= portable.length) {
+        cursor.storePortable(portable, portableWords, 0)
+        writeEntry(entries, u8, keyStart, keyBytes, portable, cursor.portableBytes)
+      } else {
+        const set = decodeRecord(u8, i32, at, withValues ? asViews : withoutValues)
+        writeEntry(entries, u8, keyStart, keyBytes, encodeSet(set, actors))
+      }
     }
     return entries.written
   }

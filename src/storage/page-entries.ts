@@ -16,11 +16,12 @@ export function writeEntry(
   keyStart: number,
   keyBytes: number,
   set: Uint8Array,
+  setBytes = set.length,
 ): void {
   writer.u16(keyBytes)
-  writer.u32(set.length)
+  writer.u32(setBytes)
   writer.raw(source, keyStart, keyBytes)
-  writer.raw(set)
+  writer.raw(set, 0, setBytes)
 }
 
 /** Steps through entries without allocating. The bytes need not be trusted. */

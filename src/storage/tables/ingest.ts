@@ -7,7 +7,7 @@
  * The table gets only the keys that are new to the shard. The job reports the others, and the shard
  * merges them like any versions from another replica. The bytes of a peer are not trusted.
  */
-import { compareBytes } from '../../base/bytes.ts'
+import { compareBytes, copyBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import type { DiskFile, JobWorld } from '../../env.ts'
@@ -19,6 +19,7 @@ import { MemtableReader, ReadResult } from '../memory/memtable-reader.ts'
 import { EntryReader } from '../page-entries.ts'
 import { decodeSet } from '../portable-record.ts'
 import { encodeRecord, recordBytesOf } from '../record.ts'
+import { RecordCursor } from '../record-cursor.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import { abandon, type StorageTools } from './flush.ts'
 import type { TableId } from './sstable.ts'
@@ -121,6 +122,11 @@ class IngestJob {
   readonly #unmerged: number[] = []
   #u8 = new Uint8Array(4096)
   #i32 = new Int32Array(this.#u8.buffer)
+  /** Converts common records that fit into `#portable`, where they are aligned. */
+  readonly #cursor = new RecordCursor()
+  readonly #portable = new Uint8Array(16 * 1024)
+  readonly #portableWords = new Int32Array(this.#portable.buffer)
+  readonly #indexer = { indexOf: (low: number, high: number) => this.#indexOf(low, high) }
   /** The previous chunk, and the last key of its partition and bucket. */
   #previous: Chunk | undefined
   #lastStart = 0
@@ -172,24 +178,35 @@ class IngestJob {
       }
       this.#lastStart = keyStart
       this.#lastEnd = keyEnd
-      const set =
-        needsLog || this.#mayHold(chunk, keyStart, keyEnd)
-          ? undefined
-          : decodeSet(bytes, keyEnd, reader.end, this.#indexOf)
-      if (typeof set === 'string') throw damaged(chunk, `versions are malformed (${set})`)
-      const isNew =
-        set !== undefined &&
-        isUnseen(set, dotSet) &&
-        counterOf(set.vector, actor) < nextCounter &&
-        this.#reserve(recordBytesOf(set, keyBytes)) <= recordBytesMax
-      if (!isNew) {
-        this.#unmerged.push(reader.start)
-        continue
+      let isNew = !needsLog && !this.#mayHold(chunk, keyStart, keyEnd)
+      if (isNew && this.#loadCommon(keyEnd, reader.end)) {
+        const cursor = this.#cursor
+        isNew =
+          !dotSet.covers(cursor.actors[cursor.writer]!, cursor.counter) &&
+          !cursor.covers(actor, nextCounter) &&
+          this.#reserve(cursor.bytes(keyBytes)) <= recordBytesMax
+        if (isNew) cursor.store(this.#u8, this.#i32, 0, slot, bucketId, bytes, keyStart, keyBytes)
+      } else if (isNew) {
+        const set = decodeSet(bytes, keyEnd, reader.end, this.#indexOf)
+        if (typeof set === 'string') throw damaged(chunk, `versions are malformed (${set})`)
+        isNew =
+          isUnseen(set, dotSet) &&
+          counterOf(set.vector, actor) < nextCounter &&
+          this.#reserve(recordBytesOf(set, keyBytes)) <= recordBytesMax
+        if (isNew) encodeRecord(this.#u8, this.#i32, 0, slot, bucketId, bytes, keyStart, keyBytes, set)
       }
-      encodeRecord(this.#u8, this.#i32, 0, slot, bucketId, bytes, keyStart, keyBytes, set)
-      this.#writer.add(partition, this.#u8, this.#i32, 0)
+      if (isNew) this.#writer.add(partition, this.#u8, this.#i32, 0)
+      else this.#unmerged.push(reader.start)
     }
     if (reader.failed) throw damaged(chunk, 'a length is wrong')
+  }
+
+  /** Loads a portable record into the cursor. False: it is large, not common or malformed. */
+  #loadCommon(start: number, end: number): boolean {
+    if (end - start > this.#portable.length) return false
+    copyBytes(this.#input.bytes, start, this.#portable, 0, end - start)
+    const cursor = this.#cursor
+    return cursor.loadPortable(this.#portable, this.#portableWords, 0, end - start) && cursor.resolve(this.#indexer)
   }
 
   finish(): IngestOutput {
