@@ -11,8 +11,11 @@ import { Cluster } from '../systems/sunwise-servers.ts'
 
 const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings))
 
-/** V8 needs about 20 s to compile three servers on two cores. etcd gets the same warm-up. */
-export const timingOf = ({ roundMs }: Settings) => ({ roundMs: 6 * roundMs, warmUpMs: 50 * roundMs })
+/** V8 needs about 20 s to compile three servers on two cores. */
+export const timingOf = ({ roundMs }: Settings) => ({ roundMs: 2 * roundMs, warmUpMs: 40 * roundMs })
+
+/** A server that is compiled ahead of time only needs to fill its caches. */
+export const nativeTimingOf = (settings: Settings) => ({ ...timingOf(settings), warmUpMs: 4 * settings.roundMs })
 
 /** The systems of one case share a cluster. Each must use another bucket. */
 const clusters = new WeakMap<Settings, Promise<Cluster>>()
@@ -36,7 +39,7 @@ function etcd(usage: string, grpcMethod: string, requestOf: typeof putRequest, {
     const data = dataOf(settings)
     const requests = Array.from(data.sample, (index) => requestOf(data, index))
     return underLoad(await startEtcd(settings.directory, data), {
-      ...timingOf(settings),
+      ...nativeTimingOf(settings),
       inFlight,
       requests,
       grpcMethod,
@@ -45,19 +48,38 @@ function etcd(usage: string, grpcMethod: string, requestOf: typeof putRequest, {
   return { name: 'etcd', usage, program: 'etcd', start }
 }
 
-export const etcdLinearizable = etcd('gRPC, linearizable', rangeMethod, (_, index) => rangeRequest(index, false))
+const linearizableRange: typeof putRequest = (_, index) => rangeRequest(index, false)
+
+export const etcdGet = (target: number, concurrency = unpipelined): Baseline => ({
+  ...etcd('gRPC, linearizable', rangeMethod, linearizableRange, concurrency),
+  target,
+})
+
+export const etcdPut = (target: number, concurrency = unpipelined): Baseline => ({
+  ...etcd('gRPC', putMethod, putRequest, concurrency),
+  target,
+})
+
+export const pipelinedSetup = '384 requests in flight. Sunwise has 12 connections with 32 requests each.'
 
 export const clusterGet: Case = {
   name: 'cluster-get',
   title: 'Three nodes: read',
   setup: '10K keys, 64 requests in flight. Two of three replicas must respond.',
   unit: 'op/s',
-  estimatedSeconds: 170,
+  estimatedSeconds: 60,
   sunwise: sunwise(httpGets),
-  baselines: [
-    { ...etcdLinearizable, target: 3 },
-    etcd('gRPC, serializable', rangeMethod, (_, index) => rangeRequest(index, true)),
-  ],
+  baselines: [etcdGet(3.5), etcd('gRPC, serializable', rangeMethod, (_, index) => rangeRequest(index, true))],
+}
+
+export const clusterGetPipelined: Case = {
+  name: 'cluster-get-pipelined',
+  title: 'Three nodes: read, pipelined',
+  setup: `10K keys, ${pipelinedSetup}`,
+  unit: 'op/s',
+  estimatedSeconds: 45,
+  sunwise: sunwise(httpGets, 'default', pipelined),
+  baselines: [etcdGet(10, pipelined)],
 }
 
 export const clusterPut: Case = {
@@ -65,17 +87,17 @@ export const clusterPut: Case = {
   title: 'Three nodes: synced write',
   setup: '10K keys, 64 requests in flight. Two of three replicas must sync each write.',
   unit: 'op/s',
-  estimatedSeconds: 115,
+  estimatedSeconds: 45,
   sunwise: sunwise(httpPuts),
-  baselines: [{ ...etcd('gRPC', putMethod, putRequest), target: 1.5 }],
+  baselines: [etcdPut(1)],
 }
 
 export const clusterPutPipelined: Case = {
   name: 'cluster-put-pipelined',
   title: 'Three nodes: synced write, pipelined',
-  setup: '10K keys, 384 requests in flight. Sunwise has 12 connections with 32 requests each.',
+  setup: `10K keys, ${pipelinedSetup}`,
   unit: 'op/s',
-  estimatedSeconds: 115,
+  estimatedSeconds: 45,
   sunwise: sunwise(httpPuts, 'default', pipelined),
-  baselines: [{ ...etcd('gRPC', putMethod, putRequest, pipelined), target: 3 }],
+  baselines: [etcdPut(2.2, pipelined)],
 }

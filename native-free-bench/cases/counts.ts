@@ -54,9 +54,6 @@ function countCase(
   }
 }
 
-export const countFiveGet = countCase('five-get', 'read on five nodes', http(5, httpGets), { messages: 0.3 })
-export const countFivePut = countCase('five-put', 'write on five nodes', http(5, httpPuts), { messages: 1 })
-
 export const countCases: readonly CountCase[] = [
   countCase('set', 'Redis SET on one node', redisSets, { bytes: 1000 }),
   countCase('get', 'read on three nodes', http(3, httpGets), { bytes: 1000 }),
@@ -65,6 +62,6 @@ export const countCases: readonly CountCase[] = [
   countCase('strong-new', 'strong write of a new key on three nodes', http(3, httpNewPuts, 'strong'), {
     messages: 0.6,
   }),
-  countFiveGet,
-  countFivePut,
+  countCase('five-get', 'read on five nodes', http(5, httpGets), { messages: 0.3 }),
+  countCase('five-put', 'write on five nodes', http(5, httpPuts), { messages: 1 }),
 ]

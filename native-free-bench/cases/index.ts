@@ -4,21 +4,21 @@ import { batchPut } from './batch-put.ts'
 import { clientGet, clientMix, clientProxy, clientPut, clientSerial } from './client-get-put.ts'
 import { clusterHungDisk, clusterKill, clusterSlowNode } from './cluster-faults.ts'
 import { clusterFirstSecond } from './cluster-first-second.ts'
-import { clusterGet, clusterPut, clusterPutPipelined } from './cluster-get-put.ts'
+import { clusterGet, clusterGetPipelined, clusterPut, clusterPutPipelined } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
 import { clusterJoin } from './cluster-join.ts'
 import { clusterList } from './cluster-list.ts'
 import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { countCases } from './counts.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
-import { memoryGet, memoryGetInto } from './memory-get.ts'
-import { mixCpu, mixLatency, mixNodeThreads } from './mix.ts'
+import { memoryGet, memoryGetAsync, memoryGetInto } from './memory-get.ts'
+import { mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency } from './mix.ts'
 import { redisCases, redisGet, redisSet } from './redis.ts'
 import { soak } from './soak.ts'
 import { steadyChurn } from './steady-churn.ts'
 import { steadyJoin } from './steady-join.ts'
 import { steadyOverwrite } from './steady-overwrite.ts'
-import { strongGet, strongIncrement, strongPut, strongSwap } from './strong.ts'
+import { strongGet, strongIncrement, strongPut, strongPutPipelined, strongSwap } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
 import { tableFill, tableFill1kb } from './table-fill.ts'
 import { tableGet, tableGetCold } from './table-get.ts'
@@ -26,15 +26,16 @@ import { unsyncedPut } from './unsynced-put.ts'
 import { ycsb } from './ycsb.ts'
 
 export const allCases: readonly Case[] = [
-  ...[memoryGet, memoryGetInto, tableGet, tableGetCold, coldGetSerial, coldGetConcurrent],
+  ...[memoryGet, memoryGetInto, memoryGetAsync, tableGet, tableGetCold, coldGetSerial, coldGetConcurrent],
   ...[syncedPut, unsyncedPut, batchPut, tableFill, tableFill1kb],
   ...ycsb,
   ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],
-  ...[clusterGet, clusterPut, clusterPutPipelined, clusterList, clusterKill, clusterSlowNode, clusterHungDisk],
+  ...[clusterGet, clusterGetPipelined, clusterPut, clusterPutPipelined],
+  ...[clusterList, clusterKill, clusterSlowNode, clusterHungDisk],
   ...[clusterJoin, steadyJoin, clusterFirstSecond, clusterIdle],
-  ...[strongGet, strongPut, strongSwap, strongIncrement],
+  ...[strongGet, strongPut, strongPutPipelined, strongSwap, strongIncrement],
   ...redisCases,
-  ...[mixCpu, mixNodeThreads, mixLatency],
+  ...[mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency],
   ...countCases,
   ...[steadyOverwrite, steadyChurn, soak],
 ]

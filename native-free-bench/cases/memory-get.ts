@@ -1,5 +1,5 @@
 /** Random reads in the application's process, with all data in memory. */
-import { type Case, type Settings, scaled } from '../harness/case.ts'
+import { type Case, type Settings, type Start, scaled } from '../harness/case.ts'
 import { inChild } from '../systems/child-process.ts'
 
 const optionsOf = (settings: Settings) => ({ ...settings, keys: scaled(1_000_000, settings) })
@@ -31,4 +31,19 @@ export const memoryGetInto: Case = {
       start: (settings) => inChild('lmdb', 'getFast', optionsOf(settings)),
     },
   ],
+}
+
+const asyncGet =
+  (bucket: string): Start =>
+  (settings) =>
+    inChild('sunwise-library', 'getAsync', { ...settings, keys: scaled(200_000, settings), inFlight: 64, bucket })
+
+export const memoryGetAsync: Case = {
+  name: 'memory-get-async',
+  title: 'In the process: read from memory, with its version',
+  setup: '200K keys, 64 calls of `get` in flight.',
+  unit: 'op/s',
+  estimatedSeconds: 12,
+  sunwise: asyncGet('default'),
+  baselines: [{ name: 'Sunwise', usage: 'strong bucket', start: asyncGet('strong') }],
 }

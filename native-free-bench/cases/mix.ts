@@ -1,5 +1,5 @@
 /**
- * The mix on three nodes: the load that docs/operations/sizing.md plans machines for. The servers
+ * The mix on a cluster: the load that docs/operations/sizing.md plans machines for. The servers
  * share the cores with the load generator, so CPU time says more than the peak rate does.
  */
 import { type Baseline, type Case, type Settings, type Start, scaled } from '../harness/case.ts'
@@ -20,6 +20,8 @@ import { timingOf } from './cluster-get-put.ts'
 export const nodeThreadsCpu = 'node threads CPU µs/op'
 export const withoutPipelining = (metric: string): string => `${metric} without pipelining`
 export const latencyPerSecond = 2000
+/** With more nodes than replicas, a node also receives requests for keys that it does not hold. */
+export const sizingNodes = 5
 
 const mix = '200K keys of 1,000 bytes in memory, zipfian, 10 reads to 1 synced write.'
 const connections = 'Sunwise has 12 connections with 32 requests each, fastify 64 connections with one.'
@@ -29,18 +31,24 @@ const dataOf = (settings: Settings): Dataset => new Dataset(scaled(200_000, sett
 class MixLoad {
   readonly #servers: Servers
   readonly #requests: readonly Uint8Array[]
+  readonly #warmUpMs: number
   /** Each run continues the sample. Otherwise a short one would always use the same few keys. */
   #sent = 0
 
-  constructor(servers: Servers, data: Dataset) {
+  constructor(servers: Servers, data: Dataset, warmUpMs: number) {
+    this.#warmUpMs = warmUpMs
     this.#servers = servers
     this.#requests = httpMix(data)
   }
 
-  static async ofCluster(settings: Settings, shards: number): Promise<MixLoad> {
+  static async ofCluster(settings: Settings, size: number, shards: number): Promise<MixLoad> {
     const data = dataOf(settings)
     const flags = [`--shards=${shards}`, '--memory=1gb']
-    return new MixLoad(await Cluster.start(settings.directory, data, 'default', { flagsOf: () => flags }), data)
+    return new MixLoad(
+      await Cluster.start(settings.directory, data, 'default', { size, flagsOf: () => flags }),
+      data,
+      timingOf(settings).warmUpMs,
+    )
   }
 
   /** Returns the result, and the CPU time per request of all threads and of the main threads. */
@@ -59,43 +67,32 @@ class MixLoad {
 
   /** Returns a round's duration. The first round is long, so that V8 can compile the servers. */
   durationMs(settings: Settings): number {
-    const { warmUpMs, roundMs } = timingOf(settings)
-    return this.#sent === 0 ? warmUpMs : roundMs
+    return this.#sent === 0 ? this.#warmUpMs : timingOf(settings).roundMs
   }
 
   readonly close = (): Promise<void> => this.#servers.processes.close()
 }
 
-/** The node thread is the main thread. With one shard, it also serves the clients. */
-function cpuTime(shards: number, threads: 'all' | 'main'): Start {
+/** Measures the CPU time of all threads of the servers. */
+function cpuTime(start: (settings: Settings) => Promise<MixLoad>, concurrency: Concurrency): Start {
   return async (settings) => {
-    const load = await MixLoad.ofCluster(settings, shards)
+    const load = await start(settings)
     const run = async () => {
-      const durationMs = load.durationMs(settings)
-      const [deep, single] = [await load.send(pipelined, durationMs), await load.send(unpipelined, durationMs / 2)]
-      const metrics = {
-        'op/s': deep.perSecond,
-        [serverCpu]: deep.all,
-        [nodeThreadsCpu]: deep.main,
-        [withoutPipelining(serverCpu)]: single.all,
-        [withoutPipelining(nodeThreadsCpu)]: single.main,
-      }
-      return { value: deep[threads], metrics }
+      const { all, perSecond } = await load.send(concurrency, load.durationMs(settings))
+      return { value: all, metrics: { 'op/s': perSecond } }
     }
     return { run, close: load.close }
   }
 }
 
+const threeNodes = (settings: Settings): Promise<MixLoad> => MixLoad.ofCluster(settings, 3, 1)
+
 function fastify(target: number): Baseline {
-  const start: Start = async (settings) => {
-    const load = new MixLoad(await startFastify(mixValueBytes), dataOf(settings))
-    const run = async () => {
-      const { all, perSecond } = await load.send(unpipelined, load.durationMs(settings))
-      return { value: all, metrics: { 'op/s': perSecond } }
-    }
-    return { run, close: load.close }
+  const start = async (settings: Settings): Promise<MixLoad> => {
+    // One small process is compiled much sooner than a cluster.
+    return new MixLoad(await startFastify(mixValueBytes), dataOf(settings), 6 * settings.roundMs)
   }
-  return { name: 'bare fastify', usage: 'stores nothing', target, start }
+  return { name: 'bare fastify', usage: 'stores nothing', target, start: cpuTime(start, unpipelined) }
 }
 
 export const mixCpu: Case = {
@@ -103,18 +100,44 @@ export const mixCpu: Case = {
   title: 'Three nodes: CPU time, 1 KB, 10 reads to 1 write, pipelined',
   setup: `${mix} The time is that of all three nodes, with one shard each. ${connections}`,
   unit: 'µs/op',
-  estimatedSeconds: 140,
-  sunwise: cpuTime(1, 'all'),
-  baselines: [fastify(1.25)],
+  estimatedSeconds: 50,
+  sunwise: cpuTime(threeNodes, pipelined),
+  baselines: [fastify(1)],
 }
 
-export const mixNodeThreads: Case = {
-  name: 'mix-node-threads',
-  title: 'Three nodes: CPU time of the node threads, 1 KB, 10 reads to 1 write',
-  setup: `${mix} The time is that of the three node threads, with two shards each. ${connections}`,
+export const mixCpuUnpipelined: Case = {
+  name: 'mix-cpu-unpipelined',
+  title: 'Three nodes: CPU time, 1 KB, 10 reads to 1 write, not pipelined',
+  setup: `${mix} The time is that of all three nodes, with one shard each. 64 connections with one request each.`,
   unit: 'µs/op',
-  estimatedSeconds: 140,
-  sunwise: cpuTime(2, 'main'),
+  estimatedSeconds: 50,
+  sunwise: cpuTime(threeNodes, unpipelined),
+  baselines: [fastify(1 / 2.8)],
+}
+
+export const mixFiveNodes: Case = {
+  name: 'mix-five-nodes',
+  title: 'Five nodes: CPU time of the node threads, 1 KB, 10 reads to 1 write',
+  setup: `${mix} The time is that of the five node threads, with two shards each. ${connections}`,
+  unit: 'µs/op',
+  estimatedSeconds: 80,
+  async sunwise(settings) {
+    // The node thread is the main thread. With one shard, it would also serve the clients.
+    const load = await MixLoad.ofCluster(settings, sizingNodes, 2)
+    const run = async () => {
+      const durationMs = load.durationMs(settings)
+      const [deep, single] = [await load.send(pipelined, durationMs), await load.send(unpipelined, durationMs)]
+      const metrics = {
+        'op/s': deep.perSecond,
+        [serverCpu]: deep.all,
+        [nodeThreadsCpu]: deep.main,
+        [withoutPipelining(serverCpu)]: single.all,
+        [withoutPipelining(nodeThreadsCpu)]: single.main,
+      }
+      return { value: deep.main, metrics }
+    }
+    return { run, close: load.close }
+  },
   baselines: [fastify(2.5)],
 }
 
@@ -123,10 +146,10 @@ export const mixLatency: Case = {
   title: 'Three nodes: latency at 2,000 requests per second, 1 KB, 10 reads to 1 write',
   setup: `${mix} One shard per node, no pipelining. Latency counts from the time when a request was due.`,
   unit: '% below 1 ms',
-  estimatedSeconds: 90,
+  estimatedSeconds: 45,
   limit: 80,
   async sunwise(settings) {
-    const load = await MixLoad.ofCluster(settings, 1)
+    const load = await threeNodes(settings)
     const { warmUpMs, roundMs } = timingOf(settings)
     let isWarm = false
     const run = async () => {

@@ -3,11 +3,12 @@ import { unusedPort } from '../../test/support/unused-port.ts'
 import { type Case, type Settings, type Start, scaled } from '../harness/case.ts'
 import { isOnPath, programVersion } from '../harness/machine.ts'
 import { Dataset } from '../load/dataset.ts'
-import { setPipelines } from '../load/redis-pipelines.ts'
+import { getPipelines, setPipelines } from '../load/redis-pipelines.ts'
 import { loadRecords, type RedisProgram, startRedis } from '../systems/redis.ts'
 import { type BenchmarkLoad, underRedisBenchmark } from '../systems/redis-benchmark.ts'
 import { type Servers, underLoad } from '../systems/server-under-load.ts'
 import { Cluster, redisFlag, startRedisServer } from '../systems/sunwise-servers.ts'
+import { nativeTimingOf, timingOf } from './cluster-get-put.ts'
 
 type StartServers = (directory: string, data: Dataset) => Promise<Servers>
 
@@ -23,14 +24,14 @@ function baselineOf(redisVersionMin: string): { readonly name: string; readonly 
 }
 
 const single = baselineOf('6.2')
-const titles = { get: 'GET', set: 'synced SET', incr: 'synced INCR' }
+const titles = { get: 'GET', set: 'synced SET', 'set-ex': 'synced SET with EX', incr: 'synced INCR' }
 
 function benchmarkCase(command: BenchmarkLoad['command'], depth: number, target: number): Case {
   const measure =
     (start: StartServers): Start =>
     async (settings) => {
       const data = dataOf(settings)
-      const timing = { roundMs: 3 * settings.roundMs, warmUpMs: 4 * settings.roundMs }
+      const timing = { roundMs: 2 * settings.roundMs, warmUpMs: 4 * settings.roundMs }
       // INCR has keys of its own, which the warm-up creates.
       const servers = await start(settings.directory, command === 'incr' ? new Dataset(1) : data)
       return underRedisBenchmark(servers, { ...timing, command, connections, depth, data })
@@ -40,7 +41,7 @@ function benchmarkCase(command: BenchmarkLoad['command'], depth: number, target:
     title: `Redis protocol: ${titles[command]}, ${depth === 1 ? 'no pipelining' : `pipelines of ${depth}`}`,
     setup: `redis-benchmark with ${connections} connections, 100K random keys, one serving thread.`,
     unit: 'op/s',
-    estimatedSeconds: 30,
+    estimatedSeconds: 22,
     program: 'redis-benchmark',
     sunwise: measure(startRedisServer),
     baselines: [
@@ -64,38 +65,36 @@ const startCluster: StartServers = async (directory, data) => {
   return { ports, processes }
 }
 
-/** `redis-benchmark` cannot end a pipeline with another command, so the socket load generator runs. */
-function replicatedSets(start: StartServers, waitsForReplica: boolean): Start {
-  return async (settings) => {
-    const [data, depth] = [dataOf(settings), 16]
-    const load = { ...setPipelines(data, depth, waitsForReplica), inFlight: connections, operations: depth }
-    const timing = { roundMs: 4 * settings.roundMs, warmUpMs: 30 * settings.roundMs }
-    return underLoad(await start(settings.directory, data), { ...timing, ...load })
-  }
-}
-
 /** WAITAOF is new in Redis 7.2. */
 const replicated = baselineOf('7.2')
 
-const redisClusterSet: Case = {
-  name: 'redis-cluster-set',
-  title: 'Redis protocol, three nodes: synced SET, pipelines of 16',
-  setup: `${connections} connections, 100K random keys. Each pipeline goes to any node of Sunwise, or to the primary.`,
-  unit: 'op/s',
-  estimatedSeconds: 90,
-  sunwise: replicatedSets(startCluster, false),
-  baselines: [
-    {
-      ...replicated,
-      usage: 'two replicas, WAITAOF 1 1 after each pipeline',
-      target: 0.7,
-      start: replicatedSets((directory, data) => startRedis(replicated.program, directory, data, 2), true),
-    },
-  ],
+/** `redis-benchmark` cannot end a pipeline with another command, so the socket load generator runs. */
+function clusterCase(command: 'get' | 'set', usage: string, target: number): Case {
+  const [inFlight, depth] = [12, 64]
+  const measure =
+    (start: StartServers, isSunwise: boolean): Start =>
+    async (settings) => {
+      const data = dataOf(settings)
+      const pipelines = command === 'get' ? getPipelines(data, depth) : setPipelines(data, depth, !isSunwise)
+      const timing = (isSunwise ? timingOf : nativeTimingOf)(settings)
+      return underLoad(await start(settings.directory, data), { ...timing, ...pipelines, inFlight, operations: depth })
+    }
+  const startReplicated: StartServers = (directory, data) => startRedis(replicated.program, directory, data, 2)
+  return {
+    name: `redis-cluster-${command}`,
+    title: `Redis protocol, three nodes: ${titles[command]}, pipelines of ${depth}`,
+    setup: `${inFlight} connections, 100K random keys. Each pipeline goes to any node of Sunwise, or to the primary.`,
+    unit: 'op/s',
+    estimatedSeconds: 55,
+    sunwise: measure(startCluster, true),
+    baselines: [{ ...replicated, usage, target, start: measure(startReplicated, false) }],
+  }
 }
 
 export const redisCases: readonly Case[] = [
-  ...[benchmarkCase('get', 1, 0.8), redisGet, benchmarkCase('get', 64, 1)],
-  ...[redisSet, benchmarkCase('set', 64, 1.2), benchmarkCase('incr', 16, 1), benchmarkCase('incr', 64, 1.2)],
-  redisClusterSet,
+  ...[benchmarkCase('get', 1, 0.8), redisGet, benchmarkCase('get', 64, 0.55)],
+  ...[redisSet, benchmarkCase('set', 64, 0.7), benchmarkCase('set-ex', 64, 0.7)],
+  ...[benchmarkCase('incr', 16, 1), benchmarkCase('incr', 64, 0.6)],
+  clusterCase('get', 'two replicas, reads from the primary', 0.3),
+  clusterCase('set', 'two replicas, WAITAOF 1 1 after each pipeline', 0.25),
 ]

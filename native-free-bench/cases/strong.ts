@@ -4,9 +4,9 @@ import { compareAndSwap, type SwapProtocol } from '../load/compare-and-swap.ts'
 import { Dataset } from '../load/dataset.ts'
 import { httpGets, httpPuts, httpRequest, httpSwap } from '../load/http-requests.ts'
 import { etcdSwap, startEtcd, txnMethod } from '../systems/etcd.ts'
-import { type Servers, underLoad, unpipelined } from '../systems/server-under-load.ts'
+import { pipelined, type Servers, underLoad, unpipelined } from '../systems/server-under-load.ts'
 import { Cluster } from '../systems/sunwise-servers.ts'
-import { etcdLinearizable, sunwise, timingOf } from './cluster-get-put.ts'
+import { etcdGet, etcdPut, pipelinedSetup, sunwise, timingOf } from './cluster-get-put.ts'
 
 const baseline = (usage: string, target: number, start: Start): Baseline => ({ name: 'Sunwise', usage, target, start })
 
@@ -15,12 +15,9 @@ export const strongGet: Case = {
   title: 'Three nodes: linearizable read',
   setup: '10K keys in a strong bucket, 64 requests in flight.',
   unit: 'op/s',
-  estimatedSeconds: 170,
+  estimatedSeconds: 80,
   sunwise: sunwise(httpGets, 'strong'),
-  baselines: [
-    { ...etcdLinearizable, target: 2.5 },
-    baseline('quorum read in an available bucket', 0.9, sunwise(httpGets)),
-  ],
+  baselines: [etcdGet(2.5), baseline('quorum read in an available bucket', 0.9, sunwise(httpGets))],
 }
 
 export const strongPut: Case = {
@@ -28,9 +25,19 @@ export const strongPut: Case = {
   title: 'Three nodes: linearizable write',
   setup: '10K keys in a strong bucket, 64 requests in flight. Each goes to any node, not to its leader.',
   unit: 'op/s',
-  estimatedSeconds: 125,
+  estimatedSeconds: 45,
   sunwise: sunwise(httpPuts, 'strong'),
-  baselines: [baseline('write in an available bucket', 0.7, sunwise(httpPuts))],
+  baselines: [etcdPut(1.1)],
+}
+
+export const strongPutPipelined: Case = {
+  name: 'strong-put-pipelined',
+  title: 'Three nodes: linearizable write, pipelined',
+  setup: `10K keys in a strong bucket, ${pipelinedSetup}`,
+  unit: 'op/s',
+  estimatedSeconds: 45,
+  sunwise: sunwise(httpPuts, 'strong', pipelined),
+  baselines: [etcdPut(2.2, pipelined)],
 }
 
 function swaps<Version>(
@@ -52,7 +59,7 @@ export const strongSwap: Case = {
   title: 'Three nodes: compare-and-swap',
   setup: '10K keys, 64 requests in flight. Each requires the version that the previous write of its key returned.',
   unit: 'op/s',
-  estimatedSeconds: 115,
+  estimatedSeconds: 65,
   sunwise: swaps((directory, data) => Cluster.start(directory, data, 'strong'), httpSwap),
   baselines: [
     {
@@ -72,7 +79,7 @@ export const strongIncrement: Case = {
   title: 'Three nodes: increments of one key',
   setup: '64 requests in flight, through all three nodes.',
   unit: 'op/s',
-  estimatedSeconds: 125,
+  estimatedSeconds: 65,
   sunwise: sunwise(increments, 'strong'),
   baselines: [baseline('writes to 10K keys in an available bucket', 1, sunwise(httpPuts))],
 }

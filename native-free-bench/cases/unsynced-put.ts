@@ -14,9 +14,14 @@ export const unsyncedPut: Case = {
   title: 'In the process: unsynced write, 64 writers',
   setup: 'Random puts to 200K keys with durability `os`, 64 in flight.',
   unit: 'op/s',
-  estimatedSeconds: 12,
+  estimatedSeconds: 16,
   sunwise: (settings) => inChild('sunwise-library', 'put', optionsOf(settings)),
   baselines: [
     { name: 'lmdb', usage: 'put, noSync', target: 2, start: (settings) => inChild('lmdb', 'put', optionsOf(settings)) },
+    {
+      name: 'Sunwise',
+      usage: 'strong bucket',
+      start: (settings) => inChild('sunwise-library', 'put', { ...optionsOf(settings), bucket: 'strong' }),
+    },
   ],
 }

@@ -37,20 +37,58 @@ export class LineCounter implements Counter {
   }
 }
 
+/** Counts pipelines of bulk strings that all have the same length, and throws at any other reply. */
+export class BulkCounter implements Counter {
+  readonly failures = 0
+  readonly lastHeader = ''
+  readonly #header: Buffer
+  readonly #replyBytes: number
+  readonly #pipelineBytes: number
+  /** The bytes of the current pipeline that have arrived. */
+  #received = 0
+
+  constructor(depth: number, valueBytes: number) {
+    this.#header = Buffer.from(`$${valueBytes}\r`)
+    this.#replyBytes = this.#header.length + valueBytes + 3
+    this.#pipelineBytes = depth * this.#replyBytes
+  }
+
+  push(chunk: Buffer): number {
+    for (let start = -(this.#received % this.#replyBytes); start < chunk.length; start += this.#replyBytes) {
+      const end = Math.min(start + this.#header.length, chunk.length)
+      for (let at = Math.max(start, 0); at < end; at++) {
+        if (chunk[at] !== this.#header[at - start])
+          throw new Error(`The server replied ${chunk.toString('latin1', Math.max(start, 0)).split('\r')[0]}`)
+      }
+    }
+    const received = this.#received + chunk.length
+    this.#received = received % this.#pipelineBytes
+    return Math.floor(received / this.#pipelineBytes)
+  }
+}
+
+type Pipelines = Pick<LoadOptions, 'requests' | 'createCounter'>
+
+function pipelinesOf(data: Dataset, depth: number, commandOf: (index: number) => Buffer, end: Buffer[] = []): Buffer[] {
+  return Array.from({ length: Math.floor(data.sample.length / depth) }, (_, pipeline) => {
+    const indexes = [...data.sample.subarray(pipeline * depth, (pipeline + 1) * depth)]
+    return Buffer.concat([...indexes.map(commandOf), ...end])
+  })
+}
+
+/** Returns pipelines of `depth` GETs of random keys. */
+export function getPipelines(data: Dataset, depth: number): Pipelines {
+  const requests = pipelinesOf(data, depth, (index) => command('GET', benchmarkKey(index)))
+  return { requests, createCounter: () => new BulkCounter(depth, data.valueBytes) }
+}
+
 /**
  * Returns pipelines of `depth` SETs of random keys. With `waitsForReplica`, each ends with a command
  * that waits until the primary and one replica have synced them.
  */
-export function setPipelines(
-  data: Dataset,
-  depth: number,
-  waitsForReplica: boolean,
-): Pick<LoadOptions, 'requests' | 'createCounter'> {
+export function setPipelines(data: Dataset, depth: number, waitsForReplica: boolean): Pipelines {
   const end = waitsForReplica ? [command('WAITAOF', '1', '1', '0')] : []
-  const requests = Array.from({ length: Math.floor(data.sample.length / depth) }, (_, pipeline) => {
-    const indexes = [...data.sample.subarray(pipeline * depth, (pipeline + 1) * depth)]
-    return Buffer.concat([...indexes.map((index) => command('SET', benchmarkKey(index), data.value(index))), ...end])
-  })
+  const requests = pipelinesOf(data, depth, (index) => command('SET', benchmarkKey(index), data.value(index)), end)
   // The reply to WAITAOF is an array of two numbers.
   return { requests, createCounter: () => new LineCounter(depth + 3 * end.length) }
 }

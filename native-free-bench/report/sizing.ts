@@ -1,5 +1,12 @@
 /** Computes the tables of docs/operations/sizing.md from measured CPU times. */
-import { latencyPerSecond, mixLatency, mixNodeThreads, nodeThreadsCpu, withoutPipelining } from '../cases/mix.ts'
+import {
+  latencyPerSecond,
+  mixFiveNodes,
+  mixLatency,
+  nodeThreadsCpu,
+  sizingNodes,
+  withoutPipelining,
+} from '../cases/mix.ts'
 import { markdownTable, numberText } from '../format/text.ts'
 import type { CaseResult } from '../harness/run-case.ts'
 import { mixValueBytes } from '../load/dataset.ts'
@@ -38,19 +45,21 @@ function machinesFor(micros: number, nodeThreadMicros: number): Record<string, s
   const [cores, nodeThreadCores] = [((reads + writes) * micros) / 1e6, ((reads + writes) * nodeThreadMicros) / 1e6]
   const nodes = Math.max(replicas, Math.ceil(headroom * nodeThreadCores))
   const megabytesPerNode = (values: number): string => numberText((values * mixValueBytes) / 1e6 / nodes)
+  // A node that is no replica of a key passes its value on.
+  const forwarded = (1 - replicas / nodes) * (reads + writes)
   return {
     'Busy cores of all nodes': cores.toFixed(1),
     'Of these, node threads': nodeThreadCores.toFixed(1),
-    '**Nodes**': nodes > replicas ? `at least ${nodes}` : String(nodes),
+    '**Nodes**': nodes > sizingNodes ? `at least ${nodes}` : String(nodes),
     '**Cores per node**': String(Math.ceil((headroom * cores) / nodes)),
     'Values that a node writes to its log, MB/s': megabytesPerNode(replicas * writes),
-    'Values that a node sends, MB/s': megabytesPerNode(reads + (replicas - 1) * writes),
+    'Values that a node sends, MB/s': megabytesPerNode(reads + (replicas - 1) * writes + forwarded),
   }
 }
 
 /** Shows what the mix costs, and the machines that follow from it for the large load. */
 export function machinesTable(results: readonly CaseResult[]): string {
-  const [costs, latency] = [mixNodeThreads, mixLatency].map(({ name }) => results.find((each) => each.name === name))
+  const [costs, latency] = [mixFiveNodes, mixLatency].map(({ name }) => results.find((each) => each.name === name))
   if (costs === undefined || latency === undefined) return 'These benchmarks have no published results yet.'
   const both = (metric: string): number[] =>
     [metric, withoutPipelining(metric)].map((name) => costs.sunwise.metrics[name]!)
@@ -61,7 +70,7 @@ export function machinesTable(results: readonly CaseResult[]): string {
     markdownTable(
       ['Measured: CPU time per request', ...columns],
       [
-        ['All threads of three nodes, µs', ...all.map(numberText)],
+        [`All threads of ${sizingNodes} nodes, µs`, ...all.map(numberText)],
         ['Of this, node threads, µs', ...nodeThreads.map(numberText)],
       ],
     ),
@@ -69,7 +78,7 @@ export function machinesTable(results: readonly CaseResult[]): string {
       [`Computed: ${numberText(large.reads)} reads and ${numberText(large.writes)} writes per second`, ...columns],
       Object.keys(machines[0]!).map((row) => [row, ...machines.map((each) => each[row]!)]),
     ),
-    `Latency was measured only at ${numberText(latencyPerSecond)} requests per second: ` +
+    `Latency was measured only on three nodes, at ${numberText(latencyPerSecond)} requests per second: ` +
       `${numberText(latency.sunwise.value)} % took less than 1 ms.`,
   ].join('\n\n')
 }

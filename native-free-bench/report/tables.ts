@@ -26,7 +26,7 @@ function spreadText({ spread }: BaselineResult): string {
 const goalText = (goal: string, isMissed: boolean): string => (isMissed ? `${goal}, missed` : goal)
 
 function targetText({ target }: BaselineResult, ratio: number): string {
-  return target === undefined ? '' : goalText(`${target}x`, ratio < target)
+  return target === undefined ? '' : goalText(`${numberText(target)}x`, ratio < target)
 }
 
 function limitText({ limit, unit, sunwise }: CaseResult): string {

@@ -19,8 +19,9 @@ type Started = Pick<LoadOptions, 'requests' | 'createCounter'> & {
 /** Starts servers that have the variables of `environment`. */
 export type StartCounted = (settings: Settings, environment: NodeJS.ProcessEnv) => Promise<Started>
 
-/** V8 optimizes a function after a number of calls, and optimized code allocates less. */
+/** Optimized code allocates less. V8 needs a number of calls to choose it, and time to compile it. */
 const warmUpRequests = 100_000
+const warmUpMs = 8000
 
 export class CountedServers {
   readonly probes: Probes
@@ -36,7 +37,8 @@ export class CountedServers {
     const probes = await Probes.listen()
     const counted = new CountedServers(probes, await start(settings, probes.environment))
     try {
-      for (let left = settings.isSmoke ? 0 : warmUpRequests; left > 0; ) left -= await counted.send(settings.roundMs)
+      let requests = settings.isSmoke ? warmUpRequests : await counted.send(warmUpMs)
+      while (requests < warmUpRequests) requests += await counted.send(settings.roundMs)
     } catch (error) {
       await counted.close()
       throw error

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { type BatchOperation, type LocalStore, open } from '../../src/index.ts'
+import { type BatchOperation, type LocalBucket, type LocalStore, open } from '../../src/index.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { dropPageCache } from '../harness/data-directory.ts'
 import { bytesWritten } from '../harness/machine.ts'
@@ -20,7 +20,8 @@ import type {
   TableOptions,
 } from './library-options.ts'
 
-type Opened = { readonly store: LocalStore; readonly data: Dataset; readonly dir: string }
+type InBucket = { readonly bucket?: string }
+type Opened = { readonly store: LocalStore; readonly bucket: LocalBucket; readonly data: Dataset; readonly dir: string }
 
 /** Compaction counts as finished when the process writes less than `idleBytes` in `idleMs`. */
 const idleMs = 1500
@@ -46,13 +47,26 @@ export async function getInto(options: LibraryOptions): Promise<System> {
   return { run: () => ({ value: timeSyncCalls(options.roundMs, read) }), close: () => store.close() }
 }
 
-export async function put(options: PutOptions): Promise<System> {
-  const { store, data } = await openLoaded(options)
-  const write = (call: number): Promise<unknown> => store.put(keyBuffer(data.nextIndex()), data.value(call))
+/** `get` returns a promise of the value and its version. */
+export async function getAsync(options: LibraryOptions & InBucket & { readonly inFlight: number }): Promise<System> {
+  const { store, bucket, data } = await openLoaded(options)
+  const nextKey = data.textKeys()
+  const read = async (): Promise<void> => data.checkLength((await bucket.get(nextKey()))?.value.length)
+  return callsPerSecond(store, options, read)
+}
+
+export async function put(options: PutOptions & InBucket): Promise<System> {
+  const { store, bucket, data } = await openLoaded(options)
+  return callsPerSecond(store, options, (call) => bucket.put(keyBuffer(data.nextIndex()), data.value(call)))
+}
+
+function callsPerSecond(
+  store: LocalStore,
+  { roundMs, inFlight }: Pick<PutOptions, 'roundMs' | 'inFlight'>,
+  call: (call: number) => Promise<unknown>,
+): System {
   return {
-    run: async () => ({
-      value: (await closedLoop({ durationMs: options.roundMs }, options.inFlight, write)).perSecond,
-    }),
+    run: async () => ({ value: (await closedLoop({ durationMs: roundMs }, inFlight, call)).perSecond }),
     close: () => store.close(),
   }
 }
@@ -132,24 +146,24 @@ export async function randomGet(options: RandomReadOptions): Promise<System> {
   return { run: () => measureReads(options.reads, options.inFlight, read), close: () => store.close() }
 }
 
-type OpenOptions = LibraryOptions & { readonly memoryBytes?: number; readonly isSynced?: boolean }
+type OpenOptions = LibraryOptions & InBucket & { readonly memoryBytes?: number; readonly isSynced?: boolean }
 
 async function openEmpty(options: OpenOptions): Promise<Opened> {
   const { directory, keys, valueBytes, memoryBytes = 2 ** 30, isSynced } = options
   const dir = mkdtempSync(join(directory, 'sunwise-'))
   const store = await open({ dir, shards: 1, memoryBytes, durability: isSynced ? 'sync' : 'os' })
-  return { store, data: new Dataset(keys, valueBytes), dir }
+  return { store, bucket: store.bucket(options.bucket ?? 'default'), data: new Dataset(keys, valueBytes), dir }
 }
 
 async function openLoaded(options: OpenOptions): Promise<Opened> {
   const opened = await openEmpty(options)
-  for (const indexes of opened.data.batches(1000)) await putAll(opened.store, opened.data, indexes)
+  for (const indexes of opened.data.batches(1000)) await putAll(opened.bucket, opened.data, indexes)
   return opened
 }
 
-async function putAll(store: LocalStore, data: Dataset, indexes: readonly number[]): Promise<void> {
+async function putAll(bucket: LocalBucket, data: Dataset, indexes: readonly number[]): Promise<void> {
   const puts = indexes.map((index): BatchOperation => ({ op: 'put', key: keyBuffer(index), value: data.value(index) }))
-  for (const { error } of await store.batch(puts)) if (error !== undefined) throw error
+  for (const { error } of await bucket.batch(puts)) if (error !== undefined) throw error
 }
 
 /** Does what `db_bench fillrandom` does: N puts to random keys out of N. */

@@ -11,7 +11,7 @@ import { Dataset } from '../../native-free-bench/load/dataset.ts'
 import { grpcMessage } from '../../native-free-bench/load/grpc-connection.ts'
 import { Histogram } from '../../native-free-bench/load/histogram.ts'
 import { httpRequest, httpSwap } from '../../native-free-bench/load/http-requests.ts'
-import { LineCounter } from '../../native-free-bench/load/redis-pipelines.ts'
+import { BulkCounter, LineCounter } from '../../native-free-bench/load/redis-pipelines.ts'
 import { ResponseCounter } from '../../native-free-bench/load/response-counter.ts'
 import { sendLoad } from '../../native-free-bench/load/socket-load.ts'
 import { etcdSwap } from '../../native-free-bench/systems/etcd.ts'
@@ -26,6 +26,18 @@ test('LineCounter counts whole pipelines, however the bytes are split, and throw
     assert.equal(counter.push(bytes.subarray(0, at)) + counter.push(bytes.subarray(at)), 2)
     assert.equal(counter.push(Buffer.from('\n')), 1)
     assert.throws(() => counter.push(Buffer.from('+OK\r\n-TRYAGAIN later\r\n')), /replied -TRYAGAIN later$/)
+  }
+})
+
+test('BulkCounter counts whole pipelines, however the bytes are split, and throws at a miss or an error', () => {
+  const bytes = Buffer.from('$4\r\n-\r\n$\r\n'.repeat(6).slice(0, -1))
+  for (let at = 0; at <= bytes.length; at++) {
+    for (const reply of ['$-1', '$40', '-TRYAGAIN later']) {
+      const counter = new BulkCounter(2, 4)
+      assert.equal(counter.push(bytes.subarray(0, at)) + counter.push(bytes.subarray(at)), 2)
+      assert.equal(counter.push(Buffer.from('\n')), 1)
+      assert.throws(() => counter.push(Buffer.from(`${reply}\r\n`)), { message: `The server replied ${reply}` })
+    }
   }
 })
 

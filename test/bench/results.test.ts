@@ -91,17 +91,18 @@ test('machinesTable() computes nodes and cores from the measured CPU times, once
     'node threads CPU µs/op without pipelining': 20,
   }
   const common = { title: '', setup: '', baselines: [] }
-  const costs: CaseResult = { ...common, name: 'mix-node-threads', unit: 'µs/op', sunwise: { value: 10, metrics } }
+  const costs: CaseResult = { ...common, name: 'mix-five-nodes', unit: 'µs/op', sunwise: { value: 10, metrics } }
   const sunwise = { value: 75, metrics: {} }
   const latency: CaseResult = { ...common, name: 'mix-latency', unit: '% below 1 ms', limit: 80, sunwise }
   const table = machinesTable([costs, latency])
   for (const text of [
+    'All threads of 5 nodes, µs | 30 | 100 |',
     'Busy cores of all nodes | 4.0 | 13.2 |',
     'node threads | 1.3 | 2.6 |',
     '**Nodes** | 3 | at least 6 |',
     '**Cores per node** | 3 | 5 |',
     'its log, MB/s | 12 | 6 |',
-    'sends, MB/s | 48 | 24 |',
+    'sends, MB/s | 48 | 35 |',
     '75 % took less than 1 ms',
   ])
     assert.ok(table.includes(text), `${text} in\n${table}`)
