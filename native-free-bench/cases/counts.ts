@@ -20,9 +20,10 @@ const redisSets: StartCounted = async (settings, environment) => {
 }
 
 function http(size: number, requestsOf: typeof httpGets | typeof httpNewPuts, bucket = 'default'): StartCounted {
-  return async (settings, environment) => {
+  return async (settings, environment, program) => {
     const data = dataOf(settings)
-    const cluster = await Cluster.start(settings.directory, data, bucket, { size, environmentOf: () => environment })
+    const options = { size, program, environmentOf: () => environment }
+    const cluster = await Cluster.start(settings.directory, data, bucket, options)
     return { servers: cluster, members: cluster.nodes, requests: requestsOf(data, undefined, bucket) }
   }
 }

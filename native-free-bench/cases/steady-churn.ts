@@ -57,7 +57,7 @@ export const steadyChurn: Case = {
   startsEmpty: true,
   runsOnce: true,
   sunwise: async (settings) => {
-    const cluster = await Cluster.foundBuilt(settings.directory, ['--shards=2', '--memory=256mb'])
+    const cluster = await Cluster.found(settings.directory, { flagsOf: () => ['--shards=2', '--memory=256mb'] })
     return { run: () => measure(cluster, settings), close: () => cluster.processes.close() }
   },
   baselines: [],

@@ -47,7 +47,7 @@ export async function runSoak(options: SoakOptions): Promise<Recording> {
     `--memory=${options.memoryMiB}mb`,
     `--repair-rate=${Limits.repairBytesPerSecondDefault / 2 ** 20}mb`,
   ]
-  const cluster = await Cluster.foundBuilt(options.directory, flags)
+  const cluster = await Cluster.found(options.directory, { flagsOf: () => flags })
   try {
     for (const index of cluster.nodes.keys()) saveLog(cluster, index, options.output)
     const workload = new Workload()

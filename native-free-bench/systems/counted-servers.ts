@@ -16,8 +16,8 @@ type Started = Pick<LoadOptions, 'requests' | 'createCounter'> & {
   readonly members: readonly SunwiseNode[]
 }
 
-/** Starts servers that have the variables of `environment`. */
-export type StartCounted = (settings: Settings, environment: NodeJS.ProcessEnv) => Promise<Started>
+/** Starts servers that have the variables of `environment`. `program` replaces the default one. */
+export type StartCounted = (settings: Settings, environment: NodeJS.ProcessEnv, program?: string) => Promise<Started>
 
 /** Optimized code allocates less. V8 needs a number of calls to choose it, and time to compile it. */
 const warmUpRequests = 100_000
@@ -33,9 +33,9 @@ export class CountedServers {
   }
 
   /** Starts the servers, and warms them up. */
-  static async start(start: StartCounted, settings: Settings): Promise<CountedServers> {
+  static async start(start: StartCounted, settings: Settings, program?: string): Promise<CountedServers> {
     const probes = await Probes.listen()
-    const counted = new CountedServers(probes, await start(settings, probes.environment))
+    const counted = new CountedServers(probes, await start(settings, probes.environment, program))
     try {
       let requests = settings.isSmoke ? warmUpRequests : await counted.send(warmUpMs)
       while (requests < warmUpRequests) requests += await counted.send(settings.roundMs)

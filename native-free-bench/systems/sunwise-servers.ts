@@ -9,11 +9,11 @@ import { type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { unusedPort } from '../../test/support/unused-port.ts'
 import { root } from '../harness/machine.ts'
 import { type Dataset, keyText } from '../load/dataset.ts'
-import { Processes, waitUntil, waitUntilOk } from './processes.ts'
+import { Processes, profilerFlags, waitUntil, waitUntilOk } from './processes.ts'
 import { loadRecords } from './redis.ts'
 import type { Servers } from './server-under-load.ts'
 
-const sources = join(root, 'src', 'main.ts')
+export const sources = join(root, 'src', 'main.ts')
 
 /**
  * Builds the program as the package has it, and returns its path. Use it to measure memory: from the
@@ -149,7 +149,8 @@ type ClusterOptions = {
   /** Returns flags that override the defaults of a node, given by its index. */
   readonly flagsOf?: (node: number) => readonly string[]
   readonly environmentOf?: (node: number) => NodeJS.ProcessEnv
-  readonly program?: string
+  /** The default is the built program, which starts twice as fast. Under a profiler it is `sources`. */
+  readonly program?: string | undefined
   /** Runs when all nodes are ready. They are stopped if it fails. */
   readonly prepare?: () => Promise<void>
 }
@@ -180,7 +181,8 @@ export class Cluster implements Servers {
   static found(directory: string, options: ClusterOptions = {}): Promise<Cluster> {
     return Processes.start(async (processes) => {
       const seeds = await Promise.all(Array.from({ length: options.size ?? 3 }, peerAddress))
-      const cluster = new Cluster(processes, directory, seeds, options)
+      const program = options.program ?? (profilerFlags.length > 0 ? sources : await buildProgram(directory))
+      const cluster = new Cluster(processes, directory, seeds, { ...options, program })
       for (const seed of seeds) await cluster.addNode(seed)
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
@@ -188,11 +190,6 @@ export class Cluster implements Servers {
       await options.prepare?.()
       return cluster
     })
-  }
-
-  /** Founds a cluster of three nodes that run the built program. */
-  static async foundBuilt(directory: string, flags: readonly string[]): Promise<Cluster> {
-    return Cluster.found(directory, { flagsOf: () => flags, program: await buildProgram(directory) })
   }
 
   get ports(): number[] {

@@ -2,11 +2,10 @@
  * Runs in every thread of a server under `probes.ts`, which preloads it. It connects to the
  * benchmark, and responds to each command with one line of JSON.
  */
-import { syncBuiltinESMExports } from 'node:module'
 import { connect } from 'node:net'
 import { createInterface } from 'node:readline'
 import v8 from 'node:v8'
-import threads from 'node:worker_threads'
+import { preloadInAllThreads } from '../../test/support/all-threads.ts'
 
 /** Bytes that were allocated, whether or not they have been collected since. */
 export type Allocated = { readonly heap: number; readonly buffers: number }
@@ -23,20 +22,23 @@ const profilers = v8 as unknown as Record<'startHeapProfile' | 'startCpuProfile'
 type Profiler = { stop(): string }
 
 const collections = new v8.GCProfiler()
-let before = v8.getHeapStatistics() as ReturnType<typeof v8.getHeapStatistics> & { total_allocated_bytes: number }
+let before = v8.getHeapStatistics()
 let profiler: Profiler | undefined
 
 const commands = {
-  /** Returns what this thread has allocated since the previous call. */
+  /**
+   * Returns what this thread has allocated since the previous call: the growth of its memory, plus
+   * what the collections have freed. V8's `total_allocated_bytes` reads too high in a busy server.
+   */
   allocated(): Allocated {
-    const now = v8.getHeapStatistics() as typeof before
-    // V8 has no total for buffers. It is their growth plus what the collections have freed.
-    let buffers = now.external_memory - before.external_memory
-    for (const { beforeGC, afterGC } of collections.stop().statistics)
+    const now = v8.getHeapStatistics()
+    let [heap, buffers] = [now.used_heap_size - before.used_heap_size, now.external_memory - before.external_memory]
+    for (const { beforeGC, afterGC } of collections.stop().statistics) {
+      heap += beforeGC.heapStatistics.usedHeapSize - afterGC.heapStatistics.usedHeapSize
       buffers += beforeGC.heapStatistics.externalMemory - afterGC.heapStatistics.externalMemory
-    const heap = now.total_allocated_bytes - before.total_allocated_bytes
+    }
     collections.start()
-    before = v8.getHeapStatistics() as typeof before
+    before = v8.getHeapStatistics()
     return { heap, buffers }
   },
   startHeapProfile(): void {
@@ -58,13 +60,7 @@ export type Commands = typeof commands
 v8.setFlagsFromString('--no-concurrent-array-buffer-sweeping')
 collections.start()
 
-// Sunwise does not pass preloads on to its workers.
-threads.Worker = class extends threads.Worker {
-  constructor(file: string | URL, options: threads.WorkerOptions = {}) {
-    super(file, { ...options, execArgv: [...(options.execArgv ?? []), `--import=${import.meta.url}`] })
-  }
-}
-syncBuiltinESMExports()
+preloadInAllThreads(import.meta.url)
 
 const socket = connect(Number(new URL(import.meta.url).searchParams.get('port')), '127.0.0.1').unref()
 createInterface(socket)

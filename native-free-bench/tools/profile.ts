@@ -15,6 +15,7 @@ import { numberText } from '../format/text.ts'
 import { withDataDirectory } from '../harness/data-directory.ts'
 import { root } from '../harness/machine.ts'
 import { CountedServers } from '../systems/counted-servers.ts'
+import { sources } from '../systems/sunwise-servers.ts'
 import type { CallFrame, CpuProfile, HeapNode } from '../systems/thread-probe.ts'
 
 type Options = { cpu?: boolean; callers?: boolean; seconds: number; top: number; smoke?: boolean }
@@ -57,7 +58,7 @@ function weightsOf(trees: readonly HeapNode[], byCaller: boolean): Map<string, {
 async function main(name: string, { cpu = false, callers = false, seconds, top, smoke = false }: Options) {
   const { startServers } = countCases.find((each) => each.name === name)!
   const { counts, requests, profiles } = await withDataDirectory(async (directory) => {
-    const servers = await CountedServers.start(startServers, settingsOf(directory, smoke))
+    const servers = await CountedServers.start(startServers, settingsOf(directory, smoke), sources)
     try {
       // A profiler uses the CPU too, so the counts come from a run without it.
       const counts = await servers.count(500 * seconds)
