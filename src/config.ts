@@ -320,11 +320,8 @@ export const Limits = {
   broadcastsWaitingMax: 16_384,
   /** Time for which a broadcast waits for responses, per hop. Later responses are left out. */
   broadcastHopMs: 500,
-  /**
-   * Responses of a shard that can wait for the disk. Near the limit, the shard stops reading its
-   * ring buffers.
-   */
-  shardResponsesPendingMax: 1 << 16,
+  /** Results of a shard that wait for a sync. At the limit, the shard stops reading its ring buffers. */
+  shardResultBytesMax: 16 * MiB,
   /**
    * Commands of a shard that can wait for slow reads of tables, and their total size. At the limit,
    * the shard stops reading its ring buffers.

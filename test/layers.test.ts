@@ -21,9 +21,10 @@ const coreMayImport: Record<string, readonly string[]> = {
   versions: ['base', 'config.ts'],
   cluster: [...basics, 'versions'],
   storage: [...basics, 'versions'],
+  batch: [...basics, 'versions', 'cluster', 'storage'],
   redis: ['base', 'config.ts', 'versions', 'cluster'],
-  shard: [...basics, 'versions', 'cluster', 'storage'],
-  replication: [...basics, 'versions', 'cluster', 'storage', 'shard'],
+  shard: [...basics, 'versions', 'cluster', 'storage', 'batch'],
+  replication: [...basics, 'versions', 'cluster', 'storage', 'batch', 'shard'],
 }
 const core = Object.keys(coreMayImport)
 /** All layers from low to high. Every file and folder directly in src/ needs a row. */

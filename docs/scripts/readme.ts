@@ -302,7 +302,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   purgeListBytesMax: undefined,
   shardAttestsPendingMax: undefined,
   shardComparesPendingMax: undefined,
-  shardResponsesPendingMax: undefined,
+  shardResultBytesMax: undefined,
   stagedRecordsMax: undefined,
   openGroupBytesMax: undefined,
   listResponseBytesMax: undefined,

@@ -15,7 +15,7 @@ import { SipHash } from '../../src/base/siphash.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { zstd } from '../../src/os/native-codecs.ts'
 import { decodeRecord, encodeRecord } from '../../src/storage/record.ts'
-import { decodeContext, encodeContext } from '../../src/versions/context.ts'
+import { decodeContext, encodeSeen, macBytes, seenBytes, signContext } from '../../src/versions/context.ts'
 import { digest, digestText, type VersionSet } from '../../src/versions/version-set.ts'
 import { Dataset, defaultValueBytes, keyBuffer, keyBytes } from '../load/dataset.ts'
 
@@ -52,7 +52,12 @@ const recordBytes = new Uint8Array(recordWords.buffer)
 encodeRecord(recordBytes, recordWords, 0, slot, bucketId, keys, 0, keyBytes, versions)
 const token = new Uint8Array(256)
 const partition = partitionOfSlot(slot)
-const tokenBytes = encodeContext(mac, token, 0, partition, bucketId, keys, 0, keyBytes, versions, actors)
+const encodeContext = (): number => {
+  encodeSeen(token, 0, partition, versions, actors)
+  signContext(mac, token, seenBytes(versions), bucketId, keys, 0, keyBytes)
+  return seenBytes(versions) + macBytes
+}
+const tokenBytes = encodeContext()
 
 const messageBytes = 48 + keyBytes + defaultValueBytes
 const region = createRing(1 << 20)
@@ -97,7 +102,7 @@ const functions: Readonly<Record<string, (index: number) => void>> = {
     sink += digestText(digest(versions, actors)).length
   },
   'encodeContext, one actor': () => {
-    sink += encodeContext(mac, token, 0, partition, bucketId, keys, 0, keyBytes, versions, actors)
+    sink += encodeContext()
   },
   'decodeContext, one actor': () => {
     const entries = decodeContext(mac, token, 0, tokenBytes, partition, bucketId, keys, 0, keyBytes)

@@ -146,6 +146,18 @@ export class SunwiseError extends Error {
   }
 }
 
+/** Returns the message for an error that a shard or another node reported by its code alone. */
+export function messageOf(code: ErrorCode): string {
+  if (code === 'PRECONDITION_FAILED') return 'The key has changed, or it has a value already; read it again'
+  if (code === 'OUT_OF_BOUNDS') return `${ErrorTable[code].title}; the key is unchanged. Read it to see its total`
+  if (code === 'TABLE_CORRUPT')
+    return (
+      'A table file is damaged; "sunwise verify" shows which. A cluster repairs it from other replicas. ' +
+      'On a single node, restore a backup, or drop the damaged data with "sunwise start --salvage"'
+    )
+  return ErrorTable[code].title
+}
+
 const codes = Object.keys(ErrorTable) as ErrorCode[]
 
 /**

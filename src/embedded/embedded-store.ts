@@ -15,10 +15,10 @@ import { SharedStatus } from '../node/member/shared-status.ts'
 import { requestCollection } from '../os/free-memory.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import { moduleUrl, workerOptions } from '../os/worker-options.ts'
-import { LocalReads } from '../replication/coordinator/local-reads.ts'
-import { MemberReads } from '../replication/coordinator/member-reads.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
 import type { Callback, DataRequests } from '../replication/requests.ts'
+import { LocalReads } from '../replication/router/local-reads.ts'
+import { MemberReads } from '../replication/router/member-reads.ts'
 import { ClientCounters, embeddedProtocol } from '../server/client-counters.ts'
 import { withJsonCollections } from '../server/json-collections.ts'
 import type { ShardReader } from '../storage/shard-reader.ts'
@@ -57,7 +57,7 @@ const pauseMs = 1
 /** Everything that refers to the store's shared memory. */
 type Attached = {
   readonly runtime: ThreadRuntime
-  readonly coordinator: DataRequests
+  readonly router: DataRequests
   readonly reads: SynchronousReads
   readonly loop: ThreadLoop
 }
@@ -193,7 +193,7 @@ export class EmbeddedStore {
       buckets.isCurrent = () => clock.monotonicMs() < sharedStatus.currentUntilMs
     }
     const loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
-    this.#attached = { runtime, coordinator: withJsonCollections(runtime.coordinator), reads, loop }
+    this.#attached = { runtime, router: withJsonCollections(runtime.router), reads, loop }
     links.handle(
       () => {},
       this.runtime.receiveResponse,
@@ -222,14 +222,14 @@ export class EmbeddedStore {
     worker.unref()
   }
 
-  /** @throws CLOSED after `close` has ended, like `coordinator` and `reads` */
+  /** @throws CLOSED after `close` has ended, like `router` and `reads` */
   get runtime(): ThreadRuntime {
     return this.#parts.runtime
   }
 
   /** Handles asynchronous requests. */
-  get coordinator(): DataRequests {
-    return this.#parts.coordinator
+  get router(): DataRequests {
+    return this.#parts.router
   }
 
   /** Reads on this thread. They block it while the disk is read. */

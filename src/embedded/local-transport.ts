@@ -1,4 +1,4 @@
-/** Passes the requests of a bucket to the coordinator of this thread. */
+/** Passes the requests of a bucket to the router of this thread. */
 import type { FoundValues, TransportWriteResponse } from '../api/results.ts'
 import type { Key } from '../api/store.ts'
 import {
@@ -34,9 +34,6 @@ import { Operation as Counted } from '../server/client-counters.ts'
 import { parseContext } from '../server/http/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
 
-const ownedKey: WriteRequestOptions = Object.freeze({ ownsKey: true })
-const copiedKey: WriteRequestOptions = Object.freeze({})
-
 export class LocalTransport implements Transport {
   readonly embedded: EmbeddedStore
   readonly #name: string
@@ -61,7 +58,7 @@ export class LocalTransport implements Transport {
         counters.call(Counted.get, error, startedAtMs)
         return error === undefined ? resolve(resultOf(found!, key)) : reject(error)
       }
-      this.embedded.coordinator.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
+      this.embedded.router.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
     })
   }
 
@@ -77,8 +74,8 @@ export class LocalTransport implements Transport {
     resultOf: (response: TransportWriteResponse) => Result,
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
-      const options = writeOptionsOf(request, typeof key === 'string')
-      this.embedded.coordinator.mutate(
+      const options = writeOptionsOf(request)
+      this.embedded.router.mutate(
         this.bucket(),
         { op, key: bytesOfKey(key), value, options },
         this.#settling(Counted[op], request, resultOf, resolve, reject),
@@ -89,7 +86,7 @@ export class LocalTransport implements Transport {
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
     return new Promise((resolve, reject) => {
       const { r, w, sloppy, durability, timeoutMs, signal } = request
-      const converted = operations.map((operation) => new CoordinatorOperation(operation) as DataOperation)
+      const converted = operations.map((operation) => new RouterOperation(operation) as DataOperation)
       const options = { r, w, sloppy, durability, timeoutMs, signal }
       const bucket = this.bucket()
       checkQuorum('r', r, bucket)
@@ -99,16 +96,16 @@ export class LocalTransport implements Transport {
         return results
       }
       const done = this.#settling(Counted.batch, request, counted, resolve, reject)
-      this.embedded.coordinator.batch(bucket, converted, options, done)
+      this.embedded.router.batch(bucket, converted, options, done)
     })
   }
 
   transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     return new Promise((resolve, reject) => {
       const { timeoutMs, signal, idempotencyKey } = request
-      this.embedded.coordinator.transact(
+      this.embedded.router.transact(
         this.bucket(),
-        operations.map((operation) => new CoordinatorOperation(operation) as TransactOperation),
+        operations.map((operation) => new RouterOperation(operation) as TransactOperation),
         { timeoutMs, signal, idempotencyKey },
         this.#settling(Counted.transaction, request, ({ results }: TransactionResponse) => results, resolve, reject),
       )
@@ -119,7 +116,7 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const { cursor, signal: _signal, ...others } = request
       const options = { ...others, cursor: cursor as Uint8Array | undefined }
-      this.embedded.coordinator.list(
+      this.embedded.router.list(
         this.bucket(),
         options,
         this.#settling(Counted.list, request, unchanged<Page>, resolve, reject),
@@ -159,10 +156,9 @@ export class LocalTransport implements Transport {
   }
 }
 
-function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteRequestOptions {
-  if (request === noOptions) return ownsKey ? ownedKey : copiedKey
+function writeOptionsOf(request: WriteRequest): WriteRequestOptions {
+  if (request === noOptions) return noOptions
   return {
-    ownsKey,
     w: request.w,
     sloppy: request.sloppy,
     timeoutMs: request.timeoutMs,
@@ -179,7 +175,7 @@ function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteRequestOp
 }
 
 /** A class instead of an object literal, for the reason given in single-replica-write.ts. */
-class CoordinatorOperation {
+class RouterOperation {
   readonly op: OperationOrCheck['op']
   readonly key: Uint8Array
   readonly value: Uint8Array | undefined
@@ -189,7 +185,7 @@ class CoordinatorOperation {
     this.op = op
     this.key = bytesOfKey(key)
     this.value = value
-    this.options = op === 'get' ? undefined : writeOptionsOf(write, true)
+    this.options = op === 'get' ? undefined : writeOptionsOf(write)
   }
 }
 

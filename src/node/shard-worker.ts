@@ -190,9 +190,9 @@ const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
 })
 runtime.links.handle(
   (thread, u8, i32, start, bytes) => shard.receive(thread, u8, i32, start, bytes),
-  (u8, i32, start) => {
+  (u8, i32, start, thread) => {
     control[ControlWord.heartbeat]!++
-    runtime.receiveResponse(u8, i32, start)
+    runtime.receiveResponse(u8, i32, start, thread)
   },
   loop.schedule,
 )

@@ -10,7 +10,6 @@ import { Admission } from '../server/admission.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { Caller } from '../server/auth/caller.ts'
 import { ClientCounters, Counter } from '../server/client-counters.ts'
-import { withJsonCollections } from '../server/json-collections.ts'
 import { ListQueue } from '../server/list-queue.ts'
 import { protocols } from '../server/protocols.ts'
 import { Scheduler } from '../server/scheduler.ts'
@@ -132,8 +131,8 @@ function servicesOf(
       clock: wallClockOf(runtime.clock),
       onFailure: () => authCounters.add(Counter.authFailures),
     }),
-    coordinator: runtime.coordinator,
-    lists: new ListQueue(withJsonCollections(runtime.coordinator), runtime.readers.length),
+    router: runtime.router,
+    lists: new ListQueue(runtime.router, runtime.readers.length),
     cluster: runtime.cluster,
     buckets: runtime.buckets,
     users: runtime.users,

@@ -2,7 +2,7 @@
 
 import { equalBytes, isSameBytes } from '../base/bytes.ts'
 import { isExpiryMs } from '../base/duration.ts'
-import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
+import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { slotOfKey, slotOfTag, tagOrKeyOf } from '../cluster/slots.ts'
 import { Limits, transactionBytesMax } from '../config.ts'
@@ -294,18 +294,6 @@ function checkIfMatch(ifMatch: readonly ETag[] | '*' | undefined): SunwiseError 
 export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Ballot[] | '*' | undefined {
   if (ifMatch === undefined || ifMatch === '*') return ifMatch
   return ifMatch.flatMap((etag) => etagOfText(plainETag(etag)) ?? [])
-}
-
-/** Returns the message for an error that a shard or another node reported by its code alone. */
-export function messageOf(code: ErrorCode): string {
-  if (code === 'PRECONDITION_FAILED') return 'The key has changed, or it has a value already; read it again'
-  if (code === 'OUT_OF_BOUNDS') return `${ErrorTable[code].title}; the key is unchanged. Read it to see its total`
-  if (code === 'TABLE_CORRUPT')
-    return (
-      'A table file is damaged; "sunwise verify" shows which. A cluster repairs it from other replicas. ' +
-      'On a single node, restore a backup, or drop the damaged data with "sunwise start --salvage"'
-    )
-  return ErrorTable[code].title
 }
 
 /** The error for a cursor that was modified or belongs to another list. */

@@ -1,15 +1,19 @@
 /**
  * One member of a cluster. Composes the parts that agree on the topology, detect which nodes are
  * alive, and coordinate, store and repair data. Passes each message to the part that handles it. A
- * standalone node has no `ClusterMember`: see replication/coordinator/standalone.ts.
+ * standalone node has no `ClusterMember`: see router/standalone.ts.
  *
- * The class has no thread. Requests go to `coordinator` and `change`. `receive` handles messages of
+ * The class has no thread. Entries go to `coordinator`, and other requests to `router` and
+ * `change`. `receive` handles messages of
  * peers, `receiveResponse` handles responses of shards, and `tick` runs timers.
  */
-import { ByteReader } from '../base/bytes.ts'
+import { u32At, u64At } from '../base/bytes.ts'
 import { Codec } from '../base/codec.ts'
+import { SunwiseError } from '../base/errors.ts'
 import type { HashSeed } from '../base/key-hash.ts'
 import { uint } from '../base/shape.ts'
+import { ReceivedBatch } from '../batch/batch.ts'
+import { Entry } from '../batch/entry.ts'
 import { MemberEvents } from '../cluster/member-events.ts'
 import { admissionCodec } from '../cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from '../cluster/membership/membership.ts'
@@ -33,8 +37,8 @@ import type { ActorId } from '../storage/log/log-control.ts'
 import type { Allocate } from '../storage/record.ts'
 import type { KeyReader } from '../storage/shard-reader.ts'
 import { Coordinator } from './coordinator/coordinator.ts'
-import { Quorums } from './coordinator/quorums.ts'
-import type { Defer } from './coordinator/read-groups.ts'
+import { KeyInspector } from './coordinator/key-inspector.ts'
+import { QuorumList } from './coordinator/quorum-list.ts'
 import { AntiEntropy } from './repair/anti-entropy.ts'
 import { Backlogs } from './repair/backlogs.ts'
 import { HintStore } from './repair/hint-store.ts'
@@ -48,10 +52,18 @@ import { ResyncList } from './repair/resync-list.ts'
 import { RollbackCheck } from './repair/rollback-check.ts'
 import { StabilityRounds } from './repair/stability-rounds.ts'
 import { Transfers } from './repair/transfers.ts'
+import { EntryServer } from './replica/entry-server.ts'
 import { HintCredit } from './replica/hint-credit.ts'
 import { LocalShards } from './replica/local-shards.ts'
+import {
+  decodePartitionMessage,
+  encodePartitionMessage,
+  isPartitionMessage,
+  isPartitionRequest,
+  partitionRefusal,
+} from './replica/partition-messages.ts'
+import { type Defer, PeerBatches } from './replica/peer-batches.ts'
 import { PeerCalls } from './replica/peer-calls.ts'
-import { decodePeerMessage, encodePeerMessage, isRequest, refusalOf } from './replica/peer-message.ts'
 import {
   admissionMessage,
   Channel,
@@ -63,12 +75,11 @@ import {
 } from './replica/peer-network.ts'
 import { ReplicaServer } from './replica/replica-server.ts'
 import { Replicas } from './replica/replicas.ts'
+import { nodesIn, Routes } from './replica/routes.ts'
 import type { SharedRouting } from './replica/shared-routing.ts'
 import { TopologyRouting } from './replica/topology-routing.ts'
 import type { ResolvedBucket } from './requests.ts'
-import { candidatesOf, leaderOf } from './strong/candidates.ts'
-import { Forwards } from './strong/forwards.ts'
-import { Leader } from './strong/leader.ts'
+import { Router } from './router/router.ts'
 import { Promises } from './strong/promises.ts'
 
 export type ClusterMemberOptions = {
@@ -126,7 +137,7 @@ export type ClusterMemberOptions = {
   readonly describe?: (sinceMs: number | undefined) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedRouting: SharedRouting
-  /** Lets reads or writes that arrive together form a group. */
+  /** Lets the entries and results of one turn of the event loop share a batch. */
   readonly defer: Defer
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate
@@ -134,6 +145,8 @@ export type ClusterMemberOptions = {
   readonly isCatchingUp?: () => boolean
   /** Returns whether the disk of this node hangs or is very slow. */
   readonly isDiskStalled: () => boolean
+  /** Returns whether this node cannot store more data. Default: it can. */
+  readonly isFull?: () => boolean
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
   /** Called when the node stops being idle. */
@@ -154,6 +167,7 @@ const noDescription: NodeDescription = {
   samples: undefined,
   events: undefined,
 }
+const notServing = new SunwiseError('SHARD_UNAVAILABLE', 'The node does not serve yet', { outcome: 'none' })
 const noBytes = new Uint8Array(0)
 const incarnationKey = 'incarnation'
 export const incarnationCodec = new Codec(1, uint)
@@ -173,7 +187,12 @@ export class ClusterMember {
   readonly localShards: LocalShards
   readonly calls: PeerCalls
   readonly coordinator: Coordinator
-  readonly quorums: Quorums
+  readonly batches: PeerBatches
+  readonly replicas: Replicas
+  /** Runs requests on this thread, without waiting for the node to catch up. */
+  readonly router: Router
+  readonly #lists: QuorumList
+  readonly inspector: KeyInspector
   readonly hints: HintStore
   readonly exchanges: AntiEntropy
   readonly #stability: StabilityRounds
@@ -193,12 +212,13 @@ export class ClusterMember {
   #isFounding = false
   readonly #options: ClusterMemberOptions
   readonly #server: ReplicaServer
+  readonly #entryServer: EntryServer
+  readonly #received = new ReceivedBatch()
+  readonly #routes: Routes
   /** Changes when data may have been lost here, which invalidates this node's earlier responses. */
   #bootId: number
   readonly clockSync: ClockSync
   readonly promises: Promises
-  readonly #leader: Leader
-  readonly #forwards: Forwards
   /** Collects the reports of all members. */
   readonly reports: Reports
   readonly #rollback: RollbackCheck
@@ -283,10 +303,27 @@ export class ClusterMember {
       ...options,
       isResyncPending: (partition) => this.replicaManager.isResyncPending(partition),
       refused: (partition) => this.exchanges.repairFirst(partition),
+      promised: (partition) => this.promises.of(partition),
     })
     const promises = new Promises({ catalog, routing, advance: (done) => this.#rollback.advance(done) })
     this.promises = promises
+    const routes = new Routes(nodeId, routing)
+    this.#routes = routes
+    const batches = new PeerBatches({
+      ...options,
+      routes,
+      promises,
+      congestion: this.calls.congestion,
+      epoch: () => (this.#routing ?? this.topologyLog.topology!).epoch,
+      send: (to, bytes, hasEntries) => {
+        if (hasEntries) this.reachability.requested(to)
+        return send(to, bytes)
+      },
+    })
+    this.batches = batches
     const replicas = new Replicas({
+      clock,
+      batches,
       promises,
       self: nodeId,
       localShards: this.localShards,
@@ -294,7 +331,8 @@ export class ClusterMember {
       calls: this.calls,
       routing,
     })
-    const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, replicas, promises }
+    this.replicas = replicas
+    const common = { ...options, ...repair, ...buckets, self: nodeId, routing, routes, send, replicas, promises }
     const bytesMax = options.hintBytesMax ?? Limits.hintBytesMax
     this.hints = new HintStore({ ...common, localHints: new LocalHints(this.localShards, common.clock), bytesMax })
     this.clockSync = new ClockSync({
@@ -303,18 +341,11 @@ export class ClusterMember {
       isAlive: (other) => this.isAlive(other),
       send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes),
     })
-    this.quorums = new Quorums({ ...common, hints: this.hints })
-    const strong = { ...common, localShards: this.localShards, majorities: this.quorums }
-    const leader = new Leader(strong)
-    this.#leader = leader
-    this.#forwards = new Forwards({ ...strong, leader, reachability: this.reachability })
-    this.coordinator = new Coordinator({
-      ...options,
-      member: nodeId,
-      localShards: this.localShards,
-      quorums: this.quorums,
-      forwards: this.#forwards,
-    })
+    const { localShards, hints, hintCredit: credit } = this
+    this.coordinator = new Coordinator({ ...common, hints, localShards, reachability: this.reachability })
+    this.#lists = new QuorumList(common)
+    this.inspector = new KeyInspector({ ...common, actors: this.#lists.actors })
+    this.router = new Router({ ...options, member: nodeId, localShards, service: this.coordinator, lists: this.#lists })
     this.#resyncList = new ResyncList(catalog)
     this.replicaManager = new ReplicaManager({
       self: nodeId,
@@ -346,14 +377,21 @@ export class ClusterMember {
       idleSlowdown: options.idleExchangeGroup ?? 1,
       onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),
     })
-    const { localShards, hints, hintCredit: credit } = this
     const repairFirst = (partition: number): void => this.exchanges.repairFirst(partition)
     const dropsOf = (partition: number): number => this.replicaManager.dropsOf(partition)
     this.#bootId = random.u32()
     const bootId = (): number => this.#bootId
-    const lead: Leader['lead'] = (...request) => leader.lead(...request)
     const { congestion } = this.calls
-    this.#server = new ReplicaServer({ ...common, lead, bootId, localShards, credit, congestion, repairFirst, dropsOf })
+    const server = new ReplicaServer({ ...common, bootId, localShards, congestion, repairFirst, dropsOf })
+    this.#server = server
+    this.#entryServer = new EntryServer({
+      ...common,
+      batches,
+      server,
+      credit,
+      repairFirst,
+      leader: this.coordinator.leader,
+    })
     const liveBuckets = (): Iterable<ResolvedBucket> => this.#buckets.values()
     const isOnResyncList = (partition: number): boolean => this.#resyncList.has(partition)
     this.transfers = new Transfers({ ...common, localShards, isOnResyncList, buckets: liveBuckets })
@@ -493,10 +531,15 @@ export class ClusterMember {
     this.#quietTicks = 0
   }
 
+  /** Number of unfinished requests, including completed writes that still wait for replicas. */
+  get pendingCount(): number {
+    return this.coordinator.pendingCount + this.#lists.pendingCount
+  }
+
   /** Whether any work is left that advances on ticks. */
   get #hasWork(): boolean {
-    const { quorums, hints, repairs, repairBudget, topologyLog, replicaManager } = this
-    const waiting = quorums.pendingCount + hints.count + repairs.dirtyCount + repairBudget.waiting
+    const { hints, repairs, repairBudget, topologyLog, replicaManager } = this
+    const waiting = this.pendingCount + hints.count + repairs.dirtyCount + repairBudget.waiting
     return waiting + topologyLog.changesPending > 0 || hints.isLoading || !replicaManager.isAtRest
   }
 
@@ -613,8 +656,9 @@ export class ClusterMember {
 
   /** Returns the replicas that may lead a partition. The leader of the highest known term is first. */
   leadersOf(partition: number): readonly string[] {
-    const candidates = candidatesOf(this.#routing!, partition)
-    const leader = leaderOf(this.#routing!, partition, this.promises.of(partition))
+    const { nodes, candidates: mask } = this.#routes.of(partition)
+    const candidates = nodesIn(nodes, mask)
+    const leader = nodes[this.#routes.leaderOf(partition, this.promises.of(partition))]
     return candidates.toSorted((a, b) => Number(b === leader) - Number(a === leader))
   }
 
@@ -666,29 +710,53 @@ export class ClusterMember {
   }
 
   #receiveData(from: Peer, bytes: Uint8Array): void {
-    const message = decodePeerMessage(bytes.subarray(dataBodyStart))
-    if (message === undefined) {
-      this.malformed++
-      return
+    if (isPartitionMessage(bytes[dataBodyStart])) return this.#receivePartitionMessage(from, bytes)
+    const batch = this.#received
+    const { nodeId } = from
+    if (!batch.load(bytes, dataBodyStart)) return void this.malformed++
+    if (batch.hasResults) this.reachability.responded(nodeId)
+    if (batch.hasEntries) this.wake()
+    const isAdmitted = this.#admits(from, bytes, batch.epoch)
+    const nowMs = this.#options.clock.monotonicMs()
+    for (let frame = batch.next(); frame !== undefined && isAdmitted !== undefined; frame = batch.next()) {
+      if (!(frame instanceof Entry)) {
+        if (isAdmitted) this.batches.receive(nodeId, frame)
+      } else if (isAdmitted) this.#entryServer.receive(nodeId, batch, frame, nowMs)
+      else this.batches.respond(nodeId, frame.id, notServing)
     }
-    if (!isRequest(message)) this.reachability.responded(from.nodeId)
-    else if (message.type !== 'compare' && message.type !== 'attest') this.wake()
-    const progress = new ByteReader(bytes, 1, dataBodyStart)
-    this.#rollback.peers.recordPosition(from.nodeId, progress.u32(), progress.u64())
+    batch.release()
+  }
+
+  #receivePartitionMessage(from: Peer, bytes: Uint8Array): void {
+    const message = decodePartitionMessage(bytes.subarray(dataBodyStart))
+    if (message === undefined) return void this.malformed++
+    if (!isPartitionRequest(message)) this.reachability.responded(from.nodeId)
+    else if (message.type === 'list') this.wake()
+    const isAdmitted = this.#admits(from, bytes, message.epoch)
+    if (!isPartitionRequest(message)) {
+      if (isAdmitted) this.calls.receive(from.nodeId, message)
+    } else if (isAdmitted) this.#server.receive(from.nodeId, message)
+    else if (isAdmitted === false) {
+      const refusal = partitionRefusal(message, this.topologyLog.topology!.epoch)
+      if (refusal !== undefined) this.#peers.send(from.nodeId, Channel.data, encodePartitionMessage(refusal))
+    }
+  }
+
+  /**
+   * Records the head of a data message, and returns whether this node serves its sender. If not, its
+   * requests are refused, and it will try again. Undefined: this node cannot even refuse them.
+   */
+  #admits(from: Peer, bytes: Uint8Array, senderEpoch: number): boolean | undefined {
+    this.#rollback.peers.recordPosition(from.nodeId, u32At(bytes, 1), u64At(bytes, 5))
     const epoch = this.topologyLog.topology?.epoch
-    if (epoch === undefined) return
+    if (epoch === undefined) return undefined
     this.#peers.remember(from)
     // A sender with a newer epoch has the topology that this node lacks.
-    const isAhead = message.epoch > epoch
-    if (isAhead && !this.#isChecking) this.topologyLog.recordEpoch(message.epoch, from.address)
+    const isAhead = senderEpoch > epoch
+    if (isAhead && !this.#isChecking) this.topologyLog.recordEpoch(senderEpoch, from.address)
     // In that topology the sender may be a member that knows of a rollback.
     const needsEpoch = isAhead && !this.#peers.members.has(from.nodeId)
-    if (this.#isChecking || needsEpoch || !this.#rollback.admits(from.nodeId) || !this.clockSync.admits(from.nodeId)) {
-      // Refuse the request. The sender will try again.
-      const refusal = refusalOf(message, epoch)
-      if (refusal !== undefined) this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
-    } else if (isRequest(message)) this.#server.receive(from.nodeId, message)
-    else this.calls.receive(from.nodeId, message)
+    return !this.#isChecking && !needsEpoch && this.#rollback.admits(from.nodeId) && this.clockSync.admits(from.nodeId)
   }
 
   /** Call this when the connection to an address was lost. Messages may not have arrived. */
@@ -697,19 +765,22 @@ export class ClusterMember {
     if (nodeId === undefined) return
     this.reachability.lost(nodeId)
     this.calls.lost(nodeId)
+    this.batches.lost(nodeId)
   }
 
   /**
-   * Handles a message that was not sent because no process listened at its address. The request in
-   * it is refused at once instead of timing out.
+   * Handles a message that was not sent because no process listened at its address. The requests in
+   * it are refused at once instead of timing out.
    */
   returned(address: string, bytes: Uint8Array): void {
     const routing = this.#routing
     const nodeId = this.#peers.memberAt(address)
     if (routing === undefined || nodeId === undefined) return
     if (bytes[0] !== Channel.data) return
-    const message = decodePeerMessage(bytes.subarray(dataBodyStart))
-    const refusal = message === undefined ? undefined : refusalOf(message, routing.epoch)
+    const batch = new ReceivedBatch()
+    if (batch.load(bytes, dataBodyStart)) return this.batches.returned(nodeId, batch)
+    const message = decodePartitionMessage(bytes.subarray(dataBodyStart))
+    const refusal = message && isPartitionRequest(message) ? partitionRefusal(message, routing.epoch) : undefined
     if (refusal !== undefined) this.calls.receive(nodeId, refusal)
   }
 
@@ -744,9 +815,9 @@ export class ClusterMember {
     if (this.#hasWork) this.wake()
     else if (!this.isIdle) this.#quietTicks++
     this.localShards.tick()
-    this.quorums.tick()
-    this.#leader.tick()
-    this.#forwards.tick()
+    this.coordinator.tick()
+    this.#lists.tick()
+    this.batches.tick()
     this.calls.tick()
     this.repairBudget.tick()
     this.hints.tick()
@@ -780,7 +851,7 @@ export class ClusterMember {
       )
     this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.reachability, this.stalledDisks)
     this.#recordMembers(topology)
-    this.#leader.retain((id) => this.#buckets.has(id))
+    this.coordinator.leader.retain((id) => this.#buckets.has(id))
     this.replicaManager.adopt(topology)
     this.transfers.adopt(topology)
     this.#publishRouting()

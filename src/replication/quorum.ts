@@ -2,13 +2,51 @@
 
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { acksNeeded } from '../cluster/topology/replica-sets.ts'
-import { decodeSet } from '../storage/portable-record.ts'
-import type { ActorRegistry } from '../versions/actor-registry.ts'
-import type { VersionSet } from '../versions/version-set.ts'
 import type { Routing } from './replica/routing.ts'
 import type { QuorumLevel, ResolvedBucket } from './requests.ts'
 
 export { acksNeeded }
+
+/** A level in an entry (batch/entry.ts) is one of these two, or a number of replicas. */
+export const quorumLevel = 0
+export const allLevel = 15
+
+export function levelCodeOf(level: QuorumLevel): number {
+  return level === 'quorum' ? quorumLevel : level === 'all' ? allLevel : level === 'one' ? 1 : level
+}
+
+/** Like `acksNeeded`, for the level of an entry. */
+export function acksOfLevel(level: number, replicas: number): number {
+  return level === quorumLevel ? (replicas >>> 1) + 1 : level === allLevel ? replicas : level
+}
+
+/** Returns the number of replicas in a mask. */
+export function countOf(mask: number): number {
+  let count = 0
+  for (let rest = mask; rest !== 0; rest &= rest - 1) count++
+  return count
+}
+
+/**
+ * The quorum counter of all requests. Each argument but `level` has masks of replicas
+ * (replica/routes.ts). The level is `met` if every group has enough acks, and `pending` if it can
+ * still be met with the replicas that have yet to respond.
+ */
+export function verdict(
+  groups: readonly number[],
+  level: number,
+  acks: number,
+  waiting: number,
+): 'met' | 'pending' | 'missed' {
+  let isMet = true
+  for (let at = 0; at < groups.length; at++) {
+    const group = groups[at]!
+    const needed = acksOfLevel(level, countOf(group))
+    if (countOf(group & (acks | waiting)) < needed) return 'missed'
+    isMet &&= countOf(group & acks) >= needed
+  }
+  return isMet ? 'met' : 'pending'
+}
 
 /**
  * Checks a level against the replication factor and the current number of replicas.
@@ -99,21 +137,6 @@ export function quorumNotMet(
   return new SunwiseError('QUORUM_NOT_MET', message, { outcome, extra: { needed, acks, replicas } })
 }
 
-/** Returns why the reachable replicas cannot meet a level, or undefined if they can. */
-export function unreachable(
-  groups: readonly (readonly string[])[],
-  level: QuorumLevel,
-  routing: Routing,
-): SunwiseError | undefined {
-  for (const group of groups) {
-    let alive = 0
-    for (const node of group) if (routing.isAlive(node)) alive++
-    const needed = acksNeeded(level, group.length)
-    if (alive < needed) return quorumNotMet(needed, alive, group.length, 'none')
-  }
-  return undefined
-}
-
 /** Moves the nodes with stalled disks to the end. Returns the same array if there are none. */
 export function stalledLast<Nodes extends readonly string[]>(nodes: Nodes, routing: Routing): Nodes | string[] {
   for (const node of nodes) {
@@ -121,22 +144,6 @@ export function stalledLast<Nodes extends readonly string[]>(nodes: Nodes, routi
       return nodes.toSorted((a, b) => Number(routing.isStalled(a)) - Number(routing.isStalled(b)))
   }
   return nodes
-}
-
-/** Returns whether a node has a stalled disk, and the healthy replicas can meet a level without it. */
-export function isBypassed(
-  node: string,
-  groups: readonly (readonly string[])[],
-  level: QuorumLevel,
-  routing: Routing,
-): boolean {
-  if (!routing.isStalled(node)) return false
-  for (const group of groups) {
-    let healthy = 0
-    for (const other of group) if (routing.isAlive(other) && !routing.isStalled(other)) healthy++
-    if (healthy < acksNeeded(level, group.length)) return false
-  }
-  return true
 }
 
 export function wrongEpoch(): SunwiseError {
@@ -159,6 +166,11 @@ export function tooLate(): SunwiseError {
 export function bucketNotHere(id: number, isRetired: boolean): SunwiseError {
   if (isRetired) return new SunwiseError('BUCKET_NOT_FOUND', `The bucket with id ${id} was deleted`)
   return new SunwiseError('NOT_READY', `This node does not know the bucket with id ${id} yet; try again`)
+}
+
+/** Returns the error for a request that was made with settings of its bucket that no longer hold. */
+export function bucketsChanged(): SunwiseError {
+  return new SunwiseError('NOT_READY', 'The buckets have changed while this node was away; try again')
 }
 
 /**
@@ -195,38 +207,11 @@ export function concernsOneReplica(failure: { readonly code: ErrorCode }): boole
   return replicaErrors.has(failure.code) || isTransient(failure)
 }
 
-/** Decodes the versions that a replica sent, or returns INTERNAL. */
-export function decodedSet(bytes: Uint8Array, actors: ActorRegistry): VersionSet | SunwiseError {
-  const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
-  if (typeof set !== 'string') return set
-  return new SunwiseError('INTERNAL', `Cannot read the versions that a replica sent: ${set}`)
-}
-
 /**
  * Maximum time that a request waits for suspected nodes. A live node refutes a suspicion sooner.
  * Usual deadlines are much longer.
  */
 export const suspectWaitMs = 1000
-
-/**
- * Returns whether too few replicas are alive now, but enough if the suspected ones respond.
- * Without waiting, a briefly slow node would fail requests while another node restarts.
- * `fallbacks` are nodes that may take a write instead of a replica.
- */
-export function waitsForSuspects(
-  groups: readonly (readonly string[])[],
-  level: QuorumLevel,
-  fallbacks: readonly string[],
-  routing: Routing,
-): boolean {
-  const isAlive = (node: string): boolean => routing.isAlive(node)
-  return groups.some((group) => {
-    const missing = acksNeeded(level, group.length) - group.filter(isAlive).length
-    if (missing <= 0) return false
-    const suspects = group.filter((node) => routing.isSuspect(node)).length
-    return suspects > 0 && missing > fallbacks.filter(isAlive).length && missing <= suspects
-  })
-}
 
 /** Returns the error with the outcome that its whole request has. */
 export function withOutcome(error: SunwiseError, outcome: Outcome): SunwiseError {

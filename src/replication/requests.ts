@@ -1,10 +1,9 @@
 /**
- * The interface between a coordinator and its callers (HTTP, library, command line): plain values,
- * and one callback per request. A coordinator has no thread of its own. Each thread has one
- * coordinator, which serves all callers on that thread.
+ * The interface between a router and its callers (HTTP, Redis, library): plain values, and one
+ * callback per request. Each thread has one router, which serves all callers on that thread.
  *
- * Ownership: `key`, `value` and `context` belong to the coordinator only until the method returns
- * (it copies them into the shard's queue). Responses are new objects and belong to the receiver.
+ * Ownership: `key`, `value` and `context` belong to the router only until the method returns (it
+ * copies them into an entry). Responses are new objects and belong to the receiver.
  * `done` is called exactly once, possibly before the method returns, with either an error or a
  * response.
  */
@@ -34,6 +33,13 @@ export type ClientSignal = { readonly aborted: boolean }
 export type ReadOptions = {
   readonly r?: QuorumLevel | undefined
   readonly timeoutMs?: number | undefined
+  /**
+   * The caller uses the response only until its callback returns or makes another request. The router
+   * then reuses its objects, and the memory of values up to `scratchBytesMax`.
+   */
+  readonly borrows?: boolean | undefined
+  /** Returns Redis hashes and sets with their index (versions/collection-format.ts), and not as JSON. */
+  readonly isStoredForm?: boolean | undefined
 }
 
 /**
@@ -100,8 +106,8 @@ export type WriteRequestOptions = {
   /** Stored and returned with the value. Undefined: application/octet-stream. */
   readonly contentType?: string | undefined
   readonly durability?: Durability | undefined
-  /** The bytes of `key` never change, so the coordinator may keep them instead of a copy. */
-  readonly ownsKey?: boolean | undefined
+  /** If false, the callback of a write that succeeds gets no response. */
+  readonly needsResponse?: boolean | undefined
   readonly identity?: WriteIdentity | undefined
   /**
    * For `Limits.idempotencyMs`, an equal request with this text gets the first response, and any other
@@ -123,13 +129,14 @@ export type WriteRequestOptions = {
 export type TransactRequestOptions = Pick<
   WriteRequestOptions,
   'timeoutMs' | 'signal' | 'identity' | 'idempotencyKey' | 'user'
-> & {
-  /**
-   * Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is
-   * locked.
-   */
-  readonly slotLock?: SlotLock | undefined
-}
+> &
+  Pick<ReadOptions, 'isStoredForm'> & {
+    /**
+     * Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is
+     * locked.
+     */
+    readonly slotLock?: SlotLock | undefined
+  }
 
 /** One node's part in a response. */
 export type ReceiptNode = {
@@ -337,64 +344,6 @@ export type DataRequests = {
   runCommandSequence(bucket: ResolvedBucket, request: CommandSequenceRequest, done: Callback<Uint8Array>): void
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>): void
 }
-
-/** Asks for other replicas to confirm a group of reads (coordinator/read-groups.ts). */
-export type DigestCheck = {
-  readonly op: 'confirm'
-  readonly bucketId: number
-  /** The encoded keys and digests (replica/digest-list.ts). */
-  readonly digests: Uint8Array
-  /** How many replicas must agree, this node's included. */
-  readonly needed: number
-  /** The epoch in which this node's own replica was read. */
-  readonly epoch: number
-  /** Whether all records read from this node's own replica were on stable storage. */
-  readonly isDurable: boolean
-  readonly options: Pick<ReadOptions, 'timeoutMs'>
-}
-
-export type Confirmed = {
-  /** One byte for each key: 1 if enough replicas agree. Empty if the replicas were not compared. */
-  readonly areSame: Uint8Array
-  /** Present if the replicas were compared. */
-  readonly receipt?: Receipt
-}
-
-/** One call of `DataRequests` as a plain object. For a delete, `value` is empty. */
-export type DataRequest = { readonly bucketId: number } & (
-  | { readonly op: 'get'; readonly key: Uint8Array; readonly options: ReadOptions }
-  | {
-      readonly op: WriteMutationKind
-      readonly key: Uint8Array
-      readonly value: Uint8Array
-      readonly options: WriteRequestOptions
-    }
-  | { readonly op: 'batch'; readonly operations: readonly DataOperation[]; readonly options: BatchRequestOptions }
-  | {
-      readonly op: 'transaction'
-      readonly operations: readonly TransactOperation[]
-      readonly options: TransactRequestOptions
-    }
-  | ({ readonly op: 'commandSequence' } & CommandSequenceRequest)
-  | { readonly op: 'list'; readonly options: ListRequestOptions }
-  | DigestCheck
-)
-
-/** The response to each kind of request. */
-export type DataResponses = Record<WriteMutationKind, WriteResponse> & {
-  readonly get: ReadResponse
-  readonly transaction: TransactionResponse
-  readonly commandSequence: Uint8Array
-  readonly batch: readonly DataOperationResult[]
-  readonly list: ListPage
-  readonly confirm: Confirmed
-}
-
-/** Asks the node thread of a cluster member to coordinate a request. */
-export type Coordinate = <Request extends DataRequest>(
-  request: Request,
-  done: Callback<DataResponses[Request['op']]>,
-) => void
 
 /** All requests for buckets. Names have 1 to 128 bytes of A-Z a-z 0-9 . _ - */
 export type BucketAdmin = {

@@ -1,39 +1,21 @@
 /**
- * The requests for data as HTTP and the library see them: a Redis hash or set is JSON. A put gains
- * the index of the stored form (versions/collection-format.ts), and a read loses it.
+ * The requests for data as HTTP and the library make them: a Redis hash or set is JSON. A put gains
+ * the index of the stored form (versions/collection-format.ts).
  */
 import { storedFormOf } from '../redis/collection.ts'
 import { typeOf } from '../redis/values.ts'
 import { WorkMeter } from '../redis/work.ts'
-import type {
-  DataOperationResult,
-  DataRequests,
-  ListResponseKey,
-  ReadResponse,
-  ResolvedBucket,
-  ResponseValue,
-  TransactOperation,
-  TransactOperationResult,
-  WriteOperation,
-} from '../replication/requests.ts'
-import { isCollectionType, withoutIndex } from '../versions/collection-format.ts'
+import type { DataRequests, ResolvedBucket, TransactOperation, WriteOperation } from '../replication/requests.ts'
+import { isCollectionType } from '../versions/collection-format.ts'
 
 export function withJsonCollections(store: DataRequests): DataRequests {
   return {
-    get: (bucket, key, options, done) =>
-      store.get(bucket, key, options, (error, read) => done(error, read && jsonOf(read))),
+    get: (bucket, key, options, done) => store.get(bucket, key, options, done),
     mutate: (bucket, write, done) =>
       store.mutate(bucket, putsCollection(write) ? indexed(bucket, [write])[0]! : write, done),
-    batch: (bucket, operations, options, done) =>
-      store.batch(bucket, indexed(bucket, operations), options, (error, results) =>
-        done(error, results?.map(resultOf)),
-      ),
-    transact: (bucket, operations, options, done) =>
-      store.transact(bucket, indexed(bucket, operations), options, (error, response) =>
-        done(error, response && { ...response, results: response.results.map(resultOf) }),
-      ),
-    list: (bucket, options, done) =>
-      store.list(bucket, options, (error, page) => done(error, page && { ...page, keys: page.keys.map(listedOf) })),
+    batch: (bucket, operations, options, done) => store.batch(bucket, indexed(bucket, operations), options, done),
+    transact: (bucket, operations, options, done) => store.transact(bucket, indexed(bucket, operations), options, done),
+    list: (bucket, options, done) => store.list(bucket, options, done),
     runCommandSequence: (bucket, request, done) => store.runCommandSequence(bucket, request, done),
   }
 }
@@ -54,21 +36,4 @@ function indexed<Operation extends TransactOperation>(
     const type = typeOf({ contentType: operation.options!.contentType! }) === 'hash' ? 'hash' : 'set'
     return { ...operation, value: storedFormOf(type, operation.value, work) }
   })
-}
-
-const isCollection = ({ contentType }: ResponseValue): boolean => isCollectionType(contentType)
-
-function jsonOf(response: ReadResponse): ReadResponse {
-  if (!response.values.some(isCollection)) return response
-  const values = response.values.map((each) => ({ ...each, value: withoutIndex(each.contentType, each.value) }))
-  return { ...response, values }
-}
-
-function resultOf<Result extends DataOperationResult | TransactOperationResult>(result: Result): Result {
-  const hasCollection = result.op === 'get' && 'response' in result && result.response.values.some(isCollection)
-  return hasCollection ? { ...result, response: jsonOf(result.response) } : result
-}
-
-function listedOf(listed: ListResponseKey): ListResponseKey {
-  return listed.response?.values.some(isCollection) ? { ...listed, response: jsonOf(listed.response) } : listed
 }

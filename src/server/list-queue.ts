@@ -11,26 +11,26 @@ import { tooManyRequests } from './admission.ts'
 type Waiting = { readonly sinceMs: number; readonly start: (waitedMs: number) => void }
 
 export class ListQueue {
-  readonly #coordinator: Pick<DataRequests, 'list'>
+  readonly #router: Pick<DataRequests, 'list'>
   readonly #runningMax: number
   /** The running and waiting pages of each user. Only users with a running page have an entry. */
   readonly #byUser = new Map<string, { running: number; isStarting: boolean; readonly waiting: Waiting[] }>()
 
   /** `threads` is the number of the node's threads that serve clients. */
-  constructor(coordinator: Pick<DataRequests, 'list'>, threads: number) {
-    this.#coordinator = coordinator
+  constructor(router: Pick<DataRequests, 'list'>, threads: number) {
+    this.#router = router
     this.#runningMax = Math.max(1, Math.floor((Limits.userShare * Limits.listsPendingMax) / threads))
   }
 
   /** Like `DataRequests.list`. Fails with OVERLOADED if the page has waited for all of its timeout. */
   list(user: string, bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>): void {
-    if (user === anonymous.name) return this.#coordinator.list(bucket, options, done)
+    if (user === anonymous.name) return this.#router.list(bucket, options, done)
     const own = this.#byUser.get(user) ?? { running: 0, isStarting: false, waiting: [] }
     this.#byUser.set(user, own)
     const start = (waitedMs: number): void => {
       if (waitedMs >= (options.timeoutMs ?? Limits.timeoutMsDefault)) return done(tooManyRequests, undefined)
       own.running++
-      this.#coordinator.list(bucket, options, (error, page) => {
+      this.#router.list(bucket, options, (error, page) => {
         own.running--
         done(error, page)
         this.#startWaiting(user)

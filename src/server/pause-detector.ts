@@ -10,9 +10,8 @@
  * two iterations in a row without a new connection.
  */
 import { onIdleTicks } from '../os/ticker.ts'
+import { pauseMsMin } from '../replication/pause-guard.ts'
 
-/** The shortest stall that counts. The client library leaves a stalled node soon after. */
-export const pauseMsMin = 200
 const quietIterations = 2
 /**
  * New connections could keep the detector waiting forever. At most this many can have queued up during

@@ -55,8 +55,8 @@ export function serverLimitsOf(config: Pick<Config, 'memoryBytes' | 'shards' | '
 
 /** The services that requests use. All listeners of a thread share them. */
 export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger' | 'admission' | 'scheduler'> & {
-  readonly coordinator: DataRequests
-  /** The queue through which lists reach the coordinator. */
+  readonly router: DataRequests
+  /** The queue through which lists reach the router. */
   readonly lists: ListQueue
   readonly buckets: BucketAdmin
   readonly users: UserAdmin

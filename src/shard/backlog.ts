@@ -16,11 +16,11 @@
  *
  * Commands with the same key hash stay in order, also if their users differ (as in waiting-commands.ts).
  */
-import { pad4 } from '../base/bytes.ts'
+import { Entry, hashWord } from '../batch/entry.ts'
+import { FrameKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
-import { CommandWord, FrameKind } from './command.ts'
-import type { ShardClock } from './shard-responses.ts'
-import type { WaitingCommand } from './waiting-commands.ts'
+import type { ShardClock } from './shard-results.ts'
+import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
 
 /** A command's work counts as excess only beyond `freeBytes` plus a multiple of its frame size. */
 const freeBytes = 8 * 1024
@@ -77,18 +77,16 @@ export class Backlog {
    */
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
     if ((this.#bytes === 0 && this.#excessBytes < Limits.shardTurnBytes) || !takesTurns(u8[start]!)) return 'runs'
-    const word = start >>> 2
-    const hash = i32[word + CommandWord.hash]!
-    const id = i32[word + CommandWord.user]! >>> 0 || -(i32[word + CommandWord.bucketId]! >>> 0)
+    const { hash, user, bucketId } = new Entry().moveTo(u8, i32, start)
+    const id = user >>> 0 || -bucketId
     const queue = this.#keys.get(hash)?.queue ?? this.#queues.get(id) ?? { commands: [], bytes: 0, hadExcess: false }
     // The rule of server/shared-budget.ts: a queue gets its share of what the others leave.
     if (queue.bytes >= Limits.userShare * (Limits.shardBacklogBytesMax - this.#bytes + queue.bytes)) return 'full'
     if (queue.bytes === 0) this.#queues.set(id, queue)
-    const copy = u8.slice(start, start + pad4(bytes))
-    const command = { thread, u8: copy, i32: new Int32Array(copy.buffer) }
+    const command = copyOfFrame(thread, u8, start, bytes)
     queue.commands.push(command)
-    queue.bytes += copy.length
-    this.#bytes += copy.length
+    queue.bytes += command.u8.length
+    this.#bytes += command.u8.length
     this.#keys.set(hash, { queue, last: command })
     return 'waits'
   }
@@ -118,13 +116,13 @@ export class Backlog {
    * that wait for a block run at once when it arrives.
    */
   #isReady({ commands: [first], hadExcess }: Queue): boolean {
-    if (first === undefined || this.#shard.isCold(first.i32[CommandWord.hash]!)) return false
+    if (first === undefined || this.#shard.isCold(first.i32[hashWord]!)) return false
     return !hadExcess || this.#shard.unsentBytesOf(first.thread) < Limits.shardTurnBytes
   }
 
   #runFirst(queue: Queue): void {
     const command = queue.commands.shift()!
-    const hash = command.i32[CommandWord.hash]!
+    const hash = command.i32[hashWord]!
     queue.bytes -= command.u8.length
     this.#bytes -= command.u8.length
     if (this.#keys.get(hash)!.last === command) this.#keys.delete(hash)
@@ -139,5 +137,5 @@ export class Backlog {
  * work.
  */
 function takesTurns(kind: number): boolean {
-  return kind === FrameKind.write || kind === FrameKind.step || kind === FrameKind.merge || kind === FrameKind.get
+  return kind < FrameKind.keepHint
 }

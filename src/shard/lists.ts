@@ -8,7 +8,8 @@
  */
 
 import { ByteWriter, pad4 } from '../base/bytes.ts'
-import { errorNumberOf, SunwiseError } from '../base/errors.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { FrameKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { writeEntry } from '../storage/page-entries.ts'
@@ -26,7 +27,7 @@ import { RecordCursor } from '../storage/record-cursor.ts'
 import type { ShardStore } from '../storage/store.ts'
 import type { FetchedPage } from '../storage/tables/page-reads.ts'
 import type { ActorTable } from '../versions/version-set.ts'
-import { FrameKind, joinHalves, ListEnd, ListFlag, listCommandBytes, recordsResponseBytes } from './command.ts'
+import { joinHalves, ListEnd, ListFlag, listCommandBytes, recordsResponseBytes } from './command.ts'
 import { KeyLister, type KeyPage, keyOf, type ListedRecord } from './key-lister.ts'
 import { type KeySelection, rangeOf, startOf } from './key-range.ts'
 import { SortedKeysCache } from './sorted-keys-cache.ts'
@@ -40,7 +41,7 @@ export type ListsOptions = {
   readonly monotonicMs: () => number
   readonly beginResponse: (thread: number, bytes: number) => FrameTarget | undefined
   readonly commitResponse: (thread: number) => void
-  readonly fail: (thread: number, requestId: number, errorNumber: number) => void
+  readonly fail: (thread: number, requestId: number, error: SunwiseError) => void
   /** Called when there is more work: the shard needs another iteration. */
   readonly resumed: () => void
 }
@@ -241,7 +242,7 @@ export class Lists {
         if (!isFirst) break
         if (hasFound(wanted)) return this.#respond(wanted, chosen, bytes, visited, stopAtStart(wanted))
         this.#pendingCount--
-        this.#options.fail(wanted.thread, wanted.requestId, errorNumberOf.get(error.code)!)
+        this.#options.fail(wanted.thread, wanted.requestId, error)
         return visited
       }
       if (page === undefined) {
@@ -397,7 +398,7 @@ export class Lists {
     if (target === undefined) return
     const { u8, i32, start } = target
     const word = start >>> 2
-    i32[word] = FrameKind.recordsResponse
+    i32[word] = FrameKind.page
     i32[word + 1] = requestId
     i32[word + 2] = bytes
     i32[word + 3] = covered | ((end === undefined ? ListEnd.atPartition : ListEnd.afterKey) << 16)
@@ -426,7 +427,7 @@ export class Lists {
     const target = beginResponse(thread, recordsResponseBytes + bytes + keyBytes)
     if (target === undefined) return
     let word = target.start >>> 2
-    target.i32[word] = FrameKind.recordsResponse
+    target.i32[word] = FrameKind.page
     target.i32[word + 1] = requestId
     target.i32[word + 2] = bytes
     target.i32[word + 3] = (partitions[index] ?? partitions.at(-1)! + 1) | (continues << 16)

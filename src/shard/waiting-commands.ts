@@ -6,14 +6,25 @@
  *
  * A command on a cold key needs a table block that is slow to read. Only later commands on keys
  * with the same hash wait behind it. This keeps commands on one key in order.
+ *
+ * On a single node, a strong request also waits while a script has locked its slot.
  */
 import { pad4 } from '../base/bytes.ts'
+import { Entry, hashWord } from '../batch/entry.ts'
+import { isEntryKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/loaded-blocks.ts'
-import { FrameKind } from './command.ts'
+import { slotLockAt } from '../versions/strong/request-codec.ts'
+import { SlotLocks, slotLockKeyOf } from '../versions/strong/slot-locks.ts'
+import type { ShardClock } from './shard-results.ts'
 
 export type WaitingCommand = { readonly thread: number; readonly u8: Uint8Array; readonly i32: Int32Array }
+
+export function copyOfFrame(thread: number, u8: Uint8Array, start: number, bytes: number): WaitingCommand {
+  const copy = u8.slice(start, start + pad4(bytes))
+  return { thread, u8: copy, i32: new Int32Array(copy.buffer) }
+}
 
 type ColdKey = {
   readonly hash: number
@@ -90,10 +101,10 @@ export class WaitingCommands {
 
   /** Queues a new command if it must wait behind others. Returns true if it was queued. */
   takes(thread: number, u8: Uint8Array, i32: Int32Array, start: number): boolean {
-    if (this.#cold.size > 0 && isOfKey(u8[start]!)) {
-      const cold = this.#cold.get(i32[(start >>> 2) + 3]!)
+    if (this.#cold.size > 0 && isEntryKind(u8[start]!)) {
+      const cold = this.#cold.get(i32[(start >>> 2) + hashWord]!)
       if (cold !== undefined && cold !== this.#resuming) {
-        this.#join(cold, this.#copyOf(thread, u8, start))
+        this.#join(cold, copyOfFrame(thread, u8, start, this.frameBytes))
         return true
       }
     }
@@ -109,7 +120,7 @@ export class WaitingCommands {
    */
   park(thread: number, u8: Uint8Array, start: number): void {
     if (this.#isRetrying) this.#mustStayParked = true
-    else this.#parked.push(this.#copyOf(thread, u8, start))
+    else this.#parked.push(copyOfFrame(thread, u8, start, this.frameBytes))
   }
 
   /**
@@ -134,16 +145,11 @@ export class WaitingCommands {
       this.#mustLoadMore = true
       return
     }
-    const hash = i32[(start >>> 2) + 3]!
+    const hash = i32[(start >>> 2) + hashWord]!
     const cold: ColdKey = { hash, blockBytes: this.#store.tables.finder.wanted.bytes, commands: [], loaded: [] }
     this.#cold.set(hash, cold)
-    this.#join(cold, this.#copyOf(thread, u8, start))
+    this.#join(cold, copyOfFrame(thread, u8, start, this.frameBytes))
     this.#load(cold)
-  }
-
-  #copyOf(thread: number, u8: Uint8Array, start: number): WaitingCommand {
-    const bytes = u8.slice(start, start + pad4(this.frameBytes))
-    return { thread, u8: bytes, i32: new Int32Array(bytes.buffer) }
   }
 
   #join(cold: ColdKey, command: WaitingCommand): void {
@@ -185,7 +191,45 @@ export class WaitingCommands {
   }
 }
 
-/** Whether a command is about a single key and has its hash. */
-function isOfKey(kind: number): boolean {
-  return kind !== FrameKind.list && kind !== FrameKind.track && kind !== FrameKind.compare && kind !== FrameKind.drop
+/** The `apply` entries that wait for a slot lock (versions/strong/slot-locks.ts). */
+export class LockedEntries {
+  readonly #clock: ShardClock
+  readonly #slotLocks = new SlotLocks<WaitingCommand>()
+  readonly #entry = new Entry()
+  #bytes = 0
+
+  constructor(clock: ShardClock) {
+    this.#clock = clock
+  }
+
+  get isEmpty(): boolean {
+    return this.#bytes === 0
+  }
+
+  /** Says whether an entry may run now. It `waits` as a copy, unless the table is `full`. */
+  admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
+    const entry = this.#entry.moveTo(u8, i32, start)
+    // The leader has admitted the requests with a term.
+    if (entry.hasTerm) return 'runs'
+    const slotLock = slotLockAt(u8, entry.bodyStart)
+    if (slotLock === undefined && this.#slotLocks.isEmpty) return 'runs'
+    const key = slotLockKeyOf(entry.bucketId, entry.slot)
+    const nowMs = this.#clock.monotonicMs()
+    if (this.#slotLocks.admits(key, slotLock, nowMs)) return 'runs'
+    if (this.#bytes >= Limits.shardLockWaitBytesMax) return 'full'
+    this.#slotLocks.wait(key, slotLock, entry.deadlineMs(nowMs), copyOfFrame(thread, u8, start, bytes))
+    this.#bytes += pad4(bytes)
+    return 'waits'
+  }
+
+  /** Removes and returns an entry that may run now. */
+  next(): WaitingCommand | undefined {
+    const command = this.isEmpty ? undefined : this.#slotLocks.next(this.#clock.monotonicMs())
+    if (command !== undefined) this.#bytes -= command.u8.length
+    return command
+  }
+
+  tick(): void {
+    this.#slotLocks.expire(this.#clock.monotonicMs())
+  }
 }

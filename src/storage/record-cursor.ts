@@ -11,13 +11,16 @@
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { copyWords, pad4, u16At } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
-import { noId, stampBytes } from '../versions/stamp.ts'
+import { MutationAt } from '../versions/mutation-codec.ts'
+import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
 import {
   type ActorTable,
   addDotDigest,
   keepFromZero,
   type MutableDigest,
   metadataHeadBytes,
+  type Seen,
+  type Vector,
 } from '../versions/version-set.ts'
 import { actorCountOf, actorIdBytes, isU53, portableRecordVersion } from './portable-record.ts'
 import {
@@ -42,6 +45,8 @@ const actorsMax = 32
 const texts = new AsciiStringCache()
 const noBytes = new Uint8Array(0)
 const noWords = new Int32Array(0)
+
+const vectorOfPositions = (length: number) => Array.from({ length }, (_, actor) => ({ actor, counter: 0 }))
 
 /** A range of memory that starts at a multiple of 4, and is padded with zeros to one. */
 export class Span {
@@ -71,7 +76,7 @@ export class Span {
   }
 }
 
-export class RecordCursor {
+export class RecordCursor implements ActorTable {
   // The vector, in any order. `actors` has the indices in a shard's actor table, and `lows` and
   // `highs` the halves of the ids.
   count = 0
@@ -96,6 +101,16 @@ export class RecordCursor {
 
   /** The actor index that each entry of the vector gets in the record that is being stored. */
   readonly #indices = new Int32Array(actorsMax + 1)
+
+  /** The result of `seen`, and its vectors by their length. */
+  readonly #seen: { vector: Vector; lastBlindStamp: Stamp | undefined } = { vector: [], lastBlindStamp: undefined }
+  readonly #vectors: { readonly actor: number; counter: number }[][] = []
+
+  /** Loads the record of an absent key. */
+  clear(): void {
+    this.count = 0
+    this.metadata.length = 0
+  }
 
   /** Loads a shard's record. Returns false if it is not common. */
   load(u8: Uint8Array, i32: Int32Array, at: number, actors: ActorTable): boolean {
@@ -122,7 +137,7 @@ export class RecordCursor {
       const isInOrder = this.actors[entry] === entry && (entry === 0 || this.#isBefore(entry - 1, entry))
       if (!isInOrder || this.counters[entry] === 0) return false
     }
-    return this.#isValid
+    return this.isValid
   }
 
   #parse(u8: Uint8Array, i32: Int32Array, at: number): boolean {
@@ -182,7 +197,7 @@ export class RecordCursor {
   }
 
   /** Whether the version meets the rules that `decodeSet` checks. */
-  get #isValid(): boolean {
+  get isValid(): boolean {
     const { type, stamp, metadata } = this
     if (this.counter === 0 || this.counter > this.counters[this.writer]! || !isU53(this.expiresAtMs)) return false
     if (this.hasStamp ? !isU53(stamp.timeUs) || !isU53(stamp.id) : this.isBlind) return false
@@ -232,6 +247,38 @@ export class RecordCursor {
     }
     this.writer = entry
     this.counter = this.counters[entry] = counter
+  }
+
+  setTombstone(): void {
+    this.isTombstone = true
+    this.expiresAtMs = this.typeCode = this.type.length = this.value.length = 0
+  }
+
+  /** Takes value, content type and expiry from the mutation at `at`, whose `plainMutationBytes` are checked. */
+  setContentOfMutation(u8: Uint8Array, i32: Int32Array, at: number): void {
+    this.isTombstone = false
+    this.expiresAtMs = twoWordsAt(i32, (at + MutationAt.expiresAtMs) >>> 2)
+    this.typeCode = u8[at + MutationAt.typeCode]!
+    this.type.set(u8, i32, at + MutationAt.type, i32[(at + MutationAt.typeBytes) >>> 2]!)
+    this.value.set(u8, i32, this.type.start + pad4(this.type.length), i32[(at + MutationAt.operandBytes) >>> 2]!)
+  }
+
+  /** What a context of the record covers. It is valid until the next call, and the cursor is its actor table. */
+  get seen(): Seen {
+    this.#vectors[this.count] ??= vectorOfPositions(this.count)
+    const vector = this.#vectors[this.count]!
+    for (let entry = 0; entry < this.count; entry++) vector[entry]!.counter = this.counters[entry]!
+    this.#seen.vector = vector
+    this.#seen.lastBlindStamp = this.isBlind ? this.stamp : undefined
+    return this.#seen
+  }
+
+  lowOf(position: number): number {
+    return this.lows[position]! >>> 0
+  }
+
+  highOf(position: number): number {
+    return this.highs[position]! >>> 0
   }
 
   /** Whether the vector covers all that the vector of `other` covers. */

@@ -1,6 +1,6 @@
 /**
- * Encodes requests and responses between the threads of a process. It carries any plain data, so a
- * new request or option needs no change here. For small messages it is much faster than
+ * Encodes lists and the requests of operators between the threads of a process. It carries any plain
+ * data, so a new request or option needs no change here. For a page of a list it is much faster than
  * `v8.serialize`. Both ends run the same release, so there is no version.
  *
  * A value is a u8 tag and a body. Numbers are little-endian:
@@ -37,13 +37,10 @@ const Tag = {
 const Name = { end: 0, spelled: 1, first: 2 } as const
 
 /** Frequent property names. Others work too, but take longer. */
-const names = `op bucketId key value options r w timeoutMs context ttlMs contentType ownsKey response values etag
-  expiresAtMs siblings receipt acks replicas sloppy durable epoch repaired nodes node isFallback isDurable
-  id signal digests needed areSame checks neverGrows linearizable user
-  identity sequence openFrom issuedAtMs isRepeat`.split(/\s+/)
+const names = `op bucketId key value options r timeoutMs context contentType response values etag expiresAtMs
+  modifiedAtMs siblings receipt acks replicas sloppy durable epoch nodes node isFallback isDurable
+  linearizable`.split(/\s+/)
 const codeOfName = new Map(names.map((name, index) => [name, Name.first + index]))
-/** A signal is not plain data. Only its presence is encoded (request-link.ts). */
-const signalCode = codeOfName.get('signal')
 
 const asciiCharactersMax = 128
 const writerBytesKept = 64 * 1024
@@ -52,10 +49,7 @@ const texts = new AsciiStringCache()
 const float = new Float64Array(1)
 const floatBytes = new Uint8Array(float.buffer)
 
-/**
- * Returns bytes that are valid until the next call. Like `JSON.stringify`, it encodes the result of
- * `toJSON` if an object has that method.
- */
+/** Returns bytes that are valid until the next call. */
 export function encodeMessage(message: unknown): Uint8Array {
   writer.clear(writerBytesKept)
   write(message)
@@ -105,7 +99,6 @@ function writeText(text: string): void {
 }
 
 function writeObject(object: Record<string, unknown>): void {
-  if (typeof object['toJSON'] === 'function') return write(object['toJSON']())
   writer.u8(Tag.object)
   for (const name in object) {
     const value = object[name]
@@ -113,7 +106,7 @@ function writeObject(object: Record<string, unknown>): void {
     const code = codeOfName.get(name)
     writer.u8(code ?? Name.spelled)
     if (code === undefined) writeText(name)
-    write(code === signalCode ? true : value)
+    write(value)
   }
   writer.u8(Name.end)
 }

@@ -1,60 +1,59 @@
 /**
- * Carries requests from other threads to the node thread of a cluster member, and responses back:
+ * Carries requests from other threads to the node thread of a cluster member, and their results back.
+ * A request for a key is an entry (batch/entry.ts). Lists and the requests of operators are `request`
+ * frames, and `cancel` frames have the same head:
  *
- *    0 u8 kind (request, response, cancel)   4 u32 requestId   8 u32 messageBytes
+ *    0 u8 FrameKind   4 u32 id   8 u32 messageBytes
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
- *   16 the request, its response or its error (request-codec.ts)
+ *   16 the request (request-codec.ts). The body of its result has the response or the error
  *
  * The node thread responds to every request by its deadline. If the ring buffer has no space for a
- * response, the request times out at its sender a little later.
+ * result, the request times out at its sender a little later.
  *
- * The sender polls the signals of its requests at each tick, and sends a cancel frame for each that
- * has aborted. The node thread gives the coordinator a signal that reflects these frames.
+ * The sender polls the signals of its entries at each tick, and sends a cancel frame for each whose
+ * client has gone.
  */
 import { AssertionError } from '../base/assert.ts'
 import { pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { Calls } from '../batch/calls.ts'
+import { Entry, EntryFlag, type Handler, type Service } from '../batch/entry.ts'
+import { FrameKind } from '../batch/frame.ts'
+import { handlerOf, nobody, Operation, OperationPool } from '../batch/operation.ts'
+import { Result, resultHeaderBytes } from '../batch/result.ts'
 import type { ClusterRequest } from '../cluster/admin-requests.ts'
 import { Limits } from '../config.ts'
 import type { Clock, FrameTarget } from '../env.ts'
 import { tooLate } from '../replication/quorum.ts'
-import { PendingTable } from '../replication/replica/pending.ts'
-import type { Callback, ClientSignal, DataRequest } from '../replication/requests.ts'
-import { pauseMsMin } from '../server/pause-detector.ts'
-import { FrameKind } from '../shard/command.ts'
+import type { Callback, ListRequestOptions } from '../replication/requests.ts'
 import { decodeMessage, encodeMessage } from './request-codec.ts'
 import type { ThreadLinks } from './thread-links.ts'
 
-export type NodeThreadRequest = DataRequest | ClusterRequest
-/** Runs a request on the node thread. Calls `done` once. */
-export type NodeCall = (request: NodeThreadRequest, done: Callback<unknown>) => void
+export type ListRequest = { readonly op: 'list'; readonly bucketId: number; readonly options: ListRequestOptions }
+export type NodeThreadRequest = ListRequest | ClusterRequest
 
-const nodeThread = 0
+/** The node thread, as the other threads see it. */
+export type NodeThread = Service & {
+  /** Calls `done` once. */
+  request(request: NodeThreadRequest, done: Callback<unknown>): void
+}
+
+export const nodeThread = 0
 const headBytes = 16
 /** How long the sender keeps waiting after a request's deadline. */
 const graceMs = 2000
 /** A change of the cluster takes several rounds between its voters. */
 const changeMs = 60_000
-/**
- * How long a write waits after a pause of the process. In this time its sender can notice that the
- * client has gone, and cancel it.
- */
-export const cancelWaitMs = 150
 const noMessage = new Uint8Array(0)
 
-type Pending = {
-  readonly outcome: 'none' | 'unknown'
-  readonly done: Callback<unknown>
-  /** Undefined once the request was cancelled. */
-  signal: ClientSignal | undefined
-  id: number
-}
-
 /** The sending end. */
-export class RequestLink {
+export class RequestLink implements NodeThread {
   readonly #links: Pick<ThreadLinks, 'beginTo' | 'commitTo'>
   readonly #clock: Clock
-  readonly #pending = new PendingTable<Pending>()
+  readonly #calls = new Calls()
+  /** The ids of the waiting entries that were cancelled. */
+  #cancelled: readonly number[] = []
+  readonly #received = new Result()
 
   constructor(links: Pick<ThreadLinks, 'beginTo' | 'commitTo'>, clock: Clock) {
     this.#links = links
@@ -62,164 +61,237 @@ export class RequestLink {
   }
 
   get pendingCount(): number {
-    return this.#pending.count
+    return this.#calls.count
   }
 
-  /** Sends a copy of the request. Fails with OVERLOADED if too many requests wait. */
-  readonly request: NodeCall = (request, done) => {
-    const message = encodeMessage(request)
-    const bytes = pad4(headBytes + message.length)
-    if (bytes > Limits.ringMessageBytesMax) return done(tooLarge(bytes), undefined)
-    const target = this.#pending.isFull ? undefined : this.#links.beginTo(nodeThread, bytes)
-    if (target === undefined) {
-      return done(
-        new SunwiseError('OVERLOADED', 'Too many requests are waiting for the node thread; try again', {
-          outcome: 'none',
-        }),
-        undefined,
-      )
-    }
-    const nowMs = this.#clock.monotonicMs()
-    const pending: Pending = { outcome: isWrite(request) ? 'unknown' : 'none', done, signal: signalOf(request), id: 0 }
-    pending.id = this.#pending.add(pending, 0, nowMs + timeoutOf(request) + graceMs)
-    writeFrame(target, FrameKind.request, pending.id, message, nowMs)
+  submit(entry: Entry, handler: Handler, token: number): void {
+    const target = this.#begin(entry.bytes)
+    if (target instanceof SunwiseError) return handler.onResult(target, token)
+    const isWrite = entry.kind === FrameKind.write || entry.has(EntryFlag.changes)
+    entry.id = this.#calls.start(handler, token, nodeThread, entry.deadline + graceMs, isWrite)
+    entry.copyTo(target)
     this.#links.commitTo(nodeThread)
   }
 
-  /** Handles a response of the node thread. */
-  receive(u8: Uint8Array, i32: Int32Array, start: number): void {
-    const pending = this.#pending.take(i32[(start >> 2) + 1]! >>> 0)
-    if (pending === undefined) return
-    const response = messageAt(u8, i32, start)
-    if (response instanceof SunwiseError) pending.done(response, undefined)
-    else pending.done(undefined, response)
+  request(request: NodeThreadRequest, done: Callback<unknown>): void {
+    const message = encodeMessage(request)
+    const target = this.#begin(pad4(headBytes + message.length))
+    if (target instanceof SunwiseError) return done(target, undefined)
+    const handler = handlerOf((result) => {
+      const response =
+        result instanceof Result
+          ? decodeMessage(result.u8, result.bodyStart, result.bodyStart + result.bodyBytes)
+          : result
+      if (response instanceof SunwiseError) done(response, undefined)
+      else done(undefined, response)
+    })
+    const nowMs = this.#clock.monotonicMs()
+    const id = this.#calls.start(handler, 0, nodeThread, nowMs + timeoutOf(request) + graceMs, request.op === 'change')
+    writeFrame(target, FrameKind.request, id, message, nowMs)
+    this.#links.commitTo(nodeThread)
   }
 
-  /** Cancels requests whose client has gone, and fails those whose deadline has passed. */
-  tick(): void {
-    for (const pending of this.#pending.requests()) {
-      const target = pending.signal?.aborted ? this.#links.beginTo(nodeThread, headBytes) : undefined
-      if (target === undefined) continue
-      pending.signal = undefined
-      writeFrame(target, FrameKind.cancel, pending.id, noMessage, 0)
-      this.#links.commitTo(nodeThread)
+  #begin(bytes: number): FrameTarget | SunwiseError {
+    if (bytes > Limits.ringMessageBytesMax) {
+      return new SunwiseError(
+        'REQUEST_TOO_LARGE',
+        `Cannot run a request of ${bytes} bytes: the limit is ${Limits.ringMessageBytesMax}`,
+      )
     }
-    this.#pending.sweep(this.#clock.monotonicMs(), ({ outcome, done }) =>
-      done(new SunwiseError('TIMEOUT', 'The node did not respond before the deadline', { outcome }), undefined),
+    const target = this.#calls.count < Limits.pendingRequestsMax ? this.#links.beginTo(nodeThread, bytes) : undefined
+    return (
+      target ??
+      new SunwiseError('OVERLOADED', 'Too many requests are waiting for the node thread; try again', {
+        outcome: 'none',
+      })
     )
+  }
+
+  /** Handles a result of the node thread. */
+  receive(u8: Uint8Array, i32: Int32Array, start: number): void {
+    const result = this.#received.moveTo(u8, i32, start)
+    this.#calls.end(result.id, result.orError())
+  }
+
+  /** Cancels entries whose client has gone, and fails requests whose deadline has passed. */
+  tick(): void {
+    if (this.#calls.count === 0) return
+    const before = new Set(this.#cancelled)
+    this.#cancelled = this.#calls
+      .ids()
+      .filter((id) => before.has(id) || (this.#calls.isAborted(id) && this.#cancel(id)))
+    this.#fail(this.#calls.ids(this.#clock.monotonicMs()), 'TIMEOUT', 'The node did not respond before the deadline')
+  }
+
+  /** Returns false if the ring buffer is full. */
+  #cancel(id: number): boolean {
+    const target = this.#links.beginTo(nodeThread, headBytes)
+    if (target === undefined) return false
+    writeFrame(target, FrameKind.cancel, id, noMessage, 0)
+    this.#links.commitTo(nodeThread)
+    return true
   }
 
   /** Fails all requests, because the store is closing or its node thread has ended. */
   close(): void {
-    this.#pending.failShard(-1, ({ outcome, done }) =>
-      done(new SunwiseError('CLOSED', 'The store closed before the request finished', { outcome }), undefined),
+    this.#fail(this.#calls.ids(), 'CLOSED', 'The store closed before the request finished')
+  }
+
+  #fail(ids: readonly number[], code: SunwiseError['code'], message: string): void {
+    this.#calls.fail(
+      ids,
+      (_thread, isWrite) => new SunwiseError(code, message, { outcome: isWrite ? 'unknown' : 'none' }),
     )
   }
 }
 
-/** Returns the receiving end: a handler of frames that runs their requests with `run`. */
-export function requestServer(
-  links: Pick<ThreadLinks, 'beginResponse' | 'commitResponse'>,
-  clock: Clock,
-  run: NodeCall,
-): (caller: number, u8: Uint8Array, i32: Int32Array, start: number) => void {
-  /** The slots of the senders' tables whose latest request was cancelled. */
-  const cancelled = new Set<number>()
-  return (caller, u8, i32, start) => {
-    const requestId = i32[(start >> 2) + 1]!
-    const slot = caller * Limits.pendingRequestsMax + (requestId & (Limits.pendingRequestsMax - 1))
-    if (u8[start] === FrameKind.cancel) return void cancelled.add(slot)
-    if (cancelled.size > 0) cancelled.delete(slot)
-    const respond: Callback<unknown> = (error, response) => {
-      const message = encodeMessage(error ?? response)
-      const target = links.beginResponse(caller, pad4(headBytes + message.length))
-      if (target === undefined) return
-      writeFrame(target, FrameKind.response, requestId, message, 0)
-      links.commitResponse(caller)
-    }
-    const request = messageAt(u8, i32, start) as NodeThreadRequest
-    if (!('options' in request)) return run(request, respond)
-    const options: { timeoutMs?: number | undefined; signal?: ClientSignal | undefined } = request.options
-    const signal = options.signal && new LinkSignal(cancelled, slot)
-    if (signal !== undefined) options.signal = signal
-    // The time in the ring buffer counts towards the deadline.
-    const waitedMs = (Math.floor(clock.monotonicMs()) - i32[(start >> 2) + 3]!) | 0
-    // After a pause, the client may have retried the write at another node, and then written the
-    // key again.
-    const mayBeStale = waitedMs >= pauseMsMin && signal !== undefined && isWrite(request)
-    if (waitedMs > 0) {
-      options.timeoutMs = timeoutOf(request) - waitedMs - (mayBeStale ? cancelWaitMs : 0)
-      if (options.timeoutMs <= 0) return respond(tooLate(), undefined)
-    }
-    if (!mayBeStale) return run(request, respond)
-    setTimeout(() => (signal.aborted ? respond(clientGone(), undefined) : run(request, respond)), cancelWaitMs)
-  }
+export type RequestServerOptions = {
+  readonly links: () => Pick<ThreadLinks, 'beginResponse' | 'commitResponse'>
+  readonly clock: () => Clock
+  /** Runs the requests. */
+  readonly member: NodeThread
+  /** Returns an error as a client should see it. */
+  readonly explain: (error: SunwiseError) => SunwiseError
+  /** Receives each exception that has failed a request. */
+  readonly log: (thrown: unknown) => void
 }
 
-class LinkSignal implements ClientSignal {
-  readonly #cancelled: ReadonlySet<number>
-  readonly #slot: number
+/** An entry of any thread. Its bytes are valid only in `begin`. */
+class ServedEntry extends Operation {
+  readonly #options: RequestServerOptions
+  readonly #failure = new Result()
+  /** -1 if the entry is of the node thread itself. */
+  caller = -1
+  id = 0
+  isCancelled = false
 
-  constructor(cancelled: ReadonlySet<number>, slot: number) {
-    this.#cancelled = cancelled
-    this.#slot = slot
+  constructor(options: RequestServerOptions) {
+    super()
+    this.#options = options
   }
 
-  get aborted(): boolean {
-    return this.#cancelled.has(this.#slot)
+  protected begin(): void {
+    this.id = this.entry.id
+    this.isCancelled = false
+    try {
+      this.call(this.#options.member, this.entry)
+    } catch (thrown) {
+      const error = errorOf(thrown, this.#options.log)
+      if (!this.hasEnded) this.receive(error)
+    }
   }
-}
 
-const clientGone = (): SunwiseError =>
-  new SunwiseError('ABORTED', 'The client closed its connection before the write started', { outcome: 'none' })
+  override isAborted(): boolean {
+    return this.isCancelled || super.isAborted()
+  }
 
-/** Returns the signal of a request. An encoded copy of the request does not have it. */
-export function signalOf(request: NodeThreadRequest): ClientSignal | undefined {
-  return 'options' in request ? (request.options as { readonly signal?: ClientSignal | undefined }).signal : undefined
+  protected receive(response: Result | SunwiseError): void {
+    const { explain, links } = this.#options
+    const error = response instanceof Result ? undefined : explain(response)
+    if (this.caller < 0) return this.finish(error ?? response)
+    this.end()
+    const result = error === undefined ? (response as Result) : this.#failure.createFailure(error, error.message)
+    const target = links().beginResponse(this.caller, result.bytes)
+    result.id = this.id
+    if (target !== undefined) result.copyTo(target)
+    if (target !== undefined) links().commitResponse(this.caller)
+    this.#failure.release()
+  }
 }
 
 /**
- * Wraps `run` so that an exception fails only its request, with INTERNAL. `log` receives each such bug.
+ * The receiving end, which also takes the requests of the node thread's own clients. An exception
+ * fails only its request, with INTERNAL.
+ */
+export class RequestServer implements NodeThread {
+  readonly #options: RequestServerOptions
+  readonly #entries: OperationPool<ServedEntry>
+  readonly #received = new Entry()
+
+  constructor(options: RequestServerOptions) {
+    this.#options = options
+    this.#entries = new OperationPool(() => new ServedEntry(options))
+  }
+
+  submit({ u8, i32, start }: Entry, handler: Handler, token: number, caller = -1): void {
+    const served = this.#entries.take()
+    served.caller = caller
+    served.entry.moveTo(u8, i32, start)
+    served.start(handler, token)
+  }
+
+  request(request: NodeThreadRequest, done: Callback<unknown>): void {
+    const { member, explain, log } = this.#options
+    let hasResponded = false
+    try {
+      member.request(request, (error, response) => {
+        hasResponded = true
+        if (error?.code === 'INTERNAL' && error.cause !== undefined) log(error.cause)
+        try {
+          done(error && explain(error), response)
+        } catch (thrown) {
+          errorOf(thrown, log)
+        }
+      })
+    } catch (thrown) {
+      const error = errorOf(thrown, log)
+      if (!hasResponded) done(explain(error), undefined)
+    }
+  }
+
+  /** Handles a frame of another thread. */
+  readonly receive = (caller: number, u8: Uint8Array, i32: Int32Array, start: number): void => {
+    const { kind, id } = this.#received.moveTo(u8, i32, start)
+    if (kind === FrameKind.request) this.#receiveRequest(caller, id, this.#received)
+    else if (kind !== FrameKind.cancel) this.submit(this.#received, nobody, 0, caller)
+    else
+      for (const served of this.#entries.running)
+        if (served.id === id && served.caller === caller) served.isCancelled = true
+  }
+
+  #receiveRequest(caller: number, id: number, { u8, i32, start }: FrameTarget): void {
+    const links = this.#options.links()
+    const respond: Callback<unknown> = (error, response) => {
+      const message = encodeMessage(error ?? response)
+      const target = links.beginResponse(caller, resultHeaderBytes + pad4(message.length))
+      if (target === undefined) return
+      const result = new Result().moveTo(target.u8, target.i32, target.start).init(0, message.length)
+      result.id = id
+      result.u8.set(message, result.bodyStart)
+      links.commitResponse(caller)
+    }
+    const request = decodeMessage(
+      u8,
+      start + headBytes,
+      start + headBytes + i32[(start >> 2) + 2]!,
+    ) as NodeThreadRequest
+    // The time in the ring buffer counts towards the deadline.
+    const waitedMs = (Math.floor(this.#options.clock().monotonicMs()) - i32[(start >> 2) + 3]!) | 0
+    if (request.op !== 'list' || waitedMs <= 0) return this.request(request, respond)
+    const timeoutMs = timeoutOf(request) - waitedMs
+    if (timeoutMs <= 0) respond(tooLate(), undefined)
+    else this.request({ ...request, options: { ...request.options, timeoutMs } }, respond)
+  }
+}
+
+/**
+ * Returns the error for an exception, and logs it if it is a bug.
  *
  * A failed assertion still ends the process, even if a caller on the node thread catches it. It says
  * that the state of the member is wrong, and no input can cause that (base/assert.ts).
  */
-export function containingBugs(run: NodeCall, log: (thrown: unknown) => void): NodeCall {
-  return (request, done) => {
-    let hasResponded = false
-    const respond: Callback<unknown> = (error, response) => {
-      hasResponded = true
-      if (error?.code === 'INTERNAL' && error.cause !== undefined) log(error.cause)
-      try {
-        done(error, response)
-      } catch (thrown) {
-        fail(thrown)
-      }
-    }
-    const fail = (thrown: unknown): void => {
-      if (thrown instanceof AssertionError) {
-        queueMicrotask(() => {
-          throw thrown
-        })
-        throw thrown
-      }
-      if (hasResponded) log(thrown)
-      else respond(thrown instanceof SunwiseError ? thrown : requestFailed(thrown), undefined)
-    }
-    try {
-      run(request, respond)
-    } catch (thrown) {
-      fail(thrown)
-    }
+function errorOf(thrown: unknown, log: (thrown: unknown) => void): SunwiseError {
+  if (thrown instanceof SunwiseError) return thrown
+  if (thrown instanceof AssertionError) {
+    queueMicrotask(() => {
+      throw thrown
+    })
+    throw thrown
   }
-}
-
-const requestFailed = (cause: unknown): SunwiseError =>
-  new SunwiseError('INTERNAL', 'The request failed unexpectedly; the log of the node says why', { cause })
-
-function tooLarge(bytes: number): SunwiseError {
-  const message = `Cannot run a request of ${bytes} bytes: the limit is ${Limits.ringMessageBytesMax}. Split the batch`
-  return new SunwiseError('REQUEST_TOO_LARGE', message)
+  log(thrown)
+  return new SunwiseError('INTERNAL', 'The request failed unexpectedly; the log of the node says why', {
+    cause: thrown,
+  })
 }
 
 function writeFrame(
@@ -236,16 +308,7 @@ function writeFrame(
   u8.set(message, start + headBytes)
 }
 
-function messageAt(u8: Uint8Array, i32: Int32Array, start: number): unknown {
-  return decodeMessage(u8, start + headBytes, start + headBytes + i32[(start >> 2) + 2]!)
-}
-
 function timeoutOf(request: NodeThreadRequest): number {
   if (request.op === 'change') return changeMs
   return (request.op === 'query' ? undefined : request.options.timeoutMs) ?? Limits.timeoutMsDefault
-}
-
-function isWrite(request: NodeThreadRequest): boolean {
-  if (request.op === 'batch') return request.operations.some(({ op }) => op !== 'get')
-  return request.op !== 'get' && request.op !== 'confirm' && request.op !== 'list' && request.op !== 'query'
 }

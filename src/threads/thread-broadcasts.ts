@@ -15,11 +15,11 @@ import { randomInt } from 'node:crypto'
 import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteReader, copyBytes, copyOf, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { FrameKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
 import { Channel } from '../replication/replica/peer-network.ts'
 import type { Callback } from '../replication/requests.ts'
 import type { BroadcastListener, Broadcasts, Parts } from '../server/broadcasts.ts'
-import { FrameKind } from '../shard/command.ts'
 import { type ThreadLinks, threadOfShard } from './thread-links.ts'
 
 /** The other members, as the node thread reaches them. */

@@ -24,10 +24,13 @@ import type { ThreadId } from '../base/ids.ts'
 import type { RingRegion } from '../base/ring-buffer.ts'
 import { RingConsumer, type RingHandler, stopDrain } from '../base/ring-consumer.ts'
 import { RingProducer } from '../base/ring-producer.ts'
+import { Entry } from '../batch/entry.ts'
+import { FrameKind, isResponseKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget, Shards } from '../env.ts'
-import { FrameKind } from '../shard/command.ts'
-import type { Responses } from '../shard/shard-responses.ts'
+import type { Responses } from '../shard/shard-results.ts'
+import { MutationKinds } from '../versions/mutation.ts'
+import { isSingleRequest, RequestAt } from '../versions/strong/request-codec.ts'
 import type { Doorbell } from './doorbell.ts'
 
 /**
@@ -42,6 +45,18 @@ const framesPerDrain = 64
  * served.
  */
 const drainsPerIteration = 8
+
+/** Frames up to this size are quick, unless they are commands or may run a command sequence. */
+const quickBytesMax = 4096
+const entry = new Entry()
+
+function isQuickRequest(u8: Uint8Array, i32: Int32Array, start: number): boolean {
+  const { bodyStart, bodyBytes } = entry.moveTo(u8, i32, start)
+  return (
+    isSingleRequest(u8, bodyStart, bodyBytes) &&
+    u8[bodyStart + RequestAt.mutation] !== MutationKinds.commandSequence.code
+  )
+}
 
 /** The ring buffers between this thread and a peer, one for each direction. */
 export type Link = {
@@ -64,7 +79,7 @@ export function threadOfShard(shard: number): number {
 }
 
 type CommandHandler = (caller: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number) => void
-type ResponseHandler = (u8: Uint8Array, i32: Int32Array, start: number) => void
+type ResponseHandler = (u8: Uint8Array, i32: Int32Array, start: number, thread: number) => void
 type BroadcastHandler = (caller: number, u8: Uint8Array, start: number, bytes: number) => void
 
 /** A caller has the thread number in its lowest bits and the run number above them. */
@@ -112,7 +127,7 @@ export class ThreadLinks implements Shards, Responses {
   }
 
   /**
-   * Sets the handlers: `onCommand` for a shard, `onResponse` for a coordinator. `onSend` is called
+   * Sets the handlers: `onCommand` for a shard, `onResponse` for a router. `onSend` is called
    * when frames wait to be published.
    */
   handle(onCommand: CommandHandler, onResponse: ResponseHandler, onSend: () => void): void {
@@ -137,11 +152,15 @@ export class ThreadLinks implements Shards, Responses {
       consumer: new RingConsumer(link.incoming, { messageBytesMax: Limits.ringMessageBytesMax }),
       handle: (u8, i32, start, bytes) => {
         const kind = u8[start]!
-        if (kind >= FrameKind.writeResponse) this.#onResponse(u8, i32, start)
+        if (isResponseKind(kind)) this.#onResponse(u8, i32, start, thread)
         else if (kind === FrameKind.broadcast) this.onBroadcast(caller, u8, start, bytes)
         else this.#onCommand(caller, u8, i32, start, bytes)
         // Reading the clock would be a noticeable part of a plain write.
-        const isQuick = kind === FrameKind.write || kind === FrameKind.writeResponse
+        const isQuick =
+          bytes <= quickBytesMax &&
+          (kind === FrameKind.apply
+            ? isQuickRequest(u8, i32, start)
+            : kind < FrameKind.step || kind === FrameKind.result)
         return !isQuick && performance.now() >= this.#endMs ? stopDrain : undefined
       },
       isDirty: false,
@@ -212,7 +231,7 @@ export class ThreadLinks implements Shards, Responses {
   /**
    * Passes received frames to the handlers and returns their number. Calls `mayContinue` before
    * each batch of frames. After `durationMs` the rest waits for the next iteration, so that sockets
-   * and timers can run. That is checked after each frame, or after each batch of plain writes. Each
+   * and timers can run. That is checked after each frame, or after each batch of quick ones. Each
    * iteration begins with a different ring buffer.
    */
   drain(mayContinue: () => boolean, durationMs = Number.POSITIVE_INFINITY): number {

@@ -1,6 +1,6 @@
 /**
  * The parts that every serving thread has, in shard workers and in the embedded front end: links,
- * readers of all shards' memory, a coordinator, and the tables of buckets and users.
+ * readers of all shards' memory, a router, and the tables of buckets and users.
  */
 import type { SunwiseError } from '../base/errors.ts'
 import type { ClusterRequests } from '../cluster/admin-requests.ts'
@@ -10,13 +10,12 @@ import { deviceBytesRead } from '../os/device-reads.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { HostRandom } from '../os/random.ts'
-import { Coordinator } from '../replication/coordinator/coordinator.ts'
-import type { Quorums } from '../replication/coordinator/quorums.ts'
-import { standalone } from '../replication/coordinator/standalone.ts'
+import type { QuorumList } from '../replication/coordinator/quorum-list.ts'
 import { LocalShards } from '../replication/replica/local-shards.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
-import type { Coordinate } from '../replication/requests.ts'
-import { FrameKind } from '../shard/command.ts'
+import type { Callback, DataRequests } from '../replication/requests.ts'
+import { Router } from '../replication/router/router.ts'
+import { standalone } from '../replication/router/standalone.ts'
 import { MemtableReader } from '../storage/memory/memtable-reader.ts'
 import type { Allocate } from '../storage/record.ts'
 import type { ShardMemory } from '../storage/shard-memory.ts'
@@ -27,7 +26,7 @@ import { type AdminCaller, AdminCalls } from './admin-calls.ts'
 import { BucketTable } from './bucket-table.ts'
 import { Doorbell } from './doorbell.ts'
 import type { ThreadInit, ThreadMetadata, ToThread } from './messages.ts'
-import { type NodeCall, RequestLink } from './request-link.ts'
+import { type NodeThread, nodeThread, RequestLink } from './request-link.ts'
 import { ThreadBroadcasts } from './thread-broadcasts.ts'
 import { ThreadLinks, threadOfShard } from './thread-links.ts'
 import { UserTable } from './user-table.ts'
@@ -43,12 +42,12 @@ export class ThreadRuntime {
   readonly readPolicy: InlineReadPolicy = new InlineReadPolicy(new HostClock(), deviceBytesRead)
   readonly bell: Doorbell = new Doorbell()
   readonly links: ThreadLinks
-  readonly coordinator: Coordinator
+  readonly router: Router
   /** Undefined if the node is in no cluster. */
   readonly cluster: ClusterRequests | undefined
   readonly localShards: LocalShards
   /** Set on a standalone node. */
-  readonly #quorums: Quorums | undefined
+  readonly #lists: QuorumList | undefined
   /** Set in a cluster member, except on its node thread. */
   readonly #toNode: RequestLink | undefined
   readonly buckets: BucketTable
@@ -71,9 +70,9 @@ export class ThreadRuntime {
 
   /**
    * `allocate` provides the memory for values and contexts in results. The node thread of a cluster
-   * member passes `nodeCall`, because it needs no link to itself.
+   * member passes `ownNode`, because it needs no link to itself.
    */
-  constructor(init: ThreadInit, calls: AdminCaller, allocate: Allocate, nodeCall?: NodeCall) {
+  constructor(init: ThreadInit, calls: AdminCaller, allocate: Allocate, ownNode?: NodeThread) {
     this.clock = new StoreClock(new HostClock(), init.clockMemory)
     this.#thread = init.thread
     this.counterMemory = init.counterMemory
@@ -95,42 +94,42 @@ export class ThreadRuntime {
     links.onBroadcast = this.broadcasts.receive
     // On the node thread the ring buffers belong to the `ClusterMember`, which gets all their
     // responses.
-    const shards = nodeCall === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
+    const shards = ownNode === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
     const readerOf = (shard: number): ShardReader => this.readers[shard]!
     this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf })
     const own = { clock, random: new HostRandom(), localShards: this.localShards, durability, allocate }
     if (member === undefined) {
-      const single = standalone({ ...own, clusterKey })
-      this.#quorums = single.quorums
-      this.coordinator = new Coordinator({ ...own, ...single })
+      const single = standalone(own, clusterKey)
+      this.#lists = single.lists
+      this.router = new Router({ ...own, ...single })
       return
     }
-    if (nodeCall === undefined) this.#toNode = new RequestLink(links, clock)
-    const callNode = nodeCall ?? this.#toNode!.request
-    const sharedRouting = new SharedRouting(member.replicas)
-    this.coordinator = new Coordinator({
+    if (ownNode === undefined) this.#toNode = new RequestLink(links, clock)
+    const node = ownNode ?? this.#toNode!
+    const list: DataRequests['list'] = ({ id }, options, done) =>
+      node.request({ op: 'list', bucketId: id, options }, done as Callback<unknown>)
+    this.router = new Router({
       ...own,
       member: member.nodeId,
-      sharedRouting,
-      defer: process.nextTick,
-      nodeThread: callNode as Coordinate,
+      sharedRouting: new SharedRouting(member.replicas),
+      service: node,
+      lists: { list },
     })
     this.cluster = {
-      query: (query, done) => callNode({ op: 'query', query }, done),
-      change: (change, requester, done) => callNode({ op: 'change', change, requester }, done),
+      query: (query, done) => node.request({ op: 'query', query }, done),
+      change: (change, requester, done) => node.request({ op: 'change', change, requester }, done),
     }
   }
 
   /** Whether a request of this thread waits for its response. */
   get isWaiting(): boolean {
-    this.coordinator.flush()
-    const others = (this.#quorums ?? this.#toNode)?.pendingCount ?? 0
+    const others = (this.#lists ?? this.#toNode)?.pendingCount ?? 0
     return this.localShards.pendingCount + others + this.adminCalls.waitingCount > 0
   }
 
-  /** Handles a response of a shard or of the node thread. */
-  readonly receiveResponse = (u8: Uint8Array, i32: Int32Array, start: number): void => {
-    if (u8[start] === FrameKind.response) this.#toNode?.receive(u8, i32, start)
+  /** Handles a result of a shard or of the node thread. */
+  readonly receiveResponse = (u8: Uint8Array, i32: Int32Array, start: number, thread: number): void => {
+    if (thread === nodeThread) this.#toNode?.receive(u8, i32, start)
     else this.localShards.receive(u8, i32, start)
   }
 
@@ -150,13 +149,12 @@ export class ThreadRuntime {
   /** Fails requests whose deadline has passed. */
   tick(): void {
     this.localShards.tick()
-    this.#quorums?.tick()
+    this.#lists?.tick()
     this.#toNode?.tick()
   }
 
   /** Fails all requests, because the store is closing or has failed. */
   close(error: SunwiseError): void {
-    this.coordinator.flush()
     this.localShards.close()
     this.#toNode?.close()
     this.adminCalls.fail(error)

@@ -40,7 +40,7 @@ export const contextTokenBytesMax = 940
 
 const headerBytes = 5
 const entryBytes = 14
-const macBytes = 8
+export const macBytes = 8
 
 /**
  * Every mac of a context starts with this word: 'CTX2'. Other tokens under the same key use
@@ -103,31 +103,23 @@ export function contextVectorOf({ vector, versions }: ReturnedSet): Vector {
   return vector.filter(({ actor }) => kept.has(actor))
 }
 
-/**
- * Writes the context of a key into `into` at `start`, and returns its size. Allocates nothing else.
- * Returns 0 and leaves `into` unchanged if the token does not fit there or exceeds
- * `contextTokenBytesMax`.
- */
-export function encodeContext(
-  siphash: SipHash,
-  into: Uint8Array,
-  start: number,
-  partition: number,
-  bucketId: number,
-  key: Uint8Array,
-  keyStart: number,
-  keyEnd: number,
-  { vector, lastBlindStamp, dot }: Seen,
-  actors: ActorTable,
-): number {
-  const flags =
-    Flag.always | (lastBlindStamp === undefined ? 0 : Flag.lastBlindStamp) | (dot === undefined ? 0 : Flag.dot)
-  const bytes = contextBytes(vector.length, flags)
-  if (bytes > contextTokenBytesMax || start + bytes > into.length) return 0
+/** Returns the size of the token for `seen`, without its mac. */
+export function seenBytes(seen: Seen): number {
+  return contextBytes(seen.vector.length, flagsOf(seen)) - macBytes
+}
+
+function flagsOf({ lastBlindStamp, dot }: Seen): number {
+  return Flag.always | (lastBlindStamp === undefined ? 0 : Flag.lastBlindStamp) | (dot === undefined ? 0 : Flag.dot)
+}
+
+/** Writes the `seenBytes` of a token into `into` at `start`. `signContext` completes it. Allocates nothing. */
+export function encodeSeen(into: Uint8Array, start: number, partition: number, seen: Seen, actors: ActorTable): void {
+  const { vector, lastBlindStamp, dot } = seen
+  const flags = flagsOf(seen)
   into[start] = flags
   putU16(into, start + 1, partition)
   putU16(into, start + 3, vector.length)
-  const entriesStart = start + bytes - macBytes - vector.length * entryBytes
+  const entriesStart = start + seenBytes(seen) - vector.length * entryBytes
   if (lastBlindStamp !== undefined) {
     putU64(into, start + headerBytes, lastBlindStamp.timeUs)
     putU64(into, start + headerBytes + 8, lastBlindStamp.id)
@@ -147,10 +139,21 @@ export function encodeContext(
     putEntry(into, at, low, high, counter)
     end += entryBytes
   }
-  authenticate(siphash, into, start, end, bucketId, key, keyStart, keyEnd)
-  putU32(into, end, siphash.low)
-  putU32(into, end + 4, siphash.high)
-  return bytes
+}
+
+/** Appends the mac to the first `bytes` of `token`, which `encodeSeen` wrote. */
+export function signContext(
+  siphash: SipHash,
+  token: Uint8Array,
+  bytes: number,
+  bucketId: number,
+  key: Uint8Array,
+  keyStart: number,
+  keyEnd: number,
+): void {
+  authenticate(siphash, token, 0, bytes, bucketId, key, keyStart, keyEnd)
+  putU32(token, bytes, siphash.low)
+  putU32(token, bytes + 4, siphash.high)
 }
 
 /**

@@ -89,6 +89,33 @@ export function incremented(value: Uint8Array | undefined, operand: Uint8Array):
   return fits ? bytesOf(String(total)) : 'INTEGER_OVERFLOW'
 }
 
+/** A counter with at most this many digits is small. The sum of two is exact as a number. */
+const smallDigitsMax = 15
+
+/** Returns the small counter in `u8[start, end)`, or NaN. An amount may end with `safeSuffix`. */
+export function smallCounterAt(u8: Uint8Array, start: number, end: number, isAmount: boolean): number {
+  const first = u8[start] === 0x2d ? start + 1 : start
+  let at = first
+  let number = 0
+  for (; at < end && at - first < smallDigitsMax && u8[at]! >= 0x30 && u8[at]! <= 0x39; at++)
+    number = 10 * number + u8[at]! - 0x30
+  if (at === first || (u8[first] === 0x30 && at - start > 1)) return Number.NaN
+  if (isAmount && end - at === safeSuffix.length) {
+    for (let index = 0; u8[at] === safeSuffix.charCodeAt(index); index++) at++
+  }
+  return at !== end ? Number.NaN : first > start ? -number : number
+}
+
+/** Writes a safe integer as a counter at the start of `into`, and returns its size. */
+export function writeSmallCounter(into: Uint8Array, number: number): number {
+  let length = number < 0 ? 2 : 1
+  for (let rest = Math.abs(number); rest >= 10; rest = Math.floor(rest / 10)) length++
+  for (let at = length - 1, rest = Math.abs(number); at >= 0; at--, rest = Math.floor(rest / 10))
+    into[at] = 0x30 + (rest % 10)
+  if (number < 0) into[0] = 0x2d
+  return length
+}
+
 /** What `parseCounter` and `amountOf` accept, for errors and documents. */
 export const integerRule = 'a signed 64-bit integer'
 export const amountRule = `${integerRule}, optionally followed by "${safeSuffix}" to limit the total to 53 bits`

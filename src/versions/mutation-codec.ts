@@ -1,10 +1,10 @@
 /**
- * The binary form of a mutation (mutation.ts). Shard commands and peer messages carry it, and the
- * version of the peer message covers this format. Little-endian, at any offset:
+ * The binary form of a mutation (mutation.ts). Entries carry it, and the version of a batch
+ * (batch/batch.ts) covers this format. Little-endian, at any offset:
  *
  *     0 u8  kind: MutationKinds   1 u8 content type code (content-types.ts)   2 u16 flags
- *     4 u32 operandBytes   8 u64 expiresAtMs   16 u8 typeBytes: 0 unless the type is spelled out
- *    17 content type | operand | the optional parts, in the order of their flags
+ *     4 u32 operandBytes   8 u64 expiresAtMs   16 u32 typeBytes: 0 unless the type is spelled out
+ *    20 content type padded to 4 | operand padded to 4 | the optional parts, in the order of their flags
  *
  *       1 stamp          stamp (stamp.ts)
  *       2 blind          -
@@ -20,7 +20,7 @@
  */
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { pooledBytes } from '../base/byte-pool.ts'
-import { ByteReader, ByteWriter, copyBytes, putU16, putU32, putU64 } from '../base/bytes.ts'
+import { ByteReader, ByteWriter, copyBytes, pad4, putU16, putU32, putU64, u32At } from '../base/bytes.ts'
 import { ballotBytes, readBallot, writeBallot } from './ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
@@ -28,7 +28,7 @@ import { type Condition, type Mutation, type MutationKind, MutationKinds } from 
 import { compareStamps, readStamp, stampBytes, writeStamp } from './stamp.ts'
 import { counterMax } from './version-set.ts'
 
-/** Offsets of the fixed fields. A shard reads a mutation without flags in place. */
+/** Offsets of the fixed fields. A shard reads common mutations in place. */
 export const MutationAt = {
   kind: 0,
   typeCode: 1,
@@ -36,7 +36,7 @@ export const MutationAt = {
   operandBytes: 4,
   expiresAtMs: 8,
   typeBytes: 16,
-  type: 17,
+  type: 20,
 } as const
 
 const Flag = {
@@ -50,6 +50,8 @@ const Flag = {
   ifMatchAny: 128,
   ifMatch: 256,
 } as const
+/** The flags of a first pass. */
+export const blindFlags = Flag.stamp | Flag.blind
 const conditionFlags = Flag.ifNoneMatch | Flag.ifMatchAny | Flag.ifMatch
 const entryBytes = 16
 const typeBytesMax = 0xff
@@ -63,8 +65,8 @@ const writer = new ByteWriter(writerBytesKept)
 
 /** Returns the size of an encoded mutation. */
 export function mutationBytes({ operand, contentType, stamp, context, condition }: Mutation): number {
-  let bytes = MutationAt.type + operand.length
-  if (typeCodeOf(contentType) === contentTypeSpelledOut) bytes += contentType.length
+  let bytes = MutationAt.type + pad4(operand.length)
+  if (typeCodeOf(contentType) === contentTypeSpelledOut) bytes += pad4(contentType.length)
   if (stamp !== undefined) bytes += stampBytes
   if (context !== undefined) bytes += 2 + entryBytes * context.vector.length
   if (context?.lastBlindStamp !== undefined) bytes += stampBytes
@@ -72,9 +74,17 @@ export function mutationBytes({ operand, contentType, stamp, context, condition 
   return typeof condition?.ifMatch === 'object' ? bytes + 1 + ballotBytes * condition.ifMatch.length : bytes
 }
 
-/** Writes `mutationBytes` bytes to `into` at `at`. Without flags it allocates nothing. */
+/** Returns where the optional parts of a mutation of `bytes` begin, or -1 if that is beyond its end. */
+export function plainMutationBytes(u8: Uint8Array, at: number, bytes: number): number {
+  if (bytes < MutationAt.type) return -1
+  const typeBytes = u32At(u8, at + MutationAt.typeBytes)
+  const operandBytes = u32At(u8, at + MutationAt.operandBytes)
+  return typeBytes + operandBytes > bytes ? -1 : MutationAt.type + pad4(typeBytes) + pad4(operandBytes)
+}
+
+/** Writes `mutationBytes` bytes to `into` at `at`. Only a context or a condition allocates. */
 export function writeMutation(into: Uint8Array, at: number, mutation: Mutation): void {
-  const { kind, operand, contentType, expiresAtMs } = mutation
+  const { kind, operand, contentType, expiresAtMs, stamp } = mutation
   const typeCode = typeCodeOf(contentType)
   const typeBytes = typeCode === contentTypeSpelledOut ? contentType.length : 0
   const flags = flagsOf(mutation)
@@ -83,11 +93,19 @@ export function writeMutation(into: Uint8Array, at: number, mutation: Mutation):
   putU16(into, at + MutationAt.flags, flags)
   putU32(into, at + MutationAt.operandBytes, operand.length)
   putU64(into, at + MutationAt.expiresAtMs, expiresAtMs)
-  into[at + MutationAt.typeBytes] = typeBytes
-  for (let index = 0; index < typeBytes; index++) into[at + MutationAt.type + index] = contentType.charCodeAt(index)
-  const operandAt = at + MutationAt.type + typeBytes
-  copyBytes(operand, 0, into, operandAt, operand.length)
-  if (flags !== 0) into.set(optionalPartsOf(mutation), operandAt + operand.length)
+  putU32(into, at + MutationAt.typeBytes, typeBytes)
+  let next = at + MutationAt.type
+  for (let index = 0; index < pad4(typeBytes); index++)
+    into[next++] = index < typeBytes ? contentType.charCodeAt(index) : 0
+  copyBytes(operand, 0, into, next, operand.length)
+  for (let index = operand.length; index < pad4(operand.length); index++) into[next + index] = 0
+  next += pad4(operand.length)
+  if (stamp !== undefined) {
+    putU64(into, next, stamp.timeUs)
+    putU64(into, next + 8, stamp.id)
+    next += stampBytes
+  }
+  if (flags >= Flag.context) into.set(optionalPartsOf(mutation), next)
 }
 
 export function encodeMutation(mutation: Mutation): Uint8Array {
@@ -114,11 +132,10 @@ function flagsOf({ stamp, isBlind, needsDedupId, context, condition }: Mutation)
 }
 
 /**
- * Encodes the stamp, context and condition of a mutation. The result is valid until the next call.
+ * Encodes the context and the condition of a mutation. The result is valid until the next call.
  */
-function optionalPartsOf({ stamp, context, condition }: Mutation): Uint8Array {
+function optionalPartsOf({ context, condition }: Mutation): Uint8Array {
   writer.clear(writerBytesKept)
-  if (stamp !== undefined) writeStamp(writer, stamp)
   if (context !== undefined) {
     writer.u16(context.vector.length)
     for (const entry of context.vector) writeEntry(entry)
@@ -149,9 +166,11 @@ export function decodeMutation(bytes: Uint8Array, start = 0, end: number = bytes
   const flags = reader.u16()
   const operandBytes = reader.u32()
   const expiresAtMs = reader.u64()
-  const spelled = reader.text(contentTypes, typeBytesMax, reader.u8())
+  const spelled = reader.text(contentTypes, typeBytesMax)
+  if (!skipsPadding(reader, spelled?.length ?? 0)) return undefined
   const contentType = typeCode === contentTypeSpelledOut ? spelled : typeCode === 0 ? '' : ContentTypes[typeCode]
   const operand = reader.view(operandBytes)
+  if (!skipsPadding(reader, operandBytes)) return undefined
   const stamp = flags & Flag.stamp ? readStamp(reader) : undefined
   const isBlind = (flags & Flag.blind) !== 0
   const needsDedupId = (flags & Flag.needsDedupId) !== 0
@@ -162,6 +181,12 @@ export function decodeMutation(bytes: Uint8Array, start = 0, end: number = bytes
   const isCanonical =
     flagsOf(mutation) === flags && typeCodeOf(contentType) === typeCode && mutationBytes(mutation) === end - start
   return isCanonical && isValid(mutation) ? mutation : undefined
+}
+
+/** Skips the padding after a part of `bytes`, and returns whether it has only zeros. */
+function skipsPadding(reader: ByteReader, bytes: number): boolean {
+  for (let left = -bytes & 3; left > 0; left--) if (reader.u8() !== 0) return false
+  return true
 }
 
 function readContext(reader: ByteReader, flags: number): Context {

@@ -4,13 +4,13 @@
  */
 
 import { type QuorumWrite, QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
-import { ResponseBuilder } from '../../src/replication/coordinator/response-builder.ts'
 import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
 import { hasWriters } from '../../src/replication/coordinator/write-group.ts'
 import { DotAssigner } from '../../src/replication/coordinator/write-naming.ts'
 import { RemoteReplica } from '../../src/replication/replica/remote-replica.ts'
+import { ResponseBuilder } from '../../src/replication/router/response-builder.ts'
 import { StallWatch } from '../../src/replication/stall-watch.ts'
-import { ShardResponses } from '../../src/shard/shard-responses.ts'
+import { ShardResults } from '../../src/shard/shard-results.ts'
 import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
 import { apply, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
 import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
@@ -232,7 +232,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   },
   {
     name: 'assigns a dot to a write whose stamp is before the closed time',
-    plant: () => wrapGetter(ShardResponses, 'closedMs', () => 0),
+    plant: () => wrapGetter(ShardResults, 'closedMs', () => 0),
     foundBySeed: 13,
   },
   {

@@ -7,8 +7,6 @@ import {
   encodeKeyMetadata,
   type KeyMetadata,
 } from '../../src/versions/strong/key-metadata.ts'
-import { refusal } from '../../src/versions/strong/responses.ts'
-import { runStep } from '../../src/versions/strong/step.ts'
 import {
   decodeIntent,
   decodeRequest,
@@ -17,7 +15,9 @@ import {
   encodeRequest,
   encodeResponse,
   type StepRequest,
-} from '../../src/versions/strong/step-codec.ts'
+} from '../../src/versions/strong/request-codec.ts'
+import { refusal } from '../../src/versions/strong/responses.ts'
+import { runStep } from '../../src/versions/strong/step.ts'
 import { metadataHeadBytes } from '../../src/versions/version-set.ts'
 import { setOf, versionOf } from '../versions/sets.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'

@@ -213,9 +213,9 @@ class Scenario {
       timeoutMs: 3000,
     }
     const { bucket } = this.#cluster
-    const said = this.#wait<WriteResponse>(at, ({ coordinator }, done) => {
-      if (value === undefined) coordinator.mutate(bucket, { op: 'delete', key: bytesOf(key), options }, done)
-      else coordinator.mutate(bucket, { op: 'put', key: bytesOf(key), value: bytesOf(value), options }, done)
+    const said = this.#wait<WriteResponse>(at, ({ router }, done) => {
+      if (value === undefined) router.mutate(bucket, { op: 'delete', key: bytesOf(key), options }, done)
+      else router.mutate(bucket, { op: 'put', key: bytesOf(key), value: bytesOf(value), options }, done)
     })
     if (typeof said === 'string') return [said]
     return [`ok${said.siblings > 1 ? `, ${said.siblings} siblings` : ''}; ${receiptText(said.receipt)}`]
@@ -223,8 +223,8 @@ class Scenario {
 
   #get(at: string, key: string, words: readonly string[]): string[] {
     const options = { r: levelOf(words, 'r'), timeoutMs: 3000 }
-    const said = this.#wait<ReadResponse>(at, ({ coordinator }, done) =>
-      coordinator.get(this.#cluster.bucket, bytesOf(key), options, done),
+    const said = this.#wait<ReadResponse>(at, ({ router }, done) =>
+      router.get(this.#cluster.bucket, bytesOf(key), options, done),
     )
     if (typeof said === 'string') return [said]
     const name = words[words.indexOf('as') + 1]
@@ -240,8 +240,8 @@ class Scenario {
       if (op !== 'get' && op !== 'delete') throw new Error(`No such operation: ${text}`)
       return { op, key: bytesOf(key) }
     })
-    const said = this.#wait<readonly DataOperationResult[]>(at, ({ coordinator }, done) =>
-      coordinator.batch(this.#cluster.bucket, operations, { timeoutMs: 3000 }, done),
+    const said = this.#wait<readonly DataOperationResult[]>(at, ({ router }, done) =>
+      router.batch(this.#cluster.bucket, operations, { timeoutMs: 3000 }, done),
     )
     if (typeof said === 'string') return [said]
     return said.map((result, index) => `${texts[index]}: ${batchResultText(result)}`)
@@ -258,9 +258,7 @@ class Scenario {
       cursor: words.includes('with') ? this.#cursors.get(after!) : undefined,
       timeoutMs: 3000,
     }
-    const said = this.#wait<ListPage>(at, ({ coordinator }, done) =>
-      coordinator.list(this.#cluster.bucket, options, done),
-    )
+    const said = this.#wait<ListPage>(at, ({ router }, done) => router.list(this.#cluster.bucket, options, done))
     if (typeof said === 'string') return [said]
     const name = words[words.indexOf('as') + 1]
     if (words.includes('as') && name !== undefined) this.#cursors.set(name, said.cursor)

@@ -17,7 +17,7 @@ function busyFixture(user: string | undefined) {
   const options = { disk: new SimDisk(), clock: new SimClock(), segmentBytes: 4 * 1024 * 1024, segments: 16 }
   const fixture = new ShardFixture(options).open()
   const write = (operation: WriteOperation, bucket: ResolvedBucket = strongBucket) =>
-    send<WriteResponse>((done) => fixture.coordinator.mutate(bucket, operation, done))
+    send<WriteResponse>((done) => fixture.router.mutate(bucket, operation, done))
   assert.equal(fixture.put(large, new Uint8Array(valueBytes), {}, strongBucket).error, undefined)
   const heavy = Array.from({ length: touches }, (_, index) =>
     write({ op: 'touch', key: large, options: { user, ttlMs: 1e6 + index } }),
@@ -69,7 +69,7 @@ test('Backlog: large responses wait for the earlier ones to leave, and other use
   fixture.settle()
   const gets = Array.from({ length: 8 }, () => ({ op: 'get', key: large }) as const)
   const reads = Array.from({ length: 40 }, () =>
-    send((done) => fixture.coordinator.transact(strongBucket, [...gets], { user: 'mallory' }, done)),
+    send((done) => fixture.router.transact(strongBucket, [...gets], { user: 'mallory' }, done)),
   )
   for (let round = 0; round < 200; round++) fixture.iterateShards()
   const light = write({ op: 'put', key: bytesOf('small'), value: bytesOf('x'), options: { user: 'alice' } })

@@ -137,12 +137,7 @@ class Run {
 
   batch(key: string, operations: DataOperation[]): void {
     const result = send<readonly DataOperationResult[]>((done) =>
-      this.fixture.coordinator.batch(
-        isStrong(key) ? strongBucket : bucketOf(),
-        operations,
-        { timeoutMs: 600_000 },
-        done,
-      ),
+      this.fixture.router.batch(isStrong(key) ? strongBucket : bucketOf(), operations, { timeoutMs: 600_000 }, done),
     )
     this.busy.set(key, { result, operations })
   }

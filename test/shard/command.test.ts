@@ -91,12 +91,12 @@ test('Command: a put with all options has a fixed encoding', () => {
   const fixture = new CoordinatorFixture()
   // The context of a first write, as its response shows it.
   let context: Uint8Array | undefined
-  fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('v') }, (_, response) => {
+  fixture.router.mutate(bucket, { op: 'put', key, value: bytesOf('v') }, (_, response) => {
     context = response!.context
   })
   fixture.respondToWrite(fixture.sent[0]!)
   fixture.clock.jumpEpoch(0x0000_0200_0000_1000 - fixture.clock.epochMs())
-  fixture.coordinator.mutate(
+  fixture.router.mutate(
     bucket,
     {
       op: 'put',
@@ -144,7 +144,7 @@ function padding(frame: SentFrame, at: number, bytes: number): string {
 
 test('Command: a step has a fixed encoding', () => {
   const fixture = new CoordinatorFixture()
-  fixture.coordinator.mutate(
+  fixture.router.mutate(
     { ...bucket, consistency: 'strong' },
     { op: 'delete', key, options: { ifNoneMatch: '*' } },
     ignored,
@@ -168,7 +168,7 @@ test('Command: a step has a fixed encoding', () => {
 
 test('Command: deletes, reads and lists have a fixed encoding', () => {
   const fixture = new CoordinatorFixture()
-  fixture.coordinator.mutate(
+  fixture.router.mutate(
     bucketOf({ ...bucket, conflict: 'lww' }),
     { op: 'delete', key, options: { durability: 'os' } },
     ignored,
@@ -189,7 +189,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     padding(fixture.sent[0]!, 61, 3),
   ])
   fixture.readResult = ReadResult.contended
-  fixture.coordinator.get(bucket, key, {}, ignored)
+  fixture.router.get(bucket, key, {}, ignored)
   assertFrame(fixture.sent[1]!, [
     `03 00 ${u16(slot)}`,
     u32(fixture.sent[1]!.i32[1]!),
@@ -202,7 +202,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     padding(fixture.sent[1]!, 41, 3),
   ])
   fixture.clock.jumpEpoch(0x0000_0200_0000_1000 - fixture.clock.epochMs())
-  fixture.coordinator.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, ignored)
+  fixture.router.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, ignored)
   assertFrame(fixture.sent[2]!, [
     '04 09 0002', // list; with values, as version sets; for a prefix, all 512 partitions of the shard
     u32(fixture.sent[2]!.i32[1]!),
@@ -266,12 +266,12 @@ test('Command: responses of a shard have a fixed encoding', () => {
   const id = (index: number): string => u32(fixture.sent[index]!.i32[1]!)
   const dot = (counter: string): string => `11111111 22222292 ${counter} 00000000`
   const [now, expiresAt] = [u64(clock.epochMs()), u64(clock.epochMs() + 1000)]
-  fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('value') }, ignored)
-  fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('soon'), options: { ttlMs: 1000 } }, ignored)
-  fixture.coordinator.mutate(bucket, { op: 'delete', key }, ignored)
-  fixture.coordinator.mutate(bucket, { op: 'delete', key: bytesOf('absent') }, ignored)
+  fixture.router.mutate(bucket, { op: 'put', key, value: bytesOf('value') }, ignored)
+  fixture.router.mutate(bucket, { op: 'put', key, value: bytesOf('soon'), options: { ttlMs: 1000 } }, ignored)
+  fixture.router.mutate(bucket, { op: 'delete', key }, ignored)
+  fixture.router.mutate(bucket, { op: 'delete', key: bytesOf('absent') }, ignored)
   fixture.readResult = ReadResult.contended
-  fixture.coordinator.get(bucket, bytesOf('absent'), {}, ignored)
+  fixture.router.get(bucket, bytesOf('absent'), {}, ignored)
   for (const frame of fixture.sent) report(shard, frame)
   const tombstone = digestOfDot(0x1111_1111, 0x9222_2222, 3, true)
   const digestOfTombstone = u32(tombstone.low) + u32(tombstone.high)
@@ -293,13 +293,9 @@ test('Command: responses of a shard have a fixed encoding', () => {
 test('Command: a write that reaches its shard after the deadline changes nothing', () => {
   const fixture = new CoordinatorFixture(1)
   const { shard, responses, clock } = openShard()
-  fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('late'), options: { timeoutMs: 1000 } }, ignored)
-  fixture.coordinator.mutate(bucket, { op: 'delete', key, options: { timeoutMs: 1000 } }, ignored)
-  fixture.coordinator.mutate(
-    bucket,
-    { op: 'put', key, value: bytesOf('in time'), options: { timeoutMs: 2000 } },
-    ignored,
-  )
+  fixture.router.mutate(bucket, { op: 'put', key, value: bytesOf('late'), options: { timeoutMs: 1000 } }, ignored)
+  fixture.router.mutate(bucket, { op: 'delete', key, options: { timeoutMs: 1000 } }, ignored)
+  fixture.router.mutate(bucket, { op: 'put', key, value: bytesOf('in time'), options: { timeoutMs: 2000 } }, ignored)
   clock.advance(1001)
   for (const frame of fixture.sent) report(shard, frame)
   const late = `8100${u16(errorNumberOf.get('TIMEOUT')!)}`
@@ -324,11 +320,11 @@ test('Command: a list response contains version sets and the cursor to continue'
   const tag = tagInPartitionBelow(64)
   const names = [`${tag}a`, `${tag}b`, `${tag}c`]
   for (const name of names)
-    fixture.coordinator.mutate(bucket, { op: 'put', key: bytesOf(name), value: bytesOf('val') }, ignored)
-  fixture.coordinator.list(bucket, { limit: 2, values: false }, ignored)
-  fixture.coordinator.list(bucket, { limit: 1, values: true }, ignored)
-  fixture.coordinator.list(bucket, { limit: 9, values: false, prefix: bytesOf('none') }, ignored)
-  fixture.coordinator.list(bucket, { limit: 9, values: false, prefix: bytesOf('{none}') }, ignored)
+    fixture.router.mutate(bucket, { op: 'put', key: bytesOf(name), value: bytesOf('val') }, ignored)
+  fixture.router.list(bucket, { limit: 2, values: false }, ignored)
+  fixture.router.list(bucket, { limit: 1, values: true }, ignored)
+  fixture.router.list(bucket, { limit: 9, values: false, prefix: bytesOf('none') }, ignored)
+  fixture.router.list(bucket, { limit: 9, values: false, prefix: bytesOf('{none}') }, ignored)
   for (const frame of fixture.sent) report(shard, frame)
   const of = (text: string): number => slotOfKey(bytesOf(text), 0, text.length)
   const partition = partitionOfSlot(of(tag))

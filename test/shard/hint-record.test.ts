@@ -209,7 +209,7 @@ test('Shard: lists omit hints, and a hint with an invalid version set is refused
   fixture.put(key, bytesOf('value'))
   keep(fixture)
   const { response } = fixture.wait<{ readonly keys: readonly unknown[] }>((done) =>
-    fixture.coordinator.list(bucketOf(), { limit: 10, values: false }, done),
+    fixture.router.list(bucketOf(), { limit: 10, values: false }, done),
   )
   assert.equal(response!.keys.length, 1)
   assert.throws(() => keep(fixture, about, bytesOf('nonsense')), { code: 'UNPROCESSABLE' })
@@ -307,7 +307,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   // Other data makes the shard flush and merge.
   for (let index = 0; index < 1500; index++) {
     go((done) =>
-      fixture.coordinator.mutate(
+      fixture.router.mutate(
         bucketOf(),
         { op: 'put', key: bytesOf(`other ${index % 50}`), value: new Uint8Array(1000) },
         done,

@@ -15,7 +15,7 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
   const { fixture } = lists
   const run = (operations: readonly DataOperation[]): void => {
     const result = send<readonly DataOperationResult[]>((done) =>
-      fixture.coordinator.batch(bucketOf(), operations, {}, done),
+      fixture.router.batch(bucketOf(), operations, {}, done),
     )
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 5000)
@@ -44,7 +44,7 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
   do {
     const from = cursor
     const result = send<ListPage>((done) =>
-      fixture.coordinator.list(bucketOf(), { limit: 10_000, values: false, cursor: from, timeoutMs: 600_000 }, done),
+      fixture.router.list(bucketOf(), { limit: 10_000, values: false, cursor: from, timeoutMs: 600_000 }, done),
     )
     fixture.settle()
     assert.equal(result.error, undefined)

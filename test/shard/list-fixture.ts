@@ -98,7 +98,7 @@ export class ListFixture {
       assert.ok(rounds < 5000, 'Writes are admitted eventually')
       const some = left.slice(0, 1000)
       const result = send<readonly DataOperationResult[]>((done) =>
-        this.fixture.coordinator.batch(bucketOf(), some, { timeoutMs: 600_000 }, done),
+        this.fixture.router.batch(bucketOf(), some, { timeoutMs: 600_000 }, done),
       )
       for (let round = 0; result.calls === 0; round++) {
         assert.ok(round < 5000, 'Writes get responses')
@@ -131,7 +131,7 @@ export class ListFixture {
     range: ListRange = {},
   ): { readonly keys: readonly string[]; readonly cursor: Uint8Array | undefined; readonly iterations: number } {
     const options = { ...range, prefix: bytesOf(prefix), limit, values: false, cursor, timeoutMs: 600_000 }
-    const result = send<ListPage>((done) => this.fixture.coordinator.list(bucketOf(), options, done))
+    const result = send<ListPage>((done) => this.fixture.router.list(bucketOf(), options, done))
     let iterations = 0
     for (; result.calls === 0; iterations++) {
       assert.ok(iterations < 20_000, 'A list gets a response')

@@ -117,7 +117,7 @@ test('One response of a replica covers all its shards, within the limits of keys
   const fixture = new ShardFixture({ disk, clock: new SimClock(), shards: 3 }).open()
   const keys = Array.from({ length: 90 }, (_, index) => bytesOf(`key${index}`))
   const puts = keys.map((key) => ({ op: 'put' as const, key, value: new Uint8Array(100) }))
-  fixture.wait<readonly DataOperationResult[]>((done) => fixture.coordinator.batch(bucketOf(), puts, {}, done))
+  fixture.wait<readonly DataOperationResult[]>((done) => fixture.router.batch(bucketOf(), puts, {}, done))
   const names = keys.map((key) => textOf(key)).sort()
   const inOrder = names.sort((a, b) => partitionOfKey(bytesOf(a)) - partitionOfKey(bytesOf(b)))
   const all = Array.from({ length: Limits.partitions }, (_, partition) => partition)
@@ -146,7 +146,7 @@ test('A replica does not list a partition as empty that it drops during the list
     const disk = new SimDisk({ random: new SeededRandom(6) })
     const fixture = new ShardFixture({ disk, clock: new SimClock(), shards: 3 }).open()
     const puts = [{ op: 'put' as const, key, value: key }]
-    fixture.wait<readonly DataOperationResult[]>((done) => fixture.coordinator.batch(bucketOf(), puts, {}, done))
+    fixture.wait<readonly DataOperationResult[]>((done) => fixture.router.batch(bucketOf(), puts, {}, done))
     const stalled = t.mock.method(fixture.shards[0]!, 'commit', () => {})
     const result = send<StoredPage>((done) => fixture.replica.list(request, 10_000, done))
     fixture.replica.drop([dropped], 10_000, () => {})

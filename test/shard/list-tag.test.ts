@@ -38,7 +38,7 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
     let cursor: Uint8Array | undefined
     do {
       const { error, response } = fixture.wait<Page>((done) => {
-        fixture.coordinator.list(bucketOf(), { prefix: bytesOf(prefix), limit, values: false, cursor }, done)
+        fixture.router.list(bucketOf(), { prefix: bytesOf(prefix), limit, values: false, cursor }, done)
       })
       assert.equal(error, undefined)
       frames++
@@ -63,14 +63,10 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
     before,
   )
   // The cursor of another list is refused.
-  const first = fixture.wait<Page>((done) => fixture.coordinator.list(bucketOf(), { limit: 5, values: false }, done))
+  const first = fixture.wait<Page>((done) => fixture.router.list(bucketOf(), { limit: 5, values: false }, done))
     .response!
   const rest = fixture.wait<Page>((done) => {
-    fixture.coordinator.list(
-      bucketOf(),
-      { prefix: bytesOf('{3}'), limit: 1000, values: false, cursor: first.cursor },
-      done,
-    )
+    fixture.router.list(bucketOf(), { prefix: bytesOf('{3}'), limit: 1000, values: false, cursor: first.cursor }, done)
   })
   assert.equal(rest.error?.code, 'BAD_CURSOR')
   fixture.close()

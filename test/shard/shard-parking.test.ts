@@ -35,7 +35,7 @@ test('Shard.receive() keeps all commands of a batch when one of them waits for a
   // These need several segments. The first command that waits is in the middle of a batch.
   const results = Array.from({ length: 60 }, (_, index) =>
     send<WriteResponse>((done) =>
-      fixture.coordinator.mutate(bucketOf(), { op: 'put', key: bytesOf(`key-${index}`), value: value(index) }, done),
+      fixture.router.mutate(bucketOf(), { op: 'put', key: bytesOf(`key-${index}`), value: value(index) }, done),
     ),
   )
   settle()
@@ -51,10 +51,8 @@ test('Shard.receive() applies commands on one key in order while they wait for a
   const key = bytesOf('key')
   const results = Array.from({ length: 60 }, (_, index) =>
     index % 7 === 2
-      ? send<WriteResponse>((done) => fixture.coordinator.mutate(bucketOf(), { op: 'delete', key }, done))
-      : send<WriteResponse>((done) =>
-          fixture.coordinator.mutate(bucketOf(), { op: 'put', key, value: value(index) }, done),
-        ),
+      ? send<WriteResponse>((done) => fixture.router.mutate(bucketOf(), { op: 'delete', key }, done))
+      : send<WriteResponse>((done) => fixture.router.mutate(bucketOf(), { op: 'put', key, value: value(index) }, done)),
   )
   settle()
   assert.ok(results.every(({ error, calls }) => error === undefined && calls === 1))
@@ -67,7 +65,7 @@ test('Shard.receive() refuses each waiting command exactly once when the disk is
   disk.fail({ kind: 'create', error: 'ENOSPC', times: Number.POSITIVE_INFINITY })
   const results = Array.from({ length: 60 }, (_, index) =>
     send<WriteResponse>((done) =>
-      fixture.coordinator.mutate(bucketOf(), { op: 'put', key: bytesOf(`key-${index}`), value: value(index) }, done),
+      fixture.router.mutate(bucketOf(), { op: 'put', key: bytesOf(`key-${index}`), value: value(index) }, done),
     ),
   )
   settle()

@@ -7,7 +7,7 @@ import { errorNumberOf } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
 import type { ReadResponse, WriteRequestOptions, WriteResponse } from '../../src/replication/requests.ts'
-import { ShardResponses } from '../../src/shard/shard-responses.ts'
+import { ShardResults } from '../../src/shard/shard-results.ts'
 import { MemoryBudget } from '../../src/storage/space/memory-budget.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -42,13 +42,13 @@ const sendPut = (
   options: WriteRequestOptions = {},
   of = key,
 ): Result<WriteResponse> =>
-  send((done) => fixture.coordinator.mutate(bucket, { op: 'put', key: of, value: bytesOf(text), options }, done))
+  send((done) => fixture.router.mutate(bucket, { op: 'put', key: of, value: bytesOf(text), options }, done))
 const sendDelete = (fixture: ShardFixture, options: WriteRequestOptions = {}): Result<WriteResponse> =>
-  send((done) => fixture.coordinator.mutate(bucket, { op: 'delete', key, options }, done))
+  send((done) => fixture.router.mutate(bucket, { op: 'delete', key, options }, done))
 const textsOf = ({ values }: ReadResponse): string[] => values.map(({ value }) => textOf(value)).sort()
 /** Reads without running an iteration. */
 const readNow = (fixture: ShardFixture): ReadResponse =>
-  send<ReadResponse>((done) => fixture.coordinator.get(bucket, key, {}, done)).response!
+  send<ReadResponse>((done) => fixture.router.get(bucket, key, {}, done)).response!
 const codeOf = ({ error }: Result<unknown>): string | undefined =>
   error === undefined ? undefined : `${error.code} ${error.outcome}`
 
@@ -133,7 +133,7 @@ test('Shard: preconditions see earlier commands of the same iteration', () => {
   const { fixture } = openFixture()
   const write = (text: string | undefined, options: WriteRequestOptions): Result<WriteResponse> => {
     const operation = text === undefined ? ({ op: 'delete' } as const) : ({ op: 'put', value: bytesOf(text) } as const)
-    return send((done) => fixture.coordinator.mutate(strongBucket, { ...operation, key, options }, done))
+    return send((done) => fixture.router.mutate(strongBucket, { ...operation, key, options }, done))
   }
   const results = [
     write('one', { ifNoneMatch: '*' }),
@@ -337,15 +337,11 @@ test('Shard: a write whose response is lost times out with outcome unknown, but 
 test('Shard: a response with STORE_FULL advises a memory size, whatever the expiry of the key', (t) => {
   const { fixture } = openFixture()
   t.mock.getter(MemoryBudget.prototype, 'memoryMiBWanted', () => 70_000)
-  const { toWrite } = ShardResponses.prototype
-  t.mock.method(
-    ShardResponses.prototype,
-    'toWrite',
-    function (this: ShardResponses, ...args: Parameters<typeof toWrite>) {
-      args[2] = errorNumberOf.get('STORE_FULL')!
-      toWrite.apply(this, args)
-    },
-  )
+  const { toWrite } = ShardResults.prototype
+  t.mock.method(ShardResults.prototype, 'toWrite', function (this: ShardResults, ...args: Parameters<typeof toWrite>) {
+    args[2] = errorNumberOf.get('STORE_FULL')!
+    toWrite.apply(this, args)
+  })
   const [lasting, expiring] = [{}, { ttlMs: 60_000 }].map((options) => fixture.put(key, bytesOf('v'), options).error!)
   assert.match(lasting!.message, /start with --memory 70000mb$/)
   assert.equal(expiring!.message, lasting!.message)

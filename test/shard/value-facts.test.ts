@@ -44,7 +44,7 @@ test('Shard: a delete finds a value that is only in a table, without blocking on
   )
   const existed = (key: string): boolean | undefined => {
     const result = send<WriteResponse>((done) =>
-      lists.fixture.coordinator.mutate(bucketOf(), { op: 'delete', key: bytesOf(key) }, done),
+      lists.fixture.router.mutate(bucketOf(), { op: 'delete', key: bytesOf(key) }, done),
     )
     for (let round = 0; result.calls === 0 && round < 1000; round++) lists.step()
     return result.response?.existed

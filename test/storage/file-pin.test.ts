@@ -119,12 +119,8 @@ class PinRun {
     const options = { durability, timeoutMs: Limits.timeoutMsMax, context: key.context }
     const result = send<WriteResponse>((done) =>
       isDelete
-        ? this.fixture.coordinator.mutate(bucketOf(), { op: 'delete', key: key.name, options }, done)
-        : this.fixture.coordinator.mutate(
-            bucketOf(),
-            { op: 'put', key: key.name, value: bytesOf(next), options },
-            done,
-          ),
+        ? this.fixture.router.mutate(bucketOf(), { op: 'delete', key: key.name, options }, done)
+        : this.fixture.router.mutate(bucketOf(), { op: 'put', key: key.name, value: bytesOf(next), options }, done),
     )
     key.pending = { result, next }
     this.collect()

@@ -1,5 +1,5 @@
 /**
- * A whole node without threads: shards and one coordinator over a simulated disk and clock. Frames
+ * A whole node without threads: shards and one router over a simulated disk and clock. Frames
  * are queued until the next iteration, so a test decides which writes share a group. After a crash
  * of the disk, open a new fixture over it.
  */
@@ -13,7 +13,6 @@ import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
 import { zstd } from '../../src/os/native-codecs.ts'
 import { runCommandSequence } from '../../src/redis/command-sequence.ts'
-import type { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import type {
@@ -22,6 +21,7 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../src/replication/requests.ts'
+import type { Router } from '../../src/replication/router/router.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import type { ActorId } from '../../src/storage/log/log-control.ts'
 import type { LogPosition } from '../../src/storage/log/log-group.ts'
@@ -33,7 +33,6 @@ import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
 import { strayFiles } from '../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../src/storage/tables/table-finder.ts'
 import type { TablesOptions } from '../../src/storage/tables/tables.ts'
-import { SingleNode } from '../replication/coordinator/single-node.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
@@ -49,6 +48,7 @@ import {
   tablesDirectory,
   tablesOptions,
 } from './sim-store.ts'
+import { SingleNode } from './single-node.ts'
 
 /** A bucket with one replica. */
 export const bucketOf = (parts: Partial<ResolvedBucket> = {}): ResolvedBucket =>
@@ -129,8 +129,8 @@ export class ShardFixture {
   readonly shards: Shard[] = []
   readonly memories: ShardMemory[] = []
   readonly front: SingleNode
-  readonly coordinator: Coordinator
-  /** The node thread's access to the shards. The coordinator belongs to the front end. */
+  readonly router: Router
+  /** The node thread's access to the shards. The router belongs to the front end. */
   readonly replica: LocalShards
   readonly hints: LocalHints
   readonly failures: SunwiseError[] = []
@@ -229,7 +229,7 @@ export class ShardFixture {
       clusterKey,
       durability: options.durability ?? 'sync',
     })
-    this.coordinator = this.front.coordinator
+    this.router = this.front.router
     this.replica = new LocalShards({
       clock,
       shards: this.#door(count, replicaThread),
@@ -338,7 +338,7 @@ export class ShardFixture {
     return taken
   }
 
-  /** Delivers responses to the coordinator, or drops them. */
+  /** Delivers responses to the router, or drops them. */
   deliverResponses(drop = false): void {
     const responses = this.#responses
     this.#responses = []
@@ -399,15 +399,15 @@ export class ShardFixture {
     options: WriteRequestOptions = {},
     bucket = bucketOf(),
   ): Result<WriteResponse> {
-    return this.wait((done) => this.coordinator.mutate(bucket, { op: 'put', key, value, options }, done))
+    return this.wait((done) => this.router.mutate(bucket, { op: 'put', key, value, options }, done))
   }
 
   delete(key: Uint8Array, options: WriteRequestOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
-    return this.wait((done) => this.coordinator.mutate(bucket, { op: 'delete', key, options }, done))
+    return this.wait((done) => this.router.mutate(bucket, { op: 'delete', key, options }, done))
   }
 
   get(key: Uint8Array, bucket = bucketOf()): ReadResponse {
-    const { error, response } = this.wait<ReadResponse>((done) => this.coordinator.get(bucket, key, {}, done))
+    const { error, response } = this.wait<ReadResponse>((done) => this.router.get(bucket, key, {}, done))
     if (error !== undefined) throw error
     return response!
   }

@@ -198,6 +198,11 @@ export class StatusMonitor {
     }
   }
 
+  /** Whether a shard refuses writes for lack of disk space or memory. */
+  get isFull(): boolean {
+    return this.#controls().some(isFull)
+  }
+
   #impaired(): NodeDescription['impaired'] {
     const controls = this.#controls()
     const partitionsWhere = (holds: (control: Int32Array) => boolean): number[] => {
@@ -206,11 +211,7 @@ export class StatusMonitor {
     }
     return {
       offline: partitionsWhere((control) => Atomics.load(control, ControlWord.state) !== ShardState.up),
-      full: partitionsWhere(
-        (control) =>
-          Atomics.load(control, ControlWord.diskFull) === 1 ||
-          Atomics.load(control, ControlWord.writeRefusal) !== WriteRefusal.none,
-      ),
+      full: partitionsWhere(isFull),
       resyncing: this.member?.resyncing ?? [],
     }
   }
@@ -308,4 +309,11 @@ export class StatusMonitor {
 function lineOf(finding: DatedFinding): string {
   const { message, advice } = problemOf(finding)
   return `${message}. ${advice}`
+}
+
+function isFull(control: Int32Array): boolean {
+  return (
+    Atomics.load(control, ControlWord.diskFull) === 1 ||
+    Atomics.load(control, ControlWord.writeRefusal) !== WriteRefusal.none
+  )
 }

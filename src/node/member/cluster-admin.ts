@@ -75,7 +75,7 @@ export class ClusterAdmin {
         if (bucket === undefined)
           return done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket no longer exists'), undefined)
         const { key } = query
-        return member.quorums.inspect(bucket, key, (error, inspected) => {
+        return member.inspector.inspect(bucket, key, (error, inspected) => {
           if (inspected === undefined) done(error, undefined)
           else done(undefined, keyDocument(topology, bucket, key, isAlive, inspected))
         })

@@ -3,17 +3,18 @@
  * and holds back requests while this member catches up with changes that it may have missed.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { Entry, type Handler } from '../../batch/entry.ts'
 import { catchUpMs, EpochSync } from '../../cluster/topology/epoch-sync.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ClusterMember } from '../../replication/member.ts'
-import { tooLate } from '../../replication/quorum.ts'
+import { bucketsChanged, tooLate } from '../../replication/quorum.ts'
 import { Channel, framed } from '../../replication/replica/peer-network.ts'
-import type { Callback, DataRequest } from '../../replication/requests.ts'
+import type { Callback } from '../../replication/requests.ts'
 import { decodeMessage, encodeMessage } from '../../threads/request-codec.ts'
-import { signalOf } from '../../threads/request-link.ts'
+import type { ListRequest } from '../../threads/request-link.ts'
 
 export type EpochGateOptions = {
   readonly nodeId: string
@@ -79,38 +80,62 @@ export class EpochGate {
     return { outcome, unconfirmed: others.map((nodeId) => memberLabel(member.topology!.members, nodeId)) }
   }
 
-  /** Runs a client's request with the current settings of its bucket. */
-  run(request: DataRequest, done: Callback<unknown>): void {
-    if (this.isCatchingUp) return this.#runLater(request, done)
-    const { member } = this.#options
-    // The sender's copy of the bucket may be older or newer than the topology.
-    const bucket = member.bucket(request.bucketId)
-    if (bucket === undefined) done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket was deleted'), undefined)
-    else member.coordinator.coordinate(bucket, request, done)
+  /** Passes a client's entry to the coordinator. */
+  submit(entry: Entry, handler: Handler, token: number): void {
+    if (this.isCatchingUp) this.#submitLater(new Entry().copy(entry), handler, token)
+    else this.#options.member.coordinator.submit(entry, handler, token)
   }
 
-  #runLater(request: DataRequest, done: Callback<unknown>): void {
-    const { member, clock, usersVersion } = this.#options
-    const checkedWith = usersVersion()
-    const bytes = encodeMessage(request)
-    if (this.#deferred.length >= Limits.pendingRequestsMax || this.#heldBytes + bytes.length > Limits.pendingBytesMax) {
-      const message = 'Too many requests are waiting while this node catches up with its cluster; try again'
-      return done(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), undefined)
+  #submitLater(entry: Entry, handler: Handler, token: number): void {
+    const { member, clock } = this.#options
+    const nowMs = clock.monotonicMs()
+    const settings = (): string => JSON.stringify(member.bucket(entry.bucketId))
+    const madeWith = settings()
+    this.#runLater(entry.bucketId, entry.capacity, entry.deadlineMs(nowMs) - nowMs, (error) => {
+      // The entry depends on the settings of its bucket.
+      const problem = error ?? (settings() === madeWith ? undefined : bucketsChanged())
+      if (problem === undefined) member.coordinator.submit(entry, handler, token)
+      else handler.onResult(problem, token)
+    })
+  }
+
+  /** Runs a list with the current settings of its bucket. */
+  list(request: ListRequest, done: Callback<unknown>): void {
+    const { member, clock } = this.#options
+    const run = ({ bucketId, options }: ListRequest): void => {
+      // The sender's copy of the bucket may be older or newer than the topology.
+      const bucket = member.bucket(bucketId)
+      if (bucket === undefined) done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket was deleted'), undefined)
+      else member.router.list(bucket, options, done)
     }
-    this.#heldBytes += bytes.length
+    if (!this.isCatchingUp) return run(request)
     // The caller may reuse the memory of the request.
-    const copy = decodeMessage(bytes, 0, bytes.length) as DataRequest
-    Object.assign(copy.options, { signal: signalOf(request) })
-    const { timeoutMs = Limits.timeoutMsDefault } = copy.options
-    const beganMs = clock.monotonicMs()
+    const bytes = encodeMessage(request)
+    const { bucketId, options } = decodeMessage(bytes, 0, bytes.length) as ListRequest
+    const { timeoutMs = Limits.timeoutMsDefault } = options
+    const deadlineMs = clock.monotonicMs() + timeoutMs
+    this.#runLater(bucketId, bytes.length, timeoutMs, (error) => {
+      if (error !== undefined) done(error, undefined)
+      else
+        run({ op: 'list', bucketId, options: { ...options, timeoutMs: Math.ceil(deadlineMs - clock.monotonicMs()) } })
+    })
+  }
+
+  /** Holds back a request of `bytes`. Calls `run` when it may go on, or with the reason why it must not. */
+  #runLater(bucketId: number, bytes: number, timeoutMs: number, run: (error: SunwiseError | undefined) => void): void {
+    const { member, clock, usersVersion } = this.#options
+    if (this.#deferred.length >= Limits.pendingRequestsMax || this.#heldBytes + bytes > Limits.pendingBytesMax) {
+      const message = 'Too many requests are waiting while this node catches up with its cluster; try again'
+      return run(new SunwiseError('OVERLOADED', message, { outcome: 'none' }))
+    }
+    this.#heldBytes += bytes
+    const checkedWith = usersVersion()
+    const deadlineMs = clock.monotonicMs() + timeoutMs
     // Leave half of the time for the request itself.
     this.#hold(timeoutMs / 2, () => {
-      Object.assign(copy.options, { timeoutMs: Math.floor(timeoutMs - (clock.monotonicMs() - beganMs)) })
-      const bucket = member.bucket(copy.bucketId)
-      if (copy.options.timeoutMs! < 1) done(tooLate(), undefined)
-      else if (usersVersion() !== checkedWith) done(usersChanged(), undefined)
-      else if (bucket === undefined) done(bucketReplaced(), undefined)
-      else member.coordinator.coordinate(bucket, copy, done)
+      if (deadlineMs - clock.monotonicMs() < 1) run(tooLate())
+      else if (usersVersion() !== checkedWith) run(usersChanged())
+      else run(member.bucket(bucketId) === undefined ? bucketReplaced() : undefined)
     })
   }
 

@@ -43,7 +43,7 @@ import {
 } from '../../replication/replica/peer-network.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import type { AdminHandlers, ServingInit, ToThread } from '../../threads/messages.ts'
-import { containingBugs, type NodeCall, requestServer } from '../../threads/request-link.ts'
+import { type NodeThread, RequestServer } from '../../threads/request-link.ts'
 import { ThreadCalls } from '../../threads/thread-calls.ts'
 import { applicationThread } from '../../threads/thread-links.ts'
 import { iterationMsMax, ThreadLoop } from '../../threads/thread-loop.ts'
@@ -243,10 +243,14 @@ export class MemberRunner {
     const calls: ThreadCalls<AdminHandlers, AdminHandlers> = new ThreadCalls((message) => calls.receive(message), {
       admin: (request) => node.admin(request),
     })
-    const run = containingBugs(this.#run, (thrown) =>
-      node.logger.emit('node.error', { what: 'A request failed', error: stackOf(thrown) }),
-    )
-    this.#runtime = new ThreadRuntime(init, calls, Buffer.allocUnsafe, run)
+    const server = new RequestServer({
+      links: () => this.#runtime.links,
+      clock: () => this.#runtime.clock,
+      member: { submit: this.#submit, request: this.#request },
+      explain: (error) => (this.topology === undefined ? error : errorWithNames(error, this.topology)),
+      log: (thrown) => node.logger.emit('node.error', { what: 'A request failed', error: stackOf(thrown) }),
+    })
+    this.#runtime = new ThreadRuntime(init, calls, Buffer.allocUnsafe, server)
     const { links, bell, clock } = this.#runtime
     const { nodeId } = node.identity
     this.#admin = new ClusterAdmin({
@@ -258,11 +262,7 @@ export class MemberRunner {
       self: () => this.#self(),
     })
     this.#loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
-    links.handle(
-      requestServer(links, clock, run),
-      (u8, i32, start) => this.#member?.receiveResponse(u8, i32, start),
-      this.#loop.schedule,
-    )
+    links.handle(server.receive, (u8, i32, start) => this.#member?.receiveResponse(u8, i32, start), this.#loop.schedule)
     this.#runtime.connect(init)
     this.#runtime.broadcasts.peers = {
       members: () => (this.#hasClusterUsers ? (this.#member?.otherMembers() ?? []) : []),
@@ -397,7 +397,7 @@ export class MemberRunner {
       if (this.#hasOthers) await delay(hearMs)
     }
     const endMs = performance.now() + responseTimeoutMs
-    const pending = (): number => (this.#member?.quorums.pendingCount ?? 0) + (this.#gate?.deferredCount ?? 0)
+    const pending = (): number => (this.#member?.pendingCount ?? 0) + (this.#gate?.deferredCount ?? 0)
     while (pending() > 0 && performance.now() < endMs) await delay(1)
     this.#isClosed = true
     this.#lifecycle.close()
@@ -555,10 +555,11 @@ export class MemberRunner {
       seeds: this.#seeds,
       describe: (sinceMs) => node.status.describe(sinceMs),
       sharedRouting: node.sharedRouting,
-      defer: process.nextTick,
+      defer: setImmediate,
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gate?.isCatchingUp === true,
       isDiskStalled: () => node.isDiskStalled,
+      isFull: () => node.status.isFull,
       adopted: (topology) => this.#adopt(topology),
       woke: () => this.#ticker.wake(tickMs),
       logger: node.logger,
@@ -724,8 +725,17 @@ export class MemberRunner {
     this.#loop.schedule()
   }
 
-  /** Runs a request of a client or an operator, from any thread. */
-  readonly #run: NodeCall = (request, done) => {
+  /** Runs the entry of a client, from any thread. */
+  readonly #submit: NodeThread['submit'] = (entry, handler, token) => {
+    const gate = this.#gateOf()
+    if (gate === undefined || !this.#hasClusterUsers)
+      return handler.onResult(new SunwiseError('NOT_READY', this.#whyNotReady()), token)
+    this.#member!.wake()
+    gate.submit(entry, handler, token)
+  }
+
+  /** Runs a list or the request of an operator, from any thread. */
+  readonly #request: NodeThread['request'] = (request, done) => {
     if (request.op === 'change' && request.change.type === 'init') {
       this.#foundCluster().then(
         ({ clusterId, epoch }) => done(undefined, { clusterId, epoch }),
@@ -736,11 +746,10 @@ export class MemberRunner {
     const member = this.#member
     if (member?.topology === undefined || !this.#hasClusterUsers)
       return done(new SunwiseError('NOT_READY', this.#whyNotReady()), undefined)
-    const respond: typeof done = (error, result) => done(error && errorWithNames(error, member.topology!), result)
-    if (request.op === 'query') return this.#admin.query(member, request.query, respond)
-    if (request.op === 'change') return this.#admin.change(member, request.change, request.requester, respond)
+    if (request.op === 'query') return this.#admin.query(member, request.query, done)
+    if (request.op === 'change') return this.#admin.change(member, request.change, request.requester, done)
     member.wake()
-    this.#gateOf()!.run(request, respond)
+    this.#gateOf()!.list(request, done)
   }
 
   /** Proposes a change of metadata. Resolves when every reachable member uses the result. */

@@ -2,13 +2,13 @@
  * Reads a key from each of its replicas, so that an operator can see why a read returns what it
  * does. Merges and repairs nothing.
  */
-import { copyOf } from '../../base/bytes.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { decodedSet } from '../../batch/key-record.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
+import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { digest, digestText, liveVersions } from '../../versions/version-set.ts'
-import { decodedSet } from '../quorum.ts'
 import type { ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -50,12 +50,7 @@ export class KeyInspector {
    * Queries every node that serves reads or writes of the key. Nodes that do not respond by the
    * deadline are reported with `TIMEOUT`.
    */
-  inspect(
-    bucket: ResolvedBucket,
-    key: Uint8Array,
-    timeoutMs: number,
-    done: Callback<readonly InspectedReplica[]>,
-  ): void {
+  inspect(bucket: ResolvedBucket, key: Uint8Array, done: Callback<readonly InspectedReplica[]>): void {
     const { replicas } = this.#options
     const routing = this.#options.routing()
     if (this.#pending >= inspectionsMax)
@@ -73,8 +68,8 @@ export class KeyInspector {
         nodes.map((node) => results.find(({ nodeId }) => nodeId === node)!),
       )
     }
-    const request = { partition, bucketId: bucket.id, key: copyOf(key), wantsSet: true }
-    const call = { purpose: 'client', timeoutMs } as const
+    const request = { bucketId: bucket.id, key }
+    const call = { purpose: 'client', timeoutMs: Limits.timeoutMsDefault / 2 } as const
     for (const node of nodes) {
       if (!routing.isAlive(node)) responded({ nodeId: node, error: 'TIMEOUT' })
       else {
@@ -89,9 +84,9 @@ export class KeyInspector {
 
   #describe(nodeId: string, { set: bytes, isDurable }: ReplicaReadResponse): InspectedReplica {
     const { actors } = this.#options
-    const set = bytes && decodedSet(bytes, actors)
+    const set = decodedSet(bytes, actors)
     if (set instanceof SunwiseError) return { nodeId, error: set.code }
-    if (set === undefined || set.versions.length === 0) return { nodeId, values: 0, isDurable }
+    if (set.versions.length === 0) return { nodeId, values: 0, isDurable }
     const values = liveVersions(set, this.#options.clock.epochMs()).length
     return { nodeId, etag: digestText(digest(set, actors)), values, isDurable }
   }

@@ -8,7 +8,7 @@
  * begins there. A list with a prefix starts with all partitions, so few matches need one round.
  *
  * If nodes are slower than usual, one more replica of each pending partition is queried, as for
- * reads (quorum-read.ts). Slow nodes are queried last for the rest of the list. An error concerns
+ * reads (reads.ts). Slow nodes are queried last for the rest of the list. An error concerns
  * only the first partition of a request. The others are read from other replicas, or in the next
  * round. A node that cannot be reached is not queried. If a partition has no quorum without a
  * suspected node, the list waits briefly for it, as a read does.
@@ -38,7 +38,7 @@ import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { endOfPrefix, greaterKey, type ListBounds, lesserKey, successorOf } from '../../shard/key-range.ts'
 import { decodeSet } from '../../storage/portable-record.ts'
-import type { ActorRegistry } from '../../versions/actor-registry.ts'
+import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { join, liveVersions, type VersionSet } from '../../versions/version-set.ts'
 import { badCursor, isRangeList } from '../checks.ts'
 import { CursorCodec, type CursorScope } from '../cursor.ts'
@@ -49,7 +49,6 @@ import { mergePages, type PageRange, type ReplicaPage, readPages } from '../repl
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Callback, ListRequestOptions, QuorumLevel, Receipt, ReceiptNode, ResolvedBucket } from '../requests.ts'
-import { admitReturned } from './quorum-read.ts'
 
 export type QuorumListOptions = {
   /** This node. */
@@ -58,7 +57,6 @@ export type QuorumListOptions = {
   readonly replicas: Pick<Replicas, 'of'>
   readonly routing: () => Routing
   readonly clusterKey: Uint8Array
-  readonly actors: ActorRegistry
   /** Maximum number of pages being built. Default: `Limits.listsPendingMax`. */
   readonly listsMax?: number
 }
@@ -156,6 +154,8 @@ const noBytes = new Uint8Array(0)
 const noNodes: readonly string[] = []
 
 export class QuorumList {
+  /** Resolves the actors of the sets in a page. */
+  readonly actors = new ActorRegistry()
   readonly #options: QuorumListOptions
   readonly #cursors: CursorCodec
   readonly #lists = new Set<List>()
@@ -467,7 +467,7 @@ export class QuorumList {
   }
 
   #merged(sets: readonly Uint8Array[]): VersionSet | undefined {
-    const { actors } = this.#options
+    const { actors } = this
     let merged: VersionSet | undefined
     let before: Uint8Array | undefined
     for (const bytes of sets) {
@@ -610,4 +610,10 @@ function ofPartition(partition: number, { code, message }: SunwiseError): Sunwis
 
 function unreadable(node: string): SunwiseError {
   return new SunwiseError('INTERNAL', `Cannot read the keys that ${node} sent`, { outcome: 'none' })
+}
+
+/** Lets a read query the replicas that have become reachable since it began. */
+function admitReturned(read: PartitionRead, routing: Routing): void {
+  read.others.push(...read.unreachable.filter((node) => routing.isAlive(node)))
+  read.unreachable = read.unreachable.filter((node) => !routing.isAlive(node))
 }

@@ -318,11 +318,10 @@ export class ReplicaExchange {
     const { replicas, durability } = this.#options
     const { own } = replicas
     const peer = replicas.of(this.peer)
-    const where = { partition: this.partition, bucketId: bucket.id, key: difference.key }
-    const read = { ...where, wantsSet: true }
+    const where = { bucketId: bucket.id, key: difference.key }
     const merge = { ...where, durability: bucket.durability ?? durability }
     const push = (theirs: Uint8Array, isHere: boolean): void =>
-      own.read(read, this.#call, (_error, held) => {
+      own.read(where, this.#call, (_error, held) => {
         if (held === undefined) return done(false, false)
         const { set } = held
         this.#options.window.record(Math.max(set.length, theirs.length))
@@ -350,8 +349,8 @@ export class ReplicaExchange {
       )
     // If the peer has seen a version but no longer stores it, the version was deleted there.
     if (!difference.isThere) return pull(emptyRecord)
-    peer.read(read, this.#call, (_error, response) => {
-      if (response?.set === undefined || response.bootId !== this.#bootId) done(false, false)
+    peer.read(where, this.#call, (_error, response) => {
+      if (response === undefined || response.bootId !== this.#bootId) done(false, false)
       else pull(response.set)
     })
   }

@@ -381,7 +381,7 @@ export class HintStore implements HintSink {
       this.#queues.get(hint.target)!.window.record(state.set.length)
       const call: ReplicaCall = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
       replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, response) => {
-        if (response !== undefined) this.#responded(hint, revision, to, response.credit ?? inFlightMax)
+        if (response !== undefined) this.#responded(hint, revision, to, response.credit)
         else if (!(error instanceof CallError)) retry()
         else if (error.reason === 'refused') this.#responded(hint, revision, to, error.credit, error)
         else if (error.reason === 'timeout') this.#slowDown(hint)
@@ -392,7 +392,7 @@ export class HintStore implements HintSink {
 
   #mergeOf({ bucketId, key }: Hint, bucket: ResolvedBucket, set: Uint8Array): MergeRequest {
     const durability = bucket.durability ?? this.#options.durability
-    return { partition: partitionOfKey(key), bucketId, key, set, durability }
+    return { bucketId, key, set, durability }
   }
 
   /** Lowers the target's limit after a timeout, which suggests too many hints in flight. */
@@ -414,7 +414,7 @@ export class HintStore implements HintSink {
     const { bucketId, key } = hint
     localHints.read(hint, responseTimeoutMs, (_, read) => {
       if (read === undefined) return done(undefined)
-      replicas.own.read({ partition: partitionOfKey(key), bucketId, key, wantsSet: true }, ownCall, (_error, held) => {
+      replicas.own.read({ bucketId, key }, ownCall, (_error, held) => {
         if (held === undefined) return done(undefined)
         const set = read.hint?.set
         // An empty set adds nothing to a merge and needs no delivery.

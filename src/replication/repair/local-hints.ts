@@ -5,16 +5,15 @@
 import { assert } from '../../base/assert.ts'
 import { pad4 } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
+import { Entry, EntryFlag } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { handlerOf } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { FrameKind, ListEnd, listCommandBytes, recordsResponseBytes, writeCommandBytes } from '../../shard/command.ts'
-import {
-  encodeGetCommand,
-  encodeHintCommand,
-  encodeHintListCommand,
-  keyCommandSize,
-} from '../../shard/command-codec.ts'
+import { ListEnd, listCommandBytes, recordsResponseBytes } from '../../shard/command.ts'
+import { encodeHintListCommand } from '../../shard/command-codec.ts'
 import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
 import {
   decodeRecord,
@@ -25,7 +24,7 @@ import {
   simpleValueStart,
   valuePadding,
 } from '../../storage/record.ts'
-import { type LocalShards, type Merged, mergedIn, type ShardCommand } from '../replica/local-shards.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
 
 /** A hint as stored in its record. Without a set it names only a key. */
 export type StoredHint = { readonly set: Uint8Array | undefined }
@@ -63,30 +62,20 @@ export class LocalHints {
     set: Uint8Array | undefined,
     durability: Durability,
     timeoutMs: number,
-    done: Done<Merged>,
+    done: Done<{ readonly isDurable: boolean }>,
   ): void {
-    this.#shards.send(this.#change(hint, set ?? noSet, durability), timeoutMs, done)
+    const decode = (result: Result) => ({ isDurable: result.has(ResultFlag.durable) })
+    this.#submit(FrameKind.keepHint, hint, set ?? noSet, durability, timeoutMs, decode, done)
   }
 
   /** Removes a hint. Does not wait for stable storage. */
   drop(hint: HintKey, timeoutMs: number, done: (error: SunwiseError | undefined) => void): void {
-    this.#shards.send(this.#change(hint, undefined, 'os'), timeoutMs, (error) => done(error))
+    this.#submit(FrameKind.dropHint, hint, noSet, 'os', timeoutMs, () => undefined, done)
   }
 
   /** Reads a hint, after all earlier changes to it. */
   read(hint: HintKey, timeoutMs: number, done: Done<{ readonly hint: StoredHint | undefined }>): void {
-    const { key, slot, hash } = this.#addressOf(hint)
-    this.#shards.send(
-      {
-        partition: partitionOfSlot(slot),
-        bytes: writeCommandBytes + pad4(key.length),
-        isRead: true,
-        encode: (target, requestId) => encodeGetCommand(target, slot, requestId, hintBucketId, hash, key, true),
-        decode: (u8, i32, start) => ({ hint: hintIn(u8, i32, start) }),
-      },
-      timeoutMs,
-      done,
-    )
+    this.#submit(FrameKind.read, hint, noSet, 'os', timeoutMs, (result) => ({ hint: hintIn(result) }), done)
   }
 
   /** Lists one shard's hints, starting at `cursor`. `isAlone`: lists only that partition. */
@@ -106,37 +95,39 @@ export class LocalHints {
     )
   }
 
-  /** Returns the command that merges `value` into the hint's record. Undefined removes the record. */
-  #change(hint: HintKey, value: Uint8Array | undefined, durability: Durability): ShardCommand<Merged> {
-    const { key, slot, hash } = this.#addressOf(hint)
-    const storedAtMs = Math.floor(this.#clock.epochMs())
-    return {
-      partition: partitionOfSlot(slot),
-      bytes: keyCommandSize(key.length, value?.length ?? 0, 0),
-      isRead: false,
-      encode: (target, requestId) =>
-        encodeHintCommand(target, slot, requestId, hash, key, value, DurabilityNumber[durability], storedAtMs),
-      decode: mergedIn,
-    }
-  }
-
-  /** The record has a key of its own, but is in the slot of the key that the hint is about. */
-  #addressOf(hint: HintKey): { readonly key: Uint8Array; readonly slot: number; readonly hash: number } {
-    const key = encodeHintKey(hint)
-    return { key, slot: slotOfKey(hint.key, 0, hint.key.length), hash: this.#shards.hashOf(hintBucketId, key) }
+  #submit<Response>(
+    kind: number,
+    hint: HintKey,
+    value: Uint8Array,
+    durability: Durability,
+    timeoutMs: number,
+    decode: (result: Result) => Response,
+    done: Done<Response>,
+  ): void {
+    const entry = new Entry().create(kind, hintBucketId, encodeHintKey(hint), value.length)
+    entry.u8.set(value, entry.bodyStart)
+    // The record has a key of its own, but is in the slot of the key that the hint is about.
+    entry.slot = slotOfKey(hint.key, 0, hint.key.length)
+    entry.flags = EntryFlag.afterWrites
+    entry.durability = DurabilityNumber[durability]
+    entry.deadline = Math.ceil(this.#clock.monotonicMs() + timeoutMs)
+    entry.term = Math.floor(this.#clock.epochMs())
+    const handler = handlerOf((result) =>
+      result instanceof Result ? done(undefined, decode(result)) : done(result, undefined),
+    )
+    this.#shards.submit(entry, handler, 0)
+    entry.release()
   }
 }
 
-function hintIn(u8: Uint8Array, i32: Int32Array, start: number): StoredHint | undefined {
-  assert(u8[start] === FrameKind.recordsResponse, 'Hints must get a records response')
-  if (i32[(start >>> 2) + 2] === 0) return undefined
-  const version = decodeRecord(u8, i32, start + recordsResponseBytes).versions[0]
+function hintIn({ u8, i32, bodyStart }: Result): StoredHint | undefined {
+  const version = decodeRecord(u8, i32, bodyStart).versions[0]
   if (version === undefined || version.tombstone) return undefined
   return { set: version.value.length === 0 ? undefined : version.value }
 }
 
-function pageIn(u8: Uint8Array, i32: Int32Array, start: number): HintPage {
-  assert(u8[start] === FrameKind.recordsResponse, 'Hints must get a records response')
+function pageIn({ u8, i32, start, kind }: Result): HintPage {
+  assert(kind === FrameKind.page, 'A list must get a page')
   const word = start >>> 2
   const end = start + recordsResponseBytes + i32[word + 2]!
   const hints: ListedHint[] = []

@@ -50,7 +50,7 @@ export class ReplicaManager implements ComparedPartitions {
   #moving: readonly PartitionReplica[] = []
   #leftOver: readonly PartitionReplica[] = []
   /** Requests to the shards from before the last `adopt` that have not ended. */
-  #before: ReadonlySet<object> = new Set()
+  #before: ReadonlySet<number> = new Set()
   /** Commands that the shards have not responded to yet. */
   #isTracking = false
   #isDropping = false

@@ -413,7 +413,7 @@ export class Transfers {
         if (bucket === undefined || !stream.reached.has(transfer)) continue
         const durability = bucket.durability ?? this.#options.durability
         left++
-        replicas.own.merge({ partition, bucketId: bucket.id, key, set, durability }, this.#call, (error) => {
+        replicas.own.merge({ bucketId: bucket.id, key, set, durability }, this.#call, (error) => {
           if (error !== undefined) undo(stream, transfer)
           settle()
         })

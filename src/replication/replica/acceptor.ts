@@ -8,9 +8,9 @@ import type { Done } from '../../env.ts'
 export type Acceptor = {
   of(partition: number): number
   highestOf(partition: number): number
-  isLatest(partition: number, term: number): boolean
   learn(partition: number, term: number): void
   admit(partition: number, term: number): SunwiseError | undefined
-  prepare(partition: number, term: number, done: Done): void
+  hasPromised(partition: number, term: number): boolean
+  promise(partition: number, term: number, done: Done): void
   adopt(partition: number, highest: number, done: Done): void
 }

@@ -1,63 +1,41 @@
 /**
- * Sends commands to the shards of this node and matches their responses. own-replica.ts builds the
- * `Replica` calls on it. Version sets have the encoding used between nodes (storage/portable-record.ts).
+ * Takes entries and commands to the shards of this node, and their results back. Reads of single
+ * keys run on the calling thread, which also loads the table blocks that they need.
  *
- * Reads of single keys run on the calling thread, which also loads the table blocks that they need.
- *
- * It knows nothing of other nodes, quorum levels or receipts. The class has no thread: requests
- * take a callback, `receive` handles responses, and `tick` checks deadlines.
+ * It knows nothing of other nodes, quorum levels or receipts. The class has no thread: `receive`
+ * handles the frames of the shards, and `tick` checks deadlines.
  */
 import { assert } from '../../base/assert.ts'
-import { pooledBytes, pooledCopyOf } from '../../base/byte-pool.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, pad4 } from '../../base/bytes.ts'
-import { errorCodeOf, outcomeOf, SunwiseError } from '../../base/errors.ts'
+import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
-import { firstPartitionOfShard, partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slots.ts'
-import { type Durability, DurabilityNumber, Limits } from '../../config.ts'
+import { Calls } from '../../batch/calls.ts'
+import { Entry, EntryFlag, type Handler, type Service } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { KeyRecord } from '../../batch/key-record.ts'
+import { handlerOf } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { firstPartitionOfShard, shardOfPartition } from '../../cluster/slots.ts'
+import { Limits } from '../../config.ts'
 import type { Clock, FrameTarget, Shards } from '../../env.ts'
-import {
-  CommandFlag,
-  CompareVerb,
-  FrameKind,
-  joinHalves,
-  ListEnd,
-  recordsResponseBytes,
-  setResponseBytes,
-  writeCommandBytes,
-} from '../../shard/command.ts'
+import { CompareVerb, ListEnd, recordsResponseBytes } from '../../shard/command.ts'
 import {
   compareCommandSize,
   encodeCompareCommand,
-  encodeGetCommand,
-  encodeMergeCommand,
   encodePartitionsCommand,
   encodeReplicaListCommand,
-  encodeStepFrame,
-  encodeWriteCommand,
-  keyCommandSize,
-  mutationBytesOf,
   partitionsCommandSize,
   type ReplicaListRequest,
   replicaListSize,
-  type WriteCommand,
 } from '../../shard/command-codec.ts'
-import {
-  decodeStepResult,
-  encodeStepCommand,
-  type StepCommand,
-  type StepResult,
-} from '../../shard/strong/step-command.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
-import { emptyRecord, encodeSet } from '../../storage/portable-record.ts'
-import { type Allocate, decodeRecord } from '../../storage/record.ts'
+import type { Allocate } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
-import { emptyVersionSet, type VersionSet } from '../../versions/version-set.ts'
-import { messageOf } from '../checks.ts'
 import { wrongEpoch } from '../quorum.ts'
-import { PendingTable } from './pending.ts'
 
 export type LocalShardsOptions = {
   readonly clock: Clock
@@ -71,17 +49,8 @@ export type LocalShardsOptions = {
   readonly isResyncPending?: (partition: number) => boolean
   /** Called when a request is refused because the partition must be compared first. */
   readonly refused?: (partition: number) => void
-}
-
-/** A replica's encoded version set of a key, and whether it is on stable storage. */
-export type StoredSet = { readonly set: Uint8Array; readonly isDurable: boolean }
-
-/** The set after a write. */
-export type WrittenSet = StoredSet & {
-  /** A mutation with a stamp before this time was not applied. Milliseconds since 1970. */
-  readonly closedMs: number
-  /** Only after a delete: the key had a live value. */
-  readonly hadValue?: boolean | undefined
+  /** Returns the lowest term that this replica accepts. Undefined on threads that get no entry with a term. */
+  readonly promised?: (partition: number) => number
 }
 
 /** Keys of partitions with this replica's version sets, ordered by partition and key. */
@@ -99,23 +68,7 @@ export type StoredPage = {
   readonly isCongested?: boolean
 }
 
-export type Merged = {
-  readonly isDurable: boolean
-  /**
-   * After a checked merge: the replica's set without its values, unless it agrees with the set that
-   * was sent (version-set.ts: agreesWith).
-   */
-  readonly causalContext?: Uint8Array | undefined
-  /** Only with a causal context: the key had a live value before the merge. */
-  readonly hadValue?: boolean | undefined
-  /** The replica may have forgotten tombstones with stamps before this time. Milliseconds since 1970. */
-  readonly closedMs?: number | undefined
-}
-
 type Done<Response> = (error: SunwiseError | undefined, response: Response | undefined) => void
-
-/** Decodes a response that reports no error. Its bytes may change after this returns. */
-type Decode<Response> = (u8: Uint8Array, i32: Int32Array, start: number) => Response
 
 /** A command for the shard of a partition. */
 export type ShardCommand<Response> = {
@@ -125,46 +78,30 @@ export type ShardCommand<Response> = {
   /** Whether the command changes nothing. Otherwise its outcome is unknown if no response comes. */
   readonly isRead: boolean
   readonly encode: (target: FrameTarget, requestId: number) => void
-  readonly decode: Decode<Response>
+  /** Its bytes may change after this returns. */
+  readonly decode: (result: Result) => Response
 }
 
 /**
- * Decodes the shard's response to `writeAlone`. `done` gets the errors that come without a
- * response.
+ * How a read on this thread ended. `needsBlock`: it must load a block of a table first.
+ * `needsShard`: only the shard that owns the key can read it.
  */
-export type SummaryReader = {
-  readonly kind: 'summary'
-  readonly done: Done<never>
-  receive(errorNumber: number, u8: Uint8Array, i32: Int32Array, start: number): void
-}
+export type Peeked = 'found' | 'needsBlock' | 'needsShard' | SunwiseError
 
-/** A command that waits for its response. */
-type Waiting<Response> = {
-  readonly kind: 'read' | 'write'
-  decode(u8: Uint8Array, i32: Int32Array, start: number): Response
-  done(error: SunwiseError | undefined, response: Response | undefined): void
-}
+const nothing = new Uint8Array(0)
+/** A larger buffer of a read is not kept for the next one. */
+const keptBytesMax = 64 * 1024
 
-/** A read that waits for the disk on this thread. */
-type Loading<Response> = {
-  readonly kind: 'load'
-  done(error: SunwiseError | undefined, response: Response | undefined): void
-}
-
-type Pending = SummaryReader | Waiting<unknown> | Loading<unknown>
-
-/** Continues a read with its blocks. False: it needs another one, and `done` is not called. */
-type ContinueRead<Response> = (loaded: readonly LoadedBlock[], done: Done<Response>) => boolean
-
-/** The result of a read that must continue with `LocalShards.load`. */
-export const needsBlock = 'needs a block'
-
-const noDotSet = new Uint8Array(0)
-
-export class LocalShards {
+export class LocalShards implements Service {
   readonly #options: LocalShardsOptions
   readonly #hash: KeyHash
-  readonly #pending = new PendingTable<Pending>()
+  /** Their targets are shards. */
+  readonly #calls = new Calls()
+  readonly #record = new KeyRecord()
+  readonly #digest = { low: 0, high: 0 }
+  readonly #sent = new Entry()
+  readonly #read = new Result()
+  readonly #received = new Result()
   readonly #touched = new Uint8Array(Limits.partitions)
   /** Number of calls of `drop`, and for each partition the last call that named it. */
   #drops = 0
@@ -181,7 +118,7 @@ export class LocalShards {
 
   /** Number of pending requests. */
   get pendingCount(): number {
-    return this.#pending.count
+    return this.#calls.count
   }
 
   /** Whether the partition is known to have data on this node. */
@@ -201,120 +138,85 @@ export class LocalShards {
     this.#touched[partition] = 1
   }
 
-  /** Returns the pending requests, so that the caller can check later which have ended. */
-  underWay(): ReadonlySet<object> {
-    return this.#pending.requests()
+  /** Returns the ids of the pending requests, so that the caller can check later which have ended. */
+  underWay(): ReadonlySet<number> {
+    return new Set(this.#calls.ids())
   }
 
   /** Fails requests that the shards did not respond to in time. */
   tick(): void {
-    this.#pending.sweep(this.#options.clock.monotonicMs(), (request) => {
-      const message = `The ${request.kind === 'load' ? 'disk' : 'shard'} did not respond before the deadline`
-      request.done(new SunwiseError('TIMEOUT', message, { outcome: outcomeFor(request) }), undefined)
-    })
+    if (this.#calls.count === 0) return
+    this.#fail(
+      this.#calls.ids(this.#options.clock.monotonicMs()),
+      'TIMEOUT',
+      'The shard or its disk did not respond before the deadline',
+    )
   }
 
   /** Fails requests to a shard that has stopped. */
   shardDown(shard: number): void {
-    this.#pending.failShard(shard, (request) => {
-      const message = `Shard ${shard} stopped before it responded`
-      request.done(new SunwiseError('SHARD_UNAVAILABLE', message, { outcome: outcomeFor(request) }), undefined)
-    })
+    const ids = this.#calls.ids().filter((id) => this.#calls.targetOf(id) === shard)
+    this.#fail(ids, 'SHARD_UNAVAILABLE', `Shard ${shard} stopped before it responded`)
   }
 
   /** Fails all requests, because the store is closing. */
   close(): void {
-    this.#pending.failShard(-1, (request) => {
-      const outcome = outcomeFor(request)
-      request.done(new SunwiseError('CLOSED', 'The store closed before the request finished', { outcome }), undefined)
-    })
+    this.#fail(this.#calls.ids(), 'CLOSED', 'The store closed before the request finished')
   }
 
-  /** Returns the hash under which the shards store a key. */
-  hashOf(bucketId: number, key: Uint8Array): number {
-    this.#hash.update(bucketId, key, 0, key.length)
-    return this.#hash.low
+  /** A write may take effect once it was sent. A read never does. */
+  #fail(ids: readonly number[], code: SunwiseError['code'], message: string): void {
+    this.#calls.fail(
+      ids,
+      (_shard, isWrite) => new SunwiseError(code, message, { outcome: isWrite ? 'unknown' : 'none' }),
+    )
   }
 
-  /** Sends a command. Writes and merges do not use this, because it allocates more. */
+  /** Returns the hash under which the shards store the key of an entry. */
+  hashOf({ bucketId, u8, keyStart, keyBytes }: Entry): number {
+    this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
+    return this.#hash.low | 0
+  }
+
+  /** Sends a command about whole partitions. */
   send<Response>(command: ShardCommand<Response>, timeoutMs: number, done: Done<Response>): void {
-    const { shards } = this.#options
+    const { shards, clock } = this.#options
     const shard = shardOfPartition(command.partition, shards.count)
     const target = this.#begin(shard, command.bytes)
     if (target instanceof SunwiseError) return done(target, undefined)
-    const kind = command.isRead ? 'read' : 'write'
-    command.encode(target, this.#add({ kind, decode: command.decode, done }, shard, timeoutMs))
+    const handler = handlerOf((result) =>
+      result instanceof Result ? done(undefined, command.decode(result)) : done(result, undefined),
+    )
+    command.encode(
+      target,
+      this.#calls.start(handler, 0, shard, Math.ceil(clock.monotonicMs() + timeoutMs), !command.isRead),
+    )
     shards.commit(shard)
   }
 
-  /** Applies a write and returns the resulting version set of the key. */
-  write(write: WriteCommand & { readonly mutation: Uint8Array }, timeoutMs: number, done: Done<WrittenSet>): void {
-    const slot = slotOfKey(write.key, 0, write.key.length)
-    this.touch(partitionOfSlot(slot))
-    this.#sendWrite(write, slot, CommandFlag.replicated, timeoutMs, { kind: 'write', decode: writtenIn, done })
+  /** Runs an entry. A read fails with RESYNCING if the partition may have lost data, except for repair. */
+  submit(entry: Entry, handler: Handler, token: number): void {
+    if (entry.kind > FrameKind.prepare || entry.has(EntryFlag.afterWrites))
+      return this.#sendEntry(entry, handler, token)
+    const found = this.#readHere(entry, noBlocks)
+    if (typeof found === 'string') this.#readLater(entry, found, handler, token)
+    else handler.onResult(found, token)
   }
 
-  /** Applies a write on a node outside a cluster. No other replica will get it. */
-  writeAlone(write: WriteCommand, slot: number, timeoutMs: number, reader: SummaryReader): void {
-    this.#sendWrite(write, slot, 0, timeoutMs, reader)
-  }
-
-  #sendWrite(write: WriteCommand, slot: number, flags: number, timeoutMs: number, request: Pending): void {
-    const shard = this.#shardOf(slot)
-    const target = this.#begin(shard, keyCommandSize(write.key.length, mutationBytesOf(write)))
-    if (target instanceof SunwiseError) return request.done(target, undefined)
-    const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
-    const requestId = this.#pending.add(request, shard, deadlineMs)
-    encodeWriteCommand(target, flags, slot, requestId, this.hashOf(write.bucketId, write.key), deadlineMs, write)
-    this.#options.shards.commit(shard)
-  }
-
-  /** Runs a step of a strong bucket in the partition of `key`. Its records take at most `bytesMax`. */
-  step(
-    bucketId: number,
-    key: Uint8Array,
-    step: StepCommand,
-    bytesMax: number,
-    timeoutMs: number,
-    done: Done<StepResult>,
-    user?: string,
-  ): void {
-    const slot = slotOfKey(key, 0, key.length)
-    this.touch(partitionOfSlot(slot))
-    const shard = this.#shardOf(slot)
-    const payload = encodeStepCommand(step)
-    const target = this.#begin(shard, keyCommandSize(0, payload.length))
-    if (target instanceof SunwiseError) return done(target, undefined)
-    const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
-    const requestId = this.#pending.add({ kind: 'write', decode: stepResultIn, done }, shard, deadlineMs)
-    encodeStepFrame(target, slot, requestId, bucketId, this.hashOf(bucketId, key), bytesMax, deadlineMs, payload, user)
-    this.#options.shards.commit(shard)
-  }
-
-  /**
-   * Merges another replica's version set of a key. With that replica's dot set, also removes
-   * versions that it has seen but no longer has.
-   */
-  merge(
-    bucketId: number,
-    key: Uint8Array,
-    set: Uint8Array,
-    isChecked: boolean,
-    durability: Durability,
-    timeoutMs: number,
-    done: Done<Merged>,
-    dotSet: Uint8Array = noDotSet,
-  ): void {
-    const slot = slotOfKey(key, 0, key.length)
-    this.touch(partitionOfSlot(slot))
-    const shard = this.#shardOf(slot)
-    const target = this.#begin(shard, keyCommandSize(key.length, set.length, dotSet.length))
-    if (target instanceof SunwiseError) return done(target, undefined)
-    const requestId = this.#add({ kind: 'write', decode: mergedIn, done }, shard, timeoutMs)
-    const flags = isChecked ? CommandFlag.checked : 0
-    const level = DurabilityNumber[durability]
-    encodeMergeCommand(target, flags, slot, requestId, bucketId, this.hashOf(bucketId, key), key, level, set, dotSet)
-    this.#options.shards.commit(shard)
+  #sendEntry(entry: Entry, handler: Handler, token: number): void {
+    const { shards } = this.#options
+    const { kind, partition } = entry
+    const shard = shardOfPartition(partition, shards.count)
+    const target = this.#begin(shard, entry.bytes)
+    if (target instanceof SunwiseError) return handler.onResult(target, token)
+    const sent = this.#sent.moveTo(target.u8, target.i32, target.start)
+    entry.copyTo(sent)
+    sent.id = this.#calls.start(handler, token, shard, entry.deadline, kind > FrameKind.prepare)
+    sent.hash = this.hashOf(entry)
+    if (entry.has(EntryFlag.replicated | EntryFlag.checked) && this.isResyncing(partition))
+      sent.flags |= EntryFlag.resyncing
+    if (kind > FrameKind.prepare && kind < FrameKind.keepHint) this.touch(partition)
+    shards.commit(shard)
   }
 
   /** Whether a partition lost data that is not restored yet. A missing key then proves nothing. */
@@ -336,72 +238,60 @@ export class LocalShards {
     return new SunwiseError('RESYNCING', message)
   }
 
-  /**
-   * Returns the encoded version set of a key, empty if there is none. Fails with RESYNCING if the
-   * partition may have lost data, except for repair.
-   */
-  read(bucketId: number, key: Uint8Array, timeoutMs: number, done: Done<StoredSet>, isForRepair = false): void {
-    const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
-    if (this.#tryRead(partition, bucketId, key, timeoutMs, isForRepair, noBlocks, done)) return
-    const ownKey = pooledCopyOf(key)
-    const resume: ContinueRead<StoredSet> = (loaded, finish) =>
-      this.#tryRead(partition, bucketId, ownKey, timeoutMs, isForRepair, loaded, finish)
-    this.load(partition, timeoutMs, resume, this.#unlessLost(partition, isForRepair, done))
-  }
-
-  /**
-   * Wraps `done` so that a waiting read fails if its partition loses data meanwhile. Otherwise the
-   * key might wrongly seem absent.
-   */
-  #unlessLost(partition: number, isForRepair: boolean, done: Done<StoredSet>): Done<StoredSet> {
-    const drops = this.#drops
-    return (error, stored) => {
-      const loss = stored && this.#lossOf(partition, drops, isForRepair)
-      done(loss ?? error, loss === undefined ? stored : undefined)
-    }
-  }
-
   /** Returns an error if a partition was dropped after drop number `drops`, or is resyncing. */
   #lossOf(partition: number, drops: number, mayResync: boolean): SunwiseError | undefined {
     if (this.#lastDrops[partition]! > drops) return wrongEpoch()
     return !mayResync && this.isResyncing(partition) ? this.#refusal(partition) : undefined
   }
 
-  /** Returns false if the read needs a block. Otherwise `done` is called, now or later. */
-  #tryRead(
-    partition: number,
-    bucketId: number,
-    key: Uint8Array,
-    timeoutMs: number,
-    isForRepair: boolean,
-    loaded: readonly LoadedBlock[],
-    done: Done<StoredSet>,
-  ): boolean {
-    const found =
-      !isForRepair && this.isResyncing(partition)
-        ? this.#refusal(partition)
-        : this.#readResident(partition, bucketId, key, pooledBytes, loaded)
-    if (found === needsBlock) return false
-    const shard = shardOfPartition(partition, this.#options.shards.count)
-    if (found === undefined)
-      this.readInShard(bucketId, key, false, timeoutMs, this.#unlessLost(partition, isForRepair, done))
-    else if (found instanceof SunwiseError) done(found, undefined)
-    else done(undefined, this.#storedSet(this.#encoded(found, shard), shard))
-    return true
+  /** Returns the result of a read, or what it needs first. */
+  #readHere(entry: Entry, loaded: readonly LoadedBlock[]): Result | Exclude<Peeked, 'found'> {
+    const { partition, u8, i32, keyStart } = entry
+    if (!entry.has(EntryFlag.repair) && this.isResyncing(partition)) return this.#refusal(partition)
+    const record = this.#record
+    const peeked = this.peek(record, partition, entry.bucketId, u8, keyStart, entry.keyBytes, undefined, loaded)
+    if (peeked !== 'found') return peeked
+    const flags = this.readerOf(partition).mayHoldUnsynced ? 0 : ResultFlag.durable
+    const word = entry.bodyStart >>> 2
+    const hasDigest = entry.has(EntryFlag.hasDigest) && entry.bodyBytes > 4
+    if (hasDigest) record.readDigest(this.#digest, entry.has(EntryFlag.inTerm))
+    const isSame = hasDigest && (this.#digest.low | 0) === i32[word] && (this.#digest.high | 0) === i32[word + 1]
+    if (this.#read.capacity > keptBytesMax) this.#read.release()
+    return this.#withPromise(
+      entry,
+      isSame ? this.#read.create(flags | ResultFlag.same, 0) : record.toResult(this.#read, flags),
+    )
   }
 
-  /**
-   * Loads blocks for a read until `resume` needs no more. Call it at once after `needsBlock`. The
-   * read counts as one pending request until it ends.
-   */
-  load<Response>(partition: number, timeoutMs: number, resume: ContinueRead<Response>, done: Done<Response>): void {
-    const shard = shardOfPartition(partition, this.#options.shards.count)
+  /** The promise is read after the record. So it is at least the one that held when the record was read. */
+  #withPromise(entry: Entry, result: Result): Result {
+    if (entry.has(EntryFlag.inTerm)) result.term = this.#options.promised?.(entry.partition) ?? 0
+    return result
+  }
+
+  /** Continues a read. It fails if its partition loses data meanwhile, or the key might wrongly seem absent. */
+  #readLater(entry: Entry, need: 'needsBlock' | 'needsShard', handler: Handler, token: number): void {
+    const own = new Entry().copy(entry)
+    const drops = this.#drops
+    own.kind = FrameKind.read
+    const checked = handlerOf((result) => {
+      if (!(result instanceof Result)) return handler.onResult(result, token)
+      handler.onResult(
+        this.#lossOf(own.partition, drops, own.has(EntryFlag.repair)) ?? this.#withPromise(own, result),
+        token,
+      )
+    })
+    if (need === 'needsShard') this.#sendEntry(own, checked, 0)
+    else this.#load(own, checked)
+  }
+
+  /** Loads blocks until a read needs no more. The read counts as one pending request until it ends. */
+  #load(entry: Entry, handler: Handler): void {
+    const shard = shardOfPartition(entry.partition, this.#options.shards.count)
     const reader = this.#options.readerOf(shard)
     const tables = reader.tables!
-    const requestId = this.#add({ kind: 'load', done }, shard, timeoutMs)
-    const finish: Done<Response> = (error, response) => {
-      if (this.#pending.take(requestId) !== undefined) done(error, response)
-    }
+    const id = this.#calls.start(handler, 0, shard, entry.deadline, false)
+    const end = (result: Result | SunwiseError): void => this.#calls.end(id, result)
     const blocks: LoadedBlock[] = []
     const loadNext = (): void => {
       const bytes = blockBufferBytes(tables.wanted.bytes)
@@ -410,39 +300,16 @@ export class LocalShards {
         this.#loadingBytes -= bytes
         blocks.push(block)
         // The files of a shard close when it stops.
-        if (!reader.isUp || reader !== this.#options.readerOf(shard)) finish(recovering(shard), undefined)
-        else if (this.#pending.has(requestId) && !resume(blocks, finish)) return loadNext()
+        const mayRead =
+          reader.isUp && reader === this.#options.readerOf(shard) && this.#calls.targetOf(id) !== undefined
+        const found = mayRead ? this.#readHere(entry, blocks) : recovering(shard)
+        if (found === 'needsBlock') return loadNext()
         tables.release(blocks)
+        if (found === 'needsShard') this.#sendEntry(entry, handlerOf(end), 0)
+        else end(found)
       })
     }
     loadNext()
-  }
-
-  /**
-   * Asks the shard to read a key. `isAfterWrites`: the response waits for the writes sent before
-   * it.
-   */
-  readInShard(
-    bucketId: number,
-    key: Uint8Array,
-    isAfterWrites: boolean,
-    timeoutMs: number,
-    done: Done<StoredSet>,
-  ): void {
-    const slot = slotOfKey(key, 0, key.length)
-    const shard = this.#shardOf(slot)
-    const hash = this.hashOf(bucketId, key)
-    this.send(
-      {
-        partition: partitionOfSlot(slot),
-        bytes: writeCommandBytes + pad4(key.length),
-        isRead: true,
-        encode: (target, requestId) => encodeGetCommand(target, slot, requestId, bucketId, hash, key, isAfterWrites),
-        decode: (u8, i32, start) => this.#storedSet(this.#encoded(setIn(u8, i32, start), shard), shard),
-      },
-      timeoutMs,
-      done,
-    )
   }
 
   /**
@@ -493,7 +360,7 @@ export class LocalShards {
         bytes: replicaListSize(requested),
         isRead: true,
         encode: (target, requestId) => encodeReplicaListCommand(target, requestId, requested),
-        decode: (u8, i32, start) => this.#storedPage(shard, u8, i32, start),
+        decode: (result) => this.#storedPage(shard, result),
       },
       timeoutMs,
       done,
@@ -550,7 +417,7 @@ export class LocalShards {
           bytes: partitionsCommandSize(group.length),
           isRead: false,
           encode: (target, requestId) => encodePartitionsCommand(target, kind, requestId, group, areEmpty, needResync),
-          decode: mergedIn,
+          decode: () => undefined,
         },
         timeoutMs,
         settle,
@@ -567,7 +434,7 @@ export class LocalShards {
         bytes: compareCommandSize(payload.length),
         isRead: true,
         encode: (target, requestId) => encodeCompareCommand(target, verb, partition, requestId, payload),
-        decode: bytesIn,
+        decode: ({ u8, bodyStart, bodyBytes }) => pooledCopyOf(u8, bodyStart, bodyStart + bodyBytes),
       },
       timeoutMs,
       done,
@@ -604,7 +471,7 @@ export class LocalShards {
       query.u16(firstPartitionOfShard(shard + 1, count) - first)
       this.compare(CompareVerb.counters, first, query.toBytes(), timeoutMs, (error, response) => {
         failure ??= error
-        const reader = new ByteReader(response ?? noDotSet)
+        const reader = new ByteReader(response ?? nothing)
         for (let partition = first; reader.remaining > 0; partition++) counters[partition] = reader.u64()
         if (--left > 0) return
         if (failure === undefined) done(undefined, counters)
@@ -613,28 +480,14 @@ export class LocalShards {
     }
   }
 
-  /**
-   * Handles a response frame for this thread. The bytes may change after this returns. Returns
-   * false if the frame responds to none of this object's requests.
-   */
-  receive(u8: Uint8Array, i32: Int32Array, start: number): boolean {
-    const word = start >>> 2
-    const request = this.#pending.take(i32[word + 1]! >>> 0)
-    if (request === undefined) return false
-    const errorNumber = u8[start + 2]! | (u8[start + 3]! << 8)
-    if (request.kind === 'summary') request.receive(errorNumber, u8, i32, start)
-    else if (request.kind === 'load') assert(false, 'A load sends no command')
-    else if (errorNumber === 0) request.done(undefined, request.decode(u8, i32, start))
-    else {
-      const code = errorCodeOf(errorNumber)
-      const outcome = request.kind === 'read' ? 'none' : outcomeOf(u8[start + 1]!)
-      request.done(new SunwiseError(code, messageOf(code), { outcome }), undefined)
-    }
-    return true
+  /** Handles a frame of a shard for this thread. The bytes may change after this returns. */
+  receive(u8: Uint8Array, i32: Int32Array, start: number): void {
+    const result = this.#received.moveTo(u8, i32, start)
+    this.#calls.end(result.id, result.orError())
   }
 
-  #storedPage(shard: number, u8: Uint8Array, i32: Int32Array, start: number): StoredPage {
-    assert(u8[start] === FrameKind.recordsResponse, 'A list must get a records response')
+  #storedPage(shard: number, { u8, i32, start, kind }: Result): StoredPage {
+    assert(kind === FrameKind.page, 'A list must get a page')
     const at = start + recordsResponseBytes
     const bytes = i32[(start >>> 2) + 2]!
     const continues = (i32[(start >>> 2) + 3]! >>> 16) & 0xff
@@ -648,83 +501,61 @@ export class LocalShards {
     return { entries: u8.slice(at, at + bytes), covered, end, isDurable }
   }
 
-  #shardOf(slot: number): number {
-    return shardOfPartition(partitionOfSlot(slot), this.#options.shards.count)
-  }
-
-  /** Returns this thread's reader of a partition. Sets from `readNow` use its actor table. */
+  /** Returns this thread's reader of a partition. */
   readerOf(partition: number): KeyReader {
     return this.#options.readerOf(shardOfPartition(partition, this.#options.shards.count))
   }
 
   /**
-   * Reads a key on this thread, with the blocks that `load` has read for it. Returns undefined if
-   * `read` would fail or ask the shard.
+   * Reads a key into `record`, on this thread. The record is valid until the next read. The caller
+   * must check `isResyncing` first. See `KeyRecord.load` for `allocate`.
    */
-  readNow(
+  peek(
+    record: KeyRecord,
     partition: number,
     bucketId: number,
     key: Uint8Array,
-    allocate: Allocate,
+    keyStart: number,
+    keyBytes: number,
+    allocate: Allocate | undefined,
     loaded = noBlocks,
-  ): VersionSet | typeof needsBlock | undefined {
-    if (this.isResyncing(partition)) return undefined
-    const found = this.#readResident(partition, bucketId, key, allocate, loaded)
-    return found instanceof SunwiseError ? undefined : found
-  }
-
-  /** Returns undefined if only the shard that owns the key can read it. */
-  #readResident(
-    partition: number,
-    bucketId: number,
-    key: Uint8Array,
-    allocate: Allocate,
-    loaded: readonly LoadedBlock[],
-  ): VersionSet | SunwiseError | typeof needsBlock | undefined {
+  ): Peeked {
     const reader = this.readerOf(partition)
-    const hash = this.hashOf(bucketId, key)
+    this.#hash.update(bucketId, key, keyStart, keyStart + keyBytes)
     for (;;) {
       let bytes: number
       try {
-        bytes = reader.readRecord(partition, hash, bucketId, key, 0, key.length, this.#scratch, loaded)
+        bytes = reader.readRecord(partition, this.#hash.low, bucketId, key, keyStart, keyBytes, this.#scratch, loaded)
       } catch (error) {
         // A table or the disk is damaged. Other keys may still be readable.
         if (error instanceof SunwiseError) return error
         throw error
       }
-      if (bytes > 0) return decodeRecord(this.#scratchBytes, this.#scratch, 0, allocate)
-      if (bytes === ReadResult.absent) return emptyVersionSet
-      if (bytes === ReadResult.notResident && this.#mayLoad(reader)) return needsBlock
-      if (bytes !== ReadResult.tooSmall) return undefined
+      if (bytes > 0 || bytes === ReadResult.absent) {
+        record.load(this.#scratchBytes, this.#scratch, 0, Math.max(bytes, 0), reader.actors, allocate)
+        return 'found'
+      }
+      if (bytes === ReadResult.notResident && this.#mayLoad(reader)) return 'needsBlock'
+      if (bytes !== ReadResult.tooSmall) return 'needsShard'
       this.#scratch = new Int32Array(1 << Math.ceil(Math.log2(reader.neededBytes >>> 2) + 0.01))
       this.#scratchBytes = new Uint8Array(this.#scratch.buffer)
     }
   }
 
+  get #isFull(): boolean {
+    return this.#calls.count >= Limits.pendingRequestsMax
+  }
+
   #mayLoad({ tables }: KeyReader): boolean {
-    if (tables === undefined || this.#pending.isFull) return false
+    if (tables === undefined || this.#isFull) return false
     return this.#loadingBytes + blockBufferBytes(tables.wanted.bytes) <= Limits.threadLoadBytesMax
-  }
-
-  #storedSet(set: Uint8Array, shard: number): StoredSet {
-    return { set, isDurable: !this.#options.readerOf(shard).mayHoldUnsynced }
-  }
-
-  #encoded(set: VersionSet | undefined, shard: number): Uint8Array {
-    return set === undefined || set === emptyVersionSet
-      ? emptyRecord
-      : encodeSet(set, this.#options.readerOf(shard).actors)
-  }
-
-  #add(request: Pending, shard: number, timeoutMs: number): number {
-    return this.#pending.add(request, shard, this.#options.clock.monotonicMs() + timeoutMs)
   }
 
   /** Reserves space for a frame, or returns an error. Nothing is sent yet. */
   #begin(shard: number, bytes: number): FrameTarget | SunwiseError {
     const { shards } = this.#options
     if (!shards.isUp(shard)) return recovering(shard)
-    if (this.#pending.isFull) {
+    if (this.#isFull) {
       return new SunwiseError(
         'OVERLOADED',
         `Cannot accept the request: ${Limits.pendingRequestsMax} requests are already in progress; try again`,
@@ -744,52 +575,6 @@ export class LocalShards {
 
 function recovering(shard: number): SunwiseError {
   return new SunwiseError('SHARD_UNAVAILABLE', `Shard ${shard}, which owns the key, is recovering; try again`)
-}
-
-/** A write may take effect once it was sent. A read never does. */
-function outcomeFor(request: Pending): 'unknown' | 'none' {
-  return request.kind === 'read' || request.kind === 'load' ? 'none' : 'unknown'
-}
-
-/** Returns a copy of the bytes in a set response. */
-function bytesIn(u8: Uint8Array, i32: Int32Array, start: number): Uint8Array {
-  assert(u8[start] === FrameKind.setResponse, 'The command must get a set response')
-  const at = start + setResponseBytes
-  return pooledCopyOf(u8, at, at + (i32[(start >>> 2) + 3]! >>> 0))
-}
-
-function writtenIn(u8: Uint8Array, i32: Int32Array, start: number): WrittenSet {
-  return {
-    set: bytesIn(u8, i32, start),
-    isDurable: u8[start + 8] === 1,
-    closedMs: closedIn(i32, start),
-    hadValue: u8[start + 9] === 1,
-  }
-}
-
-function stepResultIn(u8: Uint8Array, i32: Int32Array, start: number): StepResult {
-  return decodeStepResult(bytesIn(u8, i32, start))
-}
-
-/** Decodes the response to a merge, hint, track or drop command. */
-export function mergedIn(u8: Uint8Array, i32: Int32Array, start: number): Merged {
-  assert(u8[start] === FrameKind.setResponse, 'The command must get a set response')
-  const causalContext = i32[(start >>> 2) + 3] === 0 ? undefined : bytesIn(u8, i32, start)
-  return {
-    isDurable: u8[start + 8] === 1,
-    causalContext,
-    closedMs: closedIn(i32, start),
-    hadValue: u8[start + 9] === 1,
-  }
-}
-
-function closedIn(i32: Int32Array, start: number): number {
-  return joinHalves(i32[(start >>> 2) + 4]!, i32[(start >>> 2) + 5]!)
-}
-
-function setIn(u8: Uint8Array, i32: Int32Array, start: number): VersionSet | undefined {
-  assert(u8[start] === FrameKind.recordsResponse, 'A read must get a records response')
-  return i32[(start >>> 2) + 2]! > 0 ? decodeRecord(u8, i32, start + recordsResponseBytes, pooledBytes) : undefined
 }
 
 /** Returns the items before the first for which `isEnd` is true. */

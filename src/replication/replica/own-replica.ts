@@ -1,42 +1,39 @@
 /** Implements `Replica` with the shards of this node. */
+import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { Entry, EntryFlag, type Handler } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { DurabilityNumber } from '../../config.ts'
+import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
+import { portableBytesAt } from '../../storage/portable-record.ts'
 import { withOutcome } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
 import type { CompareRequest, CompareResponse } from './partition-messages.ts'
-import type {
-  HintSink,
-  MergeGroupRequest,
-  MergeRequest,
-  MergeResponse,
-  MergeResult,
-  Replica,
-  ReplicaCall,
-  ReplicaReadRequest,
-  ReplicaReadResponse,
-  ReplicaWriteRequest,
-  ReplicaWriteResponse,
-} from './replica.ts'
-import { mergeEach } from './replica.ts'
+import { type HintSink, Replica, type ReplicaCall } from './replica.ts'
 
 export type OwnReplicaOptions = {
-  readonly localShards: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
-  readonly hints: Pick<HintSink, 'keep'>
-  /** Undefined outside of a cluster, where no request has a term. */
-  readonly promises?: Pick<Acceptor, 'of' | 'admit' | 'prepare'>
+  readonly clock: Clock
+  readonly localShards: Pick<LocalShards, 'submit' | 'list' | 'compare' | 'isResyncing'>
+  /** Both are undefined outside of a cluster, where no entry needs them. */
+  readonly hints?: Pick<HintSink, 'keep'>
+  readonly promises?: Pick<Acceptor, 'learn' | 'admit' | 'hasPromised' | 'promise'>
 }
 
 const nothing = new Uint8Array(0)
 
-export class OwnReplica implements Replica {
+export class OwnReplica extends Replica {
+  protected readonly isRemote = false
   readonly #shards: OwnReplicaOptions['localShards']
   readonly #hints: OwnReplicaOptions['hints']
   readonly #promises: OwnReplicaOptions['promises']
 
-  constructor({ localShards, hints, promises }: OwnReplicaOptions) {
+  constructor({ clock, localShards, hints, promises }: OwnReplicaOptions) {
+    super(clock)
     this.#shards = localShards
     this.#hints = hints
     this.#promises = promises
@@ -47,83 +44,45 @@ export class OwnReplica implements Replica {
     return this.#shards.isResyncing(partition)
   }
 
-  write(request: ReplicaWriteRequest, call: ReplicaCall, done: Callback<ReplicaWriteResponse>): void {
-    const isResyncing = this.isResyncing(request.partition)
-    this.#shards.write(request, call.timeoutMs, (error, written) => {
-      if (written === undefined) return done(error, undefined)
-      const { set, isDurable, closedMs, hadValue } = written
-      done(undefined, { set, isDurable, closedMs, hadValue, isResyncing })
-    })
+  submit(entry: Entry, handler: Handler, token: number): void {
+    const { kind } = entry
+    if (kind === FrameKind.prepare) return this.#prepare(entry, handler, token)
+    if (kind === FrameKind.replicate && entry.has(EntryFlag.hint)) return this.#keepHint(entry, handler, token)
+    if (kind === FrameKind.read && entry.hasTerm) this.#promises!.learn(entry.partition, entry.term)
+    this.#shards.submit(entry, handler, token)
   }
 
-  /** Reads a key. Unlike a remote replica, it returns the set even if the digest would do. */
-  read(
-    request: ReplicaReadRequest,
-    { purpose, timeoutMs }: ReplicaCall,
-    done: Callback<ReplicaReadResponse & { set: Uint8Array }>,
-  ): void {
-    const { bucketId, key, term } = request
-    if (term !== undefined) return this.#readInTerm(request, term, timeoutMs, done)
-    this.#shards.read(bucketId, key, timeoutMs, done, purpose === 'repair')
-  }
-
-  #readInTerm(
-    { partition, bucketId, key }: ReplicaReadRequest,
-    term: number,
-    timeoutMs: number,
-    done: Callback<ReplicaReadResponse & { set: Uint8Array }>,
-  ): void {
+  /** Reads a key once the entry's term is promised durably. */
+  #prepare(entry: Entry, handler: Handler, token: number): void {
     const promises = this.#promises!
-    promises.prepare(partition, term, (problem) => {
-      if (problem !== undefined) return done(withOutcome(problem, 'none'), undefined)
-      this.#shards.read(bucketId, key, timeoutMs, (error, held) => {
-        // Read the promise after the record. The reported promise is then at least the one that
-        // held when the record was read.
-        const promised = promises.of(partition)
-        done(error, held && { set: held.set, isDurable: held.isDurable, promised })
-      })
+    const { partition, term } = entry
+    const refusal = promises.admit(partition, term)
+    if (refusal !== undefined) return handler.onResult(refusal, token)
+    if (promises.hasPromised(partition, term)) this.#shards.submit(entry, handler, token)
+    else this.#promiseFirst(new Entry().copy(entry), handler, token)
+  }
+
+  #promiseFirst(entry: Entry, handler: Handler, token: number): void {
+    this.#promises!.promise(entry.partition, entry.term, (error) => {
+      if (error === undefined) this.#shards.submit(entry, handler, token)
+      else handler.onResult(withOutcome(error, 'none'), token)
+      entry.release()
     })
   }
 
-  /**
-   * Merges a leader's record. A later leader may have read the key before the record became
-   * visible, so the promise is checked again at the end. If that check fails, the record still
-   * stays, like one that repair has brought.
-   */
-  #accept(request: MergeRequest, term: number, timeoutMs: number, done: Callback<MergeResponse>): void {
-    const { partition, bucketId, key, set } = request
-    const refusal = (): SunwiseError | undefined =>
-      this.isResyncing(partition) ? lostPromises(partition) : this.#promises!.admit(partition, term)
-    const before = refusal()
-    if (before !== undefined) return done(before, undefined)
-    this.#shards.merge(bucketId, key, set, false, 'sync', timeoutMs, (error, merged) => {
-      const after = error ?? refusal()
-      done(after, after === undefined ? merged : undefined)
-    })
-  }
-
-  /** With the `dotSet` of the set's source, also removes the versions that were deleted there. */
-  merge(request: MergeRequest, call: ReplicaCall, done: Callback<MergeResponse>, dotSet?: Uint8Array): void {
-    const { partition, bucketId, key, set, isChecked = false, durability, hintFor, term } = request
-    if (term !== undefined) return this.#accept(request, term, call.timeoutMs, done)
-    if (hintFor === undefined) {
-      const respond: typeof done =
-        isChecked && this.isResyncing(partition)
-          ? (error, merged) => done(error, merged && { ...merged, isResyncing: true })
-          : done
-      return this.#shards.merge(bucketId, key, set, isChecked, durability, call.timeoutMs, respond, dotSet)
-    }
-    this.#hints.keep(hintFor, bucketId, key, set, durability, (error, isDurable) =>
-      done(error, error === undefined ? { isDurable } : undefined),
-    )
-  }
-
-  mergeGroup(request: MergeGroupRequest, call: ReplicaCall, done: Callback<readonly MergeResult[]>): void {
-    const { entries, ...common } = request
-    mergeEach(
-      entries,
-      ({ partition, key, set, term }, merged) => this.merge({ ...common, partition, key, set, term }, call, merged),
-      (results) => done(undefined, results),
+  #keepHint({ bucketId, key, body, durability }: Entry, handler: Handler, token: number): void {
+    const end = portableBytesAt(body, 0)
+    if (!(end < body.length))
+      return handler.onResult(new SunwiseError('UNPROCESSABLE', 'The hint names no replica'), token)
+    const level = durability === DurabilityNumber.sync ? 'sync' : durability === DurabilityNumber.os ? 'os' : 'interval'
+    this.#hints!.keep(
+      keyText(body.subarray(end)),
+      bucketId,
+      key.slice(),
+      body.slice(0, end),
+      level,
+      (error, isDurable) =>
+        handler.onResult(error ?? new Result().create(isDurable ? ResultFlag.durable : 0, 0), token),
     )
   }
 
@@ -175,13 +134,6 @@ export class OwnReplica implements Replica {
       })
     }
   }
-}
-
-function lostPromises(partition: number): SunwiseError {
-  return new SunwiseError(
-    'RESYNCING',
-    `Partition ${partition} may have lost promises on this node and is being repaired`,
-  )
 }
 
 function noDotSet(partition: number): SunwiseError {

@@ -15,14 +15,13 @@ import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { bytes, flag, type Infer, integer, list, maybe, oneOf, text, u32, uint } from '../../base/shape.ts'
 import { hintBucketId, Limits } from '../../config.ts'
 
-/** The first byte. Other messages of the data channel start with a byte below 128. */
+/** The first byte. The other messages of the data channel are batches, whose first byte is below 128. */
 const version = 128
 /** Maximum number of tree nodes or leaves in one request. Its response is many times larger. */
 export const comparedNodesMax = 1024
 /** Maximum number of partitions in one attest request. */
 export const attestedPartitionsMax = 64
 
-const count = integer(0, 255)
 const key = bytes(1, Limits.keyBytesMax)
 /** A bound may be the successor of a key, which has one more byte. */
 const bound = bytes(1, Limits.keyBytesMax + 1)
@@ -33,16 +32,11 @@ const partitions = (most: number) => v.pipe(list(partition, most), v.nonEmpty(),
 /** Codes travel as text, because error numbers may change between releases. */
 const code = text(1, 255) as v.GenericSchema<ErrorCode>
 const isKnown = (code: ErrorCode): boolean => Object.hasOwn(ErrorTable, code)
-const refusals = list(v.object({ node: text(0, 256), code: v.pipe(code, v.check(isKnown)) }), 255)
 
 const failureShape = v.object({
   /** A code that this release does not know is decoded as INTERNAL. */
   code,
   outcome: oneOf(['none', 'partial', 'unknown']),
-  /** With NOT_LEADER: the highest term that the node knows. */
-  term: v.optional(uint),
-  /** Set if too few replicas responded. `refusals` names the replicas without capacity. */
-  quorum: v.optional(v.object({ needed: count, acks: count, replicas: count, refusals: v.exactOptional(refusals) })),
 })
 
 const compareShape = v.object({
@@ -122,8 +116,6 @@ const messageShape = v.variant('type', [
 type Declared<Type> = Extract<Infer<typeof messageShape>, { type: Type }>
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | NonNullable<PartitionRequest['purpose']>
-/** An error as one node reports it to another. */
-export type PeerFailure = Infer<typeof failureShape>
 export type CompareRequest = Infer<typeof compareShape>
 /** `result` has the hashes or keys, in the shard's format. Only other nodes set `bootId`. */
 export type CompareResponse = Infer<typeof comparedShape> & { readonly result: Uint8Array; readonly bootId?: number }
@@ -137,18 +129,20 @@ export type PartitionMessage = PartitionRequest | PartitionResponse
 const codec = new Codec(version, messageShape)
 const nothing = new Uint8Array(0)
 
+/** Whether the message of the data channel that begins with this byte is one of these. */
+export const isPartitionMessage = (firstByte: number | undefined): boolean => firstByte === version
+
 export function isPartitionRequest(message: { readonly type: string }): message is PartitionRequest {
   return message.type === 'compare' || message.type === 'attest' || message.type === 'list'
 }
 
-export function isPartitionResponse(message: { readonly type: string }): message is PartitionResponse {
-  const { type } = message
-  return type === 'compareResponse' || type === 'attestResponse' || type === 'listResponse' || type === 'failure'
-}
-
 /** Returns the response that reports a failure of a request. `epoch` is that of this node. */
-export function partitionFailure(requestId: number, epoch: number, failure: PeerFailure): PartitionResponse {
-  return { type: 'failure', requestId, epoch, failure }
+export function partitionFailure(
+  requestId: number,
+  epoch: number,
+  { code, outcome }: Infer<typeof failureShape>,
+): PartitionResponse {
+  return { type: 'failure', requestId, epoch, failure: { code, outcome } }
 }
 
 /**

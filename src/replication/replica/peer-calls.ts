@@ -1,6 +1,6 @@
 /**
- * Requests to other nodes that wait for one response. Each ends with the response, at its deadline,
- * or when the connection to the node is lost.
+ * Requests to other nodes that are not about a key, and wait for one response. Each ends with the
+ * response, at its deadline, or when the connection to the node is lost.
  *
  * Ids start at a random number, so that responses to an earlier process match no request of this
  * one. An id is used again after 2^30 requests, long after its first request has ended.
@@ -8,21 +8,21 @@
  * Has no thread of its own: the caller drives it with `receive`, `lost` and `tick`.
  */
 
-import { SunwiseError } from '../../base/errors.ts'
+import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
 import type { Clock, Random } from '../../env.ts'
-import { messageOf } from '../checks.ts'
-import { refusalsText } from '../quorum.ts'
+import { lacksCapacity, type ReplicaRefusal, refusalsText } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import { Congestion } from './congestion.ts'
-import type { PeerFailure } from './partition-messages.ts'
-import { encodeNumbered, type RequestMessage, type ResponseMessage, type Unnumbered } from './peer-message.ts'
+import { encodePartitionMessage, type PartitionRequest, type PartitionResponse } from './partition-messages.ts'
 import type { ReplicaCall } from './replica.ts'
 
-type RequestType = RequestMessage['type']
-type ResponseTo<Type extends RequestType> = Extract<ResponseMessage, { type: `${Type}Response` }>
+type RequestType = PartitionRequest['type']
+type ResponseTo<Type extends RequestType> = Extract<PartitionResponse, { type: `${Type}Response` }>
 /** A request without its id and purpose. */
-export type PeerRequest<Type extends RequestType = RequestType> = Unnumbered<Extract<RequestMessage, { type: Type }>>
+export type PeerRequest = { [Type in RequestType]: Omit<PartitionRequest<Type>, 'requestId' | 'purpose'> }[RequestType]
+/** An error as one node reports it to another. Its `extra` is not trusted. */
+type PeerFailure = Pick<SunwiseError, 'code' | 'outcome'> & { readonly extra?: SunwiseError['extra'] }
 
 /** A failed call to another node. */
 export class CallError extends SunwiseError {
@@ -34,8 +34,7 @@ export class CallError extends SunwiseError {
   /** After a refused handoff: the number of hints that the node accepts at a time. */
   readonly credit: number
 
-  constructor(reason: CallError['reason'], message: string, { code, outcome, quorum, term }: PeerFailure, credit = 0) {
-    const extra = term === undefined ? quorum : { term }
+  constructor(reason: CallError['reason'], message: string, { code, outcome, extra }: PeerFailure, credit = 0) {
     super(code, message, extra === undefined ? { outcome } : { outcome, extra })
     this.reason = reason
     this.credit = credit
@@ -44,12 +43,25 @@ export class CallError extends SunwiseError {
 
 /** Returns the error for a failure that a node has reported. */
 export function refusedBy(node: string, failure: PeerFailure, credit = 0): CallError {
-  const { code, quorum } = failure
-  const message =
-    quorum?.refusals === undefined
-      ? `${messageOf(code)} (${node})`
-      : refusalsText(quorum.needed, quorum.replicas, quorum.refusals)
+  const { needed, replicas, refusals } = failure.extra ?? {}
+  const isRefusal = (each: ReplicaRefusal | null): boolean => typeof each?.node === 'string' && lacksCapacity(each.code)
+  const isOfQuorum =
+    typeof needed === 'number' && typeof replicas === 'number' && Array.isArray(refusals) && refusals.every(isRefusal)
+  const message = isOfQuorum ? refusalsText(needed, replicas, refusals) : `${messageOf(failure.code)} (${node})`
   return new CallError('refused', message, failure, credit)
+}
+
+export function cannotReach(node: string): CallError {
+  return new CallError('unreachable', `Cannot reach ${node}`, { code: 'QUORUM_NOT_MET', outcome: 'none' })
+}
+
+/** Returns the error for a call without a response. The node may have applied a write. */
+export function notAnswered(node: string, reason: 'timeout' | 'lost', isWrite: boolean): CallError {
+  const message =
+    reason === 'lost'
+      ? `Lost the connection to ${node} before it responded`
+      : `${node} did not respond before the deadline`
+  return new CallError(reason, message, { code: 'TIMEOUT', outcome: isWrite ? 'unknown' : 'none' })
 }
 
 /** Calls whose messages have their own channel and format. */
@@ -63,7 +75,7 @@ export type SideCalls<Expected> = {
 type PendingCall = {
   readonly to: string
   /** The type of the response, or the `SideCalls` that expects it. */
-  readonly expects: ResponseMessage['type'] | object
+  readonly expects: PartitionResponse['type'] | object
   readonly deadlineMs: number
   /** Undefined for side calls. */
   readonly options: ReplicaCall | undefined
@@ -77,24 +89,12 @@ export type PeerCallsOptions = {
   readonly send: (node: string, bytes: Uint8Array) => boolean
 }
 
-const responseTypes = {
-  write: 'writeResponse',
-  merge: 'mergeResponse',
-  read: 'readResponse',
-  confirm: 'confirmResponse',
-  forward: 'forwardResponse',
-  compare: 'compareResponse',
-  attest: 'attestResponse',
-  list: 'listResponse',
-} as const
 const idMask = 0x3fff_ffff
 
 export class PeerCalls {
   readonly congestion = new Congestion()
   readonly #options: PeerCallsOptions
   readonly #calls = new IntMap<PendingCall>()
-  /** Reused, because every request to a dead node fails this way, and stack traces are slow. */
-  #unreachable: { readonly to: string; readonly error: CallError } | undefined
   #lastId: number
 
   constructor(options: PeerCallsOptions) {
@@ -117,7 +117,7 @@ export class PeerCalls {
     const { purpose, throttle } = call
     const { type } = request
     const requestId = this.#nextId()
-    const bytes = encodeNumbered(request, requestId, purpose === 'client' ? undefined : purpose)
+    const bytes = encodePartitionMessage({ ...request, requestId, purpose: purpose === 'client' ? undefined : purpose })
     if (throttle === undefined) this.#send(to, type, requestId, bytes, call, done)
     else throttle.admit(bytes.length, () => this.#send(to, type, requestId, bytes, call, done))
   }
@@ -150,21 +150,13 @@ export class PeerCalls {
     done: Callback<never>,
   ): void {
     const { clock, send } = this.#options
-    if (!send(to, bytes)) return done(this.#cannotReach(to), undefined)
+    if (!send(to, bytes)) return done(cannotReach(to), undefined)
     const deadlineMs = clock.monotonicMs() + call.timeoutMs
-    this.#calls.set(requestId | 0, { to, expects: responseTypes[type], deadlineMs, options: call, done })
-  }
-
-  #cannotReach(to: string): CallError {
-    if (this.#unreachable?.to !== to) {
-      const error = new CallError('unreachable', `Cannot reach ${to}`, { code: 'QUORUM_NOT_MET', outcome: 'none' })
-      this.#unreachable = { to, error }
-    }
-    return this.#unreachable.error
+    this.#calls.set(requestId | 0, { to, expects: `${type}Response`, deadlineMs, options: call, done })
   }
 
   /** Handles a response. Returns false if no request here waits for it. */
-  receive(from: string, response: ResponseMessage): boolean {
+  receive(from: string, response: PartitionResponse): boolean {
     const call = this.#take(from, response.requestId, response.type)
     if (call === undefined) return false
     const { purpose, timeoutMs, throttle } = call.options!
@@ -200,23 +192,15 @@ export class PeerCalls {
     }
   }
 
-  #abort(requestId: number, { to, expects, done }: PendingCall, reason: 'timeout' | 'lost'): void {
+  #abort(requestId: number, { to, done }: PendingCall, reason: 'timeout' | 'lost'): void {
     this.#calls.delete(requestId)
-    const message =
-      reason === 'lost'
-        ? `Lost the connection to ${to} before it responded`
-        : `${to} did not respond before the deadline`
-    // The node may have applied a write.
-    const outcome =
-      expects === 'writeResponse' || expects === 'mergeResponse' || expects === 'forwardResponse' ? 'unknown' : 'none'
-    done(new CallError(reason, message, { code: 'TIMEOUT', outcome }), undefined)
+    done(notAnswered(to, reason, false), undefined)
   }
 }
 
 /** Returns the approximate size of a response in bytes. */
-function sizeOf(response: ResponseMessage): number {
+function sizeOf(response: PartitionResponse): number {
   if (response.type === 'compareResponse')
     return 64 + response.dotSet.length + response.stable.length + response.result.length
-  if (response.type === 'listResponse') return 64 + response.entries.length
-  return 64 + (response.type === 'readResponse' ? (response.set?.length ?? 0) : 0)
+  return 64 + (response.type === 'listResponse' ? response.entries.length : 0)
 }

@@ -3,7 +3,7 @@
  *
  * A message between nodes is one byte for the channel, then a body in that channel's format:
  *
- *   1 data         replication/replica/peer-message.ts and partition-messages.ts
+ *   1 data         batch/batch.ts and replication/replica/partition-messages.ts
  *   2 membership   cluster/membership/messages.ts
  *   3 topologyLog  cluster/topology/topology-log-messages.ts
  *   4 moves        cluster/topology/move-messages.ts

@@ -1,46 +1,97 @@
 /**
- * The calls that every replica serves. Coordinators, hints, exchanges and transfers get a replica
- * from `replicas.of(node)` and need not know where it is:
+ * What every replica serves. Coordinators, hints, exchanges and transfers get a replica from
+ * `replicas.of(node)` and need not know where it is:
  *
- *   this node      own-replica.ts -> shards
- *   another node   remote-replica.ts -> peer-calls.ts -> replica-server.ts -> own-replica.ts
+ *   this node               own-replica.ts -> shards
+ *   another node, entries   remote-replica.ts -> peer-batches.ts -> entry-server.ts -> own-replica.ts
+ *   its partitions          remote-replica.ts -> peer-calls.ts -> replica-server.ts -> own-replica.ts
  *
- * Each call runs its callback exactly once, possibly before it returns. Version sets are encoded
- * (storage/portable-record.ts).
+ * Each call runs its callback exactly once, possibly before it returns.
  */
+import { pooledCopyOf } from '../../base/byte-pool.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import type { Durability } from '../../config.ts'
+import { digestBytes, Entry, EntryFlag, type Handler, type Service } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { handlerOf } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { type Durability, DurabilityNumber } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
-import type { Digest } from '../../versions/version-set.ts'
-import type { Callback, Receipt } from '../requests.ts'
-import type { Merged, StoredPage, WrittenSet } from './local-shards.ts'
+import type { Callback } from '../requests.ts'
+import type { StoredPage } from './local-shards.ts'
 import type { CompareRequest, CompareResponse, Purpose } from './partition-messages.ts'
 
-/** Maximum number of version sets in one merge request. */
-export const mergeEntriesMax = 128
+const flagsByPurpose = { client: 0, repair: EntryFlag.repair, handoff: EntryFlag.handoff } as const
+const noDotSet = new Uint8Array(0)
 
-export type Replica = {
-  /**
-   * Applies a client's mutation, assigns it a dot of this replica, and returns the key's versions.
-   * The caller sends them to the other replicas.
-   */
-  write(request: ReplicaWriteRequest, call: ReplicaCall, done: Callback<ReplicaWriteResponse>): void
-  /** Reads a key. Fails with RESYNCING if the partition lost data, unless the purpose is repair. */
-  read(request: ReplicaReadRequest, call: ReplicaCall, done: Callback<ReplicaReadResponse>): void
-  /** Merges versions of a key. Merging the same versions twice is harmless. */
-  merge(request: MergeRequest, call: ReplicaCall, done: Callback<MergeResponse>): void
-  /** Like `merge`, for several keys in one call. Each key has its own result. */
-  mergeGroup(request: MergeGroupRequest, call: ReplicaCall, done: Callback<readonly MergeResult[]>): void
+export abstract class Replica implements Service {
+  readonly #clock: Clock
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  abstract submit(entry: Entry, handler: Handler, token: number): void
   /** Returns the next keys of partitions, including deleted keys. */
-  page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void
+  abstract page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void
   /** Returns a part of a partition's hash tree. */
-  compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void
+  abstract compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void
   /**
    * Returns for each partition which writes are on stable storage (`encodeAttested`), or no bytes if
    * the replica cannot say that now. There is at least one partition, and they are in ascending order.
    */
-  attest(partitions: readonly number[], call: ReplicaCall, done: Callback<readonly Uint8Array[]>): void
+  abstract attest(partitions: readonly number[], call: ReplicaCall, done: Callback<readonly Uint8Array[]>): void
+  /** Whether a call's throttle applies. */
+  protected abstract readonly isRemote: boolean
+
+  /** Submits a `read` entry, for work in the background. */
+  read({ bucketId, key }: ReplicaKey, call: ReplicaCall, done: Callback<ReplicaReadResponse>): void {
+    const entry = new Entry().create(FrameKind.read, bucketId, key, digestBytes)
+    entry.u8.fill(0, entry.bodyStart, entry.bytes)
+    this.#call(entry, call, (result) => {
+      if (!(result instanceof Result)) return done(result, undefined)
+      done(undefined, {
+        set: pooledCopyOf(result.body),
+        isDurable: result.has(ResultFlag.durable),
+        bootId: result.bootId,
+      })
+    })
+  }
+
+  /**
+   * Submits a `replicate` entry, for work in the background. With the `dotSet` of the record's source,
+   * the replica also removes the versions that were deleted there.
+   */
+  merge(
+    { bucketId, key, set, durability }: MergeRequest,
+    call: ReplicaCall,
+    done: Callback<MergeResponse>,
+    dotSet: Uint8Array = noDotSet,
+  ): void {
+    const entry = new Entry().create(FrameKind.replicate, bucketId, key, set.length + dotSet.length)
+    entry.durability = DurabilityNumber[durability]
+    entry.u8.set(set, entry.bodyStart)
+    entry.u8.set(dotSet, entry.bodyStart + set.length)
+    this.#call(entry, call, (result) =>
+      result instanceof Result ? done(undefined, { credit: result.credit }) : done(result, undefined),
+    )
+  }
+
+  #call(entry: Entry, call: ReplicaCall, done: (result: Result | SunwiseError) => void): void {
+    const throttle = this.isRemote ? call.throttle : undefined
+    const handler = handlerOf((result) => {
+      if (result instanceof Result) throttle?.charge(result.bytes)
+      done(result)
+    })
+    const send = (): void => {
+      entry.flags = flagsByPurpose[call.purpose]
+      entry.deadline = Math.ceil(this.#clock.monotonicMs() + call.timeoutMs)
+      this.submit(entry, handler, 0)
+      entry.release()
+    }
+    if (throttle === undefined) send()
+    else throttle.admit(entry.bytes, send)
+  }
 }
 
 export type ReplicaCall = {
@@ -58,124 +109,20 @@ export type Throttle = {
   charge(bytes: number): void
 }
 
-/** Returns a call for a client's request that ends at `deadlineMs` on the monotonic clock. */
-export function clientCall(clock: Clock, deadlineMs: number): ReplicaCall {
-  return { purpose: 'client', timeoutMs: Math.max(1, Math.ceil(deadlineMs - clock.monotonicMs())) }
-}
-
-type ReplicaKey = { readonly partition: number; readonly bucketId: number; readonly key: Uint8Array }
-
-export type ReplicaWriteRequest = ReplicaKey & {
-  /** The encoded mutation (versions/mutation-codec.ts). */
-  readonly mutation: Uint8Array
-  /** Maximum combined size of the key's versions, in bytes. */
-  readonly versionSetBytesMax: number
-  readonly durability: Durability
-}
-
-export type ReplicaWriteResponse = WrittenSet & {
-  /** The replica lost data, so it may lack writes that it acknowledged. */
-  readonly isResyncing: boolean
-}
-
-export type ReplicaReadRequest = ReplicaKey & {
-  /** If false, the replica may return only the digest. */
-  readonly wantsSet: boolean
-  /**
-   * Set only in a strong bucket (term.ts). The replica first promises the term, or fails with
-   * NOT_LEADER. A term without a leader only asks what the replica has promised.
-   */
-  readonly term?: number | undefined
-}
+type ReplicaKey = { readonly bucketId: number; readonly key: Uint8Array }
 
 export type ReplicaReadResponse = {
-  readonly set: Uint8Array | undefined
-  /** Always present if `set` is not. */
-  readonly digest?: Digest
-  readonly isDurable: boolean
-  /** If the request had a term: the replica's promise after the read. */
-  readonly promised?: number | undefined
-  /** Set by other nodes. Changes when the node may have lost data (partition-messages.ts). */
-  readonly bootId?: number
-}
-
-export type ConfirmRequest = {
-  /** A replica at another epoch fails with WRONG_EPOCH. */
-  readonly epoch: number
-  readonly bucketId: number
-  /** The encoded keys and digests (digest-list.ts). */
-  readonly digests: Uint8Array
-}
-
-export type ConfirmResponse = {
-  /**
-   * One byte for each key: 1 if the replica serves reads of the key, and found the same digest
-   * without waiting.
-   */
-  readonly areSame: Uint8Array
-  readonly isDurable: boolean
-}
-
-export type MergeRequest = ReplicaKey & {
+  /** A portable record (storage/portable-record.ts). */
   readonly set: Uint8Array
-  readonly durability: Durability
-  /** The response must say whether the replica knows more of the key than `set`. */
-  readonly isChecked?: boolean | undefined
-  /** If set, the node is a fallback: it stores the versions as a hint for this replica. */
-  readonly hintFor?: string | undefined
-  /**
-   * Set by a leader. The merge fails with NOT_LEADER if the replica has promised a later term
-   * before the merge ends.
-   */
-  readonly term?: number | undefined
+  readonly isDurable: boolean
+  /** See `Result`. */
+  readonly bootId: number
 }
 
-export type MergeResponse = Merged & {
-  /** After a checked merge: see `ReplicaWriteResponse`. */
-  readonly isResyncing?: boolean | undefined
-  /** After a handoff to another node: the number of hints it accepts at a time (hint-credit.ts). */
-  readonly credit?: number
-}
+export type MergeRequest = ReplicaKey & { readonly set: Uint8Array; readonly durability: Durability }
 
-export type MergeGroupRequest = Pick<MergeRequest, 'bucketId' | 'durability' | 'isChecked' | 'hintFor'> & {
-  /** The keys to merge: at least 1, at most `mergeEntriesMax`. */
-  readonly entries: readonly Pick<MergeRequest, 'partition' | 'key' | 'set' | 'term'>[]
-}
-
-export type MergeResult = MergeResponse | SunwiseError
-
-/** Starts `merge` for each entry, and calls `done` when all have ended. */
-export function mergeEach<Entry>(
-  entries: readonly Entry[],
-  merge: (entry: Entry, done: Callback<MergeResponse>) => void,
-  done: (results: readonly MergeResult[]) => void,
-): void {
-  const results = new Array<MergeResult>(entries.length)
-  let left = entries.length
-  for (let at = 0; at < entries.length; at++) {
-    merge(entries[at]!, (error, merged) => {
-      results[at] = error ?? merged!
-      if (--left === 0) done(results)
-    })
-  }
-}
-
-/** A request for the leader of a partition in a strong bucket (../strong/). */
-export type LeadRequest = {
-  readonly partition: number
-  readonly bucketId: number
-  /** The encoded request (versions/strong/step-codec.ts). */
-  readonly request: Uint8Array
-  /** The highest term that the sender knows. It may have reached no other live replica. */
-  readonly term: number
-  /** Replicas that do not respond to the sender. A new term may displace them. */
-  readonly silent: readonly string[]
-  /** When the sender stops waiting, in milliseconds since 1970. */
-  readonly untilMs: number
-}
-
-/** The encoded response of a leader, and the replicas that confirmed it. */
-export type LeaderResponse = { readonly response: Uint8Array; readonly receipt: Receipt }
+/** See `Result`. */
+export type MergeResponse = { readonly credit: number }
 
 /** Keeps hints for an unreachable replica and delivers them when it responds again. */
 export type HintSink = {

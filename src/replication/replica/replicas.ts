@@ -5,9 +5,13 @@ import type { Replica } from './replica.ts'
 
 export type ReplicasOptions = OwnReplicaOptions & RemoteReplicaOptions & { readonly self: string }
 
+/** Far more nodes than a cluster has. */
+const knownMax = 1024
+
 export class Replicas {
   readonly own: OwnReplica
   readonly #options: ReplicasOptions
+  readonly #known = new Map<string, Replica>()
 
   constructor(options: ReplicasOptions) {
     this.own = new OwnReplica(options)
@@ -15,10 +19,11 @@ export class Replicas {
   }
 
   of(node: string): Replica {
-    return node === this.#options.self ? this.own : this.remote(node)
-  }
-
-  remote(node: string): RemoteReplica {
-    return new RemoteReplica(node, this.#options)
+    let replica = this.#known.get(node)
+    if (replica !== undefined) return replica
+    if (this.#known.size === knownMax) this.#known.clear()
+    replica = node === this.#options.self ? this.own : new RemoteReplica(node, this.#options)
+    this.#known.set(node, replica)
+    return replica
   }
 }

@@ -8,7 +8,6 @@
  *       bits 0-2   number of replicas that serve reads. This node is one of them
  *       bit 3      the cluster has no other member, and no other node ever held the partition
  *       bits 4-31  epoch of the topology
- * then u32 for each partition: a bit for each replica that serves reads
  *
  * One word describes a partition, so no reader sees half of an update. All words are cleared before
  * the node adopts another epoch. A reader checks the word before and after its read. If it is the
@@ -29,10 +28,9 @@ const epochBits = 32 - epochShift
 const firstEpoch = 1
 
 export class SharedRouting {
-  static readonly bytes = keyBytes + 2 * 4 * Limits.partitions
+  static readonly bytes = keyBytes + 4 * Limits.partitions
   readonly #key: Uint8Array
   readonly #words: Uint32Array
-  readonly #readers: Uint32Array
   /**
    * The word of all partitions if the shared routing never changes, otherwise 0. Saves atomic
    * loads.
@@ -42,7 +40,6 @@ export class SharedRouting {
   constructor(memory = new SharedArrayBuffer(SharedRouting.bytes)) {
     this.#key = new Uint8Array(memory, 0, keyBytes)
     this.#words = new Uint32Array(memory, keyBytes, Limits.partitions)
-    this.#readers = new Uint32Array(memory, keyBytes + this.#words.byteLength)
   }
 
   /** Returns the shared routing of a node that is in no cluster. */
@@ -67,14 +64,6 @@ export class SharedRouting {
     return this.#fixed || Atomics.load(this.#words, partition)
   }
 
-  /**
-   * Returns a number that is equal for partitions with the same replicas. It only serves to group
-   * reads, and may be outdated or also be equal for partitions with different replicas.
-   */
-  readersAt(partition: number): number {
-    return this.#readers[partition]! | 0
-  }
-
   /** Clears the shared routing. Readers query the node thread about every partition. */
   clear(): void {
     for (let partition = 0; partition < Limits.partitions; partition++) Atomics.store(this.#words, partition, 0)
@@ -86,13 +75,11 @@ export class SharedRouting {
    */
   publish({ epoch, partitions, members }: Topology, self: string, isWhole: (partition: number) => boolean): boolean {
     let isAll = true
-    const bits = new Map(members.map(({ nodeId }, index) => [nodeId, 1 << index]))
     for (const [partition, state] of partitions.entries()) {
       const readers = readSet(state)
       const isReader = readers.includes(self)
       const isPublished = isReader && epoch < 2 ** epochBits && isWhole(partition)
       if (isReader && !isPublished) isAll = false
-      if (isPublished) this.#readers[partition] = readers.reduce((mask, nodeId) => mask | (bits.get(nodeId) ?? 0), 0)
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
       Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, isSole, readers.length) : 0)
     }

@@ -15,11 +15,11 @@ import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../../env.ts'
 import type { Acceptor } from '../replica/acceptor.ts'
 import type { Routing } from '../replica/routing.ts'
-import { endOfRound, firstTerm, hasLeader } from './term.ts'
+import { endOfRound, firstTerm } from './term.ts'
 
 export type PromisesOptions = {
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
-  readonly routing: () => Pick<Routing, 'changedAt' | 'writersOf'>
+  readonly routing: () => Pick<Routing, 'changedAt'>
   /** Makes the other members notice if this node's files lose what it stores next (rollback-check.ts). */
   readonly advance: (done: Done) => void
 }
@@ -52,16 +52,6 @@ export class Promises implements Acceptor {
     return Math.max(first, this.#known[partition]!)
   }
 
-  /**
-   * Returns whether the next leader is sure to start from a record of this term, if a majority
-   * returns the record. Call this after reading the record.
-   */
-  isLatest(partition: number, term: number): boolean {
-    // During a move there are two groups of replicas, and the next leader may read only the group
-    // that did not return the record.
-    return this.of(partition) <= term && this.#options.routing().writersOf(partition).length === 1
-  }
-
   /** Returns the highest term that this node has learned, or 0. */
   highestOf(partition: number): number {
     return this.#known[partition]!
@@ -79,18 +69,15 @@ export class Promises implements Acceptor {
     return promised > term ? notLeader(partition, promised) : undefined
   }
 
-  /** Promises the term of a read, or fails with NOT_LEADER. Round 0 needs no promise. */
-  prepare(partition: number, term: number, done: Done): void {
-    if (!hasLeader(term)) return done(undefined)
-    const refusal = this.admit(partition, term)
-    if (refusal === undefined) this.promise(partition, term, done)
-    else done(refusal)
+  /** Whether this node refuses all terms below `term`, even after a restart. */
+  hasPromised(partition: number, term: number): boolean {
+    return this.#stored[partition]! >= term
   }
 
   /** Calls `done` once this node refuses all lower terms, even after a restart. */
   promise(partition: number, term: number, done: Done): void {
     this.learn(partition, term)
-    if (this.#stored[partition]! >= term) return done(undefined)
+    if (this.hasPromised(partition, term)) return done(undefined)
     this.#waiting.push(done)
     if (!this.#isStoring) this.#store()
   }
@@ -124,7 +111,7 @@ export class Promises implements Acceptor {
 
 export function notLeader(partition: number, term: number): SunwiseError {
   const message = `Partition ${partition} is changing its leader; try again`
-  return new SunwiseError('NOT_LEADER', message, { extra: { term } })
+  return new SunwiseError('NOT_LEADER', message, { extra: { term, partition } })
 }
 
 function editOf(terms: Float64Array): CatalogEdit {

@@ -23,26 +23,38 @@ import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { compareKeys } from '../../shard/key-range.ts'
+import { withoutIndex } from '../../versions/collection-format.ts'
 import { etagText } from '../../versions/strong/key-metadata.ts'
-import type { KeyState } from '../../versions/strong/step-codec.ts'
+import type { KeyState } from '../../versions/strong/request-codec.ts'
 import { decodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
 import type { ActorTable } from '../../versions/version-set.ts'
 import { badCursor } from '../checks.ts'
 import { CursorCodec, type CursorPosition, type CursorScope } from '../cursor.ts'
 import type { FoundPage } from '../found.ts'
 import type { Callback, ListPage, ListRequestOptions, ListResponseKey, Receipt, ResolvedBucket } from '../requests.ts'
-import type { StrongRequests, Undone } from './strong-requests.ts'
+
+/** The response of an undo log. It has no value if there is no such log. */
+export type Undone = { readonly value: Uint8Array | undefined; readonly receipt: Receipt }
 
 export type WholeTransactionListOptions = {
   readonly clock: Clock
   readonly random: Random
-  /** Implemented by coordinator/quorums.ts. */
-  readonly quorums: {
+  /** Implemented by coordinator/quorum-list.ts. */
+  readonly lists: {
     readonly actors: ActorTable
     list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, endPartition: number): void
   }
-  readonly strong: Pick<StrongRequests, 'undo'>
-  /** Implemented by coordinator/response-builder.ts. */
+  /** Implemented by router/strong-requests.ts. */
+  readonly strong: {
+    undo(
+      bucket: ResolvedBucket,
+      partition: number,
+      request: UndoRequest,
+      deadlineMs: number,
+      done: Callback<Undone>,
+    ): void
+  }
+  /** Implemented by router/response-builder.ts. */
   readonly responses: {
     readonly mac: SipHash
     ofPage(bucket: ResolvedBucket, page: FoundPage, actors: ActorTable): ListPage
@@ -119,7 +131,7 @@ export class WholeTransactionList {
   }
 
   #list(endPartition: number): void {
-    const { quorums, responses, clock } = this.#options
+    const { lists, responses, clock } = this.#options
     const { prefix } = this.#scope
     const { limit, values, r } = this.#request
     const { partition: first, after } = this.#start
@@ -130,7 +142,7 @@ export class WholeTransactionList {
     const listed: Callback<FoundPage> = (error, found) => {
       if (found === undefined) return this.#fail(error)
       const { end } = found
-      const page = responses.ofPage(this.#bucket, found, quorums.actors)
+      const page = responses.ofPage(this.#bucket, found, lists.actors)
       const reads = this.#tokens.slice(0, end.partition - first + (end.after ? 1 : 0)).map((token, at) => ({
         kind: UndoKind.read,
         token: token!,
@@ -140,7 +152,7 @@ export class WholeTransactionList {
       }))
       this.#ask(reads, (results) => this.#respond(page, reads, results))
     }
-    quorums.list(
+    lists.list(
       this.#bucket,
       { ...options, start: { partition: first, after } },
       (error, found) => this.#continue(() => listed(error, found)),
@@ -200,7 +212,12 @@ export class WholeTransactionList {
     if (!this.#request.values) return [{ key, response: undefined }]
     const { clock } = this.#options
     const values = [
-      { ...content, expiresAtMs: wallMsOf(clock, expiresAtMs), modifiedAtMs: wallMsOf(clock, metadata.modifiedAtMs) },
+      {
+        ...content,
+        value: withoutIndex(content.contentType, content.value),
+        expiresAtMs: wallMsOf(clock, expiresAtMs),
+        modifiedAtMs: wallMsOf(clock, metadata.modifiedAtMs),
+      },
     ]
     const response = {
       values,

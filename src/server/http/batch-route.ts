@@ -230,7 +230,7 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
       plan.operations.length,
       timeoutMs,
       (ended) =>
-        httpContext.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
+        httpContext.router.batch(bucket, plan.operations, options, (failure, results) => {
           try {
             if (results === undefined) request.crash(failure)
             else {

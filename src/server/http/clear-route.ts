@@ -45,7 +45,7 @@ export const clearRoute: Route = {
 }
 
 function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
-  const { coordinator, counters } = request.httpContext
+  const { router, counters } = request.httpContext
   const { w, sloppy, durability, timeoutMs = Limits.timeoutMsDefault } = query
   const deadlineMs = performance.now() + timeoutMs
   const leftMs = (): number => Math.max(1, Math.floor(deadlineMs - performance.now()))
@@ -69,7 +69,7 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
   const runBatch = (operations: readonly DataOperation[], cursor: Uint8Array | undefined, ended: () => void): void => {
     const user = request.requester.name || undefined
     const options = { w, sloppy, durability, user, timeoutMs: leftMs(), signal: request.connection.signal }
-    coordinator.batch(bucket, operations, options, (failure, results) => {
+    router.batch(bucket, operations, options, (failure, results) => {
       ended()
       if (results === undefined) return fail(failure)
       counters.batch(results)

@@ -50,7 +50,7 @@ export class HttpContext {
   readonly nodeId: string
   readonly hosts: HostList
   readonly credentials: HttpCredentials
-  readonly coordinator: DataRequests
+  readonly router: DataRequests
   readonly lists: ListQueue
   readonly buckets: BucketAdmin
   readonly users: UserAdmin
@@ -84,7 +84,7 @@ export class HttpContext {
     this.nodeId = options.nodeId
     this.hosts = new HostList(options.allowedHosts)
     this.credentials = new HttpCredentials(options.authenticator)
-    this.coordinator = withJsonCollections(options.coordinator)
+    this.router = withJsonCollections(options.router)
     this.lists = options.lists
     this.buckets = options.buckets
     this.users = options.users

@@ -165,7 +165,7 @@ export class KeyOperation {
     return this.#plainWrite.options
   }
 
-  /** Sends the coordinator's response to the client. */
+  /** Sends the router's response to the client. */
   readonly done = (error: SunwiseError | undefined, response: ReadResponse | WriteResponse | undefined): void => {
     const { request } = this
     try {
@@ -208,10 +208,10 @@ function contentTypeOf(request: HttpRequest): string | undefined {
 
 /** Runs an operation and sends its response. Never throws. */
 export function runKeyOperation({ request, op, bucket, key, value, options, done }: KeyOperation): void {
-  const { coordinator } = request.httpContext
+  const { router } = request.httpContext
   try {
-    if (op === 'get') coordinator.get(bucket, key, options, done)
-    else coordinator.mutate(bucket, { op, key, value, options }, done)
+    if (op === 'get') router.get(bucket, key, options, done)
+    else router.mutate(bucket, { op, key, value, options }, done)
   } catch (thrown) {
     request.crash(thrown)
   }
@@ -233,7 +233,7 @@ export function runIfStillAllowed(operation: KeyOperation): void {
 
 /**
  * Serves a request for a key that was handed to fastify.
- * @throws SunwiseError that the caller sends as the response. The coordinator was not called then
+ * @throws SunwiseError that the caller sends as the response. The router was not called then
  */
 export function handleKey(request: NodeHttpRequest): void {
   const operation = new KeyOperation(request)
@@ -244,7 +244,7 @@ export function handleKey(request: NodeHttpRequest): void {
   collectBody(request, operation.valueBytesMax, 'VALUE_TOO_LARGE', (value) => {
     operation.value = value
     runIfStillAllowed(operation)
-    // The coordinator has copied the value. The response may still need it if the client sent a
+    // The router has copied the value. The response may still need it if the client sent a
     // Prefer field.
     if (request.fields.prefer === undefined) freeBuffer(value)
   })

@@ -78,7 +78,7 @@ export class KeyDecoder {
   readonly #views: (Uint8Array | undefined)[] = new Array(Limits.keyBytesMax + 1).fill(undefined)
 
   /**
-   * Decodes the key in `target[start, end)`. The result is valid until the next call. Coordinators
+   * Decodes the key in `target[start, end)`. The result is valid until the next call. Routers
    * copy it before they return, and all other callers must do the same.
    * @throws SunwiseError `BAD_KEY`
    */

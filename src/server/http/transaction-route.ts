@@ -81,7 +81,7 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
       signal: request.connection.signal,
     }
     request.whenCapacityIsFree(bytesExpected(httpContext, operations), 1, timeoutMs, (ended) =>
-      httpContext.coordinator.transact(bucket, operations, options, (failure, response) => {
+      httpContext.router.transact(bucket, operations, options, (failure, response) => {
         try {
           if (response === undefined) request.crash(failure)
           else writeResults(request, false, query.receipt, response.results)

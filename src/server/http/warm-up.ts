@@ -2,7 +2,7 @@
  * Sends requests through a new node, so that V8 compiles the hot paths before clients arrive.
  *
  * The requests store nothing. They read random keys, and write others with `If-Match: *`, which
- * the coordinator refuses. They go to a temporary server on loopback, so the metrics of requests do
+ * the router refuses. They go to a temporary server on loopback, so the metrics of requests do
  * not count them. Other processes can reach that server, so it accepts only a token that never leaves
  * this file.
  */

@@ -49,6 +49,7 @@ export type Run = {
 export type Replied = (replies: readonly Reply[] | Refusal) => void
 
 const noOptions = {}
+const storedForm = { isStoredForm: true }
 const watchCommand = { name: 'watch', role: 'read' } as const
 export const nothingWatched: readonly Watched[] = []
 /** Slots of one command that run at a time. */
@@ -124,7 +125,7 @@ function read(client: RedisClient, bucket: ResolvedBucket, run: Run, isHeavy: bo
   const { calls, watched } = run
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
-    return client.server.services.coordinator.get(bucket, bytesOf(keys[0]!), noOptions, (error, response) =>
+    return client.server.services.router.get(bucket, bytesOf(keys[0]!), storedForm, (error, response) =>
       done(response === undefined ? refusalOf(error) : runReads(client, run, isHeavy, () => contentIn(response))),
     )
   }
@@ -140,7 +141,7 @@ function optionsOf(client: RedisClient, isHeavy: boolean, contentOf: KeyspaceOpt
   return { nowMs: clock.epochMs(), valueBytesMax, seed: newSeed(), contentOf, unitsMax: unitsMaxOf(isHeavy) }
 }
 
-/** Never throws, because it runs within callbacks of the coordinator. */
+/** Never throws, because it runs within callbacks of the router. */
 function runReads(
   client: RedisClient,
   run: Run,
@@ -161,7 +162,7 @@ async function fetch(
   keys: readonly string[],
   watched: readonly Watched[],
 ): Promise<ReadonlyMap<string, Content | undefined>> {
-  const { coordinator } = client.server.services
+  const { router } = client.server.services
   const contents = new Map<string, Content | undefined>()
   const isAtomic =
     bucket.consistency === 'strong' &&
@@ -170,7 +171,7 @@ async function fetch(
   if (isAtomic || watched.length > 0) {
     const operations = [...keys.map((key) => ({ op: 'get', key: bytesOf(key) }) as const), ...checksOf(watched)]
     const { results } = await settled<TransactionResponse>((done) =>
-      coordinator.transact(bucket, operations, { user: client.caller?.name }, done),
+      router.transact(bucket, operations, { ...storedForm, user: client.caller?.name }, done),
     )
     for (const [index, result] of results.entries()) {
       if (result.op === 'get') contents.set(keys[index]!, contentIn(result.response))
@@ -179,7 +180,7 @@ async function fetch(
   }
   let bytes = 0
   await inParts(client, 'read', keys, async (key) => {
-    const response = await settled<ReadResponse>((done) => coordinator.get(bucket, bytesOf(key), noOptions, done))
+    const response = await settled<ReadResponse>((done) => router.get(bucket, bytesOf(key), storedForm, done))
     contents.set(key, contentIn(response))
     bytes += response.values[0]?.value.length ?? 0
     if (bytes > Limits.redisReplyBytesMax) throw replyTooLarge
@@ -215,7 +216,7 @@ function write(client: RedisClient, bucket: ResolvedBucket, run: Run, isHeavy: b
     neverGrows: calls.every(({ command }) => command.neverGrows),
     options: { signal: client.signal, user: client.caller?.name },
   }
-  client.server.services.coordinator.runCommandSequence(bucket, request, (error, output) =>
+  client.server.services.router.runCommandSequence(bucket, request, (error, output) =>
     done(output === undefined ? refusalOf(error) : repliesIn(output)),
   )
 }
@@ -246,7 +247,7 @@ async function writeAvailable(
   isHeavy: boolean,
 ): Promise<readonly Reply[]> {
   if (run.watched.length > 0) throw needsStrongBucket
-  const { coordinator } = client.server.services
+  const { router } = client.server.services
   const contents = await fetch(client, bucket, distinctKeysOf(run.calls), nothingWatched)
   const options = optionsOf(client, isHeavy, (key) => contents.get(key))
   const keyspace = new BlindKeyspace({ ...options, valueBytesMax: bucket.valueBytesMax })
@@ -260,9 +261,7 @@ async function writeAvailable(
       ...(content && { contentType: content.contentType, ...expiry }),
     }
     const op = content === undefined ? 'delete' : 'put'
-    return settled((done) =>
-      coordinator.mutate(bucket, { op, key: bytesOf(key), value: content?.value, options }, done),
-    )
+    return settled((done) => router.mutate(bucket, { op, key: bytesOf(key), value: content?.value, options }, done))
   })
   return replies
 }

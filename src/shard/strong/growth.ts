@@ -1,7 +1,7 @@
 /** Decides which records of a strong bucket a full disk refuses, on the leader and on replicas. */
 import type { Content } from '../../versions/mutation.ts'
+import { decodeIntent } from '../../versions/strong/request-codec.ts'
 import { contentOf } from '../../versions/strong/step.ts'
-import { decodeIntent } from '../../versions/strong/step-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import { isReservedKey } from './reserved-keys.ts'
 

@@ -9,7 +9,7 @@
  */
 import { ByteWriter, copyOf, equalBytes, keyText } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
-import type { KeyState } from '../../versions/strong/step-codec.ts'
+import type { KeyState } from '../../versions/strong/request-codec.ts'
 import { decodeUndoRequest, encodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
 import { compareKeys } from '../key-range.ts'
 

@@ -7,7 +7,7 @@
  *     0 u64 keptUntilMs   8 ballot etag  24 u64 modifiedAtMs   32 u64 forgottenMs
  *    40 u8 1: in a transaction
  *    41 writers, each { u64 id, u8 1: keyed, u64 openFrom, u64 timeMs, u16 count,
- *                       count x { u64 sequence, u32 responseBytes, response (step-codec.ts) } }
+ *                       count x { u64 sequence, u32 responseBytes, response (request-codec.ts) } }
  *
  * The writers form the reply cache: a retried request finds its first response there, and is not
  * applied again. A tombstone stays until `keptUntilMs`, to preserve the reply cache and also
@@ -55,6 +55,17 @@ export const emptyKeyMetadata: KeyMetadata = {
   isInTransaction: false,
   replyCache: [],
 }
+
+/** Offsets in the head, and in a writer of the reply cache. */
+export const MetadataAt = {
+  keptUntilMs: 0,
+  term: 8,
+  sequence: 16,
+  modifiedAtMs: 24,
+  forgottenMs: 32,
+  isInTransaction: 40,
+} as const
+export const WriterAt = { id: 0, isKeyed: 8, openFrom: 9, timeMs: 17, count: 25, responses: 27 } as const
 
 const writerBytesKept = 64 * 1024
 const writer = new ByteWriter()
@@ -117,6 +128,11 @@ export function keptUntilMsOf(bytes: Uint8Array, at = 0): number {
  */
 export function metadataPurgeTimeMs(bytes: Uint8Array, at = 0): number {
   return Math.max(u64At(bytes, at) - Limits.expiryGraceMs, u64At(bytes, at + 32))
+}
+
+/** Whether a transaction wrote the key whose metadata is at `at`. */
+export function isInTransactionAt(bytes: Uint8Array, at: number): boolean {
+  return bytes[at + MetadataAt.isInTransaction] === 1
 }
 
 export function decodeKeyMetadataHead(metadata: Uint8Array): KeyMetadataHead {

@@ -13,10 +13,20 @@
  * the time of the latest evicted request (`forgottenMs`). A request from that time or earlier may
  * already have run, so it is refused.
  */
+import { putU16, putU32, putU64, u16At, u32At, u64At } from '../../base/bytes.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { type KeyMetadata, neededUntilMs, type WriterResponses, writerBytes } from './key-metadata.ts'
-import { encodeResponse, type Writer } from './step-codec.ts'
+import { metadataHeadBytes } from '../version-set.ts'
+import {
+  type KeyMetadata,
+  MetadataAt,
+  neededUntilMs,
+  timeMsMax,
+  WriterAt,
+  type WriterResponses,
+  writerBytes,
+} from './key-metadata.ts'
+import { encodeResponse, type Writer } from './request-codec.ts'
 
 /**
  * Returns the response to a request that was not run. Another attempt of the request may have run.
@@ -113,4 +123,87 @@ export function withResponse(metadata: KeyMetadata, writer: Writer, response: Ui
   const replyCache = metadata.replyCache.filter((each) => each !== known)
   replyCache.push(own)
   return { ...metadata, replyCache }
+}
+
+/** A change of a key by a request that is no repeat and has no idempotency key. */
+export type NextChange = {
+  /** The ETag of the change. */
+  term: number
+  sequence: number
+  nowMs: number
+  closedMs: number | undefined
+  hasWriter: boolean
+  readonly writer: { id: number; sequence: number; openFrom: number; timeMs: number }
+}
+
+type Bytes = { readonly u8: Uint8Array; readonly start: number; readonly length: number }
+
+/**
+ * Writes the key metadata after a change to the start of `into`, and returns its size. This is what the
+ * functions above do together, without decoding. Returns -1 if they are needed: the request may have
+ * run before, the reply cache may be full, or `old` is malformed.
+ */
+export function writeNextMetadata(old: Bytes, change: NextChange, response: Bytes, into: Uint8Array): number {
+  const { u8, start, length } = old
+  const { writer, hasWriter, nowMs, closedMs } = change
+  const keptMs = 2 * Limits.repeatMsMax
+  let forgottenMs = length === 0 ? 0 : u64At(u8, start + MetadataAt.forgottenMs)
+  let keptUntilMs = 0
+  let to = metadataHeadBytes
+  let writers = 1
+  let own = -1
+  for (let at = start + metadataHeadBytes, next = at; at < start + length; at = next) {
+    next = endOfWriter(u8, at, start + length)
+    const timeMs = u64At(u8, at + WriterAt.timeMs)
+    if (next < 0 || u8[at + WriterAt.isKeyed] !== 0 || timeMs > timeMsMax || ++writers > Limits.recentWritersMax)
+      return -1
+    if (timeMs + keptMs < nowMs) forgottenMs = Math.max(forgottenMs, timeMs)
+    else if (hasWriter && u64At(u8, at) === writer.id) own = at
+    else {
+      keptUntilMs = Math.max(keptUntilMs, timeMs + keptMs)
+      for (let from = at; from < next; from++) into[to++] = u8[from]!
+    }
+  }
+  if (hasWriter) {
+    if (closedMs !== undefined && writer.timeMs <= Math.max(forgottenMs, closedMs)) return -1
+    const knownFrom = own < 0 ? 0 : u64At(u8, own + WriterAt.openFrom)
+    if (writer.sequence < knownFrom) return -1
+    const openFrom = Math.max(Math.min(writer.openFrom, writer.sequence), knownFrom)
+    const timeMs = Math.max(writer.timeMs, own < 0 ? 0 : u64At(u8, own + WriterAt.timeMs))
+    const head = to
+    let count = 1
+    to += WriterAt.responses
+    for (let left = own < 0 ? 0 : u16At(u8, own + WriterAt.count), at = own + WriterAt.responses; left > 0; left--) {
+      const sequence = u64At(u8, at)
+      const next = at + 12 + u32At(u8, at + 8)
+      if (sequence === writer.sequence) return -1
+      if (sequence >= openFrom) count++
+      if (sequence >= openFrom) while (at < next) into[to++] = u8[at++]!
+      at = next
+    }
+    putU64(into, head + WriterAt.id, writer.id)
+    into[head + WriterAt.isKeyed] = 0
+    putU64(into, head + WriterAt.openFrom, openFrom)
+    putU64(into, head + WriterAt.timeMs, timeMs)
+    putU16(into, head + WriterAt.count, count)
+    putU64(into, to, writer.sequence)
+    putU32(into, to + 8, response.length)
+    to += 12
+    for (let at = 0; at < response.length; at++) into[to++] = response.u8[response.start + at]!
+    keptUntilMs = Math.max(keptUntilMs, timeMs + keptMs)
+  }
+  putU64(into, MetadataAt.keptUntilMs, Math.max(keptUntilMs, forgottenMs))
+  putU64(into, MetadataAt.term, change.term)
+  putU64(into, MetadataAt.sequence, change.sequence)
+  putU64(into, MetadataAt.modifiedAtMs, nowMs)
+  putU64(into, MetadataAt.forgottenMs, forgottenMs)
+  into[MetadataAt.isInTransaction] = 0
+  return to
+}
+
+/** Returns where the writer at `at` of a reply cache ends, or -1 if that is beyond `end`. */
+function endOfWriter(u8: Uint8Array, at: number, end: number): number {
+  let next = at + WriterAt.responses
+  for (let left = u16At(u8, at + WriterAt.count); left > 0 && next <= end; left--) next += 12 + u32At(u8, next + 8)
+  return next <= end ? next : -1
 }

@@ -1,6 +1,6 @@
 /**
  * A step runs requests on keys of one partition in a strong bucket, one after another, and says which
- * keys to write. It is pure: a shard loads the keys and stores the result (shard/strong/steps.ts).
+ * keys to write. It is pure: a shard loads the keys and stores the result (shard/strong/strong-writes.ts).
  *
  * In a cluster, a record of an earlier term may have reached only a minority, and could still lose
  * to another. So a step writes every such record that it reads again, in its own term. A request
@@ -20,7 +20,6 @@ import {
   type KeyMetadata,
   metadataBytes,
 } from './key-metadata.ts'
-import { earlierResponse, refusal, withoutExcessResponses, withoutOldResponses, withResponse } from './responses.ts'
 import {
   encodeResponse,
   type Failure,
@@ -29,7 +28,8 @@ import {
   keysOfRequest,
   type StepRequest,
   type StrongOperationResult,
-} from './step-codec.ts'
+} from './request-codec.ts'
+import { earlierResponse, refusal, withoutExcessResponses, withoutOldResponses, withResponse } from './responses.ts'
 
 export type StepInput = {
   /** The leader's term. Undefined on a single node, which needs none. */
@@ -47,6 +47,8 @@ export type StepInput = {
   readonly bytesMax: number
   /** Returns what a key of the requests holds before the step. */
   readonly setOf: (key: Uint8Array) => VersionSet
+  /** The keys whose records may lack a majority, although they are of this term. As `keyText`. */
+  readonly unconfirmed?: ReadonlySet<string>
   /**
    * Runs an encoded Redis command sequence. Keys are in the form of `keyText`. Returns undefined if
    * the operand is malformed.
@@ -82,7 +84,7 @@ export type StepOutput = {
 /** A key during a step. */
 type Entry = {
   state: KeyState
-  /** The key's record was written in an earlier term. */
+  /** The key's record was written in an earlier term, or may lack a majority. */
   readonly isStale: boolean
   /** The key's record must be written, even if no request changes it. */
   readonly mustWrite: boolean
@@ -194,7 +196,8 @@ class Step {
     const isExpired = current !== undefined && hasExpired(current, nowMs)
     const metadata =
       set.metadata === undefined ? emptyKeyMetadata : withoutOldResponses(decodeKeyMetadata(set.metadata), nowMs)
-    const isStale = term !== undefined && set.lastBlindStamp !== undefined && termOfStamp(set.lastBlindStamp) !== term
+    const isConfirmed = termOfStamp(set.lastBlindStamp) === term && this.#input.unconfirmed?.has(text) !== true
+    const isStale = term !== undefined && set.lastBlindStamp !== undefined && !isConfirmed
     const entry = {
       state: { key, content: isExpired ? undefined : current, metadata },
       isStale,

@@ -5,12 +5,12 @@
  *
  *   open    u8 1 | bytes nonce                                  response: the token of the log
  *   read    u8 2 | bytes token | bytes prefix, after, upTo      response: u8 1: cut | keys, as in an
- *   close   u8 3 | bytes token                                            intent (step-codec.ts)
+ *   close   u8 3 | bytes token                                            intent (request-codec.ts)
  *
  * Empty bytes stand for no bound. The response has no value if there is no such log.
  */
 import { ByteReader, ByteWriter, copyOf } from '../../base/bytes.ts'
-import { decodeIntent, encodeIntent, type KeyState } from './step-codec.ts'
+import { decodeIntent, encodeIntent, type KeyState } from './request-codec.ts'
 
 export const UndoKind = { open: 1, read: 2, close: 3 } as const
 

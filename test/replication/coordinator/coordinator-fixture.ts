@@ -7,7 +7,7 @@ import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { type MemtableReader, ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { SingleNode } from './single-node.ts'
+import { SingleNode } from '../../support/single-node.ts'
 
 export type SentFrame = { readonly shard: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
@@ -63,7 +63,7 @@ export class CoordinatorFixture {
       mayHoldUnsynced: () => false,
     } as const
     this.front = new SingleNode(options)
-    this.coordinator = this.front.coordinator
+    this.router = this.front.router
     this.replica = new LocalShards(options)
   }
 

@@ -26,7 +26,7 @@ class Fixture extends WriteFixture {
     const value = { kind: 'put', operand: Uint8Array.of(1), contentType: '', expiresAtMs: 0 } as const
     const blind = { stamp, isBlind: true, context: undefined, condition: undefined, needsDedupId: false }
     const mutation = encodeMutation({ ...value, ...blind })
-    this.coordinator.write({ ...this.target(), mutation, isRepeat: false, signal: this.signal, ...changes }, (error) =>
+    this.router.write({ ...this.target(), mutation, isRepeat: false, signal: this.signal, ...changes }, (error) =>
       this.results.push(error === undefined ? 'ok' : `${error.code} ${error.outcome}`),
     )
   }
@@ -103,7 +103,7 @@ test('QuorumWrites keeps the stamp when it retries after the replicas were in an
   const stampedUs = 1000 * fixture.clock.epochMs()
   fixture.put()
   for (const node of ['a', 'b', 'c']) fixture.writes.respond(node, failure('WRONG_EPOCH'))
-  fixture.pass(retryDelayMs, fixture.coordinator, fixture.postponed)
+  fixture.pass(retryDelayMs, fixture.router, fixture.postponed)
   assert.equal(fixture.assignDot('a'), stampedUs)
   assert.deepEqual(fixture.priorReads, [], 'A first attempt reads nothing')
   for (const node of ['b', 'c']) fixture.merges.respond(node, { isDurable: true })
@@ -129,10 +129,10 @@ test('QuorumWrites: after a stall, a second pass waits until the signal of its c
     fixture.assignDot('a')
     fixture.clock.advance(400)
     fixture.conflict()
-    fixture.pass(390, fixture.coordinator, fixture.postponed)
+    fixture.pass(390, fixture.router, fixture.postponed)
     assert.deepEqual(fixture.writes.nodes, [])
     fixture.signal.aborted = hasGone
-    fixture.pass(retryDelayMs, fixture.coordinator, fixture.postponed)
+    fixture.pass(retryDelayMs, fixture.router, fixture.postponed)
     assert.deepEqual([fixture.writes.nodes, fixture.results], hasGone ? [[], ['ABORTED partial']] : [['a'], []])
   }
 })

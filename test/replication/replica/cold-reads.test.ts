@@ -58,13 +58,13 @@ class ColdShard {
 
   put(index: number, version: string): void {
     const write = { op: 'put', key: keyOf(index), value: bytesOf(valueText(index, version)) } as const
-    const result = send<WriteResponse>((done) => this.fixture.coordinator.mutate(bucketOf(), write, done))
+    const result = send<WriteResponse>((done) => this.fixture.router.mutate(bucketOf(), write, done))
     assert.equal(this.finish(result).error, undefined)
   }
 
   get(index: number, timeoutMs = 600_000): Result<ReadResponse> {
     const key = keyOf(index)
-    const result = send<ReadResponse>((done) => this.fixture.coordinator.get(bucketOf(), key, { timeoutMs }, done))
+    const result = send<ReadResponse>((done) => this.fixture.router.get(bucketOf(), key, { timeoutMs }, done))
     // The caller may reuse its key at once.
     key.fill(0)
     return result
@@ -132,7 +132,7 @@ test('A cold read in a batch stays before a later write of its key, also if tabl
     { op: 'put', key: keyOf(3), value: bytesOf('second') },
   ] as const
   const result = send<readonly DataOperationResult[]>((done) =>
-    shard.fixture.coordinator.batch(bucketOf(), operations, { timeoutMs: 600_000 }, done),
+    shard.fixture.router.batch(bucketOf(), operations, { timeoutMs: 600_000 }, done),
   )
   for (let index = keys; index < 2 * keys; index++) shard.put(index, 'first')
   shard.release()

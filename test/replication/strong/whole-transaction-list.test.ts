@@ -30,14 +30,14 @@ class Bank {
     )
     const { fixture } = this
     assert.ifError(
-      fixture.wait<TransactionResponse>((done) => fixture.coordinator.transact(bucket, operations, {}, done)).error,
+      fixture.wait<TransactionResponse>((done) => fixture.router.transact(bucket, operations, {}, done)).error,
     )
     for (const [key, value] of changes) value === undefined ? this.content.delete(key) : this.content.set(key, value)
   }
 
   page(options: Partial<ListRequestOptions>): ListPage {
     const all = { limit: 3, values: true, wholeTransactions: true, ...options }
-    const { error, response } = this.fixture.wait<ListPage>((done) => this.fixture.coordinator.list(bucket, all, done))
+    const { error, response } = this.fixture.wait<ListPage>((done) => this.fixture.router.list(bucket, all, done))
     if (error !== undefined) throw error
     return response!
   }

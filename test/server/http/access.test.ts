@@ -93,7 +93,7 @@ test('Without valid credentials, every route but the health checks responds with
   }
   for (const path of ['/nothing', '/readyz/../version', '/v1/kv/a%20b/%', '/version?x=1', '/healthz#/../metrics'])
     assert.equal((await harness.call('GET', path)).status, 401, path)
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
 })
 
 test('A route without an access rule cannot be registered', () => {
@@ -128,10 +128,8 @@ test('No odd target, and no earlier request of an admin, leads into another buck
     `${line} HTTP/1.1\r\nHost: localhost\r\n${secret === undefined ? '' : `Authorization: Bearer ${secret}\r\n`}`
   const ofAdmin = `${head('GET /v1/kv/default/k', harness.users.add('ada', 'admin').secret)}\r\n`
   const limited = harness.users.add('bea', 'admin', ['mine']).secret
-  const { coordinator } = harness
-  const calls = (['get', 'mutate', 'list', 'batch', 'transact'] as const).map((name) =>
-    t.mock.method(coordinator, name),
-  )
+  const { router } = harness
+  const calls = (['get', 'mutate', 'list', 'batch', 'transact'] as const).map((name) => t.mock.method(router, name))
   const used = (): string[] => calls.flatMap(({ mock }) => mock.calls.map((call) => call.arguments[0]!.name))
   const joints = [
     '/',
@@ -166,7 +164,7 @@ test('No odd target, and no earlier request of an admin, leads into another buck
       for (const { mock } of calls) mock.resetCalls()
     }
   }
-  assert.ok(coordinator.writes > 0)
+  assert.ok(router.writes > 0)
   assert.ok(harness.buckets.find('theirs') !== undefined)
 })
 
@@ -194,7 +192,7 @@ test('A reader may batch gets, and its puts and deletes fail one by one', async 
     [403, 404, 403],
   )
   assert.match(results[0].problem.detail, /role "write" for the bucket "mine"/)
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
 })
 
 test('A reader may run only transactions that write nothing', async () => {
@@ -232,7 +230,7 @@ test('A request whose body arrives after its token was revoked changes nothing',
     assert.deepEqual(statusesOf(text), [100, 401], line)
     harness.users.apply({ type: 'deleteUser', name: 'ada' })
   }
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
   assert.equal(harness.buckets.find('new'), undefined)
 })
 
@@ -245,39 +243,39 @@ test('A pipelined request that waits for an earlier one does not outlast a chang
   await using socket = connect(harness.port, '127.0.0.1')
   let text = ''
   socket.on('error', () => {}).on('data', (chunk) => (text += chunk))
-  harness.coordinator.holding = true
+  harness.router.holding = true
   // The write of another key shows that the server has parsed all requests before it.
   socket.write(put(revoked) + put(revoked) + put(demoted) + put(demoted).replace('mine/a', 'mine/b'))
-  await until('the first write of each key runs', () => harness.coordinator.held.length === 2)
+  await until('the first write of each key runs', () => harness.router.held.length === 2)
   harness.users.apply({ type: 'revokeToken', id: revoked.id })
   harness.users.apply({ type: 'putUser', name: 'bea', role: 'read' })
-  harness.coordinator.holding = false
-  for (const finish of harness.coordinator.held.splice(0)) finish()
+  harness.router.holding = false
+  for (const finish of harness.router.held.splice(0)) finish()
   await until('the server responds', () => statusesOf(text).length === 4)
   assert.deepEqual(statusesOf(text), [204, 401, 403, 204])
-  assert.equal(harness.coordinator.writes, 2)
+  assert.equal(harness.router.writes, 2)
 })
 
 test('A streamed list ends when its token is revoked', async () => {
   await using harness = await start()
-  const { coordinator, users } = harness
+  const { router, users } = harness
   for (let index = 100; index < 200; index++)
-    coordinator.mutate(
+    router.mutate(
       harness.buckets.find('mine')!,
       { op: 'put', key: Buffer.from(`{k}${index}`), value: Buffer.from('v') },
       () => {},
     )
   const { id, secret } = users.add('ada', 'read')
-  coordinator.holding = true
+  router.holding = true
   const fields = `Host: localhost\r\nAccept: application/x-ndjson\r\nAuthorization: Bearer ${secret}\r\nConnection: close`
   const received = harness.raw([`GET /v1/kv/mine?values=1&limit=100 HTTP/1.1\r\n${fields}\r\n\r\n`])
-  await until('the first page is requested', () => coordinator.held.length === 1)
+  await until('the first page is requested', () => router.held.length === 1)
   users.apply({ type: 'revokeToken', id })
-  coordinator.holding = false
-  coordinator.held[0]!()
+  router.holding = false
+  router.held[0]!()
   const text = await received
   assert.ok(text.includes('"{k}100"') && !text.includes('"{k}199"'), text)
   assert.equal(problemCodeOf(text), 'UNAUTHENTICATED')
   assert.ok(!text.endsWith('0\r\n\r\n'), 'The response does not look complete')
-  assert.equal(coordinator.lists, 1)
+  assert.equal(router.lists, 1)
 })

@@ -17,7 +17,7 @@ const put = 'PUT /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n'
 const get = 'GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n'
 
 async function checkAlive(harness: Harness, what: string): Promise<void> {
-  assert.equal(harness.coordinator.writes, 0, `${what} wrote something`)
+  assert.equal(harness.router.writes, 0, `${what} wrote something`)
   assert.equal((await harness.call('GET', '/healthz')).status, 200, `The server is unhealthy after: ${what}`)
   assert.deepEqual(harness.logged, [], what)
 }
@@ -211,12 +211,12 @@ testEveryPath('1,000 pipelined requests get responses in order', async (start) =
 
 test('Garbage after pending pipelined requests gets its 400 only after their responses', async () => {
   await using harness = await Harness.start()
-  harness.coordinator.holding = true
+  harness.router.holding = true
   const text = harness.raw([`${get}\r\n${get}\r\nrubbish\r\n\r\n`])
-  await until('both reads have started', () => harness.coordinator.held.length === 2)
-  for (const finish of harness.coordinator.held) finish()
+  await until('both reads have started', () => harness.router.held.length === 2)
+  for (const finish of harness.router.held) finish()
   assert.deepEqual(statusesOf(await text), [404, 404, 400])
-  harness.coordinator.holding = false
+  harness.router.holding = false
   await checkAlive(harness, 'rubbish')
 })
 
@@ -243,7 +243,7 @@ testEveryPath('Expect: 100-continue gets a 100 only if the request is acceptable
   await checkAlive(harness, 'expectations')
   const whole = await harness.raw([`${put}Expect: 100-Continue\r\nContent-Length: 1\r\nConnection: close\r\n\r\nv`])
   assert.deepEqual(statusesOf(whole), [100, 204])
-  assert.equal(harness.coordinator.writes, 1)
+  assert.equal(harness.router.writes, 1)
 })
 
 testEveryPath('An incomplete body changes nothing and releases its memory', async (start) => {
@@ -346,7 +346,7 @@ testEveryPath('A PUT without a body is refused unless it declares an empty value
   for (const empty of ['Content-Length: 0\r\n\r\n', 'Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n']) {
     assert.deepEqual(statusesOf(await harness.raw([`${put}Connection: close\r\n${empty}`])), [204])
   }
-  assert.equal(harness.coordinator.writes, 2)
+  assert.equal(harness.router.writes, 2)
 })
 
 testEveryPath('A connection without a request is closed without a response', async (start) => {
@@ -379,8 +379,8 @@ testEveryPath('A request that does not arrive in time gets a 408', async (start)
 testEveryPath('A client that never reads its responses is disconnected', async (start) => {
   await using harness = await start({ timeouts: { idleMs: 100, checkMs: 50 } })
   const bucket = harness.buckets.find('default')!
-  harness.coordinator.mutate(bucket, { op: 'put', key: Buffer.from('big'), value: Buffer.alloc(1024 * 1024) }, () => {})
-  harness.coordinator.writes = 0
+  harness.router.mutate(bucket, { op: 'put', key: Buffer.from('big'), value: Buffer.alloc(1024 * 1024) }, () => {})
+  harness.router.writes = 0
   const socket = harness.connect()
   socket.on('error', () => {})
   socket.pause()

@@ -41,7 +41,7 @@ test('A batch responds to each operation in request order with its own status', 
   )
   assert.equal(results[2]!['value'], 'text \u{1f600}')
   assert.equal(results[2]!['contentType'], 'text/plain')
-  assert.equal(results[2]!['expiresAtMs'], harness.coordinator.clock.epochMs() + 30_000)
+  assert.equal(results[2]!['expiresAtMs'], harness.router.clock.epochMs() + 30_000)
   assert.equal(results[2]!['etag'], results[0]!['etag'])
   assert.equal(results[2]!['context'], results[0]!['context'])
   assert.equal(results[3]!['value64'], '/w==')
@@ -81,10 +81,10 @@ test('Each batch result reports acks and sloppy, and with receipt=1 the full rec
   const receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7, nodes }
   const responded = (members: object): object[] => [members, members, members, members, {}]
   const partsOf = ({ acks, sloppy, receipt }: Result): object => JSON.parse(JSON.stringify({ acks, sloppy, receipt }))
-  harness.coordinator.receipt = receipt
+  harness.router.receipt = receipt
   assert.deepEqual((await batch(harness, operations)).map(partsOf), responded({ acks: '2/3' }))
   const sloppy = { ...receipt, sloppy: true }
-  harness.coordinator.receipt = sloppy
+  harness.router.receipt = sloppy
   const body = operations.map((operation) => JSON.stringify(operation)).join('\n')
   for (const [query, members] of [
     ['', { acks: '2/3', sloppy: true }],
@@ -202,7 +202,7 @@ test('A malformed batch applies nothing and reports the index of the bad operati
   }
   const notUtf8 = Buffer.from('{"op":"put","key":"\xff","value":"v"}\n', 'latin1')
   assert.equal((await harness.json('POST', path, { body: notUtf8, headers: lines }))['code'], 'BAD_REQUEST')
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
 })
 
 test('A batch with another content type, too many operations or too many bytes is refused', async () => {
@@ -222,13 +222,13 @@ test('A batch with another content type, too many operations or too many bytes i
   assert.equal(many['httpStatus'], 413)
   assert.equal(many['code'], 'REQUEST_TOO_LARGE')
   assert.equal((await batch(harness, operations.slice(1))).length, Limits.batchOperationsMax)
-  harness.coordinator.writes = 0
+  harness.router.writes = 0
   const blank = Buffer.alloc(Limits.batchBytesMax + 1, ' ')
   for (const extra of [{}, { 'Transfer-Encoding': 'chunked' }]) {
     const large = await harness.json('POST', path, { body: blank, headers: { ...json, ...extra } })
     assert.equal(large['code'], 'REQUEST_TOO_LARGE')
   }
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
   assert.equal(
     (await harness.json('POST', '/v1/batch/none', { body: '[]', headers: json }))['code'],
     'BUCKET_NOT_FOUND',
@@ -242,9 +242,9 @@ test('Reads beyond the response size limit of a batch fail as retryable', async 
   await using harness = await Harness.start()
   const value = Buffer.alloc(1024 * 1024, 'v')
   await harness.call('PUT', '/v1/kv/default/big', { body: value })
-  // The coordinator has the same limit, which would hide that of the route.
-  const response = harness.coordinator.fixture.get(Buffer.from('big'))
-  harness.coordinator.batch = (_bucket, operations, _options, done) =>
+  // The router has the same limit, which would hide that of the route.
+  const response = harness.router.fixture.get(Buffer.from('big'))
+  harness.router.batch = (_bucket, operations, _options, done) =>
     done(
       undefined,
       operations.map(() => ({ op: 'get', response })),
@@ -262,14 +262,14 @@ test('Reads beyond the response size limit of a batch fail as retryable', async 
 
 test('A batch that fails as a whole returns a single problem document', async () => {
   await using harness = await Harness.start()
-  harness.coordinator.nextError = new SunwiseError('TIMEOUT', 'The deadline passed', { outcome: 'partial' })
+  harness.router.nextError = new SunwiseError('TIMEOUT', 'The deadline passed', { outcome: 'partial' })
   const body = '[{"op":"put","key":"a","value":"v"}]'
   const query = 'timeout=2s&r=one&w=all&sloppy=1&durability=os'
   const response = await harness.json('POST', `${path}?${query}`, { body, headers: json })
   assert.equal(response['httpStatus'], 504)
   assert.equal(response['outcome'], 'partial')
   const levels = { r: 'one', w: 'all', sloppy: true, durability: 'os' }
-  assert.deepEqual(harness.coordinator.lastOptions, {
+  assert.deepEqual(harness.router.lastOptions, {
     timeoutMs: 2000,
     ...levels,
     user: undefined,
@@ -327,15 +327,15 @@ test('Batch parsing does not depend on how the body is split into chunks (slow)'
 test('A client that disconnects before its response releases the memory of its body', async () => {
   const body = JSON.stringify(Array.from({ length: 1000 }, (_, key) => ({ op: 'get', key: `k${key}` })))
   await using harness = await Harness.start({ limits: { ...limitsFor(1000), pendingBodyBytesMax: body.length } })
-  harness.coordinator.holding = true
+  harness.router.holding = true
   const head = `POST ${path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n`
   const socket = connect(harness.port, '127.0.0.1')
   socket.write(`${head}Content-Length: ${body.length}\r\n\r\n${body}`)
-  await until('the coordinator holds one request', () => harness.coordinator.held.length === 1)
+  await until('the router holds one request', () => harness.router.held.length === 1)
   socket.destroy()
   await until('all connections are closed', () => harness.count('connections') === 0)
-  harness.coordinator.holding = false
-  harness.coordinator.held[0]!()
+  harness.router.holding = false
+  harness.router.held[0]!()
   const again = await harness.call('POST', path, { body, headers: json })
   assert.equal(again.status, 200)
   assert.ok(again.body.length > 64 * 1024, 'The response comes in parts')

@@ -98,7 +98,7 @@ test('Cluster changes are validated before the node is queried', async () => {
   assert.equal(JSON.parse(refused.body.toString())['refused'], 'MEMBER_UNKNOWN')
 })
 
-test('receipt=1 returns the receipt, and sloppy reaches the coordinator', async () => {
+test('receipt=1 returns the receipt, and sloppy reaches the router', async () => {
   await using harness = await Harness.start()
   const put = await harness.call('PUT', '/v1/kv/default/key?receipt=1&sloppy=1', { body: 'x' })
   assert.equal(put.status, 204)
@@ -110,7 +110,7 @@ test('receipt=1 returns the receipt, and sloppy reaches the coordinator', async 
     epoch: 1,
     siblings: 1,
   })
-  assert.equal((harness.coordinator.lastOptions as { sloppy?: boolean }).sloppy, true)
+  assert.equal((harness.router.lastOptions as { sloppy?: boolean }).sloppy, true)
   assert.ok((await harness.call('GET', '/v1/kv/default/key?receipt=1')).headers['sunwise-receipt'] !== undefined)
   assert.equal((await harness.call('GET', '/v1/kv/default/key')).headers['sunwise-receipt'], undefined)
   assert.equal((await harness.call('PUT', '/v1/kv/default/key?sloppy=yes', { body: 'x' })).status, 400)

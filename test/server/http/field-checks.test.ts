@@ -25,7 +25,7 @@ test('A write with an unknown Sunwise header or condition is refused with a sugg
       assert.match(String(detail), new RegExp(`'${name}'.*${advice}`))
     }
   }
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
 })
 
 test('Reads ignore the conditions that caches add, but not unknown Sunwise headers', async () => {

@@ -85,10 +85,10 @@ class Subject {
   private constructor(harness: Harness, server: Server) {
     this.harness = harness
     this.#server = server
-    const { coordinator } = harness
+    const { router } = harness
     for (const name of ['get', 'mutate', 'batch', 'list'] as const) {
-      const apply = coordinator[name].bind(coordinator) as (...parameters: unknown[]) => void
-      coordinator[name] = (...parameters: unknown[]) => {
+      const apply = router[name].bind(router) as (...parameters: unknown[]) => void
+      router[name] = (...parameters: unknown[]) => {
         const textOf = (each: unknown) => (each instanceof Uint8Array ? Buffer.from(each).toString('latin1') : each)
         const { op, key, value, options } = parameters[1] as WriteOperation
         const given =

@@ -29,18 +29,18 @@ for (const [method, rest, bytesMax] of [
   ['GET', '\r\n', 300],
   ['PUT', `Content-Length: ${value.length}\r\n\r\n${value}`, 450],
 ] as const) {
-  test(`A pipelined ${method} allocates at most ${bytesMax} bytes outside of the coordinator`, async () => {
+  test(`A pipelined ${method} allocates at most ${bytesMax} bytes outside of the router`, async () => {
     await using harness = await Harness.start()
     const requestOf = (_: unknown, key: number): string =>
       `${method} /v1/kv/default/key${key} HTTP/1.1\r\nHost: localhost\r\n${rest}`
     const requests = Buffer.from(Array.from({ length: depth }, requestOf).join(''))
     const waiting = new Array<Callback<WriteResponse>>(depth)
     let count = 0
-    harness.coordinator.get = (_bucket, _key, _options, done) => {
+    harness.router.get = (_bucket, _key, _options, done) => {
       done(undefined, read)
       if (++count === depth) setImmediate(endRound)
     }
-    harness.coordinator.mutate = (_bucket, _write, done) => {
+    harness.router.mutate = (_bucket, _write, done) => {
       waiting[count++] = done
       if (count === depth) setImmediate(endRound)
     }

@@ -27,8 +27,8 @@ test('The headers of a response fit into 4 KiB when each has its largest size', 
     context: new Uint8Array(Limits.contextBytesMax),
     receipt: { acks: 10, replicas: 10, sloppy: true, durable: false, epoch: 2 ** 32, nodes, siblings, repaired: 10 },
   }
-  const get: typeof harness.coordinator.get = (_bucket, _key, _options, done) => done(undefined, response)
-  context.mock.method(harness.coordinator, 'get', get)
+  const get: typeof harness.router.get = (_bucket, _key, _options, done) => done(undefined, response)
+  context.mock.method(harness.router, 'get', get)
   const request = 'HEAD /v1/kv/default/k?siblings=winner&receipt=1 HTTP/1.1\r\nHost: localhost\r\n\r\n'
   const head = await harness.raw([request], { enough: (text) => text.includes('\r\n\r\n') })
   assert.deepEqual(statusesOf(head), [200])

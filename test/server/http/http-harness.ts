@@ -1,5 +1,5 @@
 /**
- * Shared by the HTTP tests: a server over a controlled coordinator, a keep-alive client, and raw
+ * Shared by the HTTP tests: a server over a controlled router, a keep-alive client, and raw
  * sockets.
  */
 
@@ -27,7 +27,7 @@ import { type ServerLimits, serverLimitsOf } from '../../../src/server/services.
 import { plainLogger } from '../../support/event-log.ts'
 import { within } from '../../support/wait.ts'
 import { authenticatorOf, FakeUsers } from '../auth/fake-users.ts'
-import { ControlledCoordinator } from './controlled-coordinator.ts'
+import { ControlledRouter } from './controlled-router.ts'
 import { FakeBuckets } from './fake-buckets.ts'
 
 export type Response = {
@@ -68,7 +68,7 @@ const emptyStatus = {
 } as const
 
 export class Harness {
-  readonly coordinator = new ControlledCoordinator()
+  readonly router = new ControlledRouter()
   readonly buckets = new FakeBuckets()
   readonly users = new FakeUsers()
   readonly #counterMemory = createCounterMemory(['http'], 1)
@@ -88,12 +88,12 @@ export class Harness {
     const { clock = realClock, limits = limitsFor(1024 * 1024) } = options
     this.options = {
       admission: new Admission({ clock, limits, descriptorsMax: Number.POSITIVE_INFINITY }),
-      lists: new ListQueue(options.coordinator ?? this.coordinator, 1),
+      lists: new ListQueue(options.router ?? this.router, 1),
       scheduler: new Scheduler(clock),
       descriptors: { isTooMany: () => false },
       authenticator: authenticatorOf(this.users),
       users: this.users,
-      coordinator: this.coordinator,
+      router: this.router,
       buckets: this.buckets,
       clock,
       limits,

@@ -111,7 +111,7 @@ testEveryPath('Keys that are empty, too long or badly encoded are BAD_KEY', asyn
   const longest = `/v1/kv/default/${'%6b'.repeat(Limits.keyBytesMax)}`
   assert.equal((await harness.call('PUT', longest, { body: 'v' })).status, 204)
   assert.equal((await harness.call('GET', `/v1/kv/default/${'k'.repeat(Limits.keyBytesMax)}`)).body.toString(), 'v')
-  assert.equal(harness.coordinator.writes, 1)
+  assert.equal(harness.router.writes, 1)
 })
 
 testEveryPath('A target longer than the limit is URI_TOO_LONG', async (start) => {
@@ -172,7 +172,7 @@ testEveryPath('Siblings are returned with 300, or with 200 if the query selects 
   assert.equal(all.status, 300)
   assert.equal(all.headers['sunwise-siblings'], '2')
   assert.equal(all.headers['content-type'], 'application/json')
-  const modifiedAtMs = harness.coordinator.clock.epochMs()
+  const modifiedAtMs = harness.router.clock.epochMs()
   assert.deepEqual(JSON.parse(all.body.toString()), [
     { value64: Buffer.from('two').toString('base64'), contentType: 'text/plain', modifiedAtMs },
     { value64: Buffer.from('one').toString('base64'), contentType: 'application/octet-stream', modifiedAtMs },
@@ -234,13 +234,13 @@ testEveryPath('A failed precondition returns 412 with the current ETag', async (
   assert.equal(tags['code'], 'BAD_REQUEST')
 })
 
-testEveryPath('TTL, quorum, timeout and durability parameters reach the coordinator unchanged', async (start) => {
+testEveryPath('TTL, quorum, timeout and durability parameters reach the router unchanged', async (start) => {
   await using harness = await start()
   const written = await harness.call('PUT', '/v1/kv/default/k?w=all&ttl=30s&timeout=250ms&durability=os', {
     body: 'v',
   })
-  assert.equal(written.headers['sunwise-expires'], String(harness.coordinator.clock.epochMs() + 30_000))
-  assert.deepEqual(harness.coordinator.lastOptions, {
+  assert.equal(written.headers['sunwise-expires'], String(harness.router.clock.epochMs() + 30_000))
+  assert.deepEqual(harness.router.lastOptions, {
     w: 'all',
     timeoutMs: 250,
     context: undefined,
@@ -257,8 +257,8 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the coordina
     sloppy: undefined,
   })
   const read = await harness.call('GET', '/v1/kv/default/k?r=1&timeout=1500ms')
-  assert.equal(read.headers['sunwise-expires'], String(harness.coordinator.clock.epochMs() + 30_000))
-  assert.deepEqual(harness.coordinator.lastOptions, { r: 1, timeoutMs: 1500 })
+  assert.equal(read.headers['sunwise-expires'], String(harness.router.clock.epochMs() + 30_000))
+  assert.deepEqual(harness.router.lastOptions, { r: 1, timeoutMs: 1500 })
   await harness.call('PUT', '/v1/kv/default/k?ttl=none', { body: 'v' })
   assert.equal((await harness.call('GET', '/v1/kv/default/k')).headers['sunwise-expires'], undefined)
 })
@@ -299,7 +299,7 @@ testEveryPath('Out-of-range parameters are refused with specific codes and write
     assert.equal(response['httpStatus'], 400, query)
     assert.equal(response['code'], code, query)
   }
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
   for (const timeout of ['500', '3300.0000000000005ms', '0.5ms', '1.5s', '600000.4ms']) {
     assert.equal((await harness.call('PUT', `/v1/kv/default/k?timeout=${timeout}`, { body: 'v' })).status, 204, timeout)
   }
@@ -316,7 +316,7 @@ testEveryPath('A context that is not base64url, or too long, is BAD_CONTEXT', as
     const response = await harness.json('PUT', '/v1/kv/default/k', { body: 'v', headers })
     assert.equal(response['code'], 'BAD_CONTEXT', context.slice(0, 10))
   }
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
 })
 
 testEveryPath(
@@ -339,7 +339,7 @@ testEveryPath(
       assert.equal(over['code'], 'VALUE_TOO_LARGE')
       assert.equal(over['bytesMax'], 200_000)
     }
-    assert.equal(harness.coordinator.writes, 0)
+    assert.equal(harness.router.writes, 0)
     for (const headers of [{}, chunked]) {
       const value = Buffer.alloc(200_000, 'ab')
       assert.equal((await harness.call('PUT', path, { body: value, headers })).status, 204)
@@ -416,7 +416,7 @@ testEveryPath('Encoded bodies, partial bodies and invalid content types are refu
   assert.equal((await put({ 'Content-Range': 'bytes 0-0/2' }))['code'], 'BAD_REQUEST')
   assert.equal((await put({ 'Content-Type': `a/${'b'.repeat(255)}` }))['code'], 'BAD_REQUEST')
   assert.equal((await put({ 'Content-Type': 'text/\xe4' }))['code'], 'BAD_REQUEST')
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
   const identity = { 'Content-Encoding': 'identity' }
   assert.equal((await harness.call('PUT', '/v1/kv/default/k', { body: 'v', headers: identity })).status, 204)
 })
@@ -430,9 +430,9 @@ testEveryPath('Stored HTML is served sandboxed, and an invalid content type neve
   assert.equal(read.headers['content-security-policy'], 'sandbox')
   // A stored content type that is not a valid header value is not sent.
   // The store refuses to write one, so the response is made up.
-  const stored = harness.coordinator.fixture.get(Buffer.from('k'))
+  const stored = harness.router.fixture.get(Buffer.from('k'))
   const values = [{ ...stored.values[0]!, contentType: 'a\r\nSet-Cookie: b' }]
-  harness.coordinator.get = (_bucket, _key, _options, done) => done(undefined, { ...stored, values })
+  harness.router.get = (_bucket, _key, _options, done) => done(undefined, { ...stored, values })
   const odd = await harness.call('GET', '/v1/kv/default/odd')
   assert.equal(odd.headers['content-type'], 'application/octet-stream')
   assert.equal(odd.headers['set-cookie'], undefined)
@@ -448,9 +448,9 @@ testEveryPath('Unsupported methods on a key get 405 with Allow', async (start) =
   }
 })
 
-testEveryPath('A coordinator error keeps its code, outcome and extra members', async (start) => {
+testEveryPath('A router error keeps its code, outcome and extra members', async (start) => {
   await using harness = await start()
-  harness.coordinator.nextError = new SunwiseError('QUORUM_NOT_MET', '1 of 2 responded', {
+  harness.router.nextError = new SunwiseError('QUORUM_NOT_MET', '1 of 2 responded', {
     outcome: 'partial',
     extra: { acks: 1, needed: 2, retryAfterMs: 2500, status: 200 },
   })
@@ -469,7 +469,7 @@ testEveryPath(
   'An unexpected exception becomes INTERNAL, is logged, and leaks no detail to the client',
   async (start) => {
     await using harness = await start()
-    harness.coordinator.get = () => {
+    harness.router.get = () => {
       throw new TypeError('secret detail')
     }
     const response = await harness.call('GET', '/v1/kv/default/k')
@@ -483,17 +483,17 @@ testEveryPath(
 
 testEveryPath('A response for a disconnected client is dropped silently', async (start) => {
   await using harness = await start()
-  harness.coordinator.holding = true
+  harness.router.holding = true
   const request = 'GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n\r\n'
   const gone = harness.raw([request], { end: false, enough: () => false })
-  await until('the coordinator holds a request', () => harness.coordinator.held.length > 0)
+  await until('the router holds a request', () => harness.router.held.length > 0)
   // Closes all connections while the response is still pending.
   const drained = harness.server.drain(0)
   await gone
   await drained
   await until('the server has closed its side', () => harness.server.connections === 0)
-  harness.coordinator.holding = false
-  for (const finish of harness.coordinator.held) finish()
+  harness.router.holding = false
+  for (const finish of harness.router.held) finish()
   assert.deepEqual(harness.logged, [])
   assert.equal(harness.count('abandoned'), 1)
 })

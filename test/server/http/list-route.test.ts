@@ -13,7 +13,7 @@ function fill(harness: Harness, count: number, valueBytes = 1): void {
   const bucket = harness.buckets.find('default')!
   for (let index = 0; index < count; index++) {
     const key = Buffer.from(`{key}:${String(index).padStart(6, '0')}`)
-    harness.coordinator.mutate(bucket, { op: 'put', key, value: Buffer.alloc(valueBytes, 'v') }, () => {})
+    harness.router.mutate(bucket, { op: 'put', key, value: Buffer.alloc(valueBytes, 'v') }, () => {})
   }
 }
 
@@ -34,14 +34,14 @@ test('Pages chained by cursor return every key once', async () => {
   assert.deepEqual(keys, keys.toSorted())
 })
 
-test('A list passes r to the coordinator and reports acks', async () => {
+test('A list passes r to the router and reports acks', async () => {
   await using harness = await Harness.start()
-  harness.coordinator.receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7 }
+  harness.router.receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7 }
   const response = await harness.call('GET', '/v1/kv/default?r=all')
   assert.equal(response.headers['sunwise-acks'], '2/3')
-  assert.equal((harness.coordinator.lastOptions as ListRequestOptions).r, 'all')
+  assert.equal((harness.router.lastOptions as ListRequestOptions).r, 'all')
   await harness.call('GET', '/v1/kv/default?r=1', { headers: lines })
-  assert.equal((harness.coordinator.lastOptions as ListRequestOptions).r, 1)
+  assert.equal((harness.router.lastOptions as ListRequestOptions).r, 1)
 })
 
 test('A list shows a key that contains U+FFFD as text', async () => {
@@ -92,7 +92,7 @@ test('List parameters out of range are refused', async () => {
   }
   assert.equal((await harness.json('GET', '/v1/kv/none'))['code'], 'BUCKET_NOT_FOUND')
   assert.equal((await harness.json('GET', '/v1/kv/'))['code'], 'BAD_BUCKET')
-  assert.equal(harness.coordinator.lists, 0)
+  assert.equal(harness.router.lists, 0)
 })
 
 test('HEAD of a list has no body', async () => {
@@ -117,7 +117,7 @@ test('An NDJSON list streams every key as one line across pages', async () => {
     .map((line) => JSON.parse(line))
   assert.equal(new Set(listed.map(({ key }) => key)).size, 2500)
   assert.equal(listed[0].value, 'v'.repeat(100))
-  assert.ok(harness.coordinator.lists > 10)
+  assert.ok(harness.router.lists > 10)
   const limited = await harness.call('GET', '/v1/kv/default?limit=1001', { headers: lines })
   assert.equal(limited.body.toString().trimEnd().split('\n').length, 1001)
   const empty = await harness.call('GET', '/v1/kv/default?prefix=none', { headers: lines })
@@ -135,22 +135,22 @@ test('An NDJSON list waits for a slow reader and stops when the client disconnec
   socket.pause()
   socket.write('GET /v1/kv/default?values=1 HTTP/1.1\r\nHost: localhost\r\nAccept: application/x-ndjson\r\n\r\n')
   // 40 MB exceed the socket buffers, so the calls must pause before the end of the bucket.
-  await until('the first page is read', () => harness.coordinator.lists > 0)
-  await untilSteady('no more pages are read', () => harness.coordinator.lists)
-  const resting = harness.coordinator.lists
+  await until('the first page is read', () => harness.router.lists > 0)
+  await untilSteady('no more pages are read', () => harness.router.lists)
+  const resting = harness.router.lists
   assert.ok(resting < 50, `${resting} of 63 pages were fetched although the client did not read`)
   socket.destroy()
   await until('all connections are closed', () => harness.count('connections') === 0)
-  assert.ok(harness.coordinator.lists <= resting + 1)
+  assert.ok(harness.router.lists <= resting + 1)
   assert.deepEqual(harness.logged, [])
 })
 
 test('An NDJSON list that fails midway does not look complete', async () => {
   await using harness = await Harness.start()
   fill(harness, 2500)
-  const list = harness.coordinator.list.bind(harness.coordinator)
-  harness.coordinator.list = (bucket, options, done) => {
-    if (harness.coordinator.lists === 2) harness.coordinator.nextError = new SunwiseError('QUORUM_NOT_MET', 'no')
+  const list = harness.router.list.bind(harness.router)
+  harness.router.list = (bucket, options, done) => {
+    if (harness.router.lists === 2) harness.router.nextError = new SunwiseError('QUORUM_NOT_MET', 'no')
     list(bucket, options, done)
   }
   const text = await harness.raw([
@@ -159,8 +159,8 @@ test('An NDJSON list that fails midway does not look complete', async () => {
   assert.deepEqual(statusesOf(text), [200])
   assert.match(text, /\{"problem":\{.*"code":"QUORUM_NOT_MET"/)
   assert.ok(!text.endsWith('0\r\n\r\n'), 'the last chunk says that the response is complete')
-  harness.coordinator.nextError = new SunwiseError('OVERLOADED', 'no')
+  harness.router.nextError = new SunwiseError('OVERLOADED', 'no')
   assert.equal((await harness.json('GET', '/v1/kv/default', { headers: lines }))['httpStatus'], 503)
-  harness.coordinator.nextError = new SunwiseError('BAD_CURSOR', 'no')
+  harness.router.nextError = new SunwiseError('BAD_CURSOR', 'no')
   assert.equal((await harness.json('GET', '/v1/kv/default'))['code'], 'BAD_CURSOR')
 })

@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import { test } from 'node:test'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
-import { pauseMsMin } from '../../../src/server/pause-detector.ts'
+import { pauseMsMin } from '../../../src/replication/pause-guard.ts'
 import { until, within } from '../../support/wait.ts'
 import { type Start, testEveryPath } from './every-path.ts'
 import { Harness, statusesOf } from './http-harness.ts'
@@ -61,7 +61,7 @@ testEveryPath(
     await using _ = harness
     const clients = Array.from({ length: 4 }, () => new Client(harness))
     for (const client of clients) await client.asks(put('before'), 204)
-    harness.coordinator.writes = 0
+    harness.router.writes = 0
     // All requests are in the sockets before the server reads any.
     const [gone, reset, waits, reads] = clients as [Client, Client, Client, Client]
     gone.socket.end(harness.onPath(put('gone') + put('behind it')))
@@ -72,7 +72,7 @@ testEveryPath(
     await until('those who wait get responses', () => [waits, reads].every(({ text }) => statusesOf(text).length === 1))
     await until('the others are closed', () => gone.isClosed && reset.isClosed)
     assert.deepEqual([statusesOf(waits.text), statusesOf(reads.text)], [[204], [200]])
-    assert.equal(harness.coordinator.writes, 1)
+    assert.equal(harness.router.writes, 1)
     for (const { socket } of clients) socket.destroy()
   },
   { tls: false },
@@ -89,13 +89,13 @@ testEveryPath(
     ] as const) {
       const client = new Client(harness)
       await client.asks(put('before'), 204)
-      harness.coordinator.writes = 0
+      harness.router.writes = 0
       client.socket.write(harness.onPath(put(`a${query}`) + get('before') + put('b')))
       pause(ms)
       await until('the connection is closed', () => client.isClosed)
       assert.deepEqual(statusesOf(client.text), [504])
       assert.match(client.text, /"outcome":"none"/)
-      assert.equal(harness.coordinator.writes, 0)
+      assert.equal(harness.router.writes, 0)
     }
     assert.equal((await harness.call('PUT', '/v1/kv/default/after', { body: 'v' })).status, 204)
   },
@@ -109,11 +109,11 @@ testEveryPath(
     const left = Array.from({ length: 20 }, (_, index) => harness.raw([put(`left${index}`)], { end: true }))
     pause(pauseMsMin)
     await within('all are closed', Promise.all(left))
-    assert.equal(harness.coordinator.writes, 0)
+    assert.equal(harness.router.writes, 0)
     const late = Array.from({ length: 20 }, (_, index) => harness.raw([put(`late${index}`)]))
     pause(Limits.timeoutMsDefault)
     for (const text of await within('all get responses', Promise.all(late))) assert.deepEqual(statusesOf(text), [504])
-    assert.equal(harness.coordinator.writes, 0)
+    assert.equal(harness.router.writes, 0)
   },
   { tls: false },
 )
@@ -125,13 +125,13 @@ testEveryPath(
     await using _ = harness
     const client = new Client(harness)
     await client.asks(put('before'), 204)
-    harness.coordinator.writes = 0
+    harness.router.writes = 0
     client.socket.write(harness.onPath(put('half', 'value')).slice(0, -2))
     await until('its head is read', async () => (await harness.call('GET', '/healthz')).status === 200)
     client.socket.end('ue')
     pause(pauseMsMin)
     await until('the connection is closed', () => client.isClosed)
-    assert.equal(harness.coordinator.writes, 0)
+    assert.equal(harness.router.writes, 0)
   },
 )
 
@@ -140,27 +140,27 @@ test('HttpServer: after a stall, the end of a connection behind many large write
   await using _ = harness
   const client = new Client(harness)
   await client.asks(put('before'), 204)
-  harness.coordinator.writes = 0
+  harness.router.writes = 0
   client.socket.end(['a', 'b', 'c', 'd', 'e'].map((key) => put(key, 'x'.repeat(60_000))).join(''))
   pause(pauseMsMin)
   await until('the connection is closed', () => client.isClosed)
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
 })
 
 testEveryPath('HttpServer: a write whose timeout passed behind earlier requests is not applied', async (start) => {
   const { harness, pause } = await startPausable(start)
   await using _ = harness
-  const { coordinator } = harness
+  const { router } = harness
   const client = new Client(harness)
-  coordinator.holding = true
+  router.holding = true
   const health = 'GET /healthz HTTP/1.1\r\n\r\n'
   client.socket.write(harness.onPath(get('slow')) + health + harness.onPath(put('late?timeout=200ms')))
-  await until('the read runs', () => coordinator.held.length === 1)
+  await until('the read runs', () => router.held.length === 1)
   pause(200)
-  coordinator.holding = false
-  coordinator.held[0]!()
+  router.holding = false
+  router.held[0]!()
   await until('all get responses', () => statusesOf(client.text).length === 3)
   assert.deepEqual(statusesOf(client.text), [404, 200, 504])
-  assert.equal(coordinator.writes, 0)
+  assert.equal(router.writes, 0)
   client.socket.destroy()
 })

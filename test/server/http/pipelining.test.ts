@@ -7,7 +7,7 @@ import type { WriteOperation } from '../../../src/replication/requests.ts'
 import { Scheduler } from '../../../src/server/scheduler.ts'
 import { until, untilSteady } from '../../support/wait.ts'
 import { scale, seed } from '../../tier.ts'
-import type { ControlledCoordinator } from './controlled-coordinator.ts'
+import type { ControlledRouter } from './controlled-router.ts'
 import { chunked, randomPieces } from './fuzzed-requests.ts'
 import { Harness, statusesOf } from './http-harness.ts'
 import { responsesIn } from './raw-responses.ts'
@@ -17,8 +17,8 @@ const head = (line: string, ...fields: string[]): string =>
 const withBody = (line: string, body: string, ...fields: string[]): string =>
   head(line, `Content-Length: ${body.length}`, ...fields) + body
 
-/** Makes the coordinator apply the operations in progress later, and in random order. */
-function shuffleOperations(coordinator: ControlledCoordinator, random: SeededRandom): { inFlightMax: number } {
+/** Makes the router apply the operations in progress later, and in random order. */
+function shuffleOperations(router: ControlledRouter, random: SeededRandom): { inFlightMax: number } {
   const waiting: (() => void)[] = []
   const seen = { inFlightMax: 0 }
   const applyOne = (): void => {
@@ -26,8 +26,8 @@ function shuffleOperations(coordinator: ControlledCoordinator, random: SeededRan
     else waiting.splice(random.below(waiting.length), 1)[0]!()
   }
   for (const name of ['get', 'mutate', 'batch', 'list'] as const) {
-    const apply = coordinator[name].bind(coordinator) as (...parameters: unknown[]) => void
-    coordinator[name] = (...parameters: unknown[]) => {
+    const apply = router[name].bind(router) as (...parameters: unknown[]) => void
+    router[name] = (...parameters: unknown[]) => {
       // The caller may reuse its buffers once the call returns.
       const copy = (each: unknown) => (each instanceof Uint8Array ? Uint8Array.from(each) : each)
       const copies = parameters.map(copy)
@@ -81,7 +81,7 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
   await using harness = await Harness.start()
   harness.addStrongBucket()
   const random = new SeededRandom(seed)
-  const seen = shuffleOperations(harness.coordinator, random.fork('coordinator'))
+  const seen = shuffleOperations(harness.router, random.fork('router'))
   const model = new Map<string, string>()
   let requests = 0
   for (let round = 0; round < 10 * scale; round++) {
@@ -102,7 +102,7 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
 test('Increments of one key run together, but not with its other requests or with a condition or an opposite bound', async () => {
   await using harness = await Harness.start()
   harness.addStrongBucket()
-  const { coordinator } = harness
+  const { router } = harness
   const path = '/v1/kv/strong/k'
   const increment = head(`POST ${path}?increment=1`)
   const groups = [
@@ -116,20 +116,20 @@ test('Increments of one key run together, but not with its other requests or wit
     [increment],
     [head(`GET ${path}`)],
   ]
-  coordinator.holding = true
+  router.holding = true
   await using socket = connect(harness.port, '127.0.0.1').on('error', () => {})
   socket.write(groups.flat().join(''))
   for (const { length } of groups) {
-    await until('the next requests run', () => coordinator.held.length >= length)
-    assert.equal(coordinator.held.length, length)
-    for (const finish of coordinator.held.splice(0)) finish()
+    await until('the next requests run', () => router.held.length >= length)
+    assert.equal(router.held.length, length)
+    for (const finish of router.held.splice(0)) finish()
   }
 })
 
 test('The responses of one loop iteration leave in one write', async (context) => {
   // On a slow machine, a turn would end before all requests have started.
   await using harness = await Harness.start({ scheduler: new Scheduler({ monotonicMs: () => 0 }) })
-  const { coordinator } = harness
+  const { router } = harness
   const spies = [
     context.mock.method(Socket.prototype, '_write'),
     context.mock.method(Socket.prototype as Required<Socket>, '_writev'),
@@ -146,14 +146,14 @@ test('The responses of one loop iteration leave in one write', async (context) =
   })
 
   // Each write completes in a callback of its own, as after a sync of the log.
-  coordinator.holding = true
+  router.holding = true
   socket.write(keys.map((key) => withBody(`PUT ${key}`, 'v')).join(''))
-  await until('all writes are in progress at once', () => coordinator.held.length === keys.length)
-  for (const finish of coordinator.held.splice(0)) finish()
+  await until('all writes are in progress at once', () => router.held.length === keys.length)
+  for (const finish of router.held.splice(0)) finish()
   await until('the writes have responses', () => statusesOf(text).length === keys.length)
   assert.equal(writes(), 1)
 
-  coordinator.holding = false
+  router.holding = false
   socket.write(keys.map((key) => head(`GET ${key}`)).join(''))
   await until('the reads have responses', () => statusesOf(text).length === 2 * keys.length)
   assert.equal(writes(), 2)
@@ -170,8 +170,8 @@ for (const [what, request] of [
     await using harness = await Harness.start()
     await harness.call('PUT', '/v1/kv/default/small', { body: 'x'.repeat(3000) })
     await harness.call('PUT', '/v1/kv/default/large', { body: 'x'.repeat(500_000) })
-    harness.coordinator.holding = request.startsWith('PUT')
-    const gets = context.mock.method(harness.coordinator, 'get')
+    harness.router.holding = request.startsWith('PUT')
+    const gets = context.mock.method(harness.router, 'get')
     const accepted = harness.nextSocket()
     const socket = connect(harness.port, '127.0.0.1').pause()
     const own = await accepted

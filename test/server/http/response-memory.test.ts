@@ -147,23 +147,23 @@ test('Large lists run one at a time, and lists that wait too long get 503', asyn
   const least = { ...limits, pendingResponseBytesMax: 1024 * 1024 }
   await using harness = await Harness.start({ limits: least })
   for (let key = 0; key < 10; key++) await harness.call('PUT', `/v1/kv/default/${key}`, { body: 'value' })
-  const { coordinator } = harness
+  const { router } = harness
   const page = '/v1/kv/default?values=1&limit=10000'
   const get = async (path: string, accept = 'application/json'): Promise<number> =>
     (await harness.call('GET', path, { headers: { Accept: accept } })).status
-  coordinator.holding = true
+  router.holding = true
   const served = [get(page), get(page, 'application/x-ndjson'), get(page)]
   const refused = [get(`${page}&timeout=200ms`), get(`${page}&timeout=200ms`, 'application/x-ndjson')]
   assert.deepEqual(await within('the refusals', Promise.all(refused)), [503, 503])
-  assert.equal(coordinator.lists, 1, 'The others are not read yet')
-  coordinator.holding = false
-  coordinator.held.shift()!()
+  assert.equal(router.lists, 1, 'The others are not read yet')
+  router.holding = false
+  router.held.shift()!()
   assert.deepEqual(await within('the responses', Promise.all(served)), [200, 200, 200])
 })
 
 test('A batch reserves response memory according to the size of recent reads', async () => {
   await using harness = await Harness.start({ limits })
-  const { coordinator } = harness
+  const { router } = harness
   await harness.call('PUT', '/v1/kv/default/key', { body: Buffer.alloc(valueBytes, 'x') })
   const read = async (query = ''): Promise<number> => {
     const body = JSON.stringify(Array(6).fill({ op: 'get', key: 'key' }))
@@ -171,19 +171,19 @@ test('A batch reserves response memory according to the size of recent reads', a
     return (await harness.call('POST', `/v1/batch/default${query}`, { headers, body })).status
   }
   for (let batch = 0; batch < 10; batch++) assert.equal(await read(), 200)
-  coordinator.holding = true
+  router.holding = true
   const first = read()
-  await until('a batch is under way', () => coordinator.held.length === 1)
+  await until('a batch is under way', () => router.held.length === 1)
   assert.equal(await read('?timeout=200ms'), 503)
-  coordinator.holding = false
+  router.holding = false
   const second = read()
-  coordinator.held.shift()!()
+  router.held.shift()!()
   assert.deepEqual(await within('the responses', Promise.all([first, second])), [200, 200])
 })
 
 test('Overlapping batches release exactly the memory that they reserved', async () => {
   await using harness = await Harness.start()
-  const { coordinator } = harness
+  const { router } = harness
   // Values of different sizes make the average size of a read a fraction.
   for (let key = 0; key < 7; key++) await harness.call('PUT', `/v1/kv/default/${key}`, { body: 'x'.repeat(key ** 3) })
   const read = async (keys: number): Promise<number> => {
@@ -191,29 +191,29 @@ test('Overlapping batches release exactly the memory that they reserved', async 
     const headers = { 'Content-Type': 'application/json' }
     return (await harness.call('POST', '/v1/batch/default', { headers, body })).status
   }
-  coordinator.holding = true
+  router.holding = true
   for (let round = 0; round < 20; round++) {
     const statuses = Promise.all([read(3), read(6), read(7)])
-    await until('three batches are under way', () => coordinator.held.length === 3)
-    for (const finish of coordinator.held.splice(0)) finish()
+    await until('three batches are under way', () => router.held.length === 3)
+    for (const finish of router.held.splice(0)) finish()
     assert.deepEqual(await statuses, [200, 200, 200])
   }
 })
 
 test('Fewer pipelined reads run at once when their values are large', async () => {
   await using harness = await Harness.start()
-  const { coordinator } = harness
+  const { router } = harness
   await harness.call('PUT', '/v1/kv/default/large', { body: Buffer.alloc(1024 * 1024, 'x') })
-  coordinator.holding = true
+  router.holding = true
   const count = 64
   const statuses = statusesOf(await pipeline(harness, Array<string>(count).fill('GET /v1/kv/default/large')), count)
   // The connection may need several turns to start them.
-  await until('the first reads run', () => coordinator.held.length >= 32)
+  await until('the first reads run', () => router.held.length >= 32)
   const running: number[] = []
   for (let finished = 0; finished < count; finished++) {
-    await until('a read runs', () => coordinator.held.length > 0)
-    running.push(coordinator.held.length)
-    coordinator.held.shift()!()
+    await until('a read runs', () => router.held.length > 0)
+    running.push(router.held.length)
+    router.held.shift()!()
     await new Promise((resolve) => setImmediate(resolve))
   }
   assert.deepEqual(await statuses, Array<number>(count).fill(200))

@@ -100,7 +100,7 @@ test('Writes from another web origin are refused, writes from the same origin ac
     assert.equal(response['code'], 'ORIGIN_REFUSED')
   }
   assert.equal((await harness.call('PUT', '/v1/kv/default/k', { headers: { Origin: 'null' }, body: 'v' })).status, 403)
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
   const read = await harness.call('GET', '/healthz', { headers })
   assert.equal(read.status, 200)
   assert.equal(read.headers['access-control-allow-origin'], undefined)
@@ -150,18 +150,18 @@ test('Draining finishes what is in flight, closes idle connections and takes no 
   idle.resume()
   idle.write('GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n')
   await until('one connection is open', () => harness.count('connections') === 1)
-  harness.coordinator.holding = true
+  harness.router.holding = true
   const inFlight = harness.raw(['PUT /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv'])
-  await until('the coordinator holds one request', () => harness.coordinator.held.length === 1)
+  await until('the router holds one request', () => harness.router.held.length === 1)
   const drained = harness.server.drain(10_000)
   await idleClosed
   await assert.rejects(harness.call('GET', '/version'))
-  harness.coordinator.held[0]!()
+  harness.router.held[0]!()
   const text = await inFlight
   assert.deepEqual(statusesOf(text), [204])
   assert.match(text, /Connection: close/)
   await drained
-  assert.equal(harness.coordinator.writes, 1)
+  assert.equal(harness.router.writes, 1)
 })
 
 test('A write that arrives while the server closes the connection gets 503 with outcome none', async () => {
@@ -181,7 +181,7 @@ test('A write that arrives while the server closes the connection gets 503 with 
   await drained
   assert.deepEqual(statusesOf(text), [200, 503])
   assert.match(text, /Connection: close\r\n\r\n.*"outcome":"none"/)
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
 })
 
 test('A write behind a slowly read response is served although the server drains meanwhile', async () => {
@@ -203,12 +203,12 @@ test('A write behind a slowly read response is served although the server drains
   for await (const part of slow) statuses.push(...statusesOf((part as Buffer).toString('latin1')))
   await drained
   assert.deepEqual(statuses, [200, 204])
-  assert.equal(harness.coordinator.writes, 2)
+  assert.equal(harness.router.writes, 2)
 })
 
 test('While draining, /readyz is 503 and the last pipelined response closes the connection', async () => {
   const harness = await Harness.start()
-  harness.coordinator.holding = true
+  harness.router.holding = true
   const socket = connect(harness.port, '127.0.0.1')
   let text = ''
   socket.on('data', (chunk) => {
@@ -216,15 +216,15 @@ test('While draining, /readyz is 503 and the last pipelined response closes the 
   })
   const closed = new Promise<void>((resolve) => socket.on('close', () => resolve()))
   socket.write('GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n\r\n')
-  await until('the coordinator holds one request', () => harness.coordinator.held.length === 1)
+  await until('the router holds one request', () => harness.router.held.length === 1)
   const drained = harness.server.drain(10_000)
   socket.write(
     'GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\nGET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n\r\n',
   )
   // Another connection is served only after the server has read this one.
   assert.equal((await harness.call('GET', '/readyz')).status, 503)
-  harness.coordinator.holding = false
-  harness.coordinator.held[0]!()
+  harness.router.holding = false
+  harness.router.held[0]!()
   await closed
   await drained
   assert.deepEqual(statusesOf(text), [404, 503, 404])
@@ -234,12 +234,12 @@ test('While draining, /readyz is 503 and the last pipelined response closes the 
 
 test('Draining cuts connections that outlast the grace period', async () => {
   const harness = await Harness.start()
-  harness.coordinator.holding = true
+  harness.router.holding = true
   const hanging = harness.raw(['GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n\r\n'])
-  await until('the coordinator holds one request', () => harness.coordinator.held.length === 1)
+  await until('the router holds one request', () => harness.router.held.length === 1)
   await harness.server.drain(20)
   assert.equal(await hanging, '')
-  harness.coordinator.held[0]!()
+  harness.router.held[0]!()
 })
 
 test('Connections above the limit are closed at once', async () => {
@@ -257,8 +257,8 @@ test('Connections above the limit are closed at once', async () => {
 
 test('Pipelined reads of a key run in parallel, and a write waits for them and blocks later ones', async () => {
   await using harness = await Harness.start()
-  const { coordinator } = harness
-  coordinator.holding = true
+  const { router } = harness
+  router.holding = true
   const key = (method: string, extra = '') => `${method} /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n${extra}\r\n`
   const text = harness.raw([
     key('GET') +
@@ -269,16 +269,16 @@ test('Pipelined reads of a key run in parallel, and a write waits for them and b
       key('GET') +
       'GET /healthz HTTP/1.1\r\nConnection: close\r\n\r\n',
   ])
-  const finish = (): void => coordinator.held.shift()!()
-  await until('the coordinator holds two requests', () => coordinator.held.length === 2)
-  assert.equal(coordinator.writes, 0)
+  const finish = (): void => router.held.shift()!()
+  await until('the router holds two requests', () => router.held.length === 2)
+  assert.equal(router.writes, 0)
   finish()
-  assert.equal(coordinator.held.length, 1)
+  assert.equal(router.held.length, 1)
   finish()
-  await until('the write has begun', () => coordinator.writes === 1)
-  assert.equal(coordinator.held.length, 1, 'the reads after the write wait for it')
+  await until('the write has begun', () => router.writes === 1)
+  assert.equal(router.held.length, 1, 'the reads after the write wait for it')
   finish()
-  await until('the coordinator holds two requests', () => coordinator.held.length === 2)
+  await until('the router holds two requests', () => router.held.length === 2)
   finish()
   finish()
   assert.deepEqual(statusesOf(await text), [404, 404, 204, 200, 200, 200])
@@ -286,19 +286,19 @@ test('Pipelined reads of a key run in parallel, and a write waits for them and b
 
 test('Pipelined requests beyond the limit of a connection wait, and none is refused', async () => {
   await using harness = await Harness.start()
-  const { coordinator } = harness
-  coordinator.holding = true
+  const { router } = harness
+  router.holding = true
   const count = 4 * pipelineDepthMax
   const requests = Array.from(
     { length: count },
     (_, key) => `DELETE /v1/kv/default/${key} HTTP/1.1\r\nHost: localhost\r\n\r\n`,
   )
   const text = harness.raw([requests.join('')], { enough: (received) => statusesOf(received).length === count })
-  await until('the pipeline is full', () => coordinator.held.length >= pipelineDepthMax)
+  await until('the pipeline is full', () => router.held.length >= pipelineDepthMax)
   assert.equal((await harness.call('GET', '/healthz')).status, 200)
-  assert.equal(coordinator.held.length, pipelineDepthMax)
-  coordinator.holding = false
-  for (const finish of coordinator.held) finish()
+  assert.equal(router.held.length, pipelineDepthMax)
+  router.holding = false
+  for (const finish of router.held) finish()
   assert.deepEqual(statusesOf(await text), Array(count).fill(204))
 })
 

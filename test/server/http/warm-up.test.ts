@@ -17,9 +17,9 @@ test('The warm-up uses the fast path of a store with users, and its server admit
     t.after(() => unsubscribe('net.client.socket', onSocket) && unsubscribe('http.server.request.start', onHandover))
     const harness = new Harness()
     const token = hasUsers ? harness.users.add('root', 'admin').secret : 'none'
-    const gets = t.mock.method(harness.coordinator, 'get')
-    const puts = t.mock.method(harness.coordinator, 'mutate')
-    const { disk } = harness.coordinator.fixture.options
+    const gets = t.mock.method(harness.router, 'get')
+    const puts = t.mock.method(harness.router, 'mutate')
+    const { disk } = harness.router.fixture.options
     const changesBefore = disk.changesTotal
     let isOver = false
     const warming = warmUp(harness.options, () => isOver)

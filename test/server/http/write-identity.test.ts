@@ -1,4 +1,4 @@
-/** What the front end tells the coordinator about a write: its ids, and whether its client is there. */
+/** What the front end tells the router about a write: its ids, and whether its client is there. */
 import assert from 'node:assert/strict'
 import type { WriteOperation, WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { until } from '../../support/wait.ts'
@@ -12,13 +12,13 @@ const identityOf = (options: unknown): unknown[] => {
   return [identity?.id, identity?.isRepeat, idempotencyKey]
 }
 
-testEveryPath('A write passes its id, its repeat flag and its Idempotency-Key to the coordinator', async (start) => {
+testEveryPath('A write passes its id, its repeat flag and its Idempotency-Key to the router', async (start) => {
   await using harness = await start()
-  const { coordinator } = harness
+  const { router } = harness
   await harness.call('PUT', `${path}?writeId=9007199254740991`, { body: 'v' })
-  assert.deepEqual(identityOf(coordinator.lastOptions), [Number.MAX_SAFE_INTEGER, false, undefined])
+  assert.deepEqual(identityOf(router.lastOptions), [Number.MAX_SAFE_INTEGER, false, undefined])
   await harness.call('DELETE', `${path}?writeId=7&repeat=1`, { headers: { 'Idempotency-Key': 'order-1' } })
-  assert.deepEqual(identityOf(coordinator.lastOptions), [7, true, 'order-1'])
+  assert.deepEqual(identityOf(router.lastOptions), [7, true, 'order-1'])
 
   const rows = [{ writeId: 5 }, { idempotencyKey: 'a' }, { writeId: '5' }, { writeId: 0 }, { idempotencyKey: '' }]
   const body = JSON.stringify(rows.map((row) => ({ op: 'delete', key: 'k', ...row })))
@@ -29,7 +29,7 @@ testEveryPath('A write passes its id, its repeat flag and its Idempotency-Key to
     [204, 204, 422, 422, 400],
   )
   assert.deepEqual(
-    coordinator.lastOperations.map((operation) => identityOf((operation as WriteOperation).options)),
+    router.lastOperations.map((operation) => identityOf((operation as WriteOperation).options)),
     [
       [5, true, undefined],
       [undefined, undefined, 'a'],
@@ -57,27 +57,27 @@ testEveryPath('A write with an invalid id or Idempotency-Key is refused with adv
   const headers = { ...json, 'Idempotency-Key': 'a' }
   const batch = await harness.call('POST', '/v1/batch/default', { body: '[{"op":"delete","key":"k"}]', headers })
   assert.match(batch.body.toString(), /set 'idempotencyKey' in each operation/)
-  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.router.writes, 0)
 })
 
 testEveryPath(
   'The signal of a write or a batch aborts when its client closes or resets the connection',
   async (start) => {
     await using harness = await start()
-    const { coordinator } = harness
-    coordinator.holding = true
+    const { router } = harness
+    router.holding = true
     const body = '[{"op":"delete","key":"k"}]'
     const fields = `HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`
     for (const line of [`PUT ${path}`, 'POST /v1/batch/default']) {
       for (const leave of ['destroy', 'resetAndDestroy'] as const) {
         const { socket, tcp } = harness.connectWithTcp()
         socket.write(harness.onPath(`${line} ${fields}\r\n\r\n${body}`))
-        await until('the write has started', () => coordinator.held.length === 1)
-        const signal = (coordinator.lastOptions as WriteRequestOptions).signal!
+        await until('the write has started', () => router.held.length === 1)
+        const signal = (router.lastOptions as WriteRequestOptions).signal!
         assert.equal(signal.aborted, false)
         tcp[leave]()
         await until(`the signal of ${line} aborts after ${leave}`, () => signal.aborted)
-        coordinator.held.pop()!()
+        router.held.pop()!()
       }
     }
   },

@@ -47,7 +47,7 @@ export class RedisHarness implements AsyncDisposable {
   }
 
   constructor() {
-    const coordinator: Pick<DataRequests, 'get' | 'runCommandSequence'> = {
+    const router: Pick<DataRequests, 'get' | 'runCommandSequence'> = {
       get: (_bucket, key, _options, done) => {
         const content = this.contents.get(textOf(key))
         this.offsetMs += this.readMs
@@ -74,7 +74,7 @@ export class RedisHarness implements AsyncDisposable {
     const services = {
       admission: this.admission,
       scheduler: new Scheduler(clock),
-      coordinator,
+      router,
       buckets: { find: () => this.bucket },
       authenticator: this.authenticator,
       health: { readyProblems: () => [] },

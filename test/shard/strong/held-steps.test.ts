@@ -22,7 +22,7 @@ function heldFixture() {
   }).open()
   const begin = (operation: TransactOperation, slotLock?: SlotLock) => {
     const result = send<TransactionResponse>((done) =>
-      fixture.coordinator.transact(strongBucket, [operation], { slotLock }, done),
+      fixture.router.transact(strongBucket, [operation], { slotLock }, done),
     )
     for (let round = 0; round < 3; round++) fixture.iterate()
     return result

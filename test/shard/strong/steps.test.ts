@@ -5,7 +5,6 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SipHash } from '../../../src/base/siphash.ts'
 import { partitionOfKey, partitionOfSlot, shardOfPartition } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import { recordKeyOf } from '../../../src/replication/coordinator/idempotency.ts'
 import type { Merged } from '../../../src/replication/replica/local-shards.ts'
 import type {
   TransactionResponse,
@@ -13,6 +12,7 @@ import type {
   TransactRequestOptions,
   WriteRequestOptions,
 } from '../../../src/replication/requests.ts'
+import { recordKeyOf } from '../../../src/replication/router/idempotency.ts'
 import { intentKeyOf } from '../../../src/shard/strong/reserved-keys.ts'
 import { type KeyedSet, type StepCommand, StepKind, type StepResult } from '../../../src/shard/strong/step-command.ts'
 import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
@@ -22,8 +22,8 @@ import { readKeySample } from '../../../src/storage/tables/key-sample.ts'
 import { Seek } from '../../../src/storage/tables/table-finder.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import type { Mutation } from '../../../src/versions/mutation.ts'
+import { decodeResponse, encodeRequest, type StepRequest } from '../../../src/versions/strong/request-codec.ts'
 import { contentOf, isSettled } from '../../../src/versions/strong/step.ts'
-import { decodeResponse, encodeRequest, type StepRequest } from '../../../src/versions/strong/step-codec.ts'
 import type { VersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
@@ -80,7 +80,7 @@ class Run {
     operations: readonly TransactOperation[],
     options: TransactRequestOptions = {},
   ): Result<TransactionResponse> {
-    return this.fixture.wait((done) => this.fixture.coordinator.transact(strongBucket, operations, options, done))
+    return this.fixture.wait((done) => this.fixture.router.transact(strongBucket, operations, options, done))
   }
 
   /** Returns the key of the record for an idempotency key with the tag of the test's keys. */

@@ -13,9 +13,10 @@
  *
  * Only one at a time blocks links, so that a majority usually works.
  */
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { hasLeader } from '../../../src/replication/strong/term.ts'
+import { entriesIn } from './batches.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -94,14 +95,14 @@ export class Ambushes {
   }
 
   #spring(from: string, to: string, bytes: Uint8Array): void {
-    const message = decodePeerMessage(bytes.subarray(dataBodyStart))
-    if (message?.type !== 'read' && message?.type !== 'merge') return
-    const { key, term = 0 } = message.type === 'merge' ? message.entries[0]! : message
-    if (!hasLeader(term)) return
+    const entry = entriesIn(bytes.subarray(dataBodyStart)).find(
+      ({ kind, term }) => (kind === FrameKind.prepare || kind === FrameKind.replicate) && hasLeader(term),
+    )
+    if (entry === undefined) return
     const named = (name: string): SimNode => this.#sim.nodes.find((node) => node.name === name)!
-    const moments: Moment[] = [message.type]
-    if (message.type === 'merge') {
-      const merge = { atMs: this.#sim.events.nowMs, key: String(key) }
+    const moments: Moment[] = [entry.kind === FrameKind.prepare ? 'read' : 'merge']
+    if (entry.kind === FrameKind.replicate) {
+      const merge = { atMs: this.#sim.events.nowMs, key: String(entry.key) }
       if (merge.atMs === this.#lastMerge.atMs && merge.key !== this.#lastMerge.key) moments.push('nextKey')
       this.#lastMerge = merge
     }

@@ -53,7 +53,7 @@ function putAsSingleNode(sim: ClusterSim, { node, clock }: SimNode, context: Uin
   })
   let outcome = 'pending'
   const write = { op: 'put', key: Buffer.from('key'), value: Buffer.from('alone'), options: { context } } as const
-  coordinator.mutate(sim.bucket, write, (error) => {
+  router.mutate(sim.bucket, write, (error) => {
     outcome = error?.code ?? 'applied'
   })
   sim.pass(1000)

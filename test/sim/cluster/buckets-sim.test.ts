@@ -120,7 +120,7 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
   // Neither its old data nor new requests of clients bring anything back.
   let said: string | undefined
   late.act((node) =>
-    node.coordinator.mutate(
+    node.router.mutate(
       node.bucket(id)!,
       { op: 'put', key: Buffer.from(keys[1]!), value: Buffer.from('late'), options: { timeoutMs: 1000 } },
       (error) => {

@@ -137,8 +137,8 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
     let stoodIn = 0
     for (const key of keys) {
       const bytes = Buffer.from(key)
-      writer.act(({ coordinator }) =>
-        coordinator.mutate(sim.bucket, { op: 'put', key: bytes, value: bytes }, (error, response) => {
+      writer.act(({ router }) =>
+        router.mutate(sim.bucket, { op: 'put', key: bytes, value: bytes }, (error, response) => {
           assert.equal(error, undefined)
           assert.ok(response!.receipt.durable)
           acked++
@@ -159,8 +159,8 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
     for (const { node } of sim.nodes) assert.equal(node.hints.count, 0)
     let read = 0
     for (const key of keys) {
-      writer.act(({ coordinator }) =>
-        coordinator.get(sim.bucket, Buffer.from(key), {}, (error, response) => {
+      writer.act(({ router }) =>
+        router.get(sim.bucket, Buffer.from(key), {}, (error, response) => {
           assert.equal(error, undefined)
           const shown = response!.values.map(({ value }) => Buffer.from(value).toString())
           assert.deepEqual(shown, [key], `seed ${seed}`)
@@ -206,8 +206,8 @@ test('ClusterSim: hints reach their targets despite lost messages (slow)', () =>
     // partition, which takes more messages.
     let begun = 0
     for (const key of keys.slice(0, 4)) {
-      writer!.act(({ coordinator }) =>
-        coordinator.mutate(
+      writer!.act(({ router }) =>
+        router.mutate(
           sim.bucket,
           { op: 'put', key: Buffer.from(key), value: Buffer.from('first'), options: { w: 'all' } },
           (error) => {
@@ -227,7 +227,7 @@ test('ClusterSim: hints reach their targets despite lost messages (slow)', () =>
         assert.equal(error, undefined)
         acked++
       }
-      writer!.act(({ coordinator }) => coordinator.mutate(sim.bucket, { op: 'put', key: bytes, value: bytes }, done))
+      writer!.act(({ router }) => router.mutate(sim.bucket, { op: 'put', key: bytes, value: bytes }, done))
     }
     assert.ok(sim.passUntil(() => acked === keys.length, 5000))
     assert.ok(writer!.node.hints.count + sim.nodes[1]!.node.hints.count >= keys.length, 'Each write left a hint')
@@ -251,8 +251,8 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
   const [writer, sleeper] = sim.replicasOf(keys[0]!)
   const put = (key: string, w: 'one' | 'all'): void => {
     let isAcked = false
-    writer!.act(({ coordinator }) =>
-      coordinator.mutate(
+    writer!.act(({ router }) =>
+      router.mutate(
         sim.bucket,
         { op: 'put', key: Buffer.from(key), value: Buffer.from('value'), options: { w } },
         (error) => {
@@ -301,8 +301,8 @@ test('ClusterSim: a restarted node ignores late responses to its previous proces
   let acked = 0
   const put = (key: string): void => {
     const bytes = Buffer.from(key)
-    first!.act(({ coordinator }) =>
-      coordinator.mutate(
+    first!.act(({ router }) =>
+      router.mutate(
         sim.bucket,
         { op: 'put', key: bytes, value: bytes, options: { w: 'all', timeoutMs: 2500 } },
         (error) => {
@@ -351,8 +351,8 @@ test('ClusterSim: a write whose messages arrive twice is applied once', () => {
   sim.network.faults.repeatOneIn = 1
   const origin = sim.replicasOf('key')[1]!
   let isAcked = false
-  origin.act(({ coordinator }) =>
-    coordinator.mutate(sim.bucket, { op: 'put', key: Buffer.from('key'), value: Buffer.from('value') }, (error) => {
+  origin.act(({ router }) =>
+    router.mutate(sim.bucket, { op: 'put', key: Buffer.from('key'), value: Buffer.from('value') }, (error) => {
       assert.equal(error, undefined)
       isAcked = true
     }),

@@ -7,6 +7,7 @@
 import assert from 'node:assert/strict'
 import type { BucketId } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import { readSet } from '../../../src/cluster/topology/replica-sets.ts'
@@ -27,8 +28,6 @@ import {
   type NewMember,
 } from '../../../src/cluster/topology/transitions.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
-import { PeerMessageType } from '../../../src/replication/replica/peer-message.ts'
-import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { ReadResponse, ResolvedBucket } from '../../../src/replication/requests.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -37,6 +36,7 @@ import { isAtRest } from '../../cluster/topology/transition-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
 import { Ambushes, type ambushKinds } from './ambushes.ts'
+import { hasKind, splitBatch } from './batches.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { EventQueue } from './event-queue.ts'
 import { type Clocks, History, HistoryViolation, type Observation, type Space } from './history.ts'
@@ -263,8 +263,6 @@ const outageMs = { least: 5000, most: 8000 }
 /** Interval at which a started node is checked for whether it serves. */
 const servesMs = 200
 const pollMs = 5
-/** The messages that ask a replica to assign a dot. */
-const dotAssigningTypes: readonly number[] = [PeerMessageType.write, PeerMessageType.forward]
 /** Errors that clients cause, whatever the nodes do. */
 const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE'])
 
@@ -361,9 +359,11 @@ export class ClusterSim {
       this.#byName.set(node.name, node)
       node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
     }
-    const typeOf = (bytes: Uint8Array): number => (bytes[0] === Channel.data ? bytes[dataBodyStart + 1]! : 0)
-    this.network.asksForDot = (bytes) => dotAssigningTypes.includes(typeOf(bytes))
-    if (options.lagsOnlyMerges === true) this.network.canLag = (bytes) => typeOf(bytes) === PeerMessageType.merge
+    this.network.asksForDot = (bytes) => hasKind(bytes, FrameKind.write, FrameKind.apply)
+    if (options.lagsOnlyMerges === true) this.network.canLag = (bytes) => hasKind(bytes, FrameKind.replicate)
+    // Otherwise the keys of a transaction would nearly always arrive together.
+    if (options.faults.length > 0)
+      this.network.split = (bytes) => (this.random.chance(1, 2) ? splitBatch(bytes) : [bytes])
     this.network.deliver = (from, to, bytes) => {
       this.note('m', from, to, bytes.length)
       this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes)
@@ -680,9 +680,9 @@ export class ClusterSim {
   /** Checks that all queues are within their limits. */
   #checkLimits(): void {
     for (const { name, node } of this.nodes.filter(({ isUp }) => isUp)) {
-      const { quorums, localShards, hints } = node
+      const { localShards, hints } = node
       const isWithin =
-        quorums.pendingCount <= Limits.pendingRequestsMax &&
+        node.pendingCount <= Limits.pendingRequestsMax &&
         localShards.pendingCount <= Limits.pendingRequestsMax &&
         hints.bytes <= Limits.hintBytesMax
       assert.ok(isWithin, `A queue of ${name} exceeds its limit`)
@@ -849,7 +849,7 @@ export class ClusterSim {
     this.replicasOf(key)
       .find((node) => node.isUp && node.node.topology !== undefined)
       ?.act((node) =>
-        node.coordinator.mutate(this.bucket, write, (error) => {
+        node.router.mutate(this.bucket, write, (error) => {
           assert.notEqual(error?.code, 'VALUE_TOO_LARGE')
           this.#churn(key, writesLeft - 1)
         }),
@@ -1189,8 +1189,8 @@ export class ClusterSim {
     const isQuiet = (): boolean =>
       this.#isNoticed &&
       this.nodes.every(
-        ({ node: { quorums, hints, repairs } }) =>
-          quorums.pendingCount === 0 && hints.count === 0 && !hints.isLoading && repairs.dirtyCount === 0,
+        ({ node: { pendingCount, hints, repairs } }) =>
+          pendingCount === 0 && hints.count === 0 && !hints.isLoading && repairs.dirtyCount === 0,
       )
     // By then each waiting request has a response or has failed, and all messages have arrived.
     do this.pass(quietStepMs)
@@ -1216,27 +1216,22 @@ export class ClusterSim {
       const space = this.workload.spaceOf(bucket)
       const beganMs = this.events.nowMs
       this.random.pick(this.nodes).act((node) =>
-        node.coordinator.get(
-          node.bucket(bucket.id)!,
-          bytesOf(key),
-          { r: 'quorum', timeoutMs: 5000 },
-          (error, response) => {
-            if (error !== undefined) throw new Error(`A read of a quorum failed when all was healed: ${error.message}`)
-            const shown = this.valuesOf(response!)
-            const endedMs = this.events.nowMs
-            const acks = acksAt('quorum', space)
-            observations.push({
-              space,
-              key: space.prefix + key,
-              shown,
-              beganMs,
-              endedMs,
-              acks,
-              isAfterHints,
-              isRead: true,
-            })
-          },
-        ),
+        node.router.get(node.bucket(bucket.id)!, bytesOf(key), { r: 'quorum', timeoutMs: 5000 }, (error, response) => {
+          if (error !== undefined) throw new Error(`A read of a quorum failed when all was healed: ${error.message}`)
+          const shown = this.valuesOf(response!)
+          const endedMs = this.events.nowMs
+          const acks = acksAt('quorum', space)
+          observations.push({
+            space,
+            key: space.prefix + key,
+            shown,
+            beganMs,
+            endedMs,
+            acks,
+            isAfterHints,
+            isRead: true,
+          })
+        }),
       )
     }
     this.#runUntil(() => observations.length === locations.length, 20_000)
@@ -1301,19 +1296,14 @@ export class ClusterSim {
       pending++
       const at = this.random.pick(this.nodes)
       at.act((node) =>
-        node.coordinator.get(
-          node.bucket(bucket.id)!,
-          bytesOf(key),
-          { r: 'all', timeoutMs: 5000 },
-          (error, response) => {
-            pending--
-            if (error !== undefined)
-              throw new Error(`A read of all replicas failed when all was healed: ${error.message}`)
-            // Replicas may drop tombstones and expired values at different times.
-            if (response!.values.every(({ expiresAtMs }) => !this.#isLasting(expiresAtMs))) return
-            assert.equal(response!.receipt.repaired ?? 0, 0, `A read found ${key} to repair after the exchanges ended`)
-          },
-        ),
+        node.router.get(node.bucket(bucket.id)!, bytesOf(key), { r: 'all', timeoutMs: 5000 }, (error, response) => {
+          pending--
+          if (error !== undefined)
+            throw new Error(`A read of all replicas failed when all was healed: ${error.message}`)
+          // Replicas may drop tombstones and expired values at different times.
+          if (response!.values.every(({ expiresAtMs }) => !this.#isLasting(expiresAtMs))) return
+          assert.equal(response!.receipt.repaired ?? 0, 0, `A read found ${key} to repair after the exchanges ended`)
+        }),
       )
     }
     this.#runUntil(() => pending === 0, 20_000)
@@ -1329,8 +1319,8 @@ export class ClusterSim {
     this.#checkAgreement()
     for (const node of this.nodes) node.checkTrees()
     for (const { name, node } of this.nodes) {
-      assert.equal(node.quorums.pendingCount, 0, `${name} has operations left`)
-      assert.equal(node.quorums.pendingBytes, 0, `${name} counts bytes of operations that ended`)
+      assert.equal(node.pendingCount, 0, `${name} has operations left`)
+      assert.equal(node.coordinator.pendingBytes, 0, `${name} counts bytes of operations that ended`)
       assert.equal(node.hints.count, 0, `${name} has hints left`)
       const isIdle = (): boolean => node.exchanges.isIdle && node.localShards.pendingCount === 0
       assert.ok(this.passUntil(isIdle, 20_000), `${name} never becomes idle`)
@@ -1422,7 +1412,13 @@ export class ClusterSim {
     const done = (_: unknown, found: { readonly set: Uint8Array } | undefined): void => {
       held = found?.set
     }
-    at.act((node) => node.localShards.read(ofBucket, bytesOf(key), 1000, done, isForRepair))
+    at.act((node) =>
+      node.replicas.own.read(
+        { bucketId: ofBucket, key: bytesOf(key) },
+        { purpose: isForRepair ? 'repair' : 'client', timeoutMs: 1000 },
+        done,
+      ),
+    )
     this.#runUntil(() => held !== undefined, 5000)
     return held!
   }

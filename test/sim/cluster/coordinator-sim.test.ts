@@ -56,8 +56,8 @@ test('Coordinator: a batch applies operations on one key in order, at any node',
       }
     }
     let results: readonly DataOperationResult[] | undefined
-    sim.nodes[at]!.act(({ coordinator }) =>
-      coordinator.batch(sim.bucket, operations, {}, (error, responses) => {
+    sim.nodes[at]!.act(({ router }) =>
+      router.batch(sim.bucket, operations, {}, (error, responses) => {
         assert.equal(error, undefined)
         results = responses
       }),
@@ -87,8 +87,8 @@ test('Coordinator: if the first replica is slow, a read requests the value from 
     deliver(from, to, bytes)
   }
   let values: readonly string[] | undefined
-  at.act(({ coordinator }) =>
-    coordinator.get(sim.bucket, Buffer.from('key'), { timeoutMs: 2000 }, (error, response) => {
+  at.act(({ router }) =>
+    router.get(sim.bucket, Buffer.from('key'), { timeoutMs: 2000 }, (error, response) => {
       assert.equal(error, undefined)
       values = response!.values.map(({ value }) => Buffer.from(value).toString())
     }),
@@ -125,7 +125,7 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
     assert.equal(refused, 3)
     sim.network.deliver = deliver
     for (const { node } of sim.nodes) assert.equal(node.hints.count, 0, 'No replica missed the write')
-    assert.ok(sim.passUntil(() => first!.node.quorums.pendingCount === 0, 5000))
+    assert.ok(sim.passUntil(() => first!.node.pendingCount === 0, 5000))
   }
 })
 
@@ -143,7 +143,7 @@ test('Coordinator: a write that one replica keeps refusing fails at its deadline
   const error = put(sim, first!, { w: 'all', timeoutMs: 500 })
   assert.equal(error?.code, 'QUORUM_NOT_MET')
   assert.equal(error?.outcome, 'partial')
-  assert.ok(sim.passUntil(() => first!.node.quorums.pendingCount === 0, 5000))
+  assert.ok(sim.passUntil(() => first!.node.pendingCount === 0, 5000))
 })
 
 test('Coordinator: the sibling limit applies to clients but not to repair', () => {
@@ -200,8 +200,8 @@ test('Coordinator: siblings too large for one record can still be read and repla
   let ended = 0
   const names = ['a', 'b', 'c', 'd']
   for (const [index, name] of names.entries()) {
-    ;(index < 2 ? first! : second!).act(({ coordinator }) =>
-      coordinator.mutate(
+    ;(index < 2 ? first! : second!).act(({ router }) =>
+      router.mutate(
         sim.bucket,
         { op: 'put', key: Buffer.from('key'), value: Buffer.from(name + value), options: { context, timeoutMs: 5000 } },
         () => {

@@ -14,10 +14,10 @@ test('Cluster: while a replica is down, tables with expired data are not rewritt
   const [first, , last] = sim.nodes
   let done = 0
   for (const [index, key] of keys.entries()) {
-    first!.act(({ coordinator }) => {
+    first!.act(({ router }) => {
       const value = new TextEncoder().encode(key.padEnd(100))
       const options = { timeoutMs: 5000, ...(index % 2 === 0 ? { ttlMs: 1000 } : {}) }
-      coordinator.mutate(sim.bucket, { op: 'put', key: new TextEncoder().encode(key), value, options }, () => done++)
+      router.mutate(sim.bucket, { op: 'put', key: new TextEncoder().encode(key), value, options }, () => done++)
     })
     if (index % 10 === 0) sim.pass(20)
   }

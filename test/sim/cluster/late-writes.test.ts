@@ -76,8 +76,8 @@ test('Abandoned writes: the next write of a batch does not start after a pause o
   let codes: readonly (string | undefined)[] = []
   // The acks of the first write arrive during the pause.
   for (const { name } of sim.nodes) sim.network.clog(name, receiver.name, 50)
-  receiver.act(({ coordinator }) =>
-    coordinator.batch(sim.bucket, operations, { signal }, (_, results) => {
+  receiver.act(({ router }) =>
+    router.batch(sim.bucket, operations, { signal }, (_, results) => {
       codes = results!.map((result) => ('error' in result ? result.error.code : undefined))
     }),
   )

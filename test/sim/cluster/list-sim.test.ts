@@ -97,8 +97,8 @@ function divided(seed: string): SimClient {
 function page(client: SimClient, at: SimNode, options: Partial<ListRequestOptions>): ListPage | SunwiseError {
   const { sim } = client
   let said: ListPage | SunwiseError | undefined
-  at.act(({ coordinator }) =>
-    coordinator.list(sim.bucket, { limit: 100, values: false, ...options }, (error, response) => {
+  at.act(({ router }) =>
+    router.list(sim.bucket, { limit: 100, values: false, ...options }, (error, response) => {
       said = response ?? error
     }),
   )
@@ -216,7 +216,7 @@ test('Lists: a page fails with the partition that lacks replicas, unless r reque
   assert.ok('code' in late)
   assert.deepEqual([late.code, late.outcome, late.extra], ['TIMEOUT', 'none', { partition: 0 }])
   assert.deepEqual(listed(client, first!, { r: 'one' }), ['key7'])
-  assert.equal(first!.node.quorums.pendingCount, 0)
+  assert.equal(first!.node.pendingCount, 0)
   const bad = page(client, first!, { r: 4 })
   assert.ok('code' in bad && bad.code === 'BAD_QUORUM')
   const foreign = page(client, first!, { cursor: new Uint8Array(30) })
@@ -229,8 +229,8 @@ test('Lists: requests beyond the limit of concurrent lists are refused', () => {
   const { sim } = client
   const said: (string | undefined)[] = []
   for (let index = 0; index < Limits.listsPendingMax + 3; index++) {
-    sim.nodes[0]!.act(({ coordinator }) =>
-      coordinator.list(sim.bucket, { limit: 10, values: false }, (error) => said.push(error?.code)),
+    sim.nodes[0]!.act(({ router }) =>
+      router.list(sim.bucket, { limit: 10, values: false }, (error) => said.push(error?.code)),
     )
   }
   assert.ok(sim.passUntil(() => said.length === Limits.listsPendingMax + 3, 20_000))

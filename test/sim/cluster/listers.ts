@@ -115,7 +115,7 @@ export class Listers {
       const options = { prefix: encoder.encode(prefix), limit, values, cursor, timeoutMs }
       at?.act((node) => {
         const present = node.bucket(bucket.id)
-        if (present !== undefined) node.coordinator.list(present, options, responded)
+        if (present !== undefined) node.router.list(present, options, responded)
       })
     }
     page(undefined)

@@ -65,22 +65,22 @@ function startRequests(sim: ClusterSim, at: SimNode, problems: string[]): void {
     problems.push(`${what} at ${at.name}, begun at ${sinceMs} ms, took ${tookMs} ms: ${error?.message}`)
   }
   const drawKey = (): Uint8Array => Buffer.from(sim.random.pick(keys))
-  at.act(({ coordinator }) => {
-    coordinator.get(sim.bucket, drawKey(), {}, (error, found) => ended('get', error, found?.values.length === 1))
+  at.act(({ router }) => {
+    router.get(sim.bucket, drawKey(), {}, (error, found) => ended('get', error, found?.values.length === 1))
     const gets = [drawKey(), drawKey()].map((key) => ({ op: 'get', key }) as const)
-    coordinator.batch(sim.bucket, gets, {}, (error, results) =>
+    router.batch(sim.bucket, gets, {}, (error, results) =>
       ended('batch', error, results?.every((result) => !('error' in result)) === true),
     )
-    coordinator.list(sim.bucket, { prefix: Buffer.from('key'), limit: 100, values: false }, (error, page) =>
+    router.list(sim.bucket, { prefix: Buffer.from('key'), limit: 100, values: false }, (error, page) =>
       ended('list', error, page?.keys.length === keys.length),
     )
     // These keys are not listed. Each put replaces a value that another node wrote with a context.
     const key = Buffer.from(`written${sim.random.below(4)}`)
     const value = Buffer.from('value')
-    coordinator.mutate(sim.bucket, { op: 'put', key, value }, (error, response) => {
+    router.mutate(sim.bucket, { op: 'put', key, value }, (error, response) => {
       ended('put', error, response !== undefined)
       const againMs = sim.events.nowMs
-      coordinator.mutate(sim.bucket, { op: 'put', key, value, options: { context: response?.context } }, (failure) =>
+      router.mutate(sim.bucket, { op: 'put', key, value, options: { context: response?.context } }, (failure) =>
         ended('put with a context', failure, failure === undefined, againMs),
       )
     })
@@ -88,7 +88,7 @@ function startRequests(sim: ClusterSim, at: SimNode, problems: string[]): void {
       { op: 'put', key: Buffer.from(`batched${sim.random.below(6)}`), value },
       { op: 'delete', key: Buffer.from(`batched${6 + sim.random.below(6)}`) },
     ] as const
-    coordinator.batch(sim.bucket, writes, {}, (error, results) =>
+    router.batch(sim.bucket, writes, {}, (error, results) =>
       ended('batch of writes', error, results?.every((result) => !('error' in result)) === true),
     )
   })

@@ -54,14 +54,10 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   fill(third)
   for (const at of sim.nodes) {
     let error: SunwiseError | undefined
-    at.act(({ coordinator }) =>
-      coordinator.mutate(
-        sim.bucket,
-        { op: 'put', key: Buffer.from('key'), value: Buffer.from('failed') },
-        (failure) => {
-          error = failure
-        },
-      ),
+    at.act(({ router }) =>
+      router.mutate(sim.bucket, { op: 'put', key: Buffer.from('key'), value: Buffer.from('failed') }, (failure) => {
+        error = failure
+      }),
     )
     assert.ok(sim.passUntil(() => error !== undefined, 10_000))
     assert.deepEqual([error!.code, error!.outcome], ['QUORUM_NOT_MET', 'partial'])
@@ -74,8 +70,8 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   third.kill()
   sim.passUntilNoticed()
   let message: string | undefined
-  free.act(({ coordinator }) =>
-    coordinator.get(sim.bucket, Buffer.from('key'), {}, (error) => {
+  free.act(({ router }) =>
+    router.get(sim.bucket, Buffer.from('key'), {}, (error) => {
       message = error?.message ?? 'It succeeded'
     }),
   )

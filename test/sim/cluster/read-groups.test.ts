@@ -40,9 +40,9 @@ class Fixture {
     this.messages = []
     const responses: ReadResponse[] = []
     let left = names.length
-    at.act(({ coordinator }) => {
+    at.act(({ router }) => {
       for (const [index, name] of names.entries()) {
-        coordinator.get(this.client.bucketAt(at), Buffer.from(name), options, (error, response) => {
+        router.get(this.client.bucketAt(at), Buffer.from(name), options, (error, response) => {
           assert.equal(error, undefined)
           responses[index] = response!
           left--
@@ -121,7 +121,7 @@ test('Read groups: a silent replica delays a group only until the next one is as
   assert.ok(fixture.read(fixture.nodes[0], keys).every((response) => textOf(response) === 'old'))
   assert.ok(fixture.sim.events.nowMs - beganMs < 200, `${fixture.sim.events.nowMs - beganMs} ms`)
   assert.deepEqual([fixture.count('confirm'), fixture.count('read')], [2, 0])
-  assert.equal(fixture.nodes[0].node.quorums.pendingBytes, 0)
+  assert.equal(fixture.nodes[0].node.coordinator.pendingBytes, 0)
 })
 
 test('Read groups: keys with different replicas form different groups', () => {

@@ -25,8 +25,8 @@ function simCluster(seed: string, options: Partial<ClusterSimOptions> = {}): Sim
 /** Reads the key. Returns its values or the error code. */
 function seen({ sim }: SimClient, at: SimNode, timeoutMs = 500): string {
   let response: string | undefined
-  at.act(({ coordinator }) =>
-    coordinator.get(sim.bucket, Buffer.from(key), { timeoutMs }, (error, found) => {
+  at.act(({ router }) =>
+    router.get(sim.bucket, Buffer.from(key), { timeoutMs }, (error, found) => {
       response = error?.code ?? found!.values.map(({ value }) => Buffer.from(value).toString()).join(' ')
     }),
   )

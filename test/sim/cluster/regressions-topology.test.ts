@@ -48,8 +48,8 @@ function bucketChange(name: string): TopologyChange {
 /** Starts a write. `outcome` becomes `acked` or the outcome of the error. */
 function begin(client: SimClient, at: SimNode, key: string, value: string, options: WriteRequestOptions = {}): Begun {
   const begun: Begun = { key, value, outcome: undefined, code: undefined }
-  at.act(({ coordinator }) =>
-    coordinator.mutate(
+  at.act(({ router }) =>
+    router.mutate(
       client.sim.bucket,
       { op: 'put', key: Buffer.from(key), value: Buffer.from(value), options: { timeoutMs: 1000, ...options } },
       (error) => {
@@ -66,8 +66,8 @@ type Begun = { readonly key: string; readonly value: string; outcome: string | u
 /** Reads a key. Returns the values or the error code. */
 function observe(client: SimClient, at: SimNode, key: string, r: number | 'one' | 'quorum' = 'quorum'): string {
   let said: string | undefined
-  at.act(({ coordinator }) =>
-    coordinator.get(client.sim.bucket, Buffer.from(key), { r, timeoutMs: 1000 }, (error, response) => {
+  at.act(({ router }) =>
+    router.get(client.sim.bucket, Buffer.from(key), { r, timeoutMs: 1000 }, (error, response) => {
       said =
         error?.code ??
         response!.values
@@ -244,8 +244,8 @@ test('Regression: cached ownership. A coordinator with an old epoch is refused u
     sim.pass(5000)
   }
   let said: readonly string[] | undefined
-  unaware.act(({ coordinator }) =>
-    coordinator.get(sim.bucket, Buffer.from(key), { timeoutMs: 5000 }, (error, response) => {
+  unaware.act(({ router }) =>
+    router.get(sim.bucket, Buffer.from(key), { timeoutMs: 5000 }, (error, response) => {
       said = error === undefined ? response!.values.map(({ value }) => Buffer.from(value).toString()) : [error.code]
     }),
   )

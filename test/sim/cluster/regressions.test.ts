@@ -335,8 +335,8 @@ test('Regression: times to live that overflow. A large ttl expires neither early
     for (const ttlMs of [2 ** bits - 1, 2 ** bits, 2 ** bits + 1]) {
       const each = `{tag${taken.length % 4}}${ttlMs}`
       let said: string | undefined
-      sim.nodes[1]!.act(({ coordinator }) =>
-        coordinator.mutate(
+      sim.nodes[1]!.act(({ router }) =>
+        router.mutate(
           sim.bucket,
           { op: 'put', key: Buffer.from(each), value: Buffer.from(each), options: { ttlMs, w: 'all' } },
           (error) => {

@@ -103,11 +103,15 @@ export class RepairCostFixture {
         const set = encodeSet({ ...emptyVersionSet, versions: [version], vector: [{ actor: 0, counter }] }, table)
         for (const node of nodes) {
           left++
-          node.act(({ localShards }) =>
-            localShards.merge(1, key, set, false, 'os', 60_000, (error) => {
-              assert.equal(error, undefined)
-              left--
-            }),
+          node.act(({ replicas }) =>
+            replicas.own.merge(
+              { bucketId: 1, key, set, durability: 'os' },
+              { purpose: 'repair', timeoutMs: 60_000 },
+              (error) => {
+                assert.equal(error, undefined)
+                left--
+              },
+            ),
           )
         }
       }

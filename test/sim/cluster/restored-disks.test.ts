@@ -41,7 +41,7 @@ function readsAt(sim: ClusterSim, at: SimNode, forMs: number): ReadonlySet<strin
   for (let passed = 0; passed < forMs; passed += 20) {
     at.act((node) => {
       if (node.topology === undefined) return
-      node.coordinator.get(sim.bucket, Buffer.from(key), { r: 'one', timeoutMs: 500 }, (error, found) =>
+      node.router.get(sim.bucket, Buffer.from(key), { r: 'one', timeoutMs: 500 }, (error, found) =>
         results.add(error?.code ?? found!.values.map(({ value }) => Buffer.from(value).toString()).join()),
       )
     })
@@ -111,8 +111,8 @@ test('Restored disks: after a network split, no data passes before the node has 
   third.start()
   sim.passUntilNoticed()
   let code: string | undefined
-  first.act(({ coordinator }) =>
-    coordinator.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 500 }, (error) => {
+  first.act(({ router }) =>
+    router.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 500 }, (error) => {
       code = error?.code
     }),
   )
@@ -136,8 +136,8 @@ test('Restored disks: the check of its files does not delay the first requests o
   sim.pass(10)
   sim.network.deliver = deliver
   let result: string | undefined
-  first.act(({ coordinator }) =>
-    coordinator.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 1000 }, (error) => {
+  first.act(({ router }) =>
+    router.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 1000 }, (error) => {
       result = error?.code ?? 'found'
     }),
   )
@@ -165,7 +165,7 @@ test('Restored disks: a member that joined after the snapshot gets no data befor
   })
   restored.start()
   assert.ok(sim.passUntil(() => restored.node.topology !== undefined, 2000))
-  joiner.act(({ coordinator }) => coordinator.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 500 }, () => {}))
+  joiner.act(({ router }) => router.get(sim.bucket, Buffer.from(key), { r: 'all', timeoutMs: 500 }, () => {}))
   sim.pass(500)
   assert.deepEqual([...responses], ['SHARD_UNAVAILABLE'])
 })

@@ -75,9 +75,9 @@ test('Cluster: a shard that ends during a flush recovers the records from its lo
   const [node] = sim.nodes
   const written: string[] = []
   const write = (number: number): void =>
-    node!.act(({ coordinator }) => {
+    node!.act(({ router }) => {
       const each = `{tag}key${number}`
-      coordinator.mutate(
+      router.mutate(
         sim.bucket,
         { op: 'put', key: bytesOf(each), value: bytesOf('value'.padEnd(1000)), options: { timeoutMs: 1000 } },
         (error) => {

@@ -48,8 +48,8 @@ export class SimClient {
   begin(at: SimNode, key: string, value: string | undefined, given: WriteRequestOptions = {}): Attempt {
     const attempt: Attempt = { error: undefined, response: undefined, isDone: false }
     const target = { key: Buffer.from(key), options: { timeoutMs: 5000, ...given } }
-    at.act(({ coordinator }) =>
-      coordinator.mutate(
+    at.act(({ router }) =>
+      router.mutate(
         this.bucketAt(at),
         value === undefined ? { op: 'delete', ...target } : { op: 'put', value: Buffer.from(value), ...target },
         (error, response) => Object.assign(attempt, { error, response, isDone: true }),
@@ -81,8 +81,8 @@ export class SimClient {
 
   get(at: SimNode, key: string, options: ReadOptions = {}): ReadResponse {
     let found: ReadResponse | undefined
-    at.act(({ coordinator }) =>
-      coordinator.get(this.bucketAt(at), Buffer.from(key), { timeoutMs: 5000, ...options }, (error, response) => {
+    at.act(({ router }) =>
+      router.get(this.bucketAt(at), Buffer.from(key), { timeoutMs: 5000, ...options }, (error, response) => {
         assert.equal(error, undefined, `A read of ${key} at ${at.name} failed: ${error?.message}`)
         found = response
       }),

@@ -56,6 +56,8 @@ export class SimNetwork {
   asksForDot: (bytes: Uint8Array) => boolean = () => false
   /** Whether a slow link delays a message. */
   canLag: (bytes: Uint8Array) => boolean = () => true
+  /** Returns the messages that carry the content of one. Each has its own fate. */
+  split: (bytes: Uint8Array) => readonly Uint8Array[] = (bytes) => [bytes]
   sent = 0
   lost = 0
   repeated = 0
@@ -71,7 +73,13 @@ export class SimNetwork {
 
   /** Returns false if the queue is full, like the transport. */
   send(from: string, to: string, bytes: Uint8Array): boolean {
-    if (this.bytesUnderWay + bytes.length > bytesQueuedMax) return false
+    const parts = this.split(bytes)
+    if (parts.reduce((sum, { length }) => sum + length, this.bytesUnderWay) > bytesQueuedMax) return false
+    for (const part of parts) this.#send(from, to, part)
+    return true
+  }
+
+  #send(from: string, to: string, bytes: Uint8Array): void {
     this.sent++
     this.bytesSent += bytes.length
     const { lossOneIn, repeatOneIn, flipOneIn } = this.faults
@@ -82,7 +90,6 @@ export class SimNetwork {
       else if (this.#draws(flipOneIn)) this.#carry(from, to, this.#flipped(bytes))
       else this.#carry(from, to, bytes.slice())
     }
-    return true
   }
 
   /** Delivers a message after its delay. If `bytes` is undefined, the receiver rejects it. */

@@ -8,6 +8,7 @@ import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EventName } from '../../../src/base/events.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey, partitionOfSlot } from '../../../src/cluster/slots.ts'
 import { StoreClock } from '../../../src/cluster/time/store-clock.ts'
 import { TimeAgreement } from '../../../src/cluster/time/time-agreement.ts'
@@ -17,13 +18,12 @@ import { type Durability, Limits } from '../../../src/config.ts'
 import type { Catalog, Clock } from '../../../src/env.ts'
 import { zstd } from '../../../src/os/native-codecs.ts'
 import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
-import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { ClusterMember } from '../../../src/replication/member.ts'
 import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Peer } from '../../../src/replication/replica/peer-network.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
-import { FrameKind } from '../../../src/shard/command.ts'
+import { Router } from '../../../src/replication/router/router.ts'
 import { Shard } from '../../../src/shard/shard.ts'
 import { DiskHealth } from '../../../src/storage/disk-health.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../../../src/storage/known-buckets.ts'
@@ -113,7 +113,7 @@ type Run = {
   readonly clock: Clock
   readonly links: SimShards
   /** Returns the coordinator of another thread. It drops what it cannot read by itself. */
-  readonly ownReads: () => Coordinator
+  readonly ownReads: () => Router
   readonly thread: ShardThread
 }
 
@@ -246,7 +246,7 @@ export class SimNode {
     return this.#run.time
   }
 
-  get ownReads(): Coordinator {
+  get ownReads(): Router {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
     return this.#run.ownReads()
   }
@@ -316,8 +316,8 @@ export class SimNode {
       // As between a worker and the node thread, anything may happen before a group is sent. Some
       // groups are sent at once, as full ones are, so that faults can also strike between two keys.
       defer: (flush) => {
-        if (this.#options.hasFaults && this.#random.fraction() < 0.5) return flush()
-        events.after(this.#options.isSteady ? 0 : this.#random.fraction() * iterationMsMax, () => {
+        const isAtOnce = this.#options.isSteady || (this.#options.hasFaults && this.#random.fraction() < 0.5)
+        events.after(isAtOnce ? 0 : this.#random.fraction() * iterationMsMax, () => {
           if (this.#run?.node === node) this.act(flush)
         })
       },
@@ -330,15 +330,16 @@ export class SimNode {
         if (error !== undefined) this.refusedHints++
         done(error, isDurable)
       })
-    let worker: Coordinator | undefined
-    const ownReads = (): Coordinator => {
-      worker ??= new Coordinator({
+    let worker: Router | undefined
+    const ownReads = (): Router => {
+      worker ??= new Router({
         ...common,
         random: { u32: () => 0, fill: () => {} },
         member: this.nodeId,
         sharedRouting,
         localShards: new LocalShards(common),
-        nodeThread: () => {},
+        service: { submit: () => {} },
+        lists: { list: () => {} },
       })
       return worker
     }
@@ -693,11 +694,11 @@ export class SimNode {
    */
   inspect(bucketId: number, key: Uint8Array, done: (set: Uint8Array) => void): void {
     if (this.#run?.thread.shard === undefined || this.isPaused) return
-    const { localShards } = this.#run.node
+    const { localShards, replicas } = this.#run.node
     // A refused read would speed up the resync.
     if (localShards.isResyncing(partitionOfKey(key))) return
     this.clock.advanceTo(this.#options.events.nowMs)
-    localShards.read(bucketId, key, inspectMs, (_, found) => {
+    replicas.own.read({ bucketId, key }, { purpose: 'client', timeoutMs: inspectMs }, (_, found) => {
       if (found !== undefined) done(found.set)
     })
     if (localShards.pendingCount > 0) this.#planIteration()

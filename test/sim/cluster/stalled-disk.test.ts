@@ -35,7 +35,7 @@ for (const consistency of ['available', 'strong'] as const) {
       assert.deepEqual(client.values(at, key), [at.name])
       assert.ok(sim.events.nowMs - beganMs < 100, `${sim.events.nowMs - beganMs} ms at ${at.name}`)
       sim.pass(50)
-      for (const { node } of sim.nodes) assert.equal(node.quorums.pendingCount, 0)
+      for (const { node } of sim.nodes) assert.equal(node.pendingCount, 0)
     }
     first.resumeDisk()
     assert.ok(sim.passUntil(() => client.held(first, key) === sim.nodes.at(-1)!.name, 30_000))

@@ -91,8 +91,8 @@ test('Strong buckets: the majority goes on within a second, and the minority ref
   const { error } = client.attempt(leader, key, 'refused')
   assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
   let refusal: string | undefined
-  leader.act(({ coordinator }) =>
-    coordinator.get(sim.bucket, Buffer.from(key), {}, (failure) => {
+  leader.act(({ router }) =>
+    router.get(sim.bucket, Buffer.from(key), {}, (failure) => {
       refusal = failure?.code ?? 'no refusal'
     }),
   )
@@ -189,8 +189,8 @@ test('Strong buckets: a read transaction and single reads see two writes in the 
   client.begin(leader, a, 'new')
   let together: string[] = []
   const reads = [a, b].map((each) => ({ op: 'get', key: Buffer.from(each) }) as const)
-  leader.act(({ coordinator }) =>
-    coordinator.transact(sim.bucket, reads, {}, (_, response) => {
+  leader.act(({ router }) =>
+    router.transact(sim.bucket, reads, {}, (_, response) => {
       together = response!.results.map((result) => (result.op === 'get' ? textOf(result.response) : ''))
     }),
   )
@@ -259,8 +259,8 @@ test('Strong buckets: reads and deletes go on after a majority with full disks h
       code = error?.message ?? 'applied'
     }
     const both = [put, { ...put, key: Buffer.from('{key}new') }]
-    leader.act(({ coordinator }) =>
-      isTransaction ? coordinator.transact(sim.bucket, both, {}, done) : coordinator.mutate(sim.bucket, put, done),
+    leader.act(({ router }) =>
+      isTransaction ? router.transact(sim.bucket, both, {}, done) : router.mutate(sim.bucket, put, done),
     )
     sim.pass(1000)
     assert.match(code!, /has a full disk/)
@@ -296,8 +296,8 @@ test('Strong buckets: with a full majority a Redis MSET tries no other leader, a
     const checks = others.map((other) => ({ op: 'check', key: other, options: {} }) as const)
     const request = { key: first!, checks, value, neverGrows: command.neverGrows, options: {} }
     let outcome = 'pending'
-    leader.act(({ coordinator }) =>
-      coordinator.runCommandSequence(sim.bucket, request, (error) => {
+    leader.act(({ router }) =>
+      router.runCommandSequence(sim.bucket, request, (error) => {
         outcome = error?.message ?? 'applied'
       }),
     )
@@ -329,15 +329,13 @@ test('Strong buckets: a batch that its client repeated elsewhere does not go on 
   const signal = { aborted: false }
   // The response to the first increment arrives during the pause.
   sim.network.clog(leader.name, second.name, 50)
-  second.act(({ coordinator }) =>
-    coordinator.batch(sim.bucket, operationsOf(false), { signal, timeoutMs: 120_000 }, () => {}),
-  )
+  second.act(({ router }) => router.batch(sim.bucket, operationsOf(false), { signal, timeoutMs: 120_000 }, () => {}))
   sim.pass(10)
   second.pause(70_000)
   // A node that continues first handles its work, and only then sees the closed connection.
   sim.events.after(70_500, () => Object.assign(signal, { aborted: true }))
   sim.pass(1000)
-  third.act(({ coordinator }) => coordinator.batch(sim.bucket, operationsOf(true), {}, () => {}))
+  third.act(({ router }) => router.batch(sim.bucket, operationsOf(true), {}, () => {}))
   sim.pass(1000)
   assert.deepEqual(client.values(third, '{key}count'), ['2'])
   sim.pass(75_000)
@@ -348,8 +346,8 @@ test('Strong buckets: a write waits for a slot lock until its commit, or for a s
   const { sim, client, leader, second, third } = simCluster('hold')
   const transact = (operation: TransactOperation, id: number, ends: boolean): TransactionResponse => {
     let result: TransactionResponse | undefined
-    second.act(({ coordinator }) =>
-      coordinator.transact(sim.bucket, [operation], { slotLock: { id, ends } }, (error, response) => {
+    second.act(({ router }) =>
+      router.transact(sim.bucket, [operation], { slotLock: { id, ends } }, (error, response) => {
         assert.ifError(error)
         result = response
       }),
@@ -378,7 +376,7 @@ test('Strong buckets: replicas send no idempotency records for a list', () => {
   const { sim, client, leader, second } = simCluster('listed records')
   // This key of the same partition follows the reserved keys.
   const last = Uint8Array.of(0xff, 0xff, 1, ...Buffer.from(`{${key}}`))
-  leader.act(({ coordinator }) => coordinator.mutate(client.bucketAt(leader), { op: 'put', key: last }, assert.ifError))
+  leader.act(({ router }) => router.mutate(client.bucketAt(leader), { op: 'put', key: last }, assert.ifError))
   const listedBytes = (): number => {
     sim.pass(1000)
     let bytes = 0
@@ -387,8 +385,8 @@ test('Strong buckets: replicas send no idempotency records for a list', () => {
       return true
     })
     let keys: string[] | undefined
-    second.act(({ coordinator }) =>
-      coordinator.list(client.bucketAt(second), { limit: 100, values: false }, (error, page) => {
+    second.act(({ router }) =>
+      router.list(client.bucketAt(second), { limit: 100, values: false }, (error, page) => {
         assert.ifError(error)
         keys = page!.keys.map((each) => keyText(each.key))
       }),

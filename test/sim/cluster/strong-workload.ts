@@ -306,7 +306,7 @@ export class StrongWorkload {
     this.#sim.anyServing()?.request(timeoutsMs[0]!, (node, timeoutMs) => {
       const bucket = node.bucket(id)
       if (bucket !== undefined)
-        node.coordinator.get(bucket, bytesOf(key), { r: 'one', timeoutMs }, (_, found) => found && check(found))
+        node.router.get(bucket, bytesOf(key), { r: 'one', timeoutMs }, (_, found) => found && check(found))
     })
   }
 
@@ -325,12 +325,12 @@ function send(
   options: TransactRequestOptions,
   done: (response: Response | SunwiseError) => void,
 ): void {
-  const { coordinator } = node
+  const { router } = node
   const bucket = node.bucket(id)
   if (bucket === undefined) return done(new SunwiseError('NOT_READY', 'The node has no topology', { outcome: 'none' }))
   if (isRedis(request)) {
     const sequence = commandSequenceOf(request.operations, bucket.valueBytesMax, options)
-    return coordinator.runCommandSequence(bucket, sequence, (error, output) =>
+    return router.runCommandSequence(bucket, sequence, (error, output) =>
       done(error ?? responseOfOutput(request.operations, output!)),
     )
   }
@@ -343,13 +343,11 @@ function send(
   const operations = request.operations.map(operationOf)
   const first = operations[0]!
   if (operations.length > 1 || first.op === 'check') {
-    coordinator.transact(bucket, operations, options, (error, response) => end(error, () => response!.results))
+    router.transact(bucket, operations, options, (error, response) => end(error, () => response!.results))
   } else if (first.op === 'get') {
-    coordinator.get(bucket, first.key, options, (error, response) =>
-      end(error, () => [{ op: 'get', response: response! }]),
-    )
+    router.get(bucket, first.key, options, (error, response) => end(error, () => [{ op: 'get', response: response! }]))
   } else {
-    coordinator.mutate(bucket, { ...first, options: { ...first.options, ...options } }, (error, response) =>
+    router.mutate(bucket, { ...first, options: { ...first.options, ...options } }, (error, response) =>
       end(error, () => [{ op: first.op, response: response! }]),
     )
   }

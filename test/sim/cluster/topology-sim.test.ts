@@ -86,8 +86,8 @@ test('ClusterSim: a cluster grows from 1 to 3 members and shrinks to 1 while nod
         const value = `${step} ${index}`
         const at = sim.random.pick(sim.nodes.filter((node) => node.isUp && node.node.topology !== undefined))
         left++
-        at.act(({ coordinator }) =>
-          coordinator.mutate(
+        at.act(({ router }) =>
+          router.mutate(
             sim.bucket,
             { op: 'put', key: Buffer.from(key), value: Buffer.from(value), options: { timeoutMs: 5000 } },
             (error) => {
@@ -127,8 +127,8 @@ test('ClusterSim: a cluster grows from 1 to 3 members and shrinks to 1 while nod
     assert.deepEqual(sim.memberNames, ['n2'])
     let read = 0
     for (const [key, value] of written) {
-      sim.nodes[2]!.act(({ coordinator }) =>
-        coordinator.get(sim.bucket, Buffer.from(key), {}, (error, response) => {
+      sim.nodes[2]!.act(({ router }) =>
+        router.get(sim.bucket, Buffer.from(key), {}, (error, response) => {
           assert.equal(error, undefined)
           assert.deepEqual(
             response!.values.map((version) => Buffer.from(version.value).toString()),

@@ -313,22 +313,22 @@ export class Workload {
     common: BatchRequestOptions,
     done: (results: readonly DataOperationResult[]) => void,
   ): void {
-    const { coordinator } = node
+    const { router } = node
     const operations = attempt.drawn.map((each) => this.#operationOf(each, attempt))
     const fail = (error: SunwiseError): void => done(operations.map(({ op }) => ({ op, error })))
     // Like a real client, look up the bucket at this node.
     const bucket = node.bucket(attempt.bucket.id)
     if (bucket === undefined) return fail(new SunwiseError('BUCKET_NOT_FOUND', 'There is no such bucket any more'))
     if (operations.length > 1)
-      return coordinator.batch(bucket, operations, common, (error, results) => (error ? fail(error) : done(results!)))
+      return router.batch(bucket, operations, common, (error, results) => (error ? fail(error) : done(results!)))
     const operation = operations[0]!
     if (operation.op === 'get') {
       const { r } = attempt.drawn[0] as ReadTask
-      return coordinator.get(bucket, operation.key, { ...common, r }, (error, response) =>
+      return router.get(bucket, operation.key, { ...common, r }, (error, response) =>
         error ? fail(error) : done([{ op: 'get', response: response! }]),
       )
     }
-    coordinator.mutate(bucket, { ...operation, options: { ...operation.options, ...common } }, (error, response) =>
+    router.mutate(bucket, { ...operation, options: { ...operation.options, ...common } }, (error, response) =>
       error ? fail(error) : done([{ op: operation.op, response: response! }]),
     )
   }

@@ -92,8 +92,8 @@ test('Coordinator: a write retries until the nodes agree on the replicas of its 
     assert.deepEqual([error?.code, error?.outcome], ['NOT_READY', 'none'])
   }
   for (const { node } of sim.nodes) {
-    assert.ok(sim.passUntil(() => node.quorums.pendingCount === 0, 5000))
-    assert.equal(node.quorums.pendingBytes, 0)
+    assert.ok(sim.passUntil(() => node.pendingCount === 0, 5000))
+    assert.equal(node.coordinator.pendingBytes, 0)
   }
 })
 
@@ -237,7 +237,7 @@ test('Coordinator: an acked write leaves a hint for a silent replica long before
   const [first, second, third] = sim.replicasOf('key')
   third!.pause(2500)
   assert.equal(put(sim, first!, 'value', { timeoutMs: 60_000 }).error, undefined)
-  assert.ok(first!.node.quorums.pendingCount > 0)
+  assert.ok(first!.node.pendingCount > 0)
   assert.ok(sim.passUntil(() => first!.node.hints.counts().some(([target]) => target === third!.nodeId), 1500))
   assert.equal(second!.node.hints.count, 0)
 })

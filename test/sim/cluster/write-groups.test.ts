@@ -33,10 +33,10 @@ class Fixture {
     this.messages = []
     const responses: WriteResponse[] = []
     let left = keys.length
-    at.act(({ coordinator }) => {
+    at.act(({ router }) => {
       for (const [index, key] of keys.entries()) {
         const write = { op: 'put', key: Buffer.from(key), value: Buffer.from('new') } as const
-        coordinator.mutate(this.client.bucketAt(at), write, (error, response) => {
+        router.mutate(this.client.bucketAt(at), write, (error, response) => {
           assert.equal(error, undefined)
           responses[index] = response!
           left--

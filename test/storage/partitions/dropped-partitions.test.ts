@@ -106,7 +106,7 @@ class DropRun {
 
   put(name: string, value: string, values: Map<string, string>): void {
     const result = send<WriteResponse>((done) =>
-      this.fixture.coordinator.mutate(bucketOf(), { op: 'put', key: bytesOf(name), value: bytesOf(value) }, done),
+      this.fixture.router.mutate(bucketOf(), { op: 'put', key: bytesOf(name), value: bytesOf(value) }, done),
     )
     // If memory is full, the write waits for a flush.
     for (this.fixture.iterate(); result.calls === 0; this.fixture.iterate()) this.rest(0.1)

@@ -237,7 +237,7 @@ test('Tables: damage found by a list request triggers a table check', () => {
   run.damage(1 / 3)
   run.restart()
   const listed = run.fixture.wait<unknown>((done) => {
-    run.fixture.coordinator.list(bucketOf(), { limit: 10_000, values: false }, done)
+    run.fixture.router.list(bucketOf(), { limit: 10_000, values: false }, done)
   })
   assert.equal(listed.error?.code, 'TABLE_CORRUPT')
   run.rest(5)
@@ -322,7 +322,7 @@ test('Tables: a store with a missing or truncated table starts, reports it and s
     assert.ok(damaged.length > 0 && damaged.length < run.values.size)
     // A list would be incomplete, so it fails.
     const listed = run.fixture.wait<unknown>((done) => {
-      run.fixture.coordinator.list(bucketOf(), { limit: 10_000, values: false }, done)
+      run.fixture.router.list(bucketOf(), { limit: 10_000, values: false }, done)
     })
     assert.equal(listed.error?.code, 'TABLE_CORRUPT')
     run.rest(20)
@@ -436,7 +436,7 @@ test('Tables: a shard records damage of a shared table only for its own partitio
       assert.ok(hasRow, 'Both shards use the table')
     }
     for (const name of run.values.keys())
-      run.fixture.wait((done) => run.fixture.coordinator.get(bucketOf(), bytesOf(name), {}, done))
+      run.fixture.wait((done) => run.fixture.router.get(bucketOf(), bytesOf(name), {}, done))
     run.rest(5)
   }
   run.damage(1 / 8)

@@ -136,7 +136,7 @@ export class CheckedNode {
     key.states.push(state)
     const change = text === undefined ? ({ op: 'delete' } as const) : ({ op: 'put', value: bytesOf(text) } as const)
     const result = send<WriteResponse>((done) =>
-      this.fixture.coordinator.mutate(key.bucket, { ...change, key: bytesOf(key.name), options }, done),
+      this.fixture.router.mutate(key.bucket, { ...change, key: bytesOf(key.name), options }, done),
     )
     this.#pending.push({ key, state, options, result })
     return result
@@ -148,7 +148,7 @@ export class CheckedNode {
     const { hasPendingWrite, bucket } = key
     const allowed = key.allowed(after)
     const startMs = this.clock.epochMs()
-    const result = send<ReadResponse>((done) => this.fixture.coordinator.get(bucket, bytesOf(key.name), {}, done))
+    const result = send<ReadResponse>((done) => this.fixture.router.get(bucket, bytesOf(key.name), {}, done))
     const mayWait = exceedsMemory || bucket.consistency === 'strong'
     assert.ok(result.calls === 1 || mayWait, 'A read of memory gets a response at once')
     this.#runUntil('Every read completes eventually', () => result.calls > 0)
@@ -183,7 +183,7 @@ export class CheckedNode {
     let cursor: Uint8Array | undefined
     do {
       const options = { limit: this.random.between(1, limitMax), values: true, cursor }
-      const result = send<ListPage>((done) => this.fixture.coordinator.list(bucket, options, done))
+      const result = send<ListPage>((done) => this.fixture.router.list(bucket, options, done))
       this.settle()
       if (result.error !== undefined) return this.#allow(result.error)
       for (const { key, response } of result.response!.keys) {

@@ -1,6 +1,6 @@
 /** Builds requests to strong buckets for tests. */
 import { bareMutation, type Mutation, type MutationKind } from '../../../src/versions/mutation.ts'
-import type { StepRequest, StrongOperation, Writer } from '../../../src/versions/strong/step-codec.ts'
+import type { StepRequest, StrongOperation, Writer } from '../../../src/versions/strong/request-codec.ts'
 import { bytesOf } from '../../support/bytes.ts'
 
 export const nowMs = 1_700_000_000_000

@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { emptyKeyMetadata, type KeyMetadata, metadataBytes } from '../../../src/versions/strong/key-metadata.ts'
+import { decodeResponse, type Writer } from '../../../src/versions/strong/request-codec.ts'
 import {
   earlierResponse,
   withoutExcessResponses,
   withoutOldResponses,
   withResponse,
 } from '../../../src/versions/strong/responses.ts'
-import { decodeResponse, type Writer } from '../../../src/versions/strong/step-codec.ts'
 import { nowMs, writerOf } from './requests.ts'
 
 /** The response of an operation on an absent key. */

@@ -6,14 +6,14 @@ import { Limits } from '../../../src/config.ts'
 import { type Ballot, compareBallots, stampOfBallot } from '../../../src/versions/ballot.ts'
 import { type Condition, versionOf } from '../../../src/versions/mutation.ts'
 import { encodeKeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
-import { isSettled, runStep } from '../../../src/versions/strong/step.ts'
 import {
   decodeResponse,
   type StepRequest,
   type StepResponse,
   type StrongOperation,
   type StrongOperationResult,
-} from '../../../src/versions/strong/step-codec.ts'
+} from '../../../src/versions/strong/request-codec.ts'
+import { isSettled, runStep } from '../../../src/versions/strong/step.ts'
 import { emptyVersionSet, metadataHeadBytes, type VersionSet } from '../../../src/versions/version-set.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { scale, seed } from '../../tier.ts'

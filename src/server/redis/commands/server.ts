@@ -44,7 +44,7 @@ function getSettings(_client: RedisClient, args: Args): Reply {
 /** Deletes the keys of databases, page by page. */
 async function flush(client: RedisClient, args: Args, databases: readonly number[]): Promise<Reply> {
   if (args.length > 2 || !/^a?sync$/i.test(args[1] ?? 'sync')) throw syntaxError
-  const { coordinator } = client.server.services
+  const { router } = client.server.services
   const options = { limit: Limits.batchOperationsMax, values: false }
   let hasDeleted = false
   try {
@@ -53,7 +53,7 @@ async function flush(client: RedisClient, args: Args, databases: readonly number
         if (keys.length === 0) continue
         const deletes = keys.map(({ key }) => ({ op: 'delete', key }) as const)
         const results = await settled<readonly DataOperationResult[]>((done) =>
-          coordinator.batch(bucket, deletes, { signal: client.signal, user: client.caller?.name }, done),
+          router.batch(bucket, deletes, { signal: client.signal, user: client.caller?.name }, done),
         )
         const errors = results.flatMap((result) => ('error' in result ? result.error : []))
         hasDeleted ||= errors.length < results.length
@@ -83,7 +83,7 @@ async function memoryUsage(client: RedisClient, args: Args): Promise<Reply> {
   if (bucket === undefined) return null
   const key = bytesOf(args[2]!)
   const { values } = await settled<ReadResponse>((done) =>
-    client.server.services.coordinator.get(bucket, key, {}, done),
+    client.server.services.router.get(bucket, key, { isStoredForm: true }, done),
   )
   return values[0] === undefined ? null : args[2]!.length + values[0].value.length
 }

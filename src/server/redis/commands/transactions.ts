@@ -208,7 +208,7 @@ async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promi
       throw new Refusal(`ERR cannot watch more than ${watched.length} keys`)
     }
     const found =
-      bucket && (await settled<ReadResponse>((done) => server.services.coordinator.get(bucket, bytesOf(key), {}, done)))
+      bucket && (await settled<ReadResponse>((done) => server.services.router.get(bucket, bytesOf(key), {}, done)))
     const refusal = client.transaction === transaction ? reserve(client, transaction, key.length) : undefined
     if (refusal !== undefined) throw refusal
     watched.push({ database, key, etag: found?.values.length ? found.etag : undefined })

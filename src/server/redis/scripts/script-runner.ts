@@ -82,7 +82,7 @@ const batchJobsMax = 256
 const waitingCopyBytesMax = 256 * 1024
 const tooLong = new Refusal(`ERR The script was stopped after ${Limits.scriptMsMax} ms, and changed nothing`)
 
-type RunnerServices = Pick<Services, 'coordinator' | 'clock' | 'limits' | 'authenticator'>
+type RunnerServices = Pick<Services, 'router' | 'clock' | 'limits' | 'authenticator'>
 
 export class ScriptRunner {
   readonly #services: RunnerServices
@@ -262,7 +262,7 @@ export class ScriptRunner {
     options: TransactRequestOptions,
   ): Promise<TransactionResponse | SunwiseError> {
     return new Promise((resolve) =>
-      this.#services.coordinator.transact(bucket, operations, options, (error, response) =>
+      this.#services.router.transact(bucket, operations, { ...options, isStoredForm: true }, (error, response) =>
         resolve(error ?? response!),
       ),
     )

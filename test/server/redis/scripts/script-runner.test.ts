@@ -30,13 +30,13 @@ const transact: DataRequests['transact'] = (bucket, operations, options, done) =
   if (operations.some(({ op }) => op === 'get')) reads++
   if (options.slotLock?.ends) slotLocks.delete(options.slotLock.id)
   else if (options.slotLock) slotLocksMost = Math.max(slotLocksMost, slotLocks.add(options.slotLock.id).size)
-  fixture.coordinator.transact(bucket, operations, options, (error, response) =>
+  fixture.router.transact(bucket, operations, options, (error, response) =>
     failure === undefined ? done(error, response) : done(failure, undefined),
   )
   fixture.settle()
 }
 const runner = new ScriptRunner({
-  coordinator: { transact },
+  router: { transact },
   clock,
   limits: Limits,
   authenticator: { version: 0 },

@@ -1,0 +1,177 @@
+/**
+ * A **batch** is what one node sends to another in one turn of its event loop: entries (entry.ts) and
+ * results (result.ts) for any buckets and partitions, in one buffer. Between threads, the ring buffer
+ * is that buffer, and publishing it ends the batch. Version 1, little-endian:
+ *
+ *     0 u32 version   4 u32 epoch of the sender
+ *     8 u64 when the batch began, in store time
+ *    16 i32 the same on the clock of the deadlines   20 entries and results, without gaps
+ *
+ * The version covers the bodies of all kinds of entries, too.
+ */
+import { slotOfKey } from '../cluster/slots.ts'
+import { DurabilityNumber, hintBucketId, Limits } from '../config.ts'
+import type { FrameTarget } from '../env.ts'
+import { isU53 } from '../storage/portable-record.ts'
+import { putTwoWords, twoWordsAt } from '../storage/record.ts'
+import { Entry, entryHeaderBytes, peerFlags } from './entry.ts'
+import { Frame, FrameKind, isResponseKind } from './frame.ts'
+import { Result, resultHeaderBytes } from './result.ts'
+
+export const batchVersion = 1
+export const batchHeaderBytes = 20
+
+/** Appends frames to a growing buffer. */
+export class FrameWriter {
+  readonly #buffer = new Frame()
+  length = 0
+  /** The last size, up to a limit. A buffer of that size seldom has to grow. */
+  #usualBytes = 0
+
+  /** Returns where to write the next `bytes`. The place is valid until the next call. */
+  append(bytes: number): FrameTarget {
+    const buffer = this.#buffer
+    const end = this.length + bytes
+    if (end > buffer.capacity) buffer.allocate(Math.max(end, 2 * this.length, this.#usualBytes), this.length)
+    buffer.start = this.length
+    this.length = end
+    return buffer
+  }
+
+  /** Starts a batch. */
+  begin(epoch: number, epochMs: number, monotonicMs: number): void {
+    const { i32 } = this.append(batchHeaderBytes)
+    i32[0] = batchVersion
+    i32[1] = epoch
+    i32[putTwoWords(i32, 2, Math.floor(epochMs))] = monotonicMs
+  }
+
+  get u8(): Uint8Array {
+    return this.#buffer.u8
+  }
+
+  get i32(): Int32Array {
+    return this.#buffer.i32
+  }
+
+  /** A view of the frames. */
+  get written(): Uint8Array {
+    return this.u8.subarray(0, this.length)
+  }
+
+  /** Removes the first `bytes`. */
+  removeFirst(bytes: number): void {
+    if (bytes === this.length) return this.clear()
+    this.u8.copyWithin(0, bytes, this.length)
+    this.length -= bytes
+  }
+
+  clear(): void {
+    this.#usualBytes = Math.min(this.length, 64 * 1024)
+    this.length = 0
+    this.#buffer.release()
+  }
+}
+
+/** Steps through entries and results that follow each other. */
+export class FrameReader {
+  readonly #entry = new Entry()
+  readonly #result = new Result()
+  #at = 0
+  #end = 0
+
+  open({ u8, i32 }: Pick<FrameTarget, 'u8' | 'i32'>, start: number, end: number): this {
+    this.#entry.moveTo(u8, i32, start)
+    this.#result.moveTo(u8, i32, start)
+    this.#at = start
+    this.#end = end
+    return this
+  }
+
+  /** Whether `next` has passed exactly all bytes. */
+  get isAtEnd(): boolean {
+    return this.#at === this.#end
+  }
+
+  /** Returns the next frame, which is valid until the next call. Undefined at the end, or at a wrong length. */
+  next(): Entry | Result | undefined {
+    const left = this.#end - this.#at
+    if (left < resultHeaderBytes) return undefined
+    const frame = isResponseKind(this.#entry.u8[this.#at]!) ? this.#result : this.#entry
+    frame.start = this.#at
+    if (frame.bodyBytes < 0 || frame.bodyBytes > left || frame.bytes > left) return undefined
+    this.#at += frame.bytes
+    return frame
+  }
+}
+
+/** A batch of another node, in memory of this one. */
+export class ReceivedBatch extends FrameReader {
+  readonly #buffer = new Frame()
+  #bytes = 0
+  hasEntries = false
+  hasResults = false
+
+  /** Copies and checks a batch. Returns false for any other bytes, and never throws. */
+  load(bytes: Uint8Array, start = 0): boolean {
+    this.#bytes = bytes.length - start
+    this.hasEntries = this.hasResults = false
+    if (this.#bytes < batchHeaderBytes) return false
+    const { u8, i32 } = this.#buffer.allocate(this.#bytes)
+    u8.set(bytes.subarray(start))
+    if (i32[0] !== batchVersion || !isU53(this.beganAtMs)) return false
+    this.rewind()
+    for (let frame = this.next(); frame !== undefined; frame = this.next()) {
+      if (!(frame instanceof Entry ? isPeerEntry(frame) : isResult(frame))) return false
+      if (frame instanceof Entry) this.hasEntries = true
+      else this.hasResults = true
+    }
+    if (!this.isAtEnd) return false
+    this.rewind()
+    return true
+  }
+
+  rewind(): void {
+    this.open(this.#buffer, batchHeaderBytes, this.#bytes)
+  }
+
+  get epoch(): number {
+    return this.#buffer.i32[1]! >>> 0
+  }
+
+  /** When the sender began the batch, in milliseconds since 1970. */
+  get beganAtMs(): number {
+    return twoWordsAt(this.#buffer.i32, 2)
+  }
+
+  /** Returns the time that an entry had left when the batch began. */
+  timeoutMsOf(entry: Entry): number {
+    return Math.max(1, Math.min((entry.deadline - this.#buffer.i32[4]!) | 0, 2 * Limits.timeoutMsMax))
+  }
+
+  release(): void {
+    this.#buffer.release()
+    this.open(this.#buffer, 0, 0)
+  }
+}
+
+function isPeerEntry(entry: Entry): boolean {
+  const { kind, keyBytes, keyStart } = entry
+  return (
+    kind >= FrameKind.read &&
+    kind <= FrameKind.takeOver &&
+    entry.bytes > entryHeaderBytes &&
+    keyBytes > 0 &&
+    keyBytes <= Limits.keyBytesMax &&
+    entry.slot === slotOfKey(entry.u8, keyStart, keyStart + keyBytes) &&
+    // Reserved buckets are private to each node.
+    entry.bucketId < hintBucketId &&
+    entry.flags <= peerFlags &&
+    entry.durability <= DurabilityNumber.sync &&
+    isU53(entry.term)
+  )
+}
+
+function isResult(result: Result): boolean {
+  return result.kind <= FrameKind.failure && isU53(result.closedMs) && isU53(result.term)
+}

@@ -1,0 +1,308 @@
+/**
+ * An **entry** is a request about one key. It has the same bytes in a ring buffer and between nodes,
+ * and is the only form in which such a request travels. batch.ts has the version of this format.
+ *
+ *      0 u8 FrameKind   1 u8 level (bits 0-3) and durability (bits 4-5)   2 u16 slot   4 u32 id
+ *      8 u32 bucketId
+ *     12 u32 to a shard: the key's hash. To a peer: the minEpoch of the partition
+ *     16 u32 bytesMax   20 u16 keyBytes   22 u16 EntryFlag   24 u32 bodyBytes
+ *     28 i32 deadline: low bits of the sender's monotonic time in ms
+ *     32 u32 user: a hash of the name, or 0 (shard/backlog.ts)
+ *     36 u32 to the coordinator: when the request began, like the deadline. From it: `positions`
+ *     40 u64 term   48 key padded | body padded
+ *
+ *     kind       asks to                      body                          body of the result
+ *
+ *     read       read a key                   digest, or empty              record, unless `same`
+ *     prepare    promise the term, then read  the same                      the same
+ *     write      assign a dot to a mutation   versions/mutation-codec.ts    write-summary.ts, or record
+ *     apply      run a strong request         strong/request-codec.ts       its response
+ *     replicate  merge a record               record | dot set or node      causal context, or empty
+ *     takeOver   lead the key's partition     empty                         empty
+ *     step       run several strong requests  entries (shard/strong/)       results and entries
+ *     keepHint   store a hint                 its value (hint-record.ts)    empty
+ *     dropHint   remove a hint                empty                         empty
+ *
+ * A record is a portable record (storage/portable-record.ts). A digest is u32 low, u32 high, and
+ * the u32 epoch in which it was read.
+ */
+import { copyBytes, copyWords, pad4 } from '../base/bytes.ts'
+import type { SunwiseError } from '../base/errors.ts'
+import { partitionOfSlot, slotOfKey } from '../cluster/slots.ts'
+import type { FrameTarget } from '../env.ts'
+import { putTwoWords, twoWordsAt } from '../storage/record.ts'
+import type { Span } from '../storage/record-cursor.ts'
+import { Frame } from './frame.ts'
+import type { Result } from './result.ts'
+
+export const entryHeaderBytes = 48
+export const digestBytes = 12
+/** Position of the hash, in words. */
+export const hashWord = 3
+
+export const EntryFlag = {
+  /** The entry repairs a replica, or hands a hint over to it. Otherwise it serves a client. */
+  repair: 1 << 0,
+  handoff: 1 << 1,
+  /** Read: the body has the digest of a record that the sender holds. */
+  hasDigest: 1 << 2,
+  /** Read: terms order the key's records, so the result says what the replica has promised. */
+  inTerm: 1 << 3,
+  /** Replicate: the result must say whether the replica knows more of the key. */
+  checked: 1 << 4,
+  /** Replicate: the node is a fallback. It keeps the record as a hint for the node after the record. */
+  hint: 1 << 5,
+  /** Apply: the request may need more space. */
+  mayGrow: 1 << 6,
+  /** Apply: the leader must not compare the deadline with its own clock, because the clocks differ. */
+  ignoresClock: 1 << 7,
+
+  // The other flags never leave their node.
+
+  /** Write: fallbacks may take the write. */
+  sloppy: 1 << 8,
+  /** Write: an earlier attempt with the same id may have been applied. */
+  repeat: 1 << 9,
+  /**
+   * Write: other replicas will get the record, so that is the result, and a delete always leaves a
+   * tombstone. Without this flag, the result is a summary for the client.
+   */
+  replicated: 1 << 10,
+  /** Write, replicate: the partition lost data. The shard repeats this in the result. */
+  resyncing: 1 << 11,
+  /** Read: the shard must run it, after all writes that it got earlier. */
+  afterWrites: 1 << 12,
+  /** Read: the record of the digest was on stable storage. */
+  durable: 1 << 13,
+  /** Apply, step: the leader has read the keys from a majority. */
+  prepared: 1 << 14,
+  /** Apply: the request may change a key. */
+  changes: 1 << 15,
+} as const
+/** The flags that a peer may set. */
+export const peerFlags = EntryFlag.sloppy - 1
+
+/** Gets the result of an entry. */
+export type Handler = {
+  /** Called once for each entry, possibly before `submit` returns. A `Result` is valid until this returns. */
+  onResult(result: Result | SunwiseError, token: number): void
+  /** Whether the client of the entry has gone. */
+  isAborted?(token: number): boolean
+}
+
+/** Anything that runs entries: a shard, a replica, the coordinator, or the way to one of them. */
+export type Service = {
+  /** Runs an entry, whose memory the caller may reuse afterwards. `token` is passed to the handler. */
+  submit(entry: Entry, handler: Handler, token: number): void
+}
+
+/** Returns the time whose low bits an entry has. It is within 24 days of `nowMs`. */
+const timeNear = (lowBits: number, nowMs: number): number => Math.floor(nowMs) + ((lowBits - Math.floor(nowMs)) | 0)
+
+export class Entry extends Frame {
+  /** How many replicas must respond (replication/quorum.ts: levelCodeOf). */
+  get level(): number {
+    return this.u8[this.start + 1]! & 15
+  }
+
+  set level(level: number) {
+    this.u8[this.start + 1] = (this.u8[this.start + 1]! & ~15) | level
+  }
+
+  /** A `DurabilityNumber`. */
+  get durability(): number {
+    return this.u8[this.start + 1]! >>> 4
+  }
+
+  set durability(durability: number) {
+    this.u8[this.start + 1] = this.level | (durability << 4)
+  }
+
+  get slot(): number {
+    return this.i32[this.start >>> 2]! >>> 16
+  }
+
+  set slot(slot: number) {
+    this.i32[this.start >>> 2] = (this.i32[this.start >>> 2]! & 0xffff) | (slot << 16)
+  }
+
+  get partition(): number {
+    return partitionOfSlot(this.slot)
+  }
+
+  get bucketId(): number {
+    return this.i32[(this.start >>> 2) + 2]! >>> 0
+  }
+
+  get hash(): number {
+    return this.i32[(this.start >>> 2) + hashWord]!
+  }
+
+  set hash(hash: number) {
+    this.i32[(this.start >>> 2) + hashWord] = hash
+  }
+
+  get minEpoch(): number {
+    return this.hash >>> 0
+  }
+
+  set minEpoch(epoch: number) {
+    this.hash = epoch
+  }
+
+  /** Maximum combined size of the key's versions, or of all records of a step. */
+  get bytesMax(): number {
+    return this.i32[(this.start >>> 2) + 4]! >>> 0
+  }
+
+  set bytesMax(bytes: number) {
+    this.i32[(this.start >>> 2) + 4] = bytes
+  }
+
+  get flags(): number {
+    return this.i32[(this.start >>> 2) + 5]! >>> 16
+  }
+
+  set flags(flags: number) {
+    this.i32[(this.start >>> 2) + 5] = this.keyBytes | (flags << 16)
+  }
+
+  has(flag: number): boolean {
+    return (this.flags & flag) !== 0
+  }
+
+  /** The low bits of the deadline. Set it to a time of the monotonic clock, in whole milliseconds. */
+  get deadline(): number {
+    return this.i32[(this.start >>> 2) + 7]!
+  }
+
+  set deadline(timeMs: number) {
+    this.i32[(this.start >>> 2) + 7] = timeMs
+  }
+
+  deadlineMs(nowMs: number): number {
+    return timeNear(this.deadline, nowMs)
+  }
+
+  get user(): number {
+    return this.i32[(this.start >>> 2) + 8]!
+  }
+
+  set user(hash: number) {
+    this.i32[(this.start >>> 2) + 8] = hash
+  }
+
+  /**
+   * A bit for each of some replicas of the partition. Apply, takeOver: those that do not respond to
+   * the sender. Prepare: those to read. A step has its kind here.
+   */
+  get positions(): number {
+    return this.i32[(this.start >>> 2) + 9]!
+  }
+
+  set positions(positions: number) {
+    this.i32[(this.start >>> 2) + 9] = positions
+  }
+
+  set began(timeMs: number) {
+    this.positions = timeMs
+  }
+
+  beganMs(nowMs: number): number {
+    return timeNear(this.positions, nowMs)
+  }
+
+  /** The leader's term, or the highest that the sender knows. 0: none. A hint has its time here. */
+  get term(): number {
+    return twoWordsAt(this.i32, (this.start >>> 2) + 10)
+  }
+
+  set term(term: number) {
+    putTwoWords(this.i32, (this.start >>> 2) + 10, term)
+  }
+
+  get hasTerm(): boolean {
+    return (this.i32[(this.start >>> 2) + 10]! | this.i32[(this.start >>> 2) + 11]!) !== 0
+  }
+
+  get keyStart(): number {
+    return this.start + entryHeaderBytes
+  }
+
+  get keyBytes(): number {
+    return this.i32[(this.start >>> 2) + 5]! & 0xffff
+  }
+
+  get bodyStart(): number {
+    return this.keyStart + pad4(this.keyBytes)
+  }
+
+  get bodyBytes(): number {
+    return this.i32[(this.start >>> 2) + 6]!
+  }
+
+  /** Size of the whole frame. */
+  get bytes(): number {
+    return entryHeaderBytes + pad4(this.keyBytes) + pad4(this.bodyBytes)
+  }
+
+  /** A view of the key, for code that may allocate. */
+  get key(): Uint8Array {
+    return this.u8.subarray(this.keyStart, this.keyStart + this.keyBytes)
+  }
+
+  /** A view of the body, for code that may allocate. */
+  get body(): Uint8Array {
+    return this.u8.subarray(this.bodyStart, this.bodyStart + this.bodyBytes)
+  }
+
+  /** Writes a new entry into an own buffer. The caller fills the body. All other fields are 0. */
+  create(kind: number, bucketId: number, key: Uint8Array, bodyBytes: number): this {
+    const { u8, i32 } = this.allocate(entryHeaderBytes + pad4(key.length) + pad4(bodyBytes))
+    for (let word = 0; word < entryHeaderBytes / 4; word++) i32[word] = 0
+    i32[0] = kind | (slotOfKey(key, 0, key.length) << 16)
+    i32[2] = bucketId
+    i32[5] = key.length
+    i32[(entryHeaderBytes + key.length - 1) >>> 2] = 0
+    copyBytes(key, 0, u8, entryHeaderBytes, key.length)
+    return this.#setBodyBytes(bodyBytes)
+  }
+
+  /** Like `create`, with the header and the key of another entry. */
+  derive(from: Entry, kind: number, flags: number, bodyBytes: number): this {
+    const headBytes = from.bodyStart - from.start
+    this.allocate(headBytes + pad4(bodyBytes))
+    copyWords(from.i32, from.start >>> 2, this.i32, 0, headBytes >>> 2)
+    this.kind = kind
+    this.flags = flags
+    return this.#setBodyBytes(bodyBytes)
+  }
+
+  /** Changes the size of the body of an entry that owns its buffer. The caller fills it. */
+  resizeBody(bodyBytes: number): this {
+    return this.allocate(this.bodyStart + pad4(bodyBytes), this.bodyStart).#setBodyBytes(bodyBytes)
+  }
+
+  #setBodyBytes(bodyBytes: number): this {
+    this.i32[6] = bodyBytes
+    // The padding must not show what the buffer held before.
+    if (bodyBytes & 3) this.i32[(this.bodyStart + bodyBytes) >>> 2] = 0
+    return this
+  }
+
+  /** Points `span` at the body. */
+  bodyIn(span: Span): Span {
+    span.set(this.u8, this.i32, this.bodyStart, this.bodyBytes)
+    return span
+  }
+
+  /** Copies another entry into an own buffer. */
+  copy(from: Entry): this {
+    from.copyTo(this.allocate(from.bytes))
+    return this
+  }
+
+  copyTo({ i32, start }: FrameTarget): void {
+    copyWords(this.i32, this.start >>> 2, i32, start >>> 2, this.bytes >>> 2)
+  }
+}

@@ -1,0 +1,134 @@
+/**
+ * A **frame** is one message in a ring buffer or in a batch. It starts at a multiple of 4, and its
+ * numbers are little-endian:
+ *
+ *     0 u8 FrameKind   4 u32 id, which the sender chooses and its result repeats
+ *
+ * The class is a cursor. It either points into memory of someone else, or owns a buffer from this
+ * thread's pool. So code can read, keep and build frames without allocating.
+ */
+import { copyWords } from '../base/bytes.ts'
+import type { FrameTarget } from '../env.ts'
+
+export const FrameKind = {
+  // Entries (entry.ts), which are about one key.
+  read: 1,
+  prepare: 2,
+  write: 3,
+  apply: 4,
+  replicate: 5,
+  takeOver: 6,
+  step: 7,
+  keepHint: 8,
+  dropHint: 9,
+  // Commands about whole partitions (shard/command.ts).
+  list: 16,
+  track: 17,
+  compare: 18,
+  drop: 19,
+  // Between the threads of a member (threads/request-link.ts, threads/thread-broadcasts.ts).
+  request: 29,
+  cancel: 30,
+  broadcast: 31,
+  // Responses: result.ts, and shard/command.ts for `page`.
+  result: 128,
+  failure: 129,
+  page: 130,
+} as const
+
+export const isEntryKind = (kind: number): boolean => kind < FrameKind.list
+export const isResponseKind = (kind: number): boolean => kind >= FrameKind.result
+
+type Buffer = { readonly u8: Uint8Array; readonly i32: Int32Array }
+
+const bufferBytesMin = 256
+/** The pool keeps unused buffers of at most this size together. It drops further ones. */
+const idleBytesMax = 4 * 1024 * 1024
+/** Unused buffers by size class. There are four classes for each power of two. */
+const idle: Buffer[][] = Array.from({ length: 4 * 32 }, () => [])
+let idleBytes = 0
+
+function sizeClassOf(bytes: number): number {
+  const last = Math.max(bytes, bufferBytesMin) - 1
+  const shift = 29 - Math.clz32(last)
+  return 4 * shift + ((last >>> shift) & 3)
+}
+
+function takeBuffer(bytes: number): Buffer {
+  const sizeClass = sizeClassOf(bytes)
+  const buffer = idle[sizeClass]!.pop()
+  if (buffer !== undefined) {
+    idleBytes -= buffer.u8.length
+    return buffer
+  }
+  const memory = new ArrayBuffer((5 + (sizeClass & 3)) << (sizeClass >>> 2))
+  return { u8: new Uint8Array(memory), i32: new Int32Array(memory) }
+}
+
+function returnBuffer(buffer: Buffer): void {
+  if (idleBytes + buffer.u8.length > idleBytesMax) return
+  idleBytes += buffer.u8.length
+  idle[sizeClassOf(buffer.u8.length)]!.push(buffer)
+}
+
+const noBytes = new Uint8Array(0)
+const noWords = new Int32Array(0)
+
+export class Frame implements FrameTarget {
+  u8: Uint8Array = noBytes
+  i32: Int32Array = noWords
+  start = 0
+  #own: Buffer | undefined = undefined
+
+  get kind(): number {
+    return this.u8[this.start]!
+  }
+
+  set kind(kind: number) {
+    this.u8[this.start] = kind
+  }
+
+  get id(): number {
+    return this.i32[(this.start >>> 2) + 1]!
+  }
+
+  set id(id: number) {
+    this.i32[(this.start >>> 2) + 1] = id
+  }
+
+  /** Size of the buffer that the frame owns, or 0. */
+  get capacity(): number {
+    return this.#own === undefined ? 0 : this.#own.u8.length
+  }
+
+  /** Points at a frame in other memory. */
+  moveTo(u8: Uint8Array, i32: Int32Array, start: number): this {
+    this.u8 = u8
+    this.i32 = i32
+    this.start = start
+    return this
+  }
+
+  /**
+   * Points at the start of an own buffer of at least `bytes`. Its first `keptBytes` are those of the
+   * earlier own buffer, and the rest is undefined.
+   */
+  allocate(bytes: number, keptBytes = 0): this {
+    const before = this.#own
+    if (before === undefined || before.u8.length < bytes) {
+      this.#own = takeBuffer(bytes)
+      if (before !== undefined) {
+        copyWords(before.i32, 0, this.#own.i32, 0, keptBytes >>> 2)
+        returnBuffer(before)
+      }
+    }
+    return this.moveTo(this.#own!.u8, this.#own!.i32, 0)
+  }
+
+  /** Returns the own buffer to the pool. Nothing may refer to its memory afterwards. */
+  release(): void {
+    if (this.#own !== undefined) returnBuffer(this.#own)
+    this.#own = undefined
+    this.moveTo(noBytes, noWords, 0)
+  }
+}

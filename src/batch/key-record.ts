@@ -1,0 +1,103 @@
+/**
+ * The record of one key, wherever it comes from. A common record is read in place
+ * (storage/record-cursor.ts), and any other is decoded. The methods hide the difference, and allocate
+ * nothing for a common record or an absent key.
+ */
+import { SunwiseError } from '../base/errors.ts'
+import type { Clock } from '../env.ts'
+import { decodeSet, emptyRecord, encodeSet } from '../storage/portable-record.ts'
+import { type Allocate, asViews, decodeRecord } from '../storage/record.ts'
+import { RecordCursor, Span } from '../storage/record-cursor.ts'
+import { ActorRegistry } from '../versions/actor-registry.ts'
+import { isInTransactionAt } from '../versions/strong/key-metadata.ts'
+import { isSettled, termOfRecord } from '../versions/strong/step.ts'
+import {
+  type ActorTable,
+  emptyVersionSet,
+  type MutableDigest,
+  readDigest,
+  type VersionSet,
+} from '../versions/version-set.ts'
+import type { Result } from './result.ts'
+
+/** Decodes a portable record that a replica sent, or returns INTERNAL. */
+export function decodedSet(bytes: Uint8Array, actors: ActorRegistry): VersionSet | SunwiseError {
+  const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
+  if (typeof set !== 'string') return set
+  return new SunwiseError('INTERNAL', `Cannot read the versions that a replica sent: ${set}`)
+}
+
+export class KeyRecord {
+  /** Has the record if `set` is undefined. */
+  readonly cursor = new RecordCursor()
+  set: VersionSet | undefined = emptyVersionSet
+  /** Resolves the actors of `set`. */
+  actors: ActorTable
+  readonly #registry: ActorRegistry
+  readonly #span = new Span()
+
+  constructor(registry = new ActorRegistry()) {
+    this.actors = this.#registry = registry
+  }
+
+  /**
+   * Loads a shard's record of `bytes`, which is 0 for an absent key. It is valid as long as its
+   * memory, unless it is decoded and `allocate` is given.
+   */
+  load(
+    u8: Uint8Array,
+    i32: Int32Array,
+    at: number,
+    bytes: number,
+    actors: ActorTable,
+    allocate: Allocate = asViews,
+  ): this {
+    this.actors = actors
+    if (bytes === 0) this.set = emptyVersionSet
+    else this.set = this.cursor.load(u8, i32, at, actors) ? undefined : decodeRecord(u8, i32, at, allocate)
+    return this
+  }
+
+  /** Loads the portable record in the body of a result. Returns INTERNAL if it is malformed. */
+  loadBody(result: Result): SunwiseError | undefined {
+    const { u8, i32, start, length } = result.bodyIn(this.#span)
+    this.actors = this.#registry
+    this.set = undefined
+    if (this.cursor.loadPortable(u8, i32, start, length)) return undefined
+    const set = length === emptyRecord.length ? emptyVersionSet : decodedSet(result.body, this.#registry)
+    if (set instanceof SunwiseError) return set
+    this.set = set
+    return undefined
+  }
+
+  /** Writes the portable record into the own buffer of a result. */
+  toResult(result: Result, flags: number): Result {
+    const { set, cursor } = this
+    if (set !== undefined)
+      return result.createWith(flags, set === emptyVersionSet ? emptyRecord : encodeSet(set, this.actors))
+    result.create(flags, cursor.portableBytes)
+    cursor.storePortable(result.u8, result.i32, result.bodyStart)
+    return result
+  }
+
+  /** See versions/version-set.ts: readDigest. */
+  readDigest(into: MutableDigest, isInTerm: boolean): void {
+    if (this.set === undefined) return this.cursor.digest(into, !isInTerm)
+    const { low, high } = readDigest(this.set, this.actors, isInTerm)
+    into.low = low
+    into.high = high
+  }
+
+  /** See versions/strong/step.ts for the next two. */
+  isSettled(clock: Clock): boolean {
+    if (this.set !== undefined) return this.set === emptyVersionSet || isSettled(this.set, clock.epochMs())
+    const { metadata, expiresAtMs } = this.cursor
+    const isInTransaction = metadata.length > 0 && isInTransactionAt(metadata.u8, metadata.start)
+    return !isInTransaction && (expiresAtMs === 0 || expiresAtMs > clock.epochMs())
+  }
+
+  get term(): number {
+    if (this.set !== undefined) return termOfRecord(this.set)
+    return this.cursor.isBlind ? this.cursor.stamp.timeUs : 0
+  }
+}

@@ -1,0 +1,221 @@
+/**
+ * The state of an entry that needs several calls, such as a quorum read. An entry gets no object,
+ * closure or timer of its own: it borrows an operation from a pool, and one `tick` serves them all.
+ *
+ * A call may end before it returns, and so may the whole operation. That is safe. An operation keeps
+ * its buffers until none of its methods is running, and serves the next entry only once all its calls
+ * have ended.
+ */
+import { assert } from '../base/assert.ts'
+import type { ByteBudget } from '../base/byte-budget.ts'
+import type { SunwiseError } from '../base/errors.ts'
+import { Entry, type Handler, type Service } from './entry.ts'
+import type { Result } from './result.ts'
+
+/** A token has the index of a call in its low bits, and the round of the operation above them. */
+const indexBits = 10
+const roundMask = (1 << (31 - indexBits)) - 1
+/** A pool keeps at most this many unused operations. */
+const idleMax = 4096
+
+export abstract class Operation implements Handler {
+  readonly entry = new Entry()
+  /** Set by the pool: its own place, and the operation's place among the running ones. */
+  pool!: OperationPool<this>
+  position = -1
+  #handler: Handler | undefined = undefined
+  #token = 0
+  #round = 0
+  #calls = 0
+  #depth = 0
+  #heldBytes = 0
+  #isCounted = false
+
+  /** Resets the state, and makes the first calls. */
+  protected abstract begin(): void
+  /** Handles the result of a call of the current round. */
+  protected abstract receive(result: Result | SunwiseError, index: number): void
+  /** Handles deadlines, hedges and retries. */
+  protected tick(_nowMs: number): void {}
+  /** Releases the buffers and references of the subclass. */
+  protected clear(): void {}
+
+  get hasEnded(): boolean {
+    return this.position < 0
+  }
+
+  get hasResponded(): boolean {
+    return this.#handler === undefined
+  }
+
+  /** Runs the operation. The caller has filled `entry`. */
+  start(handler: Handler, token: number): void {
+    this.#handler = handler
+    this.#token = token
+    this.hold(this.entry.capacity)
+    this.#depth++
+    try {
+      this.begin()
+    } catch (thrown) {
+      // The caller reports the exception, so the handler must get no result later.
+      this.#handler = undefined
+      this.end()
+      throw thrown
+    }
+    this.#leave()
+  }
+
+  onResult(result: Result | SunwiseError, token: number): void {
+    this.#calls--
+    this.#depth++
+    if (token >>> indexBits === this.#round) this.receive(result, token & ((1 << indexBits) - 1))
+    this.#leave()
+  }
+
+  onTick(nowMs: number): void {
+    this.#depth++
+    if (!this.hasEnded) this.tick(nowMs)
+    this.#leave()
+  }
+
+  isAborted(): boolean {
+    return this.#handler?.isAborted?.(this.#token) === true
+  }
+
+  /** Returns the token for one more call, whose handler is this operation. `index` is below 1024. */
+  protected tokenFor(index: number): number {
+    this.#calls++
+    return (this.#round << indexBits) | index
+  }
+
+  protected call(service: Service, entry: Entry, index = 0): void {
+    service.submit(entry, this, this.tokenFor(index))
+  }
+
+  /** Changes whenever the results of the calls so far stop to count. */
+  protected get round(): number {
+    return this.#round
+  }
+
+  /** Ignores the results of all calls so far. */
+  protected nextRound(): void {
+    this.#round = (this.#round + 1) & roundMask
+  }
+
+  /** Counts memory against the budget until the operation ends. */
+  protected hold(bytes: number): void {
+    this.#heldBytes += bytes
+    this.pool.budget?.reserve(bytes)
+  }
+
+  /** Counts the operation as a request until it ends. */
+  protected count(): void {
+    if (!this.#isCounted) this.pool.budget?.enter(0)
+    this.#isCounted = true
+  }
+
+  /** Passes the result to the handler. The operation goes on. */
+  protected respond(result: Result | SunwiseError): void {
+    const handler = this.#handler
+    assert(handler !== undefined, 'An operation must respond once')
+    this.#handler = undefined
+    handler.onResult(result, this.#token)
+  }
+
+  /** Returns a function that responds in the operation's place, even after it has ended. */
+  protected detach(): (result: Result | SunwiseError) => void {
+    const [handler, token] = [this.#handler!, this.#token]
+    this.#handler = undefined
+    return (result) => handler.onResult(result, token)
+  }
+
+  /** Ends the operation, and responds. */
+  protected finish(result: Result | SunwiseError): void {
+    this.end()
+    this.respond(result)
+  }
+
+  /** Ends the operation, and lets another service respond to its handler. */
+  protected handOver(service: Service, entry: Entry): void {
+    const handler = this.#handler!
+    this.#handler = undefined
+    this.end()
+    service.submit(entry, handler, this.#token)
+  }
+
+  protected end(): void {
+    if (this.hasEnded) return
+    this.nextRound()
+    if (this.#isCounted) this.pool.budget?.leave(0)
+    this.pool.budget?.release(this.#heldBytes)
+    this.#isCounted = false
+    this.#heldBytes = 0
+    this.pool.remove(this)
+  }
+
+  #leave(): void {
+    if (--this.#depth > 0 || this.position >= 0 || this.position === Place.idle) return
+    if (this.position === Place.ended) {
+      this.entry.release()
+      this.clear()
+      this.position = Place.cleared
+    }
+    if (this.#calls === 0) this.pool.recycle(this)
+  }
+}
+
+/** The positions of operations that are not running. */
+const Place = { ended: -1, cleared: -2, idle: -3 } as const
+
+export class OperationPool<Type extends Operation> {
+  readonly budget: ByteBudget | undefined
+  readonly running: Type[] = []
+  readonly #idle: Type[] = []
+  readonly #create: () => Type
+
+  constructor(create: () => Type, budget?: ByteBudget) {
+    this.#create = create
+    this.budget = budget
+  }
+
+  /** Returns an operation, which the caller must `start`. */
+  take(): Type {
+    const operation = this.#idle.pop() ?? this.#create()
+    operation.pool = this
+    operation.position = this.running.push(operation) - 1
+    return operation
+  }
+
+  /** Starts an operation with a copy of `entry`. */
+  submit(entry: Entry, handler: Handler, token: number): void {
+    const operation = this.take()
+    operation.entry.copy(entry)
+    operation.start(handler, token)
+  }
+
+  tick(nowMs: number): void {
+    if (this.running.length > 0) for (const operation of this.running.slice()) operation.onTick(nowMs)
+  }
+
+  /** For `Operation` only. */
+  remove(operation: Type): void {
+    const last = this.running.pop()!
+    if (last !== operation) this.running[operation.position] = last
+    last.position = operation.position
+    operation.position = Place.ended
+  }
+
+  /** For `Operation` only. */
+  recycle(operation: Type): void {
+    operation.position = Place.idle
+    if (this.#idle.length < idleMax) this.#idle.push(operation)
+  }
+}
+
+/** The handler of an operation that delivers its result by itself. */
+export const nobody: Handler = { onResult: () => {} }
+
+/** Returns a handler that calls `done`. It allocates, so it is for calls off the hot path. */
+export function handlerOf(done: (result: Result | SunwiseError) => void): Handler {
+  return { onResult: done }
+}

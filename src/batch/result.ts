@@ -1,0 +1,205 @@
+/**
+ * The response to an entry (entry.ts) or a command, with the same bytes between threads and nodes.
+ * Each entry has its own, so entries fail alone, and a slow one delays no other.
+ *
+ *      0 u8 FrameKind   2 u16 ResultFlag   4 u32 id   8 u32 bodyBytes
+ *     12 u16 receiptBytes   14 u16 credit   16 u64 closedMs   24 u64 term   32 u32 bootId
+ *     36 body padded | receipt (replication/receipts.ts)
+ *
+ * The body of a failure is the JSON of [code, outcome, message or null, extra or null], in ASCII.
+ */
+import { copyBytes, copyWords, keyText, pad4 } from '../base/bytes.ts'
+import { type ErrorCode, ErrorTable, messageOf, type Outcome, SunwiseError } from '../base/errors.ts'
+import type { FrameTarget } from '../env.ts'
+import { putTwoWords, twoWordsAt } from '../storage/record.ts'
+import type { Span } from '../storage/record-cursor.ts'
+import { Frame, FrameKind } from './frame.ts'
+
+export const resultHeaderBytes = 36
+
+export const ResultFlag = {
+  /** The key's record is on stable storage. */
+  durable: 1 << 0,
+  /** The key had a live value before. Only deletes, and merges that report a conflict, find that out. */
+  hadValue: 1 << 1,
+  /** The replica lost data, so it may lack writes that it acknowledged. */
+  resyncing: 1 << 2,
+  /** The record has the digest of the entry, and is left out. */
+  same: 1 << 3,
+  /** A replica knows more of the key than a first pass, or may have forgotten a later delete. */
+  conflict: 1 << 4,
+  /** The body is the response to a strong request. */
+  response: 1 << 5,
+  /** An earlier attempt of the strong request may have been applied. */
+  mayHaveApplied: 1 << 6,
+  /** The shard has run nothing, because a key has no record of the leader's term. */
+  needsPrepare: 1 << 7,
+  /** The step has written an intent, whose keys must be written next. */
+  hasIntent: 1 << 8,
+} as const
+
+const outcomes: readonly unknown[] = ['none', 'partial', 'unknown']
+/** A longer failure of a peer is not parsed. */
+const failureBytesMax = 16 * 1024
+const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
+
+export class Result extends Frame {
+  get flags(): number {
+    return this.i32[this.start >>> 2]! >>> 16
+  }
+
+  set flags(flags: number) {
+    this.i32[this.start >>> 2] = this.kind | (flags << 16)
+  }
+
+  has(flag: number): boolean {
+    return (this.flags & flag) !== 0
+  }
+
+  /** After a handoff: the number of hints that the node accepts at a time (hint-credit.ts). */
+  get credit(): number {
+    return this.i32[(this.start >>> 2) + 3]! >>> 16
+  }
+
+  set credit(credit: number) {
+    this.i32[(this.start >>> 2) + 3] = this.receiptBytes | (credit << 16)
+  }
+
+  /**
+   * After a write: stamps before this time get no dot. After a merge: tombstones with stamps before it
+   * may be gone. Milliseconds since 1970.
+   */
+  get closedMs(): number {
+    return twoWordsAt(this.i32, (this.start >>> 2) + 4)
+  }
+
+  set closedMs(timeMs: number) {
+    putTwoWords(this.i32, (this.start >>> 2) + 4, timeMs)
+  }
+
+  /** What the replica had promised after it read the record, or the term that it has taken. */
+  get term(): number {
+    return twoWordsAt(this.i32, (this.start >>> 2) + 6)
+  }
+
+  set term(term: number) {
+    putTwoWords(this.i32, (this.start >>> 2) + 6, term)
+  }
+
+  /** After a read for a repair. Changes when the node may have lost data (partition-messages.ts). */
+  get bootId(): number {
+    return this.i32[(this.start >>> 2) + 8]! >>> 0
+  }
+
+  set bootId(bootId: number) {
+    this.i32[(this.start >>> 2) + 8] = bootId
+  }
+
+  get bodyStart(): number {
+    return this.start + resultHeaderBytes
+  }
+
+  get bodyBytes(): number {
+    return this.i32[(this.start >>> 2) + 2]!
+  }
+
+  get receiptStart(): number {
+    return this.bodyStart + pad4(this.bodyBytes)
+  }
+
+  get receiptBytes(): number {
+    return this.i32[(this.start >>> 2) + 3]! & 0xffff
+  }
+
+  /** Size of the whole frame. */
+  get bytes(): number {
+    return resultHeaderBytes + pad4(this.bodyBytes) + pad4(this.receiptBytes)
+  }
+
+  /** A view of the body, for code that may allocate. */
+  get body(): Uint8Array {
+    return this.u8.subarray(this.bodyStart, this.bodyStart + this.bodyBytes)
+  }
+
+  /** Writes a header where the cursor points. The caller fills the body. All other fields are 0. */
+  init(flags: number, bodyBytes: number): this {
+    const { i32 } = this
+    const word = this.start >>> 2
+    for (let at = 1; at < resultHeaderBytes / 4; at++) i32[word + at] = 0
+    i32[word] = FrameKind.result | (flags << 16)
+    i32[word + 2] = bodyBytes
+    // The padding must not show what the memory held before.
+    if (bodyBytes & 3) i32[(this.bodyStart + bodyBytes) >>> 2] = 0
+    return this
+  }
+
+  /** Like `init`, in an own buffer. */
+  create(flags: number, bodyBytes: number): this {
+    return this.allocate(resultHeaderBytes + pad4(bodyBytes)).init(flags, bodyBytes)
+  }
+
+  /** Like `create`, with a copy of `body`. */
+  createWith(flags: number, body: Uint8Array): this {
+    copyBytes(body, 0, this.create(flags, body.length).u8, this.bodyStart, body.length)
+    return this
+  }
+
+  /** Sets the receipt of a result that owns its buffer. */
+  setReceipt(receipt: Span): this {
+    const end = this.receiptStart
+    receipt.copyTo(this.allocate(end + receipt.length, end).i32, end >>> 2)
+    this.i32[3] = receipt.length | (this.credit << 16)
+    return this
+  }
+
+  /** Points `span` at the body. */
+  bodyIn(span: Span): Span {
+    span.set(this.u8, this.i32, this.bodyStart, this.bodyBytes)
+    return span
+  }
+
+  /** Points `span` at the receipt. */
+  receiptIn(span: Span): Span {
+    span.set(this.u8, this.i32, this.receiptStart, pad4(this.receiptBytes))
+    return span
+  }
+
+  /** Copies another result into an own buffer. */
+  copy(from: Result): this {
+    from.copyTo(this.allocate(from.bytes))
+    return this
+  }
+
+  copyTo({ i32, start }: FrameTarget): void {
+    copyWords(this.i32, this.start >>> 2, i32, start >>> 2, this.bytes >>> 2)
+  }
+
+  /** Writes a failure into an own buffer. Without `message`, its reader uses the usual one for the code. */
+  createFailure({ code, outcome, extra }: Pick<SunwiseError, 'code' | 'outcome' | 'extra'>, message?: string): this {
+    const text = JSON.stringify([code, outcome, message, extra]).replace(/[^ -~]/g, escaped)
+    const { u8, bodyStart } = this.create(0, text.length)
+    for (let at = 0; at < text.length; at++) u8[bodyStart + at] = text.charCodeAt(at)
+    this.kind = FrameKind.failure
+    return this
+  }
+
+  /** Returns the error of a failure, and otherwise the result itself. Never throws. */
+  orError(): this | SunwiseError {
+    if (this.kind !== FrameKind.failure) return this
+    const [code, outcome, message, extra] = this.bodyBytes > failureBytesMax ? [] : parsedList(keyText(this.body))
+    const known = typeof code === 'string' && Object.hasOwn(ErrorTable, code) ? (code as ErrorCode) : 'INTERNAL'
+    return new SunwiseError(known, typeof message === 'string' ? message : messageOf(known), {
+      outcome: outcomes.includes(outcome) ? (outcome as Outcome) : 'unknown',
+      ...(typeof extra === 'object' && extra !== null && { extra: extra as Record<string, unknown> }),
+    })
+  }
+}
+
+function parsedList(json: string): readonly unknown[] {
+  try {
+    const list: unknown = JSON.parse(json)
+    return Array.isArray(list) ? list : []
+  } catch {
+    return []
+  }
+}

@@ -1,0 +1,42 @@
+/** What the operations of a coordinator share. */
+import type { ByteBudget } from '../../base/byte-budget.ts'
+import type { SunwiseError } from '../../base/errors.ts'
+import type { Service } from '../../batch/entry.ts'
+import type { Durability } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import type { ActorRegistry } from '../../versions/actor-registry.ts'
+import type { PauseGuard } from '../pause-guard.ts'
+import type { HintSink } from '../replica/replica.ts'
+import type { Routes } from '../replica/routes.ts'
+import type { Routing } from '../replica/routing.ts'
+import type { ResolvedBucket } from '../requests.ts'
+import type { Promises } from '../strong/promises.ts'
+
+export type CoordinatorOptions = {
+  /** This node. */
+  readonly self: string
+  readonly clock: Clock
+  /** Returns the current topology. */
+  readonly routing: () => Routing
+  readonly routes: Routes
+  readonly replicas: { of(node: string): Service }
+  readonly hints: HintSink
+  readonly promises: Pick<Promises, 'of' | 'highestOf' | 'learn' | 'promise'>
+  /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
+  readonly bucketOf: (id: number) => ResolvedBucket | undefined
+  /** Durability of repairs in buckets that do not set one. */
+  readonly durability: Durability
+  /** Returns whether this node was away, and has yet to learn what changed meanwhile. */
+  readonly isCatchingUp?: () => boolean
+  /** Maximum memory of unfinished requests. Default: `Limits.pendingBytesMax`. */
+  readonly pendingBytesMax?: number
+}
+
+export type CoordinatorParts = CoordinatorOptions & {
+  /** Resolves the actor indices in decoded version sets. */
+  readonly actors: ActorRegistry
+  readonly budget: ByteBudget
+  readonly pauses: PauseGuard
+  /** Returns why a new request of this size is refused, or undefined if it is accepted. */
+  readonly refusal: (bytes: number) => SunwiseError | undefined
+}

@@ -1,0 +1,561 @@
+/**
+ * Reads a key from a quorum of its replicas. Replicas nearly always agree, so each is sent the digest
+ * of the record that this node has already, and returns its own only if that differs. The router may
+ * have read this node's replica. The entry then has that digest, and its result is `same`.
+ *
+ * If a replica takes longer than usual, one more is asked (Dean, Barroso, "The Tail at Scale", CACM
+ * 2013). If replicas refuse because they are at another epoch or lost data, the read is repeated until
+ * its deadline.
+ *
+ * **Records that differ** are merged. Stale replicas get the merged record before the client does, so
+ * no later read returns older data. A replica that lacks only a part of the vector is stale, too. If
+ * the record is too large for a replica, the read still succeeds: only a client that sees all siblings
+ * can resolve them. If a replica cannot store it for another reason, the read is repeated with the
+ * others, and if the replica is slow, such a read runs in parallel. If too few others are left because
+ * replicas are full, the newer versions cannot reach a quorum. The full replicas then respond alone if
+ * they are a quorum, so all reads agree. Otherwise the read fails.
+ *
+ * **In a strong bucket** a read repairs nothing. It responds if every later leader is sure to start
+ * from the record, and otherwise goes to the leader. That is sure in three cases:
+ *
+ * - A majority lacks the key.
+ * - A majority has the record, and none of them has promised a later term.
+ * - All replicas have the record, and have promised the same leader. A later record is then based on
+ *   this one, because its leader's shard had this one first. A replica that lost data may have
+ *   forgotten a record that it made, but has then promised a term without a leader (promises.ts: adopt).
+ *   This case saves a new leader from writing each value again, which a full disk would refuse.
+ */
+import { assert } from '../../base/assert.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { LatencyEstimate } from '../../base/latency-estimate.ts'
+import { digestBytes, Entry, EntryFlag, type Handler, type Service } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { decodedSet, KeyRecord } from '../../batch/key-record.ts'
+import { Operation, OperationPool } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { DurabilityNumber } from '../../config.ts'
+import { encodeSet } from '../../storage/portable-record.ts'
+import { digest, emptyVersionSet, isSameDigest, join, readDigest, type VersionSet } from '../../versions/version-set.ts'
+import {
+  acksOfLevel,
+  countOf,
+  isTransientForRead,
+  lacksCapacity,
+  quorumNotMet,
+  retryDelayMs,
+  suspectWaitMs,
+  verdict,
+} from '../quorum.ts'
+import { maskOf, nodesIn, type Route } from '../replica/routes.ts'
+import { toStrongGet } from '../strong/strong-get.ts'
+import { endOfRound, epochOf } from '../strong/term.ts'
+import type { CoordinatorParts } from './parts.ts'
+
+/**
+ * `client`: as above. `forWrite`: the result has all dedup ids, which digests leave out. `prepare`: the
+ * replicas promise the entry's term, and the result is `same` if this node's record is the latest.
+ */
+type Purpose = 'client' | 'forWrite' | 'prepare'
+
+/** If repairs or the last replica of a strong read take longer than this, the read goes another way. */
+const slowMs = 200
+const positionsMax = 32
+const noNodes: readonly string[] = []
+
+class Read extends Operation {
+  readonly #reads: Reads
+  readonly #parts: CoordinatorParts
+  purpose: Purpose = 'client'
+  /** Replicas to leave out, because an earlier repair of them failed. */
+  without = noNodes
+  /** Whether this read asks only replicas that are full. */
+  isOfFull = false
+
+  #phase: 'waiting' | 'collecting' | 'repairing' = 'waiting'
+  #route!: Route
+  #stage = 0
+  #deadlineMs = 0
+  #suspectsUntilMs = 0
+  #askedMs = 0
+  /** When to hedge, or to end the waiting. */
+  #wakeAtMs = 0
+  #failure: SunwiseError | undefined = undefined
+  // Masks of positions. The replicas of `#group` are read, and `#needed` of them must respond.
+  #group = 0
+  #needed = 0
+  #asked = 0
+  #waiting = 0
+  #responded = 0
+  #durable = 0
+  /** The replicas whose records are in `#records`. Each of the others has the digest that it was sent. */
+  #held = 0
+  readonly #records: Result[] = []
+  readonly #digests = new Int32Array(2 * positionsMax)
+  /** Whether this node's response is the record that the router holds, and the term of that record. */
+  #isPreRead = false
+  #preReadTerm = 0
+  #promisedMin = 0
+  #promisedMax = 0
+  /** While repairing: the merged versions, the sets by position, and the replicas that could not store them. */
+  #repair:
+    | { merged: VersionSet; sets: VersionSet[]; failed: number; repaired: number; second: Either | undefined }
+    | undefined = undefined
+  readonly #result = new Result()
+
+  constructor(reads: Reads, parts: CoordinatorParts) {
+    super()
+    this.#reads = reads
+    this.#parts = parts
+  }
+
+  protected begin(): void {
+    const nowMs = this.#parts.clock.monotonicMs()
+    this.count()
+    this.#deadlineMs = this.entry.deadlineMs(nowMs)
+    this.#suspectsUntilMs = this.purpose === 'client' && this.without === noNodes ? nowMs + suspectWaitMs : 0
+    this.#failure = undefined
+    this.#start(nowMs, true)
+  }
+
+  protected override clear(): void {
+    for (let position = 0; position < this.#records.length; position++) this.#records[position]?.release()
+    this.#result.release()
+    this.#repair = undefined
+  }
+
+  get #isStrong(): boolean {
+    return this.entry.has(EntryFlag.inTerm) && this.purpose === 'client'
+  }
+
+  /** Starts or repeats the read with the current replicas. Late results of earlier attempts do not count. */
+  #start(nowMs: number, isFirst: boolean): void {
+    const { entry } = this
+    const { routes, routing, promises, isCatchingUp } = this.#parts
+    const { partition, level } = entry
+    const route = routes.of(partition)
+    const groups = this.#isStrong ? route.groups : route.readGroups
+    this.nextRound()
+    this.#route = route
+    this.#repair = undefined
+    const alive = routes.alive(route.nodes) | route.self
+    if (nowMs + retryDelayMs < Math.min(this.#deadlineMs, this.#suspectsUntilMs)) {
+      const isShort = verdict(groups, level, alive, 0) !== 'met'
+      if ((isShort && routes.waitsForSuspects(route, groups, level)) || (!isFirst && isCatchingUp?.() === true))
+        return this.#wait(nowMs)
+    }
+    this.#suspectsUntilMs = 0
+    // During a move there are two groups of replicas, and the next leader may read only the group
+    // that this read would skip.
+    if (this.#isStrong && groups.length > 1) return this.#askLeader()
+    this.#stage = routing().changedAt(partition)
+    this.#group = this.purpose === 'prepare' ? entry.positions : route.readers
+    this.#needed = acksOfLevel(level, countOf(this.#group))
+    this.#asked =
+      this.without === noNodes
+        ? 0
+        : maskOf(
+            route.nodes,
+            this.without.filter((node) => route.nodes.includes(node)),
+          )
+    const reachable = countOf(this.#group & alive & ~this.#asked)
+    if (reachable < this.#needed)
+      return this.finish(quorumNotMet(this.#needed, reachable, countOf(this.#group), 'none'))
+    this.#phase = 'collecting'
+    this.#waiting = this.#responded = this.#durable = this.#held = 0
+    this.#promisedMin = Number.POSITIVE_INFINITY
+    this.#promisedMax = 0
+    this.#askedMs = nowMs
+    this.#wakeAtMs = nowMs + this.#reads.latency.hedgeMs
+    const word = entry.bodyStart >>> 2
+    this.#isPreRead =
+      isFirst &&
+      entry.has(EntryFlag.hasDigest) &&
+      entry.i32[word + 2] === route.epoch &&
+      (route.self & route.readers) !== 0
+    if (this.#isPreRead) {
+      const position = 31 - Math.clz32(route.self)
+      this.#preReadTerm = entry.term
+      this.#digests[2 * position] = entry.i32[word]!
+      this.#digests[2 * position + 1] = entry.i32[word + 1]!
+      this.#asked = this.#responded = route.self
+      if (entry.has(EntryFlag.durable)) this.#durable = route.self
+      // The promise is read after the record, so it is at least the one that held then.
+      if (this.#isStrong) this.#promisedMin = this.#promisedMax = promises.of(partition)
+    }
+    if (this.purpose !== 'prepare') entry.term = this.#isStrong ? promises.highestOf(partition) : 0
+    this.#evaluate()
+  }
+
+  #wait(nowMs: number): void {
+    this.#phase = 'waiting'
+    this.#wakeAtMs = nowMs + retryDelayMs
+    this.nextRound()
+  }
+
+  /** Asks one more replica. Returns false if none is left. */
+  #askNext(): boolean {
+    const { entry } = this
+    const { routes, replicas } = this.#parts
+    const route = this.#route
+    const position = route.firstOf(
+      this.#group & ~this.#asked & (routes.alive(route.nodes) | route.self),
+      routes.stalled(route.nodes),
+    )
+    if (position < 0) return false
+    this.#asked |= 1 << position
+    this.#waiting |= 1 << position
+    const known = this.purpose === 'forWrite' ? 0 : this.#held & this.#responded || this.#responded
+    entry.flags = known === 0 ? entry.flags & ~EntryFlag.hasDigest : entry.flags | EntryFlag.hasDigest
+    if (known !== 0) {
+      const from = 2 * (31 - Math.clz32(known))
+      entry.i32[entry.bodyStart >>> 2] = this.#digests[2 * position] = this.#digests[from]!
+      entry.i32[(entry.bodyStart >>> 2) + 1] = this.#digests[2 * position + 1] = this.#digests[from + 1]!
+    }
+    this.call(replicas.of(route.nodes[position]!), entry, 2 * position + (known === 0 ? 0 : 1))
+    return true
+  }
+
+  protected receive(result: Result | SunwiseError, index: number): void {
+    const position = index >>> 1
+    const bit = 1 << position
+    this.#waiting &= ~bit
+    if (this.#phase === 'repairing') return this.#onRepaired(position, result)
+    const failure = result instanceof Result ? this.#take(position, result, (index & 1) === 1) : result
+    if (failure !== undefined) this.#failure = failure
+    else if (bit !== this.#route.self) this.#reads.recordLatency(this.#askedMs)
+    this.#evaluate()
+  }
+
+  #take(position: number, result: Result, hadDigest: boolean): SunwiseError | undefined {
+    const bit = 1 << position
+    if (!hadDigest || !result.has(ResultFlag.same)) {
+      const { record, sum } = this.#reads
+      const malformed = record.loadBody(result)
+      if (malformed !== undefined) return malformed
+      record.readDigest(sum, this.entry.has(EntryFlag.inTerm))
+      this.#digests[2 * position] = sum.low
+      this.#digests[2 * position + 1] = sum.high
+      this.#records[position] ??= new Result()
+      // A record is kept even if it exceeds the memory limit, which only refuses new requests.
+      this.hold(this.#records[position].copy(result).capacity)
+      this.#held |= bit
+    }
+    this.#responded |= bit
+    this.#durable = result.has(ResultFlag.durable) ? this.#durable | bit : this.#durable & ~bit
+    this.#promisedMin = Math.min(this.#promisedMin, result.term)
+    this.#promisedMax = Math.max(this.#promisedMax, result.term)
+    return undefined
+  }
+
+  /** Returns the replicas among `mask` that have the same digest as the one at `position`. */
+  #sameAs(position: number, mask: number): number {
+    const digests = this.#digests
+    let same = 0
+    for (let other = 0; mask >>> other !== 0; other++) {
+      if (digests[2 * other] === digests[2 * position] && digests[2 * other + 1] === digests[2 * position + 1])
+        same |= 1 << other
+    }
+    return same & mask
+  }
+
+  #evaluate(): void {
+    const responded = this.#responded
+    if (countOf(responded) < this.#needed) {
+      // A replica may respond before `#askNext` returns, and this method then goes on from there.
+      while (
+        !this.hasEnded &&
+        this.#phase === 'collecting' &&
+        countOf(this.#responded | this.#waiting) < this.#needed
+      ) {
+        if (!this.#askNext()) return this.#onShort()
+      }
+    } else if (this.purpose === 'forWrite' || this.#sameAs(31 - Math.clz32(responded), responded) !== responded)
+      this.#onDifference()
+    else if (this.#isStrong) this.#respondIfChosen()
+    else this.#respondAgreed()
+  }
+
+  /** Called when too few replicas are left. */
+  #onShort(): void {
+    const failure = this.#failure
+    const isTransient = isTransientForRead(failure)
+    const replicas = countOf(this.#group)
+    // The leader waits for replicas that are not ready, and follows the topology meanwhile.
+    if (this.#isStrong && (isTransient || this.#needed > acksOfLevel(this.entry.level, replicas)))
+      return this.#askLeader()
+    if (isTransient && this.purpose !== 'prepare') return this.#wait(this.#parts.clock.monotonicMs())
+    const hasCause = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
+    this.finish(hasCause ? failure : quorumNotMet(this.#needed, countOf(this.#responded), replicas, 'none'))
+  }
+
+  /** Returns the record on which all responses agree. Undefined if only the router has it. */
+  get #agreed(): Result | undefined {
+    return this.#isPreRead ? undefined : this.#records[31 - Math.clz32(this.#held & this.#responded)]
+  }
+
+  #respondAgreed(): void {
+    const isOwn = this.purpose === 'prepare' && (this.#responded & this.#route.self) !== 0
+    const result = isOwn ? undefined : this.#agreed
+    this.#finishWith(result ?? this.#result.create(ResultFlag.same, 0), this.#responded, 0)
+  }
+
+  #finishWith(result: Result, acks: number, repaired: number): void {
+    if (this.purpose === 'client') result.setReceipt(this.#route.receiptOf(this.#group, acks, this.#durable, repaired))
+    const second = this.#repair?.second
+    if (second === undefined) return this.finish(result)
+    this.end()
+    second.onResult(result)
+  }
+
+  #respondIfChosen(): void {
+    const { entry } = this
+    const { clock, routing, promises } = this.#parts
+    const { record } = this.#reads
+    const agreed = this.#agreed
+    if (agreed !== undefined) record.loadBody(agreed)
+    const term = agreed === undefined ? this.#preReadTerm : record.term
+    if (routing().changedAt(entry.partition) !== this.#stage || (agreed !== undefined && !record.isSettled(clock)))
+      return this.#askLeader()
+    const promised = this.#promisedMax
+    if (promised <= term) return this.#respondAgreed()
+    // A former replica may have a record that none of these has seen.
+    if (epochOf(term) !== this.#stage || promised === endOfRound(promised)) return this.#askLeader()
+    if (promised > entry.term) {
+      // The next attempt tells this term to all replicas.
+      promises.learn(entry.partition, promised)
+      return this.#start(clock.monotonicMs(), false)
+    }
+    if (this.#promisedMin < promised) return this.#askLeader()
+    if (this.#responded === this.#group) return this.#respondAgreed()
+    this.#needed = countOf(this.#group)
+    this.#wakeAtMs = clock.monotonicMs() + slowMs
+    this.#evaluate()
+  }
+
+  #askLeader(): void {
+    this.handOver(this.#reads.leaderRequests, toStrongGet(this.entry))
+  }
+
+  #onDifference(): void {
+    if (this.#isStrong) return this.#askLeader()
+    let lacking = this.#responded
+    for (let position = 0; this.#held >>> position !== 0; position++) {
+      if (this.#held & this.#responded & (1 << position)) lacking &= ~this.#sameAs(position, this.#responded)
+    }
+    this.#isPreRead = false
+    if (lacking === 0) return this.#merge()
+    // These replicas agree with a record that only the router has. They may have changed since.
+    this.#responded &= ~lacking
+    this.#asked &= ~lacking
+    this.#evaluate()
+  }
+
+  /** Merges the records, and sends the result to the stale replicas. */
+  #merge(): void {
+    const { entry } = this
+    const { actors, clock, replicas, bucketOf, durability } = this.#parts
+    const { nodes, self } = this.#route
+    const positions = nodes.map((_, position) => position).filter((position) => this.#responded & (1 << position))
+    const sets: VersionSet[] = []
+    let merged = emptyVersionSet
+    for (const position of positions) {
+      const from =
+        this.#held & (1 << position) ? position : 31 - Math.clz32(this.#sameAs(position, this.#held & this.#responded))
+      const set = decodedSet(this.#records[from]!.body, actors)
+      if (set instanceof SunwiseError) return this.finish(set)
+      sets[position] = set
+      merged = join(merged, set)
+    }
+    const target = readDigest(merged, actors, this.purpose === 'prepare')
+    const isStale = (position: number): boolean =>
+      !isSameDigest(readDigest(sets[position]!, actors, this.purpose === 'prepare'), target)
+    const stale = positions.filter(isStale)
+    const record = encodeSet(merged, actors)
+    this.hold(this.#result.createWith(0, record).capacity)
+    if (this.purpose === 'prepare') {
+      const isOwn = (this.#responded & self) !== 0 && !isStale(31 - Math.clz32(self))
+      return this.finish(isOwn ? this.#result.create(ResultFlag.same, 0) : this.#result)
+    }
+    this.nextRound()
+    this.#phase = 'repairing'
+    this.#repair = { merged, sets, failed: 0, repaired: 0, second: undefined }
+    this.#wakeAtMs = clock.monotonicMs() + slowMs
+    this.#waiting = stale.reduce((mask, position) => mask | (1 << position), 0)
+    if (stale.length === 0) return this.#evaluateRepair()
+    const repair = new Entry().derive(entry, FrameKind.replicate, 0, record.length)
+    repair.u8.set(record, repair.bodyStart)
+    repair.durability = DurabilityNumber[bucketOf(entry.bucketId)?.durability ?? durability]
+    const tokens = stale.map((position) => this.tokenFor(2 * position))
+    for (const [at, position] of stale.entries()) replicas.of(nodes[position]!).submit(repair, this, tokens[at]!)
+    repair.release()
+  }
+
+  #onRepaired(position: number, result: Result | SunwiseError): void {
+    const { actors } = this.#parts
+    const repair = this.#repair!
+    const bit = 1 << position
+    if (result instanceof Result) {
+      // The receipt counts only replicas that had other versions.
+      if (!isSameDigest(digest(repair.sets[position]!, actors), digest(repair.merged, actors))) repair.repaired++
+      this.#durable = result.has(ResultFlag.durable) ? this.#durable | bit : this.#durable & ~bit
+    } else if (result.code !== 'VERSION_SET_TOO_LARGE') {
+      this.#failure = result
+      repair.failed |= bit
+      this.#responded &= ~bit
+    }
+    this.#evaluateRepair()
+  }
+
+  #evaluateRepair(): void {
+    const { failed, repaired, second } = this.#repair!
+    const { nodes, readers } = this.#route
+    const acks = this.#responded & ~this.#waiting
+    const state = verdict([this.#group], this.entry.level, acks, this.#waiting)
+    if (state === 'met') return this.#finishWith(this.#result, acks, repaired)
+    if (state === 'pending') return
+    const refused = [...this.without, ...nodesIn(nodes, failed)]
+    const isFull = lacksCapacity(this.#failure!.code)
+    const others = nodesIn(nodes, readers).filter((node) => !refused.includes(node))
+    const without = this.isOfFull
+      ? undefined
+      : this.#areEnoughLeft(refused)
+        ? refused
+        : isFull && this.#areEnoughLeft(others)
+          ? others
+          : undefined
+    if (without === undefined) {
+      const acks = countOf(this.#responded)
+      return this.#fail(
+        isFull
+          ? this.#tooFullToAgree(nodesIn(nodes, failed))
+          : quorumNotMet(this.#needed, acks, countOf(readers), 'none'),
+      )
+    }
+    if (second === undefined) {
+      this.isOfFull = without === others
+      this.without = without
+      return this.#start(this.#parts.clock.monotonicMs(), false)
+    }
+    this.end()
+    this.#reads.read(this.entry, this.purpose, second, 0, without, without === others)
+  }
+
+  #areEnoughLeft(without: readonly string[]): boolean {
+    const { routes } = this.#parts
+    const route = routes.of(this.entry.partition)
+    const left = maskOf(
+      route.nodes,
+      route.nodes.filter((node) => !without.includes(node)),
+    )
+    return verdict(route.readGroups, this.entry.level, left & (routes.alive(route.nodes) | route.self), 0) === 'met'
+  }
+
+  #tooFullToAgree(full: readonly string[]): SunwiseError {
+    const [needed, acks, replicas] = [this.#needed, countOf(this.#responded), countOf(this.#group)]
+    const why = `they differ, and ${full.join(', ')} cannot store the newer version (${this.#failure!.code})`
+    const [action, advice] =
+      this.purpose === 'forWrite' ? ['write to', 'See "sunwise status"'] : ['read from', 'Read with a lower r']
+    const message = `Cannot ${action} ${needed} of the key's ${replicas} replicas: ${why}. ${advice}`
+    return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra: { needed, acks, replicas } })
+  }
+
+  #fail(error: SunwiseError): void {
+    const second = this.#repair?.second
+    if (second === undefined) return this.finish(error)
+    this.end()
+    second.onResult(error)
+  }
+
+  protected override tick(nowMs: number): void {
+    if (this.#deadlineMs <= nowMs) {
+      const message = `${countOf(this.#responded)} of the ${this.#needed} required replicas responded before the deadline`
+      this.#fail(
+        (this.#phase === 'waiting' && this.#failure) || new SunwiseError('TIMEOUT', message, { outcome: 'none' }),
+      )
+    } else if (this.#wakeAtMs > nowMs) return
+    else if (this.#phase === 'waiting') this.#start(nowMs, false)
+    else if (this.#phase === 'repairing') this.#readBeside()
+    else if (this.#isStrong && this.#needed > acksOfLevel(this.entry.level, countOf(this.#group))) this.#askLeader()
+    else {
+      this.#wakeAtMs = nowMs + this.#reads.latency.hedgeMs
+      this.#askNext()
+    }
+  }
+
+  /** Starts a second read without the replicas whose repair is slow. The first result is the response. */
+  #readBeside(): void {
+    this.#wakeAtMs = Number.POSITIVE_INFINITY
+    const without = [...this.without, ...nodesIn(this.#route.nodes, this.#waiting)]
+    if (!this.#areEnoughLeft(without)) return
+    const second = new Either(this.detach())
+    this.#repair!.second = second
+    this.#reads.read(this.entry, this.purpose, second, 0, without)
+  }
+}
+
+/** Combines two attempts into one result: the first success, or an error once both have failed. */
+class Either implements Handler {
+  readonly #done: (result: Result | SunwiseError) => void
+  #left = 2
+
+  constructor(done: (result: Result | SunwiseError) => void) {
+    this.#done = done
+  }
+
+  onResult(result: Result | SunwiseError): void {
+    if (this.#left === 0 || (result instanceof SunwiseError && --this.#left > 0)) return
+    this.#left = 0
+    this.#done(result)
+  }
+}
+
+export class Reads {
+  /** Response times of other nodes. A read that waits longer than usual asks one more replica. */
+  readonly latency = new LatencyEstimate()
+  readonly record: KeyRecord
+  readonly sum = { low: 0, high: 0 }
+  /** Takes the strong reads that need their leader. */
+  readonly leaderRequests: Service
+  readonly #parts: CoordinatorParts
+  readonly #reads: OperationPool<Read>
+  #sampledMs = 0
+
+  constructor(parts: CoordinatorParts, leaderRequests: Service) {
+    this.#parts = parts
+    this.leaderRequests = leaderRequests
+    this.record = new KeyRecord(parts.actors)
+    this.#reads = new OperationPool(() => new Read(this, parts), parts.budget)
+  }
+
+  /** Reads the key of any entry, at its level. For `prepare`, the entry has the term and the replicas. */
+  read(entry: Entry, purpose: Purpose, handler: Handler, token: number, without = noNodes, isOfFull = false): void {
+    const read = this.#reads.take()
+    if (entry.kind === FrameKind.read && without === noNodes) {
+      assert(entry.bodyBytes === digestBytes, 'A read must have space for a digest')
+      read.entry.copy(entry)
+    } else {
+      const { i32, bodyStart } = read.entry.derive(
+        entry,
+        purpose === 'prepare' ? FrameKind.prepare : FrameKind.read,
+        purpose === 'prepare' ? EntryFlag.inTerm : 0,
+        digestBytes,
+      )
+      for (let word = 0; word < digestBytes / 4; word++) i32[(bodyStart >>> 2) + word] = 0
+    }
+    read.purpose = purpose
+    read.without = without
+    read.isOfFull = isOfFull
+    read.start(handler, token)
+  }
+
+  /** Records a response time. The reads of one batch take the same time, so one in each millisecond is enough. */
+  recordLatency(askedMs: number): void {
+    if (Math.floor(askedMs) === this.#sampledMs) return
+    this.#sampledMs = Math.floor(askedMs)
+    this.latency.record(this.#parts.clock.monotonicMs() - askedMs)
+  }
+
+  tick(nowMs: number): void {
+    this.#reads.tick(nowMs)
+  }
+}

@@ -1,0 +1,93 @@
+/**
+ * The receipt of a result (batch/result.ts) says which replicas confirmed it:
+ *
+ *     0 u32 hash of the rest   4 u32 epoch   8 u8 replicas   9 u8 repaired   10 u8 count
+ *    11 count x { u8 flags: 1 fallback, 2 durable | u32 length, node } padded
+ *
+ * Few receipts differ, so both ends keep the ones that they have seen.
+ */
+import { AsciiStringCache } from '../base/ascii-string-cache.ts'
+import { ByteReader, ByteWriter, pad4 } from '../base/bytes.ts'
+import { Span } from '../storage/record-cursor.ts'
+import type { Receipt, ReceiptNode } from './requests.ts'
+
+const texts = new AsciiStringCache()
+const nodeBytesMax = 256
+const cachedMax = 256
+
+export function encodeReceipt(epoch: number, replicas: number, repaired: number, nodes: readonly ReceiptNode[]): Span {
+  const writer = new ByteWriter()
+  writer.u32(0)
+  writer.u32(epoch)
+  for (const count of [replicas, repaired, nodes.length]) writer.u8(count)
+  for (const { node, isFallback, isDurable } of nodes) {
+    writer.u8((isFallback ? 1 : 0) | (isDurable ? 2 : 0))
+    writer.text(node)
+  }
+  const u8 = new Uint8Array(pad4(writer.length))
+  u8.set(writer.written)
+  const i32 = new Int32Array(u8.buffer)
+  i32[0] = u8.reduce((hash, byte) => Math.imul(hash ^ byte, 0x0100_0193), 0x811c_9dc5)
+  const span = new Span()
+  span.set(u8, i32, 0, u8.length)
+  return span
+}
+
+/** What a receipt is for. A `stale` read is in a strong bucket, and accepts an old value. */
+export const ReceiptUse = { read: 0, write: 1, linearizable: 2, stale: 3 } as const
+
+/** One set of confirmations, and its receipts for clients. */
+export class Confirmation {
+  readonly #receipt: Receipt
+  /** By use, for no value and for one. */
+  readonly #variants: Receipt[] = []
+
+  constructor(receipt: Receipt) {
+    this.#receipt = receipt
+  }
+
+  /** Returns the receipt for a response that has `siblings` values. Undefined: it is not about one key. */
+  receiptFor(use: number, siblings: number | undefined): Receipt {
+    const at = siblings === undefined || siblings > 1 ? -1 : 2 * use + siblings
+    const known = at < 0 ? undefined : this.#variants[at]
+    if (known !== undefined) return known
+    const { acks, replicas, sloppy, durable, epoch, nodes, repaired = 0 } = this.#receipt
+    const receipt = Object.freeze({
+      ...{ acks, replicas, sloppy, durable, epoch },
+      ...(siblings !== undefined && { siblings }),
+      ...(use >= ReceiptUse.linearizable && { linearizable: use === ReceiptUse.linearizable }),
+      ...(nodes && { nodes }),
+      ...(nodes && use === ReceiptUse.read && { repaired }),
+    })
+    if (at >= 0) this.#variants[at] = receipt
+    return receipt
+  }
+}
+
+export class ReceiptCache {
+  readonly #cached = new Array<{ readonly words: Int32Array; readonly confirmation: Confirmation }>(cachedMax)
+
+  /** Decodes a receipt, which need not be trusted. */
+  of({ u8, i32, start, length }: Span): Confirmation {
+    const word = start >>> 2
+    const slot = (i32[word]! >>> 16) & (cachedMax - 1)
+    const known = this.#cached[slot]
+    let same = known?.words.length === length >>> 2 ? 0 : -1
+    while (same >= 0 && same < length >>> 2 && known!.words[same] === i32[word + same]) same++
+    if (same === length >>> 2) return known!.confirmation
+    const confirmation = new Confirmation(decodeReceipt(new ByteReader(u8, start + 4, start + length)))
+    this.#cached[slot] = { words: i32.slice(word, word + (length >>> 2)), confirmation }
+    return confirmation
+  }
+}
+
+function decodeReceipt(reader: ByteReader): Receipt {
+  const [epoch, replicas, repaired] = [reader.u32(), reader.u8(), reader.u8()]
+  const nodes = Array.from({ length: reader.u8() }, () => {
+    const flags = reader.u8()
+    return { node: reader.text(texts, nodeBytesMax) ?? '', isFallback: (flags & 1) !== 0, isDurable: (flags & 2) !== 0 }
+  })
+  const acks = nodes.filter(({ isFallback }) => !isFallback).length
+  const durable = nodes.every(({ isDurable }) => isDurable)
+  return { acks, replicas, sloppy: acks < nodes.length, durable, epoch, nodes, repaired }
+}

@@ -1,0 +1,237 @@
+/**
+ * Sends entries and results to other nodes, in one batch for each peer and turn of the event loop
+ * (batch/batch.ts). Passes the results that come back to their handlers. An entry ends with its result,
+ * at its deadline, or when the connection to its node is lost. Every error is a `CallError`.
+ */
+import type { SunwiseError } from '../../base/errors.ts'
+import { batchHeaderBytes, FrameReader, FrameWriter, type ReceivedBatch } from '../../batch/batch.ts'
+import { Calls } from '../../batch/calls.ts'
+import { Entry, EntryFlag, type Handler, peerFlags } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { Result } from '../../batch/result.ts'
+import { Limits } from '../../config.ts'
+import type { Clock, Random } from '../../env.ts'
+import { isU53 } from '../../storage/portable-record.ts'
+import type { Acceptor } from './acceptor.ts'
+import type { Congestion } from './congestion.ts'
+import { type CallError, cannotReach, notAnswered, refusedBy } from './peer-calls.ts'
+import type { Routes } from './routes.ts'
+
+/** Calls a function later, at the latest when the thread has handled all that it has received so far. */
+export type Defer = (run: () => void) => void
+
+export type PeerBatchesOptions = {
+  readonly clock: Clock
+  readonly random: Random
+  /** Returns the epoch by which this node routes. */
+  readonly epoch: () => number
+  readonly routes: Pick<Routes, 'minEpochOf'>
+  readonly promises: Pick<Acceptor, 'learn'>
+  readonly congestion: Pick<Congestion, 'recordLatency'>
+  readonly defer: Defer
+  /** Queues a copy of a batch for a node. Returns false if it cannot be sent now. */
+  readonly send: (node: string, bytes: Uint8Array, hasEntries: boolean) => boolean
+}
+
+/** A batch of this size is sent at once. */
+const batchBytesMax = 256 * 1024
+/** Maximum number of batches per peer whose round trips are being timed. */
+const timedMax = 16
+
+/** Beyond this many nodes, their states are dropped once no entry waits. */
+const peersMax = 1024
+
+/** What is sent to one node. */
+type Peer = {
+  readonly node: string
+  /** The target of its calls. */
+  readonly index: number
+  /** The open batch, if it has any bytes. */
+  frames: FrameWriter
+  epoch: number
+  hasEntries: boolean
+  /** The first entry for a client in the open batch, or -1. */
+  timedId: number
+  /** Those of earlier batches, and when they were sent. */
+  readonly timed: { readonly id: number; readonly sentMs: number }[]
+}
+
+export class PeerBatches {
+  readonly #options: PeerBatchesOptions
+  readonly #calls: Calls
+  readonly #byNode = new Map<string, Peer>()
+  readonly #peers: Peer[] = []
+  #isFlushDue = false
+  readonly #entry = new Entry()
+  readonly #result = new Result()
+  readonly #failure = new Result()
+
+  constructor(options: PeerBatchesOptions) {
+    this.#options = options
+    this.#calls = new Calls(options.random.u32())
+  }
+
+  /** Number of entries that wait for a result. */
+  get pendingCount(): number {
+    return this.#calls.count
+  }
+
+  #peerOf(node: string): Peer {
+    let peer = this.#byNode.get(node)
+    if (peer === undefined) {
+      peer = {
+        node,
+        index: this.#peers.length,
+        frames: new FrameWriter(),
+        epoch: 0,
+        hasEntries: false,
+        timedId: -1,
+        timed: [],
+      }
+      this.#peers.push(peer)
+      this.#byNode.set(node, peer)
+    }
+    return peer
+  }
+
+  /** Like `Service.submit`, for a node. */
+  submit(node: string, entry: Entry, handler: Handler, token: number): void {
+    const peer = this.#peerOf(node)
+    const { u8, i32, start } = this.#append(peer, entry.bytes)
+    const copy = this.#entry.moveTo(u8, i32, start)
+    entry.copyTo(copy)
+    copy.flags &= peerFlags
+    copy.minEpoch = this.#options.routes.minEpochOf(entry.partition)
+    copy.id = this.#calls.start(handler, token, peer.index, entry.deadline, entry.kind > FrameKind.prepare)
+    if (peer.timedId < 0 && !entry.has(EntryFlag.repair | EntryFlag.handoff)) peer.timedId = copy.id
+    peer.hasEntries = true
+    if (peer.frames.length >= batchBytesMax) this.#send(peer)
+  }
+
+  /** Sends the result of a node's entry `id`. */
+  respond(node: string, id: number, response: Result | SunwiseError, credit = 0): void {
+    const peer = this.#peerOf(node)
+    // The peer's clients get the usual message, because this node's own may name its files.
+    const result = response instanceof Result ? response : this.#failure.createFailure(response)
+    const { u8, i32, start } = this.#append(peer, result.bytes)
+    const copy = this.#result.moveTo(u8, i32, start)
+    result.copyTo(copy)
+    copy.id = id
+    copy.credit = credit
+    if (peer.frames.length >= batchBytesMax) this.#send(peer)
+  }
+
+  #append(peer: Peer, bytes: number): Pick<Entry, 'u8' | 'i32' | 'start'> {
+    const { clock, defer } = this.#options
+    const epoch = this.#options.epoch()
+    // Each entry is routed by the epoch of its batch.
+    if (peer.frames.length > 0 && peer.epoch !== epoch) this.#send(peer)
+    if (peer.frames.length === 0) {
+      peer.epoch = epoch
+      peer.frames.begin(epoch, clock.epochMs(), clock.monotonicMs())
+      if (!this.#isFlushDue) defer(this.flush)
+      this.#isFlushDue = true
+    }
+    return peer.frames.append(bytes)
+  }
+
+  /** Sends all open batches. */
+  readonly flush = (): void => {
+    this.#isFlushDue = false
+    for (let index = 0; index < this.#peers.length; index++) {
+      if (this.#peers[index]!.frames.length > 0) this.#send(this.#peers[index]!)
+    }
+  }
+
+  #send(peer: Peer): void {
+    const { frames, hasEntries, timedId, timed } = peer
+    peer.hasEntries = false
+    peer.timedId = -1
+    if (!this.#options.send(peer.node, frames.written, hasEntries)) {
+      peer.frames = new FrameWriter()
+      // Later, so that no handler runs while another entry is being appended.
+      this.#options.defer(() => this.#onNotSent(peer, frames))
+      return
+    }
+    frames.clear()
+    if (timedId < 0) return
+    if (timed.push({ id: timedId, sentMs: this.#options.clock.monotonicMs() }) > timedMax) timed.shift()
+  }
+
+  /** Fails the entries of a batch that found the send queue full. Its results may fit without their bodies. */
+  #onNotSent(peer: Peer, frames: FrameWriter): void {
+    const error = cannotReach(peer.node)
+    const reader = new FrameReader().open(frames, batchHeaderBytes, frames.length)
+    const short = new FrameWriter()
+    short.begin(this.#options.epoch(), this.#options.clock.epochMs(), 0)
+    for (let frame = reader.next(); frame !== undefined; frame = reader.next()) {
+      if (frame instanceof Entry) this.#calls.end(frame.id, error)
+      else {
+        const isShort = frame.bodyBytes === 0 || frame.kind === FrameKind.failure
+        const result = isShort
+          ? frame
+          : this.#failure.createFailure({ code: 'OVERLOADED', outcome: 'unknown', extra: undefined })
+        result.id = frame.id
+        result.copyTo(short.append(result.bytes))
+      }
+    }
+    if (short.length > batchHeaderBytes && short.length < frames.length)
+      this.#options.send(peer.node, short.written, false)
+    short.clear()
+    frames.clear()
+  }
+
+  /** Handles a result that a node has sent. */
+  receive(node: string, result: Result): void {
+    const peer = this.#peerOf(node)
+    const { id } = result
+    if (this.#calls.targetOf(id) !== peer.index) return
+    for (let at = 0; at < peer.timed.length; at++) {
+      if (peer.timed[at]!.id !== id) continue
+      const nowMs = this.#options.clock.monotonicMs()
+      this.#options.congestion.recordLatency(nowMs - peer.timed.splice(at, 1)[0]!.sentMs, nowMs)
+    }
+    const response = result.orError()
+    if (response instanceof Result) return this.#calls.end(id, response)
+    const { term, partition } = response.extra ?? {}
+    const isTerm = Number.isInteger(term) && isU53(term as number) && Number.isInteger(partition)
+    if (isTerm && (partition as number) >>> 0 < Limits.partitions)
+      this.#options.promises.learn(partition as number, term as number)
+    this.#calls.end(id, refusedBy(peer.node, response, result.credit))
+  }
+
+  /** Fails the entries of a batch that no process has received. */
+  returned(node: string, batch: ReceivedBatch): void {
+    const error = refusedBy(node, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
+    for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
+      if (frame instanceof Entry) this.#calls.end(frame.id, error)
+    }
+  }
+
+  /** Fails the entries for a node after a lost connection. */
+  lost(node: string): void {
+    const peer = this.#byNode.get(node)
+    if (peer === undefined) return
+    // An entry must not be sent after it has failed.
+    if (peer.frames.length > 0) this.#send(peer)
+    this.#fail(this.#calls.ids(), 'lost', peer)
+  }
+
+  tick(): void {
+    if (this.#calls.count > 0) this.#fail(this.#calls.ids(this.#options.clock.monotonicMs()), 'timeout', undefined)
+    else if (this.#peers.length > peersMax && !this.#isFlushDue) {
+      this.#peers.length = 0
+      this.#byNode.clear()
+    }
+  }
+
+  #fail(ids: readonly number[], reason: 'timeout' | 'lost', only: Peer | undefined): void {
+    // Thousands of entries may fail at once, and an error is slow to create.
+    const errors: CallError[] = []
+    this.#calls.fail(ids, (target, isWrite) => {
+      if (only !== undefined && target !== only.index) return undefined
+      errors[2 * target + Number(isWrite)] ??= notAnswered(this.#peers[target]!.node, reason, isWrite)
+      return errors[2 * target + Number(isWrite)]
+    })
+  }
+}

@@ -1,0 +1,217 @@
+/**
+ * Runs a batch as single operations. A batch is not atomic. Operations on the same key apply in
+ * request order. Operations on different keys run concurrently, so that their messages to a peer
+ * share a frame.
+ *
+ * All operations share one deadline. An operation that has not started by then fails with
+ * `TIMEOUT`, outcome `none`. Reads fail with `RESPONSE_LIMIT` once the values in the response
+ * exceed `Limits.responseBytesMax`.
+ */
+import { copyOf, keyText } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import type {
+  BatchRequestOptions,
+  Callback,
+  DataOperation,
+  DataOperationResult,
+  ReadOptions,
+  ReadResponse,
+  WriteOperation,
+  WriteRequestOptions,
+  WriteResponse,
+} from '../requests.ts'
+
+/** Runs single operations in the bucket of a batch. */
+export type BatchTarget = {
+  readonly get: (key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>) => void
+  /**
+   * Reads a key after all writes sent before it. Set only if the target applies writes in call
+   * order. The batch then starts all operations at once.
+   */
+  readonly getAfterWrites?: BatchTarget['get'] | undefined
+  readonly write: (write: WriteOperation, done: Callback<WriteResponse>) => void
+}
+
+const noOptions: WriteRequestOptions = {}
+/** Maximum number of operations of one batch in flight to other nodes. The others wait in order. */
+const underWayMax = 256
+
+export function runBatch(
+  target: BatchTarget,
+  clock: Clock,
+  operations: readonly DataOperation[],
+  options: BatchRequestOptions,
+  done: Callback<readonly DataOperationResult[]>,
+): void {
+  new Batch(target, clock, operations.length, options, done).run(operations)
+}
+
+class Batch {
+  readonly #target: BatchTarget
+  readonly #clock: Clock
+  readonly #options: BatchRequestOptions
+  readonly #beganMs: number
+  readonly #deadlineMs: number
+  readonly #done: Callback<readonly DataOperationResult[]>
+  readonly #results: DataOperationResult[]
+  /** Copies of the operations that have not started, by index. */
+  readonly #waiting = new Map<number, DataOperation>()
+  /** Maps an operation to the next one on the same key, which waits for it. */
+  readonly #followers = new Map<number, number>()
+  /** Waiting operations that may start, in the order they became ready. */
+  readonly #ready: number[] = []
+  #left: number
+  #underWay = 0
+  /** Prevents recursion when an operation completes synchronously. */
+  #isStarting = true
+  #valueBytes = 0
+
+  constructor(
+    target: BatchTarget,
+    clock: Clock,
+    count: number,
+    options: BatchRequestOptions,
+    done: Callback<readonly DataOperationResult[]>,
+  ) {
+    this.#target = target
+    this.#clock = clock
+    this.#options = options
+    this.#beganMs = clock.monotonicMs()
+    this.#deadlineMs = this.#beganMs + (options.timeoutMs ?? Limits.timeoutMsDefault)
+    this.#done = done
+    this.#results = new Array(count)
+    this.#left = count
+  }
+
+  run(operations: readonly DataOperation[]): void {
+    const { get, getAfterWrites } = this.#target
+    const { timeoutMs } = this.#options
+    const needsOrder =
+      operations.some(({ op }) => op !== 'get') &&
+      (getAfterWrites === undefined || operations.some(({ op }) => op === 'get'))
+    const latest = new Map<string, number[]>()
+    for (let index = 0; index < operations.length; index++) {
+      const operation = operations[index]!
+      const before = needsOrder ? this.#unfinishedBefore(latest, operation.key, index) : undefined
+      if (getAfterWrites !== undefined)
+        this.#start(index, operation, timeoutMs, before === undefined ? get : getAfterWrites)
+      else if (before === undefined && this.#underWay < underWayMax) this.#start(index, operation, timeoutMs)
+      else {
+        // The caller may reuse its bytes once this call returns.
+        this.#waiting.set(index, copyOfOperation(operation))
+        if (before === undefined) this.#ready.push(index)
+        else this.#followers.set(before, index)
+      }
+    }
+    this.#startReady()
+  }
+
+  /** Returns the latest unfinished operation on a key. `latest` lists them by key. */
+  #unfinishedBefore(latest: Map<string, number[]>, key: Uint8Array, index: number): number | undefined {
+    const text = keyText(key)
+    const earlier = latest.get(text) ?? []
+    while (earlier.length > 0 && this.#results[earlier.at(-1)!] !== undefined) earlier.pop()
+    earlier.push(index)
+    latest.set(text, earlier)
+    return earlier.at(-2)
+  }
+
+  #startReady(): void {
+    this.#isStarting = true
+    while (this.#ready.length > 0 && this.#underWay < underWayMax) {
+      const index = this.#ready.shift()!
+      const operation = this.#waiting.get(index)!
+      this.#waiting.delete(index)
+      const leftMs = Math.ceil(this.#deadlineMs - this.#clock.monotonicMs())
+      if (leftMs > 0) this.#start(index, operation, Math.min(leftMs, Limits.timeoutMsMax))
+      else {
+        this.#underWay++
+        this.#settle(index, { op: operation.op, error: notStarted() })
+      }
+    }
+    this.#isStarting = false
+    if (this.#left === 0) this.#done(undefined, this.#results)
+  }
+
+  #start(index: number, operation: DataOperation, timeoutMs: number | undefined, get = this.#target.get): void {
+    const { op, key } = operation
+    this.#underWay++
+    if (op === 'get') {
+      if (this.#valueBytes > Limits.responseBytesMax) return this.#settle(index, { op, error: responseLimit() })
+      return get(key, { r: this.#options.r, timeoutMs }, (error, response) =>
+        this.#settle(index, error === undefined ? this.#read(response!) : { op, error }),
+      )
+    }
+    const options = this.#writeOptions(operation.options ?? noOptions, timeoutMs)
+    this.#target.write({ op, key, value: operation.value, options }, (error, response) =>
+      this.#settle(index, error === undefined ? new WriteResult(op, response!) : { op, error }),
+    )
+  }
+
+  /** Returns the write's own options, with those of the batch as defaults. */
+  #writeOptions(own: WriteRequestOptions, timeoutMs: number | undefined): WriteRequestOptions {
+    const { w, sloppy, durability, signal, user } = this.#options
+    if ((w ?? sloppy ?? durability ?? timeoutMs ?? signal ?? user) === undefined) return own
+    return {
+      ...own,
+      w: own.w ?? w,
+      sloppy: own.sloppy ?? sloppy,
+      durability: own.durability ?? durability,
+      timeoutMs,
+      signal,
+      user: own.user ?? user,
+      beganMs: this.#beganMs,
+    }
+  }
+
+  #read(response: ReadResponse): DataOperationResult {
+    // The first read is exempt from the limit. The siblings of one key can exceed it, and must
+    // still be readable.
+    const isFirst = this.#valueBytes === 0
+    for (const { value } of response.values) this.#valueBytes += value.length
+    return !isFirst && this.#valueBytes > Limits.responseBytesMax
+      ? { op: 'get', error: responseLimit() }
+      : { op: 'get', response }
+  }
+
+  #settle(index: number, result: DataOperationResult): void {
+    this.#results[index] = result
+    this.#left--
+    this.#underWay--
+    const follower = this.#followers.size === 0 ? undefined : this.#followers.get(index)
+    if (follower !== undefined) this.#ready.push(follower)
+    if (!this.#isStarting) this.#startReady()
+  }
+}
+
+/** A class instead of an object literal. response-builder.ts explains why. */
+class WriteResult {
+  readonly op: WriteOperation['op']
+  readonly response: WriteResponse
+
+  constructor(op: WriteOperation['op'], response: WriteResponse) {
+    this.op = op
+    this.response = response
+  }
+}
+
+function copyOfOperation(operation: DataOperation): DataOperation {
+  const key = copyOf(operation.key)
+  if (operation.op === 'get') return { op: 'get', key }
+  const context = operation.options?.context
+  const options = context === undefined ? operation.options : { ...operation.options, context: copyOf(context) }
+  return { op: operation.op, key, value: operation.value && copyOf(operation.value), options }
+}
+
+function notStarted(): SunwiseError {
+  return new SunwiseError('TIMEOUT', 'The deadline of the batch passed before this operation started', {
+    outcome: 'none',
+  })
+}
+
+function responseLimit(): SunwiseError {
+  const message = `The values of one batch are limited to ${Limits.responseBytesMax} bytes; read this key again`
+  return new SunwiseError('RESPONSE_LIMIT', message)
+}

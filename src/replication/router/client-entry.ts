@@ -1,0 +1,94 @@
+/** What the router's reads, writes and strong requests share. */
+import type { SunwiseError } from '../../base/errors.ts'
+import { Entry, type Service } from '../../batch/entry.ts'
+import { nobody, Operation } from '../../batch/operation.ts'
+import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
+import type { Clock, Random } from '../../env.ts'
+import type { Allocate } from '../../storage/record.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
+import type { SharedRouting } from '../replica/shared-routing.ts'
+import type { Callback, ClientSignal, ResolvedBucket, WriteRequestOptions } from '../requests.ts'
+import type { Mutations } from './mutations.ts'
+import type { ResponseBuilder } from './response-builder.ts'
+
+export type EntryOptions = {
+  /** Id of this node in its cluster. Undefined if it is in none. */
+  readonly member: string | undefined
+  readonly clock: Clock
+  readonly random: Random
+  readonly localShards: LocalShards
+  readonly sharedRouting: SharedRouting
+  /** Runs the entries: the shards of a single node, or the way to a member's coordinator. */
+  readonly service: Service
+  /** Durability for buckets that set none. */
+  readonly durability: Durability
+  /** Allocates memory for values and contexts of responses. Default: a new array for each. */
+  readonly allocate?: Allocate | undefined
+}
+
+export type RouterParts = EntryOptions & { readonly mutations: Mutations; readonly responses: ResponseBuilder }
+
+/** A waiting request keeps no larger entry. It needs only the key. */
+const keptBytesMax = 2 * Limits.keyBytesMax + 1024
+const head = new Entry()
+
+/** A client's request, from the moment it becomes an entry until its callback has the response. */
+export abstract class ClientEntry<Response> extends Operation {
+  protected readonly parts: RouterParts
+  protected bucket!: ResolvedBucket
+  #done: Callback<Response> | undefined = undefined
+  #signal: ClientSignal | undefined = undefined
+
+  constructor(parts: RouterParts) {
+    super()
+    this.parts = parts
+  }
+
+  /** Fills the rest of the entry's header, and starts the request. */
+  protected run(
+    bucket: ResolvedBucket,
+    options: Pick<WriteRequestOptions, 'timeoutMs' | 'signal' | 'user' | 'beganMs'>,
+    done: Callback<Response>,
+  ): void {
+    const { entry } = this
+    const nowMs = this.parts.clock.monotonicMs()
+    entry.deadline = Math.ceil(nowMs + (options.timeoutMs ?? Limits.timeoutMsDefault))
+    entry.began = options.beganMs ?? nowMs
+    entry.user = hashOfUser(options.user)
+    entry.bytesMax = versionSetBytesMax(bucket.valueBytesMax)
+    this.bucket = bucket
+    this.#done = done
+    this.#signal = options.signal
+    this.start(nobody, 0)
+  }
+
+  protected begin(): void {
+    const { entry } = this
+    this.call(this.parts.service, entry)
+    if (this.hasEnded || entry.capacity <= keptBytesMax) return
+    head.derive(entry, entry.kind, entry.flags, 0)
+    entry.release()
+    entry.copy(head)
+  }
+
+  override isAborted(): boolean {
+    return this.#signal?.aborted === true
+  }
+
+  protected override clear(): void {
+    this.#done = this.#signal = undefined
+  }
+
+  protected deliver(error: SunwiseError | undefined, response: Response | undefined): void {
+    this.end()
+    this.#done!(error, response)
+  }
+}
+
+/** Returns the 32-bit FNV-1a hash of a user's name, or 0 without one. Users with equal hashes share their turns. */
+function hashOfUser(user: string | undefined): number {
+  if (user === undefined || user === '') return 0
+  let hash = 0x811c9dc5 | 0
+  for (let at = 0; at < user.length; at++) hash = Math.imul(hash ^ user.charCodeAt(at), 0x01000193)
+  return hash
+}

@@ -1,0 +1,74 @@
+/** Writes a key of an available bucket for a client. */
+import { SunwiseError } from '../../base/errors.ts'
+import { EntryFlag } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { OperationPool } from '../../batch/operation.ts'
+import { Result } from '../../batch/result.ts'
+import { DurabilityNumber } from '../../config.ts'
+import type { Mutation } from '../../versions/mutation.ts'
+import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
+import { checkLevel, levelCodeOf } from '../quorum.ts'
+import type { Callback, ResolvedBucket, WriteOperation, WriteRequestOptions, WriteResponse } from '../requests.ts'
+import { ClientEntry, type RouterParts } from './client-entry.ts'
+
+class KeyWrite extends ClientEntry<WriteResponse> {
+  #isDelete = false
+  #needsResponse = true
+
+  write(
+    bucket: ResolvedBucket,
+    key: Uint8Array,
+    mutation: Mutation,
+    options: WriteRequestOptions,
+    done: Callback<WriteResponse>,
+  ): void {
+    const { member, durability } = this.parts
+    const entry = this.entry.create(FrameKind.write, bucket.id, key, mutationBytes(mutation))
+    writeMutation(entry.u8, entry.bodyStart, mutation)
+    entry.level = levelCodeOf(options.w ?? bucket.w)
+    entry.durability = DurabilityNumber[options.durability ?? bucket.durability ?? durability]
+    // Even the only member of a cluster replicates: it may have been started from old files, and
+    // wrongly believe that it is alone.
+    if (member !== undefined) {
+      const repeat = options.identity?.isRepeat === true ? EntryFlag.repeat : 0
+      entry.flags = EntryFlag.replicated | repeat | ((options.sloppy ?? bucket.sloppy) ? EntryFlag.sloppy : 0)
+    }
+    this.#isDelete = mutation.kind === 'delete'
+    this.#needsResponse = options.needsResponse !== false
+    this.run(bucket, options, done)
+  }
+
+  protected receive(result: Result | SunwiseError): void {
+    if (!(result instanceof Result)) this.deliver(result, undefined)
+    else
+      this.deliver(
+        undefined,
+        this.#needsResponse ? this.parts.responses.ofSummary(this.entry, result, this.#isDelete) : undefined,
+      )
+  }
+}
+
+export class KeyWrites {
+  readonly #parts: RouterParts
+  readonly #writes: OperationPool<KeyWrite>
+
+  constructor(parts: RouterParts) {
+    this.#parts = parts
+    this.#writes = new OperationPool(() => new KeyWrite(parts))
+  }
+
+  /** Runs a write that is checked. */
+  mutate(
+    bucket: ResolvedBucket,
+    write: WriteOperation,
+    options: WriteRequestOptions,
+    done: Callback<WriteResponse>,
+  ): void {
+    const { member, mutations } = this.#parts
+    const problem =
+      member === undefined ? checkLevel(options.w ?? bucket.w, bucket.replicationFactor, 1, 'w') : undefined
+    const mutation = problem ?? mutations.available(bucket, write, member !== undefined)
+    if (mutation instanceof SunwiseError) done(mutation, undefined)
+    else this.#writes.take().write(bucket, write.key, mutation, options, done)
+  }
+}

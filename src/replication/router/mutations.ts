@@ -1,0 +1,181 @@
+/** Turns the writes of clients into mutations (versions/mutation.ts), and gives them their stamps. */
+import { SunwiseError } from '../../base/errors.ts'
+import type { SipHash } from '../../base/siphash.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
+import { leadMsOf } from '../../cluster/time/store-clock.ts'
+import type { Clock, Random } from '../../env.ts'
+import { type Context, decodeContext } from '../../versions/context.ts'
+import type { Condition, Mutation } from '../../versions/mutation.ts'
+import { idOfHash, type Stamp } from '../../versions/stamp.ts'
+import { timeMsMax } from '../../versions/strong/key-metadata.ts'
+import { isWrite, type StrongOperation, type Writer } from '../../versions/strong/request-codec.ts'
+import { parseETags } from '../checks.ts'
+import type { ResolvedBucket, TransactOperation, WriteOperation, WriteRequestOptions } from '../requests.ts'
+import { fingerprintOf, recordKeyOf } from './idempotency.ts'
+
+export type MutationsOptions = {
+  readonly clock: Clock
+  readonly random: Random
+  /** Returns the hash under the cluster's key. */
+  readonly mac: () => SipHash
+}
+
+/** Every hash of a write's id starts with this word: 'WRID'. */
+const idDomain = 0x44495257
+/**
+ * A retry uses the clock's lead from this long ago, which predates the first attempt. The time is
+ * far longer than a client may retry a write (`Limits.repeatMsMax`).
+ */
+const earlierLeadAgeMs = 600_000
+const noBytes = new Uint8Array(0)
+const noOptions: WriteRequestOptions = {}
+
+export class Mutations {
+  readonly #options: MutationsOptions
+  #lastMs = 0
+  #lastUs = 0
+
+  constructor(options: MutationsOptions) {
+    this.#options = options
+  }
+
+  /** Returns the mutation for an operation in a strong bucket. Its operand is still the caller's memory. */
+  strong(bucket: ResolvedBucket, operation: TransactOperation): Mutation {
+    const { op, value = noBytes, options = noOptions } = operation as WriteOperation
+    return {
+      kind: op,
+      operand: value,
+      contentType: options.contentType ?? '',
+      expiresAtMs: this.#expiryOf(options, bucket),
+      stamp: undefined,
+      isBlind: false,
+      context: undefined,
+      condition: conditionOf(options),
+      needsDedupId: false,
+    }
+  }
+
+  /**
+   * Returns the identity that the client gave a request to a strong bucket, if any. `operations` are
+   * made from `requested`. A request that changes nothing needs no identity.
+   */
+  writerOf(
+    options: WriteRequestOptions,
+    operations: readonly StrongOperation[],
+    requested: readonly TransactOperation[],
+  ): Writer | undefined {
+    const { identity, idempotencyKey, user = '' } = options
+    if ((identity ?? idempotencyKey) === undefined || !operations.some(isWrite)) return undefined
+    const { clock, mac } = this.#options
+    const nowMs = Math.floor(clock.epochMs())
+    const isRepeat = identity?.isRepeat === true
+    if (idempotencyKey !== undefined) {
+      const recordKey = recordKeyOf(mac(), user, idempotencyKey, operations[0]!.key)
+      const fingerprint = fingerprintOf(mac(), operations, requested)
+      return { id: fingerprint, recordKey, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
+    }
+    const { id, sequence = 0, openFrom = 0, issuedAtMs: clientMs } = identity!
+    // A retry must never get a later time than its first attempt, whatever the nodes' clocks show.
+    // A key that has evicted the first attempt from its reply cache then refuses the retry. The
+    // clock's lead may have grown since the first attempt, so a retry uses the earlier lead.
+    const earlierLeadMs = isRepeat ? clock.leadMsAt?.(nowMs - earlierLeadAgeMs) : undefined
+    const leadMs = Math.min(leadMsOf(clock), earlierLeadMs ?? Number.POSITIVE_INFINITY)
+    const issuedAtMs = Math.min(clientMs === undefined ? nowMs : clientMs + leadMs, timeMsMax / 2)
+    const timeMs = isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
+    return { id: this.#scopedId(id, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
+  }
+
+  /**
+   * Returns the mutation for a write in an available bucket, or BAD_CONTEXT. Its operand is still the
+   * caller's memory. A sole replica needs no stamp to order writes, so its mutation gets one only if it
+   * has a context. A retry then finds the write by the stamp's id, and a read knows that the value had
+   * a context (versions/version-set.ts: returnedVersions).
+   */
+  available(bucket: ResolvedBucket, write: WriteOperation, isReplicated: boolean): Mutation | SunwiseError {
+    const { op, key, value = noBytes, options = noOptions } = write
+    const given = options.context && this.#contextIn(bucket, key, options.context)
+    if (given instanceof SunwiseError) return given
+    const context = bucket.conflict === 'lww' ? undefined : given
+    const needsStamp = isReplicated || (context !== undefined && (op === 'put' || options.identity !== undefined))
+    const stamp = needsStamp ? this.#stampOf(options, context && options.context) : undefined
+    // The first attempt of a retried write may still arrive, so the key needs a dedup id. A blind
+    // write needs none, because the earlier stamp of its first attempt loses anyway.
+    const mayHaveDuplicates = isReplicated && options.identity?.isRepeat === true && context !== undefined
+    return {
+      kind: op,
+      operand: value,
+      contentType: options.contentType ?? '',
+      expiresAtMs: this.#expiryOf(options, bucket),
+      stamp,
+      isBlind: isReplicated && context === undefined,
+      context,
+      condition: undefined,
+      needsDedupId: mayHaveDuplicates,
+    }
+  }
+
+  #stampOf(options: WriteRequestOptions, context: Uint8Array | undefined): Stamp {
+    // The clock has whole milliseconds. The microseconds keep the order of this node's writes.
+    const nowMs = Math.floor(this.#options.clock.epochMs())
+    this.#lastUs = nowMs === this.#lastMs ? this.#lastUs + 1 : 1000 * nowMs
+    this.#lastMs = nowMs
+    return { timeUs: this.#lastUs, id: this.#idOf(options, context) }
+  }
+
+  #idOf({ identity, user = '' }: WriteRequestOptions, context: Uint8Array | undefined): number {
+    const { random } = this.#options
+    if (identity === undefined) return idOfHash({ low: random.u32(), high: random.u32() })
+    const { id, sequence = 0 } = identity
+    // The difference wraps around, so that it is a safe integer above 0 for any `id` and `sequence`
+    // that a client sends.
+    return this.#scopedId(id - sequence + (id > sequence ? 0 : Number.MAX_SAFE_INTEGER), user, context)
+  }
+
+  /**
+   * Returns the id under which a key knows a client's id. Writes with the same id are treated as
+   * one. So the id depends on the user, whose writes no other user may suppress. It also depends on
+   * the context: otherwise a client that uses an id twice could lose both the second write and the
+   * versions that it replaced.
+   */
+  #scopedId(id: number, user: string, context?: Uint8Array): number {
+    if (user === '' && context === undefined) return id
+    const hash = this.#options.mac()
+    hash.start()
+    hash.updateU32(idDomain)
+    hash.updateU32(id >>> 0)
+    hash.updateU32(Math.floor(id / 0x1_0000_0000))
+    hash.updateText(user)
+    if (context !== undefined) hash.update(context, 0, context.length)
+    hash.finish()
+    return idOfHash(hash)
+  }
+
+  /** Returns when a value that is written now expires, in store time. 0: never. */
+  #expiryOf({ expiresAtMs, ttlMs: ownTtlMs }: WriteRequestOptions, bucket: ResolvedBucket): number {
+    if (expiresAtMs !== undefined) return expiresAtMs + leadMsOf(this.#options.clock)
+    const ttlMs = ownTtlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
+    return ttlMs === Number.POSITIVE_INFINITY ? 0 : this.#options.clock.epochMs() + Math.ceil(ttlMs)
+  }
+
+  #contextIn({ id }: ResolvedBucket, key: Uint8Array, token: Uint8Array): Context | SunwiseError {
+    const decoded = decodeContext(
+      this.#options.mac(),
+      token,
+      0,
+      token.length,
+      partitionOfKey(key),
+      id,
+      key,
+      0,
+      key.length,
+    )
+    if (typeof decoded !== 'string') return decoded
+    const message = `Cannot use the context (${decoded}): send the context from the last read of this key, unchanged`
+    return new SunwiseError('BAD_CONTEXT', message)
+  }
+}
+
+function conditionOf({ ifMatch, ifNoneMatch }: WriteRequestOptions): Condition | undefined {
+  if (ifMatch === undefined && ifNoneMatch === undefined) return undefined
+  return { ifMatch: parseETags(ifMatch), ifNoneMatch: ifNoneMatch === '*' }
+}

@@ -1,0 +1,387 @@
+/** Builds the responses for clients from records and results: live values, ETag, context and receipt. */
+import { copyBytes, copyWords, u32At, u64At } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { ScratchBytes, scratchBytesMax } from '../../base/scratch-bytes.ts'
+import { SipHash } from '../../base/siphash.ts'
+import type { Entry } from '../../batch/entry.ts'
+import { KeyRecord } from '../../batch/key-record.ts'
+import { type Result, ResultFlag } from '../../batch/result.ts'
+import { SummaryAt } from '../../batch/write-summary.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
+import { wallMsOf } from '../../cluster/time/store-clock.ts'
+import { isReservedKey } from '../../shard/strong/reserved-keys.ts'
+import type { Allocate } from '../../storage/record.ts'
+import { Span } from '../../storage/record-cursor.ts'
+import { withoutIndex } from '../../versions/collection-format.ts'
+import { contextVectorOf, encodeSeen, macBytes, seenBytes, signContext } from '../../versions/context.ts'
+import { etagText, MetadataAt } from '../../versions/strong/key-metadata.ts'
+import type { StrongOperationResult } from '../../versions/strong/request-codec.ts'
+import { type ActorTable, digest, digestText, modifiedAtMsOf, returnedVersions } from '../../versions/version-set.ts'
+import type { FoundPage } from '../found.ts'
+import { Confirmation, ReceiptCache, ReceiptUse } from '../receipts.ts'
+import { epochInRoute, replicasInRoute } from '../replica/shared-routing.ts'
+import type {
+  ETag,
+  ListPage,
+  ListResponseKey,
+  ReadOptions,
+  ReadResponse,
+  Receipt,
+  ResolvedBucket,
+  ResponseValue,
+  WriteResponse,
+} from '../requests.ts'
+import type { EntryOptions } from './client-entry.ts'
+import { resultsIn } from './strong-results.ts'
+
+type Form = Pick<ReadOptions, 'borrows' | 'isStoredForm'>
+
+const noValues: readonly ResponseValue[] = Object.freeze([])
+const noBytes = new Uint8Array(0)
+const plain: Form = {}
+const sum = { low: 0, high: 0 }
+
+export class ResponseBuilder {
+  readonly allocate: Allocate
+  readonly #options: Pick<EntryOptions, 'member' | 'clock' | 'sharedRouting'>
+  #knownMac: SipHash | undefined
+  readonly #receipts = new ReceiptCache()
+  readonly #span = new Span()
+  /** The confirmations of this node's own replica in one epoch. */
+  #own: Confirmation[] = []
+  #ownEpoch = 0
+  /** What a borrowed response consists of. */
+  readonly #view = new RecordView(this)
+  readonly #valueBytes = new ScratchBytes()
+  readonly #values = [
+    {
+      value: noBytes as Uint8Array,
+      contentType: '',
+      expiresAtMs: undefined as number | undefined,
+      modifiedAtMs: undefined as number | undefined,
+    },
+  ]
+
+  constructor(options: Pick<EntryOptions, 'member' | 'clock' | 'sharedRouting' | 'allocate'>) {
+    this.#options = options
+    this.allocate = options.allocate ?? ((bytes) => new Uint8Array(bytes))
+  }
+
+  /**
+   * The hash under the cluster's key. Created on first use, because a joining node learns the
+   * cluster's key after its start.
+   */
+  get mac(): SipHash {
+    this.#knownMac ??= new SipHash(this.#options.sharedRouting.clusterKey)
+    return this.#knownMac
+  }
+
+  /** Returns who confirmed a result: the replicas in its receipt, or else this node's own. */
+  confirmationOf(result: Result, routeWord: number): Confirmation {
+    return result.receiptBytes > 0
+      ? this.#receipts.of(result.receiptIn(this.#span))
+      : this.own(routeWord, result.has(ResultFlag.durable))
+  }
+
+  /** Returns the confirmation of this node alone. `routeWord` is from the shared routing. */
+  own(routeWord: number, durable: boolean): Confirmation {
+    const epoch = epochInRoute(routeWord)
+    const replicas = replicasInRoute(routeWord)
+    if (this.#ownEpoch !== epoch) this.#own = []
+    this.#ownEpoch = epoch
+    const at = 2 * replicas + (durable ? 1 : 0)
+    if (this.#own[at] !== undefined) return this.#own[at]
+    const { member } = this.#options
+    const nodes = member === undefined ? undefined : [{ node: member, isFallback: false, isDurable: durable }]
+    this.#own[at] = new Confirmation({ acks: 1, replicas, sloppy: false, durable, epoch, nodes })
+    return this.#own[at]
+  }
+
+  /** Returns the response to a read. `use` is a `ReceiptUse`. A linearizable read has checked the expiry. */
+  ofRecord(
+    bucket: ResolvedBucket,
+    key: Uint8Array,
+    keyStart: number,
+    keyBytes: number,
+    partition: number,
+    record: KeyRecord,
+    confirmation: Confirmation,
+    use: number,
+    form: Form,
+  ): ReadResponse {
+    const view = this.#view
+    view.bucket = bucket
+    view.key.set(key, view.key.i32, keyStart, keyBytes)
+    view.partition = partition
+    view.record = record
+    view.isBorrowed = form.borrows === true
+    const checksExpiry = use !== ReceiptUse.linearizable
+    view.values =
+      record.set === undefined
+        ? this.#commonValues(record, checksExpiry, form)
+        : this.#decodedValues(bucket, record, checksExpiry, form)
+    view.receipt = confirmation.receiptFor(use, view.values.length)
+    return view.isBorrowed
+      ? view
+      : { values: view.values, etag: view.etag, context: view.context, receipt: view.receipt }
+  }
+
+  #commonValues({ cursor }: KeyRecord, checksExpiry: boolean, form: Form): readonly ResponseValue[] {
+    const { expiresAtMs, contentType, metadata, value: stored } = cursor
+    if (!cursor.isLive(checksExpiry && expiresAtMs !== 0 ? this.#options.clock.epochMs() : 0)) return noValues
+    const isBorrowed = form.borrows === true && stored.length <= scratchBytesMax
+    const bytes = isBorrowed ? this.#valueBytes.of(stored.length) : this.allocate(stored.length)
+    if (isBorrowed) copyWords(stored.i32, stored.start >>> 2, this.#valueBytes.i32, 0, (stored.length + 3) >>> 2)
+    else copyBytes(stored.u8, stored.start, bytes, 0, stored.length)
+    const storeMs =
+      metadata.length > 0
+        ? u64At(metadata.u8, metadata.start + MetadataAt.modifiedAtMs)
+        : cursor.hasStamp
+          ? Math.floor(cursor.stamp.timeUs / 1000)
+          : 0
+    if (!isBorrowed) return [this.#valueOf(bytes, contentType, expiresAtMs, storeMs, form)]
+    const value = this.#values[0]!
+    value.value = form.isStoredForm === true ? bytes : withoutIndex(contentType, bytes)
+    value.contentType = contentType
+    value.expiresAtMs = this.wallMs(expiresAtMs)
+    value.modifiedAtMs = this.wallMs(storeMs)
+    return this.#values
+  }
+
+  /** Returns the values winner first. Reads the clock only if one can expire. */
+  #decodedValues(
+    { conflict }: ResolvedBucket,
+    { set, actors }: KeyRecord,
+    checksExpiry: boolean,
+    form: Form,
+  ): readonly ResponseValue[] {
+    const { versions, metadata } = set!
+    if (versions.length === 0) return noValues
+    const nowMs =
+      checksExpiry && versions.some(({ expiresAtMs }) => expiresAtMs !== 0) ? this.#options.clock.epochMs() : 0
+    return returnedVersions(set!, nowMs, actors, conflict === 'lww').map((version) => {
+      const storeMs = metadata === undefined ? modifiedAtMsOf(version) : u64At(metadata, MetadataAt.modifiedAtMs)
+      return this.#valueOf(version.value, version.contentType, version.expiresAtMs, storeMs, form)
+    })
+  }
+
+  #valueOf(
+    stored: Uint8Array,
+    contentType: string,
+    expiresAtMs: number,
+    modifiedAtMs: number | undefined,
+    form: Form,
+  ): ResponseValue {
+    const value = form.isStoredForm === true ? stored : withoutIndex(contentType, stored)
+    return { value, contentType, expiresAtMs: this.wallMs(expiresAtMs), modifiedAtMs: this.wallMs(modifiedAtMs) }
+  }
+
+  /** Returns the response to a write in an available bucket, from the summary in its result. */
+  ofSummary(entry: Entry, result: Result, isDelete: boolean): WriteResponse {
+    const { bodyStart, bodyBytes } = result
+    const bytes = this.allocate(bodyBytes + entry.keyBytes)
+    for (let at = 0; at < bodyBytes; at++) bytes[at] = result.u8[bodyStart + at]!
+    copyBytes(entry.u8, entry.keyStart, bytes, bodyBytes, entry.keyBytes)
+    const confirmation = this.confirmationOf(result, this.#options.sharedRouting.at(entry.partition))
+    const receipt = confirmation.receiptFor(ReceiptUse.write, bodyBytes === 0 ? 0 : u32At(bytes, SummaryAt.siblings))
+    return new SummaryResponse(
+      this,
+      entry.bucketId,
+      bytes,
+      bodyBytes,
+      isDelete ? result.has(ResultFlag.hadValue) : undefined,
+      receipt,
+    )
+  }
+
+  /** Returns the response to a read that has become an `apply` entry. */
+  ofStrongGet(result: Result, confirmation: Confirmation, form: Form): ReadResponse | SunwiseError {
+    const results = resultsIn(result, false, true)
+    if (results instanceof SunwiseError) return results
+    return results.length === 1
+      ? this.ofStrongRead(results[0]!, confirmation, form)
+      : new SunwiseError('INTERNAL', 'The leader has responded to another request')
+  }
+
+  ofStrongRead(
+    { etag, modifiedAtMs, expiresAtMs, returned }: StrongOperationResult,
+    confirmation: Confirmation,
+    form: Form,
+  ): ReadResponse {
+    const values =
+      returned === undefined
+        ? noValues
+        : [this.#valueOf(this.#copyOf(returned.value), returned.contentType, expiresAtMs, modifiedAtMs, form)]
+    return {
+      values,
+      etag: etag && etagText(etag),
+      context: undefined,
+      receipt: confirmation.receiptFor(ReceiptUse.linearizable, values.length),
+    }
+  }
+
+  ofStrongWrite(
+    { existed, modifiedAtMs, etag, expiresAtMs, returned }: StrongOperationResult,
+    confirmation: Confirmation,
+  ): WriteResponse {
+    const siblings = modifiedAtMs === undefined ? 0 : 1
+    return {
+      etag: etag && etagText(etag),
+      context: undefined,
+      siblings,
+      existed,
+      modifiedAtMs: this.wallMs(modifiedAtMs),
+      value: returned && this.#copyOf(returned.value),
+      expiresAtMs: this.wallMs(expiresAtMs),
+      receipt: confirmation.receiptFor(ReceiptUse.linearizable, siblings),
+    }
+  }
+
+  ofPage(bucket: ResolvedBucket, { keys, found, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
+    const isStrong = bucket.consistency === 'strong'
+    const isMember = this.#options.member !== undefined
+    const use = isStrong ? ReceiptUse.stale : ReceiptUse.write
+    const record = new KeyRecord()
+    const confirmations = new Map<Receipt, Confirmation>()
+    const listed: ListResponseKey[] = []
+    record.actors = actors
+    for (const [index, key] of keys.entries()) {
+      if (isStrong && isReservedKey(key)) continue
+      let response: ReadResponse | undefined
+      if (found.length > 0) {
+        const { set, receipt: own } = found[index]!
+        if (!confirmations.has(own))
+          confirmations.set(own, new Confirmation(isMember ? own : { ...own, nodes: undefined }))
+        record.set = set
+        response = this.ofRecord(
+          bucket,
+          key,
+          0,
+          key.length,
+          partitionOfKey(key),
+          record,
+          confirmations.get(own)!,
+          use,
+          plain,
+        )
+      }
+      // A value may have expired while the page was collected.
+      if (response?.values.length !== 0) listed.push({ key, response })
+    }
+    if (!isMember) return { keys: listed, cursor }
+    return { keys: listed, cursor, receipt: isStrong && receipt ? { ...receipt, linearizable: false } : receipt }
+  }
+
+  /** Converts a stored time for the client. */
+  wallMs(storeMs: number | undefined): number | undefined {
+    return wallMsOf(this.#options.clock, storeMs)
+  }
+
+  #copyOf(bytes: Uint8Array): Uint8Array {
+    const copy = this.allocate(bytes.length)
+    copy.set(bytes)
+    return copy
+  }
+}
+
+/** The response to the latest read. It computes the ETag and the context on demand. */
+class RecordView implements ReadResponse {
+  values = noValues
+  receipt!: Receipt
+  bucket!: ResolvedBucket
+  readonly key = new Span()
+  partition = 0
+  record!: KeyRecord
+  isBorrowed = false
+  readonly #responses: ResponseBuilder
+  readonly #contextBytes = new ScratchBytes()
+
+  constructor(responses: ResponseBuilder) {
+    this.#responses = responses
+  }
+
+  get etag(): ETag | undefined {
+    const { set, cursor, actors } = this.record
+    if (this.bucket.consistency === 'strong') {
+      const u8 = set === undefined ? cursor.metadata.u8 : set.metadata
+      const at = set === undefined ? cursor.metadata.start : 0
+      if (this.values.length === 0 || u8 === undefined) return undefined
+      return etagText({ term: u64At(u8, at + MetadataAt.term), sequence: u64At(u8, at + MetadataAt.sequence) })
+    }
+    if (set !== undefined) return set.vector.length === 0 ? undefined : digestText(digest(set, actors))
+    cursor.digest(sum, false)
+    return digestText(sum)
+  }
+
+  /** An absent key has a context, too. Otherwise two clients that create it would write blindly. */
+  get context(): Uint8Array | undefined {
+    const { bucket, key } = this
+    if (bucket.consistency === 'strong') return undefined
+    const { set, cursor, actors } = this.record
+    const seen = set === undefined ? cursor.seen : { ...set, vector: contextVectorOf(set) }
+    const bytes = seenBytes(seen)
+    const token = this.isBorrowed ? this.#contextBytes.of(bytes + macBytes) : this.#responses.allocate(bytes + macBytes)
+    encodeSeen(token, 0, this.partition, seen, set === undefined ? cursor : actors)
+    signContext(this.#responses.mac, token, bytes, bucket.id, key.u8, key.start, key.start + key.length)
+    return token
+  }
+}
+
+/**
+ * The response to a write. It computes most fields on demand, since many writers read none.
+ *
+ * It is a class because V8 pretenures object literals that tend to survive garbage collection. After
+ * one large batch it would allocate them all in the old generation. They would keep everything they
+ * refer to alive, and throughput would fall to a third.
+ */
+class SummaryResponse implements WriteResponse {
+  readonly siblings: number
+  readonly existed: boolean | undefined
+  readonly receipt: Receipt
+  readonly #responses: ResponseBuilder
+  readonly #bucketId: number
+  /** The summary (batch/write-summary.ts), and then the key. */
+  readonly #bytes: Uint8Array
+  readonly #keyStart: number
+
+  constructor(
+    responses: ResponseBuilder,
+    bucketId: number,
+    bytes: Uint8Array,
+    keyStart: number,
+    existed: boolean | undefined,
+    receipt: Receipt,
+  ) {
+    this.siblings = receipt.siblings!
+    this.existed = existed
+    this.receipt = receipt
+    this.#responses = responses
+    this.#bucketId = bucketId
+    this.#bytes = bytes
+    this.#keyStart = keyStart
+  }
+
+  get expiresAtMs(): number | undefined {
+    return this.#keyStart === 0 ? undefined : this.#responses.wallMs(u64At(this.#bytes, SummaryAt.expiresAtMs))
+  }
+
+  get modifiedAtMs(): number | undefined {
+    return this.#keyStart === 0 ? undefined : this.#responses.wallMs(u64At(this.#bytes, SummaryAt.modifiedAtMs))
+  }
+
+  get etag(): ETag | undefined {
+    if (this.#keyStart === 0) return undefined
+    sum.low = u32At(this.#bytes, SummaryAt.digest) | 0
+    sum.high = u32At(this.#bytes, SummaryAt.digest + 4) | 0
+    return digestText(sum)
+  }
+
+  get context(): Uint8Array | undefined {
+    if (this.#keyStart === 0) return undefined
+    const bytes = this.#keyStart - SummaryAt.context
+    const token = this.#responses.allocate(bytes + macBytes)
+    for (let at = 0; at < bytes; at++) token[at] = this.#bytes[SummaryAt.context + at]!
+    signContext(this.#responses.mac, token, bytes, this.#bucketId, this.#bytes, this.#keyStart, this.#bytes.length)
+    return token
+  }
+}

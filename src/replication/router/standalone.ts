@@ -1,0 +1,46 @@
+/**
+ * A node that is in no cluster: a topology with one member, which holds every partition forever.
+ */
+import { Limits } from '../../config.ts'
+import { QuorumList } from '../coordinator/quorum-list.ts'
+import { OwnReplica } from '../replica/own-replica.ts'
+import type { Routing } from '../replica/routing.ts'
+import { SharedRouting } from '../replica/shared-routing.ts'
+import type { RouterOptions } from './router.ts'
+
+const self = 'this node'
+const replicas = [self]
+const epoch = 1
+
+const routing: Routing = {
+  epoch,
+  readersOf: () => replicas,
+  writersOf: () => [replicas],
+  fallbacksOf: () => [],
+  isAlive: () => true,
+  isSuspect: () => false,
+  isStalled: () => false,
+  changedAt: () => epoch,
+  epochsAt: () => ({ epoch, minEpoch: epoch }),
+  accepts: () => true,
+  holds: () => true,
+}
+
+/** Returns the options of its router that differ from those of a member. The caller ticks `lists`. */
+export function standalone(
+  { clock, localShards }: Pick<RouterOptions, 'clock' | 'localShards'>,
+  clusterKey: Uint8Array,
+): Pick<RouterOptions, 'member' | 'sharedRouting' | 'service'> & { readonly lists: QuorumList } {
+  const own = new OwnReplica({ clock, localShards })
+  // Lists never buffer responses for other replicas here, so the usual lower limit is not needed.
+  const listsMax = Limits.pendingRequestsMax
+  const lists = new QuorumList({
+    self,
+    clock,
+    clusterKey,
+    routing: () => routing,
+    replicas: { of: () => own },
+    listsMax,
+  })
+  return { member: undefined, sharedRouting: SharedRouting.ofOne(clusterKey, epoch), service: localShards, lists }
+}

@@ -1,0 +1,227 @@
+/**
+ * Turns writes, transactions and command sequences of strong buckets into `apply` entries, and their
+ * results into responses. A single node gives the entries to its shard, and a member to their leader
+ * (../strong/leader-requests.ts).
+ */
+import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { EntryFlag } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { OperationPool } from '../../batch/operation.ts'
+import { Result } from '../../batch/result.ts'
+import { Limits } from '../../config.ts'
+import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
+import { bareMutation, MutationKinds } from '../../versions/mutation.ts'
+import {
+  encodeRequestTail,
+  isWrite,
+  requestBytes,
+  type StepRequest,
+  type StrongOperation,
+  type StrongOperationResult,
+  writeRequest,
+} from '../../versions/strong/request-codec.ts'
+import { encodeUndoRequest, type UndoRequest } from '../../versions/strong/undo-codec.ts'
+import { type Confirmation, ReceiptUse } from '../receipts.ts'
+import type {
+  Callback,
+  CommandSequenceRequest,
+  ResolvedBucket,
+  TransactionResponse,
+  TransactOperation,
+  TransactOperationResult,
+  TransactRequestOptions,
+  WriteOperation,
+  WriteRequestOptions,
+  WriteResponse,
+} from '../requests.ts'
+import type { Undone } from '../strong/whole-transaction-list.ts'
+import { ClientEntry, type RouterParts } from './client-entry.ts'
+import { resultsIn } from './strong-results.ts'
+
+/** Builds a response. The values of `results` are valid only during the call. */
+type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response
+
+const mayGrow = ({ mutation }: StrongOperation): boolean => MutationKinds[mutation.kind].mayGrow === true
+const setsExpiry = ({ mutation }: StrongOperation): boolean => mutation.expiresAtMs !== 0 && mutation.kind === 'put'
+
+class StrongRequest extends ClientEntry<unknown> {
+  /** Undefined: the caller needs no response. */
+  build: Build<unknown> | undefined = undefined
+  /** Whether the request is a single write, whose errors must not name an operation. */
+  isSingle = false
+  neverGrows = false
+  #request: StepRequest | undefined = undefined
+  #isRepeat = false
+  /** If the request sets an expiry: how far store time was ahead of the monotonic clock. */
+  #offsetMs = Number.NaN
+
+  send(bucket: ResolvedBucket, request: StepRequest, options: TransactRequestOptions, done: Callback<never>): void {
+    const { clock } = this.parts
+    const { operations } = request
+    const tail = encodeRequestTail(request)
+    const entry = this.entry.create(FrameKind.apply, bucket.id, operations[0]!.key, requestBytes(request, tail))
+    writeRequest(entry.u8, entry.bodyStart, request, tail)
+    entry.flags =
+      (operations.some(isWrite) ? EntryFlag.changes : 0) |
+      (!this.neverGrows && operations.some(mayGrow) ? EntryFlag.mayGrow : 0)
+    this.#request = request
+    this.#isRepeat = options.identity?.isRepeat === true
+    this.#offsetMs = operations.some(setsExpiry) ? clock.epochMs() - clock.monotonicMs() : Number.NaN
+    this.run(bucket, options, done as Callback<unknown>)
+  }
+
+  protected override clear(): void {
+    super.clear()
+    this.build = this.#request = undefined
+    this.isSingle = this.neverGrows = false
+  }
+
+  protected receive(result: Result | SunwiseError): void {
+    if (!(result instanceof Result)) return this.deliver(result, undefined)
+    const { clock, responses, sharedRouting } = this.parts
+    const { operations } = this.#request!
+    const setsExpiry = !Number.isNaN(this.#offsetMs)
+    // Only a failure starts with another byte.
+    if (this.build === undefined && !setsExpiry && result.u8[result.bodyStart] === 0)
+      return this.deliver(undefined, undefined)
+    const results = resultsIn(result, this.#isRepeat, this.isSingle)
+    if (results instanceof SunwiseError) this.deliver(results, undefined)
+    else if (!fitsRequest(results, operations)) this.deliver(reusedId(), undefined)
+    else if (setsExpiry && expiredEarly(results, operations, clock.monotonicMs() + this.#offsetMs))
+      this.deliver(timeJumped(), undefined)
+    else
+      this.deliver(
+        undefined,
+        this.build?.(results, responses.confirmationOf(result, sharedRouting.at(this.entry.partition))),
+      )
+  }
+}
+
+export class StrongRequests {
+  readonly #parts: RouterParts
+  readonly #requests: OperationPool<StrongRequest>
+
+  constructor(parts: RouterParts) {
+    this.#parts = parts
+    this.#requests = new OperationPool(() => new StrongRequest(parts))
+  }
+
+  #take<Response>(build: Build<Response> | undefined): StrongRequest {
+    const request = this.#requests.take()
+    request.build = build
+    return request
+  }
+
+  readonly #written: Build<WriteResponse> = (results, confirmation) =>
+    this.#parts.responses.ofStrongWrite(results[0]!, confirmation)
+
+  mutate(
+    bucket: ResolvedBucket,
+    write: WriteOperation,
+    options: WriteRequestOptions,
+    done: Callback<WriteResponse>,
+  ): void {
+    const { mutations } = this.#parts
+    const operations = [{ key: write.key, mutation: mutations.strong(bucket, write) }]
+    const writer =
+      (options.identity ?? options.idempotencyKey) === undefined
+        ? undefined
+        : mutations.writerOf(options, operations, [write])
+    const request = this.#take(options.needsResponse === false ? undefined : this.#written)
+    request.isSingle = true
+    request.send(bucket, { writer, operations }, options, done)
+  }
+
+  transact(
+    bucket: ResolvedBucket,
+    requested: readonly TransactOperation[],
+    options: TransactRequestOptions,
+    done: Callback<TransactionResponse>,
+  ): void {
+    const { mutations, responses } = this.#parts
+    const kinds = requested.map(({ op }) => op)
+    const operations = requested.map((each) => ({ key: each.key, mutation: mutations.strong(bucket, each) }))
+    const writer = mutations.writerOf(options, operations, requested)
+    this.#take<TransactionResponse>((results, confirmation) => {
+      const resultOf = (op: TransactOperation['op'], index: number): TransactOperationResult => {
+        if (op === 'check') return { op }
+        if (op === 'get') return { op, response: responses.ofStrongRead(results[index]!, confirmation, options) }
+        return { op, response: responses.ofStrongWrite(results[index]!, confirmation) }
+      }
+      return { results: kinds.map(resultOf), receipt: confirmation.receiptFor(ReceiptUse.linearizable, undefined) }
+    }).send(bucket, { writer, slotLock: options.slotLock, operations }, options, done)
+  }
+
+  runCommandSequence(
+    bucket: ResolvedBucket,
+    commandSequence: CommandSequenceRequest,
+    done: Callback<Uint8Array>,
+  ): void {
+    const { key, checks, value, neverGrows, options } = commandSequence
+    const { mutations } = this.#parts
+    const operations = checks.map((check) => ({ key: check.key, mutation: mutations.strong(bucket, check) }))
+    operations.push({ key, mutation: bareMutation('commandSequence', value) })
+    const writer = mutations.writerOf(options, operations, checks)
+    const request = this.#take(outputOf)
+    request.neverGrows = neverGrows
+    request.send(bucket, { writer, operations }, options, done)
+  }
+
+  /** Sends a request to an undo log of a partition, ordered with the partition's transactions. */
+  undo(
+    bucket: ResolvedBucket,
+    partition: number,
+    request: UndoRequest,
+    deadlineMs: number,
+    done: Callback<Undone>,
+  ): void {
+    const operations = [{ key: intentKeyOf(partition), mutation: bareMutation('undo', encodeUndoRequest(request)) }]
+    this.#take<Undone>(([result], confirmation) => ({
+      value: result!.returned && pooledCopyOf(result!.returned.value),
+      receipt: confirmation.receiptFor(ReceiptUse.write, undefined),
+    })).send(
+      bucket,
+      { writer: undefined, operations },
+      { timeoutMs: deadlineMs - this.#parts.clock.monotonicMs() },
+      done,
+    )
+  }
+}
+
+const outputOf: Build<Uint8Array> = (results) => pooledCopyOf(results.at(-1)!.returned!.value)
+
+/**
+ * Whether the results fit the operations of a request. A cached response may belong to another
+ * request with the same id and sequence.
+ */
+function fitsRequest(results: readonly StrongOperationResult[], operations: readonly StrongOperation[]): boolean {
+  if (results.length !== operations.length) return false
+  for (let index = 0; index < results.length; index++) {
+    const { isRead, returnsValue } = MutationKinds[operations[index]!.mutation.kind]
+    if (returnsValue && isRead !== true && results[index]!.returned === undefined) return false
+  }
+  return true
+}
+
+/** Whether a value expired on arrival although it has time left at `nowMs`. Only a jump of the time does that. */
+function expiredEarly(
+  results: readonly StrongOperationResult[],
+  operations: readonly StrongOperation[],
+  nowMs: number,
+): boolean {
+  return operations.some((operation, index) => {
+    const { expiresAtMs, modifiedAtMs = 0 } = results[index]!
+    const hasTimeLeft = operation.mutation.expiresAtMs > nowMs + 2 * Limits.clockOffsetMsMax
+    return setsExpiry(operation) && hasTimeLeft && expiresAtMs !== 0 && expiresAtMs <= modifiedAtMs
+  })
+}
+
+function timeJumped(): SunwiseError {
+  const message = 'The value expired at once, because the time was set forward during the write; write it again'
+  return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })
+}
+
+function reusedId(): SunwiseError {
+  return new SunwiseError('CONFLICT', 'Another request has used the same write id on this key; use a new one')
+}

@@ -1,0 +1,45 @@
+/** Decodes the result of an `apply` entry, and turns a failure in it into an error for the client. */
+import { messageOf, SunwiseError } from '../../base/errors.ts'
+import { type Result, ResultFlag } from '../../batch/result.ts'
+import { etagText } from '../../versions/strong/key-metadata.ts'
+import { decodeResponse, type Failure, type StrongOperationResult } from '../../versions/strong/request-codec.ts'
+
+const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
+  REQUEST_TOO_LARGE:
+    'The values that the transaction writes, and reads if it has an idempotency key, are too large together; split it',
+  IDEMPOTENCY_KEY_REUSED:
+    'A different request has used this idempotency key with the same tag or key in the last ten minutes. ' +
+    'Repeat that request unchanged, or use a new idempotency key',
+  OVERLOADED: 'Too many writes to the key wait for their responses; try again',
+}
+
+/**
+ * Returns the results of the operations, which are views of `result`. `isRepeat`: the client has sent
+ * the request before. `isSingle`: the index of the failed operation would mislead, as within a batch.
+ */
+export function resultsIn(
+  result: Result,
+  isRepeat: boolean,
+  isSingle: boolean,
+): readonly StrongOperationResult[] | SunwiseError {
+  const response = decodeResponse(result.u8, result.bodyStart, result.bodyStart + result.bodyBytes)
+  if (response === undefined)
+    return new SunwiseError('INTERNAL', 'Cannot read the response of the leader', { outcome: 'unknown' })
+  if (!('code' in response)) return response
+  const { code, isFinal, operation, etag, closedMs } = response
+  if (isFinal) {
+    const extra = { ...(!isSingle && { operation }), ...(etag && { etag: etagText(etag) }) }
+    return new SunwiseError(code, messageOf(code), { outcome: 'none', extra })
+  }
+  if (code === 'RESPONSE_LIMIT') {
+    const message =
+      'The transaction was applied, but its response was too large to store for this repeat; read its keys'
+    return new SunwiseError(code, message, { outcome: 'unknown' })
+  }
+  if (closedMs > 0 || code === 'ABORTED') {
+    const message = 'The key no longer remembers whether this write was applied; read it to find out'
+    return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })
+  }
+  const outcome = isRepeat || result.has(ResultFlag.mayHaveApplied) ? 'unknown' : 'none'
+  return new SunwiseError(code, refusalTexts[code] ?? messageOf(code), { outcome })
+}

@@ -1,0 +1,162 @@
+/**
+ * Returns leadership to the preferred replicas after a fault, so that each node leads its share of the
+ * partitions again.
+ *
+ * Once the preferred replica of a partition has been healthy for a while, the leader lets its requests
+ * finish, and sends that replica a `takeOver` entry. Meanwhile new requests get NOT_LEADER, so their
+ * receivers try again a moment later, and none fails. If the replica is displaced again soon, the next
+ * return waits twice as long.
+ */
+import type { SunwiseError } from '../../base/errors.ts'
+import { Entry, type Handler } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { handlerOf } from '../../batch/operation.ts'
+import { Result } from '../../batch/result.ts'
+import { Limits } from '../../config.ts'
+import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
+import type { CoordinatorParts } from '../coordinator/parts.ts'
+import { wrongEpoch } from '../quorum.ts'
+import type { Terms } from './terms.ts'
+
+export type LeadershipOptions = {
+  /** Returns whether this node cannot store more data. It takes over no partition then. */
+  readonly isFull?: () => boolean
+}
+
+/** A preferred replica of partitions that this node leads. */
+type Preferred = { healthySinceMs: number; waitMs: number; returnedMs: number }
+
+const waitMs = { least: 30_000, most: 600_000 } as const
+/** Partitions that change their leader at the same time. */
+const transfersMax = 32
+const scanMs = 500
+/** The time for the running requests to finish, and then for the other replica to take over. */
+const transferMsMax = 1000
+
+export class Leadership {
+  readonly #parts: CoordinatorParts & LeadershipOptions
+  readonly #terms: Terms
+  readonly #isBusy: (partition: number) => boolean
+  readonly #preferred = new Map<string, Preferred>()
+  /** The partitions that are being transferred, and until when their requests may run. Infinite once asked. */
+  readonly #transfers = new Map<number, number>()
+  #scanAtMs = 0
+
+  /** `isBusy` says whether the leader has requests of a partition. */
+  constructor(parts: CoordinatorParts & LeadershipOptions, terms: Terms, isBusy: (partition: number) => boolean) {
+    this.#parts = parts
+    this.#terms = terms
+    this.#isBusy = isBusy
+    terms.onDisplaced = (node) => this.#startWaiting(node)
+  }
+
+  /** Whether the leader must take no further request of a partition. */
+  isTransferring(partition: number): boolean {
+    return this.#transfers.size > 0 && this.#transfers.has(partition)
+  }
+
+  /** Number of partitions that this node leads, or would lead at their first strong request. */
+  get ledCount(): number {
+    let count = 0
+    for (let partition = 0; partition < Limits.partitions; partition++) if (this.#leads(partition)) count++
+    return count
+  }
+
+  #leads(partition: number): boolean {
+    const { routes, promises } = this.#parts
+    const leader = routes.leaderOf(partition, promises.of(partition))
+    return leader >= 0 && 1 << leader === routes.of(partition).self
+  }
+
+  #startWaiting(node: string): void {
+    const nowMs = this.#parts.clock.monotonicMs()
+    const preferred = this.#preferredOf(node, nowMs)
+    if (preferred.returnedMs > 0) {
+      const isSoon = nowMs - preferred.returnedMs < 2 * preferred.waitMs
+      preferred.waitMs = isSoon ? Math.min(waitMs.most, 2 * preferred.waitMs) : waitMs.least
+    }
+    preferred.returnedMs = 0
+    preferred.healthySinceMs = nowMs
+  }
+
+  #preferredOf(node: string, nowMs: number): Preferred {
+    const preferred = this.#preferred.get(node) ?? { healthySinceMs: nowMs, waitMs: waitMs.least, returnedMs: 0 }
+    this.#preferred.set(node, preferred)
+    return preferred
+  }
+
+  tick(nowMs: number): void {
+    const routing = this.#parts.routing()
+    for (const [node, preferred] of this.#preferred) {
+      if (!routing.isAlive(node) || routing.isStalled(node)) preferred.healthySinceMs = nowMs
+    }
+    if (nowMs >= this.#scanAtMs) this.#scan(nowMs)
+    for (const [partition, untilMs] of this.#transfers) {
+      if (untilMs === Number.POSITIVE_INFINITY) continue
+      if (!this.#isBusy(partition)) this.#ask(partition, nowMs)
+      else if (untilMs <= nowMs) this.#transfers.delete(partition)
+    }
+  }
+
+  /** Returns the preferred replica of a partition that this node leads in its place. */
+  #successorOf(partition: number): string | undefined {
+    const { routes, promises } = this.#parts
+    if (promises.highestOf(partition) === 0 || !this.#leads(partition)) return undefined
+    const { nodes, candidates, self, groups } = routes.of(partition)
+    const bit = candidates & -candidates
+    return bit === self || bit === 0 || groups.length > 1 ? undefined : nodes[31 - Math.clz32(bit)]
+  }
+
+  #scan(nowMs: number): void {
+    const wanted = new Set<string>()
+    this.#scanAtMs = nowMs + scanMs
+    for (let partition = 0; partition < Limits.partitions; partition++) {
+      const node = this.#successorOf(partition)
+      if (node === undefined) continue
+      wanted.add(node)
+      const preferred = this.#preferredOf(node, nowMs)
+      const isDue = nowMs - preferred.healthySinceMs >= preferred.waitMs && this.#transfers.size < transfersMax
+      if (isDue && !this.#transfers.has(partition)) this.#transfers.set(partition, nowMs + transferMsMax)
+    }
+    for (const [node, { returnedMs, healthySinceMs }] of this.#preferred) {
+      if (!wanted.has(node) && nowMs - (returnedMs || healthySinceMs) > 2 * waitMs.most) this.#preferred.delete(node)
+    }
+  }
+
+  #ask(partition: number, nowMs: number): void {
+    const { routes, promises, replicas, clock } = this.#parts
+    const node = this.#successorOf(partition)
+    if (node === undefined) return void this.#transfers.delete(partition)
+    this.#transfers.set(partition, Number.POSITIVE_INFINITY)
+    const entry = new Entry().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
+    entry.term = promises.of(partition)
+    entry.positions = routes.of(partition).self
+    entry.deadline = nowMs + transferMsMax
+    const handler = handlerOf((result) => {
+      const preferred = this.#preferredOf(node, nowMs)
+      this.#transfers.delete(partition)
+      if (result instanceof Result) {
+        promises.learn(partition, result.term)
+        preferred.returnedMs = clock.monotonicMs()
+      } else if (result.code !== 'NOT_LEADER') preferred.healthySinceMs = clock.monotonicMs()
+    })
+    replicas.of(node).submit(entry, handler, 0)
+    entry.release()
+  }
+
+  /** Runs a `takeOver` entry: takes a new term, unless this node could not serve the partition well. */
+  takeOver({ partition, term: known, positions }: Entry, handler: Handler, token: number): void {
+    const { routes, promises, isFull } = this.#parts
+    const { nodes, writers } = routes.of(partition)
+    const isFit = isFull?.() !== true && routes.alive(nodes) === writers
+    const problem: SunwiseError | undefined = isFit ? this.#terms.take(partition, known, positions) : wrongEpoch()
+    if (problem !== undefined) return handler.onResult(problem, token)
+    const { number } = this.#terms.current(partition)!
+    // The old leader must not learn of a term that this node could forget.
+    promises.promise(partition, number, (error) => {
+      const result = new Result().create(0, 0)
+      result.term = number
+      handler.onResult(error ?? result, token)
+    })
+  }
+}

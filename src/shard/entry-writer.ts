@@ -1,0 +1,127 @@
+/** What all kinds of entries do in a shard: find the key's record, stage the next one, and respond. */
+import { SunwiseError } from '../base/errors.ts'
+import { Entry } from '../batch/entry.ts'
+import { Result, ResultFlag } from '../batch/result.ts'
+import { DurabilityNumber } from '../config.ts'
+import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
+import { encodeRecord } from '../storage/record.ts'
+import { RecordCursor } from '../storage/record-cursor.ts'
+import type { ShardStore } from '../storage/store.ts'
+import type { LoadedBlock } from '../storage/tables/loaded-blocks.ts'
+import { Seek } from '../storage/tables/table-finder.ts'
+import type { VersionSet } from '../versions/version-set.ts'
+import type { ShardClock, ShardResults } from './shard-results.ts'
+
+/**
+ * Why an entry was not applied: it needs a block of a table, or space (see `ShardStore.refusal`), or
+ * a new actor, or it has failed. Undefined: it was applied.
+ */
+export type Obstacle = 'block' | 'space' | 'actor' | SunwiseError | undefined
+
+/** The entry has no common record or no common request, so it must be decoded. */
+export const uncommon = 'uncommon'
+
+export type EntryWriterParts = {
+  readonly store: ShardStore
+  readonly clock: ShardClock
+  readonly results: ShardResults
+  /** Returns the table blocks that were read for the current entry. */
+  readonly blocks: () => readonly LoadedBlock[]
+  /** Returns whether a write that requested less than `sync` may stay unsynced. */
+  readonly maySkipSync: () => boolean
+}
+
+export const malformed = (what: string): SunwiseError => new SunwiseError('UNPROCESSABLE', `The ${what} is malformed`)
+export const noActorIndex = (): SunwiseError =>
+  new SunwiseError('OVERLOADED', 'Cannot register the actors of the versions now; try again')
+
+export class EntryWriter {
+  readonly store: ShardStore
+  readonly clock: ShardClock
+  readonly parts: EntryWriterParts
+  /** The entry that the shard is applying, and the thread that sent it. */
+  readonly entry = new Entry()
+  thread = 0
+  /** The key's record, after `loadOld`. The caller may turn it into the next one. */
+  readonly record = new RecordCursor()
+  readonly result = new Result()
+  /** Whether common records are read and written in place. Tests turn it off, to compare both ways. */
+  worksInPlace = true
+
+  constructor(parts: EntryWriterParts) {
+    this.parts = parts
+    this.store = parts.store
+    this.clock = parts.clock
+  }
+
+  /** Finds the key's record as `store.found`. False: a block must be read first. @throws TABLE_CORRUPT, DISK_FAILED */
+  lookup(): boolean {
+    const { u8, partition, hash, bucketId, keyStart, keyBytes } = this.entry
+    return this.store.lookup(partition, hash, bucketId, u8, keyStart, keyBytes, this.parts.blocks()) !== Seek.waits
+  }
+
+  /** Like `lookup`, but only in memory. */
+  find(): void {
+    const { u8, partition, hash, bucketId, keyStart, keyBytes } = this.entry
+    this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
+  }
+
+  /** Loads the found record into `record`. An absent key gets an empty vector. False: it is not common. */
+  loadOld(): boolean {
+    const { found, actors } = this.store
+    if (found.bytes > 0) return this.worksInPlace && this.record.load(found.u8, found.i32, found.at, actors)
+    this.record.clear()
+    return this.worksInPlace
+  }
+
+  /** The memory that the next record of the key will free. */
+  get oldMemoryBytes(): number {
+    return this.store.found.isInTable ? 0 : this.store.found.bytes
+  }
+
+  /**
+   * Stages the next record of the key, or returns false if there is no space. `frees`: the record must
+   * be accepted like a delete, although it takes space.
+   */
+  stage(next: RecordCursor | VersionSet, bytes: number, growth: number, frees: boolean, sync: boolean): boolean {
+    const { store, entry } = this
+    const address = store.allocate(bytes, growth, frees ? 'delete' : 'grow')
+    if (address === 0) return false
+    const u8 = store.arena.u8[address >>> wordsPerSlabBits]!
+    const i32 = store.arena.i32[address >>> wordsPerSlabBits]!
+    const at = (address & slabWordMask) << 2
+    const { slot, bucketId, keyStart, keyBytes } = entry
+    if (next instanceof RecordCursor) next.store(u8, i32, at, slot, bucketId, entry.u8, keyStart, keyBytes)
+    else encodeRecord(u8, i32, at, slot, bucketId, entry.u8, keyStart, keyBytes, next)
+    store.stage(address, entry.hash, sync)
+    return true
+  }
+
+  mustSync(): boolean {
+    return this.entry.durability === DurabilityNumber.sync || !this.parts.maySkipSync()
+  }
+
+  /**
+   * Whether an entry that changes nothing can skip writing a record. It must write if it requests
+   * `sync` and the found record is not on stable storage yet. It must also write after a log failure,
+   * because the log may have writes that are not visible yet.
+   */
+  get mayStayAsItIs(): boolean {
+    if (this.store.failure !== undefined) return false
+    return this.entry.durability !== DurabilityNumber.sync || this.isOldDurable
+  }
+
+  /** Whether the found record is on stable storage once it is published. */
+  get isOldDurable(): boolean {
+    return this.oldMemoryBytes === 0 || this.store.isDurableOncePublished
+  }
+
+  /** Sends `result` once the key's record is published. */
+  respond(flags: number, isDurable: boolean, hasStaged: boolean): undefined {
+    const { result, entry, thread } = this
+    result.flags |= flags | (isDurable ? ResultFlag.durable : 0)
+    if (!hasStaged && this.store.found.isInTable) this.parts.results.send(thread, entry.id, result)
+    else this.parts.results.whenPublished(thread, entry.id, result, hasStaged)
+    return undefined
+  }
+}

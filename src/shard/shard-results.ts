@@ -1,0 +1,128 @@
+/**
+ * Sends the results of a shard (batch/result.ts). A result waits until the records that it reflects
+ * are published, because a crash must not undo what a client has seen.
+ */
+import { copyWords } from '../base/bytes.ts'
+import { messageOf, type SunwiseError } from '../base/errors.ts'
+import { FrameWriter } from '../batch/batch.ts'
+import { Result } from '../batch/result.ts'
+import { Limits } from '../config.ts'
+import type { FrameTarget } from '../env.ts'
+import { putTwoWords, twoWordsAt } from '../storage/record.ts'
+import type { ShardStore } from '../storage/store.ts'
+
+/** Destination of a shard's responses: ring buffers in a real node, arrays in the simulator. */
+export type Responses = {
+  /**
+   * Starts a response of `bytes` to `thread`. Returns undefined if the thread is gone or its queue
+   * is full. The response is then dropped, and the request times out.
+   */
+  beginResponse(thread: number, bytes: number): FrameTarget | undefined
+  commitResponse(thread: number): void
+  /** Returns the bytes that wait in the queue to a thread. */
+  queueBytesOf(thread: number): number
+}
+
+/** The clocks of a shard. */
+export type ShardClock = {
+  epochMs(): number
+  monotonicMs(): number
+  /** The time used to remove expired values permanently, if it differs from `epochMs`. */
+  removalMs?(): number
+  /** See cluster/time/store-clock.ts for the next two methods. */
+  leadMsAt?(epochMs: number): number
+  recordHorizon?(horizonMs: number): void
+}
+
+/**
+ * Precedes each waiting result: u64 the ordinal that must be published, u32 thread, and u32 1 if the
+ * entry has staged a record.
+ */
+const waitingHeadBytes = 16
+
+export class ShardResults {
+  readonly #store: ShardStore
+  readonly #responses: Responses
+  /** The results that wait, in the order of their entries. */
+  readonly #waiting = new FrameWriter()
+  readonly #cursor = new Result()
+  readonly #scratch = new Result()
+
+  constructor(store: ShardStore, responses: Responses) {
+    this.#store = store
+    this.#responses = responses
+  }
+
+  /** Whether no result waits. */
+  get isEmpty(): boolean {
+    return this.#waiting.length === 0
+  }
+
+  /** Whether so many bytes of results wait that the shard must take no further entry. */
+  get isFull(): boolean {
+    return this.#waiting.length >= Limits.shardResultBytesMax
+  }
+
+  /** Returns the size of the results that wait for publication, and of the queue to a thread. */
+  unsentBytesOf(thread: number): number {
+    return this.#waiting.length + this.#responses.queueBytesOf(thread)
+  }
+
+  /** Sends a result at once, and releases its buffer. */
+  send(thread: number, id: number, result: Result): void {
+    result.id = id
+    this.#copy(thread, result)
+    result.release()
+  }
+
+  #copy(thread: number, result: Result): void {
+    const target = this.#responses.beginResponse(thread, result.bytes)
+    if (target === undefined) return
+    result.copyTo(target)
+    this.#responses.commitResponse(thread)
+  }
+
+  /** Like `send`, once everything staged so far is published. `hasStaged`: by the entry itself. */
+  whenPublished(thread: number, id: number, result: Result, hasStaged: boolean): void {
+    if (this.isEmpty && this.#store.isPublished) return this.send(thread, id, result)
+    result.id = id
+    const { i32, start } = this.#waiting.append(waitingHeadBytes + result.bytes)
+    let word = putTwoWords(i32, start >>> 2, this.#store.nextOrdinal)
+    i32[word++] = thread
+    i32[word++] = hasStaged ? 1 : 0
+    copyWords(result.i32, result.start >>> 2, i32, word, result.bytes >>> 2)
+    result.release()
+  }
+
+  /** Sends a failure at once. It has the usual message for its code, because the error's own may name files. */
+  fail(thread: number, id: number, { code }: SunwiseError, outcome: SunwiseError['outcome'] = 'none'): void {
+    const mib = code === 'STORE_FULL' ? this.#store.budget.memoryMiBWanted : 0
+    const message = mib > 0 ? `${messageOf(code)}: delete data, or start with --memory ${mib}mb` : undefined
+    this.send(thread, id, this.#scratch.createFailure({ code, outcome, extra: undefined }, message))
+  }
+
+  /** Sends the results that waited for the ordinals below `through`. */
+  published(through: number): void {
+    const { u8, i32, length } = this.#waiting
+    let at = 0
+    while (at < length && twoWordsAt(i32, at >>> 2) <= through) {
+      const result = this.#cursor.moveTo(u8, i32, at + waitingHeadBytes)
+      this.#copy(i32[(at >>> 2) + 2]!, result)
+      at = result.start + result.bytes
+    }
+    this.#waiting.removeFirst(at)
+  }
+
+  /** Fails the results that reflect a record with an ordinal from `from` on. */
+  failed(from: number, error: SunwiseError): void {
+    const { u8, i32, length } = this.#waiting
+    for (let at = 0; at < length; ) {
+      const result = this.#cursor.moveTo(u8, i32, at + waitingHeadBytes)
+      if (twoWordsAt(i32, at >>> 2) > from) {
+        this.#waiting.length = Math.min(this.#waiting.length, at)
+        this.fail(i32[(at >>> 2) + 2]!, result.id, error, i32[(at >>> 2) + 3] === 1 ? error.outcome : 'none')
+      }
+      at = result.start + result.bytes
+    }
+  }
+}

@@ -1,0 +1,296 @@
+/**
+ * The requests to a strong bucket, their responses, and the intent of a transaction. Requests and
+ * responses travel in batches (batch/entry.ts). Responses and intents are also stored, with the
+ * version of the record. Little-endian; "bytes" is a u32 length and the bytes.
+ *
+ *   request    0 u32 RequestFlag   4 u32 mutationBytes
+ *              8 u64 id  16 u64 sequence  24 u64 openFrom  32 u64 timeMs: the writer, or zeros
+ *              40 mutation (../mutation-codec.ts) of the first operation, whose key is the entry's
+ *              | (slot lock) u64 id | (record key) bytes | operations, each { bytes key, bytes mutation }
+ *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
+ *                (2) ballot, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
+ *   failure    u8 codeBytes, code | u8 flags: 1 final, 2 ETag | u16 operation | u64 closedMs
+ *              | (2) ballot
+ *   intent     keys, each { bytes key, bytes metadata (key-metadata.ts), u8 1: live,
+ *                (live) u64 expiresAtMs, bytes type, bytes value }
+ *
+ * The decoders never throw. Their results are views of their input.
+ */
+import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { ByteReader, ByteWriter, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
+import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
+import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
+import { decodeMutation, encodeMutation, mutationBytes, writeMutation } from '../mutation-codec.ts'
+import { metadataHeadBytes } from '../version-set.ts'
+import { decodeKeyMetadata, encodeKeyMetadata, type KeyMetadata, timeMsMax } from './key-metadata.ts'
+import type { SlotLock } from './slot-locks.ts'
+
+/** Names a request, so that its repeats count once. */
+export type Writer = {
+  /** The id of a client or a node. With `recordKey`, it is the fingerprint of the request. */
+  readonly id: number
+  /** The key of the request's idempotency record, if it has an idempotency key. */
+  readonly recordKey: Uint8Array | undefined
+  readonly sequence: number
+  /** The writer has ended all its requests to the key with lower sequences. */
+  readonly openFrom: number
+  /** When a node received the request, in milliseconds since 1970. */
+  readonly timeMs: number
+  /** Another node may have received it up to `Limits.repeatMsMax` earlier. */
+  readonly isRepeat: boolean
+}
+
+export type StrongOperation = { readonly key: Uint8Array; readonly mutation: Mutation }
+
+/** Operations that apply in order, together or not at all. */
+export type StepRequest = {
+  /** Undefined if the request changes nothing, or is never repeated. */
+  readonly writer: Writer | undefined
+  readonly slotLock?: SlotLock | undefined
+  readonly operations: readonly StrongOperation[]
+}
+
+/** The state of a key after an operation. */
+export type StrongOperationResult = {
+  readonly existed: boolean
+  /** Undefined if the key had no value and has none. */
+  readonly etag: Ballot | undefined
+  /** Undefined if the key has no value. */
+  readonly modifiedAtMs: number | undefined
+  readonly expiresAtMs: number
+  /** Only if the kind returns the value, and there is one. */
+  readonly returned: Omit<Content, 'expiresAtMs'> | undefined
+}
+
+export type Failure = {
+  readonly code: ErrorCode
+  /** No attempt of the request has applied, or ever will. Otherwise this holds only for this one. */
+  readonly isFinal: boolean
+  /** Index of the operation that failed. */
+  readonly operation: number
+  /** Of that operation's key, if it has a value. */
+  readonly etag: Ballot | undefined
+  /** If not 0, the key may have forgotten requests of this time or earlier. */
+  readonly closedMs: number
+}
+
+export type StepResponse = readonly StrongOperationResult[] | Failure
+
+/** What a key holds. */
+export type KeyState = {
+  readonly key: Uint8Array
+  readonly content: Content | undefined
+  readonly metadata: KeyMetadata
+}
+
+export const RequestFlag = { writer: 1, recordKey: 2, repeat: 4, slotLock: 8, endsLock: 16 } as const
+export const RequestAt = { mutationBytes: 4, id: 8, sequence: 16, openFrom: 24, timeMs: 32, mutation: 40 } as const
+/** The flags of a result in a response. */
+export const ResultBit = { existed: 1, etag: 2, live: 4, expiry: 8, value: 16 } as const
+
+const noBytes = new Uint8Array(0)
+const writerBytesKept = 64 * 1024
+const writer = new ByteWriter()
+const texts = new AsciiStringCache()
+
+function finish(): Uint8Array {
+  const bytes = pooledCopyOf(writer.written)
+  writer.clear(writerBytesKept)
+  return bytes
+}
+
+/** Whether an operation may change its key. */
+export function isWrite({ mutation }: StrongOperation): boolean {
+  return MutationKinds[mutation.kind].isRead !== true
+}
+
+/** Returns the keys that a request may read or write: one for each operation, and then its idempotency record. */
+export function keysOfRequest({ writer: by, operations }: StepRequest): Uint8Array[] {
+  const keys = operations.map(({ key }) => key)
+  if (by?.recordKey !== undefined) keys.push(by.recordKey)
+  return keys
+}
+
+/** Returns the parts of a request after its first mutation. Empty for most requests. */
+export function encodeRequestTail({ writer: by, slotLock, operations }: StepRequest): Uint8Array {
+  if (slotLock !== undefined) writer.u64(slotLock.id)
+  if (by?.recordKey !== undefined) writer.bytes(by.recordKey)
+  for (let index = 1; index < operations.length; index++) {
+    writer.bytes(operations[index]!.key)
+    writer.bytes(encodeMutation(operations[index]!.mutation))
+  }
+  return writer.length === 0 ? noBytes : finish()
+}
+
+/** Returns the size of a request with this tail. */
+export function requestBytes({ operations }: StepRequest, tail: Uint8Array): number {
+  return RequestAt.mutation + mutationBytes(operations[0]!.mutation) + tail.length
+}
+
+/** Writes the `requestBytes` of a request at `at`. */
+export function writeRequest(into: Uint8Array, at: number, request: StepRequest, tail: Uint8Array): void {
+  const { writer: by, slotLock, operations } = request
+  const { mutation } = operations[0]!
+  const writerFlags =
+    by && RequestFlag.writer | (by.recordKey ? RequestFlag.recordKey : 0) | (by.isRepeat ? RequestFlag.repeat : 0)
+  const lockFlags = slotLock && RequestFlag.slotLock | (slotLock.ends ? RequestFlag.endsLock : 0)
+  const bytes = mutationBytes(mutation)
+  putU32(into, at, (writerFlags ?? 0) | (lockFlags ?? 0))
+  putU32(into, at + RequestAt.mutationBytes, bytes)
+  putU64(into, at + RequestAt.id, by?.id ?? 0)
+  putU64(into, at + RequestAt.sequence, by?.sequence ?? 0)
+  putU64(into, at + RequestAt.openFrom, by?.openFrom ?? 0)
+  putU64(into, at + RequestAt.timeMs, by?.timeMs ?? 0)
+  writeMutation(into, at + RequestAt.mutation, mutation)
+  if (tail.length > 0) into.set(tail, at + RequestAt.mutation + bytes)
+}
+
+/** Decodes the body of an entry whose key is `key`. */
+export function decodeRequest(key: Uint8Array, bytes: Uint8Array): StepRequest | undefined {
+  const reader = new ByteReader(bytes)
+  const flags = reader.u32()
+  const firstBytes = reader.u32()
+  const [id, sequence, openFrom, timeMs] = [reader.u64(), reader.u64(), reader.u64(), reader.u64()]
+  const first = decodeMutation(reader.view(firstBytes))
+  if (first === undefined) return undefined
+  const slotLock =
+    flags & RequestFlag.slotLock ? { id: reader.u64(), ends: (flags & RequestFlag.endsLock) !== 0 } : undefined
+  const recordKey = flags & RequestFlag.recordKey ? reader.view() : undefined
+  const isRepeat = (flags & RequestFlag.repeat) !== 0
+  const by = flags & RequestFlag.writer ? { id, sequence, openFrom, timeMs, recordKey, isRepeat } : undefined
+  const operations: StrongOperation[] = [{ key, mutation: first }]
+  while (reader.remaining > 0 && operations.length < Limits.transactionOperationsMax) {
+    const key = reader.view()
+    const mutation = decodeMutation(reader.view())
+    if (mutation === undefined || !isKey(key)) return undefined
+    operations.push({ key, mutation })
+  }
+  const writerFlags = by === undefined ? 0 : RequestFlag.writer | RequestFlag.recordKey | RequestFlag.repeat
+  const lockFlags = slotLock === undefined ? 0 : RequestFlag.slotLock | RequestFlag.endsLock
+  const isValid = by === undefined ? id + sequence + openFrom + timeMs === 0 : isValidWriter(by)
+  if (reader.failed || reader.remaining !== 0 || !isValid || (flags & ~(writerFlags | lockFlags)) !== 0)
+    return undefined
+  return slotLock === undefined ? { writer: by, operations } : { writer: by, slotLock, operations }
+}
+
+/** Returns the slot lock of the request at `at`, without decoding the rest. The request must be valid. */
+export function slotLockAt(u8: Uint8Array, at: number): SlotLock | undefined {
+  if ((u8[at]! & RequestFlag.slotLock) === 0) return undefined
+  const id = u64At(u8, at + RequestAt.mutation + u32At(u8, at + RequestAt.mutationBytes))
+  return { id, ends: (u8[at]! & RequestFlag.endsLock) !== 0 }
+}
+
+/** Whether the request of `bytes` at `at` has one operation and nothing else. */
+export function isSingleRequest(u8: Uint8Array, at: number, bytes: number): boolean {
+  return (
+    bytes > RequestAt.mutation &&
+    RequestAt.mutation + u32At(u8, at + RequestAt.mutationBytes) === bytes &&
+    u8[at]! < RequestFlag.slotLock
+  )
+}
+
+function isValidWriter({ timeMs, recordKey }: Writer): boolean {
+  return timeMs <= timeMsMax && (recordKey === undefined || isKey(recordKey))
+}
+
+function isKey(key: Uint8Array): boolean {
+  return key.length > 0 && key.length <= Limits.keyBytesMax
+}
+
+export function encodeResponse(response: StepResponse): Uint8Array {
+  if ('code' in response) {
+    const { code, isFinal, operation, etag, closedMs } = response
+    writer.u8(code.length)
+    writer.rawText(code)
+    writer.u8((isFinal ? 1 : 0) | (etag === undefined ? 0 : 2))
+    writer.u16(operation)
+    writer.u64(closedMs)
+    if (etag !== undefined) writeBallot(writer, etag)
+    return finish()
+  }
+  writer.u8(0)
+  for (const { existed, etag, modifiedAtMs, expiresAtMs, returned } of response) {
+    const isLive = modifiedAtMs !== undefined
+    const times = (isLive ? ResultBit.live : 0) | (expiresAtMs > 0 ? ResultBit.expiry : 0)
+    writer.u8(
+      (existed ? ResultBit.existed : 0) | (etag ? ResultBit.etag : 0) | times | (returned ? ResultBit.value : 0),
+    )
+    if (etag !== undefined) writeBallot(writer, etag)
+    if (isLive) writer.u64(modifiedAtMs)
+    if (expiresAtMs > 0) writer.u64(expiresAtMs)
+    if (returned === undefined) continue
+    writer.text(returned.contentType)
+    writer.bytes(returned.value)
+  }
+  return finish()
+}
+
+export function decodeResponse(bytes: Uint8Array, start = 0, end: number = bytes.length): StepResponse | undefined {
+  const reader = new ByteReader(bytes, start, end)
+  const codeBytes = reader.u8()
+  const response = codeBytes === 0 ? readResults(reader) : readFailure(reader, codeBytes)
+  return reader.failed || reader.remaining !== 0 ? undefined : response
+}
+
+function readResults(reader: ByteReader): readonly StrongOperationResult[] {
+  const results: StrongOperationResult[] = []
+  while (reader.remaining > 0 && !reader.failed && results.length < Limits.transactionOperationsMax) {
+    const flags = reader.u8()
+    results.push({
+      existed: (flags & ResultBit.existed) !== 0,
+      etag: flags & ResultBit.etag ? readBallot(reader) : undefined,
+      modifiedAtMs: flags & ResultBit.live ? reader.u64() : undefined,
+      expiresAtMs: flags & ResultBit.expiry ? reader.u64() : 0,
+      returned: flags & ResultBit.value ? { contentType: readType(reader), value: reader.view() } : undefined,
+    })
+  }
+  return results
+}
+
+function readFailure(reader: ByteReader, codeBytes: number): Failure {
+  const code = reader.text(texts, codeBytes, codeBytes) ?? ''
+  const flags = reader.u8()
+  return {
+    code: Object.hasOwn(ErrorTable, code) ? (code as ErrorCode) : 'INTERNAL',
+    isFinal: (flags & 1) !== 0,
+    operation: reader.u16(),
+    closedMs: Math.min(reader.u64(), timeMsMax - 1),
+    etag: flags & 2 ? readBallot(reader) : undefined,
+  }
+}
+
+function readType(reader: ByteReader): string {
+  return reader.text(texts, Limits.contentTypeBytesMax) ?? ''
+}
+
+export function encodeIntent(states: readonly KeyState[]): Uint8Array {
+  for (const { key, content, metadata } of states) {
+    writer.bytes(key)
+    writer.bytes(encodeKeyMetadata(metadata))
+    writer.u8(content === undefined ? 0 : 1)
+    if (content === undefined) continue
+    writer.u64(content.expiresAtMs)
+    writer.text(content.contentType)
+    writer.bytes(content.value)
+  }
+  return finish()
+}
+
+export function decodeIntent(bytes: Uint8Array): readonly KeyState[] | undefined {
+  const reader = new ByteReader(bytes)
+  const states: KeyState[] = []
+  while (reader.remaining > 0) {
+    const key = reader.view()
+    const metadata = reader.view()
+    const isLive = reader.u8() === 1
+    const content = isLive
+      ? { expiresAtMs: reader.u64(), contentType: readType(reader), value: reader.view() }
+      : undefined
+    if (reader.failed || !isKey(key) || metadata.length < metadataHeadBytes) return undefined
+    states.push({ key, content, metadata: decodeKeyMetadata(metadata) })
+  }
+  return states
+}

@@ -1,0 +1,177 @@
+/** Tests reads that a thread responds by itself, with a simulated topology and reader. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import { create } from '../../../src/cluster/topology/transitions.ts'
+import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
+import { epochInRoute, replicasInRoute, SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
+import type {
+  DataOperation,
+  DataRequest,
+  ReadOptions,
+  ReadResponse,
+  ResolvedBucket,
+} from '../../../src/replication/requests.ts'
+import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { bucketOf } from '../../support/bucket.ts'
+
+const [self, second, third] = ['a'.repeat(16), 'b'.repeat(16), 'c'.repeat(16)]
+const key = Buffer.from('key')
+const partition = partitionOfKey(key)
+
+function topologyOf(epoch: number, replicas: readonly string[]): Topology {
+  const member = { nodeId: self, address: 'a:1', zone: '', weight: 1 }
+  const alone = create({ clusterId: '0'.repeat(16), member })
+  assert.ok(!('refused' in alone))
+  return { ...alone, epoch, partitions: alone.partitions.map((state) => ({ ...state, old: replicas })) }
+}
+
+class Fixture {
+  readonly sharedRouting = new SharedRouting(new SharedArrayBuffer(SharedRouting.bytes))
+  readonly reader = {
+    isUp: true,
+    neededBytes: 0,
+    mayHoldUnsynced: true,
+    actors: { lowOf: () => 1, highOf: () => 2 },
+    isResyncing: () => this.isResyncing,
+    readRecord: () => {
+      this.reads++
+      this.whileReading()
+      return this.result
+    },
+  }
+  isResyncing = false
+  result: number = ReadResult.absent
+  whileReading = (): void => {}
+  reads = 0
+  readonly coordinator: Coordinator
+  /** Requests that went to the node thread. */
+  readonly sent: DataRequest[] = []
+
+  constructor(epoch = 7, replicas: readonly string[] = [second, self, third]) {
+    const options = {
+      clock: new SimClock(),
+      shards: { count: 1 },
+      readerOf: () => this.reader,
+      hashSeed: { low: 5, high: 6 },
+    } as unknown as LocalShardsOptions
+    this.router = new Coordinator({
+      member: self,
+      clock: options.clock,
+      random: new SeededRandom('worker'),
+      localShards: new LocalShards(options),
+      sharedRouting: this.sharedRouting,
+      durability: 'sync',
+      nodeThread: (request) => this.sent.push(request),
+    })
+    this.publish(epoch, replicas)
+  }
+
+  publish(epoch: number, replicas: readonly string[]): boolean {
+    return this.sharedRouting.publish(topologyOf(epoch, replicas), self, () => true)
+  }
+
+  read(options: ReadOptions = { r: 1 }, bucket = bucketOf({ replicationFactor: 3 })): ReadResponse | undefined {
+    let found: ReadResponse | undefined
+    this.router.get(bucket, key, options, (_, response) => {
+      found = response
+    })
+    return found
+  }
+}
+
+test('A worker responds r=one reads with a receipt of epoch, replicas and durability', () => {
+  const fixture = new Fixture()
+  const receipt = {
+    acks: 1,
+    replicas: 3,
+    sloppy: false,
+    durable: false,
+    epoch: 7,
+    nodes: [{ node: self, isFallback: false, isDurable: false }],
+    repaired: 0,
+    siblings: 0,
+  }
+  assert.deepEqual(fixture.read()?.receipt, receipt)
+  assert.deepEqual(fixture.read({ r: 'one', timeoutMs: 5 })?.receipt, receipt)
+  assert.deepEqual(fixture.read({}, bucketOf({ replicationFactor: 3, r: 'one' }))?.receipt, receipt)
+  assert.equal(fixture.read()?.receipt, fixture.read()?.receipt, 'The receipt object is reused')
+  fixture.reader.mayHoldUnsynced = false
+  assert.equal(fixture.read()?.receipt.durable, true)
+  fixture.publish(8, [self])
+  for (const r of ['one', 'quorum', 'all', 1] as const) {
+    const { epoch, replicas } = fixture.read({ r })!.receipt
+    assert.deepEqual([epoch, replicas], [8, 1])
+  }
+})
+
+test('A worker leaves reads that need other replicas to the node thread', () => {
+  const fixture = new Fixture()
+  const others: ReadOptions[] = [{}, { r: 2 }, { r: 'quorum' }, { r: 'all' }]
+  const invalid: ReadOptions[] = [{ r: 0 }, { r: 1, timeoutMs: -1 }]
+  for (const options of [...others, ...invalid]) assert.equal(fixture.read(options), undefined)
+  assert.deepEqual(
+    fixture.sent.map(({ options }) => options),
+    others,
+  )
+  for (const result of [ReadResult.contended, ReadResult.notResident, ReadResult.unavailable]) {
+    fixture.result = result
+    assert.equal(fixture.read(), undefined)
+  }
+})
+
+test('A worker does not respond from partitions that are incomplete, moved away or being dropped', () => {
+  const fixture = new Fixture()
+  fixture.isResyncing = true
+  assert.equal(fixture.read(), undefined)
+  fixture.isResyncing = false
+  assert.ok(fixture.read())
+  fixture.publish(8, [second, third])
+  assert.equal(fixture.read(), undefined, 'A partition that moved away is not read locally')
+  fixture.publish(9, [self, second, third])
+  const { reads } = fixture
+  fixture.whileReading = () => fixture.sharedRouting.clear()
+  assert.equal(fixture.read(), undefined, 'A partition that may have been dropped during the read gives no result')
+  assert.equal(fixture.reads, reads + 1)
+  fixture.whileReading = () => {}
+  assert.equal(fixture.read(), undefined)
+  const shown = fixture.sharedRouting.publish(topologyOf(10, [self]), self, (each) => each !== partition)
+  assert.equal(shown, false)
+  assert.equal(fixture.read(), undefined, 'A replica that may lack writes is not read locally')
+  assert.notEqual(fixture.sharedRouting.at(partition ^ 1), 0)
+})
+
+test('A worker sends a batch whole to the node thread, unless this replica can respond to all of it', () => {
+  const fixture = new Fixture()
+  const one = bucketOf({ replicationFactor: 3, r: 'one' })
+  const get = { op: 'get', key } as const
+  const isHere = (bucket: ResolvedBucket, operations: readonly DataOperation[], options: ReadOptions): boolean => {
+    let hasResponse = false
+    fixture.router.batch(bucket, operations, options, (_, results) => {
+      hasResponse = results!.every((result) => 'response' in result)
+    })
+    assert.deepEqual(
+      fixture.sent.splice(0),
+      hasResponse ? [] : [{ op: 'batch', bucketId: bucket.id, operations, options }],
+    )
+    return hasResponse
+  }
+  assert.equal(isHere(one, [get, get], { timeoutMs: 5 }), true)
+  assert.equal(isHere(one, [get, { op: 'delete', key }], {}), false)
+  assert.equal(isHere(bucketOf({ replicationFactor: 3 }), [get], {}), false)
+  fixture.sharedRouting.clear()
+  assert.equal(isHere(one, [get], {}), false)
+})
+
+test('SharedRouting publishes epochs up to the largest that fits, and nothing beyond', () => {
+  const { sharedRouting } = new Fixture()
+  const last = 2 ** 28 - 1
+  sharedRouting.publish(topologyOf(last, [second, third, self]), self, () => true)
+  assert.deepEqual([epochInRoute(sharedRouting.at(0)), replicasInRoute(sharedRouting.at(0))], [last, 3])
+  sharedRouting.publish(topologyOf(last + 1, [self]), self, () => true)
+  assert.equal(sharedRouting.at(0), 0)
+})

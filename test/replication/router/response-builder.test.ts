@@ -1,0 +1,41 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { Limits } from '../../../src/config.ts'
+import { ResponseBuilder } from '../../../src/replication/router/response-builder.ts'
+import { decodeContext } from '../../../src/versions/context.ts'
+import { emptyVersionSet } from '../../../src/versions/version-set.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { bucketOf } from '../../support/bucket.ts'
+
+test('A read of a key that 500 actors wrote returns a bounded context that covers its value', () => {
+  const responses = new ResponseBuilder({
+    member: undefined,
+    clock: new SimClock(),
+    sharedRouting: { clusterKey: new Uint8Array(16) },
+  })
+  const key = Uint8Array.of(1)
+  const vector = Array.from({ length: 500 }, (_, actor) => ({ actor, counter: 9 }))
+  const version = {
+    actor: 3,
+    counter: 9,
+    tombstone: false,
+    expiresAtMs: 0,
+    stamp: undefined,
+    isBlind: false,
+    contentType: '',
+    value: key,
+  }
+  const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
+  const actors = { lowOf: (index: number) => index, highOf: () => 0 }
+  const bucket = bucketOf({ name: 'some' })
+  const { context } = responses.ofFound(
+    bucket,
+    key,
+    { set: { ...emptyVersionSet, versions: [version], vector }, receipt },
+    actors,
+  )
+  assert.ok(context !== undefined && context.length <= Limits.contextBytesMax)
+  const decoded = decodeContext(responses.mac, context, 0, context.length, partitionOfKey(key), bucket.id, key, 0, 1)
+  assert.ok(typeof decoded !== 'string' && decoded.vector.some(({ low, counter }) => low === 3 && counter === 9))
+})

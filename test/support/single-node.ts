@@ -1,0 +1,32 @@
+/** The router of a node that is in no cluster, with the parts that a test has to drive. */
+import { SeededRandom } from '../../src/base/seeded-random.ts'
+import type { Durability } from '../../src/config.ts'
+import { LocalShards, type LocalShardsOptions } from '../../src/replication/replica/local-shards.ts'
+import { Router } from '../../src/replication/router/router.ts'
+import { standalone } from '../../src/replication/router/standalone.ts'
+
+/** A restarted node keeps its clock. It must not draw the ids of its earlier writes again. */
+const runsOfClock = new WeakMap<object, number>()
+
+export class SingleNode extends LocalShards {
+  readonly router: Router
+  readonly #standalone: ReturnType<typeof standalone>
+
+  constructor(options: LocalShardsOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
+    super(options)
+    this.#standalone = standalone({ ...options, localShards: this }, options.clusterKey)
+    const run = (runsOfClock.get(options.clock) ?? 0) + 1
+    runsOfClock.set(options.clock, run)
+    this.router = new Router({
+      ...options,
+      random: new SeededRandom(`single node ${run}`),
+      localShards: this,
+      ...this.#standalone,
+    })
+  }
+
+  override tick(): void {
+    super.tick()
+    this.#standalone.lists.tick()
+  }
+}
