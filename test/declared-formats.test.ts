@@ -288,7 +288,6 @@ const list = { ...request, ...listed, type: 'list' } as const
 const bounds = { from: value, to: value, isReverse: true }
 const page = { ...response, type: 'listResponse', isDurable: true, covered: 2, end: undefined, entries: none } as const
 const tree = { dotSet: Uint8Array.of(0xaa), stable: Uint8Array.of(0xbb), result: value }
-const quorum = { needed: 3, acks: 1, replicas: 5, refusals: [{ node: a, code: 'STORE_FULL' }] } as const
 const upTo = (length: number): number[] => Array.from({ length }, (_, at) => at)
 const partitionCodec = {
   encode: encodePartitionMessage,
@@ -311,8 +310,7 @@ format(
     { ...list, prefix: value, after: value, bounds },
     page,
     { ...page, end: value, entries: value, checksum: 0x0403_0201, isCongested: true },
-    partitionFailure(1, 2, { code: 'NOT_LEADER', outcome: 'none', term: 2 ** 40 }),
-    partitionFailure(1, 2, { code: 'QUORUM_NOT_MET', outcome: 'partial', quorum }),
+    partitionFailure(1, 2, { code: 'QUORUM_NOT_MET', outcome: 'partial' }),
   ],
   [
     { ...compare, partition: Limits.partitions },

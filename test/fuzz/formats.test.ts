@@ -32,7 +32,7 @@ import {
   sealGroup,
 } from '../../src/storage/log/log-group.ts'
 import { recordHeaderBytes } from '../../src/storage/record.ts'
-import { contextBytes, decodeContext, encodeContext } from '../../src/versions/context.ts'
+import { contextBytes, decodeContext, encodeSeen, seenBytes, signContext } from '../../src/versions/context.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
 import type { Vector, VectorEntry } from '../../src/versions/version-set.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -51,7 +51,8 @@ fuzz('a context is accepted only as it was given out', () => {
   const tokenOf = (vector: Vector, dot?: VectorEntry): Uint8Array => {
     const into = new Uint8Array(contextBytes(vector.length, dot === undefined ? 1 : 7))
     const seen = { vector, dot, lastBlindStamp: dot && { timeUs: 1.7e15, id: 5 } }
-    assert.ok(encodeContext(siphash, into, 0, 12, 3, key, 0, key.length, seen, actors) > 0)
+    encodeSeen(into, 0, 12, seen, actors)
+    signContext(siphash, into, seenBytes(seen), 3, key, 0, key.length)
     return into
   }
   const vectors = [[1], [1, 2], [2, 5, 9, 11]].map((all) =>

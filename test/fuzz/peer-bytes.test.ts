@@ -7,7 +7,6 @@ import { crc32 } from 'node:zlib'
 import { ByteBudget } from '../../src/base/byte-budget.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { decodeMessage, encodeMessage, type MembershipMessage } from '../../src/cluster/membership/messages.ts'
-import { decodePeerMessage, encodePeerMessage, type PeerMessage } from '../../src/replication/replica/peer-message.ts'
 import {
   encodeFrame,
   FrameDecoder,
@@ -141,89 +140,6 @@ fuzz('news of members of any bytes are read as they would be written, or not at 
     check: (input) => {
       const message = decodeMessage(input)
       if (message !== undefined) assert.deepEqual(decodeMessage(encodeMessage(message)), message)
-      return message !== undefined
-    },
-  }
-})
-
-fuzz('messages about keys of any bytes are read as they would be written, or not at all', () => {
-  const head = { requestId: 1, epoch: 2, minEpoch: 3, timeoutMs: 4 }
-  const key = Uint8Array.of(7, 8)
-  const ack = { isDurable: true, isResyncing: true, closedMs: 1.7e12 }
-  const messages: readonly PeerMessage[] = [
-    { ...head, type: 'read', bucketId: 1, key, wantsSet: true },
-    { ...head, type: 'confirm', bucketId: 1, digests: key },
-    { ...head, type: 'confirmResponse', failure: undefined, isDurable: true, areSame: key },
-    { ...head, type: 'write', bucketId: 1, versionSetBytesMax: 9, durability: 'sync', key, mutation: key },
-    { ...head, ...ack, type: 'writeResponse', failure: undefined, set: key },
-    {
-      ...head,
-      type: 'merge',
-      bucketId: 1,
-      isChecked: true,
-      durability: 'os',
-      entries: [{ key, set: key }],
-      hintFor: nodeId,
-    },
-    {
-      ...head,
-      type: 'mergeResponse',
-      failure: undefined,
-      credit: 0,
-      results: [
-        { ...ack, causalContext: key },
-        { code: 'NOT_LEADER', outcome: 'none', term: 5 },
-      ],
-    },
-    { ...head, type: 'mergeResponse', failure: { code: 'OVERLOADED', outcome: 'none' }, credit: 3, results: [] },
-    { ...head, type: 'read', bucketId: 1, key, wantsSet: true, term: 2 ** 40 },
-    {
-      ...head,
-      type: 'merge',
-      bucketId: 1,
-      isChecked: false,
-      durability: 'sync',
-      entries: [
-        { key, set: key, term: 2 ** 40 },
-        { key, set: key },
-      ],
-      hintFor: undefined,
-    },
-    {
-      ...head,
-      type: 'forward',
-      bucketId: 1,
-      partition: 5,
-      untilMs: 1.7e12,
-      term: 2 ** 40,
-      silent: [nodeId],
-      request: key,
-    },
-    { ...head, type: 'forwardResponse', failure: undefined, replicas: 3, acks: [nodeId, nodeId], response: key },
-    {
-      ...head,
-      type: 'forwardResponse',
-      failure: { code: 'NOT_LEADER', outcome: 'none', term: 2 ** 40 },
-      replicas: 0,
-      acks: [],
-      response: key,
-    },
-    {
-      ...head,
-      type: 'readResponse',
-      failure: undefined,
-      bootId: 5,
-      isDurable: true,
-      digest: { low: 1, high: 2 },
-      set: key,
-      promised: 2 ** 40,
-    },
-  ]
-  return {
-    inputs: messages.map(encodePeerMessage),
-    check: (input) => {
-      const message = decodePeerMessage(input)
-      if (message !== undefined) assert.deepEqual(decodePeerMessage(encodePeerMessage(message)), message)
       return message !== undefined
     },
   }

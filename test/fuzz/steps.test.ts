@@ -1,4 +1,5 @@
 /** Fuzzes what peers send about strong buckets. A step must run on all that the decoders accept. */
+
 import assert from 'node:assert/strict'
 import { stampOfBallot } from '../../src/versions/ballot.ts'
 import {
@@ -12,13 +13,13 @@ import {
   decodeRequest,
   decodeResponse,
   encodeIntent,
-  encodeRequest,
   encodeResponse,
   type StepRequest,
 } from '../../src/versions/strong/request-codec.ts'
 import { refusal } from '../../src/versions/strong/responses.ts'
 import { runStep } from '../../src/versions/strong/step.ts'
 import { metadataHeadBytes } from '../../src/versions/version-set.ts'
+import { encodeRequest } from '../support/entries.ts'
 import { setOf, versionOf } from '../versions/sets.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'
 import { fuzz } from './fuzzing.ts'
@@ -60,7 +61,7 @@ fuzz('a step runs any request that is accepted, and on any key metadata', () => 
     inputs: [held, ...requests.map((request) => encodeRequest(request).slice())],
     check: (input, random) => {
       if (input.length >= metadataHeadBytes) run(random.pick(requests), input)
-      const request = decodeRequest(input)
+      const request = decodeRequest(requests[0]!.operations[0]!.key, input)
       if (request === undefined) return false
       assert.equal(Buffer.compare(encodeRequest(request), input), 0)
       run(request, held)

@@ -2,9 +2,11 @@
  * Fuzzes the mutations and version sets that peers send. Bytes that a decoder accepts must not
  * break the code behind it, so they are also applied, merged and stored.
  */
+
 import assert from 'node:assert/strict'
+import { EntryFlag } from '../../src/batch/entry.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
-import type { Merged, WrittenSet } from '../../src/replication/replica/local-shards.ts'
 import { decodeSet, encodeSet } from '../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { apply, needsStrongBucket } from '../../src/versions/mutation.ts'
@@ -13,6 +15,7 @@ import { emptyKeyMetadata, encodeKeyMetadata } from '../../src/versions/strong/k
 import { counterOf, emptyVersionSet, join, type VersionSet } from '../../src/versions/version-set.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
+import { entryOf, mergeEntry } from '../support/entries.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
 import { dedupIdOf, mutationOf, plainActors, setOf, versionOf } from '../versions/sets.ts'
 import { fuzz } from './fuzzing.ts'
@@ -112,12 +115,11 @@ fuzz('a shard applies or refuses any mutation and any version set of a peer', ()
       // Extreme stamps and counters stay in a key, and then most writes would lose.
       if (++executions % 500 === 0) fixture = open()
       const key = keys[random.below(keys.length)]!
-      const write = { bucketId: 1, key, mutation: input, versionSetBytesMax: 2000, durability: 'os' } as const
-      const written = fixture.wait<WrittenSet>((done) => fixture.replica.write(write, 1000, done))
-      const merged = fixture.wait<Merged>((done) => fixture.replica.merge(1, key, input, true, 'os', 1000, done))
+      const written = fixture.run(entryOf(FrameKind.write, key, input, { flags: EntryFlag.replicated, bytesMax: 2000 }))
+      const merged = fixture.run(mergeEntry(key, input, { flags: EntryFlag.checked }))
       for (const { error } of [written, merged]) assert.notEqual(error?.code, 'INTERNAL')
-      for (const set of [written.response?.set, merged.response?.causalContext]) {
-        if (set !== undefined) decoded(set, new ActorRegistry())
+      for (const set of [written.response?.body, merged.response?.body]) {
+        if (set !== undefined && set.length > 0) decoded(set, new ActorRegistry())
       }
       assert.deepEqual(fixture.failures, [])
       return written.error === undefined || merged.error === undefined

@@ -1,8 +1,9 @@
-/** Merge commands, dot sets and hash trees of a shard, in a simulated node. */
+/** Merges, dot sets and hash trees of a shard, in a simulated node. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
+import type { Entry } from '../../src/batch/entry.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import type { Topology } from '../../src/cluster/topology/topology.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
@@ -18,8 +19,8 @@ import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { toHex } from '../support/bytes.ts'
+import { mergeEntry, submit, writeEntry } from '../support/entries.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
-import { writeCommand } from './write-commands.ts'
 
 const key = Buffer.from('{tag}key')
 const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
@@ -57,16 +58,17 @@ function setOf(
   return encodeSet({ ...emptyVersionSet, versions, vector }, actors)
 }
 
+/** Submits an entry and waits. Returns its error, if any. */
+function run(sim: ClusterSim, node: SimNode, entry: Entry): SunwiseError | undefined {
+  const errors: (SunwiseError | undefined)[] = []
+  node.act(({ localShards }) => submit(localShards, node.clock, entry, (error) => errors.push(error)))
+  assert.ok(sim.passUntil(() => errors.length > 0, 3000))
+  return errors[0]
+}
+
 /** Merges and waits. Returns the error code, or 'ok'. */
 function merge(sim: ClusterSim, node: SimNode, set: Uint8Array, bucketId = 1): string {
-  let said: string | undefined
-  node.act(({ localShards }) =>
-    localShards.merge(bucketId, key, set, false, 'sync', 1000, (error) => {
-      said = error?.code ?? 'ok'
-    }),
-  )
-  assert.ok(sim.passUntil(() => said !== undefined, 3000))
-  return said!
+  return run(sim, node, mergeEntry(key, set, { bucketId, durability: 'sync' }))?.code ?? 'ok'
 }
 
 const textOf = (sim: ClusterSim, node: SimNode): string =>
@@ -279,16 +281,8 @@ test('Shard: the hash tree omits stable deletes and values that expired on all c
 
 test('Shard: a replica attests only writes that are on stable storage', () => {
   const { sim, node } = nodeAlone()
-  const mergeUnsynced = (counter: number): void => {
-    let isDone = false
-    node.act(({ localShards }) =>
-      localShards.merge(1, key, setOf([[0, counter, 'x']], [{ actor: 0, counter }]), false, 'os', 1000, (error) => {
-        assert.equal(error, undefined)
-        isDone = true
-      }),
-    )
-    assert.ok(sim.passUntil(() => isDone, 2000))
-  }
+  const mergeUnsynced = (counter: number): void =>
+    assert.ifError(run(sim, node, mergeEntry(key, setOf([[0, counter, 'x']], [{ actor: 0, counter }]))))
   mergeUnsynced(1)
   sim.pass(1000)
   mergeUnsynced(2)
@@ -312,20 +306,13 @@ test('Shard: a put that leaves siblings above the size limit is refused, a delet
   const both = [0, 1].map((actor) => ({ actor, counter: 1 }))
   const [first] = both.map(({ actor, counter }) => [{ low: 100 + actor, high: 5, counter }])
   const write = (isDelete: boolean, valueBytes: number, context: readonly ContextEntry[] | undefined): string => {
-    let said = ''
     const parts = {
       kind: isDelete ? 'delete' : 'put',
       operand: Buffer.alloc(valueBytes),
       context: context && { vector: context, lastBlindStamp: undefined, dot: undefined },
     } as const
-    const command = writeCommand(key, node.clock.epochMs(), parts, { versionSetBytesMax: 1000 })
-    node.act(({ localShards }) =>
-      localShards.write(command, 1000, (error) => {
-        said = error === undefined ? 'ok' : `${error.code} ${error.outcome}`
-      }),
-    )
-    assert.ok(sim.passUntil(() => said !== '', 3000))
-    return said
+    const error = run(sim, node, writeEntry(key, node.clock.epochMs(), parts, { bytesMax: 1000 }))
+    return error === undefined ? 'ok' : `${error.code} ${error.outcome}`
   }
   const dots = both.map(({ actor, counter }) => [actor, counter, large] as const)
   assert.equal(merge(sim, node, setOf(dots, both)), 'ok')
@@ -349,8 +336,7 @@ test('Shard: the maximum siblings of all replicas fit into one record of the sma
     const value = 'x'.repeat(Math.floor(share / Limits.siblingsMax) - 64)
     const dots = Array.from({ length: Limits.siblingsMax }, (_, at) => [actor, at + 1, value] as const)
     const set = setOf(dots, [{ actor, counter: Limits.siblingsMax }])
-    const { error } = fixture.wait((done) => fixture.replica.merge(1, key, set, false, 'os', 1000, done))
-    assert.equal(error, undefined)
+    assert.ifError(fixture.run(mergeEntry(key, set)).error)
   }
   assert.equal(fixture.get(key).values.length, replicas * Limits.siblingsMax)
 })
@@ -359,13 +345,8 @@ test('Shard: a blind write that would reuse a counter is refused, and requests a
   const clock = new SimClock()
   const fixture = new ShardFixture({ disk: new SimDisk(), clock }).open()
   const write = (text: string): string | undefined => {
-    let said: string | undefined
     const parts = { operand: Buffer.from(text), isBlind: true }
-    fixture.replica.write(writeCommand(key, clock.epochMs(), parts, { durability: 'sync' }), 1000, (error) => {
-      said = error?.code ?? 'ok'
-    })
-    fixture.iterate()
-    return said
+    return fixture.run(writeEntry(key, clock.epochMs(), parts, { durability: 'sync' })).error?.code ?? 'ok'
   }
   assert.deepEqual([write('first'), write('second')], ['ok', 'ok'])
   // Simulates a shard that forgot its own counters.

@@ -2,6 +2,7 @@
  * Comparisons of large partitions. They take several iterations, in which other requests are
  * served.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteReader } from '../../src/base/bytes.ts'
@@ -14,8 +15,8 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { visitPartition } from '../storage/partitions/partition-scan.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { writeEntry } from '../support/entries.ts'
 import { type Result, ShardFixture, send } from '../support/shard-fixture.ts'
-import { writeCommand } from './write-commands.ts'
 
 const partition = partitionOfSlot(slotOfKey(bytesOf('{tag}'), 0, 5))
 const hashSeed = { low: 5, high: 6 }
@@ -26,9 +27,7 @@ const sliceRecordsMax = 1500
 function write(fixture: ShardFixture, name: string, isDelete = false): void {
   const key = bytesOf(`{tag}${name}`)
   const parts = isDelete ? ({ kind: 'delete' } as const) : { operand: bytesOf('value') }
-  fixture.replica.write(writeCommand(key, fixture.options.clock.epochMs(), parts), 1000, (error) =>
-    assert.equal(error, undefined),
-  )
+  fixture.submit(writeEntry(key, fixture.options.clock.epochMs(), parts), assert.ifError)
 }
 
 function fixtureWithKeys(): ShardFixture {

@@ -1,10 +1,12 @@
 /** What a shard does for writes that other replicas also get: closed time, checks, dedup ids. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { type Entry, EntryFlag } from '../../src/batch/entry.ts'
+import type { Result } from '../../src/batch/result.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
-import type { Merged, WrittenSet } from '../../src/replication/replica/local-shards.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
 import { decodeSet, encodeSet } from '../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
@@ -15,9 +17,9 @@ import { emptyVersionSet, type VersionSet } from '../../src/versions/version-set
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
+import { mergeEntry, writeEntry } from '../support/entries.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
 import { dedupIdOf } from '../versions/sets.ts'
-import { writeCommand } from './write-commands.ts'
 
 const key = bytesOf('key')
 const partition = partitionOfKey(key)
@@ -54,7 +56,7 @@ class Replica {
 
   get held(): VersionSet {
     const { store, replica } = this.fixture
-    return store.setAt(store.find(partition, replica.hashOf(1, key), 1, key, 0, key.length))
+    return store.setAt(store.find(partition, replica.hashOf(mergeEntry(key, key)), 1, key, 0, key.length))
   }
 
   decoded(bytes: Uint8Array): VersionSet {
@@ -63,19 +65,19 @@ class Replica {
     return set
   }
 
-  write(parts: Partial<Mutation>): WrittenSet {
-    const command = writeCommand(key, this.clock.epochMs(), parts)
-    const { error, response } = this.fixture.wait<WrittenSet>((done) => this.fixture.replica.write(command, 1000, done))
-    assert.equal(error, undefined)
+  #run(entry: Entry): Result {
+    const { error, response } = this.fixture.run(entry)
+    assert.ifError(error)
     return response!
   }
 
-  merge(set: VersionSet, isChecked = true): Merged {
-    const bytes = encodeSet(set, this.#actors)
-    const { replica } = this.fixture
-    const merged = this.fixture.wait<Merged>((done) => replica.merge(1, key, bytes, isChecked, 'sync', 1000, done))
-    assert.equal(merged.error, undefined)
-    return merged.response!
+  write(parts: Partial<Mutation>): Result {
+    return this.#run(writeEntry(key, this.clock.epochMs(), parts))
+  }
+
+  merge(set: VersionSet, isChecked = true): Result {
+    const flags = isChecked ? EntryFlag.checked : 0
+    return this.#run(mergeEntry(key, encodeSet(set, this.#actors), { flags, durability: 'sync' }))
   }
 
   /** Tells the shard that the first write of the first actor is stable, and the horizon. */
@@ -117,9 +119,9 @@ test('Shard: a stamp before the closed time is not applied, and the response has
   const closedMs = replica.clock.epochMs() - Limits.stampAgeMsMax
   const late = replica.write({ isBlind: true, stamp: stampAt(closedMs - 1) })
   assert.equal(late.closedMs, closedMs)
-  assert.deepEqual([replica.decoded(late.set), replica.held], [emptyVersionSet, emptyVersionSet])
+  assert.deepEqual([replica.decoded(late.body), replica.held], [emptyVersionSet, emptyVersionSet])
   const inTime = replica.write({ isBlind: true, stamp: stampAt(closedMs) })
-  assert.deepEqual(replica.decoded(inTime.set).lastBlindStamp, stampAt(closedMs))
+  assert.deepEqual(replica.decoded(inTime.body).lastBlindStamp, stampAt(closedMs))
 })
 
 test('Shard: the horizon stays closed after a restart with the clock set back', () => {
@@ -158,8 +160,8 @@ test('Shard: a checked merge returns the set without values only if the replica 
   const causalContextAfter = (held: VersionSet, isChecked = true): VersionSet | undefined => {
     const replica = new Replica()
     replica.merge(held)
-    const { causalContext } = replica.merge(sent, isChecked)
-    return causalContext && replica.decoded(causalContext)
+    const { body } = replica.merge(sent, isChecked)
+    return body.length === 0 ? undefined : replica.decoded(body)
   }
   assert.equal(causalContextAfter(emptyVersionSet), undefined)
   assert.equal(causalContextAfter(sent), undefined)

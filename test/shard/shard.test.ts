@@ -1,13 +1,13 @@
 /**
  * How a shard applies commands: grouping, order, visibility, preconditions, limits and responses.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { errorNumberOf } from '../../src/base/errors.ts'
+import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
 import type { ReadResponse, WriteRequestOptions, WriteResponse } from '../../src/replication/requests.ts'
-import { ShardResults } from '../../src/shard/shard-results.ts'
 import { MemoryBudget } from '../../src/storage/space/memory-budget.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -337,11 +337,8 @@ test('Shard: a write whose response is lost times out with outcome unknown, but 
 test('Shard: a response with STORE_FULL advises a memory size, whatever the expiry of the key', (t) => {
   const { fixture } = openFixture()
   t.mock.getter(MemoryBudget.prototype, 'memoryMiBWanted', () => 70_000)
-  const { toWrite } = ShardResults.prototype
-  t.mock.method(ShardResults.prototype, 'toWrite', function (this: ShardResults, ...args: Parameters<typeof toWrite>) {
-    args[2] = errorNumberOf.get('STORE_FULL')!
-    toWrite.apply(this, args)
-  })
+  t.mock.method(fixture.store, 'allocate', () => 0)
+  fixture.store.refusal = new SunwiseError('STORE_FULL', 'No memory')
   const [lasting, expiring] = [{}, { ttlMs: 60_000 }].map((options) => fixture.put(key, bytesOf('v'), options).error!)
   assert.match(lasting!.message, /start with --memory 70000mb$/)
   assert.equal(expiring!.message, lasting!.message)

@@ -1,9 +1,11 @@
 /** The memory budget: the store stays within it, and overwrites and deletes never use it up. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ErrorCode } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Durability } from '../../src/config.ts'
+import { recordBytesMaxOf } from '../../src/storage/log/log-control.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
@@ -84,7 +86,7 @@ function assertHolds(
 }
 
 test('Store: at its memory budget it flushes, serves reads and stays within the budget', () => {
-  for (const bytes of [0, 60, 700, 3500]) {
+  for (const bytes of [0, 60, 700, recordBytesMaxOf(segmentBytes) - 64]) {
     const { fixture } = openFixture()
     const held = fill(fixture, bytes)
     assertHolds(fixture, held)

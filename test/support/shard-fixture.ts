@@ -8,6 +8,8 @@ import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { bucketIdOf } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import type { Entry } from '../../src/batch/entry.ts'
+import type { Result as EntryResult } from '../../src/batch/result.ts'
 import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
@@ -16,6 +18,7 @@ import { runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import type {
+  Callback,
   ReadResponse,
   ResolvedBucket,
   WriteRequestOptions,
@@ -38,6 +41,7 @@ import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bucketOf as anyBucketOf } from './bucket.ts'
+import { submit } from './entries.ts'
 import {
   closeStore,
   crc32,
@@ -391,7 +395,16 @@ export class ShardFixture {
     }
   }
 
+  /** Sends an entry to the shards, as the node thread does. */
+  submit(entry: Entry, done: Callback<EntryResult>, timeoutMs?: number): void {
+    submit(this.replica, this.options.clock, entry, done, timeoutMs)
+  }
+
   // Requests that run iterations until they get responses.
+
+  run(entry: Entry): Result<EntryResult> {
+    return this.wait((done) => this.submit(entry, done))
+  }
 
   put(
     key: Uint8Array,

@@ -11,7 +11,9 @@ import {
   contextTokenBytesMax,
   contextVectorOf,
   decodeContext,
-  encodeContext,
+  encodeSeen,
+  seenBytes,
+  signContext,
 } from '../../src/versions/context.ts'
 import type { Stamp } from '../../src/versions/stamp.ts'
 import {
@@ -57,12 +59,12 @@ const contextOf = (vector: ContextEntry[], dot?: ContextEntry, lastBlindStamp?: 
   dot,
 })
 
-function encoded(returned: Vector, dot?: VectorEntry, lastBlindStamp?: Stamp): Uint8Array {
+function encoded(returned: Vector, dot?: VectorEntry, lastBlindStamp?: Stamp, table = actors): Uint8Array {
   const into = new Uint8Array(contextTokenBytesMax)
-  const requested = [partition, bucketId, key, 0, key.length] as const
-  const bytes = encodeContext(siphash, into, 0, ...requested, seenOf(returned, dot, lastBlindStamp), actors)
-  assert.equal(bytes, contextBytes(returned.length, into[0]))
-  return into.slice(0, bytes)
+  const seen = seenOf(returned, dot, lastBlindStamp)
+  encodeSeen(into, 0, partition, seen, table)
+  signContext(siphash, into, seenBytes(seen), bucketId, key, 0, key.length)
+  return into.slice(0, contextBytes(returned.length, into[0]))
 }
 
 function decodedAs(
@@ -83,7 +85,7 @@ function decodedAs(
   )
 }
 
-test('encodeContext() writes a stable format, sorted by actor id', () => {
+test('encodeSeen() writes a stable format, sorted by actor id', () => {
   const expected = [
     '01 ff03 0300',
     '02000000 01000000 ffffffff ffff',
@@ -95,7 +97,7 @@ test('encodeContext() writes a stable format, sorted by actor id', () => {
   assert.equal(toHex(encoded([])), '01ff030000a8d09aa9a8903fde')
 })
 
-test('encodeContext() writes a dot before the vector', () => {
+test('encodeSeen() writes a dot before the vector', () => {
   const dot = { actor: 0, counter: 2 ** 40 + 9 }
   const expected = ['05 ff03 0100', '44332211 00000080 09000000 0001', '02000000 01000000 ffffffff ffff']
   const token = encoded(vector.slice(2), dot)
@@ -137,39 +139,32 @@ test('decodeContext() returns the encoded vector with actor ids', () => {
   )
 })
 
-test('encodeContext() and decodeContext() stay within the given byte ranges', () => {
+test('encodeSeen() and decodeContext() stay within the given byte ranges', () => {
   const into = new Uint8Array(100).fill(0xee)
   const padded = new Uint8Array(20).fill(0xdd)
   padded.set(key, 5)
-  const bytes = encodeContext(siphash, into, 9, partition, bucketId, padded, 5, 5 + key.length, seenOf(vector), actors)
+  const bytes = contextBytes(vector.length)
+  encodeSeen(into, 9, partition, seenOf(vector), actors)
+  signContext(siphash, into.subarray(9), seenBytes(seenOf(vector)), bucketId, padded, 5, 5 + key.length)
   assert.deepEqual(into.slice(9, 9 + bytes), encoded(vector))
   assert.ok(into.every((byte, at) => (at >= 9 && at < 9 + bytes) || byte === 0xee))
   const decoded = decodeContext(siphash, into, 9, 9 + bytes, partition, bucketId, padded, 5, 5 + key.length)
   assert.deepEqual(decoded, contextOf(entries))
 })
 
-test('encodeContext() returns a token that does not depend on actor indices', () => {
+test('encodeSeen() returns a token that does not depend on actor indices', () => {
   const reversed: ActorTable = {
     highOf: (index) => actors.highOf(2 - index),
     lowOf: (index) => actors.lowOf(2 - index),
   }
   const same = vector.map(({ actor, counter }) => ({ actor: 2 - actor, counter })).reverse()
-  const into = new Uint8Array(100)
-  const bytes = encodeContext(siphash, into, 0, partition, bucketId, key, 0, key.length, seenOf(same), reversed)
-  assert.deepEqual(into.slice(0, bytes), encoded(vector))
+  assert.deepEqual(encoded(same, undefined, undefined, reversed), encoded(vector))
 })
 
-test('encodeContext() writes nothing if the token does not fit or has too many actors', () => {
-  const short = new Uint8Array(contextBytes(3) - 1)
-  assert.equal(encodeContext(siphash, short, 0, partition, bucketId, key, 0, key.length, seenOf(vector), actors), 0)
-  assert.ok(short.every((byte) => byte === 0))
-  const large = new Uint8Array(10_000)
-  const many = Array.from({ length: contextEntriesMax + 1 }, (_, index) => ({ actor: index, counter: 1 }))
+test('decodeContext() accepts a token with the maximum number of actors', () => {
+  const many = Array.from({ length: contextEntriesMax }, (_, index) => ({ actor: index + 1, counter: 1 }))
   const dot = { actor: 0, counter: 2 }
-  const requested = [partition, bucketId, key, 0, key.length] as const
-  assert.equal(encodeContext(siphash, large, 0, ...requested, seenOf(many, dot, lastBlindStamp), actors), 0)
-  assert.ok(large.every((byte) => byte === 0))
-  const largest = encoded(many.slice(1), dot, lastBlindStamp)
+  const largest = encoded(many, dot, lastBlindStamp)
   assert.ok(largest.length <= contextTokenBytesMax && largest.length > contextTokenBytesMax - 14)
   assert.equal((decodedAs(largest) as Context).vector.length, contextEntriesMax)
 })
@@ -258,7 +253,7 @@ test('decodeContext() rejects correctly signed tokens that are not in canonical 
   assert.equal(decodedAs(sign(`05ff030000${entryOf(low, '000000000000')}`)), 'form', 'a dot with a counter of 0')
 })
 
-test('encodeContext() writes the last blind stamp before the dot', () => {
+test('encodeSeen() writes the last blind stamp before the dot', () => {
   const expected = [
     '07 ff03 0100',
     '03000000 00000400 ffffffff ffff1f00',

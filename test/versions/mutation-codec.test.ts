@@ -15,15 +15,15 @@ const entryHex = '01000000 02000080 0300000001000000'
 const noOperand = new Uint8Array(0)
 
 const golden: readonly (readonly [mutation: Mutation, hex: string])[] = [
-  [mutationOf(), '01 00 0000 03000000 0000000000000000 00 010203'],
-  [mutationOf({ kind: 'delete', operand: noOperand }), '02 00 0000 00000000 0000000000000000 00'],
+  [mutationOf(), '01 00 0000 03000000 0000000000000000 00000000 01020300'],
+  [mutationOf({ kind: 'delete', operand: noOperand }), '02 00 0000 00000000 0000000000000000 00000000'],
   [
     mutationOf({ contentType: 'a/b', expiresAtMs: 2 ** 32 + 5 }),
-    '01 01 0000 03000000 0500000001000000 03 612f62 010203',
+    '01 01 0000 03000000 0500000001000000 03000000 612f6200 01020300',
   ],
   [
     mutationOf({ contentType: 'application/json', stamp, isBlind: true }),
-    `01 05 0300 03000000 0000000000000000 00 010203 ${stampHex}`,
+    `01 05 0300 03000000 0000000000000000 00000000 01020300 ${stampHex}`,
   ],
   [
     mutationOf({
@@ -31,27 +31,27 @@ const golden: readonly (readonly [mutation: Mutation, hex: string])[] = [
       needsDedupId: true,
       context: { vector: [entry], lastBlindStamp: { timeUs: 4, id: 5 }, dot: { ...entry, counter: 6 } },
     }),
-    `01 00 3d00 03000000 0000000000000000 00 010203 ${stampHex} 0100 ${entryHex}
+    `01 00 3d00 03000000 0000000000000000 00000000 01020300 ${stampHex} 0100 ${entryHex}
      0400000000000000 0500000000000000 01000000 02000080 0600000000000000`,
   ],
   [
     mutationOf({ operand: noOperand, condition: { ifMatch: undefined, ifNoneMatch: true } }),
-    '01 00 4000 00000000 0000000000000000 00',
+    '01 00 4000 00000000 0000000000000000 00000000',
   ],
   [
     mutationOf({ operand: noOperand, condition: { ifMatch: '*', ifNoneMatch: false } }),
-    '01 00 8000 00000000 0000000000000000 00',
+    '01 00 8000 00000000 0000000000000000 00000000',
   ],
   [
     mutationOf({
       context: { vector: [], lastBlindStamp: undefined, dot: undefined },
       condition: { ifMatch: [{ term: 7, sequence: 8 }], ifNoneMatch: false },
     }),
-    '01 00 0801 03000000 0000000000000000 00 010203 0000 01 0700000000000000 0800000000000000',
+    '01 00 0801 03000000 0000000000000000 00000000 01020300 0000 01 0700000000000000 0800000000000000',
   ],
-  [mutationOf({ kind: 'touch', operand: noOperand, expiresAtMs: 9 }), '03 00 0000 00000000 0900000000000000 00'],
-  [mutationOf({ kind: 'get', operand: noOperand }), '04 00 0000 00000000 0000000000000000 00'],
-  [mutationOf({ kind: 'check', operand: noOperand }), '05 00 0000 00000000 0000000000000000 00'],
+  [mutationOf({ kind: 'touch', operand: noOperand, expiresAtMs: 9 }), '03 00 0000 00000000 0900000000000000 00000000'],
+  [mutationOf({ kind: 'get', operand: noOperand }), '04 00 0000 00000000 0000000000000000 00000000'],
+  [mutationOf({ kind: 'check', operand: noOperand }), '05 00 0000 00000000 0000000000000000 00000000'],
 ]
 
 test('encodeMutation() is part of the peer protocol: its bytes never change', () => {
@@ -77,7 +77,7 @@ test('writeMutation() and decodeMutation() stay within the given byte range', ()
 test('encodeMutation() stores a common content type as a code', () => {
   for (const contentType of ContentTypes.slice(1)) {
     const bytes = encodeMutation(mutationOf({ contentType }))
-    assert.deepEqual([bytes.length, decodeMutation(bytes)?.contentType], [20, contentType])
+    assert.deepEqual([bytes.length, decodeMutation(bytes)?.contentType], [24, contentType])
   }
 })
 
@@ -107,4 +107,5 @@ test('decodeMutation() rejects mutations that break a rule', () => {
   assert.equal(decodeMutation(plain.with(1, ContentTypes.length)), undefined, 'an unknown content type')
   assert.equal(decodeMutation(plain.with(2, 16)), undefined, 'a last blind stamp without a context')
   assert.equal(decodeMutation(plain.with(3, 2)), undefined, 'an unknown flag')
+  assert.equal(decodeMutation(plain.with(-1, 1)), undefined, 'padding that is not zero')
 })

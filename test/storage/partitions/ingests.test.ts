@@ -1,8 +1,11 @@
 /** How a shard stores the chunks of a transfer as tables, while it takes other writes. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteWriter, u32At } from '../../../src/base/bytes.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { EntryFlag } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Callback } from '../../../src/replication/requests.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
@@ -15,6 +18,7 @@ import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
+import { entryOf, mergeEntry } from '../../support/entries.ts'
 import { ShardFixture, send } from '../../support/shard-fixture.ts'
 import { crc32, hashSeed, tableJobs } from '../../support/sim-store.ts'
 import { treeFromScratch } from './partition-scan.ts'
@@ -121,7 +125,7 @@ class Fixture {
 
   merge(name: string, set: VersionSet): void {
     const start = (done: Callback<unknown>): void =>
-      this.node.replica.merge(1, keyOf(name), encodeSet(set, actors), false, 'sync', 1000, done)
+      this.node.submit(mergeEntry(keyOf(name), encodeSet(set, actors), { durability: 'sync' }), done)
     const result = send(start)
     this.node.iterate()
     assert.deepEqual([result.calls, result.error], [1, undefined])
@@ -134,8 +138,9 @@ class Fixture {
   }
 
   held(name: string): string {
-    const { response } = send<{ set: Uint8Array }>((done) => this.node.replica.read(1, keyOf(name), 1000, done, true))
-    const { versions } = decodeSet(response!.set, 0, response!.set.length, new ActorRegistry().indexOf) as VersionSet
+    const read = entryOf(FrameKind.read, keyOf(name), new Uint8Array(0), { flags: EntryFlag.repair })
+    const { body } = send<{ body: Uint8Array }>((done) => this.node.submit(read, done)).response!
+    const { versions } = decodeSet(body, 0, body.length, new ActorRegistry().indexOf) as VersionSet
     return versions.map(({ tombstone, value }) => (tombstone ? '†' : Buffer.from(value).toString())).join(' ')
   }
 }

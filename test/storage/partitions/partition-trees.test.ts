@@ -3,6 +3,7 @@
  * stable, and data moves between memory and tables. During a pass and after it, a tree must equal
  * one that is built from all data at once.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
@@ -14,12 +15,12 @@ import { RecordTree } from '../../../src/storage/partitions/record-tree.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
 import type { ShardStore } from '../../../src/storage/store.ts'
 import type { Version } from '../../../src/versions/version-set.ts'
-import { writeCommand } from '../../shard/write-commands.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf } from '../../support/bytes.ts'
+import { mergeEntry, writeEntry } from '../../support/entries.ts'
 import { ShardFixture } from '../../support/shard-fixture.ts'
 import { closeStore, tableJobs } from '../../support/sim-store.ts'
 import { scale, seed } from '../../tier.ts'
@@ -152,8 +153,8 @@ class Run {
       needsDedupId: random.chance(1, 10),
     } as const
     const durability = random.pick(['os', 'os', 'os', 'sync'] as const)
-    const write = writeCommand(random.pick(this.keys), clock.epochMs(), parts, { durability })
-    this.fixture.replica.write(write, 60_000, okOrRefused)
+    const write = writeEntry(random.pick(this.keys), clock.epochMs(), parts, { durability })
+    this.fixture.submit(write, okOrRefused, 60_000)
   }
 
   /** Merges a write of another node. */
@@ -175,7 +176,7 @@ class Run {
     const vector = [{ actor, counter }, ...(actor < 2 && random.chance(1, 2) ? [{ actor: 2, counter: 1 }] : [])]
     const set = encodeSet({ versions: [version], vector, lastBlindStamp: undefined, dedupIds: [] }, others)
     this.tally.merges++
-    this.fixture.replica.merge(1, random.pick(this.keys), set, false, 'os', 60_000, okOrRefused)
+    this.fixture.submit(mergeEntry(random.pick(this.keys), set), okOrRefused, 60_000)
   }
 
   growStable(): void {

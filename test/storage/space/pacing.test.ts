@@ -1,15 +1,16 @@
 /** The purger and the recycler of one shard, whose jobs and ticks run only when the test says so. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import { writeCommand } from '../../shard/write-commands.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf } from '../../support/bytes.ts'
+import { writeEntry } from '../../support/entries.ts'
 import { ShardFixture } from '../../support/shard-fixture.ts'
 import { logDirectory, tableJobs } from '../../support/sim-store.ts'
 import { StoreFixture } from '../../support/store-fixture.ts'
@@ -113,8 +114,8 @@ test('A compaction right after a flush keeps the tombstones that another replica
   fixture.settle()
   const { clock } = fixture.options
   for (const name of names) {
-    const command = writeCommand(bytesOf(name.padEnd(100)), clock.epochMs(), { kind: 'delete', isBlind: false })
-    fixture.replica.write(command, 1000, (error) => assert.equal(error, undefined))
+    const entry = writeEntry(bytesOf(name.padEnd(100)), clock.epochMs(), { kind: 'delete', isBlind: false })
+    fixture.submit(entry, assert.ifError)
     fixture.settle()
   }
   beginFlush()

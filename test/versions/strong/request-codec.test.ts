@@ -7,17 +7,18 @@ import {
   decodeRequest,
   decodeResponse,
   encodeIntent,
-  encodeRequest,
   encodeResponse,
   type StepRequest,
 } from '../../../src/versions/strong/request-codec.ts'
 import { bytesOf, toHex } from '../../support/bytes.ts'
+import { encodeRequest } from '../../support/entries.ts'
 import { operationOf, requestOf, writerOf } from './requests.ts'
 
 const etag = { term: 1, sequence: 2 }
 const etagHex = '0100000000000000 0200000000000000'
 const get = operationOf('get', 'k')
-const getHex = '01000000 6b 11000000 04 00 0000 00000000 0000000000000000 00'
+const getHex = '04 00 0000 00000000 0000000000000000 00000000'
+const decodeForKey = (bytes: Uint8Array) => decodeRequest(bytesOf('k'), bytes)
 
 function assertBytes<Value>(
   encode: (value: Value) => Uint8Array,
@@ -31,8 +32,9 @@ function assertBytes<Value>(
   assert.equal(decode(bytes.subarray(0, -1)), undefined, 'The last byte is needed')
 }
 
-test('encodeRequest() is part of the peer protocol: its bytes never change', () => {
-  assertBytes(encodeRequest, decodeRequest, requestOf(get, get), `00 ${getHex} ${getHex}`)
+test('writeRequest() is part of the peer protocol: its bytes never change', () => {
+  const first = `14000000 ${'00'.repeat(32)} ${getHex}`
+  assertBytes(encodeRequest, decodeForKey, requestOf(get, get), `00000000 ${first} 01000000 6b 14000000 ${getHex}`)
   const numbers = '0100000001000000 0300000000000000 0200000000000000 0400000000000000'
   for (const [flags, parts, recordKey] of [
     ['01', {}, ''],
@@ -40,16 +42,11 @@ test('encodeRequest() is part of the peer protocol: its bytes never change', () 
     ['05', { isRepeat: true }, ''],
   ] as const) {
     const writer = writerOf({ id: 2 ** 32 + 1, sequence: 3, openFrom: 2, timeMs: 4, ...parts })
-    assertBytes(
-      encodeRequest,
-      decodeRequest,
-      { writer, operations: [get] },
-      `${flags} ${numbers} ${recordKey} ${getHex}`,
-    )
+    assertBytes(decode, { writer, operations: [get] }, `${flags}000000 14000000 ${numbers} ${getHex} ${recordKey}`)
   }
   for (const ends of [false, true]) {
     const request = { writer: undefined, slotLock: { id: 5, ends }, operations: [get] }
-    assertBytes(encodeRequest, decodeRequest, request, `${ends ? '18' : '08'} 0500000000000000 ${getHex}`)
+    assertBytes(encodeRequest, decodeForKey, request, `${ends ? '18' : '08'}000000 ${first} 0500000000000000`)
   }
 })
 
@@ -87,14 +84,14 @@ test('encodeIntent() is stored and sent to peers: its bytes never change', () =>
 })
 
 test('decodeRequest() refuses requests beyond the limits', () => {
-  const isTaken = (request: StepRequest): boolean => decodeRequest(encodeRequest(request)) !== undefined
+  const isTaken = (request: StepRequest): boolean => decodeForKey(encodeRequest(request)) !== undefined
   const withCount = (length: number): boolean => isTaken(requestOf(...Array.from({ length }, () => get)))
-  const withKey = (bytes: number): boolean => isTaken(requestOf(operationOf('get', 'k'.repeat(bytes))))
+  const withKey = (bytes: number): boolean => isTaken(requestOf(get, operationOf('get', 'k'.repeat(bytes))))
   const withTime = (timeMs: number): boolean => isTaken({ writer: writerOf({ timeMs }), operations: [get] })
   const { transactionOperationsMax, keyBytesMax } = Limits
-  assert.deepEqual([0, transactionOperationsMax, transactionOperationsMax + 1].map(withCount), [false, true, false])
+  assert.deepEqual([transactionOperationsMax, transactionOperationsMax + 1].map(withCount), [true, false])
   assert.deepEqual([0, keyBytesMax, keyBytesMax + 1].map(withKey), [false, true, false])
   assert.deepEqual([timeMsMax, timeMsMax + 1].map(withTime), [true, false])
   const bytes = encodeRequest({ writer: writerOf(), operations: [get] })
-  for (const flags of [2, 4, 17, 33]) assert.equal(decodeRequest(bytes.with(0, flags)), undefined)
+  for (const flags of [2, 4, 17, 33]) assert.equal(decodeForKey(bytes.with(0, flags)), undefined)
 })

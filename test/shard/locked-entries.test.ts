@@ -1,13 +1,13 @@
-/** Slot locks on a single node, through its coordinator. */
+/** Slot locks on a single node, through its router. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
-import type { TransactionResponse, TransactOperation } from '../../../src/replication/requests.ts'
-import type { SlotLock } from '../../../src/versions/strong/slot-locks.ts'
-import { SimClock } from '../../sim/sim-clock.ts'
-import { SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
-import { ShardFixture, send, strongBucket } from '../../support/shard-fixture.ts'
+import { Limits } from '../../src/config.ts'
+import type { TransactionResponse, TransactOperation } from '../../src/replication/requests.ts'
+import type { SlotLock } from '../../src/versions/strong/slot-locks.ts'
+import { SimClock } from '../sim/sim-clock.ts'
+import { SimDisk } from '../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { ShardFixture, send, strongBucket } from '../support/shard-fixture.ts'
 
 const key = bytesOf('key')
 const put = (text: string): TransactOperation => ({ op: 'put', key, value: bytesOf(text) })

@@ -1,11 +1,15 @@
 /** How a shard stores the steps of strong buckets: alone, and as the leader or a replica in a cluster. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SipHash } from '../../../src/base/siphash.ts'
+import { FrameReader } from '../../../src/batch/batch.ts'
+import { Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { ResultFlag } from '../../../src/batch/result.ts'
 import { partitionOfKey, partitionOfSlot, shardOfPartition } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import type { Merged } from '../../../src/replication/replica/local-shards.ts'
 import type {
   TransactionResponse,
   TransactOperation,
@@ -14,7 +18,7 @@ import type {
 } from '../../../src/replication/requests.ts'
 import { recordKeyOf } from '../../../src/replication/router/idempotency.ts'
 import { intentKeyOf } from '../../../src/shard/strong/reserved-keys.ts'
-import { type KeyedSet, type StepCommand, StepKind, type StepResult } from '../../../src/shard/strong/step-command.ts'
+import { StepKind } from '../../../src/shard/strong/strong-writes.ts'
 import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
@@ -22,16 +26,16 @@ import { readKeySample } from '../../../src/storage/tables/key-sample.ts'
 import { Seek } from '../../../src/storage/tables/table-finder.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import type { Mutation } from '../../../src/versions/mutation.ts'
-import { decodeResponse, encodeRequest, type StepRequest } from '../../../src/versions/strong/request-codec.ts'
+import type { StepRequest } from '../../../src/versions/strong/request-codec.ts'
 import { contentOf, isSettled } from '../../../src/versions/strong/step.ts'
 import type { VersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../../support/entries.ts'
 import { clusterKey, directoryOf, type Result, ShardFixture, strongBucket } from '../../support/shard-fixture.ts'
 import { seal } from '../../support/sim-store.ts'
 import { operationOf, putOf, requestOf, writerOf } from '../../versions/strong/requests.ts'
-import { writeCommand } from '../write-commands.ts'
 
 const [a, b, c] = ['{tag}a', '{tag}b', '{tag}c'] as const
 const partition = partitionOfKey(bytesOf(a))
@@ -91,7 +95,16 @@ class Run {
   isInMemory(name: Key): boolean {
     const { store, replica } = this.fixture
     const key = typeof name === 'string' ? bytesOf(name) : name
-    return store.find(partition, replica.hashOf(strongBucket.id, key), strongBucket.id, key, 0, key.length) !== 0
+    return (
+      store.find(
+        partition,
+        replica.hashOf(mergeEntry(key, key, { bucketId: strongBucket.id })),
+        strongBucket.id,
+        key,
+        0,
+        key.length,
+      ) !== 0
+    )
   }
 
   isInTables(name: Key): boolean {
@@ -290,42 +303,65 @@ test('Steps: idempotency records count as no keys, and leave the tables after th
   assert.ok(!records.some((key) => run.isInTables(key)))
 })
 
+type KeyedSet = { readonly key: Uint8Array; readonly set: Uint8Array }
+type StepParts = { kind?: number; known?: readonly KeyedSet[]; entries?: readonly Entry[]; flags?: number }
+type Stepped = { code: string | undefined; responses: Uint8Array[]; written: KeyedSet[] }
+
 /** A replica in a cluster. */
 class Replica extends Run {
-  #sequence = 1
-
   constructor(actor = 0) {
     super(actor)
     this.fixture.replica.track([partition], true, 1000, assert.ifError)
     this.fixture.settle()
   }
 
-  attempt(term: number, parts: Partial<StepCommand>): Result<StepResult> {
-    const step = { kind: StepKind.run, term, firstSequence: this.#sequence, known: [], items: [], ...parts }
-    this.#sequence += 10
-    return this.fixture.wait((done) =>
-      this.fixture.replica.step(strongBucket.id, bytesOf(a), step, 1 << 20, 1000, done),
+  /** Sends a step as a leader does: a single request is a step by itself. */
+  attempt(
+    term: number,
+    { kind = StepKind.run, known = [], entries = [], flags = EntryFlag.prepared }: StepParts,
+  ): Stepped {
+    const parts = [...known.map(({ key, set }) => mergeEntry(key, set)), ...entries]
+    const fields = {
+      bucketId: strongBucket.id,
+      term,
+      flags,
+      positions: kind,
+      bytesMax: 1 << 20,
+      durability: 'sync',
+    } as const
+    const { error, response } = this.fixture.run(
+      parts.length === 1 && entries.length === 1
+        ? entryOf(FrameKind.apply, parts[0]!.key, parts[0]!.body, fields)
+        : entryOf(FrameKind.step, intentKeyOf(partition), Buffer.concat(parts.map(bytesOfFrame)), fields),
     )
+    const stepped: Stepped = {
+      code: response?.has(ResultFlag.needsPrepare) ? 'needsPrepare' : error?.code,
+      responses: [],
+      written: [],
+    }
+    const frames = response && new FrameReader().open(response, response.bodyStart, response.receiptStart)
+    for (let frame = frames?.next(); frame !== undefined; frame = frames?.next()) {
+      if (frame instanceof Entry) stepped.written.push({ key: frame.key, set: frame.body })
+      else stepped.responses.push(frame.body)
+    }
+    return stepped
   }
 
-  step(term: number, parts: Partial<StepCommand>): readonly KeyedSet[] {
-    const { error, response } = this.attempt(term, parts)
-    assert.ifError(error)
-    return response!.written
+  step(term: number, parts: StepParts): readonly KeyedSet[] {
+    const { code, written } = this.attempt(term, parts)
+    assert.equal(code, undefined)
+    return written
   }
 
   run(term: number, request: StepRequest, known: readonly KeyedSet[] = []): readonly KeyedSet[] {
-    return this.step(term, { known, items: [encodeRequest(request)] })
+    return this.step(term, { known, entries: [applyEntry(request)] })
   }
 
   /** Merges records without asking for a sync. Returns for each 'synced', or what else happened. */
   merge(records: readonly KeyedSet[]): string[] {
     return records.map(({ key, set }) => {
-      const { fixture } = this
-      const { error, response } = fixture.wait<Merged>((done) =>
-        fixture.replica.merge(strongBucket.id, key, set, false, 'os', 1000, done),
-      )
-      return error?.code ?? (response!.isDurable ? 'synced' : 'not synced')
+      const { error, response } = this.fixture.run(mergeEntry(key, set, { bucketId: strongBucket.id }))
+      return error?.code ?? (response!.has(ResultFlag.durable) ? 'synced' : 'not synced')
     })
   }
 }
@@ -346,25 +382,54 @@ test('Steps: a leader builds on the later of its own record and that of other re
   const read = requestOf(operationOf('get', a))
   assert.deepEqual(textsOf(other.run(3, read, first)), ['2'])
   assert.deepEqual(textsOf(one.run(4, read, second)), ['2'])
-  assert.equal(one.attempt(3, { items: [encodeRequest(read)] }).error?.code, 'NOT_LEADER')
+  assert.equal(one.attempt(3, { entries: [applyEntry(read)] }).code, 'NOT_LEADER')
+})
+
+test('Steps: a leader is refused after a step of a later term, and by a record of a later term', () => {
+  for (const request of [requestOf(putOf(a, '1')), requestOf(operationOf('get', a))]) {
+    const [stepped, merged] = [new Replica(), new Replica(10)]
+    stepped.run(2, requestOf(putOf(b, '2')))
+    merged.merge(new Replica(20).run(2, requestOf(putOf(a, '2'))))
+    for (const replica of [stepped, merged])
+      assert.equal(replica.attempt(1, { entries: [applyEntry(request)] }).code, 'NOT_LEADER')
+  }
+})
+
+test('Steps: a key without a record of the term must be prepared first', () => {
+  for (const request of [requestOf(putOf(a, '1')), requestOf(operationOf('get', a))]) {
+    const replica = new Replica()
+    const unprepared = (term: number) => replica.attempt(term, { entries: [applyEntry(request)], flags: 0 }).code
+    assert.deepEqual([unprepared(1), replica.isInMemory(a)], ['needsPrepare', false])
+    replica.run(1, requestOf(putOf(a, '0')))
+    assert.deepEqual([unprepared(1), unprepared(2)], [undefined, 'needsPrepare'])
+  }
+})
+
+test('Steps: a read writes a record of its own term again only if that is unconfirmed', () => {
+  const replica = new Replica()
+  replica.run(1, requestOf(putOf(a, '1')))
+  const read = applyEntry(requestOf(operationOf('get', a)))
+  const unconfirmed = entryOf(FrameKind.read, bytesOf(a), new Uint8Array(0))
+  assert.deepEqual(textsOf(replica.step(1, { entries: [read] })), [])
+  assert.deepEqual(textsOf(replica.step(1, { entries: [read, unconfirmed] })), ['1'])
 })
 
 test('Steps: a leader writes a transaction as its intent, which a later leader completes', () => {
   const [one, other] = [new Replica(), new Replica(10)]
   const request = { writer: writerOf({ timeMs: one.clock.epochMs() }), operations: [putOf(a, '1'), putOf(b, '2')] }
-  const { responses, written } = one.attempt(1, { items: [encodeRequest(request)] }).response!
+  const { responses, written } = one.attempt(1, { entries: [applyEntry(request)] })
   assert.deepEqual(
     written.map(({ key }) => key),
     [intentKeyOf(partition)],
   )
   assert.equal(one.isInMemory(a) || one.isInMemory(b), false)
-  const [claimed] = other.step(2, { kind: StepKind.claimIntent, known: written })
-  const installed = other.step(2, { kind: StepKind.installIntent, items: [contentOf(setOf(claimed!))!.value] })
+  other.step(2, { kind: StepKind.claimIntent, known: written })
+  const installed = other.step(2, { kind: StepKind.installIntent })
   assert.deepEqual(textsOf(installed), ['1', '2'])
   assert.ok(!installed.some((record) => isSettled(setOf(record), 0)))
   assert.deepEqual(textsOf(other.step(2, { kind: StepKind.deleteIntent })), ['-'])
-  const repeated = other.attempt(2, { items: [encodeRequest(request)] }).response!
-  assert.deepEqual([repeated.responses.map(decodeResponse), repeated.written], [responses.map(decodeResponse), []])
+  const repeated = other.attempt(2, { entries: [applyEntry(request)] })
+  assert.deepEqual([repeated.responses, repeated.written], [responses, []])
 })
 
 test('Steps: the claim of a leader that finds no intent defeats the intent of an earlier one', () => {
@@ -383,13 +448,13 @@ test('Steps: a replica syncs every strong record that it merges', () => {
 test('Steps: a replica with a full disk accepts what reads, deletes and begun transactions write', () => {
   const [leader, replica] = [new Replica(), new Replica(10)]
   replica.merge(leader.run(1, requestOf(putOf(a, '1'))))
-  const [intent] = leader.run(1, requestOf(putOf(b, '2'), putOf(c, '3')))
+  leader.run(1, requestOf(putOf(b, '2'), putOf(c, '3')))
   replica.fillDisk()
   const next = new Replica(20)
   const writer = writerOf({ timeMs: next.clock.epochMs() })
   const records = [
     ...next.step(2, { kind: StepKind.claimIntent }),
-    ...next.step(2, { kind: StepKind.installIntent, items: [contentOf(setOf(intent!))!.value] }),
+    ...leader.step(1, { kind: StepKind.installIntent }),
     ...next.run(2, requestOf(operationOf('get', a)), leader.run(1, requestOf(putOf(a, '4')))),
     ...next.run(2, { writer, operations: [operationOf('delete', a)] }),
   ]
@@ -404,8 +469,8 @@ test('Steps: with full memory and disk, deletes of large values in tables need o
   const [led, merged, available, read] = [named('led'), named('merged'), named('available'), named('read', 80)]
   const value = 'x'.repeat(filler.length)
   const write = (key: string, parts: Partial<Mutation>): void => {
-    const command = writeCommand(bytesOf(key), clock.epochMs(), { ...parts, isBlind: true }, { durability: 'sync' })
-    assert.ifError(fixture.wait((done) => fixture.replica.write(command, 1000, done)).error)
+    const entry = writeEntry(bytesOf(key), clock.epochMs(), { ...parts, isBlind: true }, { durability: 'sync' })
+    assert.ifError(fixture.run(entry).error)
   }
   for (const key of [...led, ...read]) node.run(1, requestOf(putOf(key, value)))
   for (const key of merged) node.merge(other.run(1, requestOf(putOf(key, value))))
@@ -415,8 +480,8 @@ test('Steps: with full memory and disk, deletes of large values in tables need o
   node.idle(10_000)
   node.fillDisk(0)
   // A new term writes each key again when it is first read.
-  const refusals = read.map((key) => node.attempt(2, { items: [encodeRequest(requestOf(operationOf('get', key)))] }))
-  assert.equal(refusals.at(-1)!.error?.code, 'DISK_FULL')
+  const refusals = read.map((key) => node.attempt(2, { entries: [applyEntry(requestOf(operationOf('get', key)))] }))
+  assert.equal(refusals.at(-1)!.code, 'DISK_FULL')
   const before = fixture.store.log.position
   for (const key of led) node.run(2, requestOf(operationOf('delete', key)))
   for (const key of merged)
@@ -440,12 +505,15 @@ test('Steps: a step is refused if its values from tables would take half of the 
 
 test('Steps: a shard refuses malformed requests, intents and sets', () => {
   const replica = new Replica()
-  const items = [encodeRequest(requestOf(putOf(a, '1')))]
-  const malformed: Partial<StepCommand>[] = [
-    { items: [...items, filler] },
-    { kind: StepKind.installIntent, items: [filler] },
-    { items, known: [{ key: bytesOf(a), set: filler }] },
+  const entries = [applyEntry(requestOf(putOf(a, '1')))]
+  const intent = { key: intentKeyOf(partition), mutation: putOf(a, 'no intent').mutation }
+  replica.run(1, requestOf(intent))
+  const malformed: StepParts[] = [
+    { entries: [...entries, entryOf(FrameKind.apply, bytesOf(a), filler)] },
+    { entries: [applyEntry(requestOf(putOf(a, '1'), putOf('{other}', '2')))] },
+    { kind: StepKind.installIntent },
+    { entries, known: [{ key: bytesOf(a), set: filler }] },
   ]
-  for (const parts of malformed) assert.equal(replica.attempt(1, parts).error?.code, 'UNPROCESSABLE')
+  for (const parts of malformed) assert.equal(replica.attempt(1, parts).code, 'UNPROCESSABLE')
   assert.equal(replica.isInMemory(a), false)
 })

@@ -1,0 +1,72 @@
+/** Builds entries (src/batch/entry.ts) as the layers above a shard do, and submits them. */
+import { Entry, EntryFlag, type Service } from '../../src/batch/entry.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
+import { handlerOf } from '../../src/batch/operation.ts'
+import { Result } from '../../src/batch/result.ts'
+import { type Durability, DurabilityNumber } from '../../src/config.ts'
+import type { Clock } from '../../src/env.ts'
+import type { Callback } from '../../src/replication/requests.ts'
+import { bareMutation, type Mutation } from '../../src/versions/mutation.ts'
+import { encodeMutation } from '../../src/versions/mutation-codec.ts'
+import {
+  encodeRequestTail,
+  requestBytes,
+  type StepRequest,
+  writeRequest,
+} from '../../src/versions/strong/request-codec.ts'
+
+type Numbers =
+  | 'id'
+  | 'bucketId'
+  | 'level'
+  | 'minEpoch'
+  | 'bytesMax'
+  | 'flags'
+  | 'deadline'
+  | 'user'
+  | 'positions'
+  | 'term'
+export type EntryFields = Partial<Pick<Entry, Numbers> & { readonly durability: Durability }>
+
+export function entryOf(kind: number, key: Uint8Array, body: Uint8Array, fields: EntryFields = {}): Entry {
+  const { bucketId = 1, durability = 'os', ...numbers } = fields
+  const entry = new Entry().create(kind, bucketId, key, body.length)
+  entry.u8.set(body, entry.bodyStart)
+  return Object.assign(entry, numbers, { durability: DurabilityNumber[durability] })
+}
+
+let lastId = 0
+
+/** Returns a replicated, empty put that replaces all that the replica holds, unless `parts` say otherwise. */
+export function writeEntry(key: Uint8Array, nowMs: number, parts: Partial<Mutation>, fields: EntryFields = {}): Entry {
+  const stamp = { timeUs: 1000 * Math.floor(nowMs), id: ++lastId }
+  const mutation = encodeMutation({ ...bareMutation('put'), contentType: 'text/plain', stamp, ...parts })
+  return entryOf(FrameKind.write, key, mutation, { flags: EntryFlag.replicated, bytesMax: 1024, ...fields })
+}
+
+export function mergeEntry(key: Uint8Array, record: Uint8Array, fields: EntryFields = {}): Entry {
+  return entryOf(FrameKind.replicate, key, record, fields)
+}
+
+export function encodeRequest(request: StepRequest): Uint8Array {
+  const tail = encodeRequestTail(request)
+  const bytes = new Uint8Array(requestBytes(request, tail))
+  writeRequest(bytes, 0, request, tail)
+  return bytes
+}
+
+export function applyEntry(request: StepRequest, fields: EntryFields = {}): Entry {
+  return entryOf(FrameKind.apply, request.operations[0]!.key, encodeRequest(request), { bytesMax: 1 << 20, ...fields })
+}
+
+/** Returns a view of all bytes of a frame. */
+export const bytesOfFrame = ({ u8, start, bytes }: Entry | Result): Uint8Array => u8.subarray(start, start + bytes)
+
+/** Sets the deadline of an entry and submits it. `done` gets a copy of the result. */
+export function submit(service: Service, clock: Clock, entry: Entry, done: Callback<Result>, timeoutMs = 1000): void {
+  entry.deadline = Math.ceil(clock.monotonicMs() + timeoutMs)
+  const handler = handlerOf((result) =>
+    result instanceof Result ? done(undefined, new Result().copy(result)) : done(result, undefined),
+  )
+  service.submit(entry, handler, 0)
+}
