@@ -7,7 +7,7 @@
  */
 import { SunwiseError, withOutcome } from '../base/errors.ts'
 import { Limits } from '../config.ts'
-import type { Operation, OperationResult } from './transport.ts'
+import type { OperationResult, StoreOperation } from './transport.ts'
 
 /** The operations of a batch, and the functions that send them to their bucket. */
 export type BatchSource = {
@@ -17,10 +17,10 @@ export type BatchSource = {
    * reuse before they are sent.
    * @throws SunwiseError
    */
-  operationAt(index: number, isDelayed: boolean): Operation
-  send(operations: readonly Operation[], timeoutMs: number): Promise<readonly OperationResult[]>
+  operationAt(index: number, isDelayed: boolean): StoreOperation
+  send(operations: readonly StoreOperation[], timeoutMs: number): Promise<readonly OperationResult[]>
   /** Sends a write that is too large for a batch. */
-  sendAlone(operation: Operation, timeoutMs: number): Promise<OperationResult>
+  sendAlone(operation: StoreOperation, timeoutMs: number): Promise<OperationResult>
 }
 
 /**
@@ -30,7 +30,7 @@ export type BatchSource = {
 const fieldsBytes = 2048
 
 /** Returns the most bytes that an operation needs in a request. JSON escapes enlarge texts. */
-function bytesMaxOf({ key, value, write: { context, ifMatch } }: Operation): number {
+function bytesMaxOf({ key, value, write: { context, ifMatch } }: StoreOperation): number {
   const etags = ifMatch === undefined ? 0 : JSON.stringify(ifMatch).length
   return fieldsBytes + 6 * key.length + 2 * (value?.length ?? 0) + (context?.length ?? 0) + etags
 }
@@ -40,7 +40,7 @@ const isCutOff = (result: OperationResult): boolean => 'error' in result && resu
 export class LongBatch<Result> {
   readonly #source: BatchSource
   readonly #timeoutMs: number
-  readonly #resultOf: (result: OperationResult, key: Operation['key']) => Result
+  readonly #resultOf: (result: OperationResult, key: StoreOperation['key']) => Result
   readonly #results: Result[]
   /** When the batch began, or an operation last ended without a failure of the store. */
   #progressMs = performance.now()
@@ -52,7 +52,7 @@ export class LongBatch<Result> {
   constructor(
     source: BatchSource,
     timeoutMs: number,
-    resultOf: (result: OperationResult, key: Operation['key']) => Result,
+    resultOf: (result: OperationResult, key: StoreOperation['key']) => Result,
   ) {
     this.#source = source
     this.#timeoutMs = timeoutMs
@@ -82,9 +82,9 @@ export class LongBatch<Result> {
    * Returns the next operations that fit into one request. An operation that is too large for any
    * batch is returned alone.
    */
-  #partFrom(start: number): Operation[] {
+  #partFrom(start: number): StoreOperation[] {
     const end = Math.min(this.#source.length, start + Limits.batchOperationsMax)
-    const part: Operation[] = []
+    const part: StoreOperation[] = []
     for (let index = start, bytes = 0; index < end; index++) {
       const operation = this.#source.operationAt(index, false)
       bytes += bytesMaxOf(operation)
@@ -95,7 +95,7 @@ export class LongBatch<Result> {
   }
 
   /** `round` has indexes of `part`, whose first operation is number `start` of the batch. */
-  async #runRound(part: readonly Operation[], start: number, round: readonly number[]): Promise<void> {
+  async #runRound(part: readonly StoreOperation[], start: number, round: readonly number[]): Promise<void> {
     let open = round
     let countMax = round.length
     do {
@@ -115,7 +115,7 @@ export class LongBatch<Result> {
     } while (open.length > 0)
   }
 
-  async #send(operations: readonly Operation[]): Promise<readonly OperationResult[]> {
+  async #send(operations: readonly StoreOperation[]): Promise<readonly OperationResult[]> {
     const isFirst = this.#requests++ === 0
     const leftMs = isFirst ? this.#timeoutMs : Math.floor(this.#progressMs + this.#timeoutMs - performance.now())
     if (leftMs <= 0) this.#stop('TIMEOUT', 'No operation succeeded within the time limit')
@@ -155,7 +155,7 @@ function failedAlone(error: unknown): OperationResult {
 }
 
 /** Groups the indexes of operations into rounds, in which no write follows a read of its key. */
-function roundsOf(operations: readonly Operation[]): number[][] {
+function roundsOf(operations: readonly StoreOperation[]): number[][] {
   const firstRead = operations.findIndex(({ op }) => op === 'get')
   if (firstRead === -1 || firstRead > operations.findLastIndex(({ op }) => op !== 'get')) {
     return [operations.map((_, index) => index)]

@@ -71,10 +71,10 @@ import type {
 } from './store.ts'
 import {
   noOptions,
-  Operation,
   type OperationOrCheck,
   type OperationResult,
   type Page,
+  StoreOperation,
   type Transport,
   unchanged,
   type WriteRequest,
@@ -131,7 +131,7 @@ export class StoreBucket implements Bucket {
   async getMany(keys: readonly Key[], options: GetOptions = noOptions): Promise<(Entry | undefined)[]> {
     optionsOfGet.check(options)
     if (!Array.isArray(keys)) throw new SunwiseError('BAD_REQUEST', 'The keys of getMany are not an array')
-    const getAt = (index: number) => new Operation('get', ownKeyOf(keys[index]!), undefined, noOptions)
+    const getAt = (index: number) => new StoreOperation('get', ownKeyOf(keys[index]!), undefined, noOptions)
     return await this.#runBatch(keys.length, getAt, options, (result, key) => {
       if ('error' in result) throw result.error
       return entryOf(result.response as FoundValues, key)
@@ -217,7 +217,7 @@ export class StoreBucket implements Bucket {
     const { timeoutMs, signal } = options
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     const allOperations: OperationOrCheck[] = [
-      ...checks.map((check) => new Operation('check', ownKeyOf(check.key), undefined, writeRequestOf(check))),
+      ...checks.map((check) => new StoreOperation('check', ownKeyOf(check.key), undefined, writeRequestOf(check))),
       ...operations.map((operation) => operationOf(operation, false)),
     ]
     this.#store.limit?.check(allOperations.length)
@@ -239,7 +239,7 @@ export class StoreBucket implements Bucket {
     const keys: Uint8Array[] = []
     let deleted = 0
     let hasDeleted = false
-    const deleteAt = (index: number) => new Operation('delete', keys[index]!, undefined, noOptions)
+    const deleteAt = (index: number) => new StoreOperation('delete', keys[index]!, undefined, noOptions)
     const deleteKeys = async (): Promise<void> => {
       const errors: SunwiseError[] = []
       for (const result of await this.#runBatch(keys.length, deleteAt, options, unchanged)) {
@@ -320,10 +320,10 @@ export class StoreBucket implements Bucket {
   }
 
   /** Sends one write by itself, and several as a transaction. */
-  async #replace(key: Operation['key'], writes: readonly Replacement[], limits: CallOptions): Promise<Written[]> {
+  async #replace(key: StoreOperation['key'], writes: readonly Replacement[], limits: CallOptions): Promise<Written[]> {
     const operations = writes.map(
       ({ value, options }) =>
-        new Operation(value === undefined ? 'delete' : 'put', key, value, writeRequestOf(options)),
+        new StoreOperation(value === undefined ? 'delete' : 'put', key, value, writeRequestOf(options)),
     )
     if (operations.length === 1) {
       const { op, value, write } = operations[0]!
@@ -385,17 +385,17 @@ function writeRequestOf(options: PutOptions & { readonly key?: Key }, contentTyp
 }
 
 /** Encodes an operation. With `isDelayed`, copies the bytes that belong to the application. */
-function operationOf(operation: BatchOperation, isDelayed: boolean): Operation {
+function operationOf(operation: BatchOperation, isDelayed: boolean): StoreOperation {
   checkOperation(operation)
   const key = ownKeyOf(operation.key)
-  if (operation.op === 'get') return new Operation('get', key, undefined, noOptions)
+  if (operation.op === 'get') return new StoreOperation('get', key, undefined, noOptions)
   if (operation.op !== 'put') {
     const operand = operation.op === 'increment' ? operandOf(operation.by, operation) : undefined
-    return new Operation(operation.op, key, operand, writeRequestOf(operation))
+    return new StoreOperation(operation.op, key, operand, writeRequestOf(operation))
   }
   const value = encodeValue(operation.value)
   const write = writeRequestOf(operation, contentTypeOf(operation.value))
-  return new Operation('put', key, isDelayed ? copyOf(value) : value, write)
+  return new StoreOperation('put', key, isDelayed ? copyOf(value) : value, write)
 }
 
 /** Returns the operand of an increment whose total is a number. @throws BAD_REQUEST */

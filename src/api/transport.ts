@@ -32,7 +32,7 @@ export type WriteRequest = Checked<
 export type BatchRequest = Checked<BatchOptions>
 
 /** One operation of a batch or a transaction. A class, for the reason in single-replica-write.ts. */
-export class Operation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKind> {
+export class StoreOperation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKind> {
   readonly op: Op
   readonly key: string | Uint8Array
   /** The operand, such as the value of a put. */
@@ -54,7 +54,7 @@ export type OperationResult =
 
 export type TransactionRequest = Checked<TransactionOptions>
 
-export type OperationOrCheck = Operation<Operation['op'] | 'check'>
+export type OperationOrCheck = StoreOperation<StoreOperation['op'] | 'check'>
 
 /** The results of a transaction: one for each operation, in order. */
 export type Committed = readonly (
@@ -94,7 +94,7 @@ export interface Transport {
     resultOf: (response: TransportWriteResponse) => Result,
   ): Promise<Result>
   /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
-  batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]>
+  batch(operations: readonly StoreOperation[], request: BatchRequest): Promise<readonly OperationResult[]>
   /** If an operation fails, the error has its index as `extra.operation`. */
   transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed>
   list(request: PageRequest): Promise<Page>

@@ -39,13 +39,13 @@ export const FrameKind = {
 export const isEntryKind = (kind: number): boolean => kind < FrameKind.list
 export const isResponseKind = (kind: number): boolean => kind >= FrameKind.result
 
-type Buffer = { readonly u8: Uint8Array; readonly i32: Int32Array }
+type Memory = { readonly u8: Uint8Array; readonly i32: Int32Array }
 
 const bufferBytesMin = 256
 /** The pool keeps unused buffers of at most this size together. It drops further ones. */
 const idleBytesMax = 4 * 1024 * 1024
 /** Unused buffers by size class. There are four classes for each power of two. */
-const idle: Buffer[][] = Array.from({ length: 4 * 32 }, () => [])
+const idle: Memory[][] = Array.from({ length: 4 * 32 }, () => [])
 let idleBytes = 0
 
 function sizeClassOf(bytes: number): number {
@@ -54,7 +54,7 @@ function sizeClassOf(bytes: number): number {
   return 4 * shift + ((last >>> shift) & 3)
 }
 
-function takeBuffer(bytes: number): Buffer {
+function takeBuffer(bytes: number): Memory {
   const sizeClass = sizeClassOf(bytes)
   const buffer = idle[sizeClass]!.pop()
   if (buffer !== undefined) {
@@ -65,7 +65,7 @@ function takeBuffer(bytes: number): Buffer {
   return { u8: new Uint8Array(memory), i32: new Int32Array(memory) }
 }
 
-function returnBuffer(buffer: Buffer): void {
+function returnBuffer(buffer: Memory): void {
   if (idleBytes + buffer.u8.length > idleBytesMax) return
   idleBytes += buffer.u8.length
   idle[sizeClassOf(buffer.u8.length)]!.push(buffer)
@@ -78,7 +78,7 @@ export class Frame implements FrameTarget {
   u8: Uint8Array = noBytes
   i32: Int32Array = noWords
   start = 0
-  #own: Buffer | undefined = undefined
+  #own: Memory | undefined = undefined
 
   get kind(): number {
     return this.u8[this.start]!

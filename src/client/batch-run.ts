@@ -4,7 +4,7 @@
  */
 
 import { keyMember, valueMember } from '../api/key-bytes.ts'
-import type { Committed, Operation, OperationOrCheck, OperationResult } from '../api/transport.ts'
+import type { Committed, OperationOrCheck, OperationResult, StoreOperation } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import { decodeIncrement } from '../versions/counter.ts'
@@ -15,7 +15,7 @@ import type { HttpResponse } from './response-parser.ts'
 import type { WriteNumber, WriteNumbers } from './write-numbers.ts'
 
 type Part = {
-  readonly operation: Operation
+  readonly operation: StoreOperation
   readonly number: WriteNumber | undefined
   result: OperationResult | undefined
 }
@@ -34,7 +34,7 @@ export class BatchRun {
   /** The operations of the latest call. */
   #open: readonly Part[]
 
-  constructor(operations: readonly Operation[], common: Common, numbers: WriteNumbers) {
+  constructor(operations: readonly StoreOperation[], common: Common, numbers: WriteNumbers) {
     this.#common = common
     this.#numbers = numbers
     // Check all keys first, so that an invalid key throws before any write number is opened.
@@ -163,7 +163,7 @@ export function committedIn(
   })
 }
 
-function resultOf(op: Operation['op'], row: unknown, isUnsure: boolean): OperationResult {
+function resultOf(op: StoreOperation['op'], row: unknown, isUnsure: boolean): OperationResult {
   const result = isObject(row) ? row : {}
   const status = typeof result['status'] === 'number' ? result['status'] : 500
   const problem = result['problem']

@@ -5,12 +5,12 @@ import type { Key } from '../api/store.ts'
 import type {
   BatchRequest,
   Committed,
-  Operation,
   OperationOrCheck,
   OperationResult,
   Page,
   PageRequest,
   ReadRequest,
+  StoreOperation,
   TransactionRequest,
   Transport,
   WriteKind,
@@ -127,7 +127,7 @@ export class HttpTransport implements Transport {
     )
   }
 
-  async batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
+  async batch(operations: readonly StoreOperation[], request: BatchRequest): Promise<readonly OperationResult[]> {
     const path = `/v1/batch/${bucketSegment(this.#name)}?${queryOf('batch', request)}`
     const common = { path, headers: headersOf(request, jsonHeaders), options: request }
     using run = new BatchRun(operations, common, this.#sender.writeNumbers)

@@ -5,12 +5,12 @@ import {
   type BatchRequest,
   type Committed,
   noOptions,
-  type Operation,
   type OperationOrCheck,
   type OperationResult,
   type Page,
   type PageRequest,
   type ReadRequest,
+  type StoreOperation,
   type TransactionRequest,
   type Transport,
   unchanged,
@@ -83,7 +83,7 @@ export class LocalTransport implements Transport {
     })
   }
 
-  batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
+  batch(operations: readonly StoreOperation[], request: BatchRequest): Promise<readonly OperationResult[]> {
     return new Promise((resolve, reject) => {
       const { r, w, sloppy, durability, timeoutMs, signal } = request
       const converted = operations.map((operation) => new RouterOperation(operation) as DataOperation)

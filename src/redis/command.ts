@@ -1,6 +1,6 @@
 /** How a Redis command is declared. server/redis/command-table.ts has all of them. */
 import type { Role } from '../cluster/names.ts'
-import type { Handler } from './keyspace.ts'
+import type { CommandHandler } from './keyspace.ts'
 
 /** A command as the client sent it, in binary text. The first item is its name. */
 export type Args = readonly string[]
@@ -65,7 +65,7 @@ export type DataCommand = Declaration & {
   readonly acrossSlots?: 'read' | 'sum' | 'ok'
   /** The command only reads, removes data or changes an expiry. */
   readonly neverGrows: boolean
-  readonly run: Handler
+  readonly run: CommandHandler
 }
 
 export function hasArity({ arity }: Declaration, args: Args): boolean {

@@ -12,7 +12,7 @@ import { WorkCost, WorkMeter } from './work.ts'
 /**
  * Runs a command whose arity has been checked. If it throws a Refusal, the command changes nothing.
  */
-export type Handler = (keyspace: Keyspace, args: readonly string[]) => Reply
+export type CommandHandler = (keyspace: Keyspace, args: readonly string[]) => Reply
 
 export type KeyspaceOptions = {
   /**
@@ -79,7 +79,7 @@ export class Keyspace {
    * script.
    */
   run(
-    command: { readonly run: Handler },
+    command: { readonly run: CommandHandler },
     args: readonly string[],
     replyBytesMax: number = Limits.redisReplyBytesMax,
   ): Reply {

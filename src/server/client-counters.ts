@@ -37,7 +37,7 @@ export const Operation = Object.fromEntries(operationNames.map((name, index) => 
 >
 
 export const results = ['ok', 'client_error', 'server_error'] as const
-export type Result = (typeof results)[number]
+export type CountedResult = (typeof results)[number]
 
 export const Counter = {
   connections: 0,
@@ -187,11 +187,11 @@ export class ClientTotals {
     return this.#values[counter]!
   }
 
-  requests(operation: CountedOperation, result: Result): number {
+  requests(operation: CountedOperation, result: CountedResult): number {
     return this.of(requestsAt + Operation[operation] * resultCount + results.indexOf(result))
   }
 
-  inBatches(operation: CountedOperation, result: Result): number {
+  inBatches(operation: CountedOperation, result: CountedResult): number {
     return this.of(inBatchesAt + Operation[operation] * resultCount + results.indexOf(result))
   }
 

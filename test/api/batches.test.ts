@@ -2,21 +2,21 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type BatchSource, LongBatch } from '../../src/api/batches.ts'
 import type { FoundValues } from '../../src/api/results.ts'
-import { noOptions, Operation, type OperationResult } from '../../src/api/transport.ts'
+import { noOptions, type OperationResult, StoreOperation } from '../../src/api/transport.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
 import { rejectsWith } from '../support/errors.ts'
 
 const { batchOperationsMax, batchBytesMax } = Limits
 const succeeded: OperationResult = { op: 'get', response: {} as FoundValues }
-const put = (key: string, bytes = 0): Operation => new Operation('put', key, new Uint8Array(bytes), noOptions)
-const get = (key: string): Operation => new Operation('get', key, undefined, noOptions)
-const puts = (count: number): Operation[] => Array.from({ length: count }, (_, index) => put(`${index}`))
+const put = (key: string, bytes = 0): StoreOperation => new StoreOperation('put', key, new Uint8Array(bytes), noOptions)
+const get = (key: string): StoreOperation => new StoreOperation('get', key, undefined, noOptions)
+const puts = (count: number): StoreOperation[] => Array.from({ length: count }, (_, index) => put(`${index}`))
 
-type Respond = (operations: readonly Operation[], request: number, timeoutMs: number) => Promise<OperationResult[]>
+type Respond = (operations: readonly StoreOperation[], request: number, timeoutMs: number) => Promise<OperationResult[]>
 
 /** Returns the outcome of each operation, and the requests. One that was sent alone is in brackets. */
-async function run(all: readonly Operation[], respond?: Respond, timeoutMs = 60_000) {
+async function run(all: readonly StoreOperation[], respond?: Respond, timeoutMs = 60_000) {
   const requests: string[][] = []
   const source: BatchSource = {
     length: all.length,

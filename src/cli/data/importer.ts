@@ -12,7 +12,7 @@
  */
 
 import { writtenOf } from '../../api/results.ts'
-import { Operation, type Transport, type WriteRequest } from '../../api/transport.ts'
+import { StoreOperation, type Transport, type WriteRequest } from '../../api/transport.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ImportRecord, ImportValue } from './import-record.ts'
@@ -206,7 +206,7 @@ export class Importer {
     const { record } = batch[0]!
     if (batch.length > 1 || (record.value.length <= SINGLE_BYTES && record.siblings === undefined)) {
       const operations = batch.map(
-        ({ record }) => new Operation('put', record.key, record.value, this.#writeOf(record)),
+        ({ record }) => new StoreOperation('put', record.key, record.value, this.#writeOf(record)),
       )
       const results = await this.#transport.batch(operations, this.#shared)
       const errors = results.map((result) => ('error' in result ? result.error : undefined))

@@ -6,7 +6,7 @@ import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { keyMember, valueMember } from '../../api/key-bytes.ts'
-import { type Committed, noOptions, Operation, type OperationOrCheck } from '../../api/transport.ts'
+import { type Committed, noOptions, type OperationOrCheck, StoreOperation } from '../../api/transport.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { transactionOperationOf } from '../../server/http/batch-operation.ts'
@@ -50,11 +50,11 @@ function operationsOf(input: string): OperationOrCheck[] {
   return elements.map((element, index) => {
     try {
       const operation = transactionOperationOf(element, Limits.valueBytesMax)
-      if (operation.op === 'get') return new Operation('get', operation.key, undefined, noOptions)
-      if (operation.op === 'check') return new Operation('check', operation.key, undefined, operation.options)
+      if (operation.op === 'get') return new StoreOperation('get', operation.key, undefined, noOptions)
+      if (operation.op === 'check') return new StoreOperation('check', operation.key, undefined, operation.options)
       const { op, key, value, options: { context, signal: _signal, ...write } = {} } = operation
       if (context !== undefined) throw new SunwiseError('BAD_CONTEXT', 'Strong buckets have no contexts')
-      return new Operation(op, key, value, write)
+      return new StoreOperation(op, key, value, write)
     } catch (error) {
       throw error instanceof SunwiseError ? atOperation(error, index) : error
     }

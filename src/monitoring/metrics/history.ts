@@ -4,9 +4,9 @@ import { ErrorTable, errorNumberOf } from '../../base/errors.ts'
 import type { StatusSample } from '../../cluster/status.ts'
 import {
   type ClientTotals,
+  type CountedResult,
   durationBoundsMs,
   operationNames,
-  type Result,
   results,
 } from '../../server/client-counters.ts'
 
@@ -94,7 +94,7 @@ function countsOf(clients: readonly ClientTotals[]): Counts {
   const counts = { reads: 0, writes: 0, errors: 0, durations: new Float64Array(durationBoundsMs.length + 1) }
   for (const totals of clients) {
     for (const operation of keyOperations) {
-      const countOf = (result: Result): number =>
+      const countOf = (result: CountedResult): number =>
         totals.requests(operation, result) + totals.inBatches(operation, result)
       const all = results.reduce((sum, result) => sum + countOf(result), 0)
       if (operation === 'get' || operation === 'list') counts.reads += all

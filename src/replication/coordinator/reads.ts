@@ -36,6 +36,7 @@ import { Result, ResultFlag } from '../../batch/result.ts'
 import { DurabilityNumber } from '../../config.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import { digest, emptyVersionSet, isSameDigest, join, readDigest, type VersionSet } from '../../versions/version-set.ts'
+import type { CoordinatorParts } from '../coordinator-parts.ts'
 import {
   acksOfLevel,
   countOf,
@@ -46,10 +47,9 @@ import {
   suspectWaitMs,
   verdict,
 } from '../quorum.ts'
-import { maskOf, nodesIn, type Route } from '../replica/routes.ts'
+import { maskOf, nodesIn, type PartitionRoute } from '../replica/routes.ts'
 import { toStrongGet } from '../strong/strong-get.ts'
 import { endOfRound, epochOf } from '../strong/term.ts'
-import type { CoordinatorParts } from './parts.ts'
 
 /**
  * `client`: as above. `forWrite`: the result has all dedup ids, which digests leave out. `prepare`: the
@@ -72,7 +72,7 @@ class Read extends Operation {
   isOfFull = false
 
   #phase: 'waiting' | 'collecting' | 'repairing' = 'waiting'
-  #route!: Route
+  #route!: PartitionRoute
   #stage = 0
   #deadlineMs = 0
   #suspectsUntilMs = 0

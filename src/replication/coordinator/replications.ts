@@ -21,6 +21,7 @@ import { encodeSet } from '../../storage/portable-record.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import { laterStamp } from '../../versions/stamp.ts'
 import { emptyVersionSet, joinVectors, type VersionSet } from '../../versions/version-set.ts'
+import type { CoordinatorParts } from '../coordinator-parts.ts'
 import {
   acksOfLevel,
   countOf,
@@ -33,8 +34,7 @@ import {
   verdict,
 } from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
-import { maskOf, nodesIn, type Route } from '../replica/routes.ts'
-import type { CoordinatorParts } from './parts.ts'
+import { maskOf, nodesIn, type PartitionRoute } from '../replica/routes.ts'
 
 /** Replicas that are silent for this long get hints, and are not waited for if the level is met without them. */
 const silentMs = 1000
@@ -61,7 +61,7 @@ class Replication extends Operation {
   /** The time of a checked write's stamp. */
   stampUs = 0
 
-  #route!: Route
+  #route!: PartitionRoute
   /** The nodes of the route, then fallbacks and the replicas of later epochs. */
   #nodes!: readonly string[]
   #groups!: readonly number[]

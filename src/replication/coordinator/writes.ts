@@ -52,6 +52,7 @@ import {
   type Seen,
   type VersionSet,
 } from '../../versions/version-set.ts'
+import type { CoordinatorParts } from '../coordinator-parts.ts'
 import {
   acksOfLevel,
   bucketsChanged,
@@ -66,9 +67,8 @@ import {
   verdict,
   withOutcome,
 } from '../quorum.ts'
-import type { Route } from '../replica/routes.ts'
+import type { PartitionRoute } from '../replica/routes.ts'
 import type { ResolvedBucket } from '../requests.ts'
-import type { CoordinatorParts } from './parts.ts'
 import type { Reads } from './reads.ts'
 import type { Replications } from './replications.ts'
 
@@ -96,7 +96,7 @@ class Write extends Operation {
   #hadValue: boolean | undefined = undefined
 
   // While a dot is assigned.
-  #route!: Route
+  #route!: PartitionRoute
   /** The replicas that can still be asked, and the number of those that have not responded. */
   #untried = 0
   #waitingCount = 0
@@ -159,7 +159,7 @@ class Write extends Operation {
     else this.#assignDot(nowMs)
   }
 
-  #waitsForSuspects(route: Route): boolean {
+  #waitsForSuspects(route: PartitionRoute): boolean {
     const { entry } = this
     const { routes, routing } = this.#parts
     const mayFallBack = entry.has(EntryFlag.sloppy) && (routes.alive(route.nodes) & route.writers) !== 0

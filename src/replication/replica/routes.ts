@@ -21,7 +21,7 @@ export function nodesIn(nodes: readonly string[], mask: number): string[] {
 }
 
 /** Partitions with the same replicas share a route. */
-export class Route {
+export class PartitionRoute {
   readonly epoch: number
   readonly nodes: readonly string[]
   /** A write must reach its level in each group. While a partition moves, there are two. */
@@ -89,8 +89,8 @@ export class Routes {
   readonly #self: string
   readonly #routing: () => Routing
   #epoch = -1
-  #byPartition: (Route | undefined)[] = []
-  readonly #byNodes = new Map<string, Route>()
+  #byPartition: (PartitionRoute | undefined)[] = []
+  readonly #byNodes = new Map<string, PartitionRoute>()
   readonly #minEpochs = new Uint32Array(Limits.partitions)
   readonly #isHeld = new Uint8Array(Limits.partitions)
 
@@ -100,7 +100,7 @@ export class Routes {
   }
 
   /** Returns the route of a partition in the current epoch. */
-  of(partition: number): Route {
+  of(partition: number): PartitionRoute {
     const routing = this.#routing()
     if (routing.epoch !== this.#epoch) {
       this.#epoch = routing.epoch
@@ -110,10 +110,10 @@ export class Routes {
     return this.#byPartition[partition] ?? this.#add(routing, partition)
   }
 
-  #add(routing: Routing, partition: number): Route {
+  #add(routing: Routing, partition: number): PartitionRoute {
     const [writers, readers] = [routing.writersOf(partition), routing.readersOf(partition)]
     const name = JSON.stringify([writers, readers])
-    const route = this.#byNodes.get(name) ?? new Route(routing.epoch, this.#self, writers, readers)
+    const route = this.#byNodes.get(name) ?? new PartitionRoute(routing.epoch, this.#self, writers, readers)
     this.#byNodes.set(name, route)
     this.#byPartition[partition] = route
     this.#minEpochs[partition] = routing.epochsAt(partition).minEpoch
@@ -157,7 +157,7 @@ export class Routes {
   }
 
   /** Returns why the reachable replicas cannot meet a level, or undefined if they can. */
-  unreachable({ nodes }: Route, groups: readonly number[], level = quorumLevel): SunwiseError | undefined {
+  unreachable({ nodes }: PartitionRoute, groups: readonly number[], level = quorumLevel): SunwiseError | undefined {
     const alive = this.alive(nodes)
     for (let at = 0; at < groups.length; at++) {
       const [replicas, acks] = [countOf(groups[at]!), countOf(groups[at]! & alive)]
@@ -171,7 +171,7 @@ export class Routes {
    * Without waiting, a briefly slow node would fail requests while another node restarts.
    * `fallbacks` is the number of live nodes that may take a write instead of a replica.
    */
-  waitsForSuspects({ nodes }: Route, groups: readonly number[], level: number, fallbacks = 0): boolean {
+  waitsForSuspects({ nodes }: PartitionRoute, groups: readonly number[], level: number, fallbacks = 0): boolean {
     const alive = this.alive(nodes)
     const suspects = maskOf(
       nodes,

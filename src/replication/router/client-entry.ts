@@ -3,27 +3,19 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { Entry, type Service } from '../../batch/entry.ts'
 import { nobody, Operation } from '../../batch/operation.ts'
 import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
-import type { Clock, Random } from '../../env.ts'
-import type { Allocate } from '../../storage/record.ts'
+import type { Random } from '../../env.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
-import type { SharedRouting } from '../replica/shared-routing.ts'
 import type { Callback, ClientSignal, ResolvedBucket, WriteRequestOptions } from '../requests.ts'
 import type { Mutations } from './mutations.ts'
-import type { ResponseBuilder } from './response-builder.ts'
+import type { ResponseBuilder, ResponseBuilderOptions } from './response-builder.ts'
 
-export type EntryOptions = {
-  /** Id of this node in its cluster. Undefined if it is in none. */
-  readonly member: string | undefined
-  readonly clock: Clock
+export type EntryOptions = ResponseBuilderOptions & {
   readonly random: Random
   readonly localShards: LocalShards
-  readonly sharedRouting: SharedRouting
   /** Runs the entries: the shards of a single node, or the way to a member's coordinator. */
   readonly service: Service
   /** Durability for buckets that set none. */
   readonly durability: Durability
-  /** Allocates memory for values and contexts of responses. Default: a new array for each. */
-  readonly allocate?: Allocate | undefined
 }
 
 export type RouterParts = EntryOptions & { readonly mutations: Mutations; readonly responses: ResponseBuilder }

@@ -1,4 +1,5 @@
 /** Builds the responses for clients from records and results: live values, ETag, context and receipt. */
+
 import { copyBytes, copyWords, u32At, u64At } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { ScratchBytes, scratchBytesMax } from '../../base/scratch-bytes.ts'
@@ -9,6 +10,7 @@ import { type Result, ResultFlag } from '../../batch/result.ts'
 import { SummaryAt } from '../../batch/write-summary.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
+import type { Clock } from '../../env.ts'
 import { isReservedKey } from '../../shard/strong/reserved-keys.ts'
 import type { Allocate } from '../../storage/record.ts'
 import { Span } from '../../storage/record-cursor.ts'
@@ -19,6 +21,7 @@ import type { StrongOperationResult } from '../../versions/strong/request-codec.
 import { type ActorTable, digest, digestText, modifiedAtMsOf, returnedVersions } from '../../versions/version-set.ts'
 import type { FoundPage } from '../found.ts'
 import { Confirmation, ReceiptCache, ReceiptUse } from '../receipts.ts'
+import type { SharedRouting } from '../replica/shared-routing.ts'
 import { epochInRoute, replicasInRoute } from '../replica/shared-routing.ts'
 import type {
   ETag,
@@ -31,7 +34,6 @@ import type {
   ResponseValue,
   WriteResponse,
 } from '../requests.ts'
-import type { EntryOptions } from './client-entry.ts'
 import { resultsIn } from './strong-results.ts'
 
 type Form = Pick<ReadOptions, 'borrows' | 'isStoredForm'>
@@ -41,9 +43,18 @@ const noBytes = new Uint8Array(0)
 const plain: Form = {}
 const sum = { low: 0, high: 0 }
 
+export type ResponseBuilderOptions = {
+  /** Id of this node in its cluster. Undefined if it is in none. */
+  readonly member: string | undefined
+  readonly clock: Clock
+  readonly sharedRouting: SharedRouting
+  /** Allocates memory for values and contexts of responses. Default: a new array for each. */
+  readonly allocate?: Allocate | undefined
+}
+
 export class ResponseBuilder {
   readonly allocate: Allocate
-  readonly #options: Pick<EntryOptions, 'member' | 'clock' | 'sharedRouting'>
+  readonly #options: ResponseBuilderOptions
   #knownMac: SipHash | undefined
   readonly #receipts = new ReceiptCache()
   readonly #span = new Span()
@@ -62,7 +73,7 @@ export class ResponseBuilder {
     },
   ]
 
-  constructor(options: Pick<EntryOptions, 'member' | 'clock' | 'sharedRouting' | 'allocate'>) {
+  constructor(options: ResponseBuilderOptions) {
     this.#options = options
     this.allocate = options.allocate ?? ((bytes) => new Uint8Array(bytes))
   }

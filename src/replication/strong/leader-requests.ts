@@ -22,7 +22,7 @@ import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import { putTwoWords, twoWordsAt } from '../../storage/record.ts'
 import { decodeResponse, RequestAt, RequestFlag } from '../../versions/strong/request-codec.ts'
-import type { CoordinatorParts } from '../coordinator/parts.ts'
+import type { CoordinatorParts } from '../coordinator-parts.ts'
 import {
   concernsOneReplica,
   countOf,
@@ -34,7 +34,7 @@ import {
   tooLate,
   withOutcome,
 } from '../quorum.ts'
-import type { Route } from '../replica/routes.ts'
+import type { PartitionRoute } from '../replica/routes.ts'
 import { Backoff } from './backoff.ts'
 
 export type LeaderRequestsOptions = {
@@ -65,7 +65,7 @@ class LeaderRequest extends Operation {
   /** When to make the next attempt, if there is no reason before. */
   #retryAtMs = 0
   /** The route to which the masks refer. */
-  #route!: Route
+  #route!: PartitionRoute
   /** The replicas that did not lead the request. */
   #silent = 0
   /** A replica at which the request failed twice. It may be deposed without the usual backoff. */
@@ -102,7 +102,7 @@ class LeaderRequest extends Operation {
   }
 
   /** Follows the topology. Positions of an earlier stage mean nothing in a later one. */
-  #followRoute(): Route {
+  #followRoute(): PartitionRoute {
     const route = this.#parts.routes.of(this.entry.partition)
     if (route === this.#route) return route
     const { nodes } = this.#route

@@ -14,7 +14,7 @@ import { handlerOf } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
-import type { CoordinatorParts } from '../coordinator/parts.ts'
+import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { wrongEpoch } from '../quorum.ts'
 import type { Terms } from './terms.ts'
 

@@ -33,9 +33,7 @@ import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
 import { StepKind } from '../../shard/strong/strong-writes.ts'
 import { emptyRecord } from '../../storage/portable-record.ts'
 import { Span } from '../../storage/record-cursor.ts'
-import type { CoordinatorParts } from '../coordinator/parts.ts'
-import type { Reads } from '../coordinator/reads.ts'
-import type { Replications } from '../coordinator/replications.ts'
+import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { countOf, lacksCapacity, quorumLevel, withOutcome } from '../quorum.ts'
 import { notLeader } from './promises.ts'
 import type { Term, Terms } from './terms.ts'
@@ -58,10 +56,15 @@ export type Queue = {
   separatesUntilMs: number
 }
 
+type Reply = [handler: Handler, token: number]
+
 export type RunParts = CoordinatorParts & {
   readonly localShards: Service
-  readonly reads: Pick<Reads, 'read'>
-  readonly replications: Pick<Replications, 'replicate'>
+  /** See coordinator/reads.ts and coordinator/replications.ts. */
+  readonly reads: { read(entry: Entry, purpose: 'prepare', ...reply: Reply): void }
+  readonly replications: {
+    replicate(entry: Entry, record: Span, holder: string, holderFlags: number, stampUs: 0, ...reply: Reply): void
+  }
   readonly terms: Terms
   /** A moving average of the time that majorities take. */
   readonly rounds: { averageMs: number }

@@ -8,7 +8,7 @@
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { CoordinatorParts } from '../coordinator/parts.ts'
+import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { wrongEpoch } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { notLeader } from './promises.ts'

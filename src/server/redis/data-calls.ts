@@ -32,7 +32,7 @@ import { commonSlotOf, slotOf } from './slots.ts'
 export type DataCall = CommandCall<DataCommand>
 
 /** Commands on keys of one slot. */
-export type Run = {
+export type DataRun = {
   readonly calls: readonly DataCall[]
   readonly watched: readonly Watched[]
   /**
@@ -60,7 +60,7 @@ export const isDataCall = (call: CommandCall): call is DataCall => 'run' in call
 /**
  * Runs commands on keys of one slot, in order and atomically. Calls `done` once, possibly at once.
  */
-export function runInSlot(client: RedisClient, run: Run, done: Replied): void {
+export function runInSlot(client: RedisClient, run: DataRun, done: Replied): void {
   attempt(client, run, false, (replies) => {
     if (!isTooMuchWork(run, replies)) return done(replies)
     client.server.heavyWork
@@ -70,11 +70,11 @@ export function runInSlot(client: RedisClient, run: Run, done: Replied): void {
   })
 }
 
-const isTooMuchWork = ({ calls }: Run, replies: readonly Reply[] | Refusal): boolean =>
+const isTooMuchWork = ({ calls }: DataRun, replies: readonly Reply[] | Refusal): boolean =>
   !(replies instanceof Refusal) && replies.length === 0 && calls.length > 0
 
 /** Like `runInSlot`, but `done` gets no replies if the commands exceed the limit on work. */
-function attempt(client: RedisClient, run: Run, isHeavy: boolean, done: Replied): void {
+function attempt(client: RedisClient, run: DataRun, isHeavy: boolean, done: Replied): void {
   const writeCall = run.calls.find(isWriteCall)
   const isWrite = writeCall !== undefined
   const refusal = permissionRefusal(client, (writeCall ?? run.calls[0])?.command ?? watchCommand)
@@ -95,7 +95,7 @@ function attempt(client: RedisClient, run: Run, isHeavy: boolean, done: Replied)
   else read(client, bucket, run, isHeavy, done)
 }
 
-const runOf = (call: DataCall): Run => ({ calls: [call], watched: nothingWatched, mayStop: false })
+const runOf = (call: DataCall): DataRun => ({ calls: [call], watched: nothingWatched, mayStop: false })
 const isWriteCall = ({ command }: DataCall): boolean => command.role === 'write'
 const notWritten = ({ code, message }: SunwiseError): SunwiseError =>
   new SunwiseError(code, message, { outcome: 'none' })
@@ -121,7 +121,7 @@ function contentIn({ values: [stored] }: ReadResponse): Content | undefined {
 
 // Reads.
 
-function read(client: RedisClient, bucket: ResolvedBucket, run: Run, isHeavy: boolean, done: Replied): void {
+function read(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeavy: boolean, done: Replied): void {
   const { calls, watched } = run
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
@@ -144,7 +144,7 @@ function optionsOf(client: RedisClient, isHeavy: boolean, contentOf: KeyspaceOpt
 /** Never throws, because it runs within callbacks of the router. */
 function runReads(
   client: RedisClient,
-  run: Run,
+  run: DataRun,
   isHeavy: boolean,
   contentOf: KeyspaceOptions['contentOf'],
 ): Reply[] | Refusal {
@@ -190,7 +190,7 @@ async function fetch(
 
 // Writes.
 
-function write(client: RedisClient, bucket: ResolvedBucket, run: Run, isHeavy: boolean, done: Replied): void {
+function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeavy: boolean, done: Replied): void {
   const { calls, watched, mayStop } = run
   if (bucket.consistency !== 'strong') {
     return void writeAvailable(client, bucket, run, isHeavy).then(done, (thrown) => done(refusalOf(thrown)))
@@ -243,7 +243,7 @@ const needsStrongBucket = new Refusal(
 async function writeAvailable(
   client: RedisClient,
   bucket: ResolvedBucket,
-  run: Run,
+  run: DataRun,
   isHeavy: boolean,
 ): Promise<readonly Reply[]> {
   if (run.watched.length > 0) throw needsStrongBucket

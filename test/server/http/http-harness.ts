@@ -14,10 +14,10 @@ import { Admission } from '../../../src/server/admission.ts'
 import {
   ClientCounters,
   ClientTotals,
+  type CountedResult,
   Counter,
   createCounterMemory,
   operationNames,
-  type Result,
   results,
 } from '../../../src/server/client-counters.ts'
 import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
@@ -146,7 +146,7 @@ export class Harness {
   }
 
   /** Returns the number of completed requests with one of these results. */
-  requests(wanted: readonly Result[] = results): number {
+  requests(wanted: readonly CountedResult[] = results): number {
     const { totals } = this
     const counts = operationNames.flatMap((operation) => wanted.map((result) => totals.requests(operation, result)))
     return counts.reduce((sum, count) => sum + count)

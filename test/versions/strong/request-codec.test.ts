@@ -42,7 +42,12 @@ test('writeRequest() is part of the peer protocol: its bytes never change', () =
     ['05', { isRepeat: true }, ''],
   ] as const) {
     const writer = writerOf({ id: 2 ** 32 + 1, sequence: 3, openFrom: 2, timeMs: 4, ...parts })
-    assertBytes(decode, { writer, operations: [get] }, `${flags}000000 14000000 ${numbers} ${getHex} ${recordKey}`)
+    assertBytes(
+      encodeRequest,
+      decodeForKey,
+      { writer, operations: [get] },
+      `${flags}000000 14000000 ${numbers} ${getHex} ${recordKey}`,
+    )
   }
   for (const ends of [false, true]) {
     const request = { writer: undefined, slotLock: { id: 5, ends }, operations: [get] }

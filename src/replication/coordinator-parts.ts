@@ -1,16 +1,16 @@
 /** What the operations of a coordinator share. */
-import type { ByteBudget } from '../../base/byte-budget.ts'
-import type { SunwiseError } from '../../base/errors.ts'
-import type { Service } from '../../batch/entry.ts'
-import type { Durability } from '../../config.ts'
-import type { Clock } from '../../env.ts'
-import type { ActorRegistry } from '../../versions/actor-registry.ts'
-import type { PauseGuard } from '../pause-guard.ts'
-import type { HintSink } from '../replica/replica.ts'
-import type { Routes } from '../replica/routes.ts'
-import type { Routing } from '../replica/routing.ts'
-import type { ResolvedBucket } from '../requests.ts'
-import type { Promises } from '../strong/promises.ts'
+import type { ByteBudget } from '../base/byte-budget.ts'
+import type { SunwiseError } from '../base/errors.ts'
+import type { Service } from '../batch/entry.ts'
+import type { Durability } from '../config.ts'
+import type { Clock } from '../env.ts'
+import type { ActorRegistry } from '../versions/actor-registry.ts'
+import type { PauseGuard } from './pause-guard.ts'
+import type { HintSink } from './replica/replica.ts'
+import type { Routes } from './replica/routes.ts'
+import type { Routing } from './replica/routing.ts'
+import type { ResolvedBucket } from './requests.ts'
+import type { Promises } from './strong/promises.ts'
 
 export type CoordinatorOptions = {
   /** This node. */
