@@ -186,6 +186,14 @@ class ServedEntry extends Operation {
   }
 
   protected receive(response: Result | SunwiseError): void {
+    try {
+      this.#deliver(response)
+    } catch (thrown) {
+      errorOf(thrown, this.#options.log)
+    }
+  }
+
+  #deliver(response: Result | SunwiseError): void {
     const { explain, links } = this.#options
     const error = response instanceof Result ? undefined : explain(response)
     if (this.caller < 0) return this.finish(error ?? response)

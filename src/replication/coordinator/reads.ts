@@ -46,6 +46,7 @@ import {
   retryDelayMs,
   suspectWaitMs,
   verdict,
+  withOutcome,
 } from '../quorum.ts'
 import { maskOf, nodesIn, type PartitionRoute } from '../replica/routes.ts'
 import { toStrongGet } from '../strong/strong-get.ts'
@@ -76,7 +77,8 @@ class Read extends Operation {
   #stage = 0
   #deadlineMs = 0
   #suspectsUntilMs = 0
-  #askedMs = 0
+  /** By position: when the replica was asked. */
+  readonly #askedMs: number[] = []
   /** When to hedge, or to end the waiting. */
   #wakeAtMs = 0
   #failure: SunwiseError | undefined = undefined
@@ -164,7 +166,6 @@ class Read extends Operation {
     this.#waiting = this.#responded = this.#durable = this.#held = 0
     this.#promisedMin = Number.POSITIVE_INFINITY
     this.#promisedMax = 0
-    this.#askedMs = nowMs
     this.#wakeAtMs = nowMs + this.#reads.latency.hedgeMs
     const word = entry.bodyStart >>> 2
     this.#isPreRead =
@@ -195,7 +196,7 @@ class Read extends Operation {
   /** Asks one more replica. Returns false if none is left. */
   #askNext(): boolean {
     const { entry } = this
-    const { routes, replicas } = this.#parts
+    const { routes, replicas, clock } = this.#parts
     const route = this.#route
     const position = route.firstOf(
       this.#group & ~this.#asked & (routes.alive(route.nodes) | route.self),
@@ -204,6 +205,7 @@ class Read extends Operation {
     if (position < 0) return false
     this.#asked |= 1 << position
     this.#waiting |= 1 << position
+    this.#askedMs[position] = clock.monotonicMs()
     const known = this.purpose === 'forWrite' ? 0 : this.#held & this.#responded || this.#responded
     entry.flags = known === 0 ? entry.flags & ~EntryFlag.hasDigest : entry.flags | EntryFlag.hasDigest
     if (known !== 0) {
@@ -222,7 +224,7 @@ class Read extends Operation {
     if (this.#phase === 'repairing') return this.#onRepaired(position, result)
     const failure = result instanceof Result ? this.#take(position, result, (index & 1) === 1) : result
     if (failure !== undefined) this.#failure = failure
-    else if (bit !== this.#route.self) this.#reads.recordLatency(this.#askedMs)
+    else if (bit !== this.#route.self) this.#reads.recordLatency(this.#askedMs[position]!)
     this.#evaluate()
   }
 
@@ -237,7 +239,8 @@ class Read extends Operation {
       this.#digests[2 * position + 1] = sum.high
       this.#records[position] ??= new Result()
       // A record is kept even if it exceeds the memory limit, which only refuses new requests.
-      this.hold(this.#records[position].copy(result).capacity)
+      const heldBytes = this.#records[position].capacity
+      this.hold(this.#records[position].copy(result).capacity - heldBytes)
       this.#held |= bit
     }
     this.#responded |= bit
@@ -285,7 +288,9 @@ class Read extends Operation {
       return this.#askLeader()
     if (isTransient && this.purpose !== 'prepare') return this.#wait(this.#parts.clock.monotonicMs())
     const hasCause = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
-    this.finish(hasCause ? failure : quorumNotMet(this.#needed, countOf(this.#responded), replicas, 'none'))
+    this.finish(
+      hasCause ? withOutcome(failure, 'none') : quorumNotMet(this.#needed, countOf(this.#responded), replicas, 'none'),
+    )
   }
 
   /** Returns the record on which all responses agree. Undefined if only the router has it. */

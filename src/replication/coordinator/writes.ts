@@ -100,7 +100,8 @@ class Write extends Operation {
   /** The replicas that can still be asked, and the number of those that have not responded. */
   #untried = 0
   #waitingCount = 0
-  #askedMs = 0
+  /** By position: when the replica was asked. */
+  readonly #askedMs: number[] = []
   #failure: SunwiseError | undefined = undefined
 
   // While the record is replicated.
@@ -282,7 +283,7 @@ class Write extends Operation {
     }
     this.#untried &= ~(1 << position)
     this.#waitingCount++
-    this.#askedMs = nowMs
+    this.#askedMs[position] = nowMs
     this.#wakeAtMs =
       nowMs + (1 << position === route.self ? ownHedgeMs : Math.max(hedgeMsMin, 1.5 * this.#writes.latency.hedgeMs))
     this.call(replicas.of(route.nodes[position]!), this.entry, position)
@@ -326,7 +327,7 @@ class Write extends Operation {
     const { clock } = this.#parts
     this.#waitingCount--
     this.#endAssigning()
-    if (1 << position !== this.#route.self) latency.record(clock.monotonicMs() - this.#askedMs)
+    if (1 << position !== this.#route.self) latency.record(clock.monotonicMs() - this.#askedMs[position]!)
     this.#primary = this.#route.nodes[position]!
     this.#hadValue ??= result.has(ResultFlag.hadValue)
     // The stamp is the last part of a first pass.

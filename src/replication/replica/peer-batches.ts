@@ -111,14 +111,19 @@ export class PeerBatches {
   /** Sends the result of a node's entry `id`. */
   respond(node: string, id: number, response: Result | SunwiseError, credit = 0): void {
     const peer = this.#peerOf(node)
-    // The peer's clients get the usual message, because this node's own may name its files.
-    const result = response instanceof Result ? response : this.#failure.createFailure(response)
+    const result = response instanceof Result ? response : this.#failureOf(response)
     const { u8, i32, start } = this.#append(peer, result.bytes)
     const copy = this.#result.moveTo(u8, i32, start)
     result.copyTo(copy)
     copy.id = id
     copy.credit = credit
     if (peer.frames.length >= batchBytesMax) this.#send(peer)
+  }
+
+  /** Leaves out the message and most details, because they may name the files of this node. */
+  #failureOf({ code, outcome, extra }: SunwiseError): Result {
+    const isForPeers = extra !== undefined && ('term' in extra || 'needed' in extra)
+    return this.#failure.createFailure({ code, outcome, extra: isForPeers ? extra : undefined })
   }
 
   #append(peer: Peer, bytes: number): Pick<Entry, 'u8' | 'i32' | 'start'> {
