@@ -1,10 +1,11 @@
 /** Writers without a context never cause siblings. A read of siblings would throw in the library. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
+import { Router } from '../../../src/replication/router/router.ts'
+import { standalone } from '../../../src/replication/router/standalone.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds, moveKinds, timeKinds } from './cluster-sim.ts'
 import { SimClient } from './sim-client.ts'
@@ -42,14 +43,12 @@ test('Blind writes: no read shows siblings, at any level and while partitions mo
 
 /** Stores the value 'alone' as a node outside a cluster does. Simulated nodes are always members. */
 function putAsSingleNode(sim: ClusterSim, { node, clock }: SimNode, context: Uint8Array | undefined): void {
-  const coordinator = new Coordinator({
-    member: undefined,
-    clock,
+  const common = { clock, localShards: node.localShards }
+  const router = new Router({
+    ...common,
+    ...standalone(common, clusterKey),
     random: new SeededRandom('single'),
-    localShards: node.localShards,
-    sharedRouting: SharedRouting.ofOne(clusterKey, 1),
     durability: 'sync',
-    nodeThread: () => assert.fail('A single node writes straight to its shard'),
   })
   let outcome = 'pending'
   const write = { op: 'put', key: Buffer.from('key'), value: Buffer.from('alone'), options: { context } } as const

@@ -8,11 +8,10 @@ import { test } from 'node:test'
 import type { RequestedBucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { emptyRecord } from '../../../src/storage/portable-record.ts'
 import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
-import { Channel, tap } from './message-tap.ts'
+import { Channel, tap, tapData } from './message-tap.ts'
 import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -55,10 +54,7 @@ test('Buckets: comparing with a replica that does not know a new bucket loses no
   const other = create(client, first)
   for (const key of keys) other.put(first, key, `other ${key}`)
   const inform = keepUninformed(client, late)
-  const letIn = tap(sim, ({ channel, body, to }) => {
-    const type = channel === Channel.data && to === late.name ? decodePeerMessage(body)?.type : undefined
-    return type !== 'compare' && type !== 'merge'
-  })
+  const letIn = tapData(sim, ({ type, to }) => to !== late.name || (type !== 'compare' && type !== 'replicate'))
   late.start()
   sim.passUntilNoticed()
   const { exchanges } = late.node

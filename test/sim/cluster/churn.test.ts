@@ -1,10 +1,9 @@
 /** Keys that expire or are deleted all the time. The replicas purge them while the load runs. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { ClusterSim } from './cluster-sim.ts'
-import { tap } from './message-tap.ts'
+import { tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -40,7 +39,7 @@ test('Churn: purging waits for a replica that is down, but not for exchanges (sl
   const sim = new ClusterSim({ seed: 'purging', nodes: 3, operations: 0, faults: [], keys: ['key'] })
   const client = new SimClient(sim).start()
   const [first, , last] = sim.nodes as [SimNode, SimNode, SimNode]
-  tap(sim, ({ channel, body }) => channel !== Channel.data || decodePeerMessage(body)?.type !== 'compare')
+  tapData(sim, ({ type }) => type !== 'compare')
   client.put(first, 'key', 'value', { w: 'all' })
   last.kill()
   client.delete(first, 'key')
@@ -59,9 +58,7 @@ test('Churn: purging waits for a replica that is up but lacks the delete (slow)'
   // A write with a context does not wait for the horizon, so only its dot protects the tombstone.
   client.put(first, 'key', 'value', { w: 'all', context: client.get(first, 'key').context })
   const { context } = client.get(first, 'key')
-  const heal = tap(sim, ({ channel, body, to }) => {
-    return channel !== Channel.data || to !== last.name || decodePeerMessage(body)!.type.startsWith('attest')
-  })
+  const heal = tapData(sim, ({ type, to }) => to !== last.name || type.startsWith('attest'))
   client.delete(first, 'key', { context })
   sim.pass(60_000)
   assert.deepEqual([client.held(first, 'key'), client.held(last, 'key')], ['†', 'value'])

@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
+import { framesIn } from './batches.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds, losingKinds } from './cluster-sim.ts'
-import { Channel, tap } from './message-tap.ts'
+import { Channel, tap, tapData } from './message-tap.ts'
 import { clientsOf, profileOf } from './profile.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
@@ -270,24 +271,19 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
   put(keys[1]!, 'one')
   // Let trees and dot sets through, but not the value: drop hints and repairs, and fail reads of
   // it.
-  const { deliver } = sim.network
   let failed = 0
-  sim.network.deliver = (from, to, bytes) => {
-    const message =
-      bytes[0] === 1 && from === writer!.name ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (message?.type === 'merge') return
-    if (message?.type !== 'readResponse') return deliver(from, to, bytes)
+  const mend = tapData(sim, ({ from, type }) => {
+    if (from !== writer!.name || type !== 'readResult') return from !== writer!.name || type !== 'replicate'
     failed++
-    const failure = { code: 'OVERLOADED', outcome: 'none' } as const
-    deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure, set: undefined })))
-  }
+    return 'OVERLOADED'
+  })
   sleeper!.start()
   assert.ok(
     sim.passUntil(() => failed >= 3, 120_000),
     'Exchanges find the key and request it',
   )
   sim.pass(5000)
-  sim.network.deliver = deliver
+  mend()
   sim.pass(60_000)
   for (const node of [writer!, sleeper!])
     assert.ok(Buffer.from(sim.held(node, keys[1]!)).includes('value'), `${node.name} has the value`)
@@ -316,16 +312,16 @@ test('ClusterSim: a restarted node ignores late responses to its previous proces
   const lateResponses = new Map<number, Uint8Array>()
   let lostWrites = 0
   tap(sim, ({ from, to, channel, body }) => {
-    const message = channel === Channel.data ? decodePeerMessage(body) : undefined
-    if (first!.starts === 1 && from === second!.name && message?.type === 'mergeResponse') {
-      lateResponses.set(message.requestId, body)
+    const [frame] = channel === Channel.data ? framesIn(body) : []
+    if (first!.starts === 1 && from === second!.name && frame?.kind === FrameKind.result) {
+      lateResponses.set(frame.id, body)
       return false
     }
-    if (first!.starts === 1 || from !== first!.name || message?.type !== 'merge') return true
+    if (first!.starts === 1 || from !== first!.name || frame?.kind !== FrameKind.replicate) return true
     // Drop the write. If a late response to the earlier process has the same id, deliver that.
     lostWrites++
-    const response = lateResponses.get(message.requestId)
-    if (response !== undefined) sim.network.send(to, from, Uint8Array.of(Channel.data, ...response))
+    const response = lateResponses.get(frame.id)
+    if (response !== undefined) sim.network.send(to, from, dataMessage(0, 0, response))
     return false
   })
   // One after another, so that each write has a message and an id of its own.

@@ -4,8 +4,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { Limits } from '../../../src/config.ts'
-import { decodePeerMessage, encodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import type {
   DataOperation,
   DataOperationResult,
@@ -16,7 +14,7 @@ import type {
 } from '../../../src/replication/requests.ts'
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim } from './cluster-sim.ts'
-import { Channel, tap } from './message-tap.ts'
+import { Channel, tap, tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -79,13 +77,11 @@ test('Coordinator: if the first replica is slow, a read requests the value from 
   sim.pass(1000)
   assert.equal(put(sim, sim.replicasOf('key')[0]!, { w: 'all' }), undefined)
   const at = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
-  const requested: { readonly node: string; readonly wantsSet: boolean }[] = []
-  const { deliver } = sim.network
-  sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (from === at.name && message?.type === 'read') requested.push({ node: to, wantsSet: message.wantsSet })
-    deliver(from, to, bytes)
-  }
+  const requested: string[] = []
+  tapData(sim, ({ from, to, type }) => {
+    if (from === at.name && type === 'read') requested.push(to)
+    return true
+  })
   let values: readonly string[] | undefined
   at.act(({ router }) =>
     router.get(sim.bucket, Buffer.from('key'), { timeoutMs: 2000 }, (error, response) => {
@@ -102,10 +98,13 @@ test('Coordinator: if the first replica is slow, a read requests the value from 
   )
   assert.deepEqual(values, ['value'])
   assert.deepEqual(
-    requested.map(({ wantsSet }) => wantsSet),
-    [true, false, true],
+    requested.sort(),
+    sim
+      .replicasOf('key')
+      .map(({ name }) => name)
+      .sort(),
+    'Each was queried once',
   )
-  assert.equal(new Set(requested.map(({ node }) => node)).size, 3, 'Each was queried once')
 })
 
 test('Coordinator: a write is retried at a replica that refuses it temporarily', () => {
@@ -113,17 +112,14 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
     const sim = start(`behind ${code}`)
     const [first, second] = sim.replicasOf('key')
     let refused = 0
-    const { deliver } = sim.network
-    sim.network.deliver = (from, to, bytes) => {
-      const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-      const isResponse = from === second!.name && to === first!.name && message?.type === 'mergeResponse'
-      if (!isResponse || refused >= 3) return deliver(from, to, bytes)
+    const mend = tapData(sim, ({ from, type }) => {
+      if (from !== second!.name || type !== 'replicateResult' || refused >= 3) return true
       refused++
-      deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure: { code, outcome: 'none' } })))
-    }
+      return code
+    })
     assert.equal(put(sim, first!, { w: 'all', timeoutMs: 2000 }), undefined)
     assert.equal(refused, 3)
-    sim.network.deliver = deliver
+    mend()
     for (const { node } of sim.nodes) assert.equal(node.hints.count, 0, 'No replica missed the write')
     assert.ok(sim.passUntil(() => first!.node.pendingCount === 0, 5000))
   }
@@ -132,14 +128,7 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
 test('Coordinator: a write that one replica keeps refusing fails at its deadline as partial', () => {
   const sim = start('behind for ever')
   const [first, second] = sim.replicasOf('key')
-  const { deliver } = sim.network
-  sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    const isResponse = from === second!.name && to === first!.name && message?.type === 'mergeResponse'
-    if (!isResponse) return deliver(from, to, bytes)
-    const failure = { code: 'WRONG_EPOCH', outcome: 'none' } as const
-    deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure })))
-  }
+  tapData(sim, ({ from, type }) => from !== second!.name || type !== 'replicateResult' || 'WRONG_EPOCH')
   const error = put(sim, first!, { w: 'all', timeoutMs: 500 })
   assert.equal(error?.code, 'QUORUM_NOT_MET')
   assert.equal(error?.outcome, 'partial')
@@ -247,9 +236,7 @@ test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings
   sim.pass(1000)
   const { context: merged } = client.get(first!, 'key')
   // One replica does not receive the next write before the read.
-  const report = tap(sim, ({ channel, to, body }) => {
-    return channel !== Channel.data || to !== third!.name || decodePeerMessage(body)?.type !== 'merge'
-  })
+  const report = tapData(sim, ({ to, type }) => to !== third!.name || type !== 'replicate')
   client.put(first!, 'key', 'two', { context: merged })
   report()
   const read = client.get(second!, 'key', { r: 'all' })

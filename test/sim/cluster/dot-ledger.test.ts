@@ -14,7 +14,7 @@ function setOf(actor: number, counter: number, value: string, tombstone = false)
     isBlind: false,
     expiresAtMs: 0,
     tombstone,
-    contentType: '',
+    contentType: 'text/plain',
     value: Buffer.from(value),
   }
   const set: VersionSet = { ...emptyVersionSet, vector: [{ actor, counter }], versions: [version] }

@@ -2,21 +2,24 @@
  * Lists in a cluster under load and faults. They show each key that was acknowledged before they
  * began once, and no deleted keys.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
+import { EntryFlag } from '../../../src/batch/entry.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import type { StoredPage } from '../../../src/replication/replica/local-shards.ts'
 import {
-  decodePeerMessage,
-  encodePeerMessage,
-  type PeerMessage,
-} from '../../../src/replication/replica/peer-message.ts'
+  decodePartitionMessage,
+  encodePartitionMessage,
+  type PartitionMessage,
+} from '../../../src/replication/replica/partition-messages.ts'
 import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import type { ListPage, ListRequestOptions } from '../../../src/replication/requests.ts'
 import { scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds } from './cluster-sim.ts'
+import { tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -81,11 +84,7 @@ function divided(seed: string): SimClient {
     sim.network.mend()
   }
   // Drops hints, because they would repair the replicas.
-  const { deliver } = sim.network
-  sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (message?.type !== 'merge' || message.purpose === undefined) deliver(from, to, bytes)
-  }
+  tapData(sim, ({ type, entry }) => type !== 'replicate' || !entry!.has(EntryFlag.handoff | EntryFlag.repair))
   const options = { timeoutMs: 600_000 }
   for (const [index, key] of all.entries()) {
     without(key, 1 + (index % 2), (at) => client.put(at, key, `${key}!`, options))
@@ -183,12 +182,11 @@ test('Lists: a prefix with few keys takes one request per node', () => {
   const client = new SimClient(new ClusterSim({ seed: 'once', nodes: 3, operations: 0, faults: [], keys: few })).start()
   const { sim } = client
   for (const key of few) client.put(sim.nodes[0]!, key, key, { w: 'all' })
-  const { deliver } = sim.network
   const asked: unknown[] = []
-  sim.network.deliver = (from, to, bytes) => {
-    if (bytes[0] === 1 && decodePeerMessage(bytes.subarray(dataBodyStart))?.type === 'list') asked.push(to)
-    deliver(from, to, bytes)
-  }
+  tapData(sim, ({ type, to }) => {
+    if (type === 'list') asked.push(to)
+    return true
+  })
   assert.deepEqual(listed(client, sim.nodes[0]!, { prefix: Buffer.from('key') }), inListOrder(few))
   assert.deepEqual([asked.length, new Set(asked).size], [2, 2])
   sim.dispose()
@@ -245,14 +243,14 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
   const [first, second] = sim.nodes
   client.put(first!, 'key7', 'key7!', { w: 'all' })
   const { deliver } = sim.network
-  const responses: PeerMessage[] = []
-  let change: (message: Extract<PeerMessage, { type: 'listResponse' }>) => PeerMessage = (message) => message
+  const responses: PartitionMessage[] = []
+  let change: (message: Extract<PartitionMessage, { type: 'listResponse' }>) => PartitionMessage = (message) => message
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    const message = bytes[0] === 1 ? decodePartitionMessage(bytes.subarray(dataBodyStart)) : undefined
     if (message?.type === 'failure') responses.push(message)
     if (message?.type !== 'listResponse') return deliver(from, to, bytes)
     responses.push(message)
-    deliver(from, to, dataMessage(0, 0, encodePeerMessage(change(message))))
+    deliver(from, to, dataMessage(0, 0, encodePartitionMessage(change(message))))
   }
   const query = {
     type: 'list',
@@ -269,9 +267,9 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
     after: undefined,
   } as const
   const peer = { nodeId: first!.nodeId, address: first!.name }
-  const request = (message: PeerMessage): PeerMessage => {
+  const request = (message: PartitionMessage): PartitionMessage => {
     responses.length = 0
-    second!.receive(peer, dataMessage(0, 0, encodePeerMessage(message)))
+    second!.receive(peer, dataMessage(0, 0, encodePartitionMessage(message)))
     assert.ok(sim.passUntil(() => responses.length > 0, 5000))
     return responses[0]!
   }

@@ -1,7 +1,15 @@
 /**
  * Intercepts messages between the nodes of a simulated cluster, for tests that drop some of them.
  */
+
+import type { ErrorCode } from '../../../src/base/errors.ts'
+import { batchHeaderBytes } from '../../../src/batch/batch.ts'
+import { Entry } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { Result } from '../../../src/batch/result.ts'
+import { decodePartitionMessage, type PartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
+import { framesIn } from './batches.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 
 /** First byte of a message between nodes (src/replication/replica/peer-network.ts). */
@@ -15,7 +23,7 @@ export type Passing = {
 }
 
 /**
- * Calls `problem` for each message that arrives, and drops the message if it returns false. Returns a
+ * Calls `observe` for each message that arrives, and drops the message if it returns false. Returns a
  * function that removes the tap.
  */
 export function tap(sim: ClusterSim, observe: (passing: Passing) => boolean): () => void {
@@ -23,6 +31,57 @@ export function tap(sim: ClusterSim, observe: (passing: Passing) => boolean): ()
   sim.network.deliver = (from, to, bytes) => {
     const body = bytes.subarray(bytes[0] === Channel.data ? dataBodyStart : 1)
     if (observe({ from, to, channel: bytes[0]!, body })) deliver(from, to, bytes)
+  }
+  return () => {
+    sim.network.deliver = deliver
+  }
+}
+
+type EntryType = keyof typeof FrameKind
+
+/** An entry or a result in a batch, or a message about whole partitions. */
+export type DataItem = {
+  readonly from: string
+  readonly to: string
+  /** The type of a result is `result` if its entry arrived before the tap was there. */
+  readonly type: EntryType | `${EntryType}Result` | PartitionMessage['type']
+  readonly entry?: Entry
+  readonly result?: Result
+  readonly message?: PartitionMessage
+}
+
+const entryTypes = new Map(Object.entries(FrameKind).map(([type, kind]) => [kind as number, type as EntryType]))
+
+/**
+ * Like `tap`, for each item of the data channel. The rest of a batch arrives without the items that
+ * were dropped. If `observe` returns an error code for a result, that failure arrives in its place.
+ */
+export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | ErrorCode): () => void {
+  const { deliver } = sim.network
+  const resultTypes = new Map<string, DataItem['type']>()
+  const pass = (from: string, to: string, frame: Entry | Result): Uint8Array[] => {
+    if (frame instanceof Entry) {
+      const type = entryTypes.get(frame.kind)!
+      resultTypes.set(`${to} ${from} ${frame.id}`, `${type}Result`)
+      return observe({ from, to, type, entry: frame }) ? [frame.u8] : []
+    }
+    const fate = observe({ from, to, type: resultTypes.get(`${from} ${to} ${frame.id}`) ?? 'result', result: frame })
+    if (typeof fate === 'boolean') return fate ? [frame.u8] : []
+    const failure = new Result().createFailure({ code: fate, outcome: 'none', extra: undefined })
+    failure.id = frame.id
+    return [failure.u8.subarray(0, failure.bytes)]
+  }
+  sim.network.deliver = (from, to, bytes) => {
+    if (bytes[0] !== Channel.data) return deliver(from, to, bytes)
+    const body = bytes.subarray(dataBodyStart)
+    const message = decodePartitionMessage(body)
+    if (message !== undefined) {
+      if (observe({ from, to, type: message.type, message })) deliver(from, to, bytes)
+      return
+    }
+    const kept = framesIn(body).flatMap((frame) => pass(from, to, frame))
+    const head = bytes.subarray(0, dataBodyStart + batchHeaderBytes)
+    if (kept.length > 0) deliver(from, to, new Uint8Array(Buffer.concat([head, ...kept])))
   }
   return () => {
     sim.network.deliver = deliver

@@ -2,9 +2,9 @@
  * Data that moves between nodes. Old replicas delete it only after the new replicas have it. A node
  * that gets a partition back has all of its data.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
 import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
@@ -12,7 +12,7 @@ import { hintBucketId, Limits } from '../../../src/config.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
 import { visitPartition } from '../../storage/partitions/partition-scan.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
-import { requestChange, SimClient } from './sim-client.ts'
+import { fillDisk, requestChange, SimClient } from './sim-client.ts'
 import { hashSeed, type SimNode } from './sim-node.ts'
 
 const movesMs = 600_000
@@ -125,10 +125,7 @@ test('Moves: a node with a full disk can hand over its data and leave (slow)', (
   client.writeAlone(full, own)
   full.start()
   sim.passUntilNoticed()
-  const { localShards } = full.node
-  const refusal = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
-  localShards.merge = (...requested) => requested[6](refusal, undefined)
-  localShards.write = (_requested, _timeoutMs, done) => done(refusal, undefined)
+  fillDisk(full)
   for (const key of late) client.put(sim.nodes[0]!, key, 'late')
   change(client, sim.nodes[0]!, { type: 'leave', nodeId: full.nodeId })
   rest(client)

@@ -1,11 +1,14 @@
 /** Reads when one replica is full, slow or silent: the other replicas respond, and quickly. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
+import type { SunwiseError } from '../../../src/base/errors.ts'
+import { EntryFlag } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { hasKind } from './batches.ts'
 import { ClusterSim } from './cluster-sim.ts'
-import { SimClient } from './sim-client.ts'
+import { Channel, tapData } from './message-tap.ts'
+import { fillDisk, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 /** No exchanges in any test. */
@@ -16,13 +19,6 @@ function simCluster(seed: string): { sim: ClusterSim; client: SimClient } {
   const client = new SimClient(sim).start()
   sim.pass(1000)
   return { sim, client }
-}
-
-/** Makes a node refuse all data, as with a full disk. */
-function fill({ node: { localShards } }: SimNode): void {
-  const refusal = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
-  localShards.merge = (...requested) => requested[6](refusal, undefined)
-  localShards.write = (_requested, _timeoutMs, done) => done(refusal, undefined)
 }
 
 /** Reads at every node. Checks the value and the duration. */
@@ -39,7 +35,7 @@ test('Coordinator: a read succeeds when a replica with a full disk missed the wr
     const { sim, client } = simCluster(`full ${position}`)
     client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
     const full = sim.replicasOf('key')[position]!
-    fill(full)
+    fillDisk(full)
     client.put(sim.nodes[0]!, 'key', 'after', { context: client.get(sim.nodes[0]!, 'key').context })
     assert.equal(client.held(full, 'key'), 'before')
     readEverywhere(sim, client, 'after', 300)
@@ -50,8 +46,8 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   const { sim, client } = simCluster('two full')
   client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
   const [first, free, third] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
-  fill(first)
-  fill(third)
+  fillDisk(first)
+  fillDisk(third)
   for (const at of sim.nodes) {
     let error: SunwiseError | undefined
     at.act(({ router }) =>
@@ -83,16 +79,11 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   assert.match(error!.message, /^Cannot write to 2 .* cannot store the newer version .* See "sunwise status"$/)
 })
 
-test('Coordinator: a read does not wait for a replica that sends digests but accepts no repair', () => {
+test('Coordinator: a read does not wait for a replica that responds to reads but accepts no repair', () => {
   const { sim, client } = simCluster('silent')
   client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })
   const [first, silent] = sim.replicasOf('key') as [SimNode, SimNode]
-  const { deliver } = sim.network
-  sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    const isDropped = message?.type === 'merge' || (message?.type === 'read' && message.wantsSet)
-    if (to !== silent.name || !isDropped) deliver(from, to, bytes)
-  }
+  tapData(sim, ({ type, to }) => to !== silent.name || type !== 'replicate')
   client.put(first, 'key', 'after', { context: client.get(first, 'key').context })
   assert.equal(client.held(silent, 'key'), 'before')
   const others = sim.nodes.filter((node) => node !== silent)
@@ -110,12 +101,12 @@ test('Coordinator: a read waits for a slow repair if the third replica does not 
   const { deliver } = sim.network
   let slowMs = Number.POSITIVE_INFINITY
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (to === mute.name && message !== undefined) return
-    if (to !== slow.name || message?.type !== 'merge') deliver(from, to, bytes)
+    if (to === mute.name && bytes[0] === Channel.data) return
+    if (to !== slow.name || !hasKind(bytes, FrameKind.replicate)) deliver(from, to, bytes)
     else if (slowMs < Number.POSITIVE_INFINITY) sim.events.after(slowMs, () => deliver(from, to, bytes))
   }
   client.put(first, 'key', 'after', { context: client.get(first, 'key', { r: 1 }).context, w: 1 })
+  sim.pass(10)
   slowMs = 700
   const beganMs = sim.events.nowMs
   assert.deepEqual(client.values(first, 'key'), ['after'])
@@ -141,14 +132,15 @@ test('Coordinator: a value that a quorum read showed as replaced stays away, alt
   for (const position of [0, 1]) {
     const { sim, client } = simCluster('vector')
     const [unaware, replacer, stale] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
-    const { deliver } = sim.network
+    let linked: readonly SimNode[] = sim.nodes
+    tapData(
+      sim,
+      ({ from, to, entry }) =>
+        [from, to].every((end) => linked.some(({ name }) => name === end)) && !entry?.has(EntryFlag.handoff),
+    )
     /** Lets data pass only between these nodes, and no hints. */
     const connect = (...nodes: readonly SimNode[]): void => {
-      sim.network.deliver = (from, to, bytes) => {
-        const isHint = bytes[dataBodyStart + 2] === 1
-        const isLinked = [from, to].every((end) => nodes.some(({ name }) => name === end))
-        if (bytes[0] !== 1 || (isLinked && !isHint)) deliver(from, to, bytes)
-      }
+      linked = nodes
     }
     const { context } = client.get(replacer, 'key')
     connect(replacer, stale)

@@ -45,11 +45,13 @@ function damage({ disk }: SimNode, every: number, from = 100, share = 1): void {
   }
 }
 
+const forClient = { purpose: 'client', timeoutMs: 1000 } as const
+
 /** Reads a key from a node's own replica. Returns the encoded versions or the error code. */
 function said({ sim }: SimClient, at: SimNode, key: string): string {
   let response: string | undefined
-  at.act(({ localShards }) =>
-    localShards.read(1, Buffer.from(key), 1000, (error, held) => {
+  at.act(({ replicas }) =>
+    replicas.own.read({ bucketId: 1, key: Buffer.from(key) }, forClient, (error, held) => {
       response = error?.code ?? Buffer.from(held!.set).toString('latin1')
     }),
   )
@@ -392,8 +394,9 @@ for (const met of ['by the compaction', 'by reads']) {
     )
     assert.ok(bad.damageRecorded > 0, 'The damage is still recorded')
     damage(bad, 2000, 1100, 0.6)
-    bad.act(({ localShards }) => {
-      if (met === 'by reads') for (const key of keys) localShards.read(1, Buffer.from(key), 1000, () => {})
+    bad.act(({ replicas }) => {
+      if (met === 'by reads')
+        for (const key of keys) replicas.own.read({ bucketId: 1, key: Buffer.from(key) }, forClient, () => {})
     })
     sim.pass(60_000)
     const isMended = (): boolean => bad.damageRecorded === 0 && bad.shard.store.tables.damagedTables === 0

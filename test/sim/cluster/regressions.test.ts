@@ -3,12 +3,13 @@
  * a replica loses its state, and the clock of a key goes backward. A later write then gets the dot
  * of an earlier one, and is taken for old.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { EntryFlag } from '../../../src/batch/entry.ts'
 import { Limits } from '../../../src/config.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
+import { tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -369,17 +370,15 @@ function watchHintsTo(client: SimClient, target: SimNode): { first: number; all:
   const most = { first: 0, all: 0 }
   const underWay = new Set<string>()
   let beganMs = Number.POSITIVE_INFINITY
-  const { deliver } = sim.network
-  sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (message?.type === 'merge' && message.purpose === 'handoff' && to === target.name) {
+  tapData(sim, ({ from, to, entry, result }) => {
+    if (entry?.has(EntryFlag.handoff) && to === target.name) {
       beganMs = Math.min(beganMs, sim.events.nowMs)
-      underWay.add(`${from} ${message.requestId}`)
+      underWay.add(`${from} ${entry.id}`)
       most.all = Math.max(most.all, underWay.size)
       if (sim.events.nowMs < beganMs + 100) most.first = most.all
-    } else if (message?.type === 'mergeResponse' && from === target.name) underWay.delete(`${to} ${message.requestId}`)
-    deliver(from, to, bytes)
-  }
+    } else if (result !== undefined && from === target.name) underWay.delete(`${to} ${result.id}`)
+    return true
+  })
   return most
 }
 
@@ -498,10 +497,14 @@ test('Regression: flipped bits. A replica with damaged tables reports them until
   }
   const saidOf = (each: string): string => {
     let said: string | undefined
-    bad!.act(({ localShards }) =>
-      localShards.read(1, Buffer.from(each), 1000, (error, held) => {
-        said = error?.code ?? Buffer.from(held!.set).toString('latin1')
-      }),
+    bad!.act(({ replicas }) =>
+      replicas.own.read(
+        { bucketId: 1, key: Buffer.from(each) },
+        { purpose: 'client', timeoutMs: 1000 },
+        (error, held) => {
+          said = error?.code ?? Buffer.from(held!.set).toString('latin1')
+        },
+      ),
     )
     assert.ok(sim.passUntil(() => said !== undefined, 5000))
     if (said === 'RESYNCING') said = 'TABLE_CORRUPT'

@@ -1,10 +1,10 @@
 /** Moves and repairs keep their pace beside faults and on slow links. All times are simulated. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { movesLeft } from '../../../src/cluster/topology/moves.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { ClusterSim } from './cluster-sim.ts'
-import { Channel, tap } from './message-tap.ts'
+import { tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
 
 test('Moves: lost messages delay only their own partitions (slow)', (t) => {
@@ -12,11 +12,7 @@ test('Moves: lost messages delay only their own partitions (slow)', (t) => {
   const client = new SimClient(sim).start()
   for (let index = 0; index < 300; index++) client.put(sim.nodes[0]!, `key${index}`, 'value')
   let compares = 0
-  tap(
-    sim,
-    ({ channel, body }) =>
-      channel !== Channel.data || decodePeerMessage(body)?.type !== 'compare' || ++compares % 20 > 0,
-  )
+  tapData(sim, ({ type }) => type !== 'compare' || ++compares % 20 > 0)
   sim.join(sim.nodes[3]!.name)
   assert.ok(sim.passUntil(() => movesLeft(sim.topology) > 0, 10_000))
   const beganMs = sim.events.nowMs

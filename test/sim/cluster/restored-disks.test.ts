@@ -3,12 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { saveIntervalMs } from '../../../src/replication/repair/peer-progress.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { scale, seed } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds } from './cluster-sim.ts'
-import { tap } from './message-tap.ts'
+import { tap, tapData } from './message-tap.ts'
 import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -157,10 +156,12 @@ test('Restored disks: a member that joined after the snapshot gets no data befor
   restored.restoreSnapshot(true)
   // The restored node reaches only the joiner, and does not learn its epoch.
   const responses = new Set<string | undefined>()
-  tap(sim, ({ from, to, channel, body }) => {
+  tapData(sim, ({ from, type, result }) => {
+    if (from === restored.name && type === 'readResult') responses.add((result!.orError() as { code?: string }).code)
+    return true
+  })
+  tap(sim, ({ from, to, channel }) => {
     if (from !== restored.name && to !== restored.name) return true
-    const message = channel === Channel.data && to === joiner.name ? decodePeerMessage(body) : undefined
-    if (message?.type === 'readResponse' || message?.type === 'confirmResponse') responses.add(message.failure?.code)
     return channel === Channel.membership || (channel === Channel.data && [from, to].includes(joiner.name))
   })
   restored.start()

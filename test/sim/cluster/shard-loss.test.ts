@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { decodePartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { ClusterSim } from './cluster-sim.ts'
@@ -42,7 +42,7 @@ test('Cluster: writes that a shard lost after comparing them with a peer are rep
   sim.network.deliver = (from, to, bytes) => {
     deliver(from, to, bytes)
     if (!isArmed || from !== b!.name || to !== a!.name || bytes[0] !== 1) return
-    const message = decodePeerMessage(bytes.subarray(dataBodyStart))
+    const message = decodePartitionMessage(bytes.subarray(dataBodyStart))
     if (message?.type !== 'compareResponse' || message.dotSet.length === 0) return
     isArmed = false
     b!.restartShard(true)

@@ -1,6 +1,8 @@
 /** A client for step-by-step tests. Each call advances time until it gets a response. */
 import assert from 'node:assert/strict'
-import type { SunwiseError } from '../../../src/base/errors.ts'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import type { Entry } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { Limits } from '../../../src/config.ts'
@@ -194,6 +196,34 @@ export function requestChange(at: SimNode, apply: TopologyChange): { outcome: Ch
     }),
   )
   return requested
+}
+
+/**
+ * Makes the shards of a node fail the entries for which `why` returns an error, and ignore those for
+ * which it returns `silent`. Returns a function that ends this.
+ */
+export function refuseEntries(
+  { node: { localShards } }: SimNode,
+  why: (entry: Entry) => SunwiseError | 'silent' | undefined,
+): () => void {
+  const { submit } = localShards
+  localShards.submit = (entry, handler, token) => {
+    const refusal = why(entry)
+    if (refusal === undefined) submit.call(localShards, entry, handler, token)
+    else if (refusal !== 'silent') handler.onResult(refusal, token)
+  }
+  return () => {
+    localShards.submit = submit
+  }
+}
+
+export const diskFull = new SunwiseError('DISK_FULL', 'Refused by the test', { outcome: 'none' })
+
+/** Makes a node refuse all new data of its keys, as with a full disk. */
+export function fillDisk(node: SimNode): () => void {
+  return refuseEntries(node, ({ kind }) =>
+    kind === FrameKind.write || kind === FrameKind.replicate ? diskFull : undefined,
+  )
 }
 
 /**

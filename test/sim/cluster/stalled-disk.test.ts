@@ -1,11 +1,12 @@
 /** Disks that hang in the simulated cluster: requests go around them where they can. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
 import { ClusterSim } from './cluster-sim.ts'
-import { SimClient } from './sim-client.ts'
+import { diskFull, refuseEntries, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 const key = 'key'
@@ -53,9 +54,8 @@ for (const consistency of ['available', 'strong'] as const) {
         second.kill()
         sim.passUntilNoticed()
       } else {
-        second.node.localShards.merge = (...request) => {
-          if (failure === 'refuses') request[6](new SunwiseError('DISK_FULL', 'Refused by the test'), undefined)
-        }
+        const refusal = failure === 'refuses' ? diskFull : 'silent'
+        refuseEntries(second, ({ kind }) => (kind === FrameKind.replicate ? refusal : undefined))
       }
       third.resumeDisk()
       client.put(first, key, 'after', { timeoutMs: 2000 })

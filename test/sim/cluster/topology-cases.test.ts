@@ -14,10 +14,9 @@ import {
   forceRemove,
   type MemberChange,
 } from '../../../src/cluster/topology/transitions.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
-import { Channel, EpochWatch, tap } from './message-tap.ts'
+import { Channel, EpochWatch, tap, tapData } from './message-tap.ts'
 import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -307,11 +306,7 @@ for (const consistency of ['available', 'strong'] as const) {
     for (const key of keys) client.put(first, key, key)
     reconnect()
     // No hint reaches this replica either, so only the move can bring it the keys.
-    const mend = tap(
-      sim,
-      ({ channel, to, body }) =>
-        channel !== Channel.data || to !== behind.name || decodePeerMessage(body)!.type !== 'merge',
-    )
+    const mend = tapData(sim, ({ to, type }) => to !== behind.name || type !== 'replicate')
     assert.ok(sim.passUntil(() => first.node.isAlive(behind.nodeId), 30_000))
     requestChange(first, (topology) => changeReplicationFactor(topology, 1))
     until(client, 'writeBothReadNew')

@@ -1,15 +1,15 @@
 /** Transfers between simulated nodes: joins and resyncs, with kills and damaged messages. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import type { VersionSet } from '../../../src/versions/version-set.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
-import { Channel, tap } from './message-tap.ts'
+import { tapData } from './message-tap.ts'
 import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -39,8 +39,7 @@ class Fixture {
     this.sim = sim
     this.client = new SimClient(sim).start()
     for (const key of keys) this.client.put(sim.nodes[0]!, key, paddedOf(key).slice(0, valueBytes), { w: 'all' })
-    tap(sim, ({ from, channel, body }) => {
-      const message = channel === Channel.data ? decodePeerMessage(body) : undefined
+    tapData(sim, ({ from, message }) => {
       if (message?.type !== 'listResponse' || message.entries.length === 0) return true
       this.chunks.push({ from, entries: message.entries, atMs: sim.events.nowMs })
       this.onChunk(message.entries)
@@ -81,7 +80,11 @@ class Fixture {
 /** Returns the live values that a node holds, even while it resyncs. */
 function valuesAt({ node }: SimNode, key: string): string {
   let bytes: Uint8Array | undefined
-  node.localShards.read(1, Buffer.from(key), 1000, (_error, held) => (bytes = held!.set), true)
+  node.replicas.own.read(
+    { bucketId: 1, key: Buffer.from(key) },
+    { purpose: 'repair', timeoutMs: 1000 },
+    (_error, held) => (bytes = held!.set),
+  )
   const { versions } = decodeSet(bytes!, 0, bytes!.length, new ActorRegistry().indexOf) as VersionSet
   return versions
     .flatMap(({ tombstone, value }) => (tombstone ? [] : Buffer.from(value).toString()))

@@ -2,12 +2,14 @@
  * Tests writes that the first replica, or all replicas, cannot take: which node takes them, and
  * what the client receives.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import type { WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
-import { type Attempt, SimClient } from './sim-client.ts'
+import { type Attempt, fillDisk, refuseEntries, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 /** Disables exchanges. */
@@ -36,26 +38,19 @@ function put(
 
 /** Makes the node's own shard refuse the next `times` client writes. */
 function refuse(node: SimNode, code: ErrorCode, outcome: 'none' | 'unknown', times = Number.POSITIVE_INFINITY): void {
-  const { localShards } = node.node
-  const write = localShards.write.bind(localShards)
+  const refusal = new SunwiseError(code, 'Refused by the test', { outcome })
   let left = times
-  localShards.write = (requested, timeoutMs, done) => {
-    if (left-- > 0) done(new SunwiseError(code, 'Refused by the test', { outcome }), undefined)
-    else write(requested, timeoutMs, done)
-  }
+  refuseEntries(node, ({ kind }) => (kind === FrameKind.write && left-- > 0 ? refusal : undefined))
 }
 
 test('Coordinator: a receiver whose own disk refused a write gets it without waiting for a routine exchange', () => {
   const { sim, client } = simCluster('own disk', 3, { exchangePauseMs: neverMs })
   const [at] = sim.replicasOf('key') as [SimNode]
-  const { localShards } = at.node
-  const { merge } = localShards
-  refuse(at, 'DISK_FULL', 'none', 1)
-  localShards.merge = (...requested) => requested[6](new SunwiseError('DISK_FULL', 'Refused by the test'), undefined)
+  const free = fillDisk(at)
   client.put(at, 'key', 'value')
   sim.pass(2000)
   assert.equal(client.held(at, 'key'), undefined)
-  localShards.merge = merge
+  free()
   assert.ok(sim.passUntil(() => client.held(at, 'key') === 'value', 30_000))
 })
 
