@@ -84,8 +84,9 @@ export class Calls {
   /** Returns the ids of all calls, or of those whose deadline has passed at `nowMs`. The oldest is first. */
   ids(nowMs?: number): number[] {
     const ids: number[] = []
+    const lastId = this.#lastId
     const mask = this.#handlers.length - 1
-    for (let slot = this.#lastId & mask, left = this.count; left > 0; slot = (slot - 1) & mask) {
+    for (let slot = lastId & mask, left = this.count; left > 0; slot = (slot - 1) & mask) {
       if (this.#handlers[slot] === undefined) continue
       left--
       const at = Field.count * slot
@@ -93,7 +94,7 @@ export class Calls {
         ids.push(this.#fields[at + Field.id]!)
       }
     }
-    return ids.reverse()
+    return ids.sort((a, b) => ((lastId - b) & idMask) - ((lastId - a) & idMask))
   }
 
   /** Fails the calls of `ids` for which `why` returns an error. */
