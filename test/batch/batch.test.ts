@@ -1,0 +1,213 @@
+/** Golden vectors of what nodes send each other. If one changes, raise `batchVersion`. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SunwiseError } from '../../src/base/errors.ts'
+import { batchHeaderBytes, FrameWriter, ReceivedBatch } from '../../src/batch/batch.ts'
+import { Entry, EntryFlag } from '../../src/batch/entry.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
+import { Result, ResultFlag } from '../../src/batch/result.ts'
+import { summarizeRecord, summarizeSet } from '../../src/batch/write-summary.ts'
+import { hintBucketId, Limits } from '../../src/config.ts'
+import { encodeReceipt, ReceiptCache, ReceiptUse } from '../../src/replication/receipts.ts'
+import { encodeSet } from '../../src/storage/portable-record.ts'
+import { RecordCursor, Span } from '../../src/storage/record-cursor.ts'
+import { digestOfDot } from '../../src/versions/version-set.ts'
+import { fuzz } from '../fuzz/fuzzing.ts'
+import { bytesOf, hex, toHex } from '../support/bytes.ts'
+import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../support/entries.ts'
+import { setOf, versionOf } from '../versions/sets.ts'
+import { putOf, writerOf } from '../versions/strong/requests.ts'
+
+const key = bytesOf('key-1')
+const none = new Uint8Array(0)
+const actors = { lowOf: () => 0xa1, highOf: () => 0xa2 }
+const stamp = { timeUs: 0x1f400, id: 0x52 }
+const content = { value: bytesOf('v'), contentType: 'application/json', expiresAtMs: 0x61 }
+const set = {
+  ...setOf([versionOf(0, 9, { ...content, stamp, isBlind: true })], [{ actor: 0, counter: 9 }]),
+  lastBlindStamp: stamp,
+}
+const record = encodeSet(set, actors).slice()
+const stampHex = '00f4010000000000 5200000000000000'
+const recordHex = `34000000 0500 0000 00000000 bd 05 0000 09000000 0000 00 00 6100000000000000 ${stampHex} 76000000 a1000000 a2000000`
+
+const fields = {
+  id: 1,
+  bucketId: 7,
+  level: 2,
+  durability: 'sync',
+  minEpoch: 3,
+  bytesMax: 0x100,
+  deadline: 0x44,
+  user: 5,
+  positions: 6,
+  term: 2 ** 40,
+} as const
+const head = (kind: string, flags: string, bodyBytes: string): string =>
+  `${kind} 22 e500 01000000 07000000 03000000 00010000 0500 ${flags} ${bodyBytes}000000 44000000 05000000 06000000 0000000000010000 6b65792d31000000`
+
+const receipt = encodeReceipt(4, 3, 1, [
+  { node: 'n1', isFallback: false, isDurable: true },
+  { node: 'n2', isFallback: true, isDurable: false },
+])
+const result = new Result().createWith(ResultFlag.durable | ResultFlag.conflict, bytesOf('abc')).setReceipt(receipt)
+Object.assign(result, { id: 2, credit: 3, closedMs: 2 ** 40 + 4, term: 5, bootId: 6 })
+const error = new SunwiseError('NOT_LEADER', 'ä', { outcome: 'none', extra: { term: 5 } })
+const failure = new Result().createFailure(error, error.message)
+const writer = writerOf({ id: 0x71, sequence: 0x73, openFrom: 0x72, timeMs: 0x74 })
+
+const golden: readonly (readonly [Entry | Result, string])[] = [
+  [
+    entryOf(FrameKind.read, key, bytesOf('low.highepoc'), { ...fields, flags: EntryFlag.hasDigest | EntryFlag.inTerm }),
+    `${head('01', '0c00', '0c')} 6c6f772e 68696768 65706f63`,
+  ],
+  [entryOf(FrameKind.prepare, key, none, { ...fields, flags: EntryFlag.repair }), head('02', '0100', '00')],
+  [
+    writeEntry(key, 0, { operand: bytesOf('v'), contentType: '', stamp, isBlind: true }, { ...fields, flags: 0 }),
+    `${head('03', '0000', '28')} 01 00 0300 01000000 0000000000000000 00000000 76000000 ${stampHex}`,
+  ],
+  [
+    applyEntry(
+      { writer, operations: [putOf('key-1', 'v')] },
+      { ...fields, flags: EntryFlag.mayGrow | EntryFlag.ignoresClock },
+    ),
+    hex(
+      head('04', 'c000', '40'),
+      '01000000 18000000 7100000000000000 7300000000000000 7200000000000000 7400000000000000',
+      '01 00 0000 01000000 0000000000000000 00000000 76000000',
+    ),
+  ],
+  [
+    mergeEntry(key, record, { ...fields, flags: EntryFlag.checked | EntryFlag.handoff }),
+    `${head('05', '1200', '3c')} ${recordHex}`,
+  ],
+  [
+    mergeEntry(key, Buffer.concat([record, bytesOf('n1')]), { ...fields, flags: EntryFlag.hint }),
+    `${head('05', '2000', '3e')} ${recordHex} 6e310000`,
+  ],
+  [entryOf(FrameKind.takeOver, key, none, fields), head('06', '0000', '00')],
+  [
+    result,
+    hex(
+      '80 00 1100 02000000 03000000 1c00 0300 0400000000010000 0500000000000000 06000000 61626300',
+      '01375dcd 04000000 03 01 02 02 02000000 6e31 01 02000000 6e32 000000', // receipt
+    ),
+  ],
+  [
+    failure,
+    `81 00 0000 00000000 29000000 ${'00'.repeat(24)} ${toHex(bytesOf('["NOT_LEADER","none","\\u00e4",{"term":5}]'))} 000000`,
+  ],
+]
+
+function batchOf(...frames: readonly (Entry | Result)[]): Uint8Array {
+  const batch = new FrameWriter()
+  batch.begin(8, 2 ** 40 + 0.5, 0x11)
+  for (const frame of frames) frame.copyTo(batch.append(frame.bytes))
+  return batch.written.slice()
+}
+
+function framesOf(batch: ReceivedBatch): (Entry | Result)[] {
+  const frames: (Entry | Result)[] = []
+  for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
+    frames.push(frame instanceof Entry ? new Entry().copy(frame) : new Result().copy(frame))
+  }
+  return frames
+}
+
+const whole = batchOf(...golden.map(([frame]) => frame))
+
+test('Batch: every kind of frame between nodes has a fixed encoding', () => {
+  for (const [frame, bytes] of golden) assert.equal(toHex(bytesOfFrame(frame)), hex(bytes))
+  assert.equal(toHex(whole), hex('01000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
+  const flags = (names: string) => Object.fromEntries(names.split(' ').map((name, bit) => [name, 1 << bit]))
+  assert.partialDeepStrictEqual(ResultFlag, flags('durable hadValue resyncing same conflict response mayHaveApplied'))
+})
+
+test('ReceivedBatch: returns the header and the frames that were written', () => {
+  const batch = new ReceivedBatch()
+  assert.ok(batch.load(Uint8Array.of(0xee, ...whole), 1))
+  assert.deepEqual([batch.epoch, batch.beganAtMs, batch.hasEntries, batch.hasResults], [8, 2 ** 40, true, true])
+  const frames = framesOf(batch)
+  assert.deepEqual(batchOf(...frames), whole)
+  const [entry, acked, failed] = [frames[0], frames.at(-2), frames.at(-1)] as [Entry, Result, Result]
+  for (const [name, value] of Object.entries({ ...fields, durability: 2, key }))
+    assert.deepEqual(entry[name as 'id'], value, name)
+  assert.equal(batch.timeoutMsOf(entry), 0x33)
+  assert.deepEqual([acked.credit, acked.closedMs, acked.term, acked.bootId], [3, 2 ** 40 + 4, 5, 6])
+  assert.deepEqual(new ReceiptCache().of(acked.receiptIn(new Span())).receiptFor(ReceiptUse.read, 1), {
+    ...{ acks: 1, replicas: 3, sloppy: true, durable: false, epoch: 4, siblings: 1, repaired: 1 },
+    nodes: [
+      { node: 'n1', isFallback: false, isDurable: true },
+      { node: 'n2', isFallback: true, isDurable: false },
+    ],
+  })
+  assert.deepEqual(failed.orError(), error)
+})
+
+test('ReceivedBatch: refuses a batch with a frame that no peer may send', () => {
+  const changed = (change: Partial<Entry>, ofKey = key): Entry =>
+    Object.assign(entryOf(FrameKind.read, ofKey, none), change)
+  const refused = {
+    'another version': whole.with(0, 2),
+    'a missing end': whole.subarray(0, -4),
+    'a short header': whole.subarray(0, batchHeaderBytes - 1),
+    'a step': batchOf(changed({ kind: FrameKind.step })),
+    'no kind': batchOf(changed({ kind: 0 })),
+    'a page': batchOf(Object.assign(new Result().create(0, 0), { kind: FrameKind.page })),
+    'the slot of another key': batchOf(changed({ slot: 1 })),
+    'a flag of the node': batchOf(changed({ flags: EntryFlag.sloppy })),
+    'an unknown durability': batchOf(changed({ durability: 3 })),
+    'a term that is too high': batchOf(changed({ term: 2 ** 53 })),
+    'an empty key': batchOf(changed({}, none)),
+    'a long key': batchOf(changed({}, new Uint8Array(Limits.keyBytesMax + 1))),
+    'a reserved bucket': batchOf(entryOf(FrameKind.read, key, none, { bucketId: hintBucketId })),
+  }
+  for (const [name, bytes] of Object.entries(refused)) assert.equal(new ReceivedBatch().load(bytes), false, name)
+  assert.ok(new ReceivedBatch().load(batchOf(changed({}, new Uint8Array(Limits.keyBytesMax)))))
+})
+
+test('Result: a failure that this release does not know is INTERNAL, with an unknown outcome', () => {
+  const unknown = new Result()
+    .createFailure({ code: 'toString', outcome: 'newer', extra: undefined } as never)
+    .orError()
+  assert.ok(unknown instanceof SunwiseError)
+  assert.deepEqual([unknown.code, unknown.outcome], ['INTERNAL', 'unknown'])
+})
+
+test('Write summary: has a fixed encoding, which is the same for a cursor and for a decoded set', () => {
+  const cursor = new RecordCursor()
+  assert.ok(cursor.loadPortable(record, new Int32Array(record.buffer), 0, record.length))
+  const { low, high } = digestOfDot(0xa1, 0xa2, 9, false)
+  const etag = toHex(new Uint8Array(Uint32Array.of(low, high).buffer))
+  const expected = hex(
+    `01000000 ${etag} 6100000000000000 8000000000000000`,
+    `03 0e00 0100 ${stampHex} a1000000 a2000000 090000000000`,
+  )
+  assert.equal(toHex(summarizeRecord(new Result(), 14, cursor, true).body), expected)
+  assert.equal(toHex(summarizeSet(new Result(), 14, set, actors, set.versions, set.versions[0]).body), expected)
+})
+
+fuzz('a batch of any bytes is refused, or has frames, failures and receipts that can be read', () => {
+  const batch = new ReceivedBatch()
+  const receipts = new ReceiptCache()
+  return {
+    inputs: [whole, batchOf(result, failure), ...golden.map(([frame]) => batchOf(frame))],
+    words: ['null', '[]', '{}', '"__proto__"', ',', '"'],
+    check: (input) => {
+      if (!batch.load(input)) return false
+      let bytes = batchHeaderBytes
+      for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
+        bytes += frame.bytes
+        assert.ok(frame.bodyStart + frame.body.length <= bytes && frame.body.length === frame.bodyBytes)
+        if (frame instanceof Entry) assert.ok(batch.timeoutMsOf(frame) > 0)
+        else {
+          assert.equal(frame.orError() instanceof SunwiseError, frame.kind === FrameKind.failure)
+          const [cached, fresh] = [receipts, new ReceiptCache()].map((cache) => cache.of(frame.receiptIn(new Span())))
+          assert.deepEqual(cached!.receiptFor(ReceiptUse.read, 1), fresh!.receiptFor(ReceiptUse.read, 1))
+        }
+      }
+      assert.equal(bytes, input.length)
+      return true
+    },
+  }
+})
