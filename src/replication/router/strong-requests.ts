@@ -51,7 +51,11 @@ class StrongRequest extends ClientEntry<unknown> {
   /** Whether the request is a single write, whose errors must not name an operation. */
   isSingle = false
   neverGrows = false
-  #request: StepRequest | undefined = undefined
+  /** The operations refer to the caller's memory, so the request keeps only these facts of each. */
+  #count = 0
+  readonly #needsValue: boolean[] = []
+  /** 0 unless the operation puts a value that expires. */
+  readonly #expiresAtMs: number[] = []
   #isRepeat = false
   /** If the request sets an expiry: how far store time was ahead of the monotonic clock. */
   #offsetMs = Number.NaN
@@ -65,7 +69,13 @@ class StrongRequest extends ClientEntry<unknown> {
     entry.flags =
       (operations.some(isWrite) ? EntryFlag.changes : 0) |
       (!this.neverGrows && operations.some(mayGrow) ? EntryFlag.mayGrow : 0)
-    this.#request = request
+    this.#count = operations.length
+    for (let index = 0; index < operations.length; index++) {
+      const operation = operations[index]!
+      const { isRead, returnsValue } = MutationKinds[operation.mutation.kind]
+      this.#needsValue[index] = returnsValue === true && isRead !== true
+      this.#expiresAtMs[index] = setsExpiry(operation) ? operation.mutation.expiresAtMs : 0
+    }
     this.#isRepeat = options.identity?.isRepeat === true
     this.#offsetMs = operations.some(setsExpiry) ? clock.epochMs() - clock.monotonicMs() : Number.NaN
     this.run(bucket, options, done as Callback<unknown>)
@@ -73,28 +83,43 @@ class StrongRequest extends ClientEntry<unknown> {
 
   protected override clear(): void {
     super.clear()
-    this.build = this.#request = undefined
+    this.build = undefined
     this.isSingle = this.neverGrows = false
   }
 
   protected receive(result: Result | SunwiseError): void {
     if (!(result instanceof Result)) return this.deliver(result, undefined)
     const { clock, responses, sharedRouting } = this.parts
-    const { operations } = this.#request!
     const setsExpiry = !Number.isNaN(this.#offsetMs)
     // Only a failure starts with another byte.
     if (this.build === undefined && !setsExpiry && result.u8[result.bodyStart] === 0)
       return this.deliver(undefined, undefined)
     const results = resultsIn(result, this.#isRepeat, this.isSingle)
     if (results instanceof SunwiseError) this.deliver(results, undefined)
-    else if (!fitsRequest(results, operations)) this.deliver(reusedId(), undefined)
-    else if (setsExpiry && expiredEarly(results, operations, clock.monotonicMs() + this.#offsetMs))
+    else if (!this.#fits(results)) this.deliver(reusedId(), undefined)
+    else if (setsExpiry && this.#expiredEarly(results, clock.monotonicMs() + this.#offsetMs))
       this.deliver(timeJumped(), undefined)
     else
       this.deliver(
         undefined,
         this.build?.(results, responses.confirmationOf(result, sharedRouting.at(this.entry.partition))),
       )
+  }
+
+  /** Whether the results fit the operations. A cached response may be that of another request. */
+  #fits(results: readonly StrongOperationResult[]): boolean {
+    if (results.length !== this.#count) return false
+    for (let index = 0; index < results.length; index++)
+      if (this.#needsValue[index] && results[index]!.returned === undefined) return false
+    return true
+  }
+
+  /** Whether a value expired on arrival although it has time left at `nowMs`. Only a jump of the time does that. */
+  #expiredEarly(results: readonly StrongOperationResult[], nowMs: number): boolean {
+    return results.some(({ expiresAtMs, modifiedAtMs = 0 }, index) => {
+      const hasTimeLeft = this.#expiresAtMs[index]! > nowMs + 2 * Limits.clockOffsetMsMax
+      return hasTimeLeft && expiresAtMs !== 0 && expiresAtMs <= modifiedAtMs
+    })
   }
 }
 
@@ -190,32 +215,6 @@ export class StrongRequests {
 }
 
 const outputOf: Build<Uint8Array> = (results) => pooledCopyOf(results.at(-1)!.returned!.value)
-
-/**
- * Whether the results fit the operations of a request. A cached response may belong to another
- * request with the same id and sequence.
- */
-function fitsRequest(results: readonly StrongOperationResult[], operations: readonly StrongOperation[]): boolean {
-  if (results.length !== operations.length) return false
-  for (let index = 0; index < results.length; index++) {
-    const { isRead, returnsValue } = MutationKinds[operations[index]!.mutation.kind]
-    if (returnsValue && isRead !== true && results[index]!.returned === undefined) return false
-  }
-  return true
-}
-
-/** Whether a value expired on arrival although it has time left at `nowMs`. Only a jump of the time does that. */
-function expiredEarly(
-  results: readonly StrongOperationResult[],
-  operations: readonly StrongOperation[],
-  nowMs: number,
-): boolean {
-  return operations.some((operation, index) => {
-    const { expiresAtMs, modifiedAtMs = 0 } = results[index]!
-    const hasTimeLeft = operation.mutation.expiresAtMs > nowMs + 2 * Limits.clockOffsetMsMax
-    return setsExpiry(operation) && hasTimeLeft && expiresAtMs !== 0 && expiresAtMs <= modifiedAtMs
-  })
-}
 
 function timeJumped(): SunwiseError {
   const message = 'The value expired at once, because the time was set forward during the write; write it again'
