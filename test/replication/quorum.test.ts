@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { acksNeeded, checkLevel, waitsForSuspects } from '../../src/replication/quorum.ts'
-import type { Routing } from '../../src/replication/replica/routing.ts'
+import { acksNeeded, acksOfLevel, checkLevel, levelCodeOf, verdict } from '../../src/replication/quorum.ts'
+import type { QuorumLevel } from '../../src/replication/requests.ts'
 
 test('acksNeeded() is one, a majority, all, or the number requested', () => {
   for (let replicas = 1; replicas <= 5; replicas++) {
@@ -34,27 +34,25 @@ test('checkLevel() refuses invalid levels and levels above the number of replica
   }
 })
 
-/** Nodes named `a...` are alive, `s...` are suspected, and all others are down. */
-const routing = {
-  isAlive: (node: string) => node.startsWith('a'),
-  isSuspect: (node: string) => node.startsWith('s'),
-} as Routing
-
-test('waitsForSuspects() is true if a write fails now but may succeed once suspects respond', () => {
-  const waits = (groups: readonly string[][], fallbacks: string[] = []): boolean =>
-    waitsForSuspects(groups, 'quorum', fallbacks, routing)
-  assert.equal(waits([['a1', 'a2', 's3']]), false, 'A write with a live quorum does not wait')
-  assert.equal(waits([['a1', 's2', 'd3']]), true)
-  assert.equal(waits([['a1', 'd2', 'd3']]), false, 'There is nothing to wait for')
-  assert.equal(waits([['a1', 's2', 'd3']], ['a4']), false, 'A fallback completes the quorum')
-  assert.equal(waits([['a1', 's2', 'd3']], ['s4']), true)
-  assert.equal(waits([['s1', 'd2', 'd3']]), false, 'Waiting cannot complete the quorum')
-  assert.equal(
-    waits([
-      ['a1', 'a2', 'a3'],
-      ['a1', 's2', 'd4'],
-    ]),
-    true,
-    'Each group needs its quorum',
-  )
+test('verdict() agrees with trying every way in which the waiting replicas can respond', () => {
+  const nodes = [0, 1, 2, 3]
+  const masks = Array.from({ length: 1 << nodes.length }, (_, mask) => mask)
+  const sizeOf = (mask: number): number => nodes.filter((node) => (mask >> node) & 1).length
+  const layouts = masks.slice(1).flatMap((old) => [[old], ...masks.slice(1).map((next) => [old, next])])
+  for (const level of ['one', 'quorum', 'all', 2, 3] satisfies QuorumLevel[]) {
+    assert.equal(acksOfLevel(levelCodeOf(level), 5), acksNeeded(level, 5))
+    for (const groups of layouts) {
+      const isMet = masks.map((acks) =>
+        groups.every((group) => sizeOf(group & acks) >= acksNeeded(level, sizeOf(group))),
+      )
+      for (const acks of masks) {
+        for (const waiting of masks.filter((mask) => (mask & acks) === 0)) {
+          const endings = masks.map((later) => isMet[acks | (later & waiting)])
+          const expected = endings.every(Boolean) ? 'met' : endings.some(Boolean) ? 'pending' : 'missed'
+          if (verdict(groups, levelCodeOf(level), acks, waiting) !== expected)
+            assert.fail(`Level ${level} of ${groups} is ${expected} with acks ${acks} and waiting ${waiting}`)
+        }
+      }
+    }
+  }
 })

@@ -2,25 +2,28 @@ import assert from 'node:assert/strict'
 import { Replicas, type ReplicasOptions } from '../../src/replication/replica/replicas.ts'
 import { Promises } from '../../src/replication/strong/promises.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
+import { SimClock } from '../sim/sim-clock.ts'
+
+/** Returns the promises of a node whose partitions have not moved since epoch 1. */
+export function promisesOf(catalog = new SimCatalog()): Promises {
+  return new Promises({ catalog, routing: () => ({ changedAt: () => 1 }), advance: (done) => done(undefined) })
+}
 
 /** Returns the replicas as `self` sees them. `shards` has only the calls that the test expects. */
 export function replicasOf(
   self: string,
   shards: Partial<ReplicasOptions['localShards']>,
-  calls: ReplicasOptions['calls'] = { request: () => assert.fail('No peer is called') },
-  epoch = (): number => 1,
+  parts: Partial<ReplicasOptions> = {},
 ): Replicas {
-  const catalog = new SimCatalog()
   return new Replicas({
     self,
+    clock: new SimClock(),
     localShards: shards as ReplicasOptions['localShards'],
     hints: { keep: () => assert.fail('This node is no fallback') },
-    calls,
-    promises: new Promises({
-      catalog,
-      routing: () => ({ changedAt: () => 1, writersOf: () => [] }),
-      advance: (done) => done(undefined),
-    }),
-    routing: () => ({ epoch: epoch(), epochsAt: () => ({ epoch: epoch(), minEpoch: epoch() }) }),
+    calls: { request: () => assert.fail('No peer is called') },
+    batches: { submit: () => assert.fail('No entry goes to a peer') },
+    promises: promisesOf(),
+    routing: () => ({ epoch: 1, epochsAt: () => ({ epoch: 1, minEpoch: 1 }) }),
+    ...parts,
   })
 }

@@ -4,18 +4,18 @@ import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
+import { Entry, EntryFlag, type Handler } from '../../src/batch/entry.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
+import { handlerOf } from '../../src/batch/operation.ts'
+import { Result } from '../../src/batch/result.ts'
 import { Limits } from '../../src/config.ts'
 import type { FrameTarget } from '../../src/env.ts'
-import type { Callback, WriteRequestOptions } from '../../src/replication/requests.ts'
-import {
-  cancelWaitMs,
-  containingBugs,
-  type NodeThreadRequest,
-  RequestLink,
-  requestServer,
-  signalOf,
-} from '../../src/threads/request-link.ts'
+import type { Callback, ListRequestOptions } from '../../src/replication/requests.ts'
+import { type NodeThread, type NodeThreadRequest, RequestLink, RequestServer } from '../../src/threads/request-link.ts'
+import { bytesOfFrame, entryOf } from '../support/entries.ts'
 import { fc } from '../support/property.ts'
+
+const key = Uint8Array.of(1, 2)
 
 /** Both ends of a link. A frame is overwritten once it was read, as in a ring buffer. */
 class Fixture {
@@ -25,7 +25,14 @@ class Fixture {
   /** Time that a request waits in the ring buffer. */
   waitMs = 0
   readonly requested: { readonly request: NodeThreadRequest; readonly done: Callback<unknown> }[] = []
+  readonly entries: { readonly entry: Entry; readonly handler: Handler; readonly token: number }[] = []
+  readonly member: NodeThread = {
+    request: (request, done) => this.requested.push({ request, done }),
+    submit: (entry, handler, token) => this.entries.push({ entry: new Entry().copy(entry), handler, token }),
+  }
   readonly responses: unknown[] = []
+  readonly logged: unknown[] = []
+  readonly server: RequestServer
   readonly link: RequestLink
   readonly #frames: FrameTarget[] = []
 
@@ -38,18 +45,38 @@ class Fixture {
       return this.#frames.at(-1)
     }
     const commitResponse = (): void => this.#deliver((u8, i32, start) => this.link.receive(u8, i32, start))
-    const serve = requestServer({ beginResponse: begin, commitResponse }, clock, (request, done) =>
-      this.requested.push({ request, done }),
-    )
+    this.server = new RequestServer({
+      links: () => ({ beginResponse: begin, commitResponse }),
+      clock: () => clock,
+      member: this.member,
+      explain: (error) => error,
+      log: (thrown) => this.logged.push(thrown),
+    })
     const commitTo = (): void => {
       this.nowMs += this.waitMs
-      this.#deliver((u8, i32, start) => serve(1, u8, i32, start))
+      this.#deliver((u8, i32, start) => this.server.receive(1, u8, i32, start))
     }
     this.link = new RequestLink({ beginTo: begin, commitTo }, clock)
   }
 
   request(request: NodeThreadRequest): void {
     this.link.request(request, (error, response) => this.responses.push(error ?? response))
+  }
+
+  /** Sends an entry that may take 100 ms. Its response is the body of its result. */
+  submit(kind: number, signal = { aborted: false }, flags = 0): Entry {
+    const entry = entryOf(kind, key, key, { flags, deadline: Math.ceil(this.nowMs + 100) })
+    const { onResult } = handlerOf((result) =>
+      this.responses.push(result instanceof Result ? [...result.body] : result),
+    )
+    this.link.submit(entry, { onResult, isAborted: () => signal.aborted }, 0)
+    return entry
+  }
+
+  /** Responds to the oldest entry. */
+  respond(result: Result | SunwiseError = new Result().create(0, 0)): void {
+    const { handler, token } = this.entries.shift()!
+    handler.onResult(result, token)
   }
 
   takeErrors(): string[] {
@@ -63,13 +90,10 @@ class Fixture {
   }
 }
 
-const key = Uint8Array.of(1, 2)
-const put = (options: WriteRequestOptions): NodeThreadRequest => ({
-  op: 'put',
+const list = (options: Partial<ListRequestOptions> = {}): NodeThreadRequest => ({
+  op: 'list',
   bucketId: 7,
-  key,
-  value: Uint8Array.of(3),
-  options,
+  options: { limit: 1, values: false, ...options },
 })
 
 const { data } = fc.letrec((tie) => ({
@@ -87,7 +111,7 @@ test('RequestLink carries any plain data, and each side owns its copy', () => {
   const fixture = new Fixture()
   fc.assert(
     fc.property(data, data, (option, response) => {
-      const request = put({ ttlMs: option as number })
+      const request = list({ limit: option as number })
       fixture.request(request)
       const requested = fixture.requested.pop()!
       assert.deepEqual(requested.request, request)
@@ -97,32 +121,41 @@ test('RequestLink carries any plain data, and each side owns its copy', () => {
   )
 })
 
-test('RequestLink carries errors, also within the results of a batch', () => {
+test('RequestLink carries entries, their results and errors', () => {
   const fixture = new Fixture()
-  const error = new SunwiseError('QUORUM_NOT_MET', 'Too few', { outcome: 'partial', extra: { needed: 2 } })
-  fixture.request(put({}))
+  const error = new SunwiseError('QUORUM_NOT_MET', 'Too few: €', { outcome: 'partial', extra: { needed: 2 } })
+  const sent = fixture.submit(FrameKind.write)
+  assert.deepEqual(bytesOfFrame(fixture.entries[0]!.entry), bytesOfFrame(sent), 'It keeps its deadline, too')
+  fixture.submit(FrameKind.read)
+  fixture.respond(new Result().createWith(0, key))
+  fixture.respond(error)
+  fixture.request(list())
   fixture.requested.pop()!.done(error, undefined)
-  fixture.request(put({}))
-  fixture.requested.pop()!.done(undefined, [{ op: 'get', error }, { toJSON: () => ({ etag: 'computed' }) }])
-  assert.deepEqual(fixture.responses, [error, [{ op: 'get', error }, { etag: 'computed' }]])
+  assert.deepEqual(fixture.responses, [[...key], error, error])
 })
 
 test('RequestLink settles each request exactly once, even when the response is lost or late', () => {
   const fixture = new Fixture()
   fixture.isFull = true
-  fixture.request(put({}))
-  assert.deepEqual(fixture.takeErrors(), ['OVERLOADED none'])
+  fixture.submit(FrameKind.write)
+  fixture.request(list())
+  assert.deepEqual(fixture.takeErrors(), ['OVERLOADED none', 'OVERLOADED none'])
   fixture.isFull = false
-  fixture.request(put({ timeoutMs: 100 }))
-  fixture.request({ op: 'get', bucketId: 7, key, options: { timeoutMs: 100 } })
-  fixture.nowMs += 100
+  for (const kind of [FrameKind.write, FrameKind.read, FrameKind.apply]) fixture.submit(kind)
+  fixture.submit(FrameKind.apply, undefined, EntryFlag.changes)
+  fixture.request(list({ timeoutMs: 100 }))
+  fixture.nowMs += 101
   fixture.link.tick()
   assert.deepEqual(fixture.takeErrors(), [], 'A response may still be on its way')
   fixture.nowMs += 5000
   fixture.link.tick()
-  assert.deepEqual(fixture.takeErrors(), ['TIMEOUT unknown', 'TIMEOUT none'])
-  fixture.request(put({}))
+  assert.deepEqual(
+    fixture.takeErrors(),
+    ['unknown', 'none', 'none', 'unknown', 'none'].map((outcome) => `TIMEOUT ${outcome}`),
+  )
+  fixture.submit(FrameKind.write)
   fixture.link.close()
+  while (fixture.entries.length > 0) fixture.respond()
   for (const { done } of fixture.requested) done(undefined, {})
   assert.deepEqual(fixture.takeErrors(), ['CLOSED unknown'])
   assert.equal(fixture.link.pendingCount, 0)
@@ -130,10 +163,10 @@ test('RequestLink settles each request exactly once, even when the response is l
 
 test('RequestLink refuses a request that is too large for a ring buffer', () => {
   const fixture = new Fixture()
-  const operation = { op: 'put', key, value: new Uint8Array(Limits.ringMessageBytesMax / 2) } as const
-  fixture.request({ op: 'batch', bucketId: 7, operations: [operation, operation], options: {} })
+  const { onResult } = handlerOf((error) => fixture.responses.push(error))
+  fixture.link.submit({ bytes: Limits.ringMessageBytesMax + 4 } as Entry, { onResult }, 0)
   assert.deepEqual(fixture.takeErrors(), ['REQUEST_TOO_LARGE none'])
-  assert.deepEqual([fixture.requested.length, fixture.link.pendingCount], [0, 0])
+  assert.deepEqual([fixture.entries.length, fixture.link.pendingCount], [0, 0])
 })
 
 test('RequestLink: the time that a request waited in its ring buffer counts towards its deadline', () => {
@@ -146,7 +179,7 @@ test('RequestLink: the time that a request waited in its ring buffer counts towa
     [undefined, 12_000],
   ]) {
     fixture.waitMs = waitMs!
-    fixture.request(put({ timeoutMs }))
+    fixture.request(list({ timeoutMs }))
   }
   assert.deepEqual(
     fixture.requested.map(({ request }) => 'options' in request && request.options.timeoutMs),
@@ -157,64 +190,60 @@ test('RequestLink: the time that a request waited in its ring buffer counts towa
 
 test('RequestLink: the node thread sees that the signal of a request has aborted, and of no other', () => {
   const fixture = new Fixture()
-  const controller = new AbortController()
-  fixture.request(put({ signal: controller.signal }))
-  fixture.request({ op: 'batch', bucketId: 7, operations: [], options: { signal: controller.signal } })
-  fixture.request(put({ signal: { aborted: false } }))
-  fixture.request(put({}))
-  const seen = () => fixture.requested.map(({ request }) => signalOf(request)?.aborted)
-  fixture.link.tick()
-  assert.deepEqual(seen(), [false, false, false, undefined])
-  controller.abort()
-  fixture.link.tick()
-  assert.deepEqual(seen(), [true, true, false, undefined])
-  // The next request takes the slot of the first.
-  fixture.requested.shift()!.done(undefined, 'done')
-  fixture.request(put({ signal: { aborted: false } }))
-  assert.deepEqual(seen(), [true, false, undefined, false])
+  const signal = { aborted: false }
+  for (const each of [signal, undefined, signal]) fixture.submit(FrameKind.write, each)
+  const seen = (): unknown[] => {
+    fixture.link.tick()
+    return fixture.entries.map(({ handler, token }) => handler.isAborted!(token))
+  }
+  assert.deepEqual(seen(), [false, false, false])
+  signal.aborted = fixture.isFull = true
+  assert.deepEqual(seen(), [false, false, false])
+  fixture.isFull = false
+  assert.deepEqual(seen(), [true, false, true], 'The link tries again once the ring buffer has space')
+  // The next entry takes the place of the first.
+  fixture.respond()
+  fixture.submit(FrameKind.write)
+  assert.deepEqual(seen(), [false, true, false])
 })
 
-test('RequestLink: a write that waited out a pause starts only if its client is still there', (t) => {
-  t.mock.timers.enable({ apis: ['setTimeout'] })
-  const fixture = new Fixture()
-  const gone = { aborted: false }
-  fixture.waitMs = 300
-  fixture.request(put({ signal: gone, contentType: 'gone' }))
-  fixture.request(put({ signal: { aborted: false }, contentType: 'there' }))
-  gone.aborted = true
-  fixture.link.tick()
-  t.mock.timers.tick(cancelWaitMs)
-  assert.deepEqual(
-    fixture.requested.map(({ request }) => (request as { options: WriteRequestOptions }).options.contentType),
-    ['there'],
-  )
-  assert.deepEqual(fixture.takeErrors(), ['ABORTED none'])
-})
-
-test('containingBugs: an exception fails its request once, and is logged', () => {
+test('RequestServer: an exception fails its request once, and is logged', () => {
   const bug = new TypeError('a bug')
   const throwBug = (): never => {
     throw bug
   }
-  const logged: unknown[] = []
-  const codes: unknown[] = []
-  const request = { op: 'query' } as NodeThreadRequest
-  const log = (thrown: unknown): number => logged.push(thrown)
-  containingBugs(throwBug, log)(request, (error) => codes.push(error?.code))
-  const later: Callback<unknown>[] = []
-  containingBugs((_, done) => later.push(done), log)(request, (error) => codes.push(error?.code) && throwBug())
-  later[0]!(undefined, 'response')
-  assert.deepEqual(codes, ['INTERNAL', undefined])
-  assert.deepEqual(logged, [bug, bug])
+  for (const isEntry of [true, false]) {
+    const fixture = new Fixture()
+    const { server, member } = fixture
+    const codes: unknown[] = []
+    const send = (then = (): void => {}): void => {
+      const done = (result: unknown): void => {
+        codes.push(result instanceof SunwiseError ? result.code : 'response')
+        then()
+      }
+      if (isEntry) server.submit(entryOf(FrameKind.read, key, key), handlerOf(done), 0)
+      else server.request(list(), done)
+    }
+    send(throwBug)
+    if (isEntry) fixture.respond()
+    else fixture.requested[0]!.done(undefined, 'response')
+    member.submit = member.request = throwBug
+    send()
+    assert.deepEqual(codes, ['response', 'INTERNAL'])
+    assert.deepEqual(fixture.logged, [bug, bug])
+  }
 })
 
-test('containingBugs: a failed assertion ends the process after the caller has caught it', () => {
+test('RequestServer: a failed assertion ends the process after the caller has caught it', () => {
   const source = (path: string): string => JSON.stringify(import.meta.resolve(`../../src/${path}`))
   const script = `
-    import { containingBugs } from ${source('threads/request-link.ts')}
+    import { RequestServer } from ${source('threads/request-link.ts')}
     import { assert } from ${source('base/assert.ts')}
-    try { containingBugs(() => assert(false, 'a bug'))() } catch (error) { console.log(error.message) }`
+    const fail = () => assert(false, 'a bug')
+    const server = new RequestServer({ member: { submit: fail, request: fail } })
+    try { server.request() } catch (error) { console.log(error.message) }
+    try { server.submit({ u8: [], i32: [], start: 0 }) } catch (error) { console.log(error.message) }`
   const broken = spawnSync(process.execPath, ['--input-type=module', '-e', script], { encoding: 'utf8' })
-  assert.deepEqual([broken.status, broken.stdout], [1, 'a bug\n'])
+  assert.deepEqual([broken.status, broken.stdout], [1, 'a bug\na bug\n'])
   assert.match(broken.stderr, /AssertionError: a bug/)
 })

@@ -6,8 +6,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../src/base/ring-buffer.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
 import { Limits } from '../../src/config.ts'
-import { FrameKind } from '../../src/shard/command.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
 import { type Link, ThreadLinks, threadOfShard } from '../../src/threads/thread-links.ts'
 import { until } from '../support/wait.ts'
@@ -73,7 +73,7 @@ function send(end: End, payload: number, bytes = 16, kind: number = FrameKind.wr
 function respond(end: End, thread: number, payload: number): boolean {
   const target = end.links.beginResponse(thread, 16)
   if (target === undefined) return false
-  target.i32[target.start >>> 2] = FrameKind.writeResponse
+  target.i32[target.start >>> 2] = FrameKind.result
   target.i32[(target.start >>> 2) + 1] = payload
   end.links.commitResponse(thread)
   return true

@@ -1,52 +1,61 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bucketIdOf } from '../../../src/base/ids.ts'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import type { Entry, Handler } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { Result } from '../../../src/batch/result.ts'
 import { catchUpMs } from '../../../src/cluster/topology/epoch-sync.ts'
 import type { Clock } from '../../../src/env.ts'
 import { EpochGate } from '../../../src/node/member/epoch-gate.ts'
 import type { ClusterMember } from '../../../src/replication/member.ts'
 import { created, idOf } from '../../cluster/topology/topology-fixture.ts'
+import { entryOf } from '../../support/entries.ts'
 
-/** Holds back a read and a change at a member that has just started. Returns how they end. */
-async function outcomesOf(changesUsers: boolean): Promise<readonly unknown[]> {
-  const options = { timeoutMs: 5000, signal: { aborted: false } }
+type Learned = { usersVersion: number; bucket: object | undefined }
+
+/** Holds back an entry, a list and a change at a member that has just started. Returns how they end. */
+async function outcomesOf(learned: Partial<Learned>): Promise<readonly unknown[]> {
+  const state: Learned = { usersVersion: 1, bucket: { ttlMs: 1 } }
   const member = {
     topology: created(2),
     membership: { isAlive: () => true },
-    bucket: () => ({}),
+    bucket: () => state.bucket,
     coordinator: {
-      coordinate: (_bucket: unknown, request: { options: typeof options }, done: () => void) => {
-        assert.equal(request.options.signal, options.signal, 'The copy has the signal')
-        done()
+      submit: ({ key }: Entry, handler: Handler, token: number) => {
+        assert.deepEqual([key[0], handler.isAborted?.(token)], [1, true], 'The copy has the key and the signal')
+        handler.onResult(new Result(), token)
       },
     },
+    router: { list: (_bucket: unknown, _options: unknown, done: () => void) => done() },
     requestChange: (_apply: unknown, done: (outcome: object) => void) => done({ type: 'failed' }),
   }
-  let usersVersion = 1
   const gate = new EpochGate({
     nodeId: idOf(0),
     member: member as unknown as ClusterMember,
     clock: { monotonicMs: () => 0 } as Clock,
     appliedEpoch: () => 1,
-    usersVersion: () => usersVersion,
+    usersVersion: () => state.usersVersion,
     send: () => {},
   })
-  const request = { op: 'get', bucketId: bucketIdOf(1), key: Uint8Array.of(1), options } as const
-  const read = new Promise((resolve) => gate.run(request, (error) => resolve(error?.code ?? 'ran')))
-  const change = gate
-    .change((before) => before)
-    .then(
-      () => 'ran',
-      ({ code }) => code,
-    )
-  assert.equal(gate.deferredCount, 2)
-  if (changesUsers) usersVersion++
+  const outcomeOf = (result: unknown): string => (result instanceof SunwiseError ? result.code : 'ran')
+  const entry = entryOf(FrameKind.write, Uint8Array.of(1), new Uint8Array(0), { deadline: 5000 })
+  const write = new Promise((onResult) => gate.submit(entry, { onResult, isAborted: () => true }, 0))
+  entry.u8.fill(0)
+  const list = new Promise((done) => gate.list({ op: 'list', bucketId: 1, options: { limit: 1, values: false } }, done))
+  const change = gate.change((before) => before).catch((error) => error)
+  assert.equal(gate.deferredCount, 3)
+  Object.assign(state, learned)
   gate.tick(catchUpMs / 2)
-  return Promise.all([read, change])
+  return (await Promise.all([write, list, change])).map(outcomeOf)
 }
 
 test('EpochGate refuses requests that it held back if the users changed meanwhile', async () => {
-  assert.deepEqual(await outcomesOf(false), ['ran', 'ran'])
+  assert.deepEqual(await outcomesOf({}), ['ran', 'ran', 'ran'])
   // A change has its own check, against the topology that it is applied to (requester.ts).
-  assert.deepEqual(await outcomesOf(true), ['NOT_READY', 'ran'])
+  assert.deepEqual(await outcomesOf({ usersVersion: 2 }), ['NOT_READY', 'NOT_READY', 'ran'])
+})
+
+test('EpochGate refuses an entry that it held back if its bucket changed meanwhile', async () => {
+  assert.deepEqual(await outcomesOf({ bucket: { ttlMs: 2 } }), ['NOT_READY', 'ran', 'ran'])
+  assert.deepEqual(await outcomesOf({ bucket: undefined }), ['NOT_READY', 'NOT_READY', 'ran'])
 })

@@ -1,108 +1,184 @@
-/** Runs a coordinator without shards. Tests respond to the frames that it sends, or ignore them. */
+/** A router and its coordinator. Entries for replicas are recorded, and tests respond to them. */
 import assert from 'node:assert/strict'
-import { type ErrorCode, errorNumberOf, type Outcome, OutcomeNumber } from '../../../src/base/errors.ts'
-import type { FrameTarget } from '../../../src/env.ts'
-import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
-import { FrameKind } from '../../../src/shard/command.ts'
-import { type MemtableReader, ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
+import { type ErrorCode, type Outcome, SunwiseError } from '../../../src/base/errors.ts'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { Entry, type Handler } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { Result, ResultFlag } from '../../../src/batch/result.ts'
+import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
+import { Routes } from '../../../src/replication/replica/routes.ts'
+import type { Routing } from '../../../src/replication/replica/routing.ts'
+import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
+import type { ReadOptions, Receipt, WriteRequestOptions } from '../../../src/replication/requests.ts'
+import { Router } from '../../../src/replication/router/router.ts'
+import { emptyRecord, encodeSet } from '../../../src/storage/portable-record.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { apply } from '../../../src/versions/mutation.ts'
+import { decodeMutation } from '../../../src/versions/mutation-codec.ts'
+import { emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
-import { SingleNode } from '../../support/single-node.ts'
+import { bucketOf } from '../../support/bucket.ts'
+import { promisesOf } from '../replicas-double.ts'
 
-export type SentFrame = { readonly shard: number; readonly u8: Uint8Array; readonly i32: Int32Array }
+export const failure = (code: ErrorCode, outcome: Outcome = 'none'): SunwiseError =>
+  new SunwiseError(code, 'Failed', { outcome })
+
+export const resultOf = (flags: number, body: Uint8Array = new Uint8Array(0)): Result =>
+  new Result().createWith(flags, body)
+export const ack = resultOf(ResultFlag.durable)
+/** The ack of a replica that knows more of the key. */
+export const conflict = resultOf(ResultFlag.durable, emptyRecord)
+
+export const nodesIn = ({ nodes = [] }: Receipt): string => nodes.map(({ node }) => node).join('')
+
+type Asked = { readonly node: string; readonly entry: Entry; readonly handler: Handler; readonly token: number }
+
+/** Entries that have no result yet. */
+export class AskedEntries {
+  readonly waiting: Asked[] = []
+
+  get nodes(): string[] {
+    return this.waiting.map(({ node }) => node)
+  }
+
+  add(node: string, entry: Entry, handler: Handler, token: number): void {
+    const u8 = entry.u8.slice(entry.start, entry.start + entry.bytes)
+    this.waiting.push({ node, entry: new Entry().moveTo(u8, new Int32Array(u8.buffer), 0), handler, token })
+  }
+
+  take(node: string): Asked {
+    assert.ok(this.nodes.includes(node), `${node} was asked`)
+    return this.waiting.splice(this.nodes.indexOf(node), 1)[0]!
+  }
+
+  respond(node: string, result: Result | SunwiseError): void {
+    const { handler, token } = this.take(node)
+    handler.onResult(result, token)
+  }
+}
 
 export class CoordinatorFixture {
+  readonly self: string
   readonly clock = new SimClock()
+  readonly random = new SeededRandom('coordinator')
+  readonly actors = new ActorRegistry()
+  readonly reads = new AskedEntries()
+  /** Entries that assign a dot, or go to a leader. */
+  readonly writes = new AskedEntries()
+  readonly merges = new AskedEntries()
+  /** The replicas of every key. Two groups mean that it moves. Raise `epoch` with a later change. */
+  groups = [['a', 'b', 'c']]
+  epoch = 1
+  fallbacks = ['f', 'g']
+  readonly down = new Set<string>()
+  readonly suspects = new Set<string>()
+  readonly hinted: string[] = []
+  bucket = bucketOf({ replicationFactor: 3 })
+  readonly key = Buffer.from('key')
+  /** For each request that has ended: the nodes in its receipt, or its error. */
+  readonly results: string[] = []
+
+  readonly routing = (): Routing => ({
+    epoch: this.epoch,
+    readersOf: () => this.groups[0]!,
+    writersOf: () => this.groups,
+    fallbacksOf: () => this.fallbacks,
+    isSuspect: (node) => this.suspects.has(node),
+    isStalled: () => false,
+    isAlive: (node) => !this.down.has(node) && !this.suspects.has(node),
+    changedAt: () => 1,
+    epochsAt: () => ({ epoch: this.epoch, minEpoch: 0 }),
+    accepts: () => true,
+    holds: () => true,
+  })
+  readonly options: ConstructorParameters<typeof Coordinator>[0]
   readonly coordinator: Coordinator
-  readonly front: SingleNode
-  readonly replica: LocalShards
-  /** Frames that were sent, oldest first. */
-  readonly sent: SentFrame[] = []
-  readonly down = new Set<number>()
-  isQueueFull = false
-  published = 0
-  /** Result of every read of memory. */
-  readResult: number = ReadResult.absent
-  #reserved: SentFrame | undefined
+  readonly router: Router
 
-  constructor(count = 2) {
-    const reader = {
-      isUp: true,
-      neededBytes: 0,
-      mayHoldUnsynced: false,
-      actors: { lowOf: () => 1, highOf: () => 2 },
-      readRecord: () => this.readResult,
-    }
-    const options = {
-      clock: this.clock,
-      shards: {
-        count,
-        begin: (shard: number, bytes: number): FrameTarget | undefined => {
-          assert.equal(this.#reserved, undefined, 'One frame is begun at a time')
-          assert.equal(this.down.has(shard), false, 'Nothing is sent to a shard that is down')
-          if (this.isQueueFull) return undefined
-          const buffer = new ArrayBuffer((bytes + 3) & ~3)
-          const u8 = new Uint8Array(buffer).fill(0xa5)
-          this.#reserved = { shard, u8, i32: new Int32Array(buffer) }
-          return { u8, i32: this.#reserved.i32, start: 0 }
-        },
-        commit: (shard: number) => {
-          assert.equal(this.#reserved?.shard, shard)
-          this.sent.push(this.#reserved!)
-          this.#reserved = undefined
-        },
-        publish: () => {
-          this.published++
-        },
-        isUp: (shard: number) => !this.down.has(shard),
+  constructor(self = 'a', pendingBytesMax = 10_000) {
+    this.self = self
+    const { clock, random, routing } = this
+    const entriesOf = ({ kind }: Entry): AskedEntries =>
+      kind === FrameKind.read ? this.reads : kind === FrameKind.replicate ? this.merges : this.writes
+    const common = { clock, random, localShards: {} as LocalShards, durability: 'sync' } as const
+    this.options = {
+      ...common,
+      self,
+      routing,
+      routes: new Routes(self, routing),
+      replicas: { of: (node) => ({ submit: (...call) => entriesOf(call[0]).add(node, ...call) }) },
+      hints: {
+        missed: (node) => this.hinted.push(`key for ${node}`),
+        missedHere: (node) => this.hinted.push(`exchange with ${node}`),
+        keep: (node) => this.hinted.push(`set for ${node}`),
       },
-      readerOf: () => reader as unknown as MemtableReader,
-      hashSeed: { low: 5, high: 6 },
-      clusterKey: new Uint8Array(16).fill(3),
-      durability: 'sync',
-      mayHoldUnsynced: () => false,
-    } as const
-    this.front = new SingleNode(options)
-    this.router = this.front.router
-    this.replica = new LocalShards(options)
+      promises: promisesOf(),
+      reachability: { requested: () => {}, isOverdue: () => false },
+      bucketOf: () => this.bucket,
+      pendingBytesMax,
+    }
+    this.coordinator = new Coordinator(this.options)
+    this.router = new Router({
+      ...common,
+      member: self,
+      // It is empty, so every request needs the coordinator.
+      sharedRouting: new SharedRouting(),
+      service: this.coordinator,
+      lists: { list: () => assert.fail('No list is expected') },
+    })
   }
 
-  /**
-   * Responds to a write. By default, the key has one live version of actor (1, 2) with counter 9, on
-   * stable storage.
-   */
-  respondToWrite(
-    frame: SentFrame,
-    {
-      error = undefined as ErrorCode | undefined,
-      outcome = 'none' as Outcome,
-      isPresent = true,
-      isDurable = true,
-      siblings = 1,
-    } = {},
-  ): void {
-    const i32 = new Int32Array(15)
-    const number = error === undefined ? 0 : errorNumberOf.get(error)!
-    i32[0] = FrameKind.writeResponse | (OutcomeNumber[outcome] << 8) | (number << 16)
-    i32[1] = frame.i32[1]!
-    i32[2] = siblings | (isDurable ? 1 << 16 : 0) | (isPresent ? 1 << 24 : 0)
-    i32[3] = isPresent ? 1 : 0
-    i32.set([1, 2, 9, 0], 11)
-    this.front.receive(new Uint8Array(i32.buffer), i32, 0)
+  readonly #record = (error: SunwiseError | undefined, response: { receipt: Receipt } | undefined): void =>
+    void this.results.push(error === undefined ? nodesIn(response!.receipt) : `${error.code} ${error.outcome}`)
+
+  get(options: ReadOptions = {}): this {
+    this.router.get(this.bucket, this.key, options, this.#record)
+    return this
   }
 
-  /** Responds to a read or list, without records. */
-  respondToRead(frame: SentFrame, error?: ErrorCode, next = 0): void {
-    const i32 = new Int32Array(4)
-    i32[0] = FrameKind.recordsResponse | ((error === undefined ? 0 : errorNumberOf.get(error)!) << 16)
-    i32[1] = frame.i32[1]!
-    i32[3] = next
-    this.front.receive(new Uint8Array(i32.buffer), i32, 0)
+  put(options: WriteRequestOptions = {}, valueBytes = 1): this {
+    this.router.mutate(
+      this.bucket,
+      { op: 'put', key: this.key, value: new Uint8Array(valueBytes), options },
+      this.#record,
+    )
+    return this
   }
 
-  /** Advances the clock and checks deadlines. */
+  /** Responds like a replica that has nothing of the key. Returns the time of the write's stamp. */
+  assignDot(node: string, closedMs = 0, reportedMs = closedMs): number {
+    const { entry, handler, token } = this.writes.take(node)
+    const mutation = decodeMutation(entry.body)!
+    const dot = { actor: this.actors.indexOf(1, 2), counter: mutation.context === undefined ? 1 : 2 }
+    const { timeUs } = mutation.stamp!
+    const set = timeUs < 1000 * closedMs ? emptyVersionSet : apply(emptyVersionSet, mutation, dot, this.actors)
+    assert.ok(typeof set !== 'string')
+    const result = resultOf(ResultFlag.durable, encodeSet(set, this.actors))
+    result.closedMs = reportedMs
+    handler.onResult(result, token)
+    result.release()
+    return timeUs
+  }
+
+  /** Lets every replica acknowledge the records that it was sent. */
+  ackAll(): void {
+    for (const node of this.merges.nodes) this.merges.respond(node, ack)
+  }
+
+  tick(): void {
+    this.coordinator.tick()
+  }
+
+  /** Advances the clock in steps of 10 ms, with a tick after each. */
   pass(durationMs: number): void {
-    this.clock.advance(durationMs)
-    this.front.tick()
+    for (let passedMs = 0; passedMs < durationMs; passedMs += 10) {
+      this.clock.advance(10)
+      this.tick()
+    }
+  }
+
+  assertReleased(): void {
+    assert.deepEqual([this.coordinator.pendingCount, this.coordinator.pendingBytes], [0, 0], 'The budget is released')
   }
 }

@@ -8,7 +8,6 @@ import type { FoundPage } from '../../../src/replication/found.ts'
 import type { Replica } from '../../../src/replication/replica/replica.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import type { ListRequestOptions, Receipt } from '../../../src/replication/requests.ts'
-import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { bucketOf } from '../../support/shard-fixture.ts'
@@ -41,7 +40,6 @@ function listFrom(holder: string, limit: number, keyOf = keyOfPartition, options
     replicas: { of: () => ({ page }) as Replica },
     routing: () => routing as Routing,
     clusterKey: new Uint8Array(16),
-    actors: new ActorRegistry(),
   }).list(bucketOf(), { limit, values: false, r: 'one', ...options }, (error, found) =>
     Object.assign(result, { error, found }),
   )

@@ -9,9 +9,12 @@ import { AntiEntropy, type ComparedPartition } from '../../../src/replication/re
 import type { PartitionReplica, WantedPartition } from '../../../src/replication/repair/partition-replica.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { RepairTracker } from '../../../src/replication/repair/repair-tracker.ts'
-import { type PartitionRequest, partitionFailure } from '../../../src/replication/replica/partition-messages.ts'
+import {
+  decodePartitionMessage,
+  type PartitionRequest,
+  partitionFailure,
+} from '../../../src/replication/replica/partition-messages.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
@@ -62,7 +65,7 @@ class Fixture {
   readonly calls = new PeerCalls({
     clock: this.clock,
     random: new SeededRandom(`life ${boots++}`),
-    send: (to, bytes) => this.#send(to, decodePeerMessage(bytes) as PartitionRequest<'compare'>),
+    send: (to, bytes) => this.#send(to, decodePartitionMessage(bytes) as PartitionRequest<'compare'>),
   })
   readonly exchanges = new AntiEntropy({
     self: 'n0',
@@ -70,7 +73,7 @@ class Fixture {
     replicas: replicasOf(
       'n0',
       { isResyncing: () => false, compare: (_verb, _partition, _numbers, _timeoutMs, done) => done(undefined, halves) },
-      this.calls,
+      { calls: this.calls },
     ),
     localShards: {
       compare: (verb, partition, payload, _timeoutMs, done) => {

@@ -6,6 +6,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { Result, ResultFlag } from '../../../src/batch/result.ts'
 import { ReplicaExchange } from '../../../src/replication/repair/exchange.ts'
 import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Replica } from '../../../src/replication/replica/replica.ts'
@@ -46,7 +48,9 @@ function childrenOf(tree: HashTree, numbers: Uint8Array): Uint8Array {
   return new Uint8Array(tree.children(nodes).slice().buffer)
 }
 
-const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = {
+const absent = new Result().createWith(ResultFlag.durable, emptyRecord)
+const ack = new Result().create(ResultFlag.durable, 0)
+const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'submit'> = {
   isResyncing: () => false,
   compare: (verb, _partition, payload, _timeoutMs, done) => {
     if (verb === CompareVerb.resync) return done(undefined, new Uint8Array(4))
@@ -54,11 +58,13 @@ const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = 
     if (verb === CompareVerb.leafKeys) return done(undefined, keysOf(0))
     done(undefined, verb === CompareVerb.children ? childrenOf(ownTree, payload) : dotSet)
   },
-  read: (_bucketId, _key, _timeoutMs, done) => done(undefined, { set: emptyRecord, isDurable: true }),
-  merge: (_bucketId, _key, _set, _lww, _durability, _timeoutMs, done) => done(undefined, { isDurable: true }),
+  submit: ({ kind }, handler, token) => handler.onResult(kind === FrameKind.read ? absent : ack, token),
 }
 const full = new SunwiseError('DISK_FULL', 'The disk is full')
-const fullShards: typeof shards = { ...shards, merge: (...request) => request[6](full, undefined) }
+const fullShards: typeof shards = {
+  ...shards,
+  submit: ({ kind }, handler, token) => handler.onResult(kind === FrameKind.read ? absent : full, token),
+}
 const gone = new SunwiseError('QUORUM_NOT_MET', 'Cannot reach n1')
 
 class Fixture {
@@ -84,7 +90,10 @@ class Fixture {
       true,
       {
         localShards: shards,
-        replicas: { own: replicasOf('n0', this.isFull ? fullShards : shards).own, of: () => this.#peer },
+        replicas: {
+          own: replicasOf('n0', this.isFull ? fullShards : shards).own,
+          of: () => this.#peerOf(partition) as Replica,
+        },
         budget: { throttle: () => ({ admit: (_bytes, send) => send(), charge: () => {} }) },
         bucketOf: (id) => ({ id, conflict: 'siblings' }) as ResolvedBucket,
         isRetiredBucket: () => false,
@@ -102,8 +111,8 @@ class Fixture {
     return exchange
   }
 
-  readonly #peer: Replica = {
-    read: ({ partition }, _call, done) => {
+  readonly #peerOf = (partition: number): Partial<Replica> => ({
+    read: (_key, _call, done) => {
       if (this.isFull) return done(undefined, { bootId: 1, isDurable: true, set: emptyRecord })
       if (this.isGone) {
         this.readsFailed++
@@ -116,12 +125,8 @@ class Fixture {
       const result = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
       done(undefined, { bootId: 1, isResyncing: false, dotSet, stable, result })
     },
-    write: () => assert.fail('An exchange assigns no dots'),
     merge: () => assert.fail('This node has nothing to send'),
-    mergeGroup: () => assert.fail('This node has nothing to send'),
-    attest: () => assert.fail('No attestation is expected'),
-    page: () => assert.fail('An exchange reads no pages'),
-  }
+  })
 }
 
 test('Exchange: exchanges share a limit of concurrent key repairs, and none blocks the others', () => {

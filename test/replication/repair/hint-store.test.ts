@@ -6,16 +6,18 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { Entry } from '../../../src/batch/entry.ts'
+import { Result, ResultFlag } from '../../../src/batch/result.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { HintStore } from '../../../src/replication/repair/hint-store.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { RepairTracker } from '../../../src/replication/repair/repair-tracker.ts'
-import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
-import { decodePeerMessage, type MergeMessage } from '../../../src/replication/replica/peer-message.ts'
+import { PeerBatches } from '../../../src/replication/replica/peer-batches.ts'
 import { decodeSet, encodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
+import { entriesIn } from '../../sim/cluster/batches.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
@@ -47,7 +49,7 @@ function valuesOf(set: Uint8Array): string[] {
   return decoded.versions.map(({ value }) => textOf(value)).sort()
 }
 
-type Sent = { readonly to: string; readonly message: MergeMessage }
+type Sent = { readonly to: string; readonly entry: Entry }
 
 let starts = 0
 
@@ -69,25 +71,34 @@ class HintFixture {
   budget = new RepairBudget(this.clock, this.bytesPerSecond)
   sent: Sent[] = []
   fixture: ShardFixture
-  calls: PeerCalls
+  batches: PeerBatches
   hints: HintStore
 
   constructor(seed: string) {
     this.random = new SeededRandom(seed)
     this.disk = new SimDisk({ random: this.random.fork('disk') })
     this.fixture = this.#open()
-    this.calls = this.#newCalls()
+    this.batches = this.#newBatches()
     this.hints = this.#begin()
   }
 
-  #newCalls(): PeerCalls {
-    const send = (to: string, bytes: Uint8Array): boolean => {
-      const message = decodePeerMessage(bytes)
-      assert.ok(message?.type === 'merge')
-      this.sent.push({ to, message })
-      return true
-    }
-    return new PeerCalls({ clock: this.clock, random: new SeededRandom(`start ${starts++}`), send })
+  #newBatches(): PeerBatches {
+    return new PeerBatches({
+      clock: this.clock,
+      random: new SeededRandom(`start ${starts++}`),
+      epoch: () => this.epoch,
+      routes: { minEpochOf: () => this.epoch },
+      promises: { learn: () => {} },
+      congestion: { recordLatency: () => {} },
+      // `settle` sends the batches.
+      defer: () => {},
+      send: (to, bytes) => this.sent.push(...entriesIn(bytes).map((entry) => ({ to, entry }))) > 0,
+    })
+  }
+
+  settle(): void {
+    this.fixture.settle()
+    this.batches.flush()
   }
 
   #open(): ShardFixture {
@@ -103,7 +114,7 @@ class HintFixture {
     return new HintStore({
       self: 'n0',
       clock: this.clock,
-      replicas: replicasOf('n0', fixture.replica, this.calls, () => this.epoch),
+      replicas: replicasOf('n0', fixture.replica, { clock: this.clock, batches: this.batches }),
       localHints: fixture.hints,
       routing: () => ({
         epoch: this.epoch,
@@ -135,7 +146,7 @@ class HintFixture {
     this.sent = []
     this.clock.advance(1000)
     this.fixture = this.#open()
-    this.calls = this.#newCalls()
+    this.batches = this.#newBatches()
     this.hints = this.#begin()
   }
 
@@ -145,9 +156,9 @@ class HintFixture {
       this.clock.advance(stepMs)
       this.fixture.tick()
       this.budget.tick()
-      this.calls.tick()
+      this.batches.tick()
       this.hints.tick()
-      this.fixture.settle()
+      this.settle()
     }
   }
 
@@ -166,19 +177,16 @@ class HintFixture {
     this.fixture.settle()
   }
 
-  /** Handles a hint as its target. */
-  respond({ to, message }: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
-    const failure = code === undefined ? undefined : ({ code, outcome: 'none' } as const)
-    const { requestId } = message
-    const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
-    this.calls.receive(to, {
-      type: 'mergeResponse',
-      ...head,
-      failure: undefined,
-      credit: this.credit,
-      results: [failure ?? { isDurable: true }],
-    })
-    this.fixture.settle()
+  /** Handles a hint as its target. Does not run what follows. */
+  receive({ to, entry }: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
+    const result = new Result().create(ResultFlag.durable, 0)
+    if (code !== undefined) result.createFailure(new SunwiseError(code, 'Refused', { outcome: 'none' }))
+    this.batches.receive(to, Object.assign(result, { id: entry.id, credit: this.credit }))
+  }
+
+  respond(sent: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
+    this.receive(sent, code)
+    this.settle()
   }
 
   /** Lets targets accept hints until none are left. Returns the target, key and values of each. */
@@ -187,9 +195,7 @@ class HintFixture {
     for (let tick = 0; tick < ticks && (this.hints.count > 0 || this.hints.isLoading); tick++) {
       this.pass()
       for (const each of this.sent.splice(0)) {
-        taken.push(
-          `${each.to} ${textOf(each.message.entries[0]!.key)} ${valuesOf(each.message.entries[0]!.set).join('+')}`.trimEnd(),
-        )
+        taken.push(`${each.to} ${textOf(each.entry.key)} ${valuesOf(each.entry.body).join('+')}`.trimEnd())
         this.respond(each)
       }
     }
@@ -279,17 +285,7 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   // The same while its record is being removed.
   node.keep('n1', 'b', setOf('one', 1))
   node.pass()
-  const { message } = node.sent.splice(0)[0]!
-  const written = {
-    type: 'mergeResponse',
-    epoch: 1,
-    minEpoch: 0,
-    timeoutMs: 0,
-    failure: undefined,
-    credit: 1,
-    results: [{ isDurable: true }],
-  } as const
-  node.calls.receive('n1', { ...written, requestId: message.requestId })
+  node.receive(node.sent.pop()!)
   node.hints.missed('n1', bucketId, bytesOf('b'))
   node.fixture.settle()
   assert.equal(node.hints.count, 1)
@@ -403,7 +399,7 @@ test('HintStore: keeps an old hint that only a fallback has until one replica ac
   node.pass()
   const [sent] = node.sent.splice(0)
   assert.equal(sent?.to, 'n2')
-  assert.deepEqual(valuesOf(sent!.message.entries[0]!.set), ['one'])
+  assert.deepEqual(valuesOf(sent!.entry.body), ['one'])
   assert.equal(node.hints.count, 1, 'The hint stays until the peer acknowledges it')
   node.respond(sent!)
   assert.equal(node.hints.count, 0)
@@ -448,7 +444,7 @@ test('HintStore: delivery stays within the repair budget', () => {
   for (let tick = 0; tick < 40; tick++) {
     node.pass()
     for (const each of node.sent.splice(0)) {
-      bytes += each.message.entries[0]!.set.length
+      bytes += each.entry.body.length
       node.respond(each)
     }
   }
@@ -469,9 +465,13 @@ test('HintStore: hints for a former replica go to the current replicas', () => {
   assert.deepEqual(node.drain(), ['n2 a one', 'n2 b own', 'n3 a one', 'n3 b own'])
   assert.equal(node.records(), 0)
   let own: Uint8Array | undefined
-  node.fixture.replica.read(bucketId, bytesOf('a'), 1000, (_, held) => {
-    own = held?.set
-  })
+  replicasOf('n0', node.fixture.replica).own.read(
+    { bucketId, key: bytesOf('a') },
+    { purpose: 'client', timeoutMs: 1000 },
+    (_, held) => {
+      own = held?.set
+    },
+  )
   assert.deepEqual(valuesOf(own!), ['one'], 'This node owns the key, too')
 })
 

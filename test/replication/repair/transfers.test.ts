@@ -9,9 +9,12 @@ import type { PartitionState, Stage, Topology } from '../../../src/cluster/topol
 import { Limits } from '../../../src/config.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { Transfers } from '../../../src/replication/repair/transfers.ts'
-import { type PartitionRequest, partitionFailure } from '../../../src/replication/replica/partition-messages.ts'
+import {
+  decodePartitionMessage,
+  type PartitionRequest,
+  partitionFailure,
+} from '../../../src/replication/replica/partition-messages.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -70,7 +73,7 @@ class Fixture {
     this.calls = new PeerCalls({
       clock: this.clock,
       random: new SeededRandom('transfers'),
-      send: (to, bytes) => this.#send(to, decodePeerMessage(bytes) as PartitionRequest<'list'>),
+      send: (to, bytes) => this.#send(to, decodePartitionMessage(bytes) as PartitionRequest<'list'>),
     })
     this.transfers = new Transfers({
       self,
@@ -78,10 +81,8 @@ class Fixture {
       catalog: this.catalog,
       replicas: replicasOf(
         self,
-        {
-          merge: (...request) => request[6](new SunwiseError('OVERLOADED', 'full'), undefined),
-        },
-        this.calls,
+        { submit: (_entry, handler, token) => handler.onResult(new SunwiseError('OVERLOADED', 'full'), token) },
+        { calls: this.calls },
       ),
       localShards: {
         touch: () => {},

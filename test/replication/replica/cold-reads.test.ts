@@ -4,7 +4,8 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import type { StoredPage, StoredSet } from '../../../src/replication/replica/local-shards.ts'
+import type { StoredPage } from '../../../src/replication/replica/local-shards.ts'
+import type { ReplicaReadResponse } from '../../../src/replication/replica/replica.ts'
 import type { DataOperationResult, ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
 import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { blockBufferBytes } from '../../../src/storage/tables/loaded-blocks.ts'
@@ -17,6 +18,7 @@ import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { bucketOf, type Result, ShardFixture, send } from '../../support/shard-fixture.ts'
 import { tableJobs } from '../../support/sim-store.ts'
+import { replicasOf } from '../replicas-double.ts'
 
 const keys = 200
 const keyOf = (index: number): Uint8Array => bytesOf(`{${index % 7}}key${index}`)
@@ -70,6 +72,14 @@ class ColdShard {
     return result
   }
 
+  /** Reads the record of a key, as for another node. */
+  read(index: number): Result<ReplicaReadResponse> {
+    const { own } = replicasOf('n0', this.fixture.replica, { clock: this.clock })
+    return send((done) =>
+      own.read({ bucketId: bucketOf().id, key: keyOf(index) }, { purpose: 'client', timeoutMs: 600_000 }, done),
+    )
+  }
+
   /** Publishes a view with the same tables. A compaction might have dropped keys that memory hides. */
   changeView(): void {
     Atomics.add(new Int32Array(this.fixture.memories[0]!.tables.control), ViewWord.version, 2)
@@ -100,11 +110,11 @@ class ColdShard {
 
 test('A cold read loads one block on the calling thread, and does not ask the shard', () => {
   const shard = new ColdShard()
-  const { replica, store } = shard.fixture
+  const { store } = shard.fixture
   const { loads } = store.tables.reads
   for (let index = 0; index < 50; index++) {
     const result = shard.get(index)
-    const stored = send<StoredSet>((done) => replica.read(bucketOf().id, keyOf(50 + index), 1000, done))
+    const stored = shard.read(50 + index)
     assert.equal(result.calls + stored.calls, 0)
     shard.disk.drain(shard.random)
     assert.equal(textIn(result.response), valueText(index))
@@ -177,18 +187,17 @@ test('Cold reads of a hung disk time out, and their memory stays bounded', () =>
   const further = shard.get(3)
   assert.equal(shard.held.length, loadsMax)
   shard.fixture.iterate()
-  assert.equal(shard.shardReads, 1, 'Further reads wait in the shard')
   shard.release()
   assert.equal(textIn(shard.finish(further).response), valueText(3))
-  const { shardReads } = shard
+  assert.equal(shard.shardReads, 1, 'Further reads wait in the shard')
   assert.equal(textIn(shard.finish(shard.get(4)).response), valueText(4))
-  assert.equal(shard.shardReads, shardReads)
+  assert.equal(shard.shardReads, 1)
 })
 
 test('A cold read fails if its shard stops meanwhile', () => {
   const shard = new ColdShard()
   shard.held = []
-  const stored = send<StoredSet>((done) => shard.fixture.replica.read(bucketOf().id, keyOf(3), 1000, done))
+  const stored = shard.read(3)
   shard.fixture.takeDown(0)
   shard.release()
   assert.equal(stored.error?.code, 'SHARD_UNAVAILABLE')
@@ -199,16 +208,15 @@ test('A cold read fails if its partition is dropped meanwhile', () => {
     const shard = new ColdShard()
     const { replica } = shard.fixture
     const partition = partitionOfKey(keyOf(3))
-    const read = () => send<StoredSet>((done) => replica.read(bucketOf().id, keyOf(3), 600_000, done))
     shard.held = []
-    if (isInShard) for (let left = Limits.threadLoadBytesMax / blockBufferBytes(1); left > 0; left--) read()
-    const stored = read()
+    if (isInShard) for (let left = Limits.threadLoadBytesMax / blockBufferBytes(1); left > 0; left--) shard.read(3)
+    const stored = shard.read(3)
     shard.fixture.iterate()
-    assert.equal(shard.shardReads, isInShard ? 1 : 0)
     replica.drop([partition], 600_000, () => {})
     shard.runUntil(() => shard.fixture.store.partitions.dropped.isGone(partition))
     shard.release()
     assert.equal(shard.finish(stored).error?.code, 'WRONG_EPOCH')
+    assert.equal(shard.shardReads, isInShard ? 1 : 0)
   }
 })
 

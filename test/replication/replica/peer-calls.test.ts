@@ -1,72 +1,71 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { partitionFailure } from '../../../src/replication/replica/partition-messages.ts'
+import {
+  decodePartitionMessage,
+  type PartitionMessage,
+  partitionFailure,
+} from '../../../src/replication/replica/partition-messages.ts'
 import { CallError, PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
-import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import type { Throttle } from '../../../src/replication/replica/replica.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
-const epochs = { epoch: 1, minEpoch: 1 }
-const key = Uint8Array.of(1)
-const read = { type: 'read', ...epochs, timeoutMs: 100, bucketId: 1, key, wantsSet: true } as const
-const forward = {
-  type: 'forward',
-  ...epochs,
-  timeoutMs: 100,
-  bucketId: 1,
-  partition: 0,
-  untilMs: 0,
-  term: 0,
-  silent: [],
-  request: key,
+const head = { epoch: 1, minEpoch: 1, timeoutMs: 100 }
+const nothing = new Uint8Array(0)
+const attest = { type: 'attest', ...head, partitions: [1] } as const
+const compare = {
+  type: 'compare',
+  ...head,
+  partition: 1,
+  of: 'children',
+  numbers: nothing,
+  wantsDotSet: false,
+  stable: nothing,
 } as const
 
 class Fixture {
   readonly clock = new SimClock()
-  readonly sent: PeerMessage[] = []
+  readonly sent: PartitionMessage[] = []
   readonly responses: string[] = []
   isReachable = true
   readonly calls = new PeerCalls({
     clock: this.clock,
     random: new SeededRandom('calls'),
     send: (_to, bytes) => {
-      if (this.isReachable) this.sent.push(decodePeerMessage(bytes)!)
+      if (this.isReachable) this.sent.push(decodePartitionMessage(bytes)!)
       return this.isReachable
     },
   })
 
-  request(request: typeof read | typeof forward, purpose: 'client' | 'repair' = 'client'): void {
+  request(request: typeof attest | typeof compare, purpose: 'client' | 'repair' = 'client'): void {
     this.calls.request('b', request, { purpose, timeoutMs: 100 }, (error, response) =>
       this.responses.push(error instanceof CallError ? error.reason : response!.type),
     )
   }
 
-  /** Handles the latest request as the node `from`, as if it had been a read. */
+  /** Handles the latest request as the node `from`, as if it had been an attest request. */
   respond(from: string): boolean {
     const { requestId } = this.sent.at(-1)!
-    const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
-    const found = { failure: undefined, bootId: 1, isDurable: true, digest: { low: 0, high: 0 }, set: undefined }
-    return this.calls.receive(from, { type: 'readResponse', ...head, ...found })
+    return this.calls.receive(from, { type: 'attestResponse', requestId, epoch: 1, attested: [nothing] })
   }
 }
 
 test('PeerCalls: a request ends once, with the response of the node that was queried', () => {
   const fixture = new Fixture()
-  fixture.request(read)
+  fixture.request(attest)
   assert.equal(fixture.respond('c'), false)
   assert.deepEqual(fixture.responses, [])
   assert.equal(fixture.respond('b'), true)
   assert.equal(fixture.respond('b'), false)
   fixture.clock.advance(1000)
   fixture.calls.tick()
-  assert.deepEqual(fixture.responses, ['readResponse'])
+  assert.deepEqual(fixture.responses, ['attestResponse'])
   assert.equal(fixture.calls.pendingCount, 0)
 })
 
 test('PeerCalls: a response to another kind of request is ignored', () => {
   const fixture = new Fixture()
-  fixture.request(forward)
+  fixture.request(compare)
   assert.equal(fixture.respond('b'), false)
   assert.equal(fixture.calls.pendingCount, 1)
 })
@@ -75,7 +74,7 @@ test('PeerCalls: a failure ends the call to its sender, but no side call', () =>
   const fixture = new Fixture()
   const fail = (from: string, requestId: number): boolean =>
     fixture.calls.receive(from, partitionFailure(requestId, 1, { code: 'OVERLOADED', outcome: 'none' }))
-  fixture.request(read)
+  fixture.request(attest)
   assert.deepEqual(
     ['c', 'b'].map((from) => fail(from, fixture.sent[0]!.requestId)),
     [false, true],
@@ -92,7 +91,7 @@ test('PeerCalls: a failure ends the call to its sender, but no side call', () =>
 
 test('PeerCalls: a request without a response ends at its deadline', () => {
   const fixture = new Fixture()
-  fixture.request(read)
+  fixture.request(attest)
   fixture.clock.advance(99)
   fixture.calls.tick()
   assert.deepEqual(fixture.responses, [])
@@ -103,8 +102,8 @@ test('PeerCalls: a request without a response ends at its deadline', () => {
 
 test('PeerCalls: a lost connection ends all calls to that node', () => {
   const fixture = new Fixture()
-  fixture.request(read)
-  fixture.request(forward)
+  fixture.request(attest)
+  fixture.request(compare)
   fixture.calls.lost('c')
   assert.deepEqual(fixture.responses, [])
   fixture.calls.lost('b')
@@ -114,7 +113,7 @@ test('PeerCalls: a lost connection ends all calls to that node', () => {
 test('PeerCalls: a request that cannot be sent fails at once, and only once', () => {
   const fixture = new Fixture()
   fixture.isReachable = false
-  fixture.request(read)
+  fixture.request(attest)
   assert.deepEqual(fixture.responses, ['unreachable'])
   fixture.clock.advance(1000)
   fixture.calls.tick()
@@ -123,10 +122,10 @@ test('PeerCalls: a request that cannot be sent fails at once, and only once', ()
 
 test('PeerCalls: the receiver learns the purpose', () => {
   const fixture = new Fixture()
-  fixture.request(read)
-  fixture.request(read, 'repair')
+  fixture.request(attest)
+  fixture.request(attest, 'repair')
   assert.deepEqual(
-    fixture.sent.map((sent) => (sent.type === 'read' ? sent.purpose : sent.type)),
+    fixture.sent.map((sent) => (sent.type === 'attest' ? sent.purpose : sent.type)),
     [undefined, 'repair'],
   )
 })
@@ -157,7 +156,7 @@ test('PeerCalls: the timeout of a throttled request starts when it is sent', () 
   const waiting: (() => void)[] = []
   const charged: number[] = []
   const throttle: Throttle = { admit: (_bytes, send) => waiting.push(send), charge: (bytes) => charged.push(bytes) }
-  fixture.calls.request('b', read, { purpose: 'repair', timeoutMs: 100, throttle }, (error) =>
+  fixture.calls.request('b', attest, { purpose: 'repair', timeoutMs: 100, throttle }, (error) =>
     assert.equal(error, undefined),
   )
   fixture.clock.advance(1000)

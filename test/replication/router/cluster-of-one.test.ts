@@ -3,9 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
-import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
-import type { Callback } from '../../../src/replication/requests.ts'
+import { Router } from '../../../src/replication/router/router.ts'
 import { ClusterSim, idOf } from '../../sim/cluster/cluster-sim.ts'
 import { requestChange, SimClient } from '../../sim/cluster/sim-client.ts'
 
@@ -18,16 +17,15 @@ test('Cluster of one: a thread that has not noticed a new member loses no write 
   // paused.
   const sharedRouting = new SharedRouting()
   sharedRouting.publish(founder.node.topology!, founder.nodeId, () => true)
-  const worker = new Coordinator({
+  const worker = new Router({
     member: founder.nodeId,
     clock: founder.clock,
     random: new SeededRandom('worker'),
     localShards: founder.node.localShards,
     sharedRouting,
     durability: 'sync',
-    nodeThread: (request, done) => {
-      founder.node.router.coordinate(sim.bucket, request, done as Callback<unknown>)
-    },
+    service: founder.node.coordinator,
+    lists: founder.node.router,
   })
   const acknowledged: Buffer[] = []
   let count = 0

@@ -2,7 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { KeyRecord } from '../../../src/batch/key-record.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type { WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { Mutations } from '../../../src/replication/router/mutations.ts'
 import { ResponseBuilder } from '../../../src/replication/router/response-builder.ts'
@@ -24,18 +26,22 @@ function accepted(mutation: Mutation | SunwiseError): Mutation {
 
 function fixture(bucket = bucketOf({ replicationFactor: 3 }), seed = 'node') {
   const clock = new SimClock()
-  const responses = new ResponseBuilder({ member: 'a', clock, sharedRouting: { clusterKey: new Uint8Array(16) } })
+  const responses = new ResponseBuilder({ member: 'a', clock, sharedRouting: new SharedRouting() })
   const mutations = new Mutations({ clock, random: new SeededRandom(seed), mac: () => responses.mac })
   const put = (options: WriteRequestOptions) => ({ op: 'put', key, value: key, options }) as const
   return {
     clock,
     mutations,
-    replicated: (options: WriteRequestOptions = {}) => accepted(mutations.replicated(bucket, put(options))),
-    alone: (options: WriteRequestOptions = {}) => accepted(mutations.alone(bucket, put(options))),
-    attempt: (options: WriteRequestOptions) => mutations.replicated(bucket, put(options)),
+    replicated: (options: WriteRequestOptions = {}) => accepted(mutations.available(bucket, put(options), true)),
+    alone: (options: WriteRequestOptions = {}) => accepted(mutations.available(bucket, put(options), false)),
+    attempt: (options: WriteRequestOptions) => mutations.available(bucket, put(options), true),
     contextOf(counter: number, ofKey = key): Uint8Array {
-      const set = { ...emptyVersionSet, vector: [{ actor: 0, counter }] }
-      return responses.contextOf(bucket.id, ofKey, partitionOfKey(ofKey), set, { lowOf: () => 1, highOf: () => 2 })
+      const record = new KeyRecord()
+      record.set = { ...emptyVersionSet, vector: [{ actor: 0, counter }] }
+      record.actors = { lowOf: () => 1, highOf: () => 2 }
+      const confirmation = responses.own(0, true)
+      return responses.ofRecord(bucket, ofKey, 0, ofKey.length, partitionOfKey(ofKey), record, confirmation, 0, {})
+        .context!
     },
   }
 }

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { KeyRecord } from '../../../src/batch/key-record.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
+import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import { ResponseBuilder } from '../../../src/replication/router/response-builder.ts'
 import { decodeContext } from '../../../src/versions/context.ts'
 import { emptyVersionSet } from '../../../src/versions/version-set.ts'
@@ -12,7 +14,7 @@ test('A read of a key that 500 actors wrote returns a bounded context that cover
   const responses = new ResponseBuilder({
     member: undefined,
     clock: new SimClock(),
-    sharedRouting: { clusterKey: new Uint8Array(16) },
+    sharedRouting: new SharedRouting(),
   })
   const key = Uint8Array.of(1)
   const vector = Array.from({ length: 500 }, (_, actor) => ({ actor, counter: 9 }))
@@ -26,15 +28,11 @@ test('A read of a key that 500 actors wrote returns a bounded context that cover
     contentType: '',
     value: key,
   }
-  const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
-  const actors = { lowOf: (index: number) => index, highOf: () => 0 }
+  const record = new KeyRecord()
+  record.set = { ...emptyVersionSet, versions: [version], vector }
+  record.actors = { lowOf: (index: number) => index, highOf: () => 0 }
   const bucket = bucketOf({ name: 'some' })
-  const { context } = responses.ofFound(
-    bucket,
-    key,
-    { set: { ...emptyVersionSet, versions: [version], vector }, receipt },
-    actors,
-  )
+  const { context } = responses.ofRecord(bucket, key, 0, 1, partitionOfKey(key), record, responses.own(0, true), 0, {})
   assert.ok(context !== undefined && context.length <= Limits.contextBytesMax)
   const decoded = decodeContext(responses.mac, context, 0, context.length, partitionOfKey(key), bucket.id, key, 0, 1)
   assert.ok(typeof decoded !== 'string' && decoded.vector.some(({ low, counter }) => low === 3 && counter === 9))

@@ -1,10 +1,10 @@
-/** Tests the size limit of a batch response. Beyond it, the coordinator reads no more values. */
+/** Tests the size limit of a batch response. Beyond it, the router reads no more values. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bucketIdOf, type EpochMs, type MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
-import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import type { DataOperationResult, ResolvedBucket } from '../../../src/replication/requests.ts'
+import type { Router } from '../../../src/replication/router/router.ts'
 import type { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { encodeRecord } from '../../../src/storage/record.ts'
 import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
@@ -27,10 +27,10 @@ const bucket: ResolvedBucket = {
 const key = new Uint8Array([107])
 
 /**
- * Creates a coordinator over one key with a value of `valueBytes`. `copies` returns how often its
+ * Creates a router over one key with a value of `valueBytes`. `copies` returns how often its
  * record was copied.
  */
-function coordinatorOver(valueBytes: number): { coordinator: Coordinator; copies: () => number } {
+function routerOver(valueBytes: number): { router: Router; copies: () => number } {
   let copies = 0
   const version = {
     actor: 0,
@@ -62,21 +62,21 @@ function coordinatorOver(valueBytes: number): { coordinator: Coordinator; copies
     clusterKey: new Uint8Array(16),
     durability: 'sync',
   } as const
-  return { coordinator: new SingleNode(options).router, copies: () => copies }
+  return { router: new SingleNode(options).router, copies: () => copies }
 }
 
-function getMany(coordinator: Coordinator, count: number): readonly DataOperationResult[] {
+function getMany(router: Router, count: number): readonly DataOperationResult[] {
   let results: readonly DataOperationResult[] = []
   const operations = Array.from({ length: count }, () => ({ op: 'get', key }) as const)
-  coordinator.batch(bucket, operations, {}, (_error, responses) => {
+  router.batch(bucket, operations, {}, (_error, responses) => {
     results = responses!
   })
   return results
 }
 
-test('Coordinator.batch() serves values up to the limit and refuses the rest without reading it', () => {
-  const { coordinator, copies } = coordinatorOver(1024 * 1024)
-  const results = getMany(coordinator, Limits.batchOperationsMax)
+test('Router.batch() serves values up to the limit and refuses the rest without reading it', () => {
+  const { router, copies } = routerOver(1024 * 1024)
+  const results = getMany(router, Limits.batchOperationsMax)
   const fitting = Limits.responseBytesMax / (1024 * 1024)
   assert.equal(results.length, Limits.batchOperationsMax)
   for (const [index, result] of results.entries()) {
@@ -87,15 +87,15 @@ test('Coordinator.batch() serves values up to the limit and refuses the rest wit
   assert.equal(copies(), fitting + 1)
 })
 
-test('Coordinator.batch() responds to every read of small values', () => {
-  const { coordinator, copies } = coordinatorOver(100)
-  const results = getMany(coordinator, Limits.batchOperationsMax)
+test('Router.batch() responds to every read of small values', () => {
+  const { router, copies } = routerOver(100)
+  const results = getMany(router, Limits.batchOperationsMax)
   assert.ok(results.every((result) => 'response' in result))
   assert.equal(copies(), Limits.batchOperationsMax)
 })
 
-test('Coordinator.batch() responds to the first read even if it alone exceeds the limit', () => {
-  const results = getMany(coordinatorOver(Limits.responseBytesMax + 1).router, 2)
+test('Router.batch() responds to the first read even if it alone exceeds the limit', () => {
+  const results = getMany(routerOver(Limits.responseBytesMax + 1).router, 2)
   assert.deepEqual(
     results.map((result) => ('error' in result ? result.error.code : 'response')),
     ['response', 'RESPONSE_LIMIT'],

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ErrorCode } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import type { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import type {
   DataOperation,
   DataOperationResult,
@@ -15,7 +15,7 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../../src/replication/requests.ts'
-import { FrameKind } from '../../../src/shard/command.ts'
+import type { Router } from '../../../src/replication/router/router.ts'
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
@@ -23,26 +23,26 @@ import { bytesOf, textOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { bucketOf, type Result, ShardFixture, send } from '../../support/shard-fixture.ts'
 import { scale } from '../../tier.ts'
-import { CoordinatorFixture } from './coordinator-fixture.ts'
+import { RouterFixture } from './router-fixture.ts'
 
 const key = bytesOf('key')
 const value = bytesOf('value')
 const bucket = bucketOf()
 
-const put = (fixture: CoordinatorFixture, options: WriteRequestOptions = {}, of = key): Result<WriteResponse> =>
+const put = (fixture: RouterFixture, options: WriteRequestOptions = {}, of = key): Result<WriteResponse> =>
   send((done) => fixture.router.mutate(bucket, { op: 'put', key: of, value, options }, done))
-const list = (fixture: CoordinatorFixture, options: Partial<ListRequestOptions> = {}): Result<ListPage> =>
+const list = (fixture: RouterFixture, options: Partial<ListRequestOptions> = {}): Result<ListPage> =>
   send((done) => fixture.router.list(bucket, { limit: 10, values: false, ...options }, done))
 /** Starts a read that has to query the shard. */
-const contendedGet = (fixture: CoordinatorFixture, timeoutMs?: number): Result<ReadResponse> => {
+const contendedGet = (fixture: RouterFixture, timeoutMs?: number): Result<ReadResponse> => {
   fixture.readResult = ReadResult.contended
   return send((done) => fixture.router.get(bucket, key, { timeoutMs }, done))
 }
 const failureOf = ({ error, calls }: Result<unknown>): string | undefined =>
   calls === 0 ? 'none yet' : error === undefined ? undefined : `${error.code} ${error.outcome}`
 
-test('Coordinator: tick() times out writes with outcome unknown and reads with outcome none', () => {
-  const fixture = new CoordinatorFixture()
+test('Router: tick() times out writes with outcome unknown and reads with outcome none', () => {
+  const fixture = new RouterFixture()
   const requests = [
     { result: put(fixture, { timeoutMs: 100 }), atMs: 100, failure: 'TIMEOUT unknown' },
     { result: contendedGet(fixture, 150), atMs: 150, failure: 'TIMEOUT none' },
@@ -60,7 +60,7 @@ test('Coordinator: tick() times out writes with outcome unknown and reads with o
   assert.equal(fixture.front.pendingCount, 0)
 })
 
-test('Coordinator.mutate() copies the value before it returns', () => {
+test('Router.mutate() copies the value before it returns', () => {
   const disk = new SimDisk()
   const fixture = new ShardFixture({ disk, clock: new SimClock() }).open()
   const own = bytesOf('own value')
@@ -71,12 +71,11 @@ test('Coordinator.mutate() copies the value before it returns', () => {
   assert.equal(textOf(fixture.get(key).values[0]!.value), 'own value')
 })
 
-test('Coordinator: receive() ignores late, duplicate and unknown responses', () => {
-  const fixture = new CoordinatorFixture()
+test('Router: receive() ignores late, duplicate and unknown responses', () => {
+  const fixture = new RouterFixture()
   const late = put(fixture, { timeoutMs: 100 })
   fixture.pass(100)
   assert.equal(failureOf(late), 'TIMEOUT unknown')
-  // The next request takes the same slot of the table.
   const next = put(fixture)
   fixture.respondToWrite(fixture.sent[0]!)
   assert.equal(next.calls, 0, 'A late response does not complete another request')
@@ -88,8 +87,8 @@ test('Coordinator: receive() ignores late, duplicate and unknown responses', () 
   assert.equal(fixture.front.pendingCount, 0)
 })
 
-test('Coordinator: shardDown() fails only the requests that wait for that shard', () => {
-  const fixture = new CoordinatorFixture(2)
+test('Router: shardDown() fails only the requests that wait for that shard', () => {
+  const fixture = new RouterFixture(2)
   const keyOf = (shard: number): Uint8Array => {
     for (let index = 0; ; index++) {
       const candidate = bytesOf(`key${index}`)
@@ -118,16 +117,16 @@ test('Coordinator: shardDown() fails only the requests that wait for that shard'
   assert.equal(failureOf(second), undefined)
 })
 
-test('Coordinator: close() fails all pending requests with CLOSED', () => {
-  const fixture = new CoordinatorFixture()
+test('Router: close() fails all pending requests with CLOSED', () => {
+  const fixture = new RouterFixture()
   const results = [put(fixture), contendedGet(fixture), list(fixture)]
   fixture.front.close()
   assert.deepEqual(results.map(failureOf), ['CLOSED unknown', 'CLOSED none', 'CLOSED none'])
   assert.equal(fixture.front.pendingCount, 0)
 })
 
-test('Coordinator: refuses requests with OVERLOADED when its queue or request table is full', () => {
-  const fixture = new CoordinatorFixture()
+test('Router: refuses requests with OVERLOADED when its queue or request table is full', () => {
+  const fixture = new RouterFixture()
   fixture.isQueueFull = true
   assert.equal(failureOf(put(fixture)), 'OVERLOADED none')
   assert.equal(failureOf(list(fixture)), 'OVERLOADED none')
@@ -144,8 +143,8 @@ test('Coordinator: refuses requests with OVERLOADED when its queue or request ta
   assert.equal(put(fixture).calls, 0, 'There is capacity again')
 })
 
-test('Coordinator.get() fails while the shard recovers, and queries the shard for contended keys', () => {
-  const fixture = new CoordinatorFixture()
+test('Router.get() fails while the shard recovers, and queries the shard for contended keys', () => {
+  const fixture = new RouterFixture()
   fixture.readResult = ReadResult.unavailable
   fixture.down.add(0).add(1)
   const refused = send<ReadResponse>((done) => fixture.router.get(bucket, key, {}, done))
@@ -153,16 +152,16 @@ test('Coordinator.get() fails while the shard recovers, and queries the shard fo
   fixture.down.clear()
   const requested = contendedGet(fixture)
   assert.equal(requested.calls, 0)
-  assert.equal(fixture.sent.at(-1)!.u8[0], FrameKind.get)
+  assert.equal(fixture.sent.at(-1)!.u8[0], FrameKind.read)
   fixture.respondToRead(fixture.sent.at(-1)!)
   assert.deepEqual(requested.response?.values, [])
   const failed = contendedGet(fixture)
-  fixture.respondToRead(fixture.sent.at(-1)!, 'DISK_FAILED')
+  fixture.fail(fixture.sent.at(-1)!, 'DISK_FAILED')
   assert.equal(failureOf(failed), 'DISK_FAILED none')
 })
 
-test('Coordinator forwards the errors of a shard with their outcome', () => {
-  const fixture = new CoordinatorFixture()
+test('Router forwards the errors of a shard with their outcome', () => {
+  const fixture = new RouterFixture()
   for (const [error, outcome] of [
     ['STORE_FULL', 'none'],
     ['DISK_FULL', 'unknown'],
@@ -172,17 +171,17 @@ test('Coordinator forwards the errors of a shard with their outcome', () => {
     ['TOO_MANY_SIBLINGS', 'none'],
   ] as const) {
     const result = put(fixture)
-    fixture.respondToWrite(fixture.sent.at(-1)!, { error, outcome, isPresent: false })
+    fixture.fail(fixture.sent.at(-1)!, error, outcome)
     assert.equal(failureOf(result), `${error} ${outcome}`)
     assert.equal(result.error!.extra, undefined)
   }
 })
 
-test('Coordinator: the receipt of a write says whether it is on stable storage', () => {
-  const fixture = new CoordinatorFixture()
+test('Router: the receipt of a write says whether it is on stable storage', () => {
+  const fixture = new RouterFixture()
   for (const isDurable of [true, false]) {
     const result = put(fixture)
-    fixture.respondToWrite(fixture.sent.at(-1)!, { isDurable })
+    fixture.respondToWrite(fixture.sent.at(-1)!, isDurable)
     const { siblings } = result.response!
     const receipt = { acks: 1, replicas: 1, sloppy: false, durable: isDurable, epoch: 1, siblings }
     assert.deepEqual(result.response!.receipt, receipt)
@@ -194,7 +193,7 @@ function etags(count: number): ETag[] {
 }
 
 /** Requests that are refused before anything is sent: description, error code and call. */
-type Refused = readonly [string, ErrorCode, (coordinator: Coordinator) => Result<unknown>]
+type Refused = readonly [string, ErrorCode, (router: Router) => Result<unknown>]
 const refusals: readonly Refused[] = [
   ['an empty key', 'BAD_KEY', (c) => send<ReadResponse>((done) => c.get(bucket, new Uint8Array(0), {}, done))],
   [
@@ -309,8 +308,8 @@ const refusals: readonly Refused[] = [
   ],
 ]
 
-test('Coordinator refuses invalid requests before it sends anything', () => {
-  const fixture = new CoordinatorFixture()
+test('Router refuses invalid requests before it sends anything', () => {
+  const fixture = new RouterFixture()
   for (const [what, code, request] of refusals) {
     assert.equal(failureOf(request(fixture.router)), `${code} none`, what)
     assert.equal(fixture.front.pendingCount, 0, what)
@@ -318,8 +317,8 @@ test('Coordinator refuses invalid requests before it sends anything', () => {
   }
 })
 
-test('Coordinator accepts requests that are exactly at the limits', () => {
-  const fixture = new CoordinatorFixture()
+test('Router accepts requests that are exactly at the limits', () => {
+  const fixture = new RouterFixture()
   const longest = new Uint8Array(Limits.keyBytesMax)
   const requests = [
     send<WriteResponse>((done) =>
@@ -342,8 +341,8 @@ test('Coordinator accepts requests that are exactly at the limits', () => {
   )
 })
 
-test('Coordinator: a context is valid only for its own key and bucket', () => {
-  const fixture = new CoordinatorFixture()
+test('Router: a context is valid only for its own key and bucket', () => {
+  const fixture = new RouterFixture()
   const first = put(fixture)
   fixture.respondToWrite(fixture.sent[0]!)
   const context = first.response!.context!
@@ -363,8 +362,8 @@ test('Coordinator: a context is valid only for its own key and bucket', () => {
 
 // Batches.
 
-test('Coordinator.batch() returns one result per operation after all have ended', () => {
-  const fixture = new CoordinatorFixture()
+test('Router.batch() returns one result per operation after all have ended', () => {
+  const fixture = new RouterFixture()
   const operations: DataOperation[] = [
     { op: 'put', key, value },
     { op: 'put', key: new Uint8Array(0), value },
@@ -376,7 +375,7 @@ test('Coordinator.batch() returns one result per operation after all have ended'
     fixture.router.batch(bucket, operations, { timeoutMs: 200 }, done),
   )
   assert.equal(fixture.sent.length, 3)
-  fixture.respondToWrite(fixture.sent[1]!, { error: 'STORE_FULL', isPresent: false })
+  fixture.fail(fixture.sent[1]!, 'STORE_FULL')
   fixture.pass(50)
   assert.equal(batch.calls, 0)
   fixture.pass(150)
@@ -390,8 +389,8 @@ test('Coordinator.batch() returns one result per operation after all have ended'
   )
 })
 
-test('Coordinator.batch(): a full queue fails operations with OVERLOADED and outcome none', () => {
-  const fixture = new CoordinatorFixture()
+test('Router.batch(): a full queue fails operations with OVERLOADED and outcome none', () => {
+  const fixture = new RouterFixture()
   fixture.isQueueFull = true
   const operations: DataOperation[] = [
     { op: 'put', key, value },
@@ -406,7 +405,7 @@ test('Coordinator.batch(): a full queue fails operations with OVERLOADED and out
   assert.deepEqual(empty.response, [])
 })
 
-test('Coordinator.batch(): a read after a write of its key is refused if its level needs more replicas', () => {
+test('Router.batch(): a read after a write of its key is refused if its level needs more replicas', () => {
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
   const key = bytesOf('key')
   const operations = [
@@ -422,7 +421,7 @@ test('Coordinator.batch(): a read after a write of its key is refused if its lev
   )
 })
 
-test('Coordinator.batch(): operations on the same key take effect in batch order', () => {
+test('Router.batch(): operations on the same key take effect in batch order', () => {
   const operation = fc.record({
     op: fc.constantFrom('get', 'put', 'put', 'delete'),
     key: fc.nat(5),
@@ -494,7 +493,7 @@ function pageOf(fixture: ShardFixture, options: ListRequestOptions, of = bucket)
   return response!
 }
 
-test('Coordinator.list() lists keys in order for any page size, prefix and number of shards (slow)', () => {
+test('Router.list() lists keys in order for any page size, prefix and number of shards (slow)', () => {
   fc.assert(
     fc.property(
       fc.array(keyText, { maxLength: 150 }),
@@ -539,7 +538,7 @@ test('Coordinator.list() lists keys in order for any page size, prefix and numbe
   )
 })
 
-test('Coordinator.list(): writes and deletes between pages neither skip nor repeat other keys', () => {
+test('Router.list(): writes and deletes between pages neither skip nor repeat other keys', () => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 1, max: 20 }), (seed, limit) => {
       const random = new SeededRandom(seed)
@@ -580,7 +579,7 @@ test('Coordinator.list(): writes and deletes between pages neither skip nor repe
   )
 })
 
-test('Coordinator.list() continues only the list that made the cursor, with any page size', () => {
+test('Router.list() continues only the list that made the cursor, with any page size', () => {
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
   for (let index = 0; index < 10; index++)
     for (const name of ['tmp', 'user']) fixture.put(bytesOf(`${name}:${index}`), value)
@@ -592,7 +591,7 @@ test('Coordinator.list() continues only the list that made the cursor, with any 
   }
 })
 
-test('Coordinator.list() refuses modified cursors and cursors of other buckets', () => {
+test('Router.list() refuses modified cursors and cursors of other buckets', () => {
   const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
   for (let index = 0; index < 10; index++) fixture.put(bytesOf(`{one}${index}`), value)
   const { cursor } = pageOf(fixture, { limit: 3, values: false })
@@ -607,12 +606,12 @@ test('Coordinator.list() refuses modified cursors and cursors of other buckets',
   }
 })
 
-test('Coordinator.list() applies one deadline to all requests for a page', () => {
-  const fixture = new CoordinatorFixture()
+test('Router.list() applies one deadline to all requests for a page', () => {
+  const fixture = new RouterFixture()
   const page = list(fixture, { timeoutMs: 100 })
   fixture.pass(40)
-  // The shard found nothing in its first partitions, so the coordinator continues after them.
-  fixture.respondToRead(fixture.sent[0]!, undefined, 64)
+  // The shard found nothing in its first partitions, so the list continues after them.
+  fixture.respondToList(fixture.sent[0]!, 64)
   assert.equal(fixture.sent.length, 2)
   fixture.pass(60)
   assert.equal(failureOf(page), 'TIMEOUT none')

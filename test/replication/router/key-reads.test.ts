@@ -2,19 +2,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { create } from '../../../src/cluster/topology/transitions.ts'
-import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import { allLevel, quorumLevel } from '../../../src/replication/quorum.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 import { epochInRoute, replicasInRoute, SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
-import type {
-  DataOperation,
-  DataRequest,
-  ReadOptions,
-  ReadResponse,
-  ResolvedBucket,
-} from '../../../src/replication/requests.ts'
+import type { DataOperation, ReadOptions, ReadResponse, ResolvedBucket } from '../../../src/replication/requests.ts'
+import { Router } from '../../../src/replication/router/router.ts'
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
@@ -48,9 +45,9 @@ class Fixture {
   result: number = ReadResult.absent
   whileReading = (): void => {}
   reads = 0
-  readonly coordinator: Coordinator
-  /** Requests that went to the node thread. */
-  readonly sent: DataRequest[] = []
+  readonly router: Router
+  /** Entries that went to the node thread. */
+  readonly sent: Entry[] = []
 
   constructor(epoch = 7, replicas: readonly string[] = [second, self, third]) {
     const options = {
@@ -59,14 +56,15 @@ class Fixture {
       readerOf: () => this.reader,
       hashSeed: { low: 5, high: 6 },
     } as unknown as LocalShardsOptions
-    this.router = new Coordinator({
+    this.router = new Router({
       member: self,
       clock: options.clock,
       random: new SeededRandom('worker'),
       localShards: new LocalShards(options),
       sharedRouting: this.sharedRouting,
       durability: 'sync',
-      nodeThread: (request) => this.sent.push(request),
+      service: { submit: (entry) => this.sent.push(new Entry().copy(entry)) },
+      lists: { list: () => assert.fail('No list is expected') },
     })
     this.publish(epoch, replicas)
   }
@@ -115,12 +113,13 @@ test('A worker leaves reads that need other replicas to the node thread', () => 
   const invalid: ReadOptions[] = [{ r: 0 }, { r: 1, timeoutMs: -1 }]
   for (const options of [...others, ...invalid]) assert.equal(fixture.read(options), undefined)
   assert.deepEqual(
-    fixture.sent.map(({ options }) => options),
-    others,
+    fixture.sent.splice(0).map(({ level, flags }) => [level, flags]),
+    [quorumLevel, 2, quorumLevel, allLevel].map((level) => [level, EntryFlag.hasDigest]),
   )
   for (const result of [ReadResult.contended, ReadResult.notResident, ReadResult.unavailable]) {
     fixture.result = result
     assert.equal(fixture.read(), undefined)
+    assert.equal(fixture.sent.pop()?.flags, 0, 'The entry has no digest')
   }
 })
 
@@ -145,26 +144,23 @@ test('A worker does not respond from partitions that are incomplete, moved away 
   assert.notEqual(fixture.sharedRouting.at(partition ^ 1), 0)
 })
 
-test('A worker sends a batch whole to the node thread, unless this replica can respond to all of it', () => {
+test('A worker sends only those operations of a batch to the node thread that its replica cannot serve', () => {
   const fixture = new Fixture()
   const one = bucketOf({ replicationFactor: 3, r: 'one' })
   const get = { op: 'get', key } as const
-  const isHere = (bucket: ResolvedBucket, operations: readonly DataOperation[], options: ReadOptions): boolean => {
+  const kindsSent = (bucket: ResolvedBucket, operations: readonly DataOperation[]): number[] => {
     let hasResponse = false
-    fixture.router.batch(bucket, operations, options, (_, results) => {
+    fixture.router.batch(bucket, operations, {}, (_, results) => {
       hasResponse = results!.every((result) => 'response' in result)
     })
-    assert.deepEqual(
-      fixture.sent.splice(0),
-      hasResponse ? [] : [{ op: 'batch', bucketId: bucket.id, operations, options }],
-    )
-    return hasResponse
+    assert.equal(hasResponse, fixture.sent.length === 0)
+    return fixture.sent.splice(0).map(({ kind }) => kind)
   }
-  assert.equal(isHere(one, [get, get], { timeoutMs: 5 }), true)
-  assert.equal(isHere(one, [get, { op: 'delete', key }], {}), false)
-  assert.equal(isHere(bucketOf({ replicationFactor: 3 }), [get], {}), false)
+  assert.deepEqual(kindsSent(one, [get, get]), [])
+  assert.deepEqual(kindsSent(one, [get, { op: 'delete', key }]), [FrameKind.write])
+  assert.deepEqual(kindsSent(bucketOf({ replicationFactor: 3 }), [get]), [FrameKind.read])
   fixture.sharedRouting.clear()
-  assert.equal(isHere(one, [get], {}), false)
+  assert.deepEqual(kindsSent(one, [get]), [FrameKind.read])
 })
 
 test('SharedRouting publishes epochs up to the largest that fits, and nothing beyond', () => {

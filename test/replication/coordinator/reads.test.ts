@@ -1,0 +1,85 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { EntryFlag } from '../../../src/batch/entry.ts'
+import { type Result, ResultFlag } from '../../../src/batch/result.ts'
+import { Limits } from '../../../src/config.ts'
+import { retryDelayMs } from '../../../src/replication/quorum.ts'
+import { encodeSet } from '../../../src/storage/portable-record.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
+import { ack, CoordinatorFixture, failure, resultOf } from './coordinator-fixture.ts'
+
+/** Returns the result of a replica that has the write with this counter. */
+function recordOf(counter: number, valueBytes = 1): Result {
+  const actors = new ActorRegistry()
+  const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: new Uint8Array(valueBytes) }
+  const version = { actor: actors.indexOf(1, 1), counter, stamp: undefined, isBlind: false, ...value }
+  return resultOf(ResultFlag.durable, encodeSet(add(emptyVersionSet, version), actors))
+}
+
+const [older, newer] = [recordOf(1), recordOf(2)]
+const same = resultOf(ResultFlag.durable | ResultFlag.same)
+
+test('Reads: a late, stale replica counts for a read only after it was repaired', () => {
+  for (const isRepaired of [true, false]) {
+    const fixture = new CoordinatorFixture('elsewhere').get()
+    const { reads, merges, results } = fixture
+    reads.respond('a', newer)
+    fixture.pass(50)
+    assert.ok(reads.waiting[1]!.entry.has(EntryFlag.hasDigest), 'The third replica gets the digest of the first')
+    reads.respond('c', older)
+    reads.respond('b', older)
+    assert.deepEqual([results, merges.nodes], [[], ['c']])
+    merges.respond('c', isRepaired ? ack : failure('OVERLOADED'))
+    assert.deepEqual(reads.nodes, isRepaired ? [] : ['a', 'b'], 'The read is repeated with the other replicas')
+    fixture.pass(Limits.timeoutMsDefault)
+    assert.deepEqual(results, [isRepaired ? 'ac' : 'TIMEOUT none'])
+    fixture.assertReleased()
+  }
+})
+
+test('Reads: if a repair is slow, a second read runs beside it, and the first result counts', () => {
+  for (const isRepairFirst of [true, false]) {
+    const fixture = new CoordinatorFixture('elsewhere').get()
+    const { reads, merges } = fixture
+    reads.respond('a', newer)
+    reads.respond('b', older)
+    fixture.pass(200)
+    if (isRepairFirst) merges.respond('b', ack)
+    for (const node of ['a', 'c']) reads.respond(node, newer)
+    fixture.ackAll()
+    assert.deepEqual(fixture.results, [isRepairFirst ? 'ab' : 'ac'])
+    fixture.assertReleased()
+  }
+})
+
+test('Reads: a silent replica does not raise the delay after which one more is asked', () => {
+  const fixture = new CoordinatorFixture('elsewhere')
+  let waitedMs = 0
+  for (let count = 0; count < 100; count++) {
+    fixture.get().reads.respond('a', newer)
+    fixture.reads.take('b')
+    for (waitedMs = 0; fixture.reads.nodes.length === 0; waitedMs += 10) fixture.pass(10)
+    fixture.clock.advance(5)
+    fixture.reads.respond('c', same)
+    fixture.clock.advance(1)
+  }
+  assert.equal(waitedMs, 10)
+})
+
+test('Reads: a read that is repeated counts the memory of a record once', () => {
+  const fixture = new CoordinatorFixture('elsewhere').get({ r: 'all' })
+  const held = Array.from({ length: 3 }, () => {
+    fixture.reads.respond('a', recordOf(1, 1000))
+    for (const node of ['b', 'c']) fixture.reads.respond(node, failure('RESYNCING'))
+    fixture.pass(retryDelayMs)
+    return fixture.coordinator.pendingBytes
+  })
+  assert.ok(held[0]! > 1000 && held[2] === held[0], `${held}`)
+})
+
+test('Reads: a failed read has the outcome none, whatever a replica reports', () => {
+  const { reads, results } = new CoordinatorFixture('elsewhere').get()
+  for (const node of ['a', 'b']) reads.respond(node, failure('OVERLOADED', 'unknown'))
+  assert.deepEqual(results, ['OVERLOADED none'])
+})

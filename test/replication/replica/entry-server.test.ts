@@ -1,0 +1,192 @@
+/** How a replica serves the entries of other nodes, and keeps its promises to leaders. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { FrameWriter, ReceivedBatch } from '../../../src/batch/batch.ts'
+import { type Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { Result } from '../../../src/batch/result.ts'
+import { Limits } from '../../../src/config.ts'
+import { EntryServer } from '../../../src/replication/replica/entry-server.ts'
+import { HintCredit } from '../../../src/replication/replica/hint-credit.ts'
+import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
+import { Routes } from '../../../src/replication/replica/routes.ts'
+import type { Routing } from '../../../src/replication/replica/routing.ts'
+import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
+import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
+import { emptyRecord } from '../../../src/storage/portable-record.ts'
+import { SimCatalog } from '../../sim/sim-catalog.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { type EntryFields, entryOf } from '../../support/entries.ts'
+import { promisesOf, replicasOf } from '../replicas-double.ts'
+
+const floor = firstTerm(1)
+const first = nextTerm(floor, 0)
+const second = nextTerm(first, 1)
+
+class Fixture {
+  readonly clock = new SimClock()
+  readonly catalog = new SimCatalog({ completions: 'queued' })
+  /** The frames that the shard got. Every read goes there. */
+  readonly commands: Int32Array[] = []
+  /** Error codes, promised terms, and 'ack'. */
+  readonly results: (string | number)[] = []
+  isResyncing = false
+  isHeld = true
+  epoch = 1
+  readonly #promises = promisesOf(this.catalog)
+  readonly #shards = new LocalShards({
+    clock: this.clock,
+    hashSeed: { low: 1, high: 2 },
+    promised: (partition: number) => this.#promises.of(partition),
+    readerOf: () => ({ readRecord: () => ReadResult.contended, isResyncing: () => this.isResyncing }),
+    shards: {
+      count: 1,
+      isUp: () => true,
+      begin: (_shard: number, bytes: number) => {
+        const i32 = new Int32Array(bytes / 4)
+        this.commands.push(i32)
+        return { u8: new Uint8Array(i32.buffer), i32, start: 0 }
+      },
+      commit: () => {},
+    },
+  } as unknown as LocalShardsOptions)
+  readonly #routing = () =>
+    ({
+      epoch: this.epoch,
+      writersOf: () => [['self', 'peer']],
+      readersOf: () => ['self', 'peer'],
+      epochsAt: () => ({ epoch: this.epoch, minEpoch: 1 }),
+      accepts: ({ epoch }) => epoch >= this.epoch - 1,
+      holds: () => this.isHeld,
+    }) satisfies Partial<Routing> as unknown as Routing
+  readonly #server = new EntryServer({
+    clock: this.clock,
+    routing: this.#routing,
+    routes: new Routes('self', this.#routing),
+    replicas: replicasOf('self', this.#shards, {
+      promises: this.#promises,
+      hints: { keep: (target, ...rest) => this.results.push(`hint for ${target}`) && rest[4](undefined, true) },
+    }),
+    batches: {
+      respond: (_node, _id, result) => this.results.push(result instanceof Result ? result.term || 'ack' : result.code),
+    },
+    promises: this.#promises,
+    leader: { submit: () => this.results.push('leader') },
+    server: { bootIdOf: () => assert.fail('No read is for a repair') },
+    credit: new HintCredit(this.clock),
+    repairFirst: () => {},
+    isRetiredBucket: (id) => id === 9,
+  })
+
+  /** Receives an entry of epoch 1 that was sent `ageMs` ago, with a timeout of a second. */
+  receive(kind: number, fields: EntryFields, body = emptyRecord, ageMs = 0): void {
+    const entry = entryOf(kind, Uint8Array.of(1), body, { deadline: 1000, ...fields })
+    const [frames, batch] = [new FrameWriter(), new ReceivedBatch()]
+    frames.begin(1, this.clock.epochMs() - ageMs, 0)
+    entry.copyTo(frames.append(entry.bytes))
+    assert.ok(batch.load(frames.written))
+    const received = batch.next() as Entry
+    this.#server.receive('peer', batch, received, this.clock.monotonicMs())
+    received.u8.fill(0xdd)
+  }
+
+  prepare(term: number, kind: number = FrameKind.prepare): void {
+    this.receive(kind, { term, flags: EntryFlag.inTerm })
+  }
+
+  merge(term: number): void {
+    this.receive(FrameKind.replicate, { term })
+  }
+
+  /** Ends all commits and commands, and returns the new results. */
+  settle(): typeof this.results {
+    this.catalog.drain()
+    for (const command of this.commands.splice(0)) {
+      const result = new Result().create(0, 0)
+      result.id = command[1]!
+      this.#shards.receive(result.u8, result.i32, 0)
+    }
+    return this.results.splice(0)
+  }
+}
+
+test('EntryServer reads a key for a leader only after its promise is stored', () => {
+  const fixture = new Fixture()
+  fixture.prepare(first)
+  assert.equal(fixture.commands.length, 0)
+  assert.deepEqual(fixture.settle(), [first])
+  fixture.catalog.fail({ error: 'ENOSPC' })
+  fixture.prepare(second)
+  assert.deepEqual(fixture.settle(), ['DISK_FULL'])
+})
+
+test('EntryServer refuses an earlier leader, but not repair', () => {
+  const fixture = new Fixture()
+  fixture.prepare(second)
+  fixture.settle()
+  fixture.prepare(first)
+  fixture.merge(first)
+  assert.equal(fixture.commands.length, 0)
+  fixture.merge(second)
+  fixture.merge(0)
+  assert.deepEqual(fixture.settle(), ['NOT_LEADER', 'NOT_LEADER', 'ack', 'ack'])
+})
+
+test('EntryServer does not acknowledge a merge that ends after a later promise', () => {
+  const fixture = new Fixture()
+  fixture.merge(first)
+  fixture.prepare(second)
+  assert.deepEqual(fixture.settle(), ['NOT_LEADER', second])
+})
+
+test('EntryServer tells a reader the promise at the end of the read, and promises it nothing', () => {
+  const fixture = new Fixture()
+  fixture.prepare(floor, FrameKind.read)
+  assert.deepEqual([fixture.settle(), fixture.catalog.commits], [[floor], 0])
+  fixture.prepare(floor, FrameKind.read)
+  fixture.merge(first)
+  assert.deepEqual(fixture.settle(), [first, 'ack'])
+})
+
+test('EntryServer accepts nothing from a leader once it has lost data, even a merge that began before', () => {
+  const fixture = new Fixture()
+  fixture.merge(first)
+  fixture.isResyncing = true
+  fixture.merge(first)
+  assert.equal(fixture.commands.length, 1)
+  assert.deepEqual(fixture.settle(), ['RESYNCING', 'RESYNCING'])
+})
+
+test('EntryServer refuses a hint once it has lost data, but takes a write', () => {
+  const fixture = new Fixture()
+  fixture.isResyncing = true
+  for (const flags of [EntryFlag.handoff, 0]) fixture.receive(FrameKind.replicate, { flags })
+  assert.deepEqual(fixture.settle(), ['NOT_READY', 'ack'])
+})
+
+test('EntryServer refuses entries of deleted buckets and distant epochs, and keys of others except as a fallback', () => {
+  const fixture = new Fixture()
+  fixture.receive(FrameKind.replicate, { bucketId: 9 })
+  assert.deepEqual(fixture.settle(), ['BUCKET_NOT_FOUND'])
+  for (const [epoch, expected] of [
+    [2, 'ack'],
+    [3, 'WRONG_EPOCH'],
+  ] as const) {
+    fixture.epoch = epoch
+    fixture.merge(0)
+    assert.deepEqual(fixture.settle(), [expected])
+  }
+  Object.assign(fixture, { epoch: 1, isHeld: false })
+  fixture.merge(0)
+  for (const target of [[0x63], []])
+    fixture.receive(FrameKind.replicate, { flags: EntryFlag.hint }, Uint8Array.of(...emptyRecord, ...target))
+  assert.deepEqual(fixture.settle(), ['WRONG_EPOCH', 'hint for c', 'ack', 'UNPROCESSABLE'])
+})
+
+test('EntryServer passes no request to the leader whose deadline has passed on its way', () => {
+  const fixture = new Fixture()
+  const lateMs = 1000 + 2 * Limits.clockOffsetMsMax
+  for (const ageMs of [lateMs, lateMs + 1]) fixture.receive(FrameKind.apply, {}, undefined, ageMs)
+  fixture.receive(FrameKind.apply, { flags: EntryFlag.ignoresClock }, undefined, lateMs + 1)
+  assert.deepEqual(fixture.results, ['leader', 'TIMEOUT', 'leader'])
+})

@@ -1,0 +1,48 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { hintBucketId } from '../../../src/config.ts'
+import {
+  decodePartitionMessage,
+  encodePartitionMessage,
+  type PartitionMessage,
+  partitionFailure,
+} from '../../../src/replication/replica/partition-messages.ts'
+
+const head = { requestId: 0xc000_0001, epoch: 2 }
+const bytes = Uint8Array.of(1, 2)
+const list = {
+  ...{ type: 'list', ...head, minEpoch: 1, timeoutMs: 100, partitions: [3, 4], bucketId: hintBucketId - 1 },
+  ...{ withValues: true, limit: 10, bytesMax: 1000, prefix: bytes, after: undefined },
+} as const satisfies PartitionMessage
+const compared = { dotSet: bytes, stable: bytes, isResyncing: false, bootId: 5, promised: 2 ** 40 }
+const messages: readonly PartitionMessage[] = [
+  list,
+  { type: 'listResponse', ...head, covered: 1, end: bytes, isDurable: true, entries: Uint8Array.of(7, 8, 9) },
+  { type: 'compareResponse', ...head, ...compared, result: Uint8Array.of(7) },
+  partitionFailure(1, 2, { code: 'OVERLOADED', outcome: 'none' }),
+]
+
+test('decodePartitionMessage() reverses the encoding, and refuses truncated messages and trailing bytes', () => {
+  for (const message of messages) {
+    const encoded = Uint8Array.from(encodePartitionMessage(message))
+    assert.partialDeepStrictEqual(decodePartitionMessage(encoded), message)
+    for (let end = 0; end < encoded.length; end++)
+      assert.equal(decodePartitionMessage(encoded.slice(0, end)), undefined)
+    assert.equal(decodePartitionMessage(Uint8Array.of(...encoded, 0)), undefined)
+  }
+})
+
+test('decodePartitionMessage() never throws on damaged bytes', () => {
+  for (const encoded of messages.map(encodePartitionMessage))
+    for (const [at, byte] of encoded.entries())
+      for (const flip of [1, 0x80, 0xff]) decodePartitionMessage(encoded.with(at, byte ^ flip))
+})
+
+test('decodePartitionMessage() refuses a list of a reserved bucket, and decodes an unknown error as INTERNAL', () => {
+  const decoded = (message: PartitionMessage) => decodePartitionMessage(encodePartitionMessage(message))
+  assert.equal(decoded({ ...list, bucketId: hintBucketId }), undefined)
+  assert.deepEqual(
+    decoded(partitionFailure(1, 2, { code: 'LATER' as never, outcome: 'unknown' })),
+    partitionFailure(1, 2, { code: 'INTERNAL', outcome: 'unknown' }),
+  )
+})

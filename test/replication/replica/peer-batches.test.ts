@@ -1,0 +1,201 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { ReceivedBatch } from '../../../src/batch/batch.ts'
+import { type Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { handlerOf } from '../../../src/batch/operation.ts'
+import { Result } from '../../../src/batch/result.ts'
+import { PeerBatches } from '../../../src/replication/replica/peer-batches.ts'
+import type { CallError } from '../../../src/replication/replica/peer-calls.ts'
+import { notLeader } from '../../../src/replication/strong/promises.ts'
+import { framesIn } from '../../sim/cluster/batches.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { type EntryFields, entryOf } from '../../support/entries.ts'
+
+const ack = new Result().create(0, 0)
+
+class Fixture {
+  readonly clock = new SimClock()
+  epoch = 1
+  /** The send queues refuse longer messages. */
+  freeBytes = Number.POSITIVE_INFINITY
+  readonly sent: { readonly node: string; readonly batch: ReceivedBatch; readonly frames: (Entry | Result)[] }[] = []
+  /** 'ack', or the reason and the outcome of a failure. */
+  readonly results: string[] = []
+  readonly learned: number[][] = []
+  readonly latencies: number[] = []
+  readonly #deferred: (() => void)[] = []
+  #keys = 0
+  readonly batches = new PeerBatches({
+    clock: this.clock,
+    random: new SeededRandom('batches'),
+    epoch: () => this.epoch,
+    routes: { minEpochOf: (partition) => partition },
+    promises: { learn: (...term) => this.learned.push(term) },
+    congestion: { recordLatency: (latencyMs) => this.latencies.push(latencyMs) },
+    defer: (run) => this.#deferred.push(run),
+    send: (node, bytes) => {
+      const batch = new ReceivedBatch()
+      assert.ok(batch.load(bytes))
+      return bytes.length <= this.freeBytes && this.sent.push({ node, batch, frames: framesIn(bytes) }) > 0
+    },
+  })
+
+  /** Submits an entry with a new key and a timeout of 100 ms. */
+  submit(node: string, kind: number = FrameKind.replicate, fields: EntryFields = {}, bodyBytes = 0): this {
+    const deadline = this.clock.monotonicMs() + 100
+    const entry = entryOf(kind, bytesOf(`key${this.#keys++}`), new Uint8Array(bodyBytes), { deadline, ...fields })
+    const handler = handlerOf((result) =>
+      this.results.push(result instanceof Result ? 'ack' : `${(result as CallError).reason} ${result.outcome}`),
+    )
+    this.batches.submit(node, entry, handler, 0)
+    entry.u8.fill(0xdd)
+    return this
+  }
+
+  endTurn(): this {
+    while (this.#deferred.length > 0) this.#deferred.shift()!()
+    return this
+  }
+
+  /** The node and the number of frames of each message. */
+  get sizes(): string[] {
+    return this.sent.map(({ node, frames }) => `${node} ${frames.length}`)
+  }
+
+  /** Responds to an entry of the first message. */
+  respond(from: string, index = 0, result = ack): void {
+    result.id = this.sent[0]!.frames[index]!.id
+    this.batches.receive(from, result)
+  }
+}
+
+test('PeerBatches sends one message for each peer and turn, whatever the buckets, partitions and kinds', () => {
+  const fixture = new Fixture()
+  for (let index = 0; index < 100; index++) {
+    const kind = index % 3 === 0 ? FrameKind.read : FrameKind.replicate
+    fixture.submit(index % 2 === 0 ? 'b' : 'c', kind, { bucketId: 1 + (index % 7), flags: EntryFlag.sloppy })
+  }
+  fixture.batches.respond('b', 1, ack)
+  assert.deepEqual(fixture.sizes, [])
+  assert.deepEqual(fixture.endTurn().submit('c').endTurn().sizes, ['b 51', 'c 50', 'c 1'])
+  const entries = fixture.sent[1]!.frames as Entry[]
+  assert.ok(new Set(entries.map(({ partition }) => partition)).size > 40)
+  assert.ok(entries.every(({ minEpoch, partition, flags }) => minEpoch === partition && flags === 0))
+})
+
+test('PeerBatches sends a batch at once when it has reached 256 KiB', () => {
+  const fixture = new Fixture()
+  for (let count = 0; count < 5; count++) fixture.submit('b', FrameKind.replicate, {}, 64 * 1024)
+  assert.deepEqual(fixture.sizes, ['b 4'])
+  fixture.batches.respond('b', 1, new Result().create(0, 192 * 1024))
+  assert.deepEqual(fixture.sizes, ['b 4', 'b 2'])
+  assert.deepEqual(fixture.endTurn().sizes, ['b 4', 'b 2'])
+})
+
+test('PeerBatches sends each entry with the epoch in which it was submitted', () => {
+  const fixture = new Fixture().submit('b').submit('c')
+  fixture.epoch++
+  assert.deepEqual(
+    fixture
+      .submit('b')
+      .endTurn()
+      .sent.map(({ node, batch }) => `${node} ${batch.epoch}`),
+    ['b 1', 'b 2', 'c 1'],
+  )
+})
+
+test('PeerBatches: an entry ends once, and only with a result of its own node', () => {
+  const fixture = new Fixture().submit('b').submit('b').submit('c').endTurn()
+  for (const node of ['c', 'unknown']) fixture.respond(node, 1)
+  assert.deepEqual(fixture.results, [])
+  for (const node of ['b', 'b']) fixture.respond(node, 1)
+  assert.deepEqual([fixture.results, fixture.batches.pendingCount], [['ack'], 2])
+})
+
+test('PeerBatches: an entry without a result ends at its deadline, and a write may have been applied', () => {
+  const fixture = new Fixture().submit('b').submit('b', FrameKind.read).endTurn()
+  for (const [stepMs, expected] of [
+    [99, []],
+    [1, ['timeout unknown', 'timeout none']],
+  ] as const) {
+    fixture.clock.advance(stepMs)
+    fixture.batches.tick()
+    fixture.respond('c')
+    assert.deepEqual(fixture.results, expected)
+  }
+})
+
+test('PeerBatches: a lost connection ends the entries for that node, and none is sent afterwards', () => {
+  const fixture = new Fixture().submit('b', FrameKind.read).submit('c').endTurn().submit('b')
+  fixture.batches.lost('b')
+  assert.deepEqual([fixture.results, fixture.batches.pendingCount], [['lost none', 'lost unknown'], 1])
+  const { sizes } = fixture
+  assert.deepEqual(fixture.endTurn().sizes, sizes)
+})
+
+test('PeerBatches: the entries of a batch that no process has received were not applied', () => {
+  const fixture = new Fixture().submit('b').endTurn()
+  fixture.batches.returned('b', fixture.sent[0]!.batch)
+  assert.deepEqual(fixture.results, ['refused none'])
+})
+
+test('PeerBatches: a full send queue fails the entries of a batch, and its results go without their bodies', () => {
+  const fixture = new Fixture()
+  fixture.freeBytes = 1000
+  fixture.batches.respond('b', 1, ack)
+  fixture.batches.respond('b', 2, new Result().create(0, 2000))
+  fixture.submit('b', FrameKind.replicate, {}, 256 * 1024)
+  assert.deepEqual(fixture.results, [], 'No handler runs while an entry is submitted')
+  fixture.submit('b').endTurn()
+  assert.deepEqual([fixture.results, fixture.batches.pendingCount], [['unreachable none'], 1])
+  const results = fixture.sent.flatMap(({ frames }) => frames.filter((frame) => frame instanceof Result))
+  assert.deepEqual(
+    results.map((result) => [result.id, (result.orError() as SunwiseError).code]),
+    [
+      [1, undefined],
+      [2, 'OVERLOADED'],
+    ],
+  )
+})
+
+test('PeerBatches tells a peer a later term and a missed quorum, but nothing about the files of its node', () => {
+  const fixture = new Fixture()
+  const errors = [
+    notLeader(3, 77),
+    new SunwiseError('QUORUM_NOT_MET', 'Too few', { extra: { needed: 2 } }),
+    new SunwiseError('TABLE_CORRUPT', 'Cannot read /secret', { extra: { path: '/secret' } }),
+  ]
+  for (const error of errors) fixture.batches.respond('b', 1, error)
+  const received = fixture.endTurn().sent[0]!.frames.map((frame) => (frame as Result).orError() as SunwiseError)
+  assert.deepEqual(
+    received.map(({ extra }) => extra),
+    [errors[0]!.extra, errors[1]!.extra, undefined],
+  )
+  assert.doesNotMatch(received[2]!.message, /secret/)
+})
+
+test('PeerBatches learns the term in a refusal, unless it is invalid', () => {
+  const errors = [notLeader(3, 77), notLeader(1024, 77), notLeader(-1, 77), notLeader(3, 0.5), notLeader(3, 2 ** 60)]
+  const fixture = new Fixture()
+  for (const _ of errors) fixture.submit('b')
+  for (const [index, error] of errors.entries())
+    fixture.endTurn().respond('b', index, new Result().createFailure(error))
+  assert.deepEqual([fixture.learned, fixture.results.length], [[[3, 77]], errors.length])
+})
+
+test('PeerBatches times the first entry of a client in each batch', () => {
+  const fixture = new Fixture()
+    .submit('b', FrameKind.read, { flags: EntryFlag.repair })
+    .submit('b')
+    .submit('b')
+    .endTurn()
+  for (const index of [0, 1, 2]) {
+    fixture.clock.advance(10)
+    fixture.respond('b', index)
+  }
+  assert.deepEqual(fixture.latencies, [20])
+})
