@@ -2,7 +2,7 @@
  * A command sequence is a list of data commands on keys of one slot, sent as the operand of one
  * mutation. The leader runs the sequence within a step (versions/strong/step.ts), so it is atomic,
  * and a retry is applied only once. The layers in between know nothing about Redis commands. The
- * version of the peer message covers this format. Little-endian:
+ * version of a batch covers this format. Little-endian:
  *
  *   sequence  u8 RESP version | u8 flags | u32 seed | u32 valueBytesMax
  *             | commands, each { u32 count, count x { u32 length, argument } }

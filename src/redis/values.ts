@@ -15,12 +15,13 @@ export function typeOf({ contentType }: Pick<Content, 'contentType'>): ValueType
   return contentType === setContentType ? 'set' : 'string'
 }
 
-/**
- * Returns the content for a Redis string. Its content type tells HTTP clients whether the value is
- * text or binary.
- */
+/** Returns the content type of a Redis string. It tells HTTP clients whether the value is text or binary. */
+export function stringTypeOf(value: Uint8Array): string {
+  return isUtf8(value) ? 'text/plain; charset=utf-8' : 'application/octet-stream'
+}
+
 export function stringContent(value: Uint8Array, expiresAtMs: number): Content {
-  return { expiresAtMs, contentType: isUtf8(value) ? 'text/plain; charset=utf-8' : 'application/octet-stream', value }
+  return { expiresAtMs, contentType: stringTypeOf(value), value }
 }
 
 export function isUtf8(bytes: Uint8Array): boolean {

@@ -19,6 +19,7 @@ import {
   type ActorTable,
   counterOf,
   emptyVersionSet,
+  inIdOrder,
   metadataHeadBytes,
   type VectorEntry,
   type Version,
@@ -62,8 +63,7 @@ function renamed(set: VersionSet, rename: (actor: number) => number): VersionSet
 
 /** Returns the portable record of a version set, in pooled memory. */
 export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
-  const order = set.vector.map(({ actor }) => actor)
-  order.sort((a, b) => actors.highOf(a) - actors.highOf(b) || actors.lowOf(a) - actors.lowOf(b))
+  const order = inIdOrder(set.vector, actors).map(({ actor }) => actor)
   const portable = renamed(set, (actor) => order.indexOf(actor))
   const u8 = pooledBytes(recordBytesOf(portable, 0) + actorIdBytes * order.length)
   const i32 = wordsOf(u8)

@@ -128,7 +128,8 @@ export function encodeSeen(into: Uint8Array, start: number, partition: number, s
     putEntry(into, entriesStart - entryBytes, actors.lowOf(dot.actor), actors.highOf(dot.actor), dot.counter)
   }
   let end = entriesStart
-  for (const { actor, counter } of vector) {
+  for (let index = 0; index < vector.length; index++) {
+    const { actor, counter } = vector[index]!
     const low = actors.lowOf(actor) >>> 0
     const high = actors.highOf(actor) >>> 0
     // Vectors are sorted by index, tokens by id. There are few actors, so sort by insertion, in

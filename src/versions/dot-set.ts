@@ -29,7 +29,7 @@
  */
 import { assert } from '../base/assert.ts'
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
-import { type ActorIndex, type ActorTable, counterMax, type Vector } from './version-set.ts'
+import { type ActorIndex, type ActorTable, counterMax, inIdOrder, type Vector } from './version-set.ts'
 
 export const dotSetFormatVersion = 1
 
@@ -283,11 +283,7 @@ export class DotSet {
 
   /** Encodes the dot set. Equal dot sets have equal bytes on every node. */
   encode(actors: ActorTable): Uint8Array {
-    const sorted = [...this.#entries].sort(
-      (a, b) =>
-        (actors.highOf(a.actor) >>> 0) - (actors.highOf(b.actor) >>> 0) ||
-        (actors.lowOf(a.actor) >>> 0) - (actors.lowOf(b.actor) >>> 0),
-    )
+    const sorted = inIdOrder(this.#entries, actors)
     const writer = new ByteWriter(4 + sorted.length * 16)
     writer.u8(dotSetFormatVersion)
     writer.u8(0)
@@ -328,7 +324,7 @@ export class DotSet {
       const last = parts.at(-1)
       if (last !== undefined && (high < last.high || (high === last.high && low <= last.low))) return 'order'
       if (wordCount * 32 > dotsAheadMax || (base === 0 && wordCount === 0)) return 'form'
-      const words = new Uint32Array(wordCount)
+      const words = wordCount === 0 ? noBits : new Uint32Array(wordCount)
       for (let word = 0; word < wordCount; word++) words[word] = reader.u32()
       if (wordCount > 0) {
         const top = base + wordCount * 32 - Math.clz32(words[wordCount - 1]!)
@@ -361,7 +357,8 @@ export class DotSet {
     assert(Number.isInteger(actor) && actor >= 0 && actor <= 0xffff, 'An actor index must be a u16')
     assert(this.#entries.length < entriesMax, 'A dot set must have at most 65535 entries')
     const entry = new ActorDots(actor)
-    this.#entries.splice(at, 0, entry)
+    if (at === this.#entries.length) this.#entries.push(entry)
+    else this.#entries.splice(at, 0, entry)
     return entry
   }
 }

@@ -14,15 +14,28 @@
  * stable sets before they compare their data. Then both count the same versions in their hash
  * trees.
  *
- *   stable    u64 horizonMs  a dot set with bases only (dot-set.ts)
- *   attested  u64 nowMs      a dot set with bases only
+ *   stable    u64 horizonMs | for each actor { u32 low, u32 high, u64 counter }, ascending by id
+ *   attested  the same, with nowMs
  *
- * Numbers are little-endian.
+ * Numbers are little-endian. The version of the peer protocol covers both.
  */
-import { ByteReader, ByteWriter } from '../base/bytes.ts'
+import { pooledBytes } from '../base/byte-pool.ts'
+import { putU32, putU64, u32At, u64At } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
-import { type ActorIndexer, DotSet, type DotSetFault } from './dot-set.ts'
-import { type ActorTable, counterOf, descends, joinVectors, type Vector } from './version-set.ts'
+import type { ActorIndexer, DotSetFault } from './dot-set.ts'
+import {
+  type ActorTable,
+  counterMax,
+  counterOf,
+  descends,
+  inIdOrder,
+  joinVectors,
+  type Vector,
+  type VectorEntry,
+} from './version-set.ts'
+
+const headBytes = 8
+const entryBytes = 16
 
 export type Stable = {
   /** Every replica has all writes up to here. */
@@ -81,21 +94,42 @@ export function joinStable(a: Stable, b: Stable): Stable {
 }
 
 export function encodeStable({ vector, horizonMs }: Stable, actors: ActorTable): Uint8Array {
-  const dotSet = new DotSet()
-  for (const { actor, counter } of vector) dotSet.raiseBase(actor, counter)
-  const writer = new ByteWriter(64)
-  writer.u64(horizonMs)
-  writer.raw(dotSet.encode(actors))
-  return writer.toBytes()
+  const bytes = pooledBytes(headBytes + entryBytes * vector.length)
+  putU64(bytes, 0, horizonMs)
+  let at = headBytes
+  for (const { actor, counter } of inIdOrder(vector, actors)) {
+    putU32(bytes, at, actors.lowOf(actor))
+    putU32(bytes, at + 4, actors.highOf(actor))
+    putU64(bytes, at + 8, counter)
+    at += entryBytes
+  }
+  return bytes
 }
 
 /** Returns what `encodeStable` wrote, or why there is none. Never throws. */
 export function decodeStable(bytes: Uint8Array, actorIndex: ActorIndexer): Stable | DotSetFault {
-  const reader = new ByteReader(bytes)
-  const horizonMs = reader.u64()
-  if (reader.failed) return 'length'
-  const dotSet = DotSet.decode(bytes, 8, bytes.length, actorIndex)
-  return typeof dotSet === 'string' ? dotSet : { vector: dotSet.bases(), horizonMs }
+  if (bytes.length < headBytes || (bytes.length - headBytes) % entryBytes !== 0) return 'length'
+  const horizonMs = u64At(bytes, 0)
+  if (horizonMs > Number.MAX_SAFE_INTEGER) return 'form'
+  for (let at = headBytes; at < bytes.length; at += entryBytes) {
+    if (u64At(bytes, at + 8) === 0 || u64At(bytes, at + 8) > counterMax) return 'form'
+    const before = at - entryBytes
+    if (
+      at > headBytes &&
+      (u32At(bytes, at + 4) - u32At(bytes, before + 4) || u32At(bytes, at) - u32At(bytes, before)) <= 0
+    )
+      return 'order'
+  }
+  // Assign indices to actors only now: invalid bytes must leave no trace in the actor table.
+  const vector = new Array<VectorEntry>((bytes.length - headBytes) / entryBytes)
+  for (let count = 0, at = headBytes; at < bytes.length; count++, at += entryBytes) {
+    const actor = actorIndex(u32At(bytes, at), u32At(bytes, at + 4))
+    if (actor < 0) return 'actor'
+    let to = count
+    for (; to > 0 && vector[to - 1]!.actor > actor; to--) vector[to] = vector[to - 1]!
+    vector[to] = { actor, counter: u64At(bytes, at + 8) }
+  }
+  return { vector, horizonMs }
 }
 
 export function encodeAttested({ vector, nowMs }: Attested, actors: ActorTable): Uint8Array {

@@ -445,6 +445,26 @@ export function modifiedAtMsOf(version: Version | undefined): number | undefined
   return version?.stamp === undefined || version.tombstone ? undefined : Math.floor(version.stamp.timeUs / 1000)
 }
 
+/**
+ * Returns items in the order of their actors' 64-bit ids, which is the same on every node. There are
+ * few, and `sort` would allocate a kilobyte for them.
+ */
+export function inIdOrder<Item extends { readonly actor: ActorIndex }>(
+  items: readonly Item[],
+  actors: ActorTable,
+): Item[] {
+  const compare = ({ actor: a }: Item, { actor: b }: Item): number =>
+    (actors.highOf(a) >>> 0) - (actors.highOf(b) >>> 0) || (actors.lowOf(a) >>> 0) - (actors.lowOf(b) >>> 0)
+  const sorted = items.slice()
+  if (items.length > 16) return sorted.sort(compare)
+  for (let next = 1; next < items.length; next++) {
+    let at = next
+    for (; at > 0 && compare(sorted[at - 1]!, items[next]!) > 0; at--) sorted[at] = sorted[at - 1]!
+    sorted[at] = items[next]!
+  }
+  return sorted
+}
+
 /** Whether a read of the set would return a value. */
 export function hasValue({ versions }: VersionSet, nowMs: number): boolean {
   return versions.some((version) => isLive(version, nowMs))

@@ -275,11 +275,9 @@ export class LocalShards implements Service {
     const drops = this.#drops
     own.kind = FrameKind.read
     const checked = handlerOf((result) => {
-      if (!(result instanceof Result)) return handler.onResult(result, token)
-      handler.onResult(
-        this.#lossOf(own.partition, drops, own.has(EntryFlag.repair)) ?? this.#withPromise(own, result),
-        token,
-      )
+      const loss = result instanceof Result ? this.#lossOf(own.partition, drops, own.has(EntryFlag.repair)) : undefined
+      handler.onResult(loss ?? (result instanceof Result ? this.#withPromise(own, result) : result), token)
+      own.release()
     })
     if (need === 'needsShard') this.#sendEntry(own, checked, 0)
     else this.#load(own, checked)

@@ -38,7 +38,7 @@ export const keyPathStart = '/v1/kv/'
 /** This error is created only once, because the fast path throws it for every list request. */
 const notForKey = new SunwiseError('ROUTE_NOT_FOUND', 'There is no such route')
 
-const plainRead: ReadOptions = Object.freeze({})
+const plainRead: ReadOptions = Object.freeze({ borrows: true })
 const noKey = new Uint8Array(0)
 
 /** The header lines of the response that is being built. */
@@ -61,8 +61,8 @@ export function findBucket(httpContext: HttpContext, segment: string): ResolvedB
   throw httpContext.buckets.missing(name)
 }
 
-function readOptionsOf({ r, timeoutMs }: Readonly<Query>): ReadOptions {
-  return r === undefined && timeoutMs === undefined ? plainRead : { r, timeoutMs }
+function readOptionsOf({ r, timeoutMs }: Readonly<Query>, borrows: boolean): ReadOptions {
+  return r === undefined && timeoutMs === undefined && borrows ? plainRead : { r, timeoutMs, borrows }
 }
 
 function writeOptionsOf(request: HttpRequest, query: Readonly<Query>): WriteRequestOptions {
@@ -146,7 +146,7 @@ export class KeyOperation {
     this.bucket = findBucket(httpContext, target.slice(keyPathStart.length, slash))
     if (safe) checkQuorum('r', query.r, this.bucket)
     else checkQuorum('w', query.w, this.bucket)
-    this.options = safe ? readOptionsOf(query) : this.#writeOptions()
+    this.options = safe ? readOptionsOf(query, request.copiesBodies) : this.#writeOptions()
     this.key = query.key64 ? keyDecoder.decode64(target, slash + 1, end) : keyDecoder.decode(target, slash + 1, end)
     this.valueBytesMax = Math.min(httpContext.limits.valueBytesMax, this.bucket.valueBytesMax)
   }

@@ -109,6 +109,8 @@ export class NodeHttpRequest extends HttpRequest {
     this.settle(status, this.method === 'HEAD' ? 0 : bytes)
   }
 
+  readonly copiesBodies = false
+
   respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void {
     this.respond(status, takeFields(lines), body)
   }

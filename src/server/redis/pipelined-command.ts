@@ -25,6 +25,7 @@ import {
   runInSlot,
 } from './data-calls.ts'
 import { refusalOf, StoreRefusal } from './errors.ts'
+import { KeyCall } from './key-call.ts'
 import { commonSlotOf } from './slots.ts'
 
 /** Size of the commands that run as one request. */
@@ -56,11 +57,13 @@ export class PipelinedCommand extends PipelinedRequest {
   #bodyBytes = 0
   /** The later commands that run in the same request. */
   readonly #joined: PipelinedCommand[] = []
+  readonly #keyCall: KeyCall
   readonly #run = { calls: [noCall], watched: nothingWatched, mayStop: true }
 
   constructor(client: CommandConnection) {
     super()
     this.#client = client
+    this.#keyCall = new KeyCall(client, this.#finish, this.#runInSlot)
     this.mayHaveLargeReply = true
   }
 
@@ -118,12 +121,17 @@ export class PipelinedCommand extends PipelinedRequest {
       calls.push(next.#call as DataCall)
     }
     if (keyOf(call) === undefined) serveAll(client, calls, this.#replied)
-    else runInSlot(client, this.#run, this.#replied)
+    else if (calls.length === 1) this.#keyCall.run(calls[0]!)
+    else this.#runInSlot()
+  }
+
+  readonly #runInSlot = (): void => {
+    if (this.#client.socket.destroyed) this.#replied(abandoned)
+    else runInSlot(this.#client, this.#run, this.#replied)
   }
 
   readonly #replied: Replied = (replies) => {
     const isRefused = replies instanceof Refusal
-    this.#run.calls[0] = noCall
     if (this.#joined.length === 0) return this.#finish(isRefused ? replies : replies[0]!)
     this.#run.calls = [noCall]
     const commands = [this, ...this.#joined.splice(0)]
@@ -143,6 +151,7 @@ export class PipelinedCommand extends PipelinedRequest {
     if (this.#bodyBytes > 0) admission.bodies.release(this.user, this.#bodyBytes)
     this.#bodyBytes = 0
     this.#call = undefined
+    this.#run.calls[0] = noCall
     this.#known = null
     const error = reply instanceof StoreRefusal ? reply.error : isError(reply) ? clientError : undefined
     if (error?.code === 'INTERNAL' && error.cause !== undefined)
