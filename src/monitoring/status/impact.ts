@@ -115,7 +115,7 @@ function succeeds(
   const fallbacks = sloppy ? responding(members).filter((node) => !writers.includes(node)).length : 0
   const hasAcks = (group: readonly string[]): boolean =>
     Math.min(group.length, responding(group).length + fallbacks) >= acksNeeded(w, group.length)
-  // See `mayMissEarlier` in write-group.ts.
+  // See `#mayMissEarlier` in replication/coordinator/replications.ts.
   const seesEarlierWrites = (group: readonly string[]): boolean =>
     sloppy || 2 * acksNeeded(w, group.length) <= group.length || hasMajority(group)
   return responding(writers).length > 0 && groups.every(hasAcks) && groups.some(seesEarlierWrites)

@@ -54,7 +54,7 @@ test('Reads: if a repair is slow, a second read runs beside it, and the first re
 })
 
 test('Reads: a silent replica does not raise the delay after which one more is asked', () => {
-  const fixture = new CoordinatorFixture('elsewhere')
+  const fixture = new CoordinatorFixture()
   let waitedMs = 0
   for (let count = 0; count < 100; count++) {
     fixture.get().reads.respond('a', newer)
