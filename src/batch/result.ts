@@ -36,6 +36,10 @@ export const ResultFlag = {
   needsPrepare: 1 << 7,
   /** The step has written an intent, whose keys must be written next. */
   hasIntent: 1 << 8,
+  /** After a read in a term: the replica refuses writes that add data. */
+  full: 1 << 9,
+  /** After the prepare of a leader: all replicas have the record whose digest is the body. */
+  unanimous: 1 << 10,
 } as const
 
 const outcomes: readonly unknown[] = ['none', 'partial', 'unknown']

@@ -145,8 +145,6 @@ export type ClusterMemberOptions = {
   readonly isCatchingUp?: () => boolean
   /** Returns whether the disk of this node hangs or is very slow. */
   readonly isDiskStalled: () => boolean
-  /** Returns whether this node cannot store more data. Default: it can. */
-  readonly isFull?: () => boolean
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
   /** Called when the node stops being idle. */

@@ -149,3 +149,11 @@ export function createShardMemory(plan: ShardPlan): ShardMemory {
 
 /** Values of `ControlWord.writeRefusal`. */
 export const WriteRefusal = { none: 0, memory: 1, disk: 2 } as const
+
+/** Returns whether a shard refuses writes that add data, for lack of disk space or memory. */
+export function isFull(control: Int32Array): boolean {
+  return (
+    Atomics.load(control, ControlWord.diskFull) === 1 ||
+    Atomics.load(control, ControlWord.writeRefusal) !== WriteRefusal.none
+  )
+}

@@ -17,7 +17,7 @@ import { HostClock } from '../../os/clock.ts'
 import { version } from '../../os/version.ts'
 import type { NodeDescription, RepairBacklog } from '../../replication/repair/reports.ts'
 import { readUsage, sumUsage } from '../../storage/bucket-usage.ts'
-import { ControlWord, type ShardMemory, ShardState, WriteRefusal } from '../../storage/shard-memory.ts'
+import { ControlWord, isFull, type ShardMemory, ShardState, WriteRefusal } from '../../storage/shard-memory.ts'
 import { formatPeerAddress, parsePeerAddress } from '../../transport/peer-address.ts'
 import type { EventLog } from '../event-log.ts'
 import { sumOverShards } from '../metrics/metric-table.ts'
@@ -198,11 +198,6 @@ export class StatusMonitor {
     }
   }
 
-  /** Whether a shard refuses writes for lack of disk space or memory. */
-  get isFull(): boolean {
-    return this.#controls().some(isFull)
-  }
-
   #impaired(): NodeDescription['impaired'] {
     const controls = this.#controls()
     const partitionsWhere = (holds: (control: Int32Array) => boolean): number[] => {
@@ -309,11 +304,4 @@ export class StatusMonitor {
 function lineOf(finding: DatedFinding): string {
   const { message, advice } = problemOf(finding)
   return `${message}. ${advice}`
-}
-
-function isFull(control: Int32Array): boolean {
-  return (
-    Atomics.load(control, ControlWord.diskFull) === 1 ||
-    Atomics.load(control, ControlWord.writeRefusal) !== WriteRefusal.none
-  )
 }

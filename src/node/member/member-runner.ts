@@ -559,7 +559,6 @@ export class MemberRunner {
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gate?.isCatchingUp === true,
       isDiskStalled: () => node.isDiskStalled,
-      isFull: () => node.status.isFull,
       adopted: (topology) => this.#adopt(topology),
       woke: () => this.#ticker.wake(tickMs),
       logger: node.logger,

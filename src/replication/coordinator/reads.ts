@@ -16,14 +16,9 @@
  * they are a quorum, so all reads agree. Otherwise the read fails.
  *
  * **In a strong bucket** a read repairs nothing. It responds if every later leader is sure to start
- * from the record, and otherwise goes to the leader. That is sure in three cases:
- *
- * - A majority lacks the key.
- * - A majority has the record, and none of them has promised a later term.
- * - All replicas have the record, and have promised the same leader. A later record is then based on
- *   this one, because its leader's shard had this one first. A replica that lost data may have
- *   forgotten a record that it made, but has then promised a term without a leader (promises.ts: adopt).
- *   This case saves a new leader from writing each value again, which a full disk would refuse.
+ * from the record: if a majority lacks the key, or has the record and has promised no later term.
+ * Otherwise the read goes to the leader. Even a record that all replicas have may still lose against
+ * the intent of a transaction that found the key absent, and only the leader knows of intents.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -50,15 +45,16 @@ import {
 } from '../quorum.ts'
 import { maskOf, nodesIn, type PartitionRoute } from '../replica/routes.ts'
 import { toStrongGet } from '../strong/strong-get.ts'
-import { endOfRound, epochOf } from '../strong/term.ts'
+import { epochOf } from '../strong/term.ts'
 
 /**
  * `client`: as above. `forWrite`: the result has all dedup ids, which digests leave out. `prepare`: the
  * replicas promise the entry's term, and the result is `same` if this node's record is the latest.
+ * If a replica is full, the result may also be `unanimous` (../strong/run.ts).
  */
 type Purpose = 'client' | 'forWrite' | 'prepare'
 
-/** If repairs or the last replica of a strong read take longer than this, the read goes another way. */
+/** If repairs or the last replicas of a prepare take longer than this, the read goes another way. */
 const slowMs = 200
 const positionsMax = 32
 const noNodes: readonly string[] = []
@@ -96,8 +92,9 @@ class Read extends Operation {
   /** Whether this node's response is the record that the router holds, and the term of that record. */
   #isPreRead = false
   #preReadTerm = 0
-  #promisedMin = 0
   #promisedMax = 0
+  /** The replicas that said that they are full. */
+  #full = 0
   /** While repairing: the merged versions, the sets by position, and the replicas that could not store them. */
   #repair:
     | { merged: VersionSet; sets: VersionSet[]; failed: number; repaired: number; second: Either | undefined }
@@ -164,8 +161,7 @@ class Read extends Operation {
       return this.finish(quorumNotMet(this.#needed, reachable, countOf(this.#group), 'none'))
     this.#phase = 'collecting'
     this.#waiting = this.#responded = this.#durable = this.#held = 0
-    this.#promisedMin = Number.POSITIVE_INFINITY
-    this.#promisedMax = 0
+    this.#promisedMax = this.#full = 0
     this.#wakeAtMs = nowMs + this.#reads.latency.hedgeMs
     const word = entry.bodyStart >>> 2
     this.#isPreRead =
@@ -181,7 +177,7 @@ class Read extends Operation {
       this.#asked = this.#responded = route.self
       if (entry.has(EntryFlag.durable)) this.#durable = route.self
       // The promise is read after the record, so it is at least the one that held then.
-      if (this.#isStrong) this.#promisedMin = this.#promisedMax = promises.of(partition)
+      if (this.#isStrong) this.#promisedMax = promises.of(partition)
     }
     if (this.purpose !== 'prepare') entry.term = this.#isStrong ? promises.highestOf(partition) : 0
     this.#evaluate()
@@ -245,7 +241,7 @@ class Read extends Operation {
     }
     this.#responded |= bit
     this.#durable = result.has(ResultFlag.durable) ? this.#durable | bit : this.#durable & ~bit
-    this.#promisedMin = Math.min(this.#promisedMin, result.term)
+    if (result.has(ResultFlag.full)) this.#full |= bit
     this.#promisedMax = Math.max(this.#promisedMax, result.term)
     return undefined
   }
@@ -275,6 +271,7 @@ class Read extends Operation {
     } else if (this.purpose === 'forWrite' || this.#sameAs(31 - Math.clz32(responded), responded) !== responded)
       this.#onDifference()
     else if (this.#isStrong) this.#respondIfChosen()
+    else if (this.purpose === 'prepare' && this.#full !== 0) this.#respondIfUnanimous()
     else this.#respondAgreed()
   }
 
@@ -283,9 +280,13 @@ class Read extends Operation {
     const failure = this.#failure
     const isTransient = isTransientForRead(failure)
     const replicas = countOf(this.#group)
+    if (this.#awaitsAll) {
+      this.#needed = acksOfLevel(this.entry.level, replicas)
+      this.#full = 0
+      return this.#evaluate()
+    }
     // The leader waits for replicas that are not ready, and follows the topology meanwhile.
-    if (this.#isStrong && (isTransient || this.#needed > acksOfLevel(this.entry.level, replicas)))
-      return this.#askLeader()
+    if (this.#isStrong && isTransient) return this.#askLeader()
     if (isTransient && this.purpose !== 'prepare') return this.#wait(this.#parts.clock.monotonicMs())
     const hasCause = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
     this.finish(
@@ -314,27 +315,35 @@ class Read extends Operation {
 
   #respondIfChosen(): void {
     const { entry } = this
-    const { clock, routing, promises } = this.#parts
+    const { clock, routing } = this.#parts
     const { record } = this.#reads
     const agreed = this.#agreed
     if (agreed !== undefined) record.loadBody(agreed)
     const term = agreed === undefined ? this.#preReadTerm : record.term
-    if (routing().changedAt(entry.partition) !== this.#stage || (agreed !== undefined && !record.isSettled(clock)))
-      return this.#askLeader()
-    const promised = this.#promisedMax
-    if (promised <= term) return this.#respondAgreed()
-    // A former replica may have a record that none of these has seen.
-    if (epochOf(term) !== this.#stage || promised === endOfRound(promised)) return this.#askLeader()
-    if (promised > entry.term) {
-      // The next attempt tells this term to all replicas.
-      promises.learn(entry.partition, promised)
-      return this.#start(clock.monotonicMs(), false)
+    const isChosen = this.#promisedMax <= term && routing().changedAt(entry.partition) === this.#stage
+    if (isChosen && (agreed === undefined || record.isSettled(clock))) this.#respondAgreed()
+    else this.#askLeader()
+  }
+
+  /** Whether a majority has agreed, and a prepare only waits to find out whether it is unanimous. */
+  get #awaitsAll(): boolean {
+    return this.#needed > acksOfLevel(this.entry.level, countOf(this.#group))
+  }
+
+  #respondIfUnanimous(): void {
+    const { record } = this.#reads
+    record.loadBody(this.#agreed!)
+    // A replica of another stage may have a later record that none of these has seen.
+    if (epochOf(record.term) !== epochOf(this.entry.term) || this.#route.groups.length > 1) return this.#respondAgreed()
+    if (this.#responded !== this.#group) {
+      this.#needed = countOf(this.#group)
+      this.#wakeAtMs = this.#parts.clock.monotonicMs() + slowMs
+      return this.#evaluate()
     }
-    if (this.#promisedMin < promised) return this.#askLeader()
-    if (this.#responded === this.#group) return this.#respondAgreed()
-    this.#needed = countOf(this.#group)
-    this.#wakeAtMs = clock.monotonicMs() + slowMs
-    this.#evaluate()
+    const from = 2 * (31 - Math.clz32(this.#responded))
+    const result = this.#result.create(ResultFlag.same | ResultFlag.unanimous, 8)
+    result.i32.set(this.#digests.subarray(from, from + 2), result.bodyStart >>> 2)
+    this.finish(result)
   }
 
   #askLeader(): void {
@@ -480,7 +489,7 @@ class Read extends Operation {
     } else if (this.#wakeAtMs > nowMs) return
     else if (this.#phase === 'waiting') this.#start(nowMs, false)
     else if (this.#phase === 'repairing') this.#readBeside()
-    else if (this.#isStrong && this.#needed > acksOfLevel(this.entry.level, countOf(this.#group))) this.#askLeader()
+    else if (this.#awaitsAll) this.#onShort()
     else {
       this.#wakeAtMs = nowMs + this.#reads.latency.hedgeMs
       this.#askNext()

@@ -265,7 +265,9 @@ export class LocalShards implements Service {
 
   /** The promise is read after the record. So it is at least the one that held when the record was read. */
   #withPromise(entry: Entry, result: Result): Result {
-    if (entry.has(EntryFlag.inTerm)) result.term = this.#options.promised?.(entry.partition) ?? 0
+    if (!entry.has(EntryFlag.inTerm)) return result
+    result.term = this.#options.promised?.(entry.partition) ?? 0
+    if (this.readerOf(entry.partition).isFull === true) result.flags |= ResultFlag.full
     return result
   }
 

@@ -16,12 +16,10 @@ import { Limits } from '../../config.ts'
 import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { wrongEpoch } from '../quorum.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
 import type { Terms } from './terms.ts'
 
-export type LeadershipOptions = {
-  /** Returns whether this node cannot store more data. It takes over no partition then. */
-  readonly isFull?: () => boolean
-}
+type Parts = CoordinatorParts & { readonly localShards: Pick<LocalShards, 'readerOf'> }
 
 /** A preferred replica of partitions that this node leads. */
 type Preferred = { healthySinceMs: number; waitMs: number; returnedMs: number }
@@ -34,7 +32,7 @@ const scanMs = 500
 const transferMsMax = 1000
 
 export class Leadership {
-  readonly #parts: CoordinatorParts & LeadershipOptions
+  readonly #parts: Parts
   readonly #terms: Terms
   readonly #isBusy: (partition: number) => boolean
   readonly #preferred = new Map<string, Preferred>()
@@ -43,7 +41,7 @@ export class Leadership {
   #scanAtMs = 0
 
   /** `isBusy` says whether the leader has requests of a partition. */
-  constructor(parts: CoordinatorParts & LeadershipOptions, terms: Terms, isBusy: (partition: number) => boolean) {
+  constructor(parts: Parts, terms: Terms, isBusy: (partition: number) => boolean) {
     this.#parts = parts
     this.#terms = terms
     this.#isBusy = isBusy
@@ -146,9 +144,10 @@ export class Leadership {
 
   /** Runs a `takeOver` entry: takes a new term, unless this node could not serve the partition well. */
   takeOver({ partition, term: known, positions }: Entry, handler: Handler, token: number): void {
-    const { routes, promises, isFull } = this.#parts
+    const { routes, promises, localShards } = this.#parts
+    promises.learn(partition, known)
     const { nodes, writers } = routes.of(partition)
-    const isFit = isFull?.() !== true && routes.alive(nodes) === writers
+    const isFit = localShards.readerOf(partition).isFull !== true && routes.alive(nodes) === writers
     const problem: SunwiseError | undefined = isFit ? this.#terms.take(partition, known, positions) : wrongEpoch()
     if (problem !== undefined) return handler.onResult(problem, token)
     const { number } = this.#terms.current(partition)!

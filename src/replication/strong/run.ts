@@ -13,6 +13,12 @@
  * response only when a majority has accepted, in this term, the records that it wrote or saw. The term
  * does end if the shard fails, or in the middle of a transaction.
  *
+ * **Full replicas.** A step writes a record of an earlier term again, which takes space even for a
+ * read. So if a replica is full, the leader asks all replicas for their promises and records. If they
+ * are **unanimous**, the record counts as confirmed. The leader that makes a record stores it first, so
+ * no later record exists yet, and each future one is based on this one. This term has already completed
+ * or defeated the intents of earlier terms.
+ *
  * **Transactions.** A majority may accept some keys of a step and not others. So a step with a
  * transaction writes one record, the **intent**, which holds all its keys. The next steps write the
  * keys and delete the intent. The requests get their responses only once the keys are written.
@@ -341,9 +347,9 @@ export class Run extends Operation {
     this.#hasResponded[index] = true
     if (this.#phase === 'accepting') {
       if (this.#kind === StepKind.run && index === 0) this.#receipt.copy(result)
-    } else if (!result.has(ResultFlag.same)) {
+    } else if (result.has(ResultFlag.unanimous) || !result.has(ResultFlag.same)) {
       const known = this.#prepareEntry(index).resizeBody(result.bodyBytes)
-      known.kind = FrameKind.replicate
+      if (!result.has(ResultFlag.unanimous)) known.kind = FrameKind.replicate
       result.bodyIn(this.#span).copyTo(known.i32, known.bodyStart >>> 2)
       known.copyTo(this.#known.append(known.bytes))
       this.hold(known.bytes)
@@ -420,13 +426,16 @@ export class Run extends Operation {
   }
 
   #fail(error: SunwiseError): void {
-    const { queue, term, requests } = this
+    const { queue, term } = this
+    // A run may only have confirmed the keys of a request. That request must not start it again.
+    const hasOnlyConfirmed = this.#kind === StepKind.run && this.requests.length === 0
+    const requests = hasOnlyConfirmed ? this.followers!.splice(0, 1) : this.requests
     const { terms, clock, leaveWindow, ended } = this.#parts
     const hasRecords = this.#phase === 'accepting' || this.#phase === 'windowed'
     const failsAlone = hasRecords && this.#kind === StepKind.run && !this.#ran.has(ResultFlag.hasIntent)
     if (error.code === 'NOT_LEADER' || (this.#mayHaveWritten && !failsAlone)) term.hasEnded = true
     else if (failsAlone) for (const name of this.#namesOfRecords()) terms.doubt(term, name)
-    const outcome = this.#mayHaveWritten ? 'unknown' : 'none'
+    const outcome = this.#mayHaveWritten && !hasOnlyConfirmed ? 'unknown' : 'none'
     // A request that needs no space must not fail because it shared its run with one that does.
     const isShared = (lacksCapacity(error.code) || error.extra?.['refusals'] !== undefined) && requests.some(mayGrow)
     if (isShared) queue.separatesUntilMs = clock.monotonicMs() + separatesMs

@@ -11,6 +11,7 @@
  *     apply       a request. They run in their order
  *     replicate   a record of another replica, which may be newer than this one's
  *     read        a key whose record may lack a majority, so that it must be written again
+ *     prepare     the digest of a record that all replicas have, so that it need not be written again
  *
  * On a single node, entries have no term, and the result is the response. With a term, the body of the
  * result has a result for each request that was run, and then a `replicate` entry for each new record.
@@ -52,7 +53,17 @@ import {
   type StepInput,
   type StepOutput,
 } from '../../versions/strong/step.ts'
-import { covers, join, joinVectors, joinWithDotSet, noDedupIds, type VersionSet } from '../../versions/version-set.ts'
+import {
+  covers,
+  type Digest,
+  digest,
+  isSameDigest,
+  join,
+  joinVectors,
+  joinWithDotSet,
+  noDedupIds,
+  type VersionSet,
+} from '../../versions/version-set.ts'
 import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from '../entry-writer.ts'
 import { CommonRequest } from './common-request.ts'
 import { needsMoreSpace } from './growth.ts'
@@ -94,6 +105,8 @@ type Step = {
   readonly requests: StepRequest[]
   readonly known: { readonly key: Uint8Array; readonly record: Uint8Array }[]
   readonly unconfirmed: Set<string>
+  /** The digests of the records that all replicas have, by key. */
+  readonly unanimous: Map<string, Digest>
   readonly keys: Map<string, Loaded>
 }
 
@@ -322,6 +335,10 @@ export class StrongWrites {
       bytesMax,
       setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
       unconfirmed: step.unconfirmed,
+      isUnanimous: (text: string) => {
+        const agreed = step.unanimous.get(text)
+        return agreed !== undefined && isSameDigest(agreed, digest(step.keys.get(text)!.set, this.#store.actors))
+      },
       commandSequence: this.#tryCommandSequence,
       undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, clock.monotonicMs()),
     }
@@ -439,6 +456,7 @@ function stepOf(entry: Entry): Step | undefined {
     requests: [],
     known: [],
     unconfirmed: new Set(),
+    unanimous: new Map(),
     keys: new Map(),
   }
   const parts = isStep
@@ -446,7 +464,10 @@ function stepOf(entry: Entry): Step | undefined {
     : reader.open(entry, start, start + entry.bytes)
   for (let part = parts.next(); part instanceof Entry; part = parts.next()) {
     if (part.kind === FrameKind.read) step.unconfirmed.add(keyText(part.key))
-    else if (part.kind === FrameKind.replicate) step.known.push({ key: part.key, record: part.body })
+    else if (part.kind === FrameKind.prepare) {
+      const word = part.bodyStart >>> 2
+      step.unanimous.set(keyText(part.key), { low: part.i32[word]! >>> 0, high: part.i32[word + 1]! >>> 0 })
+    } else if (part.kind === FrameKind.replicate) step.known.push({ key: part.key, record: part.body })
     else {
       const request = decodeRequest(part.key, part.body)
       if (request === undefined) return undefined

@@ -49,6 +49,8 @@ export type StepInput = {
   readonly setOf: (key: Uint8Array) => VersionSet
   /** The keys whose records may lack a majority, although they are of this term. As `keyText`. */
   readonly unconfirmed?: ReadonlySet<string>
+  /** Returns whether all replicas have a key's record. It is then confirmed, whatever its term. */
+  readonly isUnanimous?: (key: string) => boolean
   /**
    * Runs an encoded Redis command sequence. Keys are in the form of `keyText`. Returns undefined if
    * the operand is malformed.
@@ -86,6 +88,8 @@ type Entry = {
   state: KeyState
   /** The key's record was written in an earlier term, or may lack a majority. */
   readonly isStale: boolean
+  /** A request with only this key writes the record to clear `isInTransaction`. */
+  readonly clearsFlag: boolean
   /** The key's record must be written, even if no request changes it. */
   readonly mustWrite: boolean
   /** Size of the key's record without the key, the value and the key metadata. */
@@ -175,7 +179,7 @@ class Step {
     for (const entry of entries) if (entry.mustWrite) changes.set(entry, entry.state)
     // Rewrite the record to clear `isInTransaction`, so that the next reader need not ask the
     // leader.
-    if (!hasSeveralKeys && this.#input.term !== undefined && entries[0]!.state.metadata.isInTransaction) {
+    if (!hasSeveralKeys && entries[0]!.clearsFlag && entries[0]!.state.metadata.isInTransaction) {
       changes.set(entries[0]!, entries[0]!.state)
     }
     const earlier = home && writer && earlierResponse(home.state.metadata, writer, this.#input.closedMs)
@@ -197,10 +201,12 @@ class Step {
     const metadata =
       set.metadata === undefined ? emptyKeyMetadata : withoutOldResponses(decodeKeyMetadata(set.metadata), nowMs)
     const isConfirmed = termOfStamp(set.lastBlindStamp) === term && this.#input.unconfirmed?.has(text) !== true
-    const isStale = term !== undefined && set.lastBlindStamp !== undefined && !isConfirmed
+    const isUnanimous = this.#input.isUnanimous?.(text) === true
+    const isStale = term !== undefined && set.lastBlindStamp !== undefined && !isConfirmed && !isUnanimous
     const entry = {
       state: { key, content: isExpired ? undefined : current, metadata },
       isStale,
+      clearsFlag: term !== undefined && !isUnanimous,
       mustWrite: isStale || isExpired,
       overheadBytes: recordOverheadBytes + 8 * set.vector.length,
     }
