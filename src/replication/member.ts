@@ -80,9 +80,10 @@ import type { SharedRouting } from './replica/shared-routing.ts'
 import { TopologyRouting } from './replica/topology-routing.ts'
 import type { ResolvedBucket } from './requests.ts'
 import { Router } from './router/router.ts'
+import type { LeadershipOptions } from './strong/leadership.ts'
 import { Promises } from './strong/promises.ts'
 
-export type ClusterMemberOptions = {
+export type ClusterMemberOptions = LeadershipOptions & {
   readonly nodeId: string
   /** The address at which other nodes reach this one. */
   readonly address: string

@@ -95,10 +95,11 @@ export class ShardResults {
   }
 
   /** Sends a failure at once. It has the usual message for its code, because the error's own may name files. */
-  fail(thread: number, id: number, { code }: SunwiseError, outcome: SunwiseError['outcome'] = 'none'): void {
+  fail(thread: number, id: number, { code, extra }: SunwiseError, outcome: SunwiseError['outcome'] = 'none'): void {
     const mib = code === 'STORE_FULL' ? this.#store.budget.memoryMiBWanted : 0
     const message = mib > 0 ? `${messageOf(code)}: delete data, or start with --memory ${mib}mb` : undefined
-    this.send(thread, id, this.#scratch.createFailure({ code, outcome, extra: undefined }, message))
+    const failure = { code, outcome, extra: code === 'NOT_LEADER' ? extra : undefined }
+    this.send(thread, id, this.#scratch.createFailure(failure, message))
   }
 
   /** Sends the results that waited for the ordinals below `through`. */

@@ -1,48 +1,40 @@
 /**
- * Deliberate bugs in strong buckets. No test was written for them. The random sweep of the simulator
- * must find each one.
+ * Deliberate bugs in strong buckets. No test was written for those in `found`. The random sweep of the
+ * simulator must find each one.
  */
 
-import { Quorums } from '../../src/replication/coordinator/quorums.ts'
+import { EntryFlag } from '../../src/batch/entry.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
+import { KeyRecord } from '../../src/batch/key-record.ts'
+import { Result, ResultFlag } from '../../src/batch/result.ts'
+import { Reads } from '../../src/replication/coordinator/reads.ts'
+import { Replications } from '../../src/replication/coordinator/replications.ts'
+import { encodeReceipt } from '../../src/replication/receipts.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
-import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
-import { Leader } from '../../src/replication/strong/leader.ts'
+import { Routes } from '../../src/replication/replica/routes.ts'
 import { Promises } from '../../src/replication/strong/promises.ts'
 import { hasLeader, nextTerm, positionOf } from '../../src/replication/strong/term.ts'
+import { Terms } from '../../src/replication/strong/terms.ts'
 import { isReservedKey } from '../../src/shard/strong/reserved-keys.ts'
-import { StepKind } from '../../src/shard/strong/step-command.ts'
+import { StepKind } from '../../src/shard/strong/strong-writes.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
+import { ShardReader } from '../../src/storage/shard-reader.ts'
+import { isInTransactionAt } from '../../src/versions/strong/key-metadata.ts'
 import { decodeResponse, isWrite } from '../../src/versions/strong/request-codec.ts'
 import { withResponse } from '../../src/versions/strong/responses.ts'
 import { isSettled } from '../../src/versions/strong/step.ts'
-import { emptyVersionSet } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { strongSweep } from './catchers.ts'
-import { during, overriding, withOptions, wrap, wrapFunction } from './inject.ts'
+import { during, overriding, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
-/**
- * A shard also refuses a step whose stamps are not above the records that it replaces. That alone
- * ends a reused term at its first step. So these leaders continue above their earlier sequences.
- */
 function resumeTerms(): void {
-  const sequencesPerRun = 1e6
-  let runs = 0
-  withOptions(Leader, ({ localShards }) => {
-    const offset = sequencesPerRun * runs++
-    return {
-      localShards: overriding(localShards, {
-        step: (bucketId, key, step, ...rest) =>
-          localShards.step(bucketId, key, { ...step, firstSequence: step.firstSequence + offset }, ...rest),
-      }),
-    }
-  })
-  const termsOfRun = new WeakMap<Leader, Set<number>>()
+  const termsOfRun = new WeakMap<Terms, Set<number>>()
   let terms = new Set<number>()
-  wrap(Leader, 'lead', function (original, ...args) {
+  wrap(Terms, 'take', function (original, ...args) {
     terms = termsOfRun.get(this) ?? new Set()
     termsOfRun.set(this, terms)
-    original(...args)
+    return original(...args)
   })
   wrapFunction(nextTerm, (original, promised, position) => {
     const isOfEarlierRun = hasLeader(promised) && positionOf(promised) === position && !terms.has(promised)
@@ -56,7 +48,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
   {
     name: 'does not sync a promise to another leader',
     plant: () => {
-      const isReading = during(OwnReplica, 'read')
+      const isReading = during(OwnReplica, 'submit')
       wrap(Promises, 'promise', (original, partition, term, done) =>
         isReading() ? done(undefined) : original(partition, term, done),
       )
@@ -67,17 +59,22 @@ const found: readonly Omit<Bug, 'test'>[] = [
   {
     name: 'does not read a key at its first use in a term',
     plant: () =>
-      wrap(Quorums, 'prepare', (original, target, group, done) =>
-        isReservedKey(target.key) ? original(target, group, done) : done(undefined, emptyVersionSet),
+      wrap(Reads, 'read', (original, entry, purpose, handler, token, ...rest) =>
+        purpose !== 'prepare' || isReservedKey(entry.key)
+          ? original(entry, purpose, handler, token, ...rest)
+          : handler.onResult(new Result().create(ResultFlag.same, 0), token),
       ),
     foundBySeed: 0,
   },
   {
     name: 'needs a majority of only one group during a move',
     plant: () => {
-      const isAccepting = during(Quorums, 'accept')
-      wrap(TopologyRouting, 'writersOf', function (original, partition) {
-        return isAccepting() ? [this.readersOf(partition)] : original(partition)
+      const isAccepting = during(Replications, 'replicate')
+      wrap(Routes, 'of', (original, partition) => {
+        const route = original(partition)
+        return isAccepting()?.[0].hasTerm
+          ? overriding(route, { groups: [route.readers], writers: route.readers })
+          : route
       })
     },
     foundBySeed: 72,
@@ -88,7 +85,12 @@ const found: readonly Omit<Bug, 'test'>[] = [
       withOptions(OwnReplica, ({ localShards }) => ({
         localShards: overriding(localShards, {
           isResyncing: () => false,
-          read: (bucketId, key, timeoutMs, done) => localShards.read(bucketId, key, timeoutMs, done, true),
+          submit(entry, handler, token) {
+            const { flags } = entry
+            if (entry.kind <= FrameKind.prepare) entry.flags |= EntryFlag.repair
+            localShards.submit(entry, handler, token)
+            if (entry.bytes > 0) entry.flags = flags
+          },
         }),
       })),
     foundBySeed: 7,
@@ -104,23 +106,28 @@ const found: readonly Omit<Bug, 'test'>[] = [
   {
     name: 'leaves half a transaction after a change of leader',
     plant: () =>
-      wrap(LocalShards, 'step', (original, bucketId, key, step, ...rest) => {
-        const kind = step.kind === StepKind.claimIntent ? StepKind.deleteIntent : step.kind
-        original(bucketId, key, { ...step, kind }, ...rest)
+      wrap(LocalShards, 'submit', (original, entry, ...rest) => {
+        const isClaim = entry.kind === FrameKind.step && entry.positions === StepKind.claimIntent
+        if (isClaim) entry.positions = StepKind.deleteIntent
+        original(entry, ...rest)
       }),
     foundBySeed: 4,
   },
   {
     name: 'reads a key of a running transaction without its leader',
-    plant: () => wrapFunction(isSettled, (original, { metadata: _, ...set }, nowMs) => original(set, nowMs)),
+    plant() {
+      const isReading = during(KeyRecord, 'isSettled')
+      wrapFunction(isInTransactionAt, (original, ...args) => !isReading() && original(...args))
+      wrapFunction(isSettled, (original, { metadata: _, ...set }, nowMs) => original(set, nowMs))
+    },
     foundBySeed: 4,
   },
   {
     name: 'answers a read as the leader without confirming its term',
     plant: () =>
-      wrap(Quorums, 'accept', (original, target, set, done) => {
-        const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
-        return set === emptyRecord ? done(undefined, receipt) : original(target, set, done)
+      wrap(Replications, 'replicate', (original, entry, record, holder, flags, stampUs, handler, token) => {
+        if (record.length > emptyRecord.length) return original(entry, record, holder, flags, stampUs, handler, token)
+        handler.onResult(new Result().create(0, 0).setReceipt(encodeReceipt(1, 1, 0, [])), token)
       }),
     foundBySeed: 0,
   },
@@ -135,4 +142,78 @@ const found: readonly Omit<Bug, 'test'>[] = [
   },
 ]
 
-export const bugs: readonly Bug[] = found.map((bug) => ({ ...bug, test: strongSweep }))
+const runTest = (name: string) => ({ file: 'test/replication/strong/run.test.ts', name: `Run: ${name}` })
+const leadershipTest = (name: string) => ({
+  file: 'test/replication/strong/leadership.test.ts',
+  name: `Leadership: ${name}`,
+})
+const reads = 'src/replication/coordinator/reads.ts'
+const run = 'src/replication/strong/run.ts'
+
+export const bugs: readonly Bug[] = [
+  ...found.map((bug) => ({ ...bug, test: strongSweep })),
+  {
+    name: 'responds to a read or a repeat from an unconfirmed record',
+    plant: () => wrap(Terms, 'doubt', () => {}),
+    test: runTest('a read or a repeat responds only once a majority has the record that it saw'),
+  },
+  {
+    name: 'runs a transaction before its keys are confirmed',
+    patch: {
+      file: run,
+      find: 'this.term.unconfirmed.has(nameOf(bucketId, key))',
+      replace: '$& && requests[0].keys === undefined',
+    },
+    test: runTest('a transaction commits only once a majority has the records that it read'),
+  },
+  {
+    name: 'starts a transaction again and again while its keys cannot be confirmed',
+    patch: { file: run, find: 'this.followers!.splice(0, 1)', replace: '[]' },
+    test: runTest('a transaction commits only once a majority has the records that it read'),
+  },
+  {
+    name: 'lets transactions overlap with single writes',
+    patch: {
+      file: 'src/replication/strong/leader.ts',
+      find: 'request.keys = keys',
+      replace:
+        '$&, request.queue = request.queue.alone ??= { ...request.queue, waiting: [], runs: 0, isExclusive: false }',
+    },
+    test: runTest('a write waits for a running transaction, and a transaction for a running write'),
+  },
+  {
+    name: 'ends its term when one record misses its majority',
+    plant: () => wrap(Terms, 'doubt', (_, term) => void Object.assign(term, { hasEnded: true })),
+    test: runTest('a record that misses its majority fails only its own requests, and the term goes on'),
+  },
+  {
+    name: 'reads a record of an earlier term without the leader',
+    patch: { file: reads, find: 'this.#promisedMax <= term', replace: 'true' },
+    test: runTest('a record that all replicas have is not read while an intent will replace it'),
+  },
+  {
+    name: 'takes a majority for all replicas',
+    patch: { file: reads, find: 'this.#responded !== this.#group', replace: 'false' },
+    test: runTest('with full replicas, a record is written again if a replica that may have a later one is silent'),
+  },
+  {
+    name: 'trusts a unanimous record of an earlier stage',
+    patch: { file: reads, find: 'epochOf(record.term) !== epochOf(this.entry.term)', replace: 'false' },
+    test: runTest('with full replicas, a record is written again if a former replica may have a later one'),
+  },
+  {
+    name: 'writes each key again in a new term although replicas are full',
+    plant: () => wrapGetter(ShardReader, 'isFull', () => false),
+    test: runTest('with full replicas, a new leader reads keys without writing them again'),
+  },
+  {
+    name: 'lets a full node take over partitions',
+    plant: () => wrapGetter(ShardReader, 'isFull', () => false),
+    test: leadershipTest('a full or resyncing node takes over no partition'),
+  },
+  {
+    name: 'treats a transfer of leadership as a fault',
+    plant: () => wrap(Terms, 'take', (original, partition, known, silent) => original(partition, known, silent)),
+    test: leadershipTest('a node that hands a partition back does not count as displaced'),
+  },
+]

@@ -165,7 +165,7 @@ export class EntryServer {
     const isHint = kind === FrameKind.replicate && entry.has(EntryFlag.hint)
     if (epoch !== routing.epoch && !routing.accepts({ epoch, minEpoch }, partition)) return wrongEpoch()
     if (!isHint && !routes.holds(partition)) return wrongEpoch()
-    if (isRetiredBucket(bucketId)) return bucketNotHere(bucketId, true)
+    if (kind !== FrameKind.takeOver && isRetiredBucket(bucketId)) return bucketNotHere(bucketId, true)
     if (kind !== FrameKind.apply || entry.has(EntryFlag.ignoresClock)) return undefined
     // The batch may have waited during a pause, and the client may have written the key again.
     return clock.epochMs() > beganAtMs + timeoutMs + 2 * Limits.clockOffsetMsMax ? tooLate() : undefined

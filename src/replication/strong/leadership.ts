@@ -7,7 +7,6 @@
  * receivers try again a moment later, and none fails. If the replica is displaced again soon, the next
  * return waits twice as long.
  */
-import type { SunwiseError } from '../../base/errors.ts'
 import { Entry, type Handler } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
@@ -19,12 +18,18 @@ import { wrongEpoch } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { Terms } from './terms.ts'
 
-type Parts = CoordinatorParts & { readonly localShards: Pick<LocalShards, 'readerOf'> }
+export type LeadershipOptions = {
+  /** How long a preferred replica must be healthy before it leads again. Default: 30 s. */
+  readonly leadershipWaitMs?: number | undefined
+}
+
+type Parts = CoordinatorParts & LeadershipOptions & { readonly localShards: Pick<LocalShards, 'readerOf'> }
 
 /** A preferred replica of partitions that this node leads. */
 type Preferred = { healthySinceMs: number; waitMs: number; returnedMs: number }
 
-const waitMs = { least: 30_000, most: 600_000 } as const
+const waitMsDefault = 30_000
+const waitMsMax = 600_000
 /** Partitions that change their leader at the same time. */
 const transfersMax = 32
 const scanMs = 500
@@ -38,6 +43,7 @@ export class Leadership {
   readonly #preferred = new Map<string, Preferred>()
   /** The partitions that are being transferred, and until when their requests may run. Infinite once asked. */
   readonly #transfers = new Map<number, number>()
+  readonly #waitMsMin: number
   #scanAtMs = 0
 
   /** `isBusy` says whether the leader has requests of a partition. */
@@ -45,6 +51,7 @@ export class Leadership {
     this.#parts = parts
     this.#terms = terms
     this.#isBusy = isBusy
+    this.#waitMsMin = parts.leadershipWaitMs ?? waitMsDefault
     terms.onDisplaced = (node) => this.#startWaiting(node)
   }
 
@@ -71,14 +78,14 @@ export class Leadership {
     const preferred = this.#preferredOf(node, nowMs)
     if (preferred.returnedMs > 0) {
       const isSoon = nowMs - preferred.returnedMs < 2 * preferred.waitMs
-      preferred.waitMs = isSoon ? Math.min(waitMs.most, 2 * preferred.waitMs) : waitMs.least
+      preferred.waitMs = isSoon ? Math.min(waitMsMax, 2 * preferred.waitMs) : this.#waitMsMin
     }
     preferred.returnedMs = 0
     preferred.healthySinceMs = nowMs
   }
 
   #preferredOf(node: string, nowMs: number): Preferred {
-    const preferred = this.#preferred.get(node) ?? { healthySinceMs: nowMs, waitMs: waitMs.least, returnedMs: 0 }
+    const preferred = this.#preferred.get(node) ?? { healthySinceMs: nowMs, waitMs: this.#waitMsMin, returnedMs: 0 }
     this.#preferred.set(node, preferred)
     return preferred
   }
@@ -91,8 +98,14 @@ export class Leadership {
     if (nowMs >= this.#scanAtMs) this.#scan(nowMs)
     for (const [partition, untilMs] of this.#transfers) {
       if (untilMs === Number.POSITIVE_INFINITY) continue
-      if (!this.#isBusy(partition)) this.#ask(partition, nowMs)
-      else if (untilMs <= nowMs) this.#transfers.delete(partition)
+      const node = this.#successorOf(partition)
+      if (node === undefined) this.#transfers.delete(partition)
+      else if (!this.#isBusy(partition)) this.#ask(partition, node, nowMs)
+      else if (untilMs <= nowMs) {
+        // Another attempt right away would keep the partition from serving.
+        this.#transfers.delete(partition)
+        this.#preferredOf(node, nowMs).healthySinceMs = nowMs
+      }
     }
   }
 
@@ -105,6 +118,11 @@ export class Leadership {
     return bit === self || bit === 0 || groups.length > 1 ? undefined : nodes[31 - Math.clz32(bit)]
   }
 
+  #reachesAll(partition: number): boolean {
+    const { nodes, writers } = this.#parts.routes.of(partition)
+    return this.#parts.routes.alive(nodes) === writers
+  }
+
   #scan(nowMs: number): void {
     const wanted = new Set<string>()
     this.#scanAtMs = nowMs + scanMs
@@ -114,17 +132,16 @@ export class Leadership {
       wanted.add(node)
       const preferred = this.#preferredOf(node, nowMs)
       const isDue = nowMs - preferred.healthySinceMs >= preferred.waitMs && this.#transfers.size < transfersMax
-      if (isDue && !this.#transfers.has(partition)) this.#transfers.set(partition, nowMs + transferMsMax)
+      if (isDue && !this.#transfers.has(partition) && this.#reachesAll(partition))
+        this.#transfers.set(partition, nowMs + transferMsMax)
     }
     for (const [node, { returnedMs, healthySinceMs }] of this.#preferred) {
-      if (!wanted.has(node) && nowMs - (returnedMs || healthySinceMs) > 2 * waitMs.most) this.#preferred.delete(node)
+      if (!wanted.has(node) && nowMs - (returnedMs || healthySinceMs) > 2 * waitMsMax) this.#preferred.delete(node)
     }
   }
 
-  #ask(partition: number, nowMs: number): void {
+  #ask(partition: number, node: string, nowMs: number): void {
     const { routes, promises, replicas, clock } = this.#parts
-    const node = this.#successorOf(partition)
-    if (node === undefined) return void this.#transfers.delete(partition)
     this.#transfers.set(partition, Number.POSITIVE_INFINITY)
     const entry = new Entry().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
     entry.term = promises.of(partition)
@@ -134,7 +151,8 @@ export class Leadership {
       const preferred = this.#preferredOf(node, nowMs)
       this.#transfers.delete(partition)
       if (result instanceof Result) {
-        promises.learn(partition, result.term)
+        // The term is stored, so that this node does not count itself as the leader after a restart.
+        promises.promise(partition, result.term, () => {})
         preferred.returnedMs = clock.monotonicMs()
       } else if (result.code !== 'NOT_LEADER') preferred.healthySinceMs = clock.monotonicMs()
     })
@@ -144,11 +162,10 @@ export class Leadership {
 
   /** Runs a `takeOver` entry: takes a new term, unless this node could not serve the partition well. */
   takeOver({ partition, term: known, positions }: Entry, handler: Handler, token: number): void {
-    const { routes, promises, localShards } = this.#parts
+    const { promises, localShards } = this.#parts
     promises.learn(partition, known)
-    const { nodes, writers } = routes.of(partition)
-    const isFit = localShards.readerOf(partition).isFull !== true && routes.alive(nodes) === writers
-    const problem: SunwiseError | undefined = isFit ? this.#terms.take(partition, known, positions) : wrongEpoch()
+    const isFit = localShards.readerOf(partition).isFull !== true && this.#reachesAll(partition)
+    const problem = isFit ? this.#terms.take(partition, known, positions, true) : wrongEpoch()
     if (problem !== undefined) return handler.onResult(problem, token)
     const { number } = this.#terms.current(partition)!
     // The old leader must not learn of a term that this node could forget.

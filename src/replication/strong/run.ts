@@ -420,6 +420,9 @@ export class Run extends Operation {
   #continues(error: SunwiseError | undefined): boolean {
     const { terms, promises } = this.#parts
     const { partition } = this.queue
+    // Repair may have brought the record of a later leader. The next term of this node would depose it.
+    if (error?.code === 'NOT_LEADER' && this.#phase === 'stepping')
+      promises.learn(partition, Number(error.extra?.['term'] ?? 0))
     const failure = terms.current(partition) === this.term ? error : notLeader(partition, promises.of(partition))
     if (failure !== undefined) this.#fail(failure)
     return failure === undefined

@@ -28,21 +28,19 @@ export type Term = {
 const unconfirmedBytesMax = 4 * 1024 * 1024
 const bytesOf = (name: string): number => 64 + name.length
 
+type Parts = Pick<CoordinatorParts, 'routes' | 'routing' | 'promises'> & {
+  readonly localShards: Pick<LocalShards, 'isResyncing'>
+}
+
 export class Terms {
-  readonly #parts: Pick<CoordinatorParts, 'routes' | 'routing' | 'promises'> & {
-    readonly localShards: Pick<LocalShards, 'isResyncing'>
-  }
+  readonly #parts: Parts
   /** The latest term by partition. */
   readonly #terms: (Term | undefined)[] = new Array(Limits.partitions).fill(undefined)
   #unconfirmedBytes = 0
   /** Called when this node has taken the place of another replica. */
   onDisplaced: (node: string) => void = () => {}
 
-  constructor(
-    parts: Pick<CoordinatorParts, 'routes' | 'routing' | 'promises'> & {
-      readonly localShards: Pick<LocalShards, 'isResyncing'>
-    },
-  ) {
+  constructor(parts: Parts) {
     this.#parts = parts
   }
 
@@ -55,8 +53,9 @@ export class Terms {
   /**
    * Makes this node the leader if it should be. Otherwise returns why it is not. `known` is the highest
    * term that the sender knows, and `silent` has the replicas that do not respond to the sender.
+   * `isTransfer`: the sender is the leader, and names itself there.
    */
-  take(partition: number, known: number, silent: number): SunwiseError | undefined {
+  take(partition: number, known: number, silent: number, isTransfer = false): SunwiseError | undefined {
     const { routes, routing, promises, localShards } = this.#parts
     promises.learn(partition, known)
     if (localShards.isResyncing(partition)) {
@@ -82,7 +81,7 @@ export class Terms {
       hasHung: false,
       unconfirmed: new Set(),
     }
-    if (1 << leader !== self) this.onDisplaced(nodes[leader]!)
+    if (1 << leader !== self && !isTransfer) this.onDisplaced(nodes[leader]!)
     return undefined
   }
 

@@ -155,7 +155,7 @@ export class StrongWrites {
     if (term > 0 && this.#store.partitions.resyncGeneration(partition) !== 0) {
       return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node`)
     }
-    if (term > 0 && term < this.#terms[partition]!) return laterLeader()
+    if (term > 0 && term < this.#terms[partition]!) return laterLeader(this.#terms[partition]!)
     this.#terms[partition] = term
     if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
     const obstacle = entry.kind === FrameKind.apply ? this.#applyInPlace() : uncommon
@@ -175,7 +175,7 @@ export class StrongWrites {
     const exists = record.count > 0
     if (exists && record.metadata.length === 0) return uncommon
     const oldTerm = exists ? record.stamp.timeUs : 0
-    if (term > 0 && oldTerm > term) return laterLeader()
+    if (term > 0 && oldTerm > term) return laterLeader(oldTerm)
     if (term > oldTerm && !entry.has(EntryFlag.prepared)) return this.#askToPrepare()
     const counter = store.nextCounter(partition)
     if (record.covers(store.actor, counter)) return 'actor'
@@ -276,7 +276,7 @@ export class StrongWrites {
     let latest: Stamp | undefined
     for (const { set } of step.keys.values()) latest = laterStamp(latest, set.lastBlindStamp)
     const term = step.term > 0 ? step.term : termOfStamp(latest)
-    if (termOfStamp(latest) > term) return laterLeader()
+    if (termOfStamp(latest) > term) return laterLeader(termOfStamp(latest))
     let sequence = this.#nextSequence(
       termOfStamp(latest) === term ? sequenceOfStamp(latest) : 0,
       Math.floor(clock.epochMs()),
@@ -478,7 +478,8 @@ function stepOf(entry: Entry): Step | undefined {
 }
 
 const reader = new FrameReader()
-const laterLeader = (): SunwiseError => new SunwiseError('NOT_LEADER', 'A later leader has written to the partition')
+const laterLeader = (term: number): SunwiseError =>
+  new SunwiseError('NOT_LEADER', 'A later leader has written to the partition', { extra: { term } })
 
 function ofIntent(step: Step, installed: readonly KeyState[]): StepOutput {
   if (step.kind === StepKind.installIntent) return { responses: [], writes: installed, isAtomic: true }

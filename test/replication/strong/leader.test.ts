@@ -3,64 +3,88 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { bucketIdOf } from '../../../src/base/ids.ts'
-import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { FrameWriter } from '../../../src/batch/batch.ts'
+import { Entry } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { handlerOf } from '../../../src/batch/operation.ts'
+import { Result } from '../../../src/batch/result.ts'
+import { Routes } from '../../../src/replication/replica/routes.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import type { ResolvedBucket } from '../../../src/replication/requests.ts'
-import { Leader, type Majorities } from '../../../src/replication/strong/leader.ts'
-import { StepKind } from '../../../src/shard/strong/step-command.ts'
+import { Leader } from '../../../src/replication/strong/leader.ts'
 import { bareMutation } from '../../../src/versions/mutation.ts'
-import { encodeRequest } from '../../../src/versions/strong/request-codec.ts'
+import { requestBytes, writeRequest } from '../../../src/versions/strong/request-codec.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
 import { bytesOf } from '../../support/bytes.ts'
 
 const record = new Uint8Array(1024 * 1024)
-const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
+const noTail = new Uint8Array(0)
+const ack = new Result().create(0, 0)
 
-/** Each request writes `record`. `sent` has the calls that acknowledge those in flight. */
+/** Returns the result of a step. A request gets a response, and writes `record`. */
+function stepped({ kind, bucketId, key }: Entry): Result {
+  const frames = new FrameWriter()
+  const written = new Entry().create(FrameKind.replicate, bucketId, key, record.length)
+  for (const frame of kind === FrameKind.apply ? [ack, written] : []) frame.copyTo(frames.append(frame.bytes))
+  return new Result().createWith(0, frames.written)
+}
+
+/** `sent` has the calls that acknowledge the records in flight. */
 function leaderFixture() {
   const sent: (() => void)[] = []
   const terms = new Map<number, number>()
-  const majorities: Omit<Majorities, 'actors' | 'prepare'> = {
-    budget: new ByteBudget(2 ** 30),
-    refusal: () => undefined,
-    accept: (_target, set, done) =>
-      set === record ? sent.push(() => done(undefined, receipt)) : done(undefined, receipt),
-  }
-  const routing = { changedAt: () => 0, readersOf: () => ['self'], writersOf: () => [['self']] } as unknown as Routing
-  const leader = new Leader({
-    self: 'self',
+  const routing = {
+    epoch: 0,
+    changedAt: () => 0,
+    readersOf: () => ['self'],
+    writersOf: () => [['self']],
+    epochsAt: () => ({ epoch: 0, minEpoch: 0 }),
+    holds: () => true,
+  } as Partial<Routing> as Routing
+  type Parts = ConstructorParameters<typeof Leader>[0]
+  const parts: Partial<Parts> = {
     clock: new SimClock(),
     routing: () => routing,
-    majorities: majorities as Majorities,
+    routes: new Routes('self', () => routing),
+    budget: new ByteBudget(2 ** 30),
+    refusal: () => undefined,
+    bucketOf: () => strong(1),
     promises: {
       of: (partition) => terms.get(partition) ?? 0,
+      highestOf: () => assert.fail(),
       learn: (partition, term) => void terms.set(partition, Math.max(term, terms.get(partition) ?? 0)),
       promise: (_partition, _term, done) => done(undefined),
     },
     localShards: {
       isResyncing: () => false,
-      readNow: () => undefined,
-      step: (_bucketId, _key, { kind, items }, _bytesMax, _timeoutMs, done) =>
-        done(undefined, {
-          responses: items,
-          written: kind === StepKind.run ? [{ key: bytesOf('k'), set: record }] : [],
-        }),
+      readerOf: () => assert.fail(),
+      hashOf: ({ slot }) => slot,
+      submit: (entry, handler, token) => handler.onResult(stepped(entry), token),
     },
-  })
+  }
+  const leader = new Leader(
+    parts as Parts,
+    { read: () => assert.fail() },
+    {
+      replicate(_entry, { length }, _holder, _flags, _stampUs, handler, token) {
+        if (length === record.length) sent.push(() => handler.onResult(ack, token))
+        else handler.onResult(ack, token)
+      },
+    },
+  )
   let responses = 0
+  const handler = handlerOf((result) => {
+    assert.ifError(result instanceof Result ? undefined : result)
+    responses++
+  })
   const write = (bucket: ResolvedBucket, name: string, value: Uint8Array): void => {
     const key = bytesOf(name)
-    const request = encodeRequest({ writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }] })
-    leader.lead(
-      bucket,
-      { bucketId: bucket.id, untilMs: 0, partition: partitionOfKey(key), request, term: 0, silent: [] },
-      1000,
-      (error) => {
-        assert.equal(error, undefined)
-        responses++
-      },
-    )
+    const request = { writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }] }
+    const entry = new Entry().create(FrameKind.apply, bucket.id, key, requestBytes(request, noTail))
+    writeRequest(entry.u8, entry.bodyStart, request, noTail)
+    entry.deadline = parts.clock!.monotonicMs() + 1000
+    leader.submit(entry, handler, 0)
   }
   return { sent, write, responses: () => responses }
 }

@@ -204,6 +204,8 @@ export type ClusterSimOptions = {
    */
   readonly repairBytesPerSecond?: number
   readonly hintBytesMax?: number
+  /** How long a node must be healthy before it leads its partitions again. Default: as in production. */
+  readonly leadershipWaitMs?: number | undefined
   /** Milliseconds until writes below `sync` are on stable storage. Default: 100. */
   readonly syncIntervalMs?: number
   /**
@@ -346,6 +348,7 @@ export class ClusterSim {
           send: (to, bytes) => this.network.send(name, to, bytes),
           repairBytesPerSecond: options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault,
           hintBytesMax: options.hintBytesMax ?? Limits.hintBytesMax,
+          leadershipWaitMs: options.leadershipWaitMs,
           syncIntervalMs: options.syncIntervalMs ?? 100,
           isSteady: options.isSteady ?? false,
           hasFaults: options.faults.length > 0,

@@ -65,6 +65,7 @@ export type SimNodeOptions = {
   readonly send: (to: string, bytes: Uint8Array) => boolean
   readonly repairBytesPerSecond: number
   readonly hintBytesMax: number
+  readonly leadershipWaitMs: number | undefined
   readonly syncIntervalMs: number
   /**
    * Threads start each iteration after the full delay of `iterationMsMax`. Otherwise, the delay is
@@ -312,6 +313,7 @@ export class SimNode {
       exchangePauseMs: this.exchangePauseMs,
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,
+      leadershipWaitMs: this.#options.leadershipWaitMs,
       sharedRouting,
       // As between a worker and the node thread, anything may happen before a group is sent. Some
       // groups are sent at once, as full ones are, so that faults can also strike between two keys.

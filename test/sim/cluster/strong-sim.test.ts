@@ -2,24 +2,24 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { keyText } from '../../../src/base/bytes.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { keysOf } from '../../../src/redis/command.ts'
 import { encodeCommandSequence } from '../../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../../src/redis/data-commands.ts'
-import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { ReadResponse, TransactionResponse, TransactOperation } from '../../../src/replication/requests.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
-import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
-import { Channel, type Passing, tap } from './message-tap.ts'
+import { entriesIn, splitBatch } from './batches.ts'
+import { ClusterSim } from './cluster-sim.ts'
+import { Channel, tap, tapData } from './message-tap.ts'
 import { profileOf } from './profile.ts'
-import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
+import { isolate, key, simCluster } from './strong-cluster.ts'
 import { strongPrefix } from './strong-profile.ts'
 
 const sweepOperations = 200
-const key = 'key'
 
 function sweep(first: number, count: number): void {
   for (let number = first; number < first + count; number++) {
@@ -30,31 +30,8 @@ function sweep(first: number, count: number): void {
   }
 }
 
-/** Starts a cluster without exchanges, in which the first replica leads. */
-function simCluster(seed: string, options: Partial<ClusterSimOptions> = {}) {
-  const common = { seed, nodes: 3, operations: 0, faults: [], keys: [key], exchangePauseMs: 1e9 }
-  const sim = new ClusterSim({ ...common, consistency: 'strong', ...options })
-  const client = new SimClient(sim).start()
-  const [leader, second, third] = sim.replicasOf(key) as [SimNode, SimNode, SimNode]
-  client.put(leader, key, 'first')
-  sim.pass(1000)
-  return { sim, client, leader, second, third }
-}
-
-/** Drops the data messages for which `passes` returns false, until the returned function is called. */
-function tapData(sim: ClusterSim, passes: (message: PeerMessage, passing: Passing) => boolean): () => void {
-  return tap(sim, (passing) => passing.channel !== Channel.data || passes(decodePeerMessage(passing.body)!, passing))
-}
-
 function textOf({ values }: ReadResponse): string {
   return Buffer.from(values[0]!.value).toString()
-}
-
-function isolate({ network, nodes }: ClusterSim, { name }: SimNode): void {
-  for (const other of nodes) {
-    network.cut(name, other.name)
-    network.cut(other.name, name)
-  }
 }
 
 test('Strong buckets: a few seeds of the sweep are linearizable', () => sweep(firstSeed + 40 * scale, 3 * scale))
@@ -74,6 +51,17 @@ test('Strong buckets: seeds with Redis clients send every kind of command, and a
     sim.dispose()
   }
   assert.deepEqual([...sent].sort(), ['decr ok', 'del ok', 'get ok', 'incr ok', 'set ok', 'set refused'])
+})
+
+test('Strong buckets: seeds of the sweep return leadership to preferred replicas', () => {
+  const sim = new ClusterSim(profileOf(`${strongPrefix}10`, sweepOperations))
+  let transfers = 0
+  tap(sim, ({ channel, body }) => {
+    if (channel === Channel.data) transfers += entriesIn(body).filter(({ kind }) => kind === FrameKind.takeOver).length
+    return true
+  })
+  assert.deepEqual(sim.run().violations, [])
+  assert.ok(transfers > 0)
 })
 
 test('Strong buckets: the same seed gives the same trace (slow)', () => {
@@ -113,13 +101,13 @@ test('Strong buckets: idle partitions send no messages, and keep their leader', 
   assert.equal(types.join(), '')
   client.put(second, key, 'second')
   sim.pass(100)
-  assert.equal(types.sort().join(), 'forward,forwardResponse,merge,merge,mergeResponse,mergeResponse')
+  assert.equal(types.sort().join(), 'apply,applyResult,replicate,replicate,replicateResult,replicateResult')
 })
 
 test('Strong buckets: a write whose leader never responds fails with an unknown outcome', () => {
   const { sim, client, second } = simCluster('no response', { nodes: 4 })
   const other = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
-  tapData(sim, ({ type }) => type !== 'forwardResponse')
+  tapData(sim, ({ type }) => type !== 'applyResult')
   const { error } = client.attempt(other, key, 'applied')
   assert.deepEqual([error?.code, error?.outcome], ['TIMEOUT', 'unknown'])
   assert.deepEqual(client.values(second, key), ['applied'])
@@ -128,11 +116,11 @@ test('Strong buckets: a write whose leader never responds fails with an unknown 
 test('Strong buckets: a term that only the receiver of a request knows does not block it', () => {
   const { sim, client, leader, second, third } = simCluster('lone term')
   // The second replica takes a term, of which only the old leader learns.
-  tapData(sim, (_, { from, to }) => from !== second.name || to !== third.name)
+  tapData(sim, ({ from, to }) => from !== second.name || to !== third.name)
   sim.network.cut(third.name, leader.name)
   let isKnown = false
-  tapData(sim, ({ type }, { from, to }) => {
-    isKnown ||= type === 'read' && from === second.name && to === leader.name
+  tapData(sim, ({ type, from, to }) => {
+    isKnown ||= type === 'prepare' && from === second.name && to === leader.name
     return true
   })
   client.begin(third, key, 'abandoned', { timeoutMs: 600 })
@@ -151,7 +139,7 @@ test('Strong buckets: a node that can send but hears nothing does not depose the
   const term = termAt(leader)
   for (const other of [leader, second]) sim.network.cut(other.name, third.name)
   // Its requests to the second replica would make that one take over.
-  tapData(sim, ({ type }, { from }) => type !== 'forward' || from !== third.name)
+  tapData(sim, ({ type, from }) => type !== 'apply' || from !== third.name)
   for (let round = 0; round < 10; round++) {
     client.begin(third, key, 'deaf')
     sim.pass(300)
@@ -177,11 +165,12 @@ test('Strong buckets: a read transaction and single reads see two writes in the 
   for (const each of [a, b]) client.put(leader, each, 'old')
   sim.pass(100)
   // The followers read each other, and get the new value of `a` late.
+  sim.network.split = splitBatch
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === Channel.data ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    const isOfA = message?.type === 'merge' && message.entries.some(({ key }) => Buffer.from(key).toString() === a)
-    const isLate = isOfA || ((message?.type === 'read' || message?.type === 'confirm') && to === leader.name)
+    const [entry] = bytes[0] === Channel.data ? entriesIn(bytes.subarray(dataBodyStart)) : []
+    const isOfA = entry?.kind === FrameKind.replicate && keyText(entry.key) === a
+    const isLate = isOfA || (entry?.kind === FrameKind.read && to === leader.name)
     sim.events.after(isLate ? 2000 : 0, () => deliver(from, to, bytes))
   }
   // The next three requests wait together for the step of this one.
@@ -217,7 +206,7 @@ test('Strong buckets: writes complete on links so slow that every leader seems s
 })
 
 test('Strong buckets: lost messages of a step hold up its partition for less than a second', () => {
-  for (const lost of ['read', 'merge']) {
+  for (const lost of ['prepare', 'replicate']) {
     const { sim, client, leader, second } = simCluster(`lost ${lost}`)
     const release = tapData(sim, ({ type }) => type !== lost)
     client.begin(leader, '{key}new', 'value')
@@ -231,7 +220,7 @@ test('Strong buckets: lost messages of a step hold up its partition for less tha
 
 test('Strong buckets: a lost request goes to a new leader as soon as its node knows of one', () => {
   const { sim, client, leader, second, third } = simCluster('lost request')
-  tapData(sim, ({ type }, { to }) => type !== 'forward' || to !== leader.name)
+  tapData(sim, ({ type, to }) => type !== 'apply' || to !== leader.name)
   const lost = client.begin(second, key, 'second')
   sim.network.cut(third.name, leader.name)
   client.put(third, key, 'third')
@@ -278,7 +267,7 @@ test('Strong buckets: with a full majority a Redis MSET tries no other leader, a
   for (const node of [second, third]) node.reportFullDisk()
   let forwarded = 0
   tapData(sim, ({ type }) => {
-    if (type === 'forward') forwarded++
+    if (type === 'apply') forwarded++
     return true
   })
   const run = (...args: string[]): string => {
@@ -380,8 +369,8 @@ test('Strong buckets: replicas send no idempotency records for a list', () => {
   const listedBytes = (): number => {
     sim.pass(1000)
     let bytes = 0
-    const stop = tapData(sim, ({ type }, { body }) => {
-      if (type === 'listResponse') bytes += body.length
+    const stop = tap(sim, ({ channel, body }) => {
+      if (channel === Channel.data) bytes += body.length
       return true
     })
     let keys: string[] | undefined

@@ -1,0 +1,106 @@
+/** The return of leadership to the preferred replicas, in the simulated cluster. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Limits } from '../../../src/config.ts'
+import { tapData } from '../../sim/cluster/message-tap.ts'
+import type { Attempt, SimClient } from '../../sim/cluster/sim-client.ts'
+import type { SimNode } from '../../sim/cluster/sim-node.ts'
+import { key, simCluster } from '../../sim/cluster/strong-cluster.ts'
+
+const ledBy = ({ node }: SimNode): number => node.coordinator.leader.leadership.ledCount
+const shortWait = { leadershipWaitMs: 4000 }
+
+/** Kills a node, writes keys without it, and waits until it serves again. */
+function displace(client: SimClient, node: SimNode, keys: readonly string[], stop = () => node.kill()): void {
+  const { sim } = client
+  const others = sim.nodes.filter((each) => each !== node)
+  stop()
+  sim.passUntilNoticed()
+  for (const [at, name] of keys.entries()) client.put(others[at % others.length]!, name, 'without it')
+  node.start()
+  sim.passUntilNoticed()
+}
+
+/** Returns the whole seconds until `other` leads its share again, and no more. */
+function secondsUntilReturn({ sim }: SimClient, other: SimNode, share: number): number {
+  const beganMs = sim.events.nowMs
+  assert.equal(ledBy(other), share + 1)
+  while (ledBy(other) > share && sim.events.nowMs < beganMs + 60_000) sim.pass(100)
+  return Math.round((sim.events.nowMs - beganMs) / 1000)
+}
+
+test('Leadership: a node leads its share again 30 s after its return, and no request fails meanwhile', () => {
+  const { sim, client, leader } = simCluster('returns', { nodes: 4 })
+  const shares = sim.nodes.map(ledBy)
+  assert.equal(
+    shares.reduce((sum, count) => sum + count),
+    Limits.partitions,
+  )
+  const all = Array.from({ length: 300 }, (_, index) => `key ${index}`)
+  const keys = all.filter((name) => sim.replicasOf(name)[0] === leader)
+  displace(client, leader, keys)
+  sim.pass(1000)
+  for (const name of keys) client.put(leader, name, 'back')
+  const displaced = sim.nodes.map(ledBy)
+  assert.notDeepEqual(displaced, shares)
+  sim.pass(24_000)
+  assert.deepEqual(sim.nodes.map(ledBy), displaced)
+  // Some of the partitions have a request at every moment.
+  for (const from of sim.nodes) for (const to of sim.nodes) sim.network.lag(from.name, to.name, 10)
+  const writes: Attempt[] = []
+  for (let round = 0; round < 400; round++) {
+    for (const name of [...keys.slice(0, 2), keys[round % keys.length]!])
+      writes.push(client.begin(sim.nodes[round % sim.nodes.length]!, name, `${round}`, { timeoutMs: 1000 }))
+    sim.pass(20)
+  }
+  assert.deepEqual(sim.nodes.map(ledBy), shares)
+  sim.pass(1000)
+  assert.deepEqual(
+    writes.filter(({ response }) => response === undefined),
+    [],
+  )
+  sim.stopEachInTurn('power')
+  assert.deepEqual(sim.nodes.map(ledBy), shares)
+})
+
+test('Leadership: the wait doubles while a node is displaced again soon, and is reset after a calm time', () => {
+  const { sim, client, leader, second } = simCluster('flapping', shortWait)
+  const [share, others] = [ledBy(second), sim.nodes.filter((node) => node !== leader)]
+  const shares = others.map(ledBy)
+  const waits = [0, 0, 0, 40_000].map((calmMs) => {
+    sim.pass(calmMs)
+    displace(client, leader, [key])
+    const at = others.findIndex((node, index) => ledBy(node) > shares[index]!)
+    return Math.round(secondsUntilReturn(client, others[at]!, shares[at]!) / 4)
+  })
+  assert.deepEqual([waits, ledBy(second)], [[1, 2, 4, 1], share])
+})
+
+test('Leadership: a node that hands a partition back does not count as displaced', () => {
+  const { sim, client, leader, second, third } = simCluster('both ways', shortWait)
+  const shares = sim.nodes.map(ledBy)
+  const keys = Array.from({ length: 40 }, (_, index) => `key ${index}`)
+  for (const node of [leader, second, third, leader]) {
+    // Only the last node is displaced twice, and that is long ago.
+    displace(client, node, keys)
+    sim.pass(5000)
+    assert.deepEqual(sim.nodes.map(ledBy), shares, node.name)
+  }
+})
+
+test('Leadership: a full or resyncing node takes over no partition', () => {
+  for (const trouble of ['full', 'resyncing']) {
+    const { sim, client, leader } = simCluster(trouble, shortWait)
+    const share = ledBy(leader)
+    let asked = 0
+    tapData(sim, ({ type }) => {
+      if (type === 'takeOver') asked++
+      return type !== 'compare' || trouble === 'full'
+    })
+    displace(client, leader, [key], () => (trouble === 'full' ? leader.kill() : leader.loseDisk()))
+    if (trouble === 'full') leader.reportFullDisk()
+    sim.pass(14_000)
+    assert.ok(asked > 0 && asked <= 3, `${trouble}: ${asked} requests`)
+    assert.equal(ledBy(leader), share - 1, trouble)
+  }
+})
