@@ -82,6 +82,7 @@ import type { ResolvedBucket } from './requests.ts'
 import { Router } from './router/router.ts'
 import type { LeadershipOptions } from './strong/leadership.ts'
 import { Promises } from './strong/promises.ts'
+import { leaderOf } from './strong/term.ts'
 
 export type ClusterMemberOptions = LeadershipOptions & {
   readonly nodeId: string
@@ -657,7 +658,7 @@ export class ClusterMember {
   leadersOf(partition: number): readonly string[] {
     const { nodes, candidates: mask } = this.#routes.of(partition)
     const candidates = nodesIn(nodes, mask)
-    const leader = nodes[this.#routes.leaderOf(partition, this.promises.of(partition))]
+    const leader = nodes[leaderOf(this.#routes, partition, this.promises.of(partition))]
     return candidates.toSorted((a, b) => Number(b === leader) - Number(a === leader))
   }
 

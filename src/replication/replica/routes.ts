@@ -7,7 +7,6 @@ import { Limits } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import { acksOfLevel, countOf, nodesOf, quorumLevel, quorumNotMet, verdict } from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
-import { epochOf, hasLeader, positionOf } from '../strong/term.ts'
 import type { Routing } from './routing.ts'
 
 /** Returns the mask of `some` of `nodes`. */
@@ -127,6 +126,10 @@ export class Routes {
     return this.#minEpochs[partition]!
   }
 
+  changedAt(partition: number): number {
+    return this.#routing().changedAt(partition)
+  }
+
   holds(partition: number): boolean {
     this.of(partition)
     return this.#isHeld[partition] === 1
@@ -179,17 +182,5 @@ export class Routes {
     )
     const missingIn = (group: number): number => acksOfLevel(level, countOf(group)) - countOf(group & alive)
     return groups.some((group) => missingIn(group) > fallbacks && missingIn(group) <= countOf(group & suspects))
-  }
-
-  /**
-   * Returns the position of a term's leader, or of the preferred candidate if the term has none. -1 if
-   * the term is of a stage that this node does not know yet.
-   */
-  leaderOf(partition: number, term: number): number {
-    if (epochOf(term) !== this.#routing().changedAt(partition)) return -1
-    const { writers, candidates } = this.of(partition)
-    return hasLeader(term) && (writers >>> positionOf(term)) & 1
-      ? positionOf(term)
-      : 31 - Math.clz32(candidates & -candidates)
   }
 }

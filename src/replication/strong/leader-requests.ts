@@ -36,6 +36,7 @@ import {
 } from '../quorum.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
 import { Backoff } from './backoff.ts'
+import { leaderOf } from './term.ts'
 
 export type LeaderRequestsOptions = {
   readonly random: Random
@@ -139,7 +140,7 @@ class LeaderRequest extends Operation {
     const term = this.#parts.promises.of(partition)
     return (
       this.#requests.backoff.protects(partition, term, nowMs) &&
-      this.#parts.routes.leaderOf(partition, term) === position
+      leaderOf(this.#parts.routes, partition, term) === position
     )
   }
 
@@ -158,7 +159,7 @@ class LeaderRequest extends Operation {
         : this.#fail(minority)
     }
     const term = promises.of(entry.partition)
-    const position = this.#choose(routes.leaderOf(entry.partition, term), nowMs)
+    const position = this.#choose(leaderOf(routes, entry.partition, term), nowMs)
     if (position < 0) return this.#wait(this.#failure, nowMs)
     entry.term = this.#term = term
     this.#position = position
@@ -205,7 +206,7 @@ class LeaderRequest extends Operation {
     // The leader must go on responding to pings, even if it has responded to other calls since.
     if (position >= 0) reachability.requested(nodes[position]!)
     const term = promises.of(partition)
-    const isOvertaken = position >= 0 && term > this.#term && routes.leaderOf(partition, term) !== position
+    const isOvertaken = position >= 0 && term > this.#term && leaderOf(routes, partition, term) !== position
     if (this.#deadlineMs <= nowMs) this.#fail(this.#timedOut())
     else if (position >= 0 && (this.#avoided >>> position) & 1 && !this.#isProtected(position, nowMs))
       this.#tryAnother(nowMs)

@@ -16,6 +16,7 @@ import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { wrongEpoch } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
+import { leaderOf } from './term.ts'
 import type { Terms } from './terms.ts'
 
 export type LeadershipOptions = {
@@ -69,7 +70,7 @@ export class Leadership {
 
   #leads(partition: number): boolean {
     const { routes, promises } = this.#parts
-    const leader = routes.leaderOf(partition, promises.of(partition))
+    const leader = leaderOf(routes, partition, promises.of(partition))
     return leader >= 0 && 1 << leader === routes.of(partition).self
   }
 

@@ -10,6 +10,7 @@
  * Round 0 has no leader: it is what every replica has promised when a stage begins.
  */
 import { assert } from '../../base/assert.ts'
+import type { Routes } from '../replica/routes.ts'
 
 const stageUnit = 2 ** 30
 const roundUnit = 2 ** 4
@@ -35,6 +36,17 @@ export function hasLeader(term: number): boolean {
 
 export function positionOf(term: number): number {
   return term % roundUnit
+}
+
+/**
+ * Returns the position of a term's leader, or of the preferred candidate if the term has none. -1 if
+ * the term is of a stage that this node does not know yet.
+ */
+export function leaderOf(routes: Routes, partition: number, term: number): number {
+  if (epochOf(term) !== routes.changedAt(partition)) return -1
+  const { writers, candidates } = routes.of(partition)
+  const isNamed = hasLeader(term) && (writers >>> positionOf(term)) & 1
+  return isNamed ? positionOf(term) : 31 - Math.clz32(candidates & -candidates)
 }
 
 /**

@@ -12,7 +12,7 @@ import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { wrongEpoch } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { notLeader } from './promises.ts'
-import { epochOf, nextTerm } from './term.ts'
+import { epochOf, leaderOf, nextTerm } from './term.ts'
 
 export type Term = {
   readonly number: number
@@ -64,7 +64,7 @@ export class Terms {
     if (this.current(partition) !== undefined) return undefined
     const { self, candidates, nodes } = routes.of(partition)
     const promised = promises.of(partition)
-    const leader = routes.leaderOf(partition, promised)
+    const leader = leaderOf(routes, partition, promised)
     if (leader < 0 || (candidates & self) === 0) return wrongEpoch()
     // The positions of another stage name other replicas.
     const displaces = epochOf(known) === routing().changedAt(partition) && (silent >>> leader) & 1

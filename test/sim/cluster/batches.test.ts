@@ -222,7 +222,7 @@ test('Batches: a strong read asks more than a majority once a replica has promis
       node.promises.learn(partition, nextTerm(node.promises.of(partition), 0))
     assert.deepEqual(fixture.read(at, ['key0', 'key1']).map(textOf), ['old', 'old'])
     const asked = fixture.batches.flatMap(({ frames }) => frames.filter((frame) => frame instanceof Entry).map(keyOf))
-    assert.deepEqual(new Set(asked.slice(2)), new Set(['key0']))
+    assert.ok(asked.slice(2).includes('key0') && !asked.slice(2).includes('key1'), asked.join())
   }
 })
 
