@@ -13,6 +13,7 @@ import { contextVectorOf, encodeSeen, seenBytes } from '../versions/context.ts'
 import {
   type ActorTable,
   type Digest,
+  DigestSum,
   digest,
   modifiedAtMsOf,
   type ReturnedSet,
@@ -22,7 +23,7 @@ import {
 import type { Result } from './result.ts'
 
 export const SummaryAt = { siblings: 0, digest: 4, expiresAtMs: 12, modifiedAtMs: 20, context: 28 } as const
-const sum = { low: 0, high: 0 }
+const sum = new DigestSum()
 
 function write(
   result: Result,

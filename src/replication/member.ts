@@ -231,6 +231,8 @@ export class ClusterMember {
   /** Since when barred voters block changes. Undefined: they do not. */
   #barredSinceMs: number | undefined
   #quietTicks = 0
+  /** Ticks since the latest write to this node's replicas. */
+  #unchangedTicks = 0
   /** Number of messages from peers that could not be decoded. */
   malformed = 0
 
@@ -372,7 +374,7 @@ export class ClusterMember {
       localShards: this.localShards,
       holdersOf: (partition) => this.replicaManager.holdersOf(partition),
       isAlive: (other) => this.isAlive(other),
-      isIdle: () => this.isIdle,
+      isIdle: () => this.isIdle || this.#unchangedTicks >= quietTicksMin,
       pauseMs: exchangesPerStabilityRound * options.exchangePauseMs,
       idleSlowdown: options.idleExchangeGroup ?? 1,
       onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),
@@ -814,6 +816,8 @@ export class ClusterMember {
     }
     if (this.#hasWork) this.wake()
     else if (!this.isIdle) this.#quietTicks++
+    this.#unchangedTicks = this.localShards.hasChanged ? 0 : Math.min(quietTicksMin, this.#unchangedTicks + 1)
+    this.localShards.hasChanged = false
     this.localShards.tick()
     this.coordinator.tick()
     this.#lists.tick()

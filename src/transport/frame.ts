@@ -28,7 +28,7 @@ export const frameHeaderBytes = 16
  * Protocol versions that this program supports. Two nodes use the highest version that both
  * support.
  */
-export const protocolVersions = { lowest: 17, highest: 17 } as const
+export const protocolVersions = { lowest: 18, highest: 18 } as const
 /** Maximum length of a response on the connection of a message. The ack of a probe must fit. */
 export const responseBytesMax = 2048
 

@@ -554,6 +554,12 @@ function scramble(value: number): number {
   return mixed ^ (mixed >>> 16)
 }
 
+/** A digest that hot paths reuse. Unlike a literal it has a shape of its own, so V8 stores its numbers in place. */
+export class DigestSum implements MutableDigest {
+  low = 0
+  high = 0
+}
+
 /**
  * Adds one dot to a digest, both halves modulo 2^32. The dot passes through a Feistel network over
  * (low, high), which is invertible. So two dots of one actor never have the same digest, nor do a

@@ -30,7 +30,15 @@ import { Operation, OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { DurabilityNumber } from '../../config.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
-import { digest, emptyVersionSet, isSameDigest, join, readDigest, type VersionSet } from '../../versions/version-set.ts'
+import {
+  DigestSum,
+  digest,
+  emptyVersionSet,
+  isSameDigest,
+  join,
+  readDigest,
+  type VersionSet,
+} from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import {
   acksOfLevel,
@@ -527,7 +535,7 @@ export class Reads {
   /** Response times of other nodes. A read that waits longer than usual asks one more replica. */
   readonly latency = new LatencyEstimate()
   readonly record: KeyRecord
-  readonly sum = { low: 0, high: 0 }
+  readonly sum = new DigestSum()
   /** Takes the strong reads that need their leader. */
   readonly leaderRequests: Service
   readonly #parts: CoordinatorParts

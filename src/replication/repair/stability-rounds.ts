@@ -32,7 +32,7 @@ export type StabilityRoundsOptions = {
   /** Returns all nodes that hold a partition. Empty if this node is not among them. */
   readonly holdersOf: (partition: number) => readonly string[]
   readonly isAlive: (node: string) => boolean
-  /** Whether this node has had no requests lately. */
+  /** Whether this node has had no writes lately. */
   readonly isIdle: () => boolean
   /** Pause between two rounds of a node that is not idle, in milliseconds. */
   readonly pauseMs: number

@@ -5,6 +5,7 @@
  * It knows nothing of other nodes, quorum levels or receipts. The class has no thread: `receive`
  * handles the frames of the shards, and `tick` checks deadlines.
  */
+
 import { assert } from '../../base/assert.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, pad4 } from '../../base/bytes.ts'
@@ -35,6 +36,7 @@ import { EntryReader } from '../../storage/page-entries.ts'
 import type { Allocate } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
+import { DigestSum } from '../../versions/version-set.ts'
 import { wrongEpoch } from '../quorum.ts'
 
 export type LocalShardsOptions = {
@@ -98,11 +100,13 @@ export class LocalShards implements Service {
   /** Their targets are shards. */
   readonly #calls = new Calls()
   readonly #record = new KeyRecord()
-  readonly #digest = { low: 0, high: 0 }
+  readonly #digest = new DigestSum()
   readonly #sent = new Entry()
   readonly #read = new Result()
   readonly #received = new Result()
   readonly #touched = new Uint8Array(Limits.partitions)
+  /** Set by each `touch`, and so by each write. The owner may clear it. */
+  hasChanged = false
   /** Number of calls of `drop`, and for each partition the last call that named it. */
   #drops = 0
   readonly #lastDrops = new Uint32Array(Limits.partitions)
@@ -136,6 +140,7 @@ export class LocalShards implements Service {
   /** Records that a partition has data here. */
   touch(partition: number): void {
     this.#touched[partition] = 1
+    this.hasChanged = true
   }
 
   /** Returns the ids of the pending requests, so that the caller can check later which have ended. */

@@ -3,6 +3,7 @@
  * is the response if one replica is enough. Otherwise the entry carries the record's digest, and the
  * other replicas need only confirm it (../coordinator/reads.ts).
  */
+
 import { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, EntryFlag } from '../../batch/entry.ts'
@@ -11,6 +12,7 @@ import { KeyRecord } from '../../batch/key-record.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
+import { DigestSum } from '../../versions/version-set.ts'
 import { acksNeeded, checkLevel, levelCodeOf, quorumLevel } from '../quorum.ts'
 import { ReceiptUse } from '../receipts.ts'
 import type { Peeked } from '../replica/local-shards.ts'
@@ -21,7 +23,7 @@ import { ClientEntry, type RouterParts } from './client-entry.ts'
 
 /** While waiting reads hold this many bytes, further ones leave their own replica to the coordinator. */
 const heldBytesMax = 4 * 2 ** 20
-const digest = { low: 0, high: 0 }
+const digest = new DigestSum()
 
 /**
  * How a read relates to the writes that its thread sends to a single node. `before`: it sees no later

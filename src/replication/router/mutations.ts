@@ -5,13 +5,15 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { leadMsOf } from '../../cluster/time/store-clock.ts'
 import type { Clock, Random } from '../../env.ts'
 import { type Context, decodeContext } from '../../versions/context.ts'
-import type { Condition, Mutation } from '../../versions/mutation.ts'
+import { bareMutation, type Condition, type Mutation } from '../../versions/mutation.ts'
 import { idOfHash, type Stamp } from '../../versions/stamp.ts'
 import { timeMsMax } from '../../versions/strong/key-metadata.ts'
 import { isWrite, type StrongOperation, type Writer } from '../../versions/strong/request-codec.ts'
 import { parseETags } from '../checks.ts'
 import type { ResolvedBucket, TransactOperation, WriteOperation, WriteRequestOptions } from '../requests.ts'
 import { fingerprintOf, recordKeyOf } from './idempotency.ts'
+
+export type Writable<Type> = { -readonly [Name in keyof Type]: Type[Name] }
 
 export type MutationsOptions = {
   readonly clock: Clock
@@ -39,20 +41,19 @@ export class Mutations {
     this.#options = options
   }
 
-  /** Returns the mutation for an operation in a strong bucket. Its operand is still the caller's memory. */
-  strong(bucket: ResolvedBucket, operation: TransactOperation): Mutation {
+  /** Makes `into` the mutation for an operation in a strong bucket. Its operand is still the caller's memory. */
+  strong(
+    bucket: ResolvedBucket,
+    operation: TransactOperation,
+    into: Writable<Mutation> = bareMutation(operation.op),
+  ): Mutation {
     const { op, value = noBytes, options = noOptions } = operation as WriteOperation
-    return {
-      kind: op,
-      operand: value,
-      contentType: options.contentType ?? '',
-      expiresAtMs: this.#expiryOf(options, bucket),
-      stamp: undefined,
-      isBlind: false,
-      context: undefined,
-      condition: conditionOf(options),
-      needsDedupId: false,
-    }
+    into.kind = op
+    into.operand = value
+    into.contentType = options.contentType ?? ''
+    into.expiresAtMs = this.#expiryOf(options, bucket)
+    into.condition = conditionOf(options)
+    return into
   }
 
   /**

@@ -18,7 +18,14 @@ import { withoutIndex } from '../../versions/collection-format.ts'
 import { contextVectorOf, encodeSeen, macBytes, seenBytes, signContext } from '../../versions/context.ts'
 import { etagText, MetadataAt } from '../../versions/strong/key-metadata.ts'
 import type { StrongOperationResult } from '../../versions/strong/request-codec.ts'
-import { type ActorTable, digest, digestText, modifiedAtMsOf, returnedVersions } from '../../versions/version-set.ts'
+import {
+  type ActorTable,
+  DigestSum,
+  digest,
+  digestText,
+  modifiedAtMsOf,
+  returnedVersions,
+} from '../../versions/version-set.ts'
 import type { FoundPage } from '../found.ts'
 import { Confirmation, ReceiptCache, ReceiptUse } from '../receipts.ts'
 import type { SharedRouting } from '../replica/shared-routing.ts'
@@ -41,7 +48,7 @@ type Form = Pick<ReadOptions, 'borrows' | 'isStoredForm'>
 const noValues: readonly ResponseValue[] = Object.freeze([])
 const noBytes = new Uint8Array(0)
 const plain: Form = {}
-const sum = { low: 0, high: 0 }
+const sum = new DigestSum()
 
 export type ResponseBuilderOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */

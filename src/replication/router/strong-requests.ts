@@ -11,7 +11,7 @@ import { OperationPool } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
-import { bareMutation, MutationKinds } from '../../versions/mutation.ts'
+import { bareMutation, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import {
   encodeRequestTail,
   isWrite,
@@ -37,10 +37,16 @@ import type {
 } from '../requests.ts'
 import type { Undone } from '../strong/whole-transaction-list.ts'
 import { ClientEntry, type RouterParts } from './client-entry.ts'
+import type { Writable } from './mutations.ts'
 import { resultsIn } from './strong-results.ts'
 
 /** Builds a response. The values of `results` are valid only during the call. */
 type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response
+
+const noBytes: Uint8Array = new Uint8Array(0)
+/** The request of each single write, until it has become an entry. */
+const singleOperation = { key: noBytes, mutation: bareMutation('put') as Writable<Mutation> }
+const single: Writable<StepRequest> = { writer: undefined, operations: [singleOperation] }
 
 const mayGrow = ({ mutation }: StrongOperation): boolean => MutationKinds[mutation.kind].mayGrow === true
 const setsExpiry = ({ mutation }: StrongOperation): boolean => mutation.expiresAtMs !== 0 && mutation.kind === 'put'
@@ -148,14 +154,15 @@ export class StrongRequests {
     done: Callback<WriteResponse>,
   ): void {
     const { mutations } = this.#parts
-    const operations = [{ key: write.key, mutation: mutations.strong(bucket, write) }]
-    const writer =
-      (options.identity ?? options.idempotencyKey) === undefined
-        ? undefined
-        : mutations.writerOf(options, operations, [write])
+    const { operations } = single
+    singleOperation.key = write.key
+    mutations.strong(bucket, write, singleOperation.mutation)
+    const hasWriter = (options.identity ?? options.idempotencyKey) !== undefined
+    single.writer = hasWriter ? mutations.writerOf(options, operations, [write]) : undefined
     const request = this.#take(options.needsResponse === false ? undefined : this.#written)
     request.isSingle = true
-    request.send(bucket, { writer, operations }, options, done)
+    request.send(bucket, single, options, done)
+    singleOperation.mutation.operand = noBytes
   }
 
   transact(
