@@ -1,6 +1,11 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
+
+import { Entry, EntryFlag } from '../../src/batch/entry.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
+import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId } from '../../src/config.ts'
-import { FrameKind } from '../../src/shard/command.ts'
+import { isSoleHolder } from '../../src/replication/replica/shared-routing.ts'
+import { KeyWrites } from '../../src/replication/router/key-writes.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
 import { Shard } from '../../src/shard/shard.ts'
@@ -13,12 +18,14 @@ import { StagedRecords } from '../../src/storage/memory/staged-records.ts'
 import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
 import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
 import { recordBucket, simpleActor } from '../../src/storage/record.ts'
+import { RecordCursor } from '../../src/storage/record-cursor.ts'
 import { Purger } from '../../src/storage/space/purger.ts'
 import { ShardStore } from '../../src/storage/store.ts'
 import { PageReads } from '../../src/storage/tables/page-reads.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
-import { apply } from '../../src/versions/mutation.ts'
+import { apply, MutationKinds } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
+import { writeNextMetadata } from '../../src/versions/strong/responses.ts'
 import { covers } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
@@ -33,19 +40,57 @@ import {
   regression,
   synced,
 } from './catchers.ts'
-import { during, stubIf, wrap, wrapFunction } from './inject.ts'
+import { during, overriding, stubIf, withArguments, wrap, wrapFunction } from './inject.ts'
 
-/** Returns a probe that tells whether a shard is handling a command of one of these kinds. */
-function handling(...kinds: number[]): () => boolean {
+/** Returns a probe that gives the entry that a shard is handling, if it is of one of these kinds. */
+function handling(...kinds: number[]): () => Entry | undefined {
   const receiving = during(Shard, 'receive')
   return () => {
     const args = receiving()
-    return args !== undefined && kinds.includes(args[1][args[3]]!)
+    const entry = args && new Entry().moveTo(args[1], args[2], args[3])
+    return entry && kinds.includes(entry.kind) ? entry : undefined
   }
 }
 
+/** Hides the tables from the writes of a shard: from deletes in available buckets, or from all others. */
+function hideTables(fromDeletes: boolean): void {
+  const writing = handling(FrameKind.write, FrameKind.apply, FrameKind.step)
+  const isDelete = ({ kind, body }: Entry): boolean => kind === FrameKind.write && body[0] === MutationKinds.delete.code
+  stubIf(() => writing() && isDelete(writing()!) === fromDeletes, TableFinder, 'seek', Seek.absent)
+}
+
+/** Makes a member write like a single node while it believes that it is the only holder of the key. */
+function writeAlone(): void {
+  const mutating = during(KeyWrites, 'mutate')
+  withArguments(KeyWrites, (parts) => {
+    const isAlone = (): boolean => {
+      const key = mutating()?.[1].key
+      return key !== undefined && isSoleHolder(parts.sharedRouting.at(partitionOfKey(key)))
+    }
+    return [
+      overriding(parts, {
+        get member() {
+          return isAlone() ? undefined : parts.member
+        },
+        get service() {
+          return isAlone() ? parts.localShards : parts.service
+        },
+      }),
+    ]
+  })
+}
+
+const clusterOfOne = (name: string) => ({
+  file: 'test/replication/router/cluster-of-one.test.ts',
+  name: `Cluster of one: ${name}`,
+})
+const bothWays = {
+  file: 'test/shard/entry-writer.test.ts',
+  name: 'EntryWriter: entries give the same results and records in place as when they are decoded',
+}
+
 function ignoreUnknownOwnDots(): void {
-  stubIf(handling(FrameKind.merge), ShardStore, 'nextCounter', Number.POSITIVE_INFINITY)
+  stubIf(handling(FrameKind.replicate), ShardStore, 'nextCounter', Number.POSITIVE_INFINITY)
 }
 
 export const bugs: readonly Bug[] = [
@@ -90,19 +135,19 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'skips the delete of a key that is only in tables',
-    plant: () => stubIf(handling(FrameKind.write), ShardStore, 'mayBeInTables', false),
+    plant: () => hideTables(true),
     test: beyondMemory,
   },
   {
     name: 'checks preconditions and contexts against memory only',
-    plant: () => stubIf(handling(FrameKind.write, FrameKind.step), TableFinder, 'seek', Seek.absent),
+    plant: () => hideTables(false),
     test: beyondMemory,
   },
   {
     name: 'lets a write overtake a read of the same cold key',
     plant: () =>
       wrap(WaitingCommands, 'takes', function (original, thread, u8, i32, start) {
-        return (u8[start] === FrameKind.get || this.hasParked) && original(thread, u8, i32, start)
+        return (u8[start] === FrameKind.read || this.hasParked) && original(thread, u8, i32, start)
       }),
     test: coldKeys,
   },
@@ -192,8 +237,32 @@ export const bugs: readonly Bug[] = [
     plant() {
       const isWriting = handling(FrameKind.write)
       wrapFunction(covers, (original, ...args) => !isWriting() && original(...args))
+      stubIf(isWriting, RecordCursor, 'covers', false)
     },
     test: mergeCommand('a blind write that would reuse a counter is refused, and requests a new actor'),
+  },
+  {
+    name: 'replaces a record in place by one that has not seen it',
+    plant: () => wrap(RecordCursor, 'descends', () => true),
+    test: bothWays,
+  },
+  {
+    name: 'overwrites a record in place although its stamp is later',
+    patch: { file: 'src/shard/available-writes.ts', find: 'id - stamp.id) <= 0', replace: 'id - stamp.id) === 0' },
+    test: bothWays,
+  },
+  {
+    name: 'caches no response of a request that runs in place',
+    plant: () =>
+      wrapFunction(writeNextMetadata, (original, old, change, ...rest) =>
+        original(old, { ...change, hasWriter: false }, ...rest),
+      ),
+    test: bothWays,
+  },
+  {
+    name: 'drops the expiry of a counter that is incremented in place',
+    patch: { file: 'src/shard/strong/common-request.ts', find: 'if (existed) record', replace: 'if (false) record' },
+    test: bothWays,
   },
   {
     name: 'replaces the versions of a hint instead of merging them',
@@ -254,7 +323,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrapFunction(isPurgeableAlone, (original, u8, i32, at) => original(u8, i32, at, Number.POSITIVE_INFINITY)),
     test: {
-      file: 'test/shard/strong/steps.test.ts',
+      file: 'test/shard/strong/strong-writes.test.ts',
       name: 'Steps: an idempotency record lasts its time, wherever it is, and whatever happens to its key',
     },
   },
@@ -274,24 +343,18 @@ export const bugs: readonly Bug[] = [
       name: 'Cluster: a shard that ends during a flush recovers the records from its log',
     },
   },
-  ...[
-    [
-      'writes alone to a partition that has other replicas',
-      'a thread that has not noticed a new member loses no write',
-    ],
-    [
-      'overwrites a key alone without a look into its tables',
-      'a founder that starts from old files replaces the values in its tables',
-    ],
-  ].map(
-    ([bug, title]): Bug => ({
-      name: bug!,
-      patch: {
-        file: 'src/replication/coordinator/coordinator.ts',
-        find: 'this.#options.member === undefined && bucket.consistency',
-        replace: 'isSoleHolder(this.#options.sharedRouting.at(partitionOfKey(key))) && bucket.consistency',
-      },
-      test: { file: 'test/replication/coordinator/cluster-of-one.test.ts', name: `Cluster of one: ${title}` },
-    }),
-  ),
+  {
+    name: 'writes alone to a partition that has other replicas',
+    plant: writeAlone,
+    test: clusterOfOne('a thread that has not noticed a new member loses no write'),
+  },
+  {
+    name: 'overwrites a key alone without a look into its tables',
+    plant() {
+      writeAlone()
+      const writing = handling(FrameKind.write)
+      stubIf(() => writing()?.has(EntryFlag.replicated) === false, TableFinder, 'seek', Seek.absent)
+    },
+    test: clusterOfOne('a founder that starts from old files replaces the values in its tables'),
+  },
 ]

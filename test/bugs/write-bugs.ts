@@ -10,7 +10,6 @@ import { DotAssigner } from '../../src/replication/coordinator/write-naming.ts'
 import { RemoteReplica } from '../../src/replication/replica/remote-replica.ts'
 import { ResponseBuilder } from '../../src/replication/router/response-builder.ts'
 import { StallWatch } from '../../src/replication/stall-watch.ts'
-import { ShardResults } from '../../src/shard/shard-results.ts'
 import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
 import { apply, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
 import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
@@ -29,7 +28,7 @@ import {
 } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { randomSweep } from './catchers.ts'
-import { wrap, wrapFunction, wrapGetter } from './inject.ts'
+import { wrap, wrapFunction } from './inject.ts'
 
 /** Changes each write before its node coordinates it. */
 function changeWrites(change: (write: QuorumWrite) => Partial<QuorumWrite>): void {
@@ -232,7 +231,15 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   },
   {
     name: 'assigns a dot to a write whose stamp is before the closed time',
-    plant: () => wrapGetter(ShardResults, 'closedMs', () => 0),
+    patch: {
+      file: 'src/shard/available-writes.ts',
+      find: '#closedMs(nowMs: number): number {',
+      replace: '$& return 0;',
+    },
+    test: {
+      file: 'test/shard/replicated-writes.test.ts',
+      name: 'Shard: a stamp before the closed time is not applied, and the response has that time',
+    },
     foundBySeed: 13,
   },
   {
