@@ -5,7 +5,6 @@ import { test } from 'node:test'
 import type { ErrorCode } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Durability } from '../../src/config.ts'
-import { recordBytesMaxOf } from '../../src/storage/log/log-control.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
@@ -30,6 +29,8 @@ function openFixture(
     durability,
     actor: { low: actor, high: 1 },
   })
+  // Real records reach half of a segment. Such small segments would reserve more for their dot sets.
+  Object.defineProperty(fixture.store, 'recordBytesMax', { value: segmentBytes / 2 })
   return { fixture: fixture.open(), disk }
 }
 
@@ -86,7 +87,7 @@ function assertHolds(
 }
 
 test('Store: at its memory budget it flushes, serves reads and stays within the budget', () => {
-  for (const bytes of [0, 60, 700, recordBytesMaxOf(segmentBytes) - 64]) {
+  for (const bytes of [0, 60, 700, 3500]) {
     const { fixture } = openFixture()
     const held = fill(fixture, bytes)
     assertHolds(fixture, held)
