@@ -119,6 +119,7 @@ export const damageBeforeTree = damageTest(
 export const damageBeforeJoin = damageTest(
   'damage during an exchange, between the comparison and the dot set that it joins. The lost keys are not deleted on other replicas',
 )
+export const batchesTest = (name: string) => ({ file: 'test/sim/cluster/batches.test.ts', name: `Batches: ${name}` })
 export const listsTest = (name: string) => ({ file: 'test/sim/cluster/list-sim.test.ts', name: `Lists: ${name}` })
 export const lists = listsTest('under all faults, acknowledged keys are listed once and deleted keys never')
 export const listsOfOthers = listsTest('a quorum of incomplete replicas lists each live key once, in order')

@@ -2,24 +2,28 @@
 
 import { keyText } from '../../src/base/bytes.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
-import { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
+import { EntryFlag } from '../../src/batch/entry.ts'
+import { handlerOf } from '../../src/batch/operation.ts'
+import { Result } from '../../src/batch/result.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
-import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
-import { DotAssigner } from '../../src/replication/coordinator/write-naming.ts'
-import { bucketNotHere, isTransientForRead, quorumNotMet } from '../../src/replication/quorum.ts'
+import { Replications } from '../../src/replication/coordinator/replications.ts'
+import { Writes } from '../../src/replication/coordinator/writes.ts'
+import { bucketNotHere, isTransientForRead, withOutcome } from '../../src/replication/quorum.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
+import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
-import { Forwards } from '../../src/replication/strong/forwards.ts'
-import { Promises } from '../../src/replication/strong/promises.ts'
+import { Router } from '../../src/replication/router/router.ts'
+import { LeaderRequests } from '../../src/replication/strong/leader-requests.ts'
+import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
-import { emptyVersionSet, isSameDigest, returnedToWriter } from '../../src/versions/version-set.ts'
+import { returnedToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
   allFaults,
+  batchesTest,
   bucketsTest,
   clusterSimTest,
   failover,
@@ -33,12 +37,7 @@ import {
   slowRepair,
   topologyRegression,
 } from './catchers.ts'
-import { during, overriding, stubIf, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
-
-const readGroupsTest = (name: string) => ({
-  file: 'test/sim/cluster/read-groups.test.ts',
-  name: `Read groups: ${name}`,
-})
+import { during, overriding, stubIf, withArguments, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
   {
@@ -63,8 +62,8 @@ export const bugs: readonly Bug[] = [
     name: 'signs contexts on workers with the wrong key',
     plant: () => wrapGetter(SharedRouting, 'clusterKey', (key) => new Uint8Array(key.length)),
     test: {
-      file: 'test/node/member/member-runner.test.ts',
-      name: 'Workers serve r=1 reads while node threads are stuck, with contexts valid on all nodes',
+      file: 'test/sim/cluster/coordinator-sim.test.ts',
+      name: 'Router: a context is signed with the key of the cluster',
     },
   },
   {
@@ -74,38 +73,46 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'confirms digests that differ',
-    plant: () => {
-      const isConfirming = during(ReplicaServer, 'receive')
-      wrapFunction(isSameDigest, (original, a, b) => isConfirming()?.[1].type === 'confirm' || original(a, b))
+    patch: {
+      file: 'src/replication/replica/local-shards.ts',
+      find: 'const isSame = hasDigest &&',
+      replace: 'const isSame = hasDigest || false &&',
     },
-    test: readGroupsTest('only the keys that differ are read in full'),
+    test: batchesTest('a replica returns only the records that differ'),
     foundBySeed: 1_000_000,
   },
   {
     name: 'confirms a record of an earlier term',
-    plant: () => wrap(Promises, 'isLatest', () => true),
-    test: readGroupsTest('a replica does not confirm a strong record once it has promised a later term'),
+    patch: {
+      file: 'src/replication/coordinator/reads.ts',
+      find: 'this.#promisedMax <= term',
+      replace: 'true',
+    },
+    test: batchesTest('a strong read asks more than a majority once a replica has promised a later term'),
   },
   {
     name: 'confirms digests in a partition that lost data',
-    plant: () => stubIf(during(LocalShards, 'readNow'), LocalShards, 'isResyncing', false),
-    test: readGroupsTest('a replica that lost its disk does not confirm that a key is absent'),
+    plant() {
+      const submitting = during(LocalShards, 'submit')
+      stubIf(() => submitting()?.[0].has(EntryFlag.hasDigest), LocalShards, 'isResyncing', false)
+    },
+    test: batchesTest('a replica that lost its disk does not confirm that a key is absent'),
   },
   {
     name: 'skips read repair',
     patch: {
-      file: 'src/replication/coordinator/quorum-read.ts',
-      find: '!isSameDigest(responses.get(node)!.digest, target)',
-      replace: 'false',
+      file: 'src/replication/coordinator/reads.ts',
+      find: 'positions.filter(isStale)',
+      replace: '[]',
     },
     test: slowRepair,
   },
   {
     name: 'does not wait for read repair',
     patch: {
-      file: 'src/replication/coordinator/quorum-read.ts',
-      find: 'responses.size - repairing.size',
-      replace: 'responses.size',
+      file: 'src/replication/coordinator/reads.ts',
+      find: 'repair.release()',
+      replace: "$&; this.#waiting = 0; if (!this.hasEnded && this.#phase === 'repairing') this.#evaluateRepair()",
     },
     test: slowRepair,
     foundBySeed: 1_000_000,
@@ -113,38 +120,44 @@ export const bugs: readonly Bug[] = [
   {
     name: 'ignores differing responses',
     patch: {
-      file: 'src/replication/coordinator/quorum-read.ts',
-      find: 'isSameDigest(response.digest, whole.digest)',
-      replace: 'true',
+      file: 'src/replication/coordinator/reads.ts',
+      find: 'this.#sameAs(31 - Math.clz32(responded), responded) !== responded',
+      replace: 'false',
     },
     test: allFaults,
   },
   {
     name: 'counts a failure as an ack',
     patch: {
-      file: 'src/replication/coordinator/write-acks.ts',
-      find: 'group.waiting.delete(from)',
-      replace: '$&; if (result instanceof SunwiseError) result = { isDurable: false }',
+      file: 'src/replication/coordinator/replications.ts',
+      find: 'const missing = this.#fallbacks & bit',
+      replace: 'if (result instanceof SunwiseError) result = new Result().create(0, 0); $&',
     },
     test: scenario('refused.txt'),
   },
   {
     name: 'reports a partial write as not applied',
-    plant: () =>
-      wrapFunction(quorumNotMet, (original, needed, acks, replicas, outcome) =>
-        original(needed, acks, replicas, outcome === 'partial' ? 'none' : outcome),
-      ),
+    patch: {
+      file: 'src/replication/coordinator/writes.ts',
+      find: 'withOutcome(error, this.#outcome)',
+      replace: "withOutcome(error, this.#outcome === 'partial' ? 'none' : this.#outcome)",
+    },
     test: allFaults,
   },
   {
     name: 'reports an unacknowledged forwarded write as not applied',
     plant: () =>
-      wrap(Forwards, 'send', (original, bucket, partition, request, deadlineMs, signal, done) =>
-        original(bucket, partition, request, deadlineMs, signal, (error, written) =>
-          done(
-            error?.code === 'TIMEOUT' ? new SunwiseError('TIMEOUT', error.message, { outcome: 'none' }) : error,
-            written,
-          ),
+      wrap(LeaderRequests, 'submit', (original, entry, handler, token) =>
+        original(
+          entry,
+          overriding(handler, {
+            onResult: (result) =>
+              handler.onResult(
+                result instanceof SunwiseError && result.code === 'TIMEOUT' ? withOutcome(result, 'none') : result,
+                token,
+              ),
+          }),
+          token,
         ),
       ),
     test: {
@@ -165,70 +178,74 @@ export const bugs: readonly Bug[] = [
   {
     name: 'does not fetch the last write of a client before the next one',
     plant: () =>
-      withOptions(QuorumWrites, ({ reads }) => ({
-        reads: {
-          read: (bucket, key, level, deadlineMs, done) =>
-            reads.read(bucket, key, level, deadlineMs, (error, found) =>
-              done(error, found && { ...found, set: emptyVersionSet }),
-            ),
-        },
-      })),
+      withArguments(Writes, (parts, reads, replications) => {
+        const empty = new Result().createWith(0, emptyRecord)
+        const read: typeof reads.read = (entry, purpose, handler, token) =>
+          reads.read(
+            entry,
+            purpose,
+            handlerOf((found) => handler.onResult(found instanceof Result ? empty : found, token)),
+            0,
+          )
+        return [parts, { read }, replications]
+      }),
     test: responses('a replica that missed the last write of a client fetches it before the next write'),
   },
   {
     name: 'leaves no hint before the deadline',
     patch: {
-      file: 'src/replication/coordinator/write-acks.ts',
-      find: 'if (group.hasResponded) this.#storeHints(group) } }',
-      replace: '} }',
+      file: 'src/replication/coordinator/replications.ts',
+      find: 'if (this.hasResponded && !this.hasEnded)',
+      replace: 'if (false)',
     },
     test: failover('an acked write leaves a hint for a silent replica long before its deadline'),
   },
   {
     name: 'needs only one ack',
-    patch: {
-      file: 'src/replication/coordinator/write-group.ts',
-      find: 'count >= acksNeeded(level, nodes.length)',
-      replace: 'count >= 1',
-    },
+    plant: () =>
+      wrap(Replications, 'replicate', (original, entry, ...rest) => {
+        entry.level = 1
+        original(entry, ...rest)
+      }),
     test: failover('fallbacks keep a sloppy write while one replica is up, then hand it over'),
   },
   {
     name: 'reports an unacknowledged local write as not applied',
     patch: {
       file: 'src/replication/replica/local-shards.ts',
-      find: "? 'none' : 'unknown'",
-      replace: "? 'none' : 'none'",
+      find: "isWrite ? 'unknown' : 'none'",
+      replace: "'none'",
     },
     test: allFaults,
   },
   {
     name: 'reports a write that a silent replica may have named as not applied',
-    plant: () =>
-      wrap(DotAssigner, 'assignDot', (original, request, nodes, deadlineMs, done) =>
-        original(request, nodes, deadlineMs, (named) => done({ ...named, mayHaveDuplicates: false })),
-      ),
+    patch: {
+      file: 'src/replication/coordinator/writes.ts',
+      find: "if (this.#outcome === 'none')",
+      replace: 'if (false)',
+    },
     test: {
-      file: 'test/replication/coordinator/quorum-write.test.ts',
-      name: 'QuorumWrites: a failure has the outcome none only if no replica can have the write',
+      file: 'test/replication/coordinator/writes.test.ts',
+      name: 'Writes: a failure has the outcome none only if no replica can have the write',
     },
   },
   {
     name: 'leaves no hint for a replica that missed a write',
-    plant: () => withOptions(QuorumWrites, ({ hints }) => ({ hints: overriding(hints, { missed: () => {} }) })),
+    plant: () => withOptions(Replications, ({ hints }) => ({ hints: overriding(hints, { missed: () => {} }) })),
     test: scenario('refused.txt'),
   },
   {
     name: 'accepts responses to its previous process',
-    plant: () => withOptions(PeerCalls, ({ random }) => ({ random: overriding(random, { u32: () => 0 }) })),
+    plant: () => withOptions(PeerBatches, ({ random }) => ({ random: overriding(random, { u32: () => 0 }) })),
     test: clusterSimTest('a restarted node ignores late responses to its previous process'),
   },
   {
     name: 'counts former replicas in a receipt',
     patch: {
-      file: 'src/replication/coordinator/write-group.ts',
-      find: '!replicaNodes.includes(ack.node)) continue',
-      replace: '!replicaNodes.includes(ack.node)) { nodes.push(ack); continue }',
+      file: 'src/replication/coordinator/replications.ts',
+      find: 'this.#acks & (this.#writers | this.#fallbacks)',
+      replace: 'this.#acks',
     },
     test: scenario('stale-epoch-write.txt'),
   },
@@ -305,24 +322,31 @@ export const bugs: readonly Bug[] = [
   {
     name: 'counts a late stale response',
     patch: {
-      file: 'src/replication/coordinator/quorum-read.ts',
-      find: 'read.waiting.delete(from)',
-      replace: '$&; if (!(response instanceof SunwiseError)) read.responses.set(from, response)',
+      file: 'src/replication/coordinator/reads.ts',
+      find: 'protected override clear',
+      replace: `onResult(result, token) {
+        const bit = this.#asked & ~this.#responded & (1 << ((token & 63) >>> 1))
+        if (!this.hasEnded && this.#phase === 'repairing' && bit !== 0 && result instanceof Result) {
+          this.#responded |= bit
+          this.#evaluateRepair()
+        }
+        super.onResult(result, token)
+      } $&`,
     },
     test: {
-      file: 'test/replication/coordinator/quorums.test.ts',
-      name: 'Quorums: a late, stale replica counts for a read only after it was repaired',
+      file: 'test/replication/coordinator/reads.test.ts',
+      name: 'Reads: a late, stale replica counts for a read only after it was repaired',
     },
   },
   {
     name: 'lets workers read a partition that is resyncing',
-    plant: () => stubIf(during(LocalShards, 'readNow'), ShardReader, 'isResyncing', false),
+    plant: () => stubIf(during(Router, 'get'), ShardReader, 'isResyncing', false),
     test: ownReadsOfLosses,
   },
   {
     name: 'responds from a partition that was dropped during the read',
     plant() {
-      const reading = during(Coordinator, 'get')
+      const reading = during(Router, 'get')
       const firstSeen = new WeakMap<object, number>()
       wrap(SharedRouting, 'at', (original, partition) => {
         const read = reading() ?? {}
@@ -331,7 +355,7 @@ export const bugs: readonly Bug[] = [
       })
     },
     test: {
-      file: 'test/replication/coordinator/own-reads.test.ts',
+      file: 'test/replication/router/key-reads.test.ts',
       name: 'A worker does not respond from partitions that are incomplete, moved away or being dropped',
     },
   },
@@ -342,7 +366,7 @@ export const bugs: readonly Bug[] = [
       wrapFunction(keyText, () => String(calls++))
     },
     test: {
-      file: 'test/replication/coordinator/batch.test.ts',
+      file: 'test/replication/router/batch.test.ts',
       name: 'runBatch() applies operations on one key in request order, whatever the order of responses',
     },
   },

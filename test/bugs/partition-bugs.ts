@@ -1,13 +1,16 @@
 /** Deliberate bugs in the lifecycle of a partition replica: moves, drops, loss and damage. */
+
 import { ByteReader } from '../../src/base/bytes.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
 import { NodeRecord } from '../../src/data-directory/node-record.ts'
 import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
 import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
 import { ReplicaManager } from '../../src/replication/repair/replica-manager.ts'
 import { ResyncList } from '../../src/replication/repair/resync-list.ts'
+import { EntryServer } from '../../src/replication/replica/entry-server.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import { encodePeerMessage } from '../../src/replication/replica/peer-message.ts'
+import { encodePartitionMessage } from '../../src/replication/replica/partition-messages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
 import { PartitionCompare } from '../../src/shard/partition-compare.ts'
@@ -157,7 +160,10 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'serves reads from a damaged partition',
-    plant: () => stubIf(during(LocalShards, 'read'), LocalShards, 'isResyncing', false),
+    plant() {
+      const submitting = during(LocalShards, 'submit')
+      stubIf(() => submitting()?.[0].kind === FrameKind.read, LocalShards, 'isResyncing', false)
+    },
     test: damageAlone,
   },
   {
@@ -194,6 +200,7 @@ export const bugs: readonly Bug[] = [
     plant() {
       withOptions(ReplicaManager, () => ({ repairFirst: () => {} }))
       withOptions(ReplicaServer, () => ({ repairFirst: () => {} }))
+      withOptions(EntryServer, () => ({ repairFirst: () => {} }))
       wrap(ShardPartitions, 'hasWrites', () => false)
     },
     test: lossTest('replacing a dead node completes although the new nodes lose their disks'),
@@ -214,8 +221,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'counts a resyncing replica for a move',
     plant: () =>
-      wrapFunction(encodePeerMessage, (original, message, ...rest) =>
-        original(message.type === 'compareResponse' ? { ...message, isResyncing: false } : message, ...rest),
+      wrapFunction(encodePartitionMessage, (original, message) =>
+        original(message.type === 'compareResponse' ? { ...message, isResyncing: false } : message),
       ),
     test: lossTest('after a lost disk, a move waits until a majority has the acknowledged writes'),
   },

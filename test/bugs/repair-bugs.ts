@@ -1,4 +1,5 @@
 /** Deliberate bugs in hints, exchanges and the repair budget. */
+import { FrameKind } from '../../src/batch/frame.ts'
 import { Membership } from '../../src/cluster/membership/membership.ts'
 import { AntiEntropy } from '../../src/replication/repair/anti-entropy.ts'
 import { HintLoader } from '../../src/replication/repair/hint-loader.ts'
@@ -9,6 +10,7 @@ import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
 import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
 import { ResyncList } from '../../src/replication/repair/resync-list.ts'
 import { RollbackCheck } from '../../src/replication/repair/rollback-check.ts'
+import { EntryServer } from '../../src/replication/replica/entry-server.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
@@ -135,8 +137,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'accepts hints for a lost partition before it knows the deletes',
     plant() {
-      const receiving = during(ReplicaServer, 'receive')
-      stubIf(() => receiving()?.[1].type === 'merge', LocalShards, 'isResyncing', false)
+      const receiving = during(EntryServer, 'receive')
+      stubIf(() => receiving()?.[2].kind === FrameKind.replicate, LocalShards, 'isResyncing', false)
     },
     test: regression('a very late hint to a replica that lost its disk does not undo a delete'),
   },

@@ -2,11 +2,13 @@
  * Deliberate bugs in writes that were chosen without a look at the simulator's checkers. They show
  * whether it finds mistakes that it was not built for.
  */
-import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
-import type { Acked, WriteTarget } from '../../src/replication/coordinator/write-group.ts'
-import { DotAssigner } from '../../src/replication/coordinator/write-naming.ts'
-import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
+import type { Handler } from '../../src/batch/entry.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
+import { handlerOf, nobody } from '../../src/batch/operation.ts'
+import { Result } from '../../src/batch/result.ts'
+import { Replications } from '../../src/replication/coordinator/replications.ts'
 import { apply, seenIn } from '../../src/versions/mutation.ts'
+import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import { compareStamps } from '../../src/versions/stamp.ts'
 import type { Bug } from './bug.ts'
 import { randomSweep } from './catchers.ts'
@@ -23,15 +25,19 @@ export const bugs: readonly Bug[] = [
   {
     name: 'acknowledges a second pass with the acks of the first',
     plant() {
-      const firstPasses = new WeakMap<WriteTarget, Acked>()
-      wrap(WriteAcks, 'collect', (original, target, bytes, node, response, check, done) => {
-        const first = firstPasses.get(target)
-        original(target, bytes, node, response, check, (error, acked) => {
-          if (first !== undefined) return
-          if (acked !== undefined) firstPasses.set(target, acked)
-          done(error, acked)
+      const firstPasses = new WeakMap<Handler, { readonly write: string; readonly acks: Result }>()
+      wrap(Replications, 'replicate', (original, entry, record, holder, flags, stampUs, handler, token) => {
+        const write = `${decodeMutation(entry.body)?.stamp?.id} ${entry.deadline}`
+        const first = firstPasses.get(handler)
+        const isSecond = entry.kind === FrameKind.write && first?.write === write
+        const keep = handlerOf((result) => {
+          if (result instanceof Result) firstPasses.set(handler, { write, acks: new Result().copy(result) })
+          handler.onResult(result, token)
         })
-        if (first !== undefined) done(undefined, first)
+        original(entry, record, holder, flags, stampUs, isSecond ? nobody : keep, token)
+        if (!isSecond) return
+        first.acks.flags = 0
+        handler.onResult(first.acks, token)
       })
     },
     test: randomSweep,
@@ -56,24 +62,20 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'forgets the silent replicas once another has assigned a dot',
-    plant: () =>
-      wrap(DotAssigner, 'assignDot', (original, request, nodes, deadlineMs, done) =>
-        original(request, nodes, deadlineMs, (named) =>
-          done(named.response instanceof Error ? named : { ...named, mayHaveDuplicates: false }),
-        ),
-      ),
+    patch: {
+      file: 'src/replication/coordinator/writes.ts',
+      find: 'this.#waitingCount-- this.#endAssigning()',
+      replace: "if (this.#outcome === 'unknown') this.#outcome = 'none'; this.nextRound()",
+    },
     test: randomSweep,
     foundBySeed: 8,
   },
   {
     name: 'does not say in an ack that the replica lost data',
-    plant() {
-      wrap(OwnReplica, 'write', (original, request, call, done) =>
-        original(request, call, (error, written) => done(error, written && { ...written, isResyncing: false })),
-      )
-      wrap(OwnReplica, 'merge', (original, request, call, done, dotSet) =>
-        original(request, call, (error, merged) => done(error, merged && { ...merged, isResyncing: false }), dotSet),
-      )
+    patch: {
+      file: 'src/replication/replica/local-shards.ts',
+      find: 'sent.flags |= EntryFlag.resyncing',
+      replace: 'sent.flags |= 0',
     },
     test: {
       file: 'test/sim/cluster/write-order.test.ts',

@@ -3,16 +3,15 @@
  * must find those with a seed. The others need rare coincidences, so a directed test catches them.
  */
 
-import { type QuorumWrite, QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
-import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
-import { hasWriters } from '../../src/replication/coordinator/write-group.ts'
-import { DotAssigner } from '../../src/replication/coordinator/write-naming.ts'
-import { RemoteReplica } from '../../src/replication/replica/remote-replica.ts'
+import { Result } from '../../src/batch/result.ts'
+import { Writes } from '../../src/replication/coordinator/writes.ts'
+import { ClusterMember } from '../../src/replication/member.ts'
+import { PauseGuard } from '../../src/replication/pause-guard.ts'
+import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
 import { ResponseBuilder } from '../../src/replication/router/response-builder.ts'
-import { StallWatch } from '../../src/replication/stall-watch.ts'
 import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
-import { apply, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
-import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
+import { apply, hasApplied } from '../../src/versions/mutation.ts'
+import { encodeMutation } from '../../src/versions/mutation-codec.ts'
 import { stableOf } from '../../src/versions/stability.ts'
 import { compareStamps } from '../../src/versions/stamp.ts'
 import {
@@ -27,21 +26,8 @@ import {
   type VersionSet,
 } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import { randomSweep } from './catchers.ts'
-import { wrap, wrapFunction } from './inject.ts'
-
-/** Changes each write before its node coordinates it. */
-function changeWrites(change: (write: QuorumWrite) => Partial<QuorumWrite>): void {
-  wrap(QuorumWrites, 'write', (original, write, done) => original({ ...write, ...change(write) }, done))
-}
-
-/** Changes each mutation on its way to the replica that names it. */
-function changeMutations(change: (mutation: Mutation) => Partial<Mutation>): void {
-  wrap(DotAssigner, 'assignDot', (original, request, ...rest) => {
-    const mutation = decodeMutation(request.mutation)!
-    original({ ...request, mutation: encodeMutation({ ...mutation, ...change(mutation) }) }, ...rest)
-  })
-}
+import { batchesTest, randomSweep } from './catchers.ts'
+import { during, overriding, wrap, wrapFunction } from './inject.ts'
 
 /** Changes the sets that reads and replicas merge. */
 function changeMerges(change: (set: VersionSet) => VersionSet): void {
@@ -109,61 +95,79 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   },
   {
     name: 'stamps a second pass above the last blind stamp of one replica only',
-    plant: () =>
-      wrap(WriteAcks, 'collect', (original, target, bytes, node, response, check, done) =>
-        original(target, bytes, node, response, check, (error, acked) =>
-          done(error, acked && { ...acked, conflicts: [] }),
-        ),
-      ),
+    patch: {
+      file: 'src/replication/coordinator/replications.ts',
+      find: 'laterStamp(seen.lastBlindStamp, set.lastBlindStamp)',
+      replace: 'seen.lastBlindStamp ?? set.lastBlindStamp',
+    },
     foundBySeed: 25,
   },
   {
     name: 'replaces nothing by dots in a second pass',
     plant: () =>
-      changeMutations(({ isBlind, context }) => (isBlind && context ? { context: { ...context, vector: [] } } : {})),
+      wrapFunction(encodeMutation, (original, mutation) => {
+        const { isBlind, context } = mutation
+        return original(isBlind && context ? { ...mutation, context: { ...context, vector: [] } } : mutation)
+      }),
     foundBySeed: 25,
   },
 
-  // Groups.
+  // Batches.
   {
-    name: 'takes the result of the first key of a group for all keys',
-    plant: () =>
-      wrap(RemoteReplica, 'mergeGroup', (original, request, call, done) =>
-        original(request, call, (error, results) =>
-          done(
-            error,
-            results?.map(() => results[0]!),
-          ),
-        ),
-      ),
-    test: {
-      file: 'test/sim/cluster/write-groups.test.ts',
-      name: 'Write groups: only the key that the first replica had missed takes a second pass',
+    name: 'takes the first ack of a batch for all its entries',
+    plant() {
+      const receiving = during(ClusterMember, 'receive')
+      const firsts = new WeakMap<object, Result>()
+      wrap(PeerBatches, 'receive', (original, node, result) => {
+        const first = firsts.get(receiving()!) ?? new Result().copy(result)
+        firsts.set(receiving()!, first)
+        first.id = result.id
+        original(node, first.bodyBytes === 0 ? first : result)
+      })
     },
+    test: batchesTest('only the key that the first replica had missed takes a second pass'),
   },
   {
-    name: 'groups writes that have different replicas',
-    plant: () => wrapFunction(hasWriters, () => true),
-    test: {
-      file: 'test/sim/cluster/write-groups.test.ts',
-      name: 'Write groups: each key reaches its own replicas in a larger cluster',
+    name: 'shares a route among partitions that have different replicas',
+    patch: {
+      file: 'src/replication/replica/routes.ts',
+      find: 'JSON.stringify([writers, readers])',
+      replace: "''",
     },
+    test: batchesTest('puts on five nodes share their messages, and each reaches its own replicas'),
+  },
+  {
+    name: 'sends each entry in a message of its own',
+    patch: {
+      file: 'src/replication/replica/peer-batches.ts',
+      find: 'peer.hasEntries = true',
+      replace: '$&; this.#send(peer)',
+    },
+    test: batchesTest('puts on five nodes share their messages, and each reaches its own replicas'),
   },
 
   // Clients that give up.
   {
     name: 'stamps a write again after its client has gone',
-    plant: () => changeWrites(({ signal }) => (signal?.aborted ? {} : { signal: undefined })),
+    plant: () =>
+      wrap(Writes, 'submit', (original, entry, handler, token) => {
+        const wasAborted = handler.isAborted?.(token) === true
+        original(entry, overriding(handler, { isAborted: () => wasAborted }), token)
+      }),
     foundBySeed: 1,
   },
   {
     name: 'stamps a write again directly after a pause',
-    plant: () => wrap(StallWatch, 'isCatchingUp', () => false),
+    plant: () => wrap(PauseGuard, 'holdsBack', () => false),
     foundBySeed: 11,
   },
   {
     name: 'stamps a write again after its deadline',
-    plant: () => changeWrites(({ deadlineMs }) => ({ deadlineMs: deadlineMs + 2000 })),
+    plant: () =>
+      wrap(Writes, 'submit', (original, entry, handler, token) => {
+        entry.deadline += 2000
+        original(entry, handler, token)
+      }),
     foundBySeed: 5,
   },
 
@@ -171,9 +175,10 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'returns no context for an absent key',
     plant: () =>
-      wrap(ResponseBuilder, 'ofFound', (original, ...args) => {
+      wrap(ResponseBuilder, 'ofRecord', (original, ...args) => {
         const response = original(...args)
-        return response.etag === undefined ? { ...response, context: undefined } : response
+        const { values, etag, receipt } = response
+        return etag === undefined ? { values, etag, context: undefined, receipt } : response
       }),
     foundBySeed: 5,
   },
@@ -195,7 +200,11 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   // Duplicates and repeats.
   {
     name: 'waits for a silent replica to assign a dot',
-    plant: () => wrap(DotAssigner, 'tick', () => {}),
+    patch: {
+      file: 'src/replication/coordinator/writes.ts',
+      find: "else if (this.#phase === 'assigning')",
+      replace: 'else if (false)',
+    },
     foundBySeed: 97,
   },
   {

@@ -3,6 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
+import { SipHash } from '../../../src/base/siphash.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import type {
   DataOperation,
@@ -12,11 +14,12 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../../src/replication/requests.ts'
+import { decodeContext } from '../../../src/versions/context.ts'
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { Channel, tap, tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
-import type { SimNode } from './sim-node.ts'
+import { clusterKey, type SimNode } from './sim-node.ts'
 
 function start(seed: string): ClusterSim {
   const sim = new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], keys: ['key'] })
@@ -41,6 +44,15 @@ test('Coordinator: a node with a wrong clock notices that, and still takes write
     client.put(first, 'key', `${jumpMs}`, { ttlMs: 86_400_000 })
     assert.deepEqual(client.values(second, 'key'), [`${jumpMs}`])
   }
+})
+
+test('Router: a context is signed with the key of the cluster', () => {
+  const sim = start('signed')
+  const key = Buffer.from('key')
+  const context = new SimClient(sim).get(sim.nodes[0]!, 'key').context!
+  const mac = new SipHash(clusterKey)
+  const decoded = decodeContext(mac, context, 0, context.length, partitionOfKey(key), sim.bucket.id, key, 0, key.length)
+  assert.equal(typeof decoded, 'object')
 })
 
 test('Coordinator: a batch applies operations on one key in order, at any node', () => {
