@@ -125,7 +125,8 @@ export class AvailableWrites {
     else record.setContentOfMutation(u8, i32, at)
     record.setDot(store.actor, counter, store.actors)
     const bytes = record.bytes(entry.keyBytes)
-    if (!record.isValid || bytes > store.recordBytesMax) return uncommon
+    // The router of a single node has checked the size of the value.
+    if (!record.isValid || (isReplicated && bytes > store.recordBytesMax)) return uncommon
     const growth = bytes - writer.oldMemoryBytes
     const sync = writer.mustSync()
     if (!writer.stage(record, bytes, growth, growth <= 0 || (isDelete && (exists || isDamaged)), sync)) return 'space'

@@ -1,5 +1,4 @@
 /** The memory budget: the store stays within it, and overwrites and deletes never use it up. */
-
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ErrorCode } from '../../src/base/errors.ts'
@@ -29,8 +28,6 @@ function openFixture(
     durability,
     actor: { low: actor, high: 1 },
   })
-  // Real records reach half of a segment. Such small segments would reserve more for their dot sets.
-  Object.defineProperty(fixture.store, 'recordBytesMax', { value: segmentBytes / 2 })
   return { fixture: fixture.open(), disk }
 }
 
