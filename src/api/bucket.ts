@@ -441,7 +441,7 @@ function errorOfTransaction(
   return new SunwiseError(error.code, message, { outcome: error.outcome, extra: { ...others, key, [kind]: own } })
 }
 
-/** A class instead of an object literal, for the reason given in single-replica-write.ts. */
+/** A class instead of an object literal, for the reason given in response-builder.ts. */
 class WrittenOperation {
   readonly written: Written | undefined
 

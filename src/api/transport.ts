@@ -31,7 +31,7 @@ export type WriteRequest = Checked<
 
 export type BatchRequest = Checked<BatchOptions>
 
-/** One operation of a batch or a transaction. A class, for the reason in single-replica-write.ts. */
+/** One operation of a batch or a transaction. A class, for the reason in response-builder.ts. */
 export class StoreOperation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKind> {
   readonly op: Op
   readonly key: string | Uint8Array

@@ -174,7 +174,7 @@ function writeOptionsOf(request: WriteRequest): WriteRequestOptions {
   }
 }
 
-/** A class instead of an object literal, for the reason given in single-replica-write.ts. */
+/** A class instead of an object literal, for the reason given in response-builder.ts. */
 class RouterOperation {
   readonly op: OperationOrCheck['op']
   readonly key: Uint8Array

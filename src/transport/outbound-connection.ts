@@ -53,6 +53,9 @@ import { StallTimeout } from './stall-timeout.ts'
  */
 const shortStaysMax = 3
 
+/** A message of this size fills a packet, so it gains nothing from waiting for others. */
+const packetBytes = 1400
+
 export class OutboundConnection {
   readonly address: string
   readonly #priority: Priority
@@ -146,7 +149,8 @@ export class OutboundConnection {
     this.#usedMs = nowMs
     this.#unheardSinceMs = Math.min(this.#unheardSinceMs, nowMs)
     counters.messagesSent++
-    this.#flushSoon()
+    if (message.length >= packetBytes && this.#state === 'up') this.#flush()
+    else this.#flushSoon()
     return true
   }
 

@@ -22,6 +22,7 @@
  *   0 u8 channel   1 u32 run   5 u64 position   13 body
  */
 import { pooledBytes } from '../../base/byte-pool.ts'
+import { putU32, putU64 } from '../../base/bytes.ts'
 import type { Network, Priority } from '../../env.ts'
 
 export type PeerNetworkOptions = {
@@ -55,6 +56,8 @@ export const Channel = {
 } as const
 /** Offset of the body in a data message. */
 export const dataBodyStart = 13
+/** Holds a data message until the network has copied it. A full batch fits. */
+const scratch = new Uint8Array(320 * 1024)
 /** Maximum number of non-members whose addresses are remembered for responses. */
 const nonMembersMax = 64
 
@@ -101,7 +104,9 @@ export class PeerNetwork {
     const { network, progress } = this.#options
     if (channel !== Channel.data) return network.send(address, framed(channel, bytes), priority)
     const { run, position } = progress()
-    return network.send(address, dataMessage(run, position, bytes), priority)
+    const length = dataBodyStart + bytes.length
+    const into = length <= scratch.length ? scratch.subarray(0, length) : undefined
+    return network.send(address, dataMessage(run, position, bytes, into), priority)
   }
 
   addressOf(nodeId: string): string | undefined {
@@ -120,18 +125,17 @@ export function framed(channel: number, bytes: Uint8Array): Uint8Array {
 }
 
 /** Adds the channel byte and the sender's progress to the body of a data message. */
-export function dataMessage(run: number, position: number, body: Uint8Array): Uint8Array {
-  const message = pooledBytes(dataBodyStart + body.length)
+export function dataMessage(
+  run: number,
+  position: number,
+  body: Uint8Array,
+  message: Uint8Array = pooledBytes(dataBodyStart + body.length),
+): Uint8Array {
   message[0] = Channel.data
   putU32(message, 1, run)
-  putU32(message, 5, position % 2 ** 32)
-  putU32(message, 9, position / 2 ** 32)
+  putU64(message, 5, position)
   message.set(body, dataBodyStart)
   return message
-}
-
-function putU32(bytes: Uint8Array, at: number, value: number): void {
-  for (let index = 0; index < 4; index++) bytes[at + index] = value >>> (8 * index)
 }
 
 /** Adds the channel byte to an admission message. */
