@@ -105,6 +105,8 @@ export type NodeFigures = {
   readonly memoryBytes: number
   /** Resident memory to plan for: `--memory` plus the runtime, without an application. */
   readonly memoryBytesMax: number
+  /** The partitions in which the node leads strong buckets, as far as it knows. */
+  readonly ledPartitions: number
 }
 
 /** What a node reports about itself. For a node that is down, these are its last known values. */

@@ -53,7 +53,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         isReading() ? done(undefined) : original(partition, term, done),
       )
     },
-    foundBySeed: 10,
+    foundBySeed: 30,
   },
   { name: 'uses its term again after a restart', plant: resumeTerms, foundBySeed: 6 },
   {
@@ -64,7 +64,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
           ? original(entry, purpose, handler, token, ...rest)
           : handler.onResult(new Result().create(ResultFlag.same, 0), token),
       ),
-    foundBySeed: 0,
+    foundBySeed: 8,
   },
   {
     name: 'needs a majority of only one group during a move',
@@ -77,7 +77,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
           : route
       })
     },
-    foundBySeed: 72,
+    foundBySeed: 88,
   },
   {
     name: 'lets a restored disk vote',
@@ -93,7 +93,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
           },
         }),
       })),
-    foundBySeed: 7,
+    foundBySeed: 17,
   },
   {
     name: 'does not record a failed condition',
@@ -111,7 +111,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         if (isClaim) entry.positions = StepKind.deleteIntent
         original(entry, ...rest)
       }),
-    foundBySeed: 4,
+    foundBySeed: 14,
   },
   {
     name: 'reads a key of a running transaction without its leader',
@@ -120,7 +120,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
       wrapFunction(isInTransactionAt, (original, ...args) => !isReading() && original(...args))
       wrapFunction(isSettled, (original, { metadata: _, ...set }, nowMs) => original(set, nowMs))
     },
-    foundBySeed: 4,
+    foundBySeed: 29,
   },
   {
     name: 'answers a read as the leader without confirming its term',
@@ -129,7 +129,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         if (record.length > emptyRecord.length) return original(entry, record, holder, flags, stampUs, handler, token)
         handler.onResult(new Result().create(0, 0).setReceipt(encodeReceipt(1, 1, 0, [])), token)
       }),
-    foundBySeed: 0,
+    foundBySeed: 8,
   },
   {
     name: 'runs Redis commands again when a node repeats them at a new leader',

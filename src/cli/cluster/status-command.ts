@@ -92,7 +92,7 @@ function statusText(
   { atMs, health, summary, impacts, nodes, problems, tasks }: ClusterStatus,
 ): string {
   const ago = (sinceMs: number): string => formatDuration(Math.max(0, atMs - sinceMs))
-  const heads = ['name', 'state', 'for', 'version', 'zone', 'keys', 'disk', 'disk free', 'memory']
+  const heads = ['name', 'state', 'for', 'version', 'zone', 'leads', 'keys', 'disk', 'disk free', 'memory']
   const sections = [
     // The summary has only the largest impacts.
     impacts.flatMap(({ message }) => (summary.includes(message.slice(1)) ? [] : `Also, ${message}.\n`)).join(''),
@@ -116,10 +116,10 @@ function stateOf({ state, liveness, condition }: NodeStatus): string {
   return text === 'up' ? state : `${state}, ${text}`
 }
 
-function factsOf({ version, zone, keys, diskBytes, diskFreeBytes, memoryBytes }: NodeStatus): string[] {
+function factsOf({ version, zone, ledPartitions, keys, diskBytes, diskFreeBytes, memoryBytes }: NodeStatus): string[] {
   const size = (bytes: number | undefined): string => (bytes === undefined ? '-' : formatBytes(bytes))
-  const count = keys === undefined ? '-' : formatCount(keys)
-  return [version ?? '-', zone || '-', count, size(diskBytes), size(diskFreeBytes), size(memoryBytes)]
+  const counts = [ledPartitions, keys].map((count) => (count === undefined ? '-' : formatCount(count)))
+  return [version ?? '-', zone || '-', ...counts, size(diskBytes), size(diskFreeBytes), size(memoryBytes)]
 }
 
 /** Formats the progress of a task with its time left, or with why it makes none. */

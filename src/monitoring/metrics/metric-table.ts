@@ -319,6 +319,11 @@ export const metricTable = {
       (member) => movesLeft(member.topology!),
     ),
     cluster(
+      'sunwise_led_partitions',
+      'Partitions in which this node leads strong buckets',
+      (member) => member.coordinator.leader.leadership.ledCount,
+    ),
+    cluster(
       'sunwise_left_over_partitions',
       'Partitions that this node no longer owns and is still handing over',
       (member) => member.replicaManager.leftOver.length,

@@ -54,7 +54,7 @@ export class NodeMetrics {
     return { clients: this.clientCertificateExpiryMs(), peers: this.member().peers?.certificateExpiryMs }
   }
 
-  figures(): Omit<NodeFigures, 'startedMs' | 'dataBytes'> {
+  figures(): Omit<NodeFigures, 'startedMs' | 'dataBytes' | 'ledPartitions'> {
     const { controls, disk, memoryBytesMax } = this.#node()
     return {
       keys: sumOverShards('sunwise_shard_keys', controls),

@@ -58,6 +58,7 @@ export type MemberView = {
    */
   readonly clock: Clock
   readonly isStarting: boolean
+  readonly ledPartitions: number
   /** The partitions in which this node may lack data. */
   readonly resyncing: readonly number[]
   /** The long-running work of this node. */
@@ -138,6 +139,7 @@ export class StatusMonitor {
     const figures: NodeFigures = {
       ...this.#options.metrics.figures(),
       dataBytes: bytesOf(ControlWord.liveKiB) + bytesOf(ControlWord.tableKiB),
+      ledPartitions: this.member?.ledPartitions ?? Limits.partitions,
       startedMs: 1000 * Math.floor((this.#nowMs - this.#hostClock.monotonicMs() + this.#startedMs) / 1000),
     }
     const own = this.#findings.filter(({ node }) => node === this.#name)

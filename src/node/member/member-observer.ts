@@ -72,6 +72,10 @@ export class MemberObserver implements MemberView {
     return this.#options.member()?.backlogs.latest ?? []
   }
 
+  get ledPartitions(): number {
+    return this.#options.member()?.coordinator.leader.leadership.ledCount ?? 0
+  }
+
   get resyncing(): readonly number[] {
     const held = this.#options.member()?.replicaManager.held ?? []
     return held.filter(({ isResyncing }) => isResyncing).map(({ partition }) => partition)

@@ -4,8 +4,9 @@
  *
  * Once the preferred replica of a partition has been healthy for a while, the leader lets its requests
  * finish, and sends that replica a `takeOver` entry. Meanwhile new requests get NOT_LEADER, so their
- * receivers try again a moment later, and none fails. If the replica is displaced again soon, the next
- * return waits twice as long.
+ * receivers try again a moment later, and none fails. The leader waits only briefly for each of the two
+ * steps, because any change of leader is safe. If the replica is displaced again soon, the next return
+ * waits twice as long.
  */
 import { Entry, type Handler } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -29,21 +30,24 @@ type Parts = CoordinatorParts & LeadershipOptions & { readonly localShards: Pick
 /** A preferred replica of partitions that this node leads. */
 type Preferred = { healthySinceMs: number; waitMs: number; returnedMs: number }
 
+/** A transfer pauses its partition until `untilMs`. Infinite: the pause is over, but the response is missing. */
+type Transfer = { untilMs: number; isAsked: boolean }
+
 const waitMsDefault = 30_000
 const waitMsMax = 600_000
 /** Partitions that change their leader at the same time. */
 const transfersMax = 32
 const scanMs = 500
-/** The time for the running requests to finish, and then for the other replica to take over. */
-const transferMsMax = 1000
+/** Maximum time that new requests wait for the running ones, and then for the other replica to take over. */
+const pauseMsMax = 150
+const takeOverMsMax = 2000
 
 export class Leadership {
   readonly #parts: Parts
   readonly #terms: Terms
   readonly #isBusy: (partition: number) => boolean
   readonly #preferred = new Map<string, Preferred>()
-  /** The partitions that are being transferred, and until when their requests may run. Infinite once asked. */
-  readonly #transfers = new Map<number, number>()
+  readonly #transfers = new Map<number, Transfer>()
   readonly #waitMsMin: number
   #scanAtMs = 0
 
@@ -58,7 +62,7 @@ export class Leadership {
 
   /** Whether the leader must take no further request of a partition. */
   isTransferring(partition: number): boolean {
-    return this.#transfers.size > 0 && this.#transfers.has(partition)
+    return this.#transfers.size > 0 && Number.isFinite(this.#transfers.get(partition)?.untilMs)
   }
 
   /** Number of partitions that this node leads, or would lead at their first strong request. */
@@ -97,16 +101,10 @@ export class Leadership {
       if (!routing.isAlive(node) || routing.isStalled(node)) preferred.healthySinceMs = nowMs
     }
     if (nowMs >= this.#scanAtMs) this.#scan(nowMs)
-    for (const [partition, untilMs] of this.#transfers) {
-      if (untilMs === Number.POSITIVE_INFINITY) continue
-      const node = this.#successorOf(partition)
-      if (node === undefined) this.#transfers.delete(partition)
-      else if (!this.#isBusy(partition)) this.#ask(partition, node, nowMs)
-      else if (untilMs <= nowMs) {
-        // Another attempt right away would keep the partition from serving.
-        this.#transfers.delete(partition)
-        this.#preferredOf(node, nowMs).healthySinceMs = nowMs
-      }
+    for (const [partition, transfer] of this.#transfers) {
+      const isOver = transfer.untilMs <= nowMs
+      if (!transfer.isAsked && (isOver || !this.#isBusy(partition))) this.#ask(partition, nowMs)
+      else if (isOver) transfer.untilMs = Number.POSITIVE_INFINITY
     }
   }
 
@@ -134,20 +132,22 @@ export class Leadership {
       const preferred = this.#preferredOf(node, nowMs)
       const isDue = nowMs - preferred.healthySinceMs >= preferred.waitMs && this.#transfers.size < transfersMax
       if (isDue && !this.#transfers.has(partition) && this.#reachesAll(partition))
-        this.#transfers.set(partition, nowMs + transferMsMax)
+        this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: false })
     }
     for (const [node, { returnedMs, healthySinceMs }] of this.#preferred) {
       if (!wanted.has(node) && nowMs - (returnedMs || healthySinceMs) > 2 * waitMsMax) this.#preferred.delete(node)
     }
   }
 
-  #ask(partition: number, node: string, nowMs: number): void {
+  #ask(partition: number, nowMs: number): void {
     const { routes, promises, replicas, clock } = this.#parts
-    this.#transfers.set(partition, Number.POSITIVE_INFINITY)
+    const node = this.#successorOf(partition)
+    if (node === undefined) return void this.#transfers.delete(partition)
+    this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: true })
     const entry = new Entry().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
     entry.term = promises.of(partition)
     entry.positions = routes.of(partition).self
-    entry.deadline = nowMs + transferMsMax
+    entry.deadline = nowMs + takeOverMsMax
     const handler = handlerOf((result) => {
       const preferred = this.#preferredOf(node, nowMs)
       this.#transfers.delete(partition)

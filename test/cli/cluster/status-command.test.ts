@@ -17,7 +17,14 @@ const bare = {
   partitions: 9,
   problems: [],
 } as const
-const figures = { keys: 1200, diskBytes: GiB, diskFreeBytes: 20 * GiB, memoryBytes: GiB / 4, memoryBytesMax: GiB }
+const figures = {
+  ledPartitions: 341,
+  keys: 1200,
+  diskBytes: GiB,
+  diskFreeBytes: 20 * GiB,
+  memoryBytes: GiB / 4,
+  memoryBytesMax: GiB,
+}
 const db1: NodeStatus = { ...bare, ...figures, name: 'db1', zone: 'west', version: '1.2.3' }
 const db2: NodeStatus = { ...bare, name: 'db2', zone: '', liveness: 'down', sinceMs: atMs - 12_000 }
 const well: ClusterStatus = {
@@ -72,10 +79,10 @@ test('status begins with one sentence, then lists nodes, problems and why work i
   assert.deepEqual(terminal.output.split('\n'), [
     'The disk is full on db1.',
     '',
-    'name  state    for    version  zone  keys   disk     disk free  memory',
-    'db1   up       1m05s  1.2.3    west  1,200  1.0 GiB  20.0 GiB   256 MiB',
-    'db2   down     12s    -        -     -      -        -          -',
-    'db3   joining  1m05s  1.2.3    west  1,200  1.0 GiB  20.0 GiB   256 MiB',
+    'name  state    for    version  zone  leads  keys   disk     disk free  memory',
+    'db1   up       1m05s  1.2.3    west  341    1,200  1.0 GiB  20.0 GiB   256 MiB',
+    'db2   down     12s    -        -     -      -      -        -          -',
+    'db3   joining  1m05s  1.2.3    west  341    1,200  1.0 GiB  20.0 GiB   256 MiB',
     '',
     'critical for 12s: the disk is full on db1',
     '  Free it',

@@ -45,7 +45,7 @@ test('A node outside a cluster has a status, with history only on request', asyn
   assert.deepEqual([health, summary], ['ok', 'All is well: the node is up.'])
   const { name, state, url, keys, samples, events } = nodes[0]!
   assert.deepEqual([name, state, url, keys], ['db1', 'standalone', 'https://[::1]:7070', 7])
-  assert.deepEqual([samples, events], [undefined, undefined])
+  assert.deepEqual([samples, events, nodes[0]!.ledPartitions], [undefined, undefined, 1024])
 })
 
 test('A problem begins and ends at once in the status, the warnings and the log', async () => {

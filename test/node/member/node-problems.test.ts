@@ -45,4 +45,8 @@ test('The status says that a node waits for a cluster, and is ok only when all v
   assert.equal((await fixture.request('a', 'POST', '/v1/cluster/init')).status, 200)
   await until('all is well', async () => (await statusAt(fixture, 'a')).health === 'ok')
   assert.equal((await fixture.read<{ voters: readonly string[] }>('a', '/v1/cluster')).voters.length, 3)
+  const led = (await statusAt(fixture, 'a')).nodes.map(({ ledPartitions }) => ledPartitions)
+  assert.deepEqual(led.toSorted(), [341, 341, 342])
+  const metrics = String((await fixture.request('a', 'GET', '/metrics')).body)
+  assert.match(metrics, /^sunwise_led_partitions 34[12]$/m)
 })

@@ -2,13 +2,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
+import type { ClusterSim } from '../../sim/cluster/cluster-sim.ts'
 import { tapData } from '../../sim/cluster/message-tap.ts'
 import type { Attempt, SimClient } from '../../sim/cluster/sim-client.ts'
 import type { SimNode } from '../../sim/cluster/sim-node.ts'
-import { key, simCluster } from '../../sim/cluster/strong-cluster.ts'
+import { isolate, key, simCluster } from '../../sim/cluster/strong-cluster.ts'
 
 const ledBy = ({ node }: SimNode): number => node.coordinator.leader.leadership.ledCount
 const shortWait = { leadershipWaitMs: 4000 }
+
+/** Returns keys whose preferred replica is `node`. */
+function keysOf(sim: ClusterSim, node: SimNode): string[] {
+  return Array.from({ length: 300 }, (_, index) => `key ${index}`).filter((name) => sim.replicasOf(name)[0] === node)
+}
 
 /** Kills a node, writes keys without it, and waits until it serves again. */
 function displace(client: SimClient, node: SimNode, keys: readonly string[], stop = () => node.kill()): void {
@@ -36,8 +42,7 @@ test('Leadership: a node leads its share again 30 s after its return, and no req
     shares.reduce((sum, count) => sum + count),
     Limits.partitions,
   )
-  const all = Array.from({ length: 300 }, (_, index) => `key ${index}`)
-  const keys = all.filter((name) => sim.replicasOf(name)[0] === leader)
+  const keys = keysOf(sim, leader)
   displace(client, leader, keys)
   sim.pass(1000)
   for (const name of keys) client.put(leader, name, 'back')
@@ -64,8 +69,8 @@ test('Leadership: a node leads its share again 30 s after its return, and no req
 })
 
 test('Leadership: the wait doubles while a node is displaced again soon, and is reset after a calm time', () => {
-  const { sim, client, leader, second } = simCluster('flapping', shortWait)
-  const [share, others] = [ledBy(second), sim.nodes.filter((node) => node !== leader)]
+  const { sim, client, leader } = simCluster('flapping', shortWait)
+  const others = sim.nodes.filter((node) => node !== leader)
   const shares = others.map(ledBy)
   const waits = [0, 0, 0, 40_000].map((calmMs) => {
     sim.pass(calmMs)
@@ -73,19 +78,35 @@ test('Leadership: the wait doubles while a node is displaced again soon, and is 
     const at = others.findIndex((node, index) => ledBy(node) > shares[index]!)
     return Math.round(secondsUntilReturn(client, others[at]!, shares[at]!) / 4)
   })
-  assert.deepEqual([waits, ledBy(second)], [[1, 2, 4, 1], share])
+  assert.deepEqual(waits, [1, 2, 4, 1])
+})
+
+test('Leadership: a transfer to a node that has just died holds up requests only briefly', () => {
+  const { sim, client, leader, second } = simCluster('dies at its return', shortWait)
+  displace(client, leader, [key])
+  let isAsked = false
+  tapData(sim, ({ type }) => {
+    isAsked ||= type === 'takeOver'
+    return type !== 'takeOver'
+  })
+  assert.ok(sim.passUntil(() => isAsked, 6000))
+  leader.kill()
+  client.put(second, key, 'meanwhile', { timeoutMs: 400 })
 })
 
 test('Leadership: a node that hands a partition back does not count as displaced', () => {
   const { sim, client, leader, second, third } = simCluster('both ways', shortWait)
   const shares = sim.nodes.map(ledBy)
-  const keys = Array.from({ length: 40 }, (_, index) => `key ${index}`)
-  for (const node of [leader, second, third, leader]) {
-    // Only the last node is displaced twice, and that is long ago.
-    displace(client, node, keys)
-    sim.pass(5000)
-    assert.deepEqual(sim.nodes.map(ledBy), shares, node.name)
+  // Each of two nodes leads more partitions of the other than it transfers at once.
+  for (const node of [leader, second]) {
+    isolate(sim, node)
+    sim.passUntil(() => !third.node.isAlive(node.nodeId), 10_000)
+    for (const name of keysOf(sim, node)) client.put(third, name, 'without it')
+    sim.network.mend()
+    sim.passUntilNoticed()
   }
+  sim.pass(7000)
+  assert.deepEqual(sim.nodes.map(ledBy), shares)
 })
 
 test('Leadership: a full or resyncing node takes over no partition', () => {

@@ -28,6 +28,11 @@ export function NodeTable({ status: { nodes, atMs } }: { status: ClusterStatus }
     { title: 'Zone', cell: ({ zone }) => zone || unknown },
     { title: 'Version', cell: ({ version }) => version ?? unknown },
     { title: 'Partitions', isRight: true, cell: ({ partitions }) => formatCount(partitions) },
+    {
+      title: 'Leads',
+      isRight: true,
+      cell: ({ ledPartitions: led }) => (led === undefined ? unknown : formatCount(led)),
+    },
     { title: 'Keys', isRight: true, cell: ({ keys }) => (keys === undefined ? unknown : formatCount(keys)) },
     {
       title: 'Memory',
