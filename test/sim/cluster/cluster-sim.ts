@@ -1192,8 +1192,12 @@ export class ClusterSim {
     const isQuiet = (): boolean =>
       this.#isNoticed &&
       this.nodes.every(
-        ({ node: { pendingCount, hints, repairs } }) =>
-          pendingCount === 0 && hints.count === 0 && !hints.isLoading && repairs.dirtyCount === 0,
+        ({ node: { pendingCount, coordinator, hints, repairs } }) =>
+          // The calls of a failed run count only by their bytes, until their deadline.
+          pendingCount + coordinator.pendingBytes === 0 &&
+          hints.count === 0 &&
+          !hints.isLoading &&
+          repairs.dirtyCount === 0,
       )
     // By then each waiting request has a response or has failed, and all messages have arrived.
     do this.pass(quietStepMs)
