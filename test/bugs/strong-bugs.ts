@@ -120,7 +120,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
       wrapFunction(isInTransactionAt, (original, ...args) => !isReading() && original(...args))
       wrapFunction(isSettled, (original, { metadata: _, ...set }, nowMs) => original(set, nowMs))
     },
-    foundBySeed: 29,
+    foundBySeed: 94,
   },
   {
     name: 'answers a read as the leader without confirming its term',

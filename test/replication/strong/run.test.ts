@@ -158,6 +158,20 @@ test('Run: a write waits for a running transaction, and a transaction for a runn
   }
 })
 
+test('Run: single reads see no key of a transaction before the others', () => {
+  const { sim, client, leader, second, third } = simCluster('half written')
+  for (const name of [a, b]) client.put(leader, name, 'old')
+  // The followers read each other, and get the new value of `b` late.
+  const release = tapData(sim, ({ type, to, entry }) =>
+    type === 'replicate' ? keyText(entry!.key) !== b : type !== 'read' || to !== leader.name,
+  )
+  sim.events.after(800, release)
+  transact(client, leader, put(a, 'new'), put(b, 'new'))
+  sim.pass(50)
+  assert.deepEqual([client.held(third, a), client.held(third, b)], ['new', 'old'])
+  assert.deepEqual([client.values(second, a), client.values(second, b)], [['new'], ['new']])
+})
+
 test('Run: a record that all replicas have is not read while an intent will replace it', () => {
   const { sim, client, leader, second, third, accept } = withStranded('open intent', undefined)
   // The next leader finds the key absent. Its transaction gets no further than the intent.

@@ -366,7 +366,8 @@ export class ClusterSim {
     if (options.lagsOnlyMerges === true) this.network.canLag = (bytes) => hasKind(bytes, FrameKind.replicate)
     // Otherwise the keys of a transaction would nearly always arrive together.
     if (options.faults.length > 0)
-      this.network.split = (bytes) => (this.random.chance(1, 2) ? splitBatch(bytes) : [bytes])
+      this.network.split = (bytes) =>
+        options.faults.includes('tear') || this.random.chance(1, 2) ? splitBatch(bytes) : [bytes]
     this.network.deliver = (from, to, bytes) => {
       this.note('m', from, to, bytes.length)
       this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes)
