@@ -61,6 +61,11 @@ function takeBuffer(bytes: number): Memory {
     idleBytes -= buffer.u8.length
     return buffer
   }
+  // Buffers of sizes that are no longer wanted would otherwise fill the pool for ever.
+  if (2 * idleBytes > idleBytesMax) {
+    for (const buffers of idle) buffers.length = 0
+    idleBytes = 0
+  }
   const memory = new ArrayBuffer((5 + (sizeClass & 3)) << (sizeClass >>> 2))
   return { u8: new Uint8Array(memory), i32: new Int32Array(memory) }
 }
