@@ -95,6 +95,7 @@ const resendMsMin = 300
 
 const noRequests: readonly LedRequest[] = []
 const done = new Result().create(0, 0)
+const span = new Span()
 const nameOf = (bucketId: number, key: Uint8Array): string => `${bucketId} ${keyText(key)}`
 
 export class Run extends Operation {
@@ -133,7 +134,6 @@ export class Run extends Operation {
   #resendAtMs = 0
   readonly #frames = new FrameReader()
   readonly #response = new Result()
-  readonly #span = new Span()
 
   constructor(parts: RunParts) {
     super()
@@ -161,6 +161,8 @@ export class Run extends Operation {
     this.#other.release()
     this.#receipt.release()
     this.#response.release()
+    // The reader would keep a released buffer alive.
+    this.#framesOf(done)
     if (this.#known.length > 0) this.#known.clear()
   }
 
@@ -320,7 +322,7 @@ export class Run extends Operation {
       while (record instanceof Result) record = frames.next()
       if (this.#hasResponded[index]) continue
       record = this.#inTerm(record ?? this.#noRecord())
-      replications.replicate(record, record.bodyIn(this.#span), self, ResultFlag.durable, 0, this, this.tokenFor(index))
+      replications.replicate(record, record.bodyIn(span), self, ResultFlag.durable, 0, this, this.tokenFor(index))
     }
   }
 
@@ -350,7 +352,7 @@ export class Run extends Operation {
     } else if (result.has(ResultFlag.unanimous) || !result.has(ResultFlag.same)) {
       const known = this.#prepareEntry(index).resizeBody(result.bodyBytes)
       if (!result.has(ResultFlag.unanimous)) known.kind = FrameKind.replicate
-      result.bodyIn(this.#span).copyTo(known.i32, known.bodyStart >>> 2)
+      result.bodyIn(span).copyTo(known.i32, known.bodyStart >>> 2)
       known.copyTo(this.#known.append(known.bytes))
       this.hold(known.bytes)
     }
@@ -387,7 +389,7 @@ export class Run extends Operation {
     const frames = this.#framesOf(this.#ran)
     this.requests = noRequests
     for (let index = 0; index < requests.length; index++) {
-      const response = this.#response.copy(frames.next() as Result).setReceipt(this.#receipt.receiptIn(this.#span))
+      const response = this.#response.copy(frames.next() as Result).setReceipt(this.#receipt.receiptIn(span))
       requests[index]!.onResult(response, requests[index]!.token)
     }
   }

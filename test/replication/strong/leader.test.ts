@@ -1,4 +1,4 @@
-/** The window of a leader for large records, with a shard that responds at once. */
+/** How a leader handles large records, with a shard that responds at once. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteBudget } from '../../../src/base/byte-budget.ts'
@@ -12,21 +12,22 @@ import { Routes } from '../../../src/replication/replica/routes.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import type { ResolvedBucket } from '../../../src/replication/requests.ts'
 import { Leader } from '../../../src/replication/strong/leader.ts'
+import { StepKind } from '../../../src/shard/strong/strong-writes.ts'
 import { bareMutation } from '../../../src/versions/mutation.ts'
-import { requestBytes, writeRequest } from '../../../src/versions/strong/request-codec.ts'
+import { encodeRequestTail, requestBytes, writeRequest } from '../../../src/versions/strong/request-codec.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { usedArrayBufferBytes } from '../../support/array-buffers.ts'
 import { bucketOf } from '../../support/bucket.ts'
 import { bytesOf } from '../../support/bytes.ts'
 
 const record = new Uint8Array(1024 * 1024)
-const noTail = new Uint8Array(0)
 const ack = new Result().create(0, 0)
 
 /** Returns the result of a step. A request gets a response, and writes `record`. */
-function stepped({ kind, bucketId, key }: Entry): Result {
+function stepped({ positions, bucketId, key }: Entry): Result {
   const frames = new FrameWriter()
   const written = new Entry().create(FrameKind.replicate, bucketId, key, record.length)
-  for (const frame of kind === FrameKind.apply ? [ack, written] : []) frame.copyTo(frames.append(frame.bytes))
+  for (const frame of positions === StepKind.run ? [ack, written] : []) frame.copyTo(frames.append(frame.bytes))
   return new Result().createWith(0, frames.written)
 }
 
@@ -78,11 +79,13 @@ function leaderFixture() {
     assert.ifError(result instanceof Result ? undefined : result)
     responses++
   })
-  const write = (bucket: ResolvedBucket, name: string, value: Uint8Array): void => {
+  const write = (bucket: ResolvedBucket, name: string, value: Uint8Array, ...others: string[]): void => {
     const key = bytesOf(name)
-    const request = { writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }] }
-    const entry = new Entry().create(FrameKind.apply, bucket.id, key, requestBytes(request, noTail))
-    writeRequest(entry.u8, entry.bodyStart, request, noTail)
+    const checks = others.map((other) => ({ key: bytesOf(other), mutation: bareMutation('check') }))
+    const request = { writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }, ...checks] }
+    const tail = encodeRequestTail(request)
+    const entry = new Entry().create(FrameKind.apply, bucket.id, key, requestBytes(request, tail))
+    writeRequest(entry.u8, entry.bodyStart, request, tail)
     entry.deadline = parts.clock!.monotonicMs() + 1000
     leader.submit(entry, handler, 0)
   }
@@ -106,4 +109,14 @@ test('Leader: records as large as their requests need no window', () => {
   const { sent, write } = leaderFixture()
   for (let index = 0; index < 10; index++) write(strong(1), `key ${index}`, record)
   assert.equal(sent.length, 10)
+})
+
+test('Leader: requests and runs that have ended keep no large buffers', () => {
+  const { sent, write, responses } = leaderFixture()
+  const before = usedArrayBufferBytes()
+  for (let index = 0; index < 32; index++) write(strong(1), `{${index}}a`, record, `{${index}}b`)
+  while (sent.length > 0) sent.shift()!()
+  const keptBytes = usedArrayBufferBytes() - before
+  assert.equal(responses(), 32)
+  assert.ok(keptBytes < 8 * record.length, `${keptBytes} bytes are still in use`)
 })
