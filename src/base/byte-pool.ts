@@ -5,7 +5,7 @@
  *
  * A pool belongs to one thread. Large arrays get a buffer of their own.
  */
-import { copyBytes, copyOf } from './bytes.ts'
+import { copyBytes } from './bytes.ts'
 
 const blockBytes = 64 * 1024
 /**
@@ -13,8 +13,6 @@ const blockBytes = 64 * 1024
  * block's end.
  */
 const pooledBytesMax = 4 * 1024
-/** Wasting fewer bytes than this is cheaper than a copy. */
-const smallBytes = 256
 
 export class BytePool {
   #block = new ArrayBuffer(blockBytes)
@@ -48,12 +46,4 @@ export function pooledCopyOf(bytes: Uint8Array, start = 0, end: number = bytes.l
   const copy = pool.allocate(end - start)
   copyBytes(bytes, start, copy, 0, end - start)
   return copy
-}
-
-/**
- * Returns `bytes`, or a copy of them if they are a small part of a larger buffer. Call it for data
- * that is kept, so that the rest of the buffer can be freed.
- */
-export function keptBytesOf(bytes: Uint8Array): Uint8Array {
-  return bytes.buffer.byteLength > 2 * bytes.length + smallBytes ? copyOf(bytes) : bytes
 }

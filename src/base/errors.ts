@@ -160,24 +160,8 @@ export function messageOf(code: ErrorCode): string {
 
 const codes = Object.keys(ErrorTable) as ErrorCode[]
 
-/**
- * Numbers the codes for frames between threads of one process. The numbers can change with any
- * release, so they never reach a disk or another node. 0 means success.
- */
+/** Numbers the codes from 1, for the counters of one process. The numbers can change with any release. */
 export const errorNumberOf: ReadonlyMap<ErrorCode, number> = new Map(codes.map((code, index) => [code, index + 1]))
-
-/** Returns the code of a number from `errorNumberOf`. An unknown number is a bug of the sender. */
-export function errorCodeOf(number: number): ErrorCode {
-  return codes[number - 1] ?? 'INTERNAL'
-}
-
-/** Numbers the outcomes for frames between threads. */
-export const OutcomeNumber = { none: 0, partial: 1, unknown: 2 } as const satisfies Record<Outcome, number>
-
-/** Returns the outcome of a number from `OutcomeNumber`. */
-export function outcomeOf(number: number): Outcome {
-  return number === 0 ? 'none' : number === 1 ? 'partial' : 'unknown'
-}
 
 /**
  * Returns `error` with another outcome. Use it when part of a call fails after earlier parts have

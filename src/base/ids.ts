@@ -4,7 +4,6 @@
  * store it as a little-endian u64.
  */
 import { assert } from './assert.ts'
-import type { ByteReader, ByteWriter } from './bytes.ts'
 
 declare const brand: unique symbol
 type Branded<Base, Name extends string> = Base & { readonly [brand]: Name }
@@ -28,14 +27,4 @@ export const noId = '0000000000000000'
 
 export function idOf(low: number, high: number): string {
   return high.toString(16).padStart(8, '0') + low.toString(16).padStart(8, '0')
-}
-
-export function writeId(writer: ByteWriter, id: string): void {
-  writer.u32(Number.parseInt(id.slice(8), 16))
-  writer.u32(Number.parseInt(id.slice(0, 8), 16))
-}
-
-export function readId(reader: ByteReader): string {
-  const low = reader.u32()
-  return idOf(low, reader.u32())
 }

@@ -4,7 +4,7 @@
  * fit. The producer never blocks and wakes no thread: it tells its owner when to ring a bell.
  */
 import { assert } from './assert.ts'
-import { copyBytes, copyWords } from './bytes.ts'
+import { copyWords } from './bytes.ts'
 import {
   FrameKind,
   firstPrefixBytes,
@@ -143,18 +143,6 @@ export class RingProducer {
     } else {
       this.#commitInRing(FrameKind.whole, bytes)
     }
-  }
-
-  /**
-   * Sends a copy of `bytes[start, end)`. Returns false if the ring buffer and the outbox are full.
-   */
-  send(bytes: Uint8Array, start: number, end: number): boolean {
-    assert(start >= 0 && start <= end && end <= bytes.length, 'RingProducer.send() requires a range within the buffer')
-    const at = this.reserveOrQueue(end - start)
-    if (at < 0) return false
-    copyBytes(bytes, start, this.#targetU8, at, end - start)
-    this.commit()
-    return true
   }
 
   /**

@@ -17,12 +17,10 @@ export class BucketTable implements BucketAdmin {
    */
   isCurrent: () => boolean = () => true
   #byName: Map<string, ResolvedBucket>
-  #byId: Map<number, ResolvedBucket>
   readonly #calls: AdminCalls
 
   constructor(buckets: readonly ResolvedBucket[], calls: AdminCalls) {
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
-    this.#byId = new Map(buckets.map((bucket) => [bucket.id, bucket]))
     this.#calls = calls
   }
 
@@ -38,10 +36,6 @@ export class BucketTable implements BucketAdmin {
 
   all(): readonly ResolvedBucket[] {
     return [...this.#byName.values()]
-  }
-
-  withId(id: number): ResolvedBucket | undefined {
-    return this.#byId.get(id)
   }
 
   put(
@@ -60,6 +54,5 @@ export class BucketTable implements BucketAdmin {
   replace(buckets: readonly ResolvedBucket[]): void {
     this.version++
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
-    this.#byId = new Map(buckets.map((bucket) => [bucket.id, bucket]))
   }
 }

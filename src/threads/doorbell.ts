@@ -89,12 +89,6 @@ export class Doorbell {
     for (const port of this.#ports) port?.unref()
   }
 
-  /** Makes the connections keep the thread alive again, which is the default. */
-  ref(): void {
-    this.#isReferenced = true
-    for (const port of this.#ports) port?.ref()
-  }
-
   /** Disconnects all threads. */
   [Symbol.dispose](): void {
     for (let peer = 0; peer < this.#ports.length; peer++) this.disconnect(peer as ThreadId)

@@ -7,8 +7,7 @@
  *
  * If the dot set covers a dot but the replica lacks its version, that version has been replaced. So
  * a replica can forget deleted keys entirely and still refuse their versions when these arrive late
- * (`joinWithDotSet`). The difference of two dot sets names the writes that one replica has and the
- * other lacks.
+ * (`joinWithDotSet`).
  *
  * The rule for callers: **a dot set is never ahead of the data.** Add a dot only in the group
  * commit that holds its version. Join another replica's dot set only after everything that it
@@ -46,9 +45,6 @@ const noBits = new Uint32Array(0)
  * An empty bitmap up to this size is kept for later out-of-order dots. A larger one is released.
  */
 const keptWordsMax = 32
-
-/** A run of dots of one actor, from `first` to `last` inclusive. */
-export type DotRange = { readonly actor: ActorIndex; readonly first: number; readonly last: number }
 
 /** Why bytes are not a dot set. `actor`: the actor table has no space for one of its actors. */
 export type DotSetFault = 'version' | 'length' | 'order' | 'form' | 'actor'
@@ -246,39 +242,6 @@ export class DotSet {
       ours.raiseBase(theirs.base)
       for (let counter = theirs.base + 1; counter <= theirs.top; counter++) if (theirs.has(counter)) ours.add(counter)
     }
-  }
-
-  /**
-   * Returns the dots that are here and not in `other`, which that replica lacks. They are ascending
-   * by actor and counter, in at most `rangesMax` runs. Call again after sending these to get the
-   * rest.
-   */
-  subtract(other: DotSet, rangesMax: number): DotRange[] {
-    const missing: DotRange[] = []
-    for (const ours of this.#entries) {
-      const { actor } = ours
-      const theirs = other.#find(actor)
-      const theirBase = theirs?.base ?? 0
-      const theirTop = theirs?.top ?? 0
-      let first = 0
-      let counter = theirBase + 1
-      const end = (): void => {
-        if (first !== 0) missing.push({ actor, first, last: counter - 1 })
-        first = 0
-      }
-      for (; counter <= ours.top && missing.length < rangesMax; counter++) {
-        if (!ours.has(counter) || theirs?.has(counter)) end()
-        else {
-          if (first === 0) first = counter
-          // The other dot set has nothing above this dot, so all dots up to our base belong to one
-          // run.
-          if (counter > theirTop && counter < ours.base) counter = ours.base
-        }
-      }
-      if (missing.length < rangesMax) end()
-      if (missing.length >= rangesMax) break
-    }
-    return missing
   }
 
   /** Encodes the dot set. Equal dot sets have equal bytes on every node. */

@@ -87,40 +87,10 @@ export class HashTree {
     return halves
   }
 
-  /**
-   * Returns the children of these inner nodes that differ from another tree. `halves` are the other
-   * tree's `children`.
-   */
-  differing(nodes: readonly number[], halves: Int32Array): number[] {
-    assert(halves.length === 2 * treeArity * nodes.length, 'There must be hash halves for all children')
-    const differing: number[] = []
-    let at = 0
-    for (const node of nodes) {
-      for (let child = treeArity * node + 1; child <= treeArity * (node + 1); child++, at += 2) {
-        if (halves[at] !== this.low(child) || halves[at + 1] !== this.high(child)) differing.push(child)
-      }
-    }
-    return differing
-  }
-
   /** Whether both trees are equal. */
   equals(other: HashTree): boolean {
     const others = other.#words
     return this.#words === others || this.#words.every((word, index) => word === others[index])
-  }
-
-  /** Whether each inner node is the sum of its children. Used to detect damaged memory. */
-  isWhole(): boolean {
-    for (let node = 0; node < firstLeaf; node++) {
-      let low = 0
-      let high = 0
-      for (let child = treeArity * node + 1; child <= treeArity * (node + 1); child++) {
-        low = (low + this.low(child)) | 0
-        high = (high + this.high(child)) | 0
-      }
-      if (low !== this.low(node) || high !== this.high(node)) return false
-    }
-    return true
   }
 }
 

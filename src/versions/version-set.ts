@@ -624,14 +624,6 @@ export function isSameDigest(a: Digest, b: Digest): boolean {
   return a.low === b.low && a.high === b.high
 }
 
-/** Returns the digest of a set with this single version, without building the set. */
-export function digestOfDot(actorLow: number, actorHigh: number, counter: number, isTombstone: boolean): Digest {
-  const sum = { low: 0, high: 0 }
-  addDotDigest(sum, actorLow, actorHigh, counter, isTombstone)
-  keepFromZero(sum)
-  return sum
-}
-
 /** Only the empty set has the digest 0, 0. */
 export function keepFromZero(sum: MutableDigest): void {
   if (sum.low === 0 && sum.high === 0) sum.low = 1

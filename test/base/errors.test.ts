@@ -1,15 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { errorTable, pageWith, reservedErrorCodes, sectionOf, tableRows } from '../../docs/scripts/readme.ts'
-import {
-  type ErrorCode,
-  ErrorTable,
-  errorCodeOf,
-  errorNumberOf,
-  OutcomeNumber,
-  outcomeOf,
-  SunwiseError,
-} from '../../src/base/errors.ts'
+import { type ErrorCode, ErrorTable, errorNumberOf, SunwiseError } from '../../src/base/errors.ts'
 
 const codes = Object.keys(ErrorTable) as ErrorCode[]
 
@@ -69,19 +61,6 @@ test('SunwiseError takes its properties from the error table, but accepts anothe
   assert.ok(error instanceof Error)
 })
 
-test('Error codes and outcomes round-trip as numbers, and unknown numbers have a fallback', () => {
-  const numbers = codes.map((code) => errorNumberOf.get(code)!)
-  assert.deepEqual(
-    numbers.map((number) => errorCodeOf(number)),
-    codes,
-  )
-  assert.ok(
-    numbers.every((number) => number > 0 && number < 0x10000),
-    '0 is success, and a frame has 16 bits',
-  )
-  assert.equal(errorCodeOf(0), 'INTERNAL')
-  assert.equal(errorCodeOf(codes.length + 1), 'INTERNAL')
-  for (const outcome of ['none', 'partial', 'unknown'] as const)
-    assert.equal(outcomeOf(OutcomeNumber[outcome]), outcome)
-  assert.equal(outcomeOf(255), 'unknown', 'An unknown outcome number must not be read as "none"')
+test('Error codes are numbered from 1, without gaps', () => {
+  for (const [index, code] of codes.entries()) assert.equal(errorNumberOf.get(code), index + 1)
 })

@@ -13,6 +13,7 @@ import type { RingHandler } from '../../src/base/ring-consumer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
 import { fc } from '../support/property.ts'
+import { sendCopy } from '../support/ring-send.ts'
 import { scale } from '../tier.ts'
 
 const messageBytesMax = 1 << 20
@@ -75,7 +76,8 @@ test('createRing() uses the documented layout of header, frames, padding and pie
 
   // A message of 40 bytes in pieces of at most 24 bytes: the prefix and 16 bytes, then 24.
   assert.ok(
-    producer.send(
+    sendCopy(
+      producer,
       Uint8Array.from({ length: 40 }, (_, index) => index),
       0,
       40,
@@ -159,8 +161,6 @@ test('RingProducer refuses misuse: too many bytes, commit without or beyond a re
   assert.throws(() => producer.commit(9), AssertionError)
   producer.publish()
   assert.throws(() => producer.commit(), AssertionError, 'publish() cancels the open reservation')
-  assert.throws(() => producer.send(new Uint8Array(4), 2, 5), AssertionError)
-  assert.throws(() => producer.send(new Uint8Array(4), 3, 2), AssertionError)
 })
 
 test('RingProducer.reserve() fills the ring buffer completely, then returns -1 until space is released', () => {
@@ -289,7 +289,7 @@ test('RingConsumer releases the buffer of a large message after delivery', () =>
   const { producer, consumer } = pairOf(1024)
   const sizes: number[] = []
   for (const bytes of [900, 100_000, 300]) {
-    assert.ok(producer.send(new Uint8Array(bytes), 0, bytes))
+    assert.ok(sendCopy(producer, new Uint8Array(bytes), 0, bytes))
     while (producer.outboxBytes > 0 || sizes.at(-1) !== bytes) {
       producer.publish()
       consumer.drain((_u8, _i32, _start, length) => sizes.push(length), 100)
@@ -304,18 +304,18 @@ test('The outbox is bounded: it refuses a message that does not fit', () => {
   const { producer, consumer } = pairOf(1024, 4096)
   const sizes: number[] = []
   const note: RingHandler = (_u8, _i32, _start, bytes) => sizes.push(bytes)
-  assert.ok(producer.send(new Uint8Array(3000), 0, 3000))
+  assert.ok(sendCopy(producer, new Uint8Array(3000), 0, 3000))
   assert.equal(producer.reserve(8), -1, 'a new message must not overtake a queued one')
-  assert.ok(producer.send(new Uint8Array(8), 0, 8), 'a small message fits into the outbox behind the large one')
-  assert.equal(producer.send(new Uint8Array(3000), 0, 3000), false)
+  assert.ok(sendCopy(producer, new Uint8Array(8), 0, 8), 'a small message fits into the outbox behind the large one')
+  assert.equal(sendCopy(producer, new Uint8Array(3000), 0, 3000), false)
   assert.ok(producer.outboxBytes <= 4096)
   for (let iteration = 0; iteration < 20; iteration++) {
     producer.publish()
     consumer.drain(note, 100)
   }
   assert.deepEqual(sizes, [3000, 8])
-  assert.ok(producer.send(new Uint8Array(9000), 0, 9000), 'an empty outbox takes one message above its bound')
-  assert.equal(producer.send(new Uint8Array(1), 0, 1), false)
+  assert.ok(sendCopy(producer, new Uint8Array(9000), 0, 9000), 'an empty outbox takes one message above its bound')
+  assert.equal(sendCopy(producer, new Uint8Array(1), 0, 1), false)
 })
 
 // The model is the list of committed messages. Every step checks the ring buffer against it.
@@ -583,7 +583,7 @@ test('The producer misses no wakeup when one side interrupts the other at any at
       const handler: RingHandler = (_u8, _i32, _start, bytes) => sizes.push(bytes)
       while (producer.reserve(24) >= 0) producer.commit()
       producer.publish()
-      assert.ok(producer.send(new Uint8Array(2000), 0, 2000))
+      assert.ok(sendCopy(producer, new Uint8Array(2000), 0, 2000))
       let hasProducerBell = false
       let hasConsumerBell = false
       const publish = (): void => {

@@ -37,6 +37,7 @@ import { DotSet } from '../../src/versions/dot-set.ts'
 import type { Vector, VectorEntry } from '../../src/versions/version-set.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
+import { sendCopy } from '../support/ring-send.ts'
 import { logDirectory, seal } from '../support/sim-store.ts'
 import { readLog, StoreFixture } from '../support/store-fixture.ts'
 import { fuzz } from './fuzzing.ts'
@@ -268,7 +269,7 @@ fuzz('a ring buffer of any bytes is corrupt or gives messages within their bound
     const producer = new RingProducer(region, { outboxBytesMax: 4096, messageBytesMax })
     const consumer = new RingConsumer(region, { messageBytesMax })
     for (let lap = 0; lap < laps; lap++) {
-      producer.send(new Uint8Array(80), 0, 80)
+      sendCopy(producer, new Uint8Array(80), 0, 80)
       producer.publish()
       consumer.drain(() => {}, 10)
     }
@@ -279,7 +280,7 @@ fuzz('a ring buffer of any bytes is corrupt or gives messages within their bound
     const random = new SeededRandom(laps)
     for (let message = 0; message < 6; message++) {
       const bytes = new Uint8Array(random.below(laps === 3 ? 300 : 60)).fill(message)
-      producer.send(bytes, 0, bytes.length)
+      sendCopy(producer, bytes, 0, bytes.length)
     }
     producer.publish()
     const copy = new Uint8Array(8 + capacityBytes)

@@ -8,10 +8,10 @@ import { FrameKind } from '../../src/batch/frame.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { highHalf, joinHalves, listCommandBytes, recordsResponseBytes } from '../../src/shard/command.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
-import { digestOfDot } from '../../src/versions/version-set.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, fromHex, hex, toHex } from '../support/bytes.ts'
+import { digestOfDot } from '../support/dot-digest.ts'
 import { bucketOf, ShardFixture, send } from '../support/shard-fixture.ts'
 
 const bucket = bucketOf({ id: 0x8000_0007 as BucketId, valueBytesMax: 0x20_0000 })

@@ -20,6 +20,7 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { toHex } from '../support/bytes.ts'
 import { mergeEntry, submit, writeEntry } from '../support/entries.ts'
+import { isWholeTree } from '../support/hash-trees.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
 
 const key = Buffer.from('{tag}key')
@@ -191,7 +192,7 @@ test('Shard: the hash tree follows each merge, and a restart rebuilds it identic
   node.start()
   sim.pass(500)
   assert.equal(halvesOf(sim, node), second, 'A rebuilt tree has the same hash')
-  assert.ok(node.shard.store.partitions.trees.treeOf(partition)!.isWhole())
+  assert.ok(isWholeTree(node.shard.store.partitions.trees.treeOf(partition)!))
 })
 
 test('Shard: writes to a deleted bucket do not change the hash tree', () => {

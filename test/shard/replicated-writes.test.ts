@@ -56,7 +56,8 @@ class Replica {
 
   get held(): VersionSet {
     const { store, replica } = this.fixture
-    return store.setAt(store.find(partition, replica.hashOf(mergeEntry(key, key)), 1, key, 0, key.length))
+    store.find(partition, replica.hashOf(mergeEntry(key, key)), 1, key, 0, key.length)
+    return store.setOf(store.found)
   }
 
   decoded(bytes: Uint8Array): VersionSet {

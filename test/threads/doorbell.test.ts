@@ -88,22 +88,19 @@ test('Doorbell.unref() lets a connected thread exit, without it the thread stays
     bell.connect(0, port)
     peer.unref()
     if (workerData === 'after') bell.unref()
-    if (workerData === 'taken back') { bell.unref(); bell.ref() }
     parentPort.postMessage('connected')
   `
   const run = (when: string): Worker =>
     new Worker(new URL(`data:text/javascript,${encodeURIComponent(source)}`), { workerData: when })
   for (const when of ['before', 'after']) await within(`a thread ends: ${when}`, once(run(when), 'exit'))
-  for (const when of ['never', 'taken back']) {
-    const worker = run(when)
-    let hasEnded = false
-    worker.once('exit', () => {
-      hasEnded = true
-    })
-    await within('the thread is connected', once(worker, 'message'))
-    // An idle thread would exit before another thread has started and exited.
-    await within('another thread ends', once(run('before'), 'exit'))
-    assert.equal(hasEnded, false, when)
-    await worker.terminate()
-  }
+  const worker = run('never')
+  let hasEnded = false
+  worker.once('exit', () => {
+    hasEnded = true
+  })
+  await within('the thread is connected', once(worker, 'message'))
+  // An idle thread would exit before another thread has started and exited.
+  await within('another thread ends', once(run('before'), 'exit'))
+  assert.equal(hasEnded, false)
+  await worker.terminate()
 })

@@ -8,6 +8,7 @@ import { test } from 'node:test'
 import { createRing } from '../../src/base/ring-buffer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
+import { sendCopy } from '../support/ring-send.ts'
 import { scale } from '../tier.ts'
 import type { Role, Traffic } from './ring-peer.ts'
 import { CheckingConsumer, consume, Draw, defaultTraffic, messageBytesMax, Peer, pause, produce } from './ring-peer.ts'
@@ -201,6 +202,6 @@ test('A terminated consumer lets the ring buffer fill up, and a new ring buffer 
   const producer = new RingProducer(region, { outboxBytesMax: 1024, messageBytesMax })
   while (producer.reserve(100) >= 0) producer.commit()
   assert.equal(producer.publish(), false)
-  assert.ok(producer.send(new Uint8Array(100), 0, 100))
-  while (producer.send(new Uint8Array(100), 0, 100)) assert.ok(producer.outboxBytes <= 1024)
+  assert.ok(sendCopy(producer, new Uint8Array(100), 0, 100))
+  while (sendCopy(producer, new Uint8Array(100), 0, 100)) assert.ok(producer.outboxBytes <= 1024)
 })

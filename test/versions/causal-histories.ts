@@ -10,6 +10,7 @@
  * Blind writes and duplicates have their own model: stamped-writes.test.ts.
  */
 import { AssertionError } from '../../src/base/assert.ts'
+import { isSameBytes } from '../../src/base/bytes.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
 import {
   type ActorTable,
@@ -237,8 +238,10 @@ export class CausalHistories {
         if (isDeleted && set.versions.length > 0) throw new Violation('wrong form', 'a tombstone that all have stays')
       }
       for (const other of this.#replicas) {
-        const missing = replica.dotSet.subtract(other.dotSet, 1)
-        if (missing.length > 0) throw new Violation('divergence', 'dot sets differ after exchanges')
+        const [ours, theirs] = [replica, other].map(({ dotSet }) =>
+          dotSet.encode({ lowOf: (actor) => actor, highOf: () => 0 }),
+        )
+        if (!isSameBytes(ours!, theirs!)) throw new Violation('divergence', 'dot sets differ after exchanges')
       }
     }
   }

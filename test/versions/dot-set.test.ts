@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type DotRange, DotSet, dotsAheadMax } from '../../src/versions/dot-set.ts'
+import { DotSet, dotsAheadMax } from '../../src/versions/dot-set.ts'
 import { type ActorTable, counterMax } from '../../src/versions/version-set.ts'
 import { fromHex, toHex } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
@@ -94,47 +94,21 @@ test('DotSet.raiseBase() adds all dots up to a counter and keeps those above', (
   )
 })
 
-test('DotSet.join() is the union, and subtract() the difference, of two sets of dots', () => {
+test('DotSet.join() is the union of two sets of dots', () => {
   fc.assert(
     fc.property(arbitraryDots, arbitraryDots, (ours, theirs) => {
-      const a = dotSetOf(...ours)
       const b = dotSetOf(...theirs)
-      const missing = a.subtract(b, 1000)
       const joined = dotSetOf(...ours)
       joined.join(b)
       for (let actor = 0; actor <= 2; actor++) {
         const inA = heldBy(ours, actor)
         const inB = heldBy(theirs, actor)
-        const listed = new Set<number>()
-        for (const range of missing.filter((range) => range.actor === actor)) {
-          assert.ok(range.first <= range.last && !listed.has(range.first - 1), 'runs are as long as can be')
-          for (let counter = range.first; counter <= range.last; counter++) listed.add(counter)
-        }
-        assert.deepEqual(listed, new Set([...inA].filter((counter) => !inB.has(counter)).sort((x, y) => x - y)))
         assertHolds(joined, inA.union(inB), actor)
         assertHolds(b, inB, actor)
       }
-      const half = Math.floor(missing.length / 2)
-      assert.deepEqual(a.subtract(b, half), missing.slice(0, half))
     }),
     { numRuns: 200 * scale },
   )
-})
-
-test('DotSet.subtract() returns each gap as a single range', () => {
-  const a = new DotSet()
-  a.raiseBase(3, 2 ** 40)
-  a.add(3, 2 ** 40 + 2)
-  const b = dotSetOf([3, 1], [3, 5])
-  const expected: DotRange[] = [
-    { actor: 3, first: 2, last: 4 },
-    { actor: 3, first: 6, last: 2 ** 40 },
-    { actor: 3, first: 2 ** 40 + 2, last: 2 ** 40 + 2 },
-  ]
-  assert.deepEqual(a.subtract(b, 10), expected)
-  assert.deepEqual(a.subtract(b, 2), expected.slice(0, 2))
-  assert.deepEqual(a.subtract(a, 10), [])
-  assert.deepEqual(b.subtract(a, 10), [])
 })
 
 test('DotSet.add() rejects a dot too far above the base until the base catches up', () => {

@@ -10,6 +10,7 @@ import {
   treeNodes,
   treeWords,
 } from '../../src/versions/hash-tree.ts'
+import { differingChildren, isWholeTree } from '../support/hash-trees.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
@@ -35,7 +36,7 @@ function compare(a: HashTree, b: HashTree): { leaves: number[]; halves: number }
   while (nodes.length > 0 && !isLeaf(nodes[0]!)) {
     const sent = b.children(nodes)
     halves += sent.length
-    nodes = a.differing(nodes, sent)
+    nodes = differingChildren(a, nodes, sent)
   }
   return { leaves: nodes.map(leafOfNode), halves }
 }
@@ -46,7 +47,7 @@ test('HashTree: depends only on its current entries, not on the order of adds an
     const tree = new HashTree(words)
     for (const { leaf, low, high } of [...passing, ...kept]) tree.add(leaf, low, high)
     for (const { leaf, low, high } of passing) tree.remove(leaf, low, high)
-    assert.ok(tree.isWhole())
+    assert.ok(isWholeTree(tree))
     const other = new Int32Array(treeWords)
     const reversed = new HashTree(other)
     for (const { leaf, low, high } of [...kept].reverse()) reversed.add(leaf, low, high)
@@ -100,9 +101,9 @@ test('HashTree: isWhole() detects damaged memory', () => {
   const words = new Int32Array(treeWords)
   const tree = new HashTree(words)
   tree.add(4095, 1, 2)
-  assert.ok(tree.isWhole())
+  assert.ok(isWholeTree(tree))
   words[2 * 300]! ^= 4
-  assert.ok(!tree.isWhole())
+  assert.ok(!isWholeTree(tree))
 })
 
 test("HashTree: an empty one has no memory of its own, and the first entry of one is no other tree's", () => {
@@ -117,7 +118,7 @@ test("HashTree: an empty one has no memory of its own, and the first entry of on
     assert.equal(tree.bytes, 0)
     assert.equal(tree.low(0) | tree.high(0), 0)
   }
-  assert.deepEqual(trees[0]!.differing([0], trees[1]!.children([0])).length, 1)
+  assert.deepEqual(differingChildren(trees[0]!, [0], trees[1]!.children([0])).length, 1)
   trees[0]!.remove(7, 1, 2)
   assert.deepEqual(compare(trees[0]!, trees[1]!).leaves, [])
 })

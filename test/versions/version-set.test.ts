@@ -9,7 +9,6 @@ import {
   covers,
   descends,
   digest,
-  digestOfDot,
   digestText,
   emptyVersionSet,
   expire,
@@ -23,6 +22,7 @@ import {
   type VersionSet,
   winnerFirst,
 } from '../../src/versions/version-set.ts'
+import { digestOfDot } from '../support/dot-digest.ts'
 import { fc } from '../support/property.ts'
 import { dotsOf, setOf, update, versionOf } from './sets.ts'
 

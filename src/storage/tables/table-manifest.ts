@@ -324,14 +324,6 @@ export class TableManifest {
     return made
   }
 
-  /** Returns the rows of a shard that now owns only the partitions of `range`. */
-  trim(range: PartitionRange): TableManifest {
-    assert(isRange(range), 'A shard must own partitions')
-    const made = TableManifest.#make(range, clip(this.rows, range))
-    assert(typeof made !== 'string', 'Rows must stay consistent when they are cut')
-    return made
-  }
-
   #edited(edit: TableEdit): TableManifest | string {
     const rest = subtract(this.rows, edit.remove)
     if (typeof rest === 'string') return rest

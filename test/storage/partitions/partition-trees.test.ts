@@ -21,6 +21,7 @@ import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { mergeEntry, writeEntry } from '../../support/entries.ts'
+import { isWholeTree } from '../../support/hash-trees.ts'
 import { ShardFixture } from '../../support/shard-fixture.ts'
 import { closeStore, tableJobs } from '../../support/sim-store.ts'
 import { scale, seed } from '../../tier.ts'
@@ -254,7 +255,7 @@ class Run {
 
   verify(tree: RecordTree['hashes'], which: string): void {
     assert.ok(tree.equals(treeFromScratch(this.store, hashSeed, this.partition)), `The tree ${which} matches the data`)
-    assert.ok(tree.isWhole())
+    assert.ok(isWholeTree(tree))
   }
 }
 

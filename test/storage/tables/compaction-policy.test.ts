@@ -1042,7 +1042,7 @@ class ModelShard {
 
   #trim(range: PartitionRange): void {
     for (const compaction of this.#running) this.#overtaken.add(compaction)
-    this.#become(this.rows.trim(range), [])
+    this.#become(TableManifest.from(range, this.rows.rows), [])
     for (const name of this.#newest.keys()) {
       const partition = Number(name.split('/')[0])
       if (partition < range.firstPartition || partition >= range.endPartition) this.#newest.delete(name)

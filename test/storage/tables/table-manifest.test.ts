@@ -170,9 +170,9 @@ test('TableManifest: rejects edits that break the age order or name missing rows
   assert.equal(rows.problemOf(flushOf(rowOf(9, 4, 0, 8))), undefined)
 })
 
-test('TableManifest: trim() keeps only the rows of partitions that the shard still owns', () => {
+test('TableManifest: from() keeps only the rows of partitions that the shard still owns', () => {
   const rows = threeFlushes().apply(flushOf(rowOf(4, 4, 0, 2)))
-  const trimmed = rows.trim({ firstPartition: 2, endPartition: 6 })
+  const trimmed = TableManifest.from({ firstPartition: 2, endPartition: 6 }, rows.rows)
   assert.deepEqual(trimmed.rows, [rowOf(3, 3, 2, 6), rowOf(2, 2, 2, 6), rowOf(1, 1, 2, 6)])
   assert.deepEqual([trimmed.firstPartition, trimmed.endPartition], [2, 6])
   assert.deepEqual(tablesWithoutRows(rows.tableIds(), [trimmed]), [idOf(4)])
@@ -182,7 +182,7 @@ test('TableManifest: trim() keeps only the rows of partitions that the shard sti
   assert.equal(rows.problemOf(late), undefined)
   assert.match(trimmed.problemOf(late) ?? '', /has no rows/)
   // Partitions that the shard gains have no rows yet.
-  assert.deepEqual(names(trimmed.trim(shardRange), 0), [])
+  assert.deepEqual(names(TableManifest.from(shardRange, trimmed.rows), 0), [])
 })
 
 test('TableManifest.from() clips rows to the partitions of the shard and rejects contradictory rows', () => {

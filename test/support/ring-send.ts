@@ -1,0 +1,10 @@
+import type { RingProducer } from '../../src/base/ring-producer.ts'
+
+/** Sends a copy of `bytes[start, end)`. Returns false if the ring buffer and the outbox are full. */
+export function sendCopy(producer: RingProducer, bytes: Uint8Array, start: number, end: number): boolean {
+  const at = producer.reserveOrQueue(end - start)
+  if (at < 0) return false
+  producer.u8.set(bytes.subarray(start, end), at)
+  producer.commit()
+  return true
+}
