@@ -87,23 +87,6 @@ function codeOf(error: unknown): string | undefined {
   return error instanceof Error && 'code' in error ? String(error.code) : undefined
 }
 
-/**
- * Totals of one disk since it was opened, for metrics. `syncMsTotal` counts from the call to its
- * return or callback.
- */
-export type DiskCounters = {
-  reads: number
-  readBytes: number
-  writes: number
-  writtenBytes: number
-  syncs: number
-  inlineSyncs: number
-  syncMsTotal: number
-  syncMsMax: number
-  /** Operations that failed. */
-  errors: number
-}
-
 export type HostDiskOptions = {
   /** Times the writes and syncs. */
   readonly timer?: DiskTimer
@@ -114,17 +97,6 @@ export type HostDiskOptions = {
 export class HostDisk implements Disk {
   readonly #root: string
   readonly #pinned: PinnedDirectory | undefined
-  readonly counters: DiskCounters = {
-    reads: 0,
-    readBytes: 0,
-    writes: 0,
-    writtenBytes: 0,
-    syncs: 0,
-    inlineSyncs: 0,
-    syncMsTotal: 0,
-    syncMsMax: 0,
-    errors: 0,
-  }
   readonly syncPolicy: InlineSyncPolicy = new InlineSyncPolicy()
   readonly timer: DiskTimer
   readonly maySyncInline: boolean
@@ -159,14 +131,14 @@ export class HostDisk implements Disk {
     }
     if (this.#refuses('create', path, (error) => done(error, undefined))) return
     open(full, modes.O_RDWR | modes.O_CREAT, fileMode, (error, descriptor) => {
-      if (error !== null) return done(this.failure('create', path, error), undefined)
+      if (error !== null) return done(diskError('create', path, error), undefined)
       // The directory may have been replaced while the call waited for a thread of the pool.
       if (this.#refuses('create', path, (moved) => done(moved, undefined))) return closeQuietly(descriptor)
       inheritOwner(full)
       zeroFill(descriptor, bytes, (cause) => {
         if (cause !== undefined) {
           closeQuietly(descriptor)
-          return done(this.failure('create', path, cause), undefined)
+          return done(diskError('create', path, cause), undefined)
         }
         this.syncDirectory(parentOf(path), (failed) => {
           if (failed === undefined) return done(undefined, new HostFile(path, descriptor, this))
@@ -179,23 +151,17 @@ export class HostDisk implements Disk {
 
   readHandleNow(handle: number, buffer: Uint8Array, start: number, end: number, at: number): number {
     assert(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range must lie within its buffer')
-    this.counters.reads++
     try {
-      const bytes = readFully(handle, buffer, start, end, at)
-      this.counters.readBytes += bytes
-      return bytes
+      return readFully(handle, buffer, start, end, at)
     } catch (error) {
-      throw this.failure('read', `handle ${handle}`, error)
+      throw diskError('read', `handle ${handle}`, error)
     }
   }
 
   readHandle(handle: number, buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void {
     assert(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range must lie within its buffer')
-    this.counters.reads++
     readScheduler.add(
       new RangeRead(handle, buffer, start, end, at, (cause, bytes) => {
-        this.counters.readBytes += bytes
-        // The error is not counted, because the file may just have been closed.
         done(cause === undefined ? undefined : diskError('read', `handle ${handle}`, cause), bytes)
       }),
     )
@@ -209,7 +175,7 @@ export class HostDisk implements Disk {
     } catch (error) {
       const code = codeOf(error)
       if (code === 'ENOENT') return
-      if (code !== 'EISDIR' && code !== 'EPERM') throw this.failure('remove', path, error)
+      if (code !== 'EISDIR' && code !== 'EPERM') throw diskError('remove', path, error)
       this.#removeDirectoryNow(path, full)
     }
   }
@@ -218,7 +184,7 @@ export class HostDisk implements Disk {
     try {
       rmdirSync(full)
     } catch (error) {
-      if (codeOf(error) !== 'ENOENT') throw this.failure('remove', path, error)
+      if (codeOf(error) !== 'ENOENT') throw diskError('remove', path, error)
     }
   }
 
@@ -227,14 +193,14 @@ export class HostDisk implements Disk {
       this.#checkRoot()
       syncDirectoryNow(this.#resolve(path))
     } catch (error) {
-      throw final(this.failure('sync directory', path, error))
+      throw final(diskError('sync directory', path, error))
     }
   }
 
   rename(from: string, to: string, done: Done): void {
     if (this.#refuses(`rename to "${to}"`, from, done)) return
     rename(this.#resolve(from), this.#resolve(to), (error) => {
-      done(error === null ? undefined : this.failure(`rename to "${to}"`, from, error))
+      done(error === null ? undefined : diskError(`rename to "${to}"`, from, error))
     })
   }
 
@@ -244,9 +210,9 @@ export class HostDisk implements Disk {
     unlink(full, (error) => {
       if (error === null || error.code === 'ENOENT') return done(undefined)
       // For a directory, Linux returns EISDIR, POSIX and macOS EPERM.
-      if (error.code !== 'EISDIR' && error.code !== 'EPERM') return done(this.failure('remove', path, error))
+      if (error.code !== 'EISDIR' && error.code !== 'EPERM') return done(diskError('remove', path, error))
       rmdir(full, (cause) => {
-        done(cause === null || cause.code === 'ENOENT' ? undefined : this.failure('remove', path, cause))
+        done(cause === null || cause.code === 'ENOENT' ? undefined : diskError('remove', path, cause))
       })
     })
   }
@@ -254,10 +220,10 @@ export class HostDisk implements Disk {
   syncDirectory(path: string, done: Done): void {
     if (this.#refuses('sync directory', path, done)) return
     open(this.#resolve(path), modes.O_RDONLY | modes.O_DIRECTORY, (error, descriptor) => {
-      if (error !== null) return done(this.failure('sync directory', path, error))
+      if (error !== null) return done(diskError('sync directory', path, error))
       fsync(descriptor, (cause) => {
         closeQuietly(descriptor)
-        done(cause === null ? undefined : final(this.failure('sync directory', path, cause)))
+        done(cause === null ? undefined : final(diskError('sync directory', path, cause)))
       })
     })
   }
@@ -268,7 +234,7 @@ export class HostDisk implements Disk {
       return readdirSync(this.#resolve(path)).sort()
     } catch (error) {
       if (codeOf(error) === 'ENOENT') return []
-      throw this.failure('list', path, error)
+      throw diskError('list', path, error)
     }
   }
 
@@ -277,7 +243,7 @@ export class HostDisk implements Disk {
       const { bsize, bavail, blocks } = statfsSync(this.#root)
       return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
     } catch (error) {
-      throw this.failure('get the free space of', '', error)
+      throw diskError('get the free space of', '', error)
     }
   }
 
@@ -291,14 +257,8 @@ export class HostDisk implements Disk {
       for (let depth = names.length - 1; depth >= 0; depth--)
         syncDirectoryNow(join(this.#root, ...names.slice(0, depth)))
     } catch (error) {
-      throw this.failure('create directory', path, error)
+      throw diskError('create directory', path, error)
     }
-  }
-
-  /** Counts an error and converts it to a coded one. */
-  failure(action: string, path: string, error: unknown): SunwiseError {
-    this.counters.errors++
-    return diskError(action, path, error)
   }
 
   #openNow(path: string, flags: number): DiskFile {
@@ -315,7 +275,7 @@ export class HostDisk implements Disk {
       if ((flags & modes.O_CREAT) !== 0) inheritOwner(full)
       return new HostFile(path, descriptor, this)
     } catch (error) {
-      throw this.failure('open', path, error)
+      throw diskError('open', path, error)
     }
   }
 
@@ -327,7 +287,7 @@ export class HostDisk implements Disk {
   /** Returns true, and fails the operation, if the root has moved. */
   #refuses(action: string, path: string, done: (error: SunwiseError) => void): boolean {
     const moved = this.#pinned && checkPinned(this.#pinned)
-    if (moved !== undefined) process.nextTick(done, this.failure(action, path, moved))
+    if (moved !== undefined) process.nextTick(done, diskError(action, path, moved))
     return moved !== undefined
   }
 
@@ -487,29 +447,24 @@ class HostFile implements DiskFile {
     try {
       return fstatSync(this.#descriptor).size
     } catch (error) {
-      throw this.#disk.failure('inspect', this.path, error)
+      throw diskError('inspect', this.path, error)
     }
   }
 
   readNow(buffer: Uint8Array, start: number, end: number, at: number): number {
     this.#checkRange(buffer, start, end, at)
-    this.#disk.counters.reads++
     try {
-      const bytes = readFully(this.#descriptor, buffer, start, end, at)
-      this.#disk.counters.readBytes += bytes
-      return bytes
+      return readFully(this.#descriptor, buffer, start, end, at)
     } catch (error) {
-      throw this.#disk.failure('read', this.path, error)
+      throw diskError('read', this.path, error)
     }
   }
 
   read(buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void {
     this.#checkRange(buffer, start, end, at)
-    this.#disk.counters.reads++
     this.#inFlight++
     new RangeRead(this.#descriptor, buffer, start, end, at, (cause, bytes) => {
-      const error = cause === undefined ? undefined : this.#disk.failure('read', this.path, cause)
-      this.#disk.counters.readBytes += bytes
+      const error = cause === undefined ? undefined : diskError('read', this.path, cause)
       this.#onCompleted()
       done(error, bytes)
     }).runOnPool((ended) => ended.finish())
@@ -518,8 +473,7 @@ class HostFile implements DiskFile {
   writeNow(buffer: Uint8Array, start: number, end: number, at: number): void {
     this.#checkRange(buffer, start, end, at)
     if (this.#failure !== undefined) throw this.#failure
-    const { counters, timer } = this.#disk
-    counters.writes++
+    const { timer } = this.#disk
     let next = start
     timer.beginBlocking()
     try {
@@ -532,7 +486,6 @@ class HostFile implements DiskFile {
       throw this.#recordWrite(error)
     } finally {
       timer.endBlocking()
-      counters.writtenBytes += next - start
       this.#unsyncedBytes += next - start
     }
   }
@@ -540,14 +493,12 @@ class HostFile implements DiskFile {
   write(buffer: Uint8Array, start: number, end: number, at: number, done: Done): void {
     this.#checkRange(buffer, start, end, at)
     if (this.#failure !== undefined) return done(this.#failure)
-    const { counters, timer } = this.#disk
-    counters.writes++
+    const { timer } = this.#disk
     this.#inFlight++
     const call = timer.begin(Limits.diskSlowBulkMs)
     let next = start
     const finish = (cause: unknown): void => {
       timer.end(call)
-      counters.writtenBytes += next - start
       this.#unsyncedBytes += next - start
       const error = cause === undefined ? undefined : this.#recordWrite(cause)
       this.#onCompleted()
@@ -572,7 +523,6 @@ class HostFile implements DiskFile {
   syncNow(): void {
     this.#checkOpen()
     if (this.#failure !== undefined) throw this.#failure
-    this.#disk.counters.syncs++
     this.#unsyncedBytes = 0
     this.#syncInline()
     if (this.#failure !== undefined) throw this.#failure
@@ -591,17 +541,14 @@ class HostFile implements DiskFile {
   sync(done: Done): void {
     this.#checkOpen()
     if (this.#failure !== undefined) return done(this.#failure)
-    const { counters, syncPolicy, timer, maySyncInline } = this.#disk
-    counters.syncs++
+    const { syncPolicy, timer, maySyncInline } = this.#disk
     const startMs = performance.now()
     const isSmall = this.#unsyncedBytes <= inlineBytesMax
     this.#unsyncedBytes = 0
     if (maySyncInline && syncPolicy.isInline && isSmall) {
-      counters.inlineSyncs++
       const delayedMs = runDelayMs()
       this.#syncInline()
       const durationMs = performance.now() - startMs
-      this.#recordDuration(durationMs)
       syncPolicy.add(durationMs - (runDelayMs() - delayedMs), true)
       return done(this.#failure)
     }
@@ -611,7 +558,6 @@ class HostFile implements DiskFile {
       timer.end(call)
       if (isSmall) {
         const durationMs = performance.now() - startMs
-        this.#recordDuration(durationMs)
         syncPolicy.add(durationMs, false)
       }
       if (cause !== null) this.#recordSync(cause)
@@ -629,7 +575,7 @@ class HostFile implements DiskFile {
     try {
       closeSync(this.#descriptor)
     } catch (error) {
-      throw final(this.#disk.failure('close', this.path, error))
+      throw final(diskError('close', this.path, error))
     }
   }
 
@@ -649,19 +595,13 @@ class HostFile implements DiskFile {
   }
 
   #recordWrite(cause: unknown): SunwiseError {
-    const error = this.#disk.failure('write', this.path, cause)
+    const error = diskError('write', this.path, cause)
     if (error.code === 'DISK_FULL') return error
     this.#failure ??= error
     return error
   }
 
   #recordSync(cause: unknown): void {
-    this.#failure ??= final(this.#disk.failure('sync', this.path, cause))
-  }
-
-  #recordDuration(durationMs: number): void {
-    const { counters } = this.#disk
-    counters.syncMsTotal += durationMs
-    if (durationMs > counters.syncMsMax) counters.syncMsMax = durationMs
+    this.#failure ??= final(diskError('sync', this.path, cause))
   }
 }

@@ -38,21 +38,6 @@ test('HostDisk creates files and directories that other users cannot access', (t
   assert.equal(statSync(join(directory, 'd/a')).mode & 0o077, 0)
 })
 
-test('HostDisk counts operations, bytes, sync time and errors', async (t) => {
-  const disk = new HostDisk(temporaryDirectory(t))
-  const file = disk.createNow('a')
-  file.writeNow(new Uint8Array(100), 10, 60, 0)
-  await new Promise((resolve) => file.write(new Uint8Array(30), 0, 30, 50, resolve))
-  file.readNow(new Uint8Array(200), 0, 200, 0)
-  await new Promise((resolve) => file.read(new Uint8Array(10), 0, 10, 0, resolve))
-  await new Promise((resolve) => file.sync(resolve))
-  assert.throws(() => disk.openNow('missing'))
-  const { syncMsTotal, syncMsMax, ...rest } = disk.counters
-  assert.deepEqual(rest, { reads: 2, readBytes: 90, writes: 2, writtenBytes: 80, syncs: 1, inlineSyncs: 1, errors: 1 })
-  assert.ok(syncMsTotal > 0 && syncMsMax === syncMsTotal)
-  file.close()
-})
-
 test('HostDisk: a sync on the thread pool works like an inline one and allows writes meanwhile', async (t) => {
   const directory = temporaryDirectory(t)
   const disk = new HostDisk(directory)
@@ -71,7 +56,6 @@ test('HostDisk: a sync on the thread pool works like an inline one and allows wr
   file.writeNow(new Uint8Array([2]), 0, 1, 1)
   file.close()
   assert.equal(await synced, undefined)
-  assert.equal(disk.counters.inlineSyncs, 0)
   assert.deepEqual([...readFileSync(join(directory, 'a'))], [1, 2])
 })
 
@@ -106,12 +90,12 @@ test('HostDisk.create() releases the disk space after an error', { skip: !isLinu
       try {
         file.writeNow(new Uint8Array(bytes), 0, bytes, 0)
       } catch (cause) {
-        console.log(cause.code, disk.counters.errors)
+        console.log(cause.code)
       }
     })`
   const limited = ['-c', 'ulimit -f 2048 && exec "$0" "$@"', process.execPath, '--input-type=module', '-e', script]
   const { stdout, stderr } = spawnSync('bash', limited, { encoding: 'utf8' })
-  assert.deepEqual(stdout.trim().split('\n'), ['DISK_FAILED 1000', 'DISK_FAILED 2'], stderr)
+  assert.deepEqual(stdout.trim().split('\n'), ['DISK_FAILED 1000', 'DISK_FAILED'], stderr)
 })
 
 test('diskError() names the operation and path, keeps the cause and marks temporary errors', () => {
