@@ -1,34 +1,18 @@
-/** Encodes the commands of command.ts into reserved frames. */
-import { copyBytes, pad4 } from '../base/bytes.ts'
-import { FrameKind } from '../batch/frame.ts'
-import { hintBucketId } from '../config.ts'
-import type { FrameTarget } from '../env.ts'
-import { compareCommandBytes, highHalf, ListFlag, listCommandBytes, trackCommandBytes } from './command.ts'
-import type { KeySelection } from './key-range.ts'
+/** Encodes the commands of command.ts into reserved frames, and decodes pages. */
 
-/**
- * Encodes a command that lists a shard's hints with their values, starting after a key. The
- * response can exceed `bytesMax` slightly.
- */
-export function encodeHintListCommand(
-  { u8, i32, start }: FrameTarget,
-  requestId: number,
-  partition: number,
-  isAlone: boolean,
-  after: Uint8Array | undefined,
-  limit: number,
-  bytesMax: number,
-): void {
-  const word = start >>> 2
-  i32.fill(0, word, word + listCommandBytes / 4)
-  i32[word] = FrameKind.list | ((1 | (after === undefined ? 0 : 2) | (isAlone ? 4 : 0)) << 8) | (partition << 16)
-  i32[word + 1] = requestId
-  i32[word + 2] = hintBucketId
-  i32[word + 3] = limit
-  i32[word + 4] = bytesMax
-  i32[word + 5] = (after?.length ?? 0) << 16
-  if (after !== undefined) copyBytes(after, 0, u8, start + listCommandBytes, after.length)
-}
+import { assert } from '../base/assert.ts'
+import { copyBytes, pad4, u16At } from '../base/bytes.ts'
+import { FrameKind } from '../batch/frame.ts'
+import type { FrameTarget } from '../env.ts'
+import {
+  compareCommandBytes,
+  highHalf,
+  ListFlag,
+  listCommandBytes,
+  pageHeaderBytes,
+  trackCommandBytes,
+} from './command.ts'
+import type { KeySelection } from './key-range.ts'
 
 /** A request for a replica's keys, in order. Includes dead keys unless `sole` is set. */
 export type ReplicaListRequest = KeySelection & {
@@ -61,7 +45,6 @@ export function encodeReplicaListCommand(
 ): void {
   const word = start >>> 2
   const flags =
-    ListFlag.forReplica |
     (sole?.wholePartitions === true ? ListFlag.whole : 0) |
     (withValues ? ListFlag.withValues : 0) |
     (bounds?.isReverse === true ? ListFlag.reverse : 0) |
@@ -85,6 +68,26 @@ export function encodeReplicaListCommand(
     u8[at++] = partition
     u8[at++] = partition >>> 8
   }
+}
+
+/** Keys of partitions with this replica's version sets, ordered by partition and key. */
+export type ShardPage = {
+  /** Concatenated, in the format of storage/page-entries.ts. */
+  readonly entries: Uint8Array
+  /** Number of requested partitions that are covered, at least 1. */
+  readonly covered: number
+  /** The last covered partition is complete only up to this key. Undefined: it is complete. */
+  readonly end: Uint8Array | undefined
+}
+
+/** Decodes the response to a list. The result shares no memory with the frame. */
+export function decodePage({ u8, i32, start }: FrameTarget): ShardPage {
+  assert(u8[start] === FrameKind.page, 'A list must get a page')
+  const at = start + pageHeaderBytes
+  const bytes = i32[(start >>> 2) + 2]!
+  const key = at + pad4(bytes)
+  const end = u8[start + 14] === 0 ? undefined : u8.slice(key + 4, key + 4 + i32[key >>> 2]!)
+  return { entries: u8.slice(at, at + bytes), covered: u16At(u8, start + 12), end }
 }
 
 /** Returns the size of a track or drop command. */

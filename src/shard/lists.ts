@@ -27,15 +27,13 @@ import { RecordCursor } from '../storage/record-cursor.ts'
 import type { ShardStore } from '../storage/store.ts'
 import type { FetchedPage } from '../storage/tables/page-reads.ts'
 import type { ActorTable } from '../versions/version-set.ts'
-import { joinHalves, ListEnd, ListFlag, listCommandBytes, recordsResponseBytes } from './command.ts'
+import { joinHalves, ListFlag, listCommandBytes, pageHeaderBytes } from './command.ts'
 import { KeyLister, type KeyPage, keyOf, type ListedRecord } from './key-lister.ts'
 import { type KeySelection, rangeOf, startOf } from './key-range.ts'
 import { SortedKeysCache } from './sorted-keys-cache.ts'
 
 export type ListsOptions = {
   readonly store: ShardStore
-  /** The partition after the shard's last one. */
-  readonly endPartition: number
   readonly budgetBytes: number
   readonly actors: ActorTable
   readonly monotonicMs: () => number
@@ -50,7 +48,6 @@ export type ListsOptions = {
 const visitsMax = 6000
 /** Maximum records checked per partition if tables are read too, which is slower. */
 const partitionVisitsMax = 2000
-const partitionsMax = 256
 /** Cost of visiting an empty partition, in records. */
 const visitsPerPartition = 20
 /** Cost of waiting for a slow disk, in records. It bounds the time until a response. */
@@ -60,7 +57,7 @@ const visitsPerResponseMax = 50_000
 /** Maximum number of lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
 const fetchesMax = 16
 const emptyBytes = new Uint8Array(0)
-/** Size of the reused buffer for responses to replicas. It is larger than a page of a transfer. */
+/** Size of the reused buffer for responses. It is larger than a page of a transfer. */
 const entriesBytesKept = 512 * 1024
 
 /** A decoded list command. */
@@ -76,8 +73,6 @@ type ListCommand = KeySelection & {
   readonly withValues: boolean
   /** Returns all keys of a partition if they fit in the response, even if that exceeds `limit`. */
   readonly wholePartitions: boolean
-  /** The response has version sets instead of records. */
-  readonly forReplica: boolean
   /** The response will be merged with those of other replicas, so it includes dead keys. */
   readonly isMerged: boolean
   /** Blocks fetched for the first partition. */
@@ -93,8 +88,8 @@ type Found = { readonly partitions: number; readonly entries: readonly Uint8Arra
 type ListStop = {
   /** Index in `partitions` where the list continues. */
   readonly index: number
-  readonly continues: number
-  readonly stoppedAt: Uint8Array | undefined
+  /** The list continues after this key. Undefined: at the start of the partition. */
+  readonly end: Uint8Array | undefined
   /** The response must be sent now, not continued in a later iteration. */
   readonly isFinal: boolean
 }
@@ -145,17 +140,12 @@ export class Lists {
     const fromStart = afterStart + pad4(afterBytes)
     const toStart = fromStart + pad4(fromBytes)
     const flags = u8[start + 1]!
-    const forReplica = (flags & ListFlag.forReplica) !== 0
-    const partition = u8[start + 2]! | (u8[start + 3]! << 8)
-    const count = Math.min(flags & ListFlag.alone ? 1 : partitionsMax, this.#options.endPartition - partition)
     const nowMs = joinHalves(i32[word + 6]!, i32[word + 7]!)
     this.#pendingCount++
     this.#queue.push({
       thread,
       requestId: i32[word + 1]! >>> 0,
-      partitions: forReplica
-        ? listedPartitions(i32, toStart + pad4(toBytes), i32[word]! >>> 16)
-        : Array.from({ length: count }, (_, index) => partition + index),
+      partitions: listedPartitions(i32, toStart + pad4(toBytes), i32[word]! >>> 16),
       bucketId: i32[word + 2]! >>> 0,
       limit: i32[word + 3]! >>> 0,
       bytesMax: i32[word + 4]! >>> 0,
@@ -172,8 +162,7 @@ export class Lists {
       nowMs,
       withValues: (flags & ListFlag.withValues) !== 0,
       wholePartitions: (flags & ListFlag.whole) !== 0,
-      forReplica,
-      isMerged: forReplica && nowMs === 0,
+      isMerged: nowMs === 0,
       fetched: undefined,
       found: nothingFound,
     })
@@ -240,7 +229,7 @@ export class Lists {
         if (!(error instanceof SunwiseError)) throw error
         // Return what was found so far. The next request gets the error.
         if (!isFirst) break
-        if (hasFound(wanted)) return this.#respond(wanted, chosen, bytes, visited, stopAtStart(wanted))
+        if (hasFound(wanted)) return this.#respond(wanted, chosen, bytes, visited, { index, end: after, isFinal: true })
         this.#pendingCount--
         this.#options.fail(wanted.thread, wanted.requestId, error)
         return visited
@@ -264,25 +253,20 @@ export class Lists {
       }
       if (chosen.length - before < page.records.length) {
         // Continue after the last key taken from this partition, or at its start if none fit.
-        const continues = chosen.length > before ? ListEnd.afterLastRecord : ListEnd.atPartition
-        return this.#respond(wanted, chosen, bytes, visited, { index, continues, stoppedAt: undefined, isFinal: true })
+        const end = chosen.length > before ? keyOf(chosen.at(-1)!) : undefined
+        return this.#respond(wanted, chosen, bytes, visited, { index, end, isFinal: true })
       }
       const { stoppedAt } = page
       if (stoppedAt !== undefined) {
         const isFinal = chosen.length >= limit
-        return this.#respond(wanted, chosen, bytes, visited, { index, continues: ListEnd.afterKey, stoppedAt, isFinal })
+        return this.#respond(wanted, chosen, bytes, visited, { index, end: stoppedAt, isFinal })
       }
       if (after !== undefined) range = Object.assign(rangeOf({ prefix, after: undefined, bounds }), search)
       after = undefined
       index++
     }
     const isFinal = index === partitions.length || chosen.length >= limit
-    return this.#respond(wanted, chosen, bytes, visited, {
-      index,
-      continues: ListEnd.atPartition,
-      stoppedAt: undefined,
-      isFinal,
-    })
+    return this.#respond(wanted, chosen, bytes, visited, { index, end: undefined, isFinal })
   }
 
   /** Fetches table blocks from a slow disk. Each list then waits for an iteration. */
@@ -307,42 +291,26 @@ export class Lists {
     }
   }
 
+  /**
+   * Responds, or continues in a later iteration if the response has space left. Returns `visited`.
+   */
   #respond(
     wanted: ListCommand,
     chosen: readonly ListedRecord[],
     bytes: number,
     visited: number,
-    stop: ListStop,
+    { index, end, isFinal }: ListStop,
   ): number {
-    if (wanted.forReplica) {
-      this.#respondToReplica(wanted, chosen, bytes, visited, stop)
-      return visited
-    }
-    this.#pendingCount--
-    this.#respondWithRecords(wanted, chosen, bytes, stop)
-    return visited
-  }
-
-  /**
-   * Responds with version sets, or continues in a later iteration if the response has space left.
-   */
-  #respondToReplica(
-    wanted: ListCommand,
-    chosen: readonly ListedRecord[],
-    bytes: number,
-    visited: number,
-    { index, continues, stoppedAt, isFinal }: ListStop,
-  ): void {
     const { partitions, found } = wanted
     const entries = this.#entriesOf(chosen, wanted)
-    const end = continues === ListEnd.afterLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
     // A response must be a snapshot, unless it will be merged with those of other replicas.
     if (isFinal || !wanted.isMerged || bytes >= wanted.bytesMax || visits >= visitsPerResponseMax) {
       this.#pendingCount--
       const parts = [...found.entries, entries]
-      return this.#respondWithEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
+      this.#respondWithEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
+      return visited
     }
     this.#queue.push({
       ...wanted,
@@ -357,6 +325,7 @@ export class Lists {
         visits,
       },
     })
+    return visited
   }
 
   /** Encodes the records as keys with version sets. The result is valid until the next call. */
@@ -394,15 +363,15 @@ export class Lists {
     const { beginResponse, commitResponse } = this.#options
     const bytes = parts.reduce((sum, part) => sum + part.length, 0)
     const keyBytes = end === undefined ? 0 : 4 + pad4(end.length)
-    const target = beginResponse(thread, recordsResponseBytes + pad4(bytes) + keyBytes)
+    const target = beginResponse(thread, pageHeaderBytes + pad4(bytes) + keyBytes)
     if (target === undefined) return
     const { u8, i32, start } = target
     const word = start >>> 2
     i32[word] = FrameKind.page
     i32[word + 1] = requestId
     i32[word + 2] = bytes
-    i32[word + 3] = covered | ((end === undefined ? ListEnd.atPartition : ListEnd.afterKey) << 16)
-    let at = start + recordsResponseBytes
+    i32[word + 3] = covered | (end === undefined ? 0 : 1 << 16)
+    let at = start + pageHeaderBytes
     for (const part of parts) {
       u8.set(part, at)
       at += part.length
@@ -414,45 +383,10 @@ export class Lists {
     }
     commitResponse(thread)
   }
-
-  /** Handles a list of hints with whole records. */
-  #respondWithRecords(
-    { thread, requestId, partitions }: ListCommand,
-    chosen: readonly ListedRecord[],
-    bytes: number,
-    { index, continues, stoppedAt }: ListStop,
-  ): void {
-    const { beginResponse, commitResponse } = this.#options
-    const keyBytes = stoppedAt === undefined ? 0 : 4 + pad4(stoppedAt.length)
-    const target = beginResponse(thread, recordsResponseBytes + bytes + keyBytes)
-    if (target === undefined) return
-    let word = target.start >>> 2
-    target.i32[word] = FrameKind.page
-    target.i32[word + 1] = requestId
-    target.i32[word + 2] = bytes
-    target.i32[word + 3] = (partitions[index] ?? partitions.at(-1)! + 1) | (continues << 16)
-    word += 4
-    for (const record of chosen) {
-      const size = recordBytesAt(record.i32, record.at)
-      const from = record.at >>> 2
-      target.i32.set(record.i32.subarray(from, from + (size >>> 2)), word)
-      word += size >>> 2
-    }
-    if (stoppedAt !== undefined) {
-      target.i32[word] = stoppedAt.length
-      target.u8.set(stoppedAt, (word + 1) << 2)
-    }
-    commitResponse(thread)
-  }
 }
 
 function hasFound({ found }: ListCommand): boolean {
   return found.partitions > 0 || found.entries.length > 0
-}
-
-function stopAtStart({ after }: ListCommand): ListStop {
-  const continues = after === undefined ? ListEnd.atPartition : ListEnd.afterKey
-  return { index: 0, continues, stoppedAt: after, isFinal: true }
 }
 
 /** Returns the partitions that a command names. */
@@ -467,8 +401,7 @@ function sizeOf({ records }: KeyPage, { withValues }: ListCommand): number {
 }
 
 /**
- * Returns the bytes that a record counts against `bytesMax`. That is exact for whole records, and
- * an estimate for keys with version sets.
+ * Returns the bytes that a record counts against `bytesMax`. That is an estimate of its entry.
  */
 function listedBytes({ u8, i32, at }: ListedRecord, withValues: boolean): number {
   return withValues ? recordBytesAt(i32, at) : recordHeaderBytes + pad4(recordKeyBytes(u8, at))

@@ -28,6 +28,7 @@ export function writeEntry(
 export class EntryReader {
   readonly #bytes: Uint8Array
   readonly #limit: number
+  readonly #keyBytesMax: number
 
   /** Positions of the current entry. Its set is between `keyEnd` and `end`. */
   start = 0
@@ -37,7 +38,8 @@ export class EntryReader {
   /** Whether `next` stopped at an entry with an impossible length. */
   failed = false
 
-  constructor(bytes: Uint8Array, start = 0, end = bytes.length) {
+  constructor(bytes: Uint8Array, start = 0, end = bytes.length, keyBytesMax: number = Limits.keyBytesMax) {
+    this.#keyBytesMax = keyBytesMax
     this.#bytes = bytes
     this.#limit = end
     this.end = start
@@ -50,7 +52,7 @@ export class EntryReader {
     const keyStart = start + headBytes
     const keyBytes = keyStart > this.#limit ? 0 : u16At(this.#bytes, start)
     const end = keyStart + keyBytes + u32At(this.#bytes, start + 2)
-    this.failed = keyBytes === 0 || keyBytes > Limits.keyBytesMax || end > this.#limit
+    this.failed = keyBytes === 0 || keyBytes > this.#keyBytesMax || end > this.#limit
     if (this.failed) return false
     this.start = start
     this.keyStart = keyStart

@@ -6,7 +6,7 @@ import type { BucketId } from '../../src/base/ids.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
-import { highHalf, joinHalves, listCommandBytes, recordsResponseBytes } from '../../src/shard/command.ts'
+import { highHalf, joinHalves, listCommandBytes, pageHeaderBytes } from '../../src/shard/command.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -69,7 +69,7 @@ test('Command: frame kinds and header sizes have fixed values', () => {
     ...{ list: 16, track: 17, compare: 18, drop: 19, request: 29, cancel: 30, broadcast: 31 },
     ...{ result: 128, failure: 129, page: 130 },
   })
-  assert.deepEqual([listCommandBytes, recordsResponseBytes], [36, 16])
+  assert.deepEqual([listCommandBytes, pageHeaderBytes], [36, 16])
 })
 
 test('Command: joinHalves() restores a number from its halves', () => {
@@ -114,7 +114,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     hex(headOf(clock, '03 01', '0000', 20), `02 00 0000 00000000 ${u64(0)} 00000000`),
     hex(headOf(clock, '01 01', '0010', 12), `${u64(0)} 01000000`), // no digest | epoch
     hex(
-      '10 09 0002', // list; with values, as version sets; for a prefix, all 512 partitions of the shard
+      '10 01 0002', // list; with values; for a prefix, all 512 partitions of the shard
       '00000000 07000080',
       '4d000000', // limit
       '00004000', // greatest response
@@ -201,7 +201,7 @@ test('Command: a list response contains version sets and the cursor to continue'
   const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${toHex(bytesOf(text))}`
   const end = (text: string): string => `${u32(text.length)} ${toHex(bytesOf(text))} a5a5a5`
   const head = (bytes: number, next: number): string => `82 00 0000 00000000 ${u32(bytes)} ${u32(next)}`
-  const more = (partition + 1) | (2 << 16)
+  const more = (partition + 1) | (1 << 16)
   assert.deepEqual(
     responses.slice(3),
     [
@@ -240,14 +240,15 @@ test('Command: commands on hints have a fixed encoding', () => {
     head('09 00', 0),
     head('01 00', 0),
     hex(
-      '10 07 0700', // with values, behind a key, this partition alone
+      '10 03 0100', // with values, behind a key | one partition
       '00000000 feffffff',
       '00010000', // hints of a page
       '00100000', // bytes of a page
       '0000 0400', // bytes of the prefix, of the key
-      '00000000 00000000',
+      '00100000 00020000', // now
       '0000 0000', // no bounds
       '01020304',
+      '0700a5a5',
     ),
   ])
 })

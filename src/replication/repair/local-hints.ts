@@ -1,9 +1,4 @@
-/**
- * Stores, reads and lists the records of hints (shard/hint-record.ts) in the shards of this node.
- * hint-store.ts decides which hints exist and when they are delivered.
- */
-import { assert } from '../../base/assert.ts'
-import { pad4 } from '../../base/bytes.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { Entry, EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -12,19 +7,12 @@ import { Result, ResultFlag } from '../../batch/result.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { ListEnd, listCommandBytes, recordsResponseBytes } from '../../shard/command.ts'
-import { encodeHintListCommand } from '../../shard/command-codec.ts'
+import { decodePage, encodeReplicaListCommand, replicaListSize, type ShardPage } from '../../shard/command-codec.ts'
 import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
-import {
-  decodeRecord,
-  recordBytesAt,
-  recordHeaderBytes,
-  recordKeyBytes,
-  simpleStamp,
-  simpleValueStart,
-  valuePadding,
-} from '../../storage/record.ts'
+import { EntryReader } from '../../storage/page-entries.ts'
+import { asViews, decodeRecord } from '../../storage/record.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
+import type { Callback } from '../requests.ts'
 
 /** A hint as stored in its record. Without a set it names only a key. */
 export type StoredHint = { readonly set: Uint8Array | undefined }
@@ -32,7 +20,7 @@ export type StoredHint = { readonly set: Uint8Array | undefined }
 /** A hint from a list. */
 export type ListedHint = HintKey & {
   readonly storedAtMs: number
-  /** A view that is valid only during the callback. Empty if the hint names only a key. */
+  /** In pooled memory. Empty if the hint names only a key. */
   readonly set: Uint8Array
 }
 
@@ -42,10 +30,9 @@ export type HintPage = { readonly hints: readonly ListedHint[]; readonly next: H
 /** A position in a partition: after a record, or at the start. */
 export type HintCursor = { readonly partition: number; readonly after: Uint8Array | undefined }
 
-type Done<Response> = (error: SunwiseError | undefined, response: Response | undefined) => void
-
-const noSet = new Uint8Array(0)
+const noBytes = new Uint8Array(0)
 const hintsPerPage = 256
+const partitionsPerPage = 256
 
 export class LocalHints {
   readonly #shards: LocalShards
@@ -62,33 +49,42 @@ export class LocalHints {
     set: Uint8Array | undefined,
     durability: Durability,
     timeoutMs: number,
-    done: Done<{ readonly isDurable: boolean }>,
+    done: Callback<{ readonly isDurable: boolean }>,
   ): void {
     const decode = (result: Result) => ({ isDurable: result.has(ResultFlag.durable) })
-    this.#submit(FrameKind.keepHint, hint, set ?? noSet, durability, timeoutMs, decode, done)
+    this.#submit(FrameKind.keepHint, hint, set ?? noBytes, durability, timeoutMs, decode, done)
   }
 
   /** Removes a hint. Does not wait for stable storage. */
   drop(hint: HintKey, timeoutMs: number, done: (error: SunwiseError | undefined) => void): void {
-    this.#submit(FrameKind.dropHint, hint, noSet, 'os', timeoutMs, () => undefined, done)
+    this.#submit(FrameKind.dropHint, hint, noBytes, 'os', timeoutMs, () => undefined, done)
   }
 
   /** Reads a hint, after all earlier changes to it. */
-  read(hint: HintKey, timeoutMs: number, done: Done<{ readonly hint: StoredHint | undefined }>): void {
-    this.#submit(FrameKind.read, hint, noSet, 'os', timeoutMs, (result) => ({ hint: hintIn(result) }), done)
+  read(hint: HintKey, timeoutMs: number, done: Callback<{ readonly hint: StoredHint | undefined }>): void {
+    this.#submit(FrameKind.read, hint, noBytes, 'os', timeoutMs, (result) => ({ hint: hintIn(result) }), done)
   }
 
   /** Lists one shard's hints, starting at `cursor`. `isAlone`: lists only that partition. */
-  list(cursor: HintCursor, isAlone: boolean, bytesMax: number, timeoutMs: number, done: Done<HintPage>): void {
+  list(cursor: HintCursor, isAlone: boolean, bytesMax: number, timeoutMs: number, done: Callback<HintPage>): void {
     const { partition, after } = cursor
+    const request = {
+      partitions: this.#shards.neighboursOf(partition, isAlone ? 1 : partitionsPerPage),
+      bucketId: hintBucketId,
+      prefix: noBytes,
+      after,
+      limit: hintsPerPage,
+      bytesMax,
+      withValues: true,
+      sole: { nowMs: Math.floor(this.#clock.epochMs()), wholePartitions: false },
+    }
     this.#shards.send(
       {
         partition,
-        bytes: listCommandBytes + pad4(after?.length ?? 0),
+        bytes: replicaListSize(request),
         isRead: true,
-        encode: (target, requestId) =>
-          encodeHintListCommand(target, requestId, partition, isAlone, after, hintsPerPage, bytesMax),
-        decode: pageIn,
+        encode: (target, requestId) => encodeReplicaListCommand(target, requestId, request),
+        decode: (result) => hintPageOf(partition, decodePage(result)),
       },
       timeoutMs,
       done,
@@ -102,7 +98,7 @@ export class LocalHints {
     durability: Durability,
     timeoutMs: number,
     decode: (result: Result) => Response,
-    done: Done<Response>,
+    done: Callback<Response>,
   ): void {
     const entry = new Entry().create(kind, hintBucketId, encodeHintKey(hint), value.length)
     entry.u8.set(value, entry.bodyStart)
@@ -126,22 +122,16 @@ function hintIn({ u8, i32, bodyStart }: Result): StoredHint | undefined {
   return { set: version.value.length === 0 ? undefined : version.value }
 }
 
-function pageIn({ u8, i32, start, kind }: Result): HintPage {
-  assert(kind === FrameKind.page, 'A list must get a page')
-  const word = start >>> 2
-  const end = start + recordsResponseBytes + i32[word + 2]!
+function hintPageOf(firstPartition: number, { entries, covered, end }: ShardPage): HintPage {
   const hints: ListedHint[] = []
-  let last: Uint8Array | undefined
-  for (let at = start + recordsResponseBytes; at < end; at += recordBytesAt(i32, at)) {
-    const keyStart = at + recordHeaderBytes
-    last = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
-    const key = decodeHintKey(last)
-    const set = u8.subarray(simpleValueStart(u8, at), at + recordBytesAt(i32, at) - valuePadding(u8[at + 12]!))
-    if (key !== undefined) hints.push({ ...key, storedAtMs: (simpleStamp(u8, i32, at)?.timeUs ?? 0) / 1000, set })
+  for (const entry = new EntryReader(entries, 0, entries.length, Limits.storedKeyBytesMax); entry.next(); ) {
+    const key = decodeHintKey(entry.key.slice())
+    // The copy is aligned.
+    const u8 = pooledCopyOf(entry.set)
+    const { stamp, value } = decodeRecord(u8, new Int32Array(u8.buffer, u8.byteOffset, u8.length >>> 2), 0, asViews)
+      .versions[0]!
+    if (key !== undefined) hints.push({ ...key, storedAtMs: (stamp?.timeUs ?? 0) / 1000, set: value })
   }
-  const partition = i32[word + 3]! & 0xffff
-  const continues = (i32[word + 3]! >>> 16) & 0xff
-  let after = continues === ListEnd.afterLastRecord ? last : undefined
-  if (continues === ListEnd.afterKey) after = u8.slice(end + 4, end + 4 + i32[end >>> 2]!)
-  return { hints, next: partition >= Limits.partitions ? undefined : { partition, after } }
+  const partition = firstPartition + covered - (end === undefined ? 0 : 1)
+  return { hints, next: partition >= Limits.partitions ? undefined : { partition, after: end } }
 }

@@ -6,9 +6,8 @@
  * handles the frames of the shards, and `tick` checks deadlines.
  */
 
-import { assert } from '../../base/assert.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
-import { ByteReader, ByteWriter, pad4 } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import { Calls } from '../../batch/calls.ts'
@@ -20,15 +19,17 @@ import { Result, ResultFlag } from '../../batch/result.ts'
 import { firstPartitionOfShard, shardOfPartition } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, FrameTarget, Shards } from '../../env.ts'
-import { CompareVerb, ListEnd, recordsResponseBytes } from '../../shard/command.ts'
+import { CompareVerb } from '../../shard/command.ts'
 import {
   compareCommandSize,
+  decodePage,
   encodeCompareCommand,
   encodePartitionsCommand,
   encodeReplicaListCommand,
   partitionsCommandSize,
   type ReplicaListRequest,
   replicaListSize,
+  type ShardPage,
 } from '../../shard/command-codec.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
@@ -38,6 +39,7 @@ import type { KeyReader } from '../../storage/shard-reader.ts'
 import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
 import { DigestSum } from '../../versions/version-set.ts'
 import { wrongEpoch } from '../quorum.ts'
+import type { Callback } from '../requests.ts'
 
 export type LocalShardsOptions = {
   readonly clock: Clock
@@ -55,22 +57,14 @@ export type LocalShardsOptions = {
   readonly promised?: (partition: number) => number
 }
 
-/** Keys of partitions with this replica's version sets, ordered by partition and key. */
-export type StoredPage = {
-  /** Concatenated, in the format of storage/page-entries.ts. */
-  readonly entries: Uint8Array
-  /** Number of requested partitions that are covered, at least 1. */
-  readonly covered: number
-  /** The last covered partition is complete only up to this key. Undefined: it is complete. */
-  readonly end: Uint8Array | undefined
+/** A page, with what its replica says about it. */
+export type StoredPage = ShardPage & {
   readonly isDurable: boolean
   /** The CRC-32 of `entries`. Set by other nodes, if the purpose is repair. */
   readonly checksum?: number | undefined
   /** Whether transfers slow down the clients of the node that sent the page (congestion.ts). */
   readonly isCongested?: boolean
 }
-
-type Done<Response> = (error: SunwiseError | undefined, response: Response | undefined) => void
 
 /** A command for the shard of a partition. */
 export type ShardCommand<Response> = {
@@ -184,7 +178,7 @@ export class LocalShards implements Service {
   }
 
   /** Sends a command about whole partitions. */
-  send<Response>(command: ShardCommand<Response>, timeoutMs: number, done: Done<Response>): void {
+  send<Response>(command: ShardCommand<Response>, timeoutMs: number, done: Callback<Response>): void {
     const { shards, clock } = this.#options
     const shard = shardOfPartition(command.partition, shards.count)
     const target = this.#begin(shard, command.bytes)
@@ -322,7 +316,7 @@ export class LocalShards implements Service {
    * covers the first partition. Later ones are included as long as they fit and have lost no data.
    * One shard continues where the previous one ended, so that another node needs only one request.
    */
-  list(request: ReplicaListRequest, timeoutMs: number, done: Done<StoredPage>): void {
+  list(request: ReplicaListRequest, timeoutMs: number, done: Callback<StoredPage>): void {
     const { clock, shards } = this.#options
     const { partitions, limit, bytesMax } = request
     const deadlineMs = clock.monotonicMs() + timeoutMs
@@ -351,7 +345,7 @@ export class LocalShards implements Service {
     })
   }
 
-  #listInShard(request: ReplicaListRequest, timeoutMs: number, done: Done<StoredPage>): void {
+  #listInShard(request: ReplicaListRequest, timeoutMs: number, done: Callback<StoredPage>): void {
     const { count } = this.#options.shards
     const first = request.partitions[0]!
     if (this.isResyncing(first)) return done(this.#refusal(first), undefined)
@@ -365,7 +359,7 @@ export class LocalShards implements Service {
         bytes: replicaListSize(requested),
         isRead: true,
         encode: (target, requestId) => encodeReplicaListCommand(target, requestId, requested),
-        decode: (result) => this.#storedPage(shard, result),
+        decode: (result) => ({ ...decodePage(result), isDurable: !this.readerOf(first).mayHoldUnsynced }),
       },
       timeoutMs,
       done,
@@ -432,7 +426,7 @@ export class LocalShards implements Service {
   }
 
   /** Queries the shard about a partition. shard/command.ts describes each CompareVerb. */
-  compare(verb: number, partition: number, payload: Uint8Array, timeoutMs: number, done: Done<Uint8Array>): void {
+  compare(verb: number, partition: number, payload: Uint8Array, timeoutMs: number, done: Callback<Uint8Array>): void {
     this.send(
       {
         partition,
@@ -463,7 +457,7 @@ export class LocalShards implements Service {
   }
 
   /** Returns the highest counter of an actor seen here, by partition. */
-  countersOf({ low, high }: ActorId, timeoutMs: number, done: Done<readonly number[]>): void {
+  countersOf({ low, high }: ActorId, timeoutMs: number, done: Callback<readonly number[]>): void {
     const { count } = this.#options.shards
     const counters: number[] = new Array(Limits.partitions).fill(0)
     let left = count
@@ -489,21 +483,6 @@ export class LocalShards implements Service {
   receive(u8: Uint8Array, i32: Int32Array, start: number): void {
     const result = this.#received.moveTo(u8, i32, start)
     this.#calls.end(result.id, result.orError())
-  }
-
-  #storedPage(shard: number, { u8, i32, start, kind }: Result): StoredPage {
-    assert(kind === FrameKind.page, 'A list must get a page')
-    const at = start + recordsResponseBytes
-    const bytes = i32[(start >>> 2) + 2]!
-    const continues = (i32[(start >>> 2) + 3]! >>> 16) & 0xff
-    let end: Uint8Array | undefined
-    if (continues === ListEnd.afterKey) {
-      const key = at + pad4(bytes)
-      end = u8.slice(key + 4, key + 4 + i32[key >>> 2]!)
-    }
-    const isDurable = !this.#options.readerOf(shard).mayHoldUnsynced
-    const covered = i32[(start >>> 2) + 3]! & 0xffff
-    return { entries: u8.slice(at, at + bytes), covered, end, isDurable }
   }
 
   /** Returns this thread's reader of a partition. */
