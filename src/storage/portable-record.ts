@@ -17,11 +17,12 @@ import type { ActorIndexer } from '../versions/dot-set.ts'
 import { compareStamps, type Stamp, stampBytes } from '../versions/stamp.ts'
 import {
   type ActorTable,
+  compareDots,
   counterOf,
   emptyVersionSet,
   inIdOrder,
   metadataHeadBytes,
-  type VectorEntry,
+  renameActors,
   type Version,
   type VersionSet,
 } from '../versions/version-set.ts'
@@ -47,24 +48,15 @@ export type RecordFault = 'version' | 'length' | 'order' | 'form' | 'actor'
 const noKey = new Uint8Array(0)
 const printable = /^[ -~]+$/
 
-const byDot = (a: VectorEntry, b: VectorEntry): number => a.actor - b.actor || a.counter - b.counter
 const wordsOf = (bytes: Uint8Array): Int32Array => new Int32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2)
 
 const scratch = new Uint8Array(16 * 1024)
 const scratchWords = wordsOf(scratch)
 
-/** Returns a set in which `rename` has replaced each actor index. */
-function renamed(set: VersionSet, rename: (actor: number) => number): VersionSet {
-  if (set.vector.every(({ actor }) => rename(actor) === actor)) return set
-  const versions = set.versions.map((version) => ({ ...version, actor: rename(version.actor) })).sort(byDot)
-  const vector = set.vector.map(({ actor, counter }) => ({ actor: rename(actor), counter })).sort(byDot)
-  return { ...set, versions, vector }
-}
-
 /** Returns the portable record of a version set, in pooled memory. */
 export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
   const order = inIdOrder(set.vector, actors).map(({ actor }) => actor)
-  const portable = renamed(set, (actor) => order.indexOf(actor))
+  const portable = renameActors(set, (actor) => order.indexOf(actor))
   const u8 = pooledBytes(recordBytesOf(portable, 0) + actorIdBytes * order.length)
   const i32 = wordsOf(u8)
   let word = encodeRecord(u8, i32, 0, portableRecordVersion, 0, noKey, 0, 0, portable) >>> 2
@@ -115,7 +107,7 @@ export function decodeSet(
   const actors: number[] = []
   for (let at = recordBytes; at < u8.length; at += actorIdBytes)
     actors.push(actorIndex(u32At(u8, at), u32At(u8, at + 4)))
-  return actors.includes(-1) ? 'actor' : renamed(set, (position) => actors[position]!)
+  return actors.includes(-1) ? 'actor' : renameActors(set, (position) => actors[position]!)
 }
 
 /** Whether the parts of a record fill exactly `recordBytes`, so that it is safe to decode. */
@@ -145,7 +137,7 @@ function isEncodingOf(set: VersionSet, record: Int32Array, recordBytes: number):
 /** Returns which invariant of versions/version-set.ts a decoded set breaks, if any. */
 function faultOf({ versions, vector, lastBlindStamp, dedupIds, metadata }: VersionSet): RecordFault | undefined {
   if (vector.some(({ actor }, position) => actor !== position)) return 'order'
-  if (versions.some((version, at) => at > 0 && byDot(versions[at - 1]!, version) >= 0)) return 'order'
+  if (versions.some((version, at) => at > 0 && compareDots(versions[at - 1]!, version) >= 0)) return 'order'
   if (dedupIds.some(({ id }, at) => at > 0 && id <= dedupIds[at - 1]!.id)) return 'order'
   const isValid =
     vector.every(({ counter }) => counter > 0) &&

@@ -50,7 +50,7 @@ import {
   type DedupId,
   hasValue,
   noDedupIds,
-  type VectorEntry,
+  renameActors,
   type Version,
   type VersionSet,
 } from '../versions/version-set.ts'
@@ -90,10 +90,6 @@ export function stampFlagOf({ timeUs, id }: Stamp): number {
 
 function optionalBytesOf(flags: number): number {
   return (flags & RecordFlag.expiry ? 8 : 0) + (flags & RecordFlag.stamp ? stampBytes : flags & shortStampFlag ? 4 : 0)
-}
-
-function asciiInto(text: string, target: Uint8Array, at: number): void {
-  for (let index = 0; index < text.length; index++) target[at + index] = text.charCodeAt(index)
 }
 
 function asciiOf(bytes: Uint8Array, start: number, end: number): string {
@@ -243,50 +239,9 @@ export function encodeHead(
 }
 
 /**
- * Encodes a simple record at `at` without allocating. The parts may be in ring buffer memory.
- * `flags` needs only `tombstone`, `expiry`, `blind`, and `stamp` or `stampFlagOf`: the padding bits
- * and `simple` are added here. Returns the record's size in bytes.
+ * Writes the rest of a simple record up to its content type, after `encodeHead`. Returns the next word.
+ * `flags` needs only `tombstone`, `expiry`, `blind`, and `stamp` or `stampFlagOf`.
  */
-export function encodeSimple(
-  u8: Uint8Array,
-  i32: Int32Array,
-  at: number,
-  slot: number,
-  bucketId: number,
-  flags: number,
-  contentTypeCode: number,
-  actor: number,
-  counter: number,
-  expiresAtMs: number,
-  stamp: Stamp | undefined,
-  key: Uint8Array,
-  keyStart: number,
-  keyBytes: number,
-  type: Uint8Array,
-  typeStart: number,
-  typeBytes: number,
-  value: Uint8Array,
-  valueStart: number,
-  valueBytes: number,
-): number {
-  const recordBytes = simpleRecordBytes(flags, keyBytes, typeBytes, valueBytes)
-  encodeHead(u8, i32, at, recordBytes, slot, bucketId, key, keyStart, keyBytes)
-  let next =
-    4 *
-    encodeSimpleFields(u8, i32, at, flags, contentTypeCode, actor, counter, expiresAtMs, stamp, typeBytes, valueBytes)
-  if (typeBytes > 0) {
-    i32[(next + pad4(typeBytes) - 4) >>> 2] = 0
-    copyBytes(type, typeStart, u8, next, typeBytes)
-    next += pad4(typeBytes)
-  }
-  if (valueBytes > 0) {
-    i32[(next + pad4(valueBytes) - 4) >>> 2] = 0
-    copyBytes(value, valueStart, u8, next, valueBytes)
-  }
-  return recordBytes
-}
-
-/** Writes the rest of a simple record up to its content type, after `encodeHead`. Returns the next word. */
 export function encodeSimpleFields(
   u8: Uint8Array,
   i32: Int32Array,
@@ -399,37 +354,31 @@ export function encodeRecord(
   keyBytes: number,
   set: VersionSet,
 ): number {
-  if (isSimpleSet(set)) {
-    const version = set.versions[0]!
-    const typeBytes = typeBytesOf(version)
-    const type = typeBytes === 0 ? noBytes : new Uint8Array(typeBytes)
-    if (typeBytes > 0) asciiInto(version.contentType, type, 0)
-    return encodeSimple(
-      u8,
-      i32,
-      at,
-      slot,
-      bucketId,
-      simpleFlags(version),
-      contentTypeCodeOf(version.contentType),
-      version.actor,
-      version.counter,
-      version.expiresAtMs,
-      version.stamp,
-      key,
-      keyStart,
-      keyBytes,
-      type,
-      0,
-      typeBytes,
-      version.value,
-      0,
-      version.value.length,
-    )
-  }
   assert(set.versions.length <= 0xffff && set.vector.length <= 0xffff, 'A record must hold at most 65535 versions')
   const recordBytes = recordBytesOf(set, keyBytes)
   encodeHead(u8, i32, at, recordBytes, slot, bucketId, key, keyStart, keyBytes)
+  if (isSimpleSet(set)) {
+    const version = set.versions[0]!
+    const { actor, counter, expiresAtMs, stamp, value } = version
+    const flags = simpleFlags(version)
+    const type = contentTypeCodeOf(version.contentType)
+    const typeBytes = typeBytesOf(version)
+    const next = encodeSimpleFields(
+      u8,
+      i32,
+      at,
+      flags,
+      type,
+      actor,
+      counter,
+      expiresAtMs,
+      stamp,
+      typeBytes,
+      value.length,
+    )
+    putContent(u8, i32, next, version, typeBytes)
+    return recordBytes
+  }
   let word = at >>> 2
   const flags =
     (set.versions.some((version) => version.expiresAtMs > 0) ? RecordFlag.expiry : 0) |
@@ -451,29 +400,29 @@ export function encodeRecord(
     i32[word++] = version.counter
     i32[word++] = versionFlags(version) | (contentTypeCodeOf(version.contentType) << 8) | (typeBytes << 16)
     i32[word++] = version.value.length
-    if (version.expiresAtMs > 0) {
-      i32[word++] = version.expiresAtMs
-      i32[word++] = Math.floor(version.expiresAtMs / 0x1_0000_0000)
-    }
+    if (version.expiresAtMs > 0) word = putTwoWords(i32, word, version.expiresAtMs)
     if (version.stamp !== undefined) word = putStamp(i32, word, version.stamp)
-    if (typeBytes > 0) {
-      i32[word + (pad4(typeBytes) >>> 2) - 1] = 0
-      asciiInto(version.contentType, u8, word << 2)
-      word += pad4(typeBytes) >>> 2
-    }
-    if (version.value.length > 0) {
-      i32[word + (pad4(version.value.length) >>> 2) - 1] = 0
-      u8.set(version.value, word << 2)
-      word += pad4(version.value.length) >>> 2
-    }
+    word = putContent(u8, i32, word, version, typeBytes)
   }
-  if (set.metadata !== undefined) {
-    i32[word + (pad4(set.metadata.length) >>> 2) - 1] = 0
-    u8.set(set.metadata, word << 2)
-    word += pad4(set.metadata.length) >>> 2
-  }
+  if (set.metadata !== undefined) word = putPadded(u8, i32, word, set.metadata)
   assert(word << 2 === at + recordBytes, 'An encoded record must have its computed length')
   return recordBytes
+}
+
+/** Writes `typeBytes` of a version's content type and then its value at `word`. Returns the next word. */
+function putContent(u8: Uint8Array, i32: Int32Array, word: number, version: Version, typeBytes: number): number {
+  const valueWord = word + (pad4(typeBytes) >>> 2)
+  if (typeBytes > 0) i32[valueWord - 1] = 0
+  for (let index = 0; index < typeBytes; index++) u8[4 * word + index] = version.contentType.charCodeAt(index)
+  return putPadded(u8, i32, valueWord, version.value)
+}
+
+/** Writes bytes at `word`, padded with zeros. Returns the next word. */
+function putPadded(u8: Uint8Array, i32: Int32Array, word: number, bytes: Uint8Array): number {
+  const next = word + (pad4(bytes.length) >>> 2)
+  if (bytes.length > 0) i32[next - 1] = 0
+  copyBytes(bytes, 0, u8, word << 2, bytes.length)
+  return next
 }
 
 /** Returns memory for decoded bytes. Its old content does not matter. */
@@ -694,15 +643,9 @@ export function translateActors(u8: Uint8Array, i32: Int32Array, at: number, ind
     return
   }
   // Version sets are sorted by actor index, so their order may change.
-  const set = decodeRecord(u8, i32, at)
-  const renamed = <Dot extends VectorEntry>(dot: Dot): Dot => ({ ...dot, actor: indices[dot.actor]! })
-  const inOrder = (a: VectorEntry, b: VectorEntry): number => a.actor - b.actor || a.counter - b.counter
+  const set = renameActors(decodeRecord(u8, i32, at), (actor) => indices[actor]!)
   const keyStart = at + recordHeaderBytes
   const key = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
-  const bytes = encodeRecord(u8, i32, at, recordSlot(u8, at), recordBucket(i32, at), key, 0, key.length, {
-    ...set,
-    versions: set.versions.map(renamed).sort(inOrder),
-    vector: set.vector.map(renamed).sort(inOrder),
-  })
+  const bytes = encodeRecord(u8, i32, at, recordSlot(u8, at), recordBucket(i32, at), key, 0, key.length, set)
   assert(bytes === recordBytesAt(i32, at), 'Remapping actors must not change the length of a record')
 }

@@ -197,8 +197,16 @@ export function joinVectors(a: Vector, b: Vector): Vector {
 // Version sets.
 
 /** The order of versions in a set. */
-function compareDots(a: VectorEntry, b: VectorEntry): number {
+export function compareDots(a: VectorEntry, b: VectorEntry): number {
   return a.actor !== b.actor ? a.actor - b.actor : a.counter - b.counter
+}
+
+/** Returns a set in which `rename` has replaced each actor index. */
+export function renameActors(set: VersionSet, rename: (actor: ActorIndex) => ActorIndex): VersionSet {
+  if (set.vector.every(({ actor }) => rename(actor) === actor)) return set
+  const versions = set.versions.map((version) => ({ ...version, actor: rename(version.actor) })).sort(compareDots)
+  const vector = set.vector.map(({ actor, counter }) => ({ actor: rename(actor), counter })).sort(compareDots)
+  return { ...set, versions, vector }
 }
 
 /**

@@ -4,7 +4,6 @@ import {
   copyWithoutValues,
   decodeRecord,
   encodeRecord,
-  encodeSimple,
   RecordFlag,
   recordBucket,
   recordBytesAt,
@@ -26,6 +25,7 @@ import { ContentTypes, contentTypeCodeOf } from '../../src/versions/content-type
 import { counterMax, type Version, type VersionSet } from '../../src/versions/version-set.ts'
 import { hex, toHex } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
+import { encodeSimple } from '../support/simple-record.ts'
 import { scale } from '../tier.ts'
 import { dedupIdOf } from '../versions/sets.ts'
 

@@ -2,9 +2,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeTrackedDotSets } from '../../../src/storage/log/log-control.ts'
 import { fittingDotSets, PartitionDotSets } from '../../../src/storage/log/partition-dot-sets.ts'
-import { encodeSimple, simpleRecordBytes } from '../../../src/storage/record.ts'
+import { simpleRecordBytes } from '../../../src/storage/record.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import type { ActorTable } from '../../../src/versions/version-set.ts'
+import { encodeSimple } from '../../support/simple-record.ts'
 
 const actors: ActorTable = { lowOf: (index) => index, highOf: () => 7 }
 const noBytes = new Uint8Array(0)

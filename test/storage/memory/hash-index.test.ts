@@ -15,10 +15,11 @@ import {
   probeReachMax,
 } from '../../../src/storage/memory/hash-index.ts'
 import { MemtableReader, ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
-import { encodeSimple, recordBytesAt, simpleRecordBytes } from '../../../src/storage/record.ts'
+import { recordBytesAt, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
+import { encodeSimple } from '../../support/simple-record.ts'
 import { scale } from '../../tier.ts'
 
 const segmentBytes = 65536

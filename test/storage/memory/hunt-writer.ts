@@ -12,10 +12,11 @@ import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import type { Disk, DiskFile } from '../../../src/env.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { chunkBytes } from '../../../src/storage/memory/hash-index.ts'
-import { encodeSimple, RecordFlag, recordBytesAt, simpleRecordBytes } from '../../../src/storage/record.ts'
+import { RecordFlag, recordBytesAt, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { ShardStore } from '../../../src/storage/store.ts'
 import { recoverStore, storeOptions } from '../../support/sim-store.ts'
+import { encodeSimple } from '../../support/simple-record.ts'
 import { type HuntReport, type HuntRound, hashSeed } from './hunt-reader.ts'
 import {
   fillValue,

@@ -5,15 +5,10 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { HashIndex } from '../../../src/storage/memory/hash-index.ts'
 import { SortedKeys } from '../../../src/storage/memory/sorted-keys.ts'
-import {
-  encodeSimple,
-  recordBucket,
-  recordHeaderBytes,
-  recordKeyBytes,
-  simpleRecordBytes,
-} from '../../../src/storage/record.ts'
+import { recordBucket, recordHeaderBytes, recordKeyBytes, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { createShardMemory } from '../../../src/storage/shard-memory.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { encodeSimple } from '../../support/simple-record.ts'
 import { scale } from '../../tier.ts'
 
 const segmentBytes = 1 << 20

@@ -4,9 +4,10 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { HashIndex } from '../../../src/storage/memory/hash-index.ts'
-import { encodeSimple, recordHeaderBytes, recordKeyBytes, simpleRecordBytes } from '../../../src/storage/record.ts'
+import { recordHeaderBytes, recordKeyBytes, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { createShardMemory } from '../../../src/storage/shard-memory.ts'
 import { SegmentScanner } from '../../../src/storage/tables/flush.ts'
+import { encodeSimple } from '../../support/simple-record.ts'
 
 const segmentBytes = 65536
 const partition = 7
