@@ -115,12 +115,12 @@ export const ErrorTable = {
 export type ErrorCode = keyof typeof ErrorTable
 
 export type SunwiseErrorOptions = {
-  readonly outcome?: Outcome
+  readonly outcome?: Outcome | undefined
   readonly cause?: unknown
   /**
    * Extra members of the problem document, such as the current `etag` after a failed precondition.
    */
-  readonly extra?: Readonly<Record<string, unknown>>
+  readonly extra?: Readonly<Record<string, unknown>> | undefined
 }
 
 /**
@@ -170,7 +170,7 @@ export const errorNumberOf: ReadonlyMap<ErrorCode, number> = new Map(codes.map((
 export function withOutcome(error: SunwiseError, outcome: 'partial' | 'unknown'): SunwiseError {
   const { code, message, extra } = error
   if (error.outcome === outcome) return error
-  return new SunwiseError(code, message, { outcome, cause: error, ...(extra === undefined ? {} : { extra }) })
+  return new SunwiseError(code, message, { outcome, cause: error, extra })
 }
 
 /**

@@ -61,7 +61,7 @@ export function unsure(error: SunwiseError): SunwiseError {
   if (error.outcome !== 'none' || refusalCodes.includes(error.code)) return error
   const { code, message, extra, cause } = error
   const text = `${message} (an earlier attempt of this request may have been applied)`
-  return new SunwiseError(code, text, { outcome: 'unknown', cause, ...(extra === undefined ? {} : { extra }) })
+  return new SunwiseError(code, text, { outcome: 'unknown', cause, extra })
 }
 
 /**

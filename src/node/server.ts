@@ -17,6 +17,7 @@ import {
   usersNeeded,
 } from './client-security.ts'
 import { initCommandIn, lacksUsers } from './member/bootstrap-messages.ts'
+import type { MemberSettings } from './member/member-lifecycle.ts'
 import type { MemberRunner, MemberRunnerOptions, OpenPeers } from './member/member-runner.ts'
 import type { MemberStatus } from './member/shared-status.ts'
 import { Node } from './node.ts'
@@ -56,24 +57,9 @@ export type ServerOptions = ClientSecurity & {
   readonly onFatal: (error: Error) => void
 }
 
-export type ClusterOptions = {
+export type ClusterOptions = MemberSettings & {
   /** Opens the address where other nodes reach this one. */
   readonly openPeers: OpenPeers
-  /**
-   * Addresses of members to join. If empty, the node continues in the cluster of its data, or
-   * founds one.
-   */
-  readonly join: readonly string[]
-  /** The node's name. */
-  readonly name?: string | undefined
-  /** The node's zone. Replicas of a key are placed in different zones if there are enough. */
-  readonly zone: string
-  /** The node's share of the data, relative to other nodes. */
-  readonly weight?: number | undefined
-  /** Whether joining waits until an operator adds the node. */
-  readonly isManualJoin?: boolean | undefined
-  /** Name or id of the member to replace. */
-  readonly replaces?: string | undefined
   readonly tuning?: MemberRunnerOptions['tuning']
 }
 

@@ -556,10 +556,7 @@ class HostFile implements DiskFile {
     const call = timer.begin(isSmall ? Limits.diskSlowMs : Limits.diskSlowBulkMs)
     fdatasync(this.#descriptor, (cause) => {
       timer.end(call)
-      if (isSmall) {
-        const durationMs = performance.now() - startMs
-        syncPolicy.add(durationMs, false)
-      }
+      if (isSmall) syncPolicy.add(performance.now() - startMs, false)
       if (cause !== null) this.#recordSync(cause)
       this.#onCompleted()
       // The kernel reports a lost page only once. If another sync of this file got the error,

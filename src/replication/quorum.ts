@@ -218,9 +218,5 @@ export function withOutcome(error: SunwiseError, outcome: Outcome): SunwiseError
   if (error.outcome === outcome) return error
   // Replace the message of a timeout, which may wrongly say that nothing was changed.
   const message = error.code === 'TIMEOUT' ? 'The deadline passed before the request was complete' : error.message
-  return new SunwiseError(
-    error.code,
-    message,
-    error.extra === undefined ? { outcome } : { outcome, extra: error.extra },
-  )
+  return new SunwiseError(error.code, message, { outcome, extra: error.extra })
 }

@@ -46,15 +46,8 @@ export type ReadOptions = {
  * All operations of a batch share one deadline. The other options are defaults for operations that
  * do not set their own.
  */
-export type BatchRequestOptions = {
-  readonly r?: QuorumLevel | undefined
-  readonly w?: QuorumLevel | undefined
-  readonly sloppy?: boolean | undefined
-  readonly durability?: Durability | undefined
-  readonly timeoutMs?: number | undefined
-  readonly signal?: ClientSignal | undefined
-  readonly user?: string | undefined
-}
+export type BatchRequestOptions = Pick<ReadOptions, 'r'> &
+  Pick<WriteRequestOptions, 'w' | 'sloppy' | 'durability' | 'timeoutMs' | 'signal' | 'user'>
 
 /** Identifies a write over all its attempts, so that a repeat counts once. */
 export type WriteIdentity = {

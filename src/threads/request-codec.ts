@@ -137,7 +137,7 @@ function read(reader: ByteReader): unknown {
     }
     case Tag.error: {
       const [code, message, outcome, extra] = read(reader) as [ErrorCode, string, Outcome, SunwiseError['extra']]
-      return new SunwiseError(code, message, extra === undefined ? { outcome } : { outcome, extra })
+      return new SunwiseError(code, message, { outcome, extra })
     }
     case Tag.object:
       return readObject(reader)

@@ -13,7 +13,7 @@
  */
 import { randomInt } from 'node:crypto'
 import { pooledBytes } from '../base/byte-pool.ts'
-import { ByteReader, copyBytes, copyOf, pad4 } from '../base/bytes.ts'
+import { ByteReader, copyBytes, copyOf, pad4, putU32 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { FrameKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
@@ -253,10 +253,6 @@ function write(u8: Uint8Array, start: number, firstByte: number, { type, id, par
     copyBytes(part, 0, u8, at + 4, part.length)
     at += 4 + part.length
   }
-}
-
-function putU32(u8: Uint8Array, at: number, value: number): void {
-  for (let index = 0; index < 4; index++) u8[at + index] = value >>> (8 * index)
 }
 
 /** Returns undefined for a malformed packet. Its parts are views of the input. */

@@ -15,5 +15,5 @@ export function errorMessageOf(error: unknown): ErrorMessage {
 }
 
 export function errorOf({ code, message, outcome }: ErrorMessage): SunwiseError {
-  return new SunwiseError(code, message, outcome === undefined ? {} : { outcome })
+  return new SunwiseError(code, message, { outcome })
 }

@@ -26,11 +26,11 @@ import type { MemberStatus } from './shared-status.ts'
 
 /** The operator's settings for this node as a member. */
 export type MemberSettings = {
-  /** Addresses of members of the cluster to join. */
+  /** Addresses of members to join. If empty, the node continues in the cluster of its data, or founds one. */
   readonly join: readonly string[]
   /** The node's name. It can change at each start. Undefined keeps the current name. */
   readonly name?: string | undefined
-  /** Empty if the operator set none. */
+  /** Replicas of a key are placed in different zones if there are enough. Empty if the operator set none. */
   readonly zone: string
   /**
    * The node's share of the data relative to other nodes. Undefined: not set. A joining node then

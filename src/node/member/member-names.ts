@@ -24,5 +24,5 @@ export function errorWithNames(error: SunwiseError, nodes: Nodes): SunwiseError 
   const message = withNames(error.message, nodes)
   if (message === error.message) return error
   const { code, outcome, extra, cause } = error
-  return new SunwiseError(code, message, { outcome, cause, ...(extra === undefined ? {} : { extra }) })
+  return new SunwiseError(code, message, { outcome, cause, extra })
 }

@@ -5,7 +5,7 @@
  * An exchange ends exactly once: when it is complete, by `cut`, or when a response is missing. A
  * late response can still merge versions into a key, which is harmless.
  */
-import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, equalBytes, keyText } from '../../base/bytes.ts'
 import type { Durability } from '../../config.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { decodeSet, emptyRecord } from '../../storage/portable-record.ts'
@@ -191,7 +191,7 @@ export class ReplicaExchange {
       for (const [index, node] of nodes.entries()) {
         for (let child = 0; child < treeArity; child++) {
           const at = (index * treeArity + child) * 8
-          if (!sameBytes(own, theirs, at, 8)) differing.push(node * treeArity + 1 + child)
+          if (!equalBytes(own, at, theirs, at, 8)) differing.push(node * treeArity + 1 + child)
         }
       }
       if (differing.length === 0) return this.#advance()
@@ -392,11 +392,6 @@ function numbersOf(numbers: readonly number[]): Uint8Array {
   return bytes
 }
 
-function sameBytes(a: Uint8Array, b: Uint8Array, at: number, bytes: number): boolean {
-  for (let index = at; index < at + bytes; index++) if (a[index] !== b[index]) return false
-  return true
-}
-
 type LeafList = { readonly covered: number; readonly keys: ReadonlyMap<string, ListedKey & { readonly leaf: number }> }
 
 /** Decodes the keys of a response to `leafKeys`. Undefined if it is malformed. */
@@ -433,7 +428,5 @@ function differencesOf(mine: LeafList['keys'], theirs: LeafList['keys'], leaves:
 
 /** Whether a set has no versions, so that there is nothing to send. */
 function nameOf(bucketId: number, key: Uint8Array): string {
-  let name = `${bucketId}:`
-  for (const byte of key) name += String.fromCharCode(byte)
-  return name
+  return `${bucketId}:${keyText(key)}`
 }

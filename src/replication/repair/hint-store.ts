@@ -27,7 +27,7 @@
  * Sending waits for the repair budget. Each target limits its hints in flight (hint-credit.ts): one
  * at first. This node limits their bytes (repair-window.ts). Each response starts the next hints.
  */
-import { copyOf } from '../../base/bytes.ts'
+import { copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, Limits } from '../../config.ts'
@@ -625,7 +625,5 @@ function isEmptySet(set: Uint8Array): boolean {
 }
 
 function nameOf({ target, bucketId, key }: HintKey): string {
-  let name = `${target}/${bucketId}:`
-  for (const byte of key) name += String.fromCharCode(byte)
-  return name
+  return `${target}/${bucketId}:${keyText(key)}`
 }

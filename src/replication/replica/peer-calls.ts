@@ -35,7 +35,7 @@ export class CallError extends SunwiseError {
   readonly credit: number
 
   constructor(reason: CallError['reason'], message: string, { code, outcome, extra }: PeerFailure, credit = 0) {
-    super(code, message, extra === undefined ? { outcome } : { outcome, extra })
+    super(code, message, { outcome, extra })
     this.reason = reason
     this.credit = credit
   }

@@ -2,6 +2,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { Role } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
+import { wrongArity } from '../../redis/arguments.ts'
 import { bytesOf } from '../../redis/binary-text.ts'
 import { type Args, hasArity, keysOf } from '../../redis/command.ts'
 import { Refusal } from '../../redis/reply.ts'
@@ -97,8 +98,4 @@ function unknownCommand([name, ...args]: Args): Refusal {
   for (const arg of args)
     if (quoted.length < quotedBytesMax) quoted += `'${arg.slice(0, quotedBytesMax - quoted.length)}' `
   return new Refusal(`ERR unknown command '${name!.slice(0, quotedBytesMax)}', with args beginning with: ${quoted}`)
-}
-
-function wrongArity(name: string): Refusal {
-  return new Refusal(`ERR wrong number of arguments for '${name}' command`)
 }

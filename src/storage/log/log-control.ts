@@ -24,7 +24,7 @@
  *       hints. Later records are void too, until one contains a dot set of the partition again.
  */
 import { assert } from '../../base/assert.ts'
-import { ByteReader, ByteWriter, pad4 } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, isSameBytes, pad4 } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import { RecordFlag, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { logFormatVersion } from './log-group.ts'
@@ -144,7 +144,7 @@ export function encodeTrackedDotSets(dotSets: readonly TrackedDotSet[], areRepla
   const runs: { readonly first: number; partitions: number; readonly dotSet: Uint8Array }[] = []
   for (const { partition, dotSet } of dotSets) {
     const last = runs.at(-1)
-    const isNext = last !== undefined && last.first + last.partitions === partition && sameBytes(last.dotSet, dotSet)
+    const isNext = last !== undefined && last.first + last.partitions === partition && isSameBytes(last.dotSet, dotSet)
     if (isNext) last.partitions++
     else runs.push({ first: partition, partitions: 1, dotSet })
   }
@@ -266,8 +266,4 @@ export function decodeDropped(u8: Uint8Array, i32: Int32Array, at: number): read
     if ((bits[partition >>> 3]! & (1 << (partition & 7))) !== 0) partitions.push(partition)
   }
   return partitions
-}
-
-function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
-  return a === b || (a.length === b.length && a.every((byte, index) => byte === b[index]))
 }

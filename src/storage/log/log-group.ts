@@ -46,6 +46,9 @@ import type { Crc32 } from '../../env.ts'
 /** A position in the log: byte `bytes` of the segment with this sequence. */
 export type LogPosition = { readonly sequence: number; readonly bytes: number }
 
+export const isBefore = (a: LogPosition, b: LogPosition): boolean =>
+  a.sequence < b.sequence || (a.sequence === b.sequence && a.bytes < b.bytes)
+
 /** Two 32-bit words that clients must not learn. */
 export type LogSecret = { readonly low: number; readonly high: number }
 

@@ -29,6 +29,7 @@ import {
   groupSyncedBytes,
   groupSyncedSequence,
   headerSequences,
+  isBefore,
   isGroup,
   type LogPosition,
   type LogSeal,
@@ -112,9 +113,6 @@ type LoadedFile = {
 
 /** A torn group or marker is ignored if its sequence exceeds all valid ones by more than this. */
 const sequenceLeadMax = 65_536
-
-const isBefore = (a: LogPosition, b: LogPosition): boolean =>
-  a.sequence < b.sequence || (a.sequence === b.sequence && a.bytes < b.bytes)
 
 /** Returns the numbers of the arena segments that have a file in `directory`. */
 export function listSegments(disk: Disk, directory: string): number[] {

@@ -19,7 +19,7 @@
 import type { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { CommitLog } from '../log/commit-log.ts'
-import type { LogPosition } from '../log/log-group.ts'
+import { isBefore, type LogPosition } from '../log/log-group.ts'
 import type { Arena } from '../memory/arena.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
 import type { LiveRecords } from '../memory/live-records.ts'
@@ -342,6 +342,3 @@ export function flushBytesOf(budgetBytes: number, segmentBytes: number): number 
 export function freeSegments(allowed: number): number {
   return growthReserve + Math.max(freeSegmentsMin, Math.floor((allowed - growthReserve) * freeShare))
 }
-
-const isBefore = (a: LogPosition, b: LogPosition): boolean =>
-  a.sequence < b.sequence || (a.sequence === b.sequence && a.bytes < b.bytes)

@@ -15,7 +15,7 @@ import { type Flusher, growthReserve } from './flusher.ts'
 import type { Recycler } from './recycler.ts'
 import { WriteThrottle } from './write-throttle.ts'
 
-type MemoryBudgetOptions = {
+export type MemoryBudgetOptions = {
   readonly shards: number
   readonly budgetBytes: number
   /**

@@ -20,9 +20,7 @@ import { EntryReader } from '../page-entries.ts'
 import { decodeSet } from '../portable-record.ts'
 import { encodeRecord, recordBytesOf } from '../record.ts'
 import { RecordCursor } from '../record-cursor.ts'
-import type { ShardMemory } from '../shard-memory.ts'
-import { abandon, type StorageTools } from './flush.ts'
-import type { TableId } from './sstable.ts'
+import { abandon, type FlushInput, type StorageTools } from './flush.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
 import { TableFinder } from './table-finder.ts'
 import { flushReader } from './table-view.ts'
@@ -59,15 +57,10 @@ export type Received = {
   readonly recordBytesMax: number
 }
 
-export type IngestInput = Received & {
-  readonly memory: ShardMemory
-  readonly hashSeed: HashSeed
-  readonly actors: readonly ActorId[]
-  readonly path: string
-  readonly directory: string
-  readonly tableId: TableId
-  readonly bitsPerKey: number
-}
+export type IngestInput = Received &
+  Pick<FlushInput, 'memory' | 'actors' | 'path' | 'directory' | 'tableId' | 'bitsPerKey'> & {
+    readonly hashSeed: HashSeed
+  }
 
 export type IngestOutput = {
   /** The new table, already on stable storage. Undefined if no key was new. */

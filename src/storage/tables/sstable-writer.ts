@@ -17,7 +17,7 @@ import type { ActorId } from '../log/log-control.ts'
 import { purgeTimeMs, RecordFlag, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } from './bloom-filter.ts'
 import { KeySampler } from './key-sample.ts'
-import { PurgeTimeSampler, type PurgeTimes } from './purge-times.ts'
+import { PurgeTimeSampler } from './purge-times.ts'
 import { RangeFilterBuilder } from './range-filter.ts'
 import {
   type BlockCodec,
@@ -41,7 +41,7 @@ import {
   tableHeadBytes,
   tableMagic,
 } from './sstable.ts'
-import { type BucketCount, bandCountOf, bucketsCountedMax, emptyBitmapOf } from './table-manifest.ts'
+import { bandCountOf, bucketsCountedMax, emptyBitmapOf, type TableStats } from './table-manifest.ts'
 
 export type TableWriterOptions = {
   /** A new, empty file. */
@@ -65,22 +65,7 @@ export type TableWriterOptions = {
 }
 
 /** Describes a finished table. */
-export type WrittenTable = {
-  readonly firstPartition: number
-  /** The partition after the last. */
-  readonly endPartition: number
-  readonly fileBytes: number
-  readonly records: number
-  /** Number of records without a live version. */
-  readonly tombstones: number
-  readonly purgeTimes: PurgeTimes
-  /** Records per bucket, for the first buckets in the table. */
-  readonly buckets: readonly BucketCount[]
-  /** Bytes of blocks in each of several equal bands of partitions. */
-  readonly bandBytes: readonly number[]
-  /** The partitions without records: see `TableStats`. */
-  readonly emptyBitmap: readonly number[]
-}
+export type WrittenTable = Omit<TableStats, 'tableId' | 'retainedTombstones' | 'deadBytes'>
 
 const portionBytes = 256 * 1024
 /** Words in one chunk of `#hashes`. */

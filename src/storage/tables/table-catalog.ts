@@ -4,7 +4,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk } from '../../env.ts'
-import { type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
+import { badRow, type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
 import {
   decodeRow,
   decodeStats,
@@ -171,10 +171,6 @@ export function missingTables(catalog: Catalog, disk: Disk, directory: string): 
 
 function namedFiles(catalog: Catalog): string[] {
   return catalog.scan('table/').map(([key]) => tableFileName(key.slice('table/'.length)))
-}
-
-function badRow(key: string): SunwiseError {
-  return new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${key}" of the catalog; restore a backup`)
 }
 
 /** Returns the file name of a table. */

@@ -236,9 +236,9 @@ export function damageOf(key: string, value: Uint8Array): readonly Damage[] {
   } catch (cause) {
     throw badRow(key, cause)
   }
-  throw badRow(key, undefined)
+  throw badRow(key)
 }
 
-function badRow(key: string, cause: unknown): SunwiseError {
+export function badRow(key: string, cause?: unknown): SunwiseError {
   return new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${key}" of the catalog; restore a backup`, { cause })
 }
