@@ -6,6 +6,9 @@
 import type { AsciiStringCache } from './ascii-string-cache.ts'
 import { assert } from './assert.ts'
 
+export const noBytes = new Uint8Array(0)
+export const noWords = new Int32Array(0)
+
 /** Rounds up to a multiple of 4. */
 export function pad4(bytes: number): number {
   return (bytes + 3) & ~3

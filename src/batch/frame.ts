@@ -7,7 +7,7 @@
  * The class is a cursor. It either points into memory of someone else, or owns a buffer from this
  * thread's pool. So code can read, keep and build frames without allocating.
  */
-import { copyWords } from '../base/bytes.ts'
+import { copyWords, noBytes, noWords } from '../base/bytes.ts'
 import type { FrameTarget } from '../env.ts'
 
 export const FrameKind = {
@@ -75,9 +75,6 @@ function returnBuffer(buffer: Memory): void {
   idleBytes += buffer.u8.length
   idle[sizeClassOf(buffer.u8.length)]!.push(buffer)
 }
-
-const noBytes = new Uint8Array(0)
-const noWords = new Int32Array(0)
 
 export class Frame implements FrameTarget {
   u8: Uint8Array = noBytes

@@ -2,7 +2,7 @@
  * A hash or a set: its stored form, and the changes of the commands that run together. They share
  * it, so the value is copied only once. Only commands that need all fields decode it.
  */
-import { isSameBytes } from '../base/bytes.ts'
+import { isSameBytes, noBytes } from '../base/bytes.ts'
 import { allocateCollection, jsonStartOf, offsetPosition } from '../versions/collection-format.ts'
 import { CollectionIndex, type FieldChange } from './collection-index.ts'
 import { type CollectionType, decodeItems, encodeString } from './collection-json.ts'
@@ -15,7 +15,6 @@ export type Edit = ReadonlyMap<string, string | undefined>
 type Change = FieldChange & { readonly value: string | undefined }
 
 const forms = { hash: 'object', set: 'array' } as const
-const noBytes = new Uint8Array(0)
 
 export class Collection {
   readonly type: CollectionType

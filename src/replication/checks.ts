@@ -1,6 +1,6 @@
 /** Validates requests before any work is done. No I/O. */
 
-import { equalBytes, isSameBytes } from '../base/bytes.ts'
+import { equalBytes, isSameBytes, noBytes } from '../base/bytes.ts'
 import { isExpiryMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
@@ -24,8 +24,6 @@ import type {
   WriteOperation,
   WriteRequestOptions,
 } from './requests.ts'
-
-const noBytes = new Uint8Array(0)
 
 const boundNames = ['gt', 'gte', 'lt', 'lte'] as const
 

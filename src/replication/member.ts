@@ -7,7 +7,7 @@
  * `change`. `receive` handles messages of
  * peers, `receiveResponse` handles responses of shards, and `tick` runs timers.
  */
-import { u32At, u64At } from '../base/bytes.ts'
+import { noBytes, u32At, u64At } from '../base/bytes.ts'
 import { Codec } from '../base/codec.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { HashSeed } from '../base/key-hash.ts'
@@ -168,7 +168,6 @@ const noDescription: NodeDescription = {
   events: undefined,
 }
 const notServing = new SunwiseError('SHARD_UNAVAILABLE', 'The node does not serve yet', { outcome: 'none' })
-const noBytes = new Uint8Array(0)
 const incarnationKey = 'incarnation'
 export const incarnationCodec = new Codec(1, uint)
 /**

@@ -6,7 +6,7 @@
  * replaces its version, a cursor rewrites the record in place. Otherwise the record and the entry are
  * decoded, and the pure functions of versions/ decide.
  */
-import { pad4 } from '../base/bytes.ts'
+import { noBytes, pad4 } from '../base/bytes.ts'
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { EntryFlag } from '../batch/entry.ts'
 import { ResultFlag } from '../batch/result.ts'
@@ -40,8 +40,6 @@ import {
 import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from './entry-writer.ts'
 import { needsMoreSpace } from './strong/growth.ts'
 import { isReservedKey } from './strong/reserved-keys.ts'
-
-const noBytes = new Uint8Array(0)
 
 export class AvailableWrites {
   readonly #writer: EntryWriter

@@ -7,7 +7,7 @@
  * (sorted-keys-cache.ts) and for table blocks from a slow disk (storage/tables/page-reads.ts).
  */
 
-import { ByteWriter, pad4 } from '../base/bytes.ts'
+import { ByteWriter, noBytes, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { FrameKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
@@ -56,7 +56,6 @@ const visitsPerFetch = 500
 const visitsPerResponseMax = 50_000
 /** Maximum number of lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
 const fetchesMax = 16
-const emptyBytes = new Uint8Array(0)
 /** Size of the reused buffer for responses. It is larger than a page of a transfer. */
 const entriesBytesKept = 512 * 1024
 
@@ -338,7 +337,7 @@ export class Lists {
       const keyStart = at + recordHeaderBytes
       const keyBytes = recordKeyBytes(u8, at)
       if (needsOnlyKeys && (u8[at + 12]! & RecordFlag.simple) !== 0) {
-        writeEntry(entries, u8, keyStart, keyBytes, emptyBytes)
+        writeEntry(entries, u8, keyStart, keyBytes, noBytes)
         continue
       }
       const isCommon = cursor.load(u8, i32, at, actors)

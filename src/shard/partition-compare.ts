@@ -5,7 +5,7 @@
  * Building a hash tree, and finding the keys of leaves, takes a pass over the partition. The pass
  * runs in slices between other requests, and the response waits for it.
  */
-import { ByteReader, ByteWriter } from '../base/bytes.ts'
+import { ByteReader, ByteWriter, noBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { ShardStore } from '../storage/store.ts'
@@ -15,8 +15,6 @@ import { decodeStable, encodeAttested, encodeStable } from '../versions/stabilit
 import type { ActorTable } from '../versions/version-set.ts'
 import { CompareVerb, ResyncAction, Trace } from './command.ts'
 import { LeafQueries } from './leaf-queries.ts'
-
-const nothing = new Uint8Array(0)
 
 type Done = (error: SunwiseError | undefined, result: Uint8Array) => void
 
@@ -47,7 +45,7 @@ export class PartitionCompare {
       result = this.#respond(verb, partition, payload, done)
     } catch (error) {
       if (!(error instanceof SunwiseError)) throw error
-      return done(error, nothing)
+      return done(error, noBytes)
     }
     if (result !== undefined) done(undefined, result)
   }
@@ -64,7 +62,7 @@ export class PartitionCompare {
       throw changing(partition)
     const dotSet = this.#store.dotSetOf(partition)
     if (dotSet === undefined) {
-      if (verb === CompareVerb.dotSet) return nothing
+      if (verb === CompareVerb.dotSet) return noBytes
       throw new SunwiseError('NOT_READY', `Partition ${partition} is not marked as replicated`)
     }
     switch (verb) {
@@ -96,13 +94,13 @@ export class PartitionCompare {
         return Uint8Array.of(ingests.add(id, index, chunk, reader.view(reader.remaining)) ? 1 : 0)
       }
       case CompareVerb.ingest:
-        ingests.commit(id, (error) => done(error, nothing))
+        ingests.commit(id, (error) => done(error, noBytes))
         return undefined
       case CompareVerb.unmerged:
         return ingests.nextUnmerged(id)
       case CompareVerb.discard:
         ingests.discard(id)
-        return nothing
+        return noBytes
       default:
         throw new SunwiseError('UNPROCESSABLE', `Unknown partition query ${verb}`)
     }
@@ -114,7 +112,7 @@ export class PartitionCompare {
     const present = trees.treeOf(partition)
     if (present !== undefined) return childrenOf(present, nodes)
     const later = this.#later(partition, done)
-    trees.query(partition, (error, tree) => later(error, error === undefined ? childrenOf(tree, nodes) : nothing))
+    trees.query(partition, (error, tree) => later(error, error === undefined ? childrenOf(tree, nodes) : noBytes))
     return undefined
   }
 
@@ -122,7 +120,7 @@ export class PartitionCompare {
     const leaves = numbersOf(payload, treeLeaves)
     const later = this.#later(partition, done)
     this.#leafQueries.query(partition, leaves, (error, keys) =>
-      later(error, error === undefined ? keys.encode() : nothing),
+      later(error, error === undefined ? keys.encode() : noBytes),
     )
   }
 
@@ -150,7 +148,7 @@ export class PartitionCompare {
     if (!this.#store.partitions.joinDotSet(partition, this.#decoded(reader.raw(reader.remaining)))) {
       throw new SunwiseError('OVERLOADED', 'The log has no space just now; try again')
     }
-    return nothing
+    return noBytes
   }
 
   #resync(partition: number, payload: Uint8Array): Uint8Array {
@@ -206,7 +204,7 @@ export class PartitionCompare {
       !store.ingests.isChanging(partition)
     // New stable writes can restart the pass that builds a tree, so a long pass might never end.
     const mustWait = store.partitions.trees.isBuilding(partition) || this.#attesting >= Limits.shardAttestsPendingMax
-    if (dotSet === undefined || !isWhole() || mustWait) return nothing
+    if (dotSet === undefined || !isWhole() || mustWait) return noBytes
     const nowMs = Math.max(0, Math.floor(this.#epochMs()))
     this.#attesting++
     // Staged records have their dots already, but enter the dot set only when they are published.
@@ -214,7 +212,7 @@ export class PartitionCompare {
       const attested = encodeAttested({ vector: dotSet.bases(), nowMs }, this.#actors)
       store.whenSynced((error) => {
         this.#attesting--
-        done(error, error === undefined && isWhole() ? attested : nothing)
+        done(error, error === undefined && isWhole() ? attested : noBytes)
       })
     })
     return undefined

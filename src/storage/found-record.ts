@@ -1,9 +1,8 @@
 /** Points to a record in place, in the arena or in a block of a table. See `ShardStore.lookup`. */
+
+import { noBytes, noWords } from '../base/bytes.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { recordBytesAt } from './record.ts'
-
-const noBytes = new Uint8Array(0)
-const noWords = new Int32Array(0)
 
 export class FoundRecord {
   /** Two views of the buffer that holds the record at byte `at`. Do not write to them. */

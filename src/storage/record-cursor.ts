@@ -9,7 +9,7 @@
  */
 
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
-import { copyWords, pad4, u16At } from '../base/bytes.ts'
+import { copyWords, noBytes, noWords, pad4, u16At } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { MutationAt } from '../versions/mutation-codec.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
@@ -43,8 +43,6 @@ import {
 /** A record with a longer vector is not common. */
 const actorsMax = 32
 const texts = new AsciiStringCache()
-const noBytes = new Uint8Array(0)
-const noWords = new Int32Array(0)
 
 const vectorOfPositions = (length: number) => Array.from({ length }, (_, actor) => ({ actor, counter: 0 }))
 

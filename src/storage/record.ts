@@ -42,7 +42,7 @@
  */
 import { assert } from '../base/assert.ts'
 import { pooledBytes } from '../base/byte-pool.ts'
-import { copyBytes, copyWords, pad4, u16At, u32At, u64At } from '../base/bytes.ts'
+import { copyBytes, copyWords, noBytes, pad4, u16At, u32At, u64At } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
 import { metadataPurgeTimeMs } from '../versions/strong/key-metadata.ts'
@@ -429,7 +429,6 @@ function putPadded(u8: Uint8Array, i32: Int32Array, word: number, bytes: Uint8Ar
 export type Allocate = (bytes: number) => Uint8Array
 
 const allocateAlone: Allocate = (bytes) => new Uint8Array(bytes)
-const noBytes = new Uint8Array(0)
 
 /** Makes `decodeRecord` leave out the values. */
 export const withoutValues: Allocate = () => noBytes

@@ -41,6 +41,7 @@
  * dot-set.ts.
  */
 import { assert } from '../base/assert.ts'
+import { noBytes } from '../base/bytes.ts'
 import { compareStamps, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
 
 /** Index of an actor in this node's actor table, a u16. An actor is one incarnation of one node. */
@@ -142,7 +143,6 @@ export const emptyVersionSet: VersionSet = Object.freeze({
 
 /** Content type of a version whose value has expired. */
 const tombstoneContentType = 'application/octet-stream'
-const noBytes = new Uint8Array(0)
 
 // Vectors.
 

@@ -29,7 +29,7 @@
  * Has no thread of its own: the caller starts lists with a callback, and drives them with `tick`.
  */
 
-import { copyOf, equalBytes } from '../../base/bytes.ts'
+import { copyOf, equalBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { SipHash } from '../../base/siphash.ts'
@@ -150,7 +150,6 @@ const requestBytesMax = 1024 * 1024
  * cursor continues the list.
  */
 const deadKeysMax = 4096
-const noBytes = new Uint8Array(0)
 const noNodes: readonly string[] = []
 
 export class QuorumList {

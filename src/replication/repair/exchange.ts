@@ -5,7 +5,7 @@
  * An exchange ends exactly once: when it is complete, by `cut`, or when a response is missing. A
  * late response can still merge versions into a key, which is harmless.
  */
-import { ByteReader, ByteWriter, equalBytes, keyText } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, equalBytes, keyText, noBytes } from '../../base/bytes.ts'
 import type { Durability } from '../../config.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { decodeSet, emptyRecord } from '../../storage/portable-record.ts'
@@ -68,7 +68,6 @@ const largeDiffNodes = 64
 const failedKeysMax = 64
 
 const root = [0]
-const nothing = new Uint8Array(0)
 
 export class ReplicaExchange {
   readonly #options: ExchangeOptions
@@ -94,9 +93,9 @@ export class ReplicaExchange {
   repaired = 0
   #isEnded = false
   /** What this node knows to be stable (versions/stability.ts). */
-  #stable: Uint8Array = nothing
+  #stable: Uint8Array = noBytes
   /** The peer's dot set, taken before its tree was read. */
-  #dotSet: Uint8Array = nothing
+  #dotSet: Uint8Array = noBytes
   /**
    * Identifies the peer's run and its data losses when it sent the dot set. If this changes, the
    * peer may have lost data that the dot set covers.
@@ -146,7 +145,7 @@ export class ReplicaExchange {
     this.#options.localShards.compare(
       CompareVerb.resync,
       this.partition,
-      nothing,
+      noBytes,
       responseTimeoutMs,
       (_error, bytes) => {
         if (this.#isEnded) return
@@ -159,7 +158,7 @@ export class ReplicaExchange {
     this.#options.localShards.compare(
       CompareVerb.joinStable,
       this.partition,
-      nothing,
+      noBytes,
       responseTimeoutMs,
       (_, stable) => {
         if (this.#isEnded) return
@@ -264,7 +263,7 @@ export class ReplicaExchange {
       this.#dotSet = response.dotSet
       this.#bootId = response.bootId
       this.isPeerResyncing = response.isResyncing
-      this.#stable = nothing
+      this.#stable = noBytes
       // The peer's tree leaves out what the peer knows to be stable. This tree must do the same.
       localShards.compare(CompareVerb.joinStable, partition, response.stable, responseTimeoutMs, (error) => {
         if (error !== undefined) this.cut()

@@ -1,4 +1,5 @@
 import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { noBytes } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { Entry, EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -30,7 +31,6 @@ export type HintPage = { readonly hints: readonly ListedHint[]; readonly next: H
 /** A position in a partition: after a record, or at the start. */
 export type HintCursor = { readonly partition: number; readonly after: Uint8Array | undefined }
 
-const noBytes = new Uint8Array(0)
 const hintsPerPage = 256
 const partitionsPerPage = 256
 

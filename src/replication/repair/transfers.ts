@@ -24,7 +24,7 @@
  * The class has no thread: `adopt` and `tick` drive it.
  */
 import * as v from 'valibot'
-import { ByteWriter, copyOf, u32At } from '../../base/bytes.ts'
+import { ByteWriter, copyOf, noBytes, u32At } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
 import { bytes, type Infer, integer, list, maybe, u32 } from '../../base/shape.ts'
 import { partitionOfKey, shardOfPartition } from '../../cluster/slots.ts'
@@ -139,7 +139,6 @@ const muchBytes = 8 * 1024 * 1024
 /** Congestion divides the rate by this factor. One chunk adds a pause of at most `secondsMax`. */
 const slowdown = { factor: 32, secondsMax: 0.25 }
 const saveIntervalMs = 1000
-const noBytes = new Uint8Array(0)
 const beginning: TransferCursor = { bucketId: 0, after: undefined }
 
 export class Transfers {

@@ -7,7 +7,7 @@
  */
 
 import { pooledCopyOf } from '../../base/byte-pool.ts'
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import { Calls } from '../../batch/calls.ts'
@@ -84,7 +84,6 @@ export type ShardCommand<Response> = {
  */
 export type Peeked = 'found' | 'needsBlock' | 'needsShard' | SunwiseError
 
-const nothing = new Uint8Array(0)
 /** A larger buffer of a read is not kept for the next one. */
 const keptBytesMax = 64 * 1024
 
@@ -470,7 +469,7 @@ export class LocalShards implements Service {
       query.u16(firstPartitionOfShard(shard + 1, count) - first)
       this.compare(CompareVerb.counters, first, query.toBytes(), timeoutMs, (error, response) => {
         failure ??= error
-        const reader = new ByteReader(response ?? nothing)
+        const reader = new ByteReader(response ?? noBytes)
         for (let partition = first; reader.remaining > 0; partition++) counters[partition] = reader.u64()
         if (--left > 0) return
         if (failure === undefined) done(undefined, counters)

@@ -1,5 +1,5 @@
 /** Implements `Replica` with the shards of this node. */
-import { keyText } from '../../base/bytes.ts'
+import { keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Entry, EntryFlag, type Handler } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -23,8 +23,6 @@ export type OwnReplicaOptions = {
   readonly hints?: Pick<HintSink, 'keep'>
   readonly promises?: Pick<Acceptor, 'learn' | 'admit' | 'hasPromised' | 'promise'>
 }
-
-const nothing = new Uint8Array(0)
 
 export class OwnReplica extends Replica {
   protected readonly isRemote = false
@@ -98,8 +96,8 @@ export class OwnReplica extends Replica {
   compare(request: CompareRequest, { timeoutMs }: ReplicaCall, done: Callback<CompareResponse>): void {
     const { partition } = request
     const isResyncing = this.isResyncing(partition)
-    let dotSet: Uint8Array = nothing
-    let stable: Uint8Array = nothing
+    let dotSet: Uint8Array = noBytes
+    let stable: Uint8Array = noBytes
     let isEnded = false
     const end: Callback<CompareResponse> = (error, response) => {
       if (isEnded) return
@@ -111,7 +109,7 @@ export class OwnReplica extends Replica {
         bytes === undefined ? end(error, undefined) : use(bytes),
       )
     if (request.wantsDotSet) {
-      query(CompareVerb.dotSet, nothing, (bytes) => {
+      query(CompareVerb.dotSet, noBytes, (bytes) => {
         dotSet = bytes
         if (bytes.length === 0) end(noDotSet(partition), undefined)
       })
@@ -124,10 +122,10 @@ export class OwnReplica extends Replica {
   }
 
   attest(partitions: readonly number[], { timeoutMs }: ReplicaCall, done: Callback<readonly Uint8Array[]>): void {
-    const attested: Uint8Array[] = partitions.map(() => nothing)
+    const attested: Uint8Array[] = partitions.map(() => noBytes)
     let left = partitions.length
     for (const [index, partition] of partitions.entries()) {
-      this.#shards.compare(CompareVerb.attest, partition, nothing, timeoutMs, (_error, bytes) => {
+      this.#shards.compare(CompareVerb.attest, partition, noBytes, timeoutMs, (_error, bytes) => {
         // This thread may know of a loss before the shard does.
         if (bytes !== undefined && !this.isResyncing(partition)) attested[index] = bytes
         if (--left === 0) done(undefined, attested)

@@ -9,7 +9,7 @@
  */
 import * as v from 'valibot'
 import { pooledBytes } from '../../base/byte-pool.ts'
-import { ByteReader } from '../../base/bytes.ts'
+import { ByteReader, noBytes } from '../../base/bytes.ts'
 import { Codec, messageBytesMax } from '../../base/codec.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { bytes, flag, type Infer, integer, list, maybe, oneOf, text, u32, uint } from '../../base/shape.ts'
@@ -127,7 +127,6 @@ export type PartitionResponse =
 export type PartitionMessage = PartitionRequest | PartitionResponse
 
 const codec = new Codec(version, messageShape)
-const nothing = new Uint8Array(0)
 
 /** Whether the message of the data channel that begins with this byte is one of these. */
 export const isPartitionMessage = (firstByte: number | undefined): boolean => firstByte === version
@@ -157,7 +156,7 @@ export function partitionRefusal({ type, requestId }: PartitionRequest, epoch: n
 export function encodePartitionMessage(message: PartitionMessage): Uint8Array {
   const fields = codec.encode(message)
   const payload =
-    message.type === 'listResponse' ? message.entries : message.type === 'compareResponse' ? message.result : nothing
+    message.type === 'listResponse' ? message.entries : message.type === 'compareResponse' ? message.result : noBytes
   const end = fields.length + payload.length
   const bytes = pooledBytes(end + 4)
   bytes.set(fields)

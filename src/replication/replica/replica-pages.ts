@@ -2,7 +2,7 @@
  * Decodes pages of keys that replicas return, and merges them by key. The bytes are not trusted.
  * All functions are pure. Lists use them (quorum-list.ts).
  */
-import { compareBytes, copyOf } from '../../base/bytes.ts'
+import { compareBytes, copyOf, noBytes } from '../../base/bytes.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { compareKeys, isInRange, type KeySelection, rangeOf } from '../../shard/key-range.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
@@ -19,8 +19,6 @@ export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'>
 
 /** A key and its version sets on all replicas that have it. */
 export type MergedKey = { readonly key: Uint8Array; readonly sets: readonly Uint8Array[] }
-
-const noBytes = new Uint8Array(0)
 
 /**
  * Merges pages by key, in order, up to the first `end`. `reach` is that end, or undefined if no

@@ -3,7 +3,7 @@
  * replica. A request fails with WRONG_EPOCH, before anything is done, if the nodes disagree on who
  * holds the partition.
  */
-import { ByteReader } from '../../base/bytes.ts'
+import { ByteReader, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Clock, Crc32 } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
@@ -43,8 +43,6 @@ export type ReplicaServerOptions = {
   readonly routing: () => Routing
   readonly send: (node: string, bytes: Uint8Array) => boolean
 }
-
-const nothing = new Uint8Array(0)
 
 export class ReplicaServer {
   readonly #options: ReplicaServerOptions
@@ -86,7 +84,7 @@ export class ReplicaServer {
   #attest(from: string, message: PartitionRequest<'attest'>, call: ReplicaCall): void {
     this.#options.replicas.own.attest(message.partitions, call, (error, all) => {
       if (all === undefined) return this.#fail(from, message, error!)
-      const attested = message.partitions.map((each, index) => (this.#refusal(message, each) ? nothing : all[index]!))
+      const attested = message.partitions.map((each, index) => (this.#refusal(message, each) ? noBytes : all[index]!))
       this.#respond(from, { ...this.#headOf(message), type: 'attestResponse', attested })
     })
   }
@@ -131,7 +129,7 @@ export class ReplicaServer {
     const { localShards, dropsOf } = this.#options
     const bootId = this.#options.bootId()
     const drops = dropsOf(partition)
-    localShards.compare(CompareVerb.resync, partition, nothing, timeoutMs, (error, bytes) => {
+    localShards.compare(CompareVerb.resync, partition, noBytes, timeoutMs, (error, bytes) => {
       if (bytes === undefined) done(error, undefined)
       else if (this.#options.bootId() !== bootId || dropsOf(partition) !== drops)
         done(notCompared(partition), undefined)

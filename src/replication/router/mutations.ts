@@ -1,4 +1,6 @@
 /** Turns the writes of clients into mutations (versions/mutation.ts), and gives them their stamps. */
+
+import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
@@ -29,7 +31,6 @@ const idDomain = 0x44495257
  * far longer than a client may retry a write (`Limits.repeatMsMax`).
  */
 const earlierLeadAgeMs = 600_000
-const noBytes = new Uint8Array(0)
 const noOptions: WriteRequestOptions = {}
 
 export class Mutations {

@@ -1,6 +1,6 @@
 /** Builds the responses for clients from records and results: live values, ETag, context and receipt. */
 
-import { copyBytes, copyWords, u32At, u64At } from '../../base/bytes.ts'
+import { copyBytes, copyWords, noBytes, u32At, u64At } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { ScratchBytes, scratchBytesMax } from '../../base/scratch-bytes.ts'
 import { SipHash } from '../../base/siphash.ts'
@@ -46,7 +46,6 @@ import { resultsIn } from './strong-results.ts'
 type Form = Pick<ReadOptions, 'borrows' | 'isStoredForm'>
 
 const noValues: readonly ResponseValue[] = Object.freeze([])
-const noBytes = new Uint8Array(0)
 const plain: Form = {}
 const sum = new DigestSum()
 

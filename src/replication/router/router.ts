@@ -12,6 +12,8 @@
  *
  * The class has no thread. Its owner drives the shards and the service.
  */
+
+import { noBytes } from '../../base/bytes.ts'
 import {
   checkBatch,
   checkCommandSequence,
@@ -55,7 +57,6 @@ export type RouterOptions = EntryOptions & {
   readonly lists: QuorumList | Pick<DataRequests, 'list'>
 }
 
-const noBytes = new Uint8Array(0)
 const noOptions: WriteRequestOptions = {}
 
 export class Router implements DataRequests {

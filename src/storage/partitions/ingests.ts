@@ -25,7 +25,7 @@
  *
  * A crash loses the chunks. The next start removes a table that the catalog does not name.
  */
-import { ByteWriter } from '../../base/bytes.ts'
+import { ByteWriter, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Done } from '../../env.ts'
@@ -89,7 +89,6 @@ type Ingest = {
 const debtEasy = 0.25
 const pauseMsMax = 2000
 const spareIdleMs = 10_000
-const noBytes = new Uint8Array(0)
 
 export class Ingests {
   readonly #store: IngestingStore

@@ -14,6 +14,7 @@
  * to which it is complete. The tree is rebuilt only if an entry that was not kept may have left it.
  */
 import { assert } from '../../base/assert.ts'
+import { noWords } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { counterOf } from '../../versions/version-set.ts'
@@ -23,7 +24,6 @@ const headWords = 5
 const writeWords = 3
 const firstWords = 64
 const wordsMax = Limits.purgeListBytesMax / 4
-const noWords = new Int32Array(0)
 /** Scratch memory of `#dropPairs`. It has more slots than a list has entries. */
 const pairSlots = new Int32Array(wordsMax / 2)
 

@@ -7,7 +7,7 @@
  * The table gets only the keys that are new to the shard. The job reports the others, and the shard
  * merges them like any versions from another replica. The bytes of a peer are not trusted.
  */
-import { compareBytes, copyBytes } from '../../base/bytes.ts'
+import { compareBytes, copyBytes, noWords } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import type { DiskFile, JobWorld } from '../../env.ts'
@@ -71,8 +71,6 @@ export type IngestOutput = {
 
 /** Returns the slot of a key, or -1 if the key does not belong to the partition. */
 export type SlotIn = (partition: number, key: Uint8Array, start: number, end: number) => number
-
-const noWords = new Int32Array(0)
 
 /**
  * Runs the job. On an error it removes its file, if the disk allows.

@@ -8,6 +8,8 @@
  * tombstones. If the iterator covers all older data, it drops tombstones too, because nothing older
  * can reappear. It removes expired dedup ids, and keeps a tombstone that still has unexpired ones.
  */
+
+import { noBytes, noWords } from '../../base/bytes.ts'
 import { expire, forgetDedupIds, type VersionSet } from '../../versions/version-set.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
@@ -89,9 +91,6 @@ export type MergeCounts = {
   /** Records dropped because of a tombstone in memory. */
   hidden: number
 }
-
-const noBytes = new Uint8Array(0)
-const noWords = new Int32Array(0)
 
 export class MergingIterator {
   readonly counts: MergeCounts = { records: 0, superseded: 0, expired: 0, droppedTombstones: 0, retired: 0, hidden: 0 }

@@ -18,7 +18,7 @@
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
-import { ByteReader, ByteWriter, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, noBytes, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
@@ -91,7 +91,6 @@ export const RequestAt = { mutationBytes: 4, id: 8, sequence: 16, openFrom: 24, 
 /** The flags of a result in a response. */
 export const ResultBit = { existed: 1, etag: 2, live: 4, expiry: 8, value: 16 } as const
 
-const noBytes = new Uint8Array(0)
 const writerBytesKept = 64 * 1024
 const writer = new ByteWriter()
 const texts = new AsciiStringCache()

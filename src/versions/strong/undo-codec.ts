@@ -9,7 +9,7 @@
  *
  * Empty bytes stand for no bound. The response has no value if there is no such log.
  */
-import { ByteReader, ByteWriter, copyOf } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, copyOf, noBytes } from '../../base/bytes.ts'
 import { decodeIntent, encodeIntent, type KeyState } from './request-codec.ts'
 
 export const UndoKind = { open: 1, read: 2, close: 3 } as const
@@ -36,8 +36,6 @@ export type UndoPage = {
   /** The response is truncated: the log has more keys after the last one in `states`. */
   readonly isCut: boolean
 }
-
-const noBytes = new Uint8Array(0)
 
 export function encodeUndoRequest({ kind, token, prefix, after, upTo }: UndoRequest): Uint8Array {
   const writer = new ByteWriter(64)
