@@ -1,25 +1,14 @@
 /** Messages between an application's thread and the node thread of its embedded store. */
 import type { Config } from '../config.ts'
 import type { LoggedEvent } from '../monitoring/event-log.ts'
+import type { MemberSettings } from '../node/member/member-lifecycle.ts'
 import type { TcpPeersOptions } from '../node/member/tcp-peers.ts'
 import type { ServerOptions } from '../node/server.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { AdminHandlers, ErrorMessage, ThreadInit, ToThread } from '../threads/messages.ts'
 
 /** How the store takes part in a cluster. */
-export type EmbeddedMember = {
-  readonly peers: TcpPeersOptions
-  /**
-   * Addresses of members to join. If empty, the store founds a cluster, or continues in the one
-   * that its data belongs to.
-   */
-  readonly join: readonly string[]
-  readonly name: string | undefined
-  readonly zone: string
-  readonly weight: number | undefined
-  readonly isManualJoin: boolean
-  readonly replaces: string | undefined
-}
+export type EmbeddedMember = MemberSettings & { readonly peers: TcpPeersOptions }
 
 /** How the store serves HTTP. */
 export type EmbeddedHttp = Pick<

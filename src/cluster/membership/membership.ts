@@ -222,16 +222,6 @@ export class Membership {
     return [...this.#members.values()].map(memberOf)
   }
 
-  member(nodeId: string): GossipMember | undefined {
-    const known = this.#members.get(nodeId)
-    return known === undefined ? undefined : memberOf(known)
-  }
-
-  /** Whether a member is known, and neither suspected nor down. */
-  isAlive(nodeId: string): boolean {
-    return this.stateOf(nodeId) === 'alive'
-  }
-
   /** Returns what gossip says of a member. To choose a node, use reachability.ts instead. */
   stateOf(nodeId: string): MemberState | undefined {
     return this.#members.get(nodeId)?.state

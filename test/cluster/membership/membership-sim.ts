@@ -150,7 +150,7 @@ export class MembershipSim {
       (member) =>
         !member.isUp ||
         member.nodeId === nodeId ||
-        states.includes(member.membership.member(nodeId)?.state ?? ('none' as MemberState)),
+        states.includes(member.membership.stateOf(nodeId) ?? ('none' as MemberState)),
     )
   }
 

@@ -157,7 +157,7 @@ test('Membership: both sides of a network partition see the other down, and reun
   for (const observer of sim.members) {
     for (const member of sim.members) {
       const wanted = side(observer.address) === side(member.address) ? 'alive' : 'dead'
-      assert.equal(observer.membership.member(member.nodeId)!.state, wanted)
+      assert.equal(observer.membership.stateOf(member.nodeId), wanted)
     }
   }
   sim.network.reaches = () => true
@@ -174,7 +174,7 @@ test('Membership: a member that was cut off is alive for all within 3 s after re
     const alone = sim.members[0]!.address
     sim.network.reaches = (from, to) => (from === alone) === (to === alone)
     sim.run(cutMs * seconds)
-    assert.equal(sim.members[1]!.membership.member(sim.members[0]!.nodeId)!.state, 'dead')
+    assert.equal(sim.members[1]!.membership.stateOf(sim.members[0]!.nodeId), 'dead')
     sim.network.reaches = () => true
     const tookMs = sim.runUntil(() => sim.hasConverged(), 60 * seconds)
     assert.ok(tookMs !== undefined && tookMs <= 3 * seconds, `${count} members after ${cutMs} s: ${tookMs} ms`)
@@ -278,17 +278,17 @@ test('Membership: the time of a pause does not count towards the timeout of a su
   const [first, second] = sim.members
   sim.crash(second!)
   sim.run(4 * seconds)
-  assert.equal(first!.membership.member(second!.nodeId)!.state, 'suspect')
+  assert.equal(first!.membership.stateOf(second!.nodeId), 'suspect')
   first!.stalledUntilMs = sim.nowMs + 60 * seconds
   sim.members[2]!.stalledUntilMs = first!.stalledUntilMs
   sim.run(60.05 * seconds)
   assert.equal(
-    first!.membership.member(second!.nodeId)!.state,
+    first!.membership.stateOf(second!.nodeId),
     'suspect',
     'A pause of this node does not count against a suspect',
   )
   sim.run(30 * seconds)
-  assert.equal(first!.membership.member(second!.nodeId)!.state, 'dead')
+  assert.equal(first!.membership.stateOf(second!.nodeId), 'dead')
 })
 
 test('Membership: a member that lost its incarnation learns it from others and exceeds it', () => {

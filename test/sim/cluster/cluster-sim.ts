@@ -581,7 +581,8 @@ export class ClusterSim {
       return this.nodes.every(
         (other) =>
           other === node ||
-          (node.node.membership.isAlive(other.nodeId) === other.isUp && node.node.isAlive(other.nodeId) === other.isUp),
+          ((node.node.membership.stateOf(other.nodeId) === 'alive') === other.isUp &&
+            node.node.isAlive(other.nodeId) === other.isUp),
       )
     })
   }

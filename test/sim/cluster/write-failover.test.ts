@@ -204,7 +204,7 @@ test('Coordinator: a blind delete removes all values despite a one-way cut betwe
   assert.equal(said.error, undefined)
   sim.pass(10_000)
   for (const node of [first!, second!]) {
-    for (const other of [first!, second!, third!]) assert.ok(node.node.membership.isAlive(other.nodeId))
+    for (const other of [first!, second!, third!]) assert.ok(node.node.membership.stateOf(other.nodeId) === 'alive')
   }
   assert.equal(put(sim, first!, undefined).error, undefined)
   sim.network.mend()
