@@ -82,7 +82,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
       file: 'test/sim/cluster/write-order.test.ts',
       name: 'Write order: a write replaces a value of which its witness has only a trace in the vector',
     },
-    foundBySeed: 89,
+    foundBySeed: 959,
   },
   {
     name: 'accepts an ack that shows no value',
@@ -91,7 +91,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         agreesWith,
         (original, merged, sent) => merged.versions.every(({ tombstone }) => tombstone) || original(merged, sent),
       ),
-    foundBySeed: 29,
+    foundBySeed: 95,
   },
   {
     name: 'stamps a second pass above the last blind stamp of one replica only',
@@ -159,7 +159,11 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'stamps a write again directly after a pause',
     plant: () => wrap(PauseGuard, 'holdsBack', () => false),
-    foundBySeed: 11,
+    test: {
+      file: 'test/replication/coordinator/writes.test.ts',
+      name: 'Writes: a write that waited out a pause starts only if its client is still there',
+    },
+    foundBySeed: 191,
   },
   {
     name: 'stamps a write again after its deadline',
