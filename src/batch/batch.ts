@@ -14,7 +14,7 @@ import { DurabilityNumber, hintBucketId, Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { isU53 } from '../storage/portable-record.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
-import { Entry, entryHeaderBytes, peerFlags } from './entry.ts'
+import { entryHeaderBytes, KeyEntry, peerFlags } from './entry.ts'
 import { Frame, FrameKind, isResponseKind } from './frame.ts'
 import { Result, resultHeaderBytes } from './result.ts'
 
@@ -75,7 +75,7 @@ export class FrameWriter {
 
 /** Steps through entries and results that follow each other. */
 export class FrameReader {
-  readonly #entry = new Entry()
+  readonly #entry = new KeyEntry()
   readonly #result = new Result()
   #at = 0
   #end = 0
@@ -94,7 +94,7 @@ export class FrameReader {
   }
 
   /** Returns the next frame, which is valid until the next call. Undefined at the end, or at a wrong length. */
-  next(): Entry | Result | undefined {
+  next(): KeyEntry | Result | undefined {
     const left = this.#end - this.#at
     if (left < resultHeaderBytes) return undefined
     const frame = isResponseKind(this.#entry.u8[this.#at]!) ? this.#result : this.#entry
@@ -122,8 +122,8 @@ export class ReceivedBatch extends FrameReader {
     if (i32[0] !== batchVersion || !isU53(this.beganAtMs)) return false
     this.rewind()
     for (let frame = this.next(); frame !== undefined; frame = this.next()) {
-      if (!(frame instanceof Entry ? isPeerEntry(frame) : isResult(frame))) return false
-      if (frame instanceof Entry) this.hasEntries = true
+      if (!(frame instanceof KeyEntry ? isPeerEntry(frame) : isResult(frame))) return false
+      if (frame instanceof KeyEntry) this.hasEntries = true
       else this.hasResults = true
     }
     if (!this.isAtEnd) return false
@@ -145,7 +145,7 @@ export class ReceivedBatch extends FrameReader {
   }
 
   /** Returns the time that an entry had left when the batch began. */
-  timeoutMsOf(entry: Entry): number {
+  timeoutMsOf(entry: KeyEntry): number {
     return Math.max(1, Math.min((entry.deadline - this.#buffer.i32[4]!) | 0, 2 * Limits.timeoutMsMax))
   }
 
@@ -155,7 +155,7 @@ export class ReceivedBatch extends FrameReader {
   }
 }
 
-function isPeerEntry(entry: Entry): boolean {
+function isPeerEntry(entry: KeyEntry): boolean {
   const { kind, keyBytes, keyStart } = entry
   return (
     kind >= FrameKind.read &&

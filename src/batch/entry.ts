@@ -93,13 +93,13 @@ export type Handler = {
 /** Anything that runs entries: a shard, a replica, the coordinator, or the way to one of them. */
 export type Service = {
   /** Runs an entry, whose memory the caller may reuse afterwards. `token` is passed to the handler. */
-  submit(entry: Entry, handler: Handler, token: number): void
+  submit(entry: KeyEntry, handler: Handler, token: number): void
 }
 
 /** Returns the time whose low bits an entry has. It is within 24 days of `nowMs`. */
 const timeNear = (lowBits: number, nowMs: number): number => Math.floor(nowMs) + ((lowBits - Math.floor(nowMs)) | 0)
 
-export class Entry extends Frame {
+export class KeyEntry extends Frame {
   /** How many replicas must respond (replication/quorum.ts: levelCodeOf). */
   get level(): number {
     return this.u8[this.start + 1]! & 15
@@ -269,7 +269,7 @@ export class Entry extends Frame {
   }
 
   /** Like `create`, with the header and the key of another entry. */
-  derive(from: Entry, kind: number, flags: number, bodyBytes: number): this {
+  derive(from: KeyEntry, kind: number, flags: number, bodyBytes: number): this {
     const headBytes = from.bodyStart - from.start
     this.allocate(headBytes + pad4(bodyBytes))
     copyWords(from.i32, from.start >>> 2, this.i32, 0, headBytes >>> 2)
@@ -297,7 +297,7 @@ export class Entry extends Frame {
   }
 
   /** Copies another entry into an own buffer. */
-  copy(from: Entry): this {
+  copy(from: KeyEntry): this {
     from.copyTo(this.allocate(from.bytes))
     return this
   }

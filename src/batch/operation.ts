@@ -9,7 +9,7 @@
 import { assert } from '../base/assert.ts'
 import type { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
-import { Entry, type Handler, type Service } from './entry.ts'
+import { type Handler, KeyEntry, type Service } from './entry.ts'
 import type { Result } from './result.ts'
 
 /** A token has the index of a call in its low bits, and the round of the operation above them. */
@@ -19,7 +19,7 @@ const roundMask = (1 << (31 - indexBits)) - 1
 const idleMax = 4096
 
 export abstract class Operation implements Handler {
-  readonly entry = new Entry()
+  readonly entry = new KeyEntry()
   /** Set by the pool: its own place, and the operation's place among the running ones. */
   pool!: OperationPool<this>
   position = -1
@@ -88,7 +88,7 @@ export abstract class Operation implements Handler {
     return (this.#round << indexBits) | index
   }
 
-  protected call(service: Service, entry: Entry, index = 0): void {
+  protected call(service: Service, entry: KeyEntry, index = 0): void {
     service.submit(entry, this, this.tokenFor(index))
   }
 
@@ -136,7 +136,7 @@ export abstract class Operation implements Handler {
   }
 
   /** Ends the operation, and lets another service respond to its handler. */
-  protected handOver(service: Service, entry: Entry): void {
+  protected handOver(service: Service, entry: KeyEntry): void {
     const handler = this.#handler!
     this.#handler = undefined
     this.end()
@@ -187,7 +187,7 @@ export class OperationPool<Type extends Operation> {
   }
 
   /** Starts an operation with a copy of `entry`. */
-  submit(entry: Entry, handler: Handler, token: number): void {
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
     const operation = this.take()
     operation.entry.copy(entry)
     operation.start(handler, token)

@@ -13,7 +13,7 @@ import { SunwiseError } from '../base/errors.ts'
 import type { HashSeed } from '../base/key-hash.ts'
 import { uint } from '../base/shape.ts'
 import { ReceivedBatch } from '../batch/batch.ts'
-import { Entry } from '../batch/entry.ts'
+import { KeyEntry } from '../batch/entry.ts'
 import { MemberEvents } from '../cluster/member-events.ts'
 import { admissionCodec } from '../cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from '../cluster/membership/membership.ts'
@@ -720,7 +720,7 @@ export class ClusterMember {
     const isAdmitted = this.#admits(from, bytes, batch.epoch)
     const nowMs = this.#options.clock.monotonicMs()
     for (let frame = batch.next(); frame !== undefined && isAdmitted !== undefined; frame = batch.next()) {
-      if (!(frame instanceof Entry)) {
+      if (!(frame instanceof KeyEntry)) {
         if (isAdmitted) this.batches.receive(nodeId, frame)
       } else if (isAdmitted) this.#entryServer.receive(nodeId, batch, frame, nowMs)
       else this.batches.respond(nodeId, frame.id, notServing)

@@ -1,6 +1,6 @@
 /** What all kinds of entries do in a shard: find the key's record, stage the next one, and respond. */
 import { SunwiseError } from '../base/errors.ts'
-import { Entry } from '../batch/entry.ts'
+import { KeyEntry } from '../batch/entry.ts'
 import { Result, ResultFlag } from '../batch/result.ts'
 import { DurabilityNumber } from '../config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
@@ -40,7 +40,7 @@ export class EntryWriter {
   readonly clock: ShardClock
   readonly parts: EntryWriterParts
   /** The entry that the shard is applying, and the thread that sent it. */
-  readonly entry = new Entry()
+  readonly entry = new KeyEntry()
   thread = 0
   /** The key's record, after `loadOld`. The caller may turn it into the next one. */
   readonly record = new RecordCursor()

@@ -10,7 +10,7 @@
  * On a single node, a strong request also waits while a script has locked its slot.
  */
 import { pad4 } from '../base/bytes.ts'
-import { Entry, hashWord } from '../batch/entry.ts'
+import { hashWord, KeyEntry } from '../batch/entry.ts'
 import { isEntryKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
 import type { ShardStore } from '../storage/store.ts'
@@ -195,7 +195,7 @@ export class WaitingCommands {
 export class LockedEntries {
   readonly #clock: ShardClock
   readonly #slotLocks = new SlotLocks<WaitingCommand>()
-  readonly #entry = new Entry()
+  readonly #entry = new KeyEntry()
   #bytes = 0
 
   constructor(clock: ShardClock) {

@@ -17,7 +17,7 @@ import { AssertionError } from '../base/assert.ts'
 import { pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Calls } from '../batch/calls.ts'
-import { Entry, EntryFlag, type Handler, type Service } from '../batch/entry.ts'
+import { EntryFlag, type Handler, KeyEntry, type Service } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
 import { handlerOf, nobody, Operation, OperationPool } from '../batch/operation.ts'
 import { Result, resultHeaderBytes } from '../batch/result.ts'
@@ -64,7 +64,7 @@ export class RequestLink implements NodeThread {
     return this.#calls.count
   }
 
-  submit(entry: Entry, handler: Handler, token: number): void {
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
     const target = this.#begin(entry.bytes)
     if (target instanceof SunwiseError) return handler.onResult(target, token)
     const isWrite = entry.kind === FrameKind.write || entry.has(EntryFlag.changes)
@@ -214,14 +214,14 @@ class ServedEntry extends Operation {
 export class RequestServer implements NodeThread {
   readonly #options: RequestServerOptions
   readonly #entries: OperationPool<ServedEntry>
-  readonly #received = new Entry()
+  readonly #received = new KeyEntry()
 
   constructor(options: RequestServerOptions) {
     this.#options = options
     this.#entries = new OperationPool(() => new ServedEntry(options))
   }
 
-  submit({ u8, i32, start }: Entry, handler: Handler, token: number, caller = -1): void {
+  submit({ u8, i32, start }: KeyEntry, handler: Handler, token: number, caller = -1): void {
     const served = this.#entries.take()
     served.caller = caller
     served.entry.moveTo(u8, i32, start)

@@ -24,7 +24,7 @@ import type { ThreadId } from '../base/ids.ts'
 import type { RingRegion } from '../base/ring-buffer.ts'
 import { RingConsumer, type RingHandler, stopDrain } from '../base/ring-consumer.ts'
 import { RingProducer } from '../base/ring-producer.ts'
-import { Entry } from '../batch/entry.ts'
+import { KeyEntry } from '../batch/entry.ts'
 import { FrameKind, isResponseKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget, Shards } from '../env.ts'
@@ -48,7 +48,7 @@ const drainsPerIteration = 8
 
 /** Frames up to this size are quick, unless they are commands or may run a command sequence. */
 const quickBytesMax = 4096
-const entry = new Entry()
+const entry = new KeyEntry()
 
 function isQuickRequest(u8: Uint8Array, i32: Int32Array, start: number): boolean {
   const { bodyStart, bodyBytes } = entry.moveTo(u8, i32, start)

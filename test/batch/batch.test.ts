@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { batchHeaderBytes, FrameWriter, ReceivedBatch } from '../../src/batch/batch.ts'
-import { Entry, EntryFlag } from '../../src/batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { Result, ResultFlag } from '../../src/batch/result.ts'
 import { summarizeRecord, summarizeSet } from '../../src/batch/write-summary.ts'
@@ -56,7 +56,7 @@ const error = new SunwiseError('NOT_LEADER', 'ä', { outcome: 'none', extra: { t
 const failure = new Result().createFailure(error, error.message)
 const writer = writerOf({ id: 0x71, sequence: 0x73, openFrom: 0x72, timeMs: 0x74 })
 
-const golden: readonly (readonly [Entry | Result, string])[] = [
+const golden: readonly (readonly [KeyEntry | Result, string])[] = [
   [
     entryOf(FrameKind.read, key, bytesOf('low.highepoc'), { ...fields, flags: EntryFlag.hasDigest | EntryFlag.inTerm }),
     `${head('01', '0c00', '0c')} 6c6f772e 68696768 65706f63`,
@@ -99,17 +99,17 @@ const golden: readonly (readonly [Entry | Result, string])[] = [
   ],
 ]
 
-function batchOf(...frames: readonly (Entry | Result)[]): Uint8Array {
+function batchOf(...frames: readonly (KeyEntry | Result)[]): Uint8Array {
   const batch = new FrameWriter()
   batch.begin(8, 2 ** 40 + 0.5, 0x11)
   for (const frame of frames) frame.copyTo(batch.append(frame.bytes))
   return batch.written.slice()
 }
 
-function framesOf(batch: ReceivedBatch): (Entry | Result)[] {
-  const frames: (Entry | Result)[] = []
+function framesOf(batch: ReceivedBatch): (KeyEntry | Result)[] {
+  const frames: (KeyEntry | Result)[] = []
   for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
-    frames.push(frame instanceof Entry ? new Entry().copy(frame) : new Result().copy(frame))
+    frames.push(frame instanceof KeyEntry ? new KeyEntry().copy(frame) : new Result().copy(frame))
   }
   return frames
 }
@@ -129,7 +129,7 @@ test('ReceivedBatch: returns the header and the frames that were written', () =>
   assert.deepEqual([batch.epoch, batch.beganAtMs, batch.hasEntries, batch.hasResults], [8, 2 ** 40, true, true])
   const frames = framesOf(batch)
   assert.deepEqual(batchOf(...frames), whole)
-  const [entry, acked, failed] = [frames[0], frames.at(-2), frames.at(-1)] as [Entry, Result, Result]
+  const [entry, acked, failed] = [frames[0], frames.at(-2), frames.at(-1)] as [KeyEntry, Result, Result]
   for (const [name, value] of Object.entries({ ...fields, durability: 2, key }))
     assert.deepEqual(entry[name as 'id'], value, name)
   assert.equal(batch.timeoutMsOf(entry), 0x33)
@@ -145,7 +145,7 @@ test('ReceivedBatch: returns the header and the frames that were written', () =>
 })
 
 test('ReceivedBatch: refuses a batch with a frame that no peer may send', () => {
-  const changed = (change: Partial<Entry>, ofKey = key): Entry =>
+  const changed = (change: Partial<KeyEntry>, ofKey = key): KeyEntry =>
     Object.assign(entryOf(FrameKind.read, ofKey, none), change)
   const refused = {
     'another version': whole.with(0, 2),
@@ -199,7 +199,7 @@ fuzz('a batch of any bytes is refused, or has frames, failures and receipts that
       for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
         bytes += frame.bytes
         assert.ok(frame.bodyStart + frame.body.length <= bytes && frame.body.length === frame.bodyBytes)
-        if (frame instanceof Entry) assert.ok(batch.timeoutMsOf(frame) > 0)
+        if (frame instanceof KeyEntry) assert.ok(batch.timeoutMsOf(frame) > 0)
         else {
           assert.equal(frame.orError() instanceof SunwiseError, frame.kind === FrameKind.failure)
           const [cached, fresh] = [receipts, new ReceiptCache()].map((cache) => cache.of(frame.receiptIn(new Span())))

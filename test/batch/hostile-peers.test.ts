@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { ErrorTable } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { batchHeaderBytes } from '../../src/batch/batch.ts'
-import { Entry, peerFlags } from '../../src/batch/entry.ts'
+import { KeyEntry, peerFlags } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { Result } from '../../src/batch/result.ts'
 import { Channel, dataBodyStart } from '../../src/replication/replica/peer-network.ts'
@@ -45,15 +45,15 @@ class Tamperer {
     return new Uint8Array(Buffer.concat([message.subarray(0, dataBodyStart + batchHeaderBytes), ...changed]))
   }
 
-  #changed(frame: Entry | Result): Entry | Result {
+  #changed(frame: KeyEntry | Result): KeyEntry | Result {
     const random = this.#random
     this.changes++
     const draw = random.below(10)
     if (draw < 3) frame.u8[random.below(frame.bytes)]! ^= 1 << random.below(8)
     else if (draw < 6) return withBody(frame, this.#bodyFor(frame.body))
-    else if (draw === 6) frame.flags ^= random.u32() & random.u32() & (frame instanceof Entry ? peerFlags : 0xffff)
+    else if (draw === 6) frame.flags ^= random.u32() & random.u32() & (frame instanceof KeyEntry ? peerFlags : 0xffff)
     else if (draw === 7) frame.term = random.pick(numbers)
-    else if (frame instanceof Entry) frame.kind = random.between(FrameKind.read, FrameKind.takeOver)
+    else if (frame instanceof KeyEntry) frame.kind = random.between(FrameKind.read, FrameKind.takeOver)
     else if (draw === 8) frame.closedMs = random.pick(numbers)
     else {
       const extra = Object.fromEntries(
@@ -75,9 +75,9 @@ class Tamperer {
   }
 }
 
-function withBody(frame: Entry | Result, body: Uint8Array): Entry | Result {
-  if (frame instanceof Entry) {
-    const entry = new Entry().derive(frame, frame.kind, frame.flags, body.length)
+function withBody(frame: KeyEntry | Result, body: Uint8Array): KeyEntry | Result {
+  if (frame instanceof KeyEntry) {
+    const entry = new KeyEntry().derive(frame, frame.kind, frame.flags, body.length)
     entry.u8.set(body, entry.bodyStart)
     return entry
   }

@@ -1,6 +1,6 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
 
-import { Entry, EntryFlag } from '../../src/batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId } from '../../src/config.ts'
@@ -43,11 +43,11 @@ import {
 import { during, overriding, stubIf, withArguments, wrap, wrapFunction } from './inject.ts'
 
 /** Returns a probe that gives the entry that a shard is handling, if it is of one of these kinds. */
-function handling(...kinds: number[]): () => Entry | undefined {
+function handling(...kinds: number[]): () => KeyEntry | undefined {
   const receiving = during(Shard, 'receive')
   return () => {
     const args = receiving()
-    const entry = args && new Entry().moveTo(args[1], args[2], args[3])
+    const entry = args && new KeyEntry().moveTo(args[1], args[2], args[3])
     return entry && kinds.includes(entry.kind) ? entry : undefined
   }
 }
@@ -55,7 +55,8 @@ function handling(...kinds: number[]): () => Entry | undefined {
 /** Hides the tables from the writes of a shard: from deletes in available buckets, or from all others. */
 function hideTables(fromDeletes: boolean): void {
   const writing = handling(FrameKind.write, FrameKind.apply, FrameKind.step)
-  const isDelete = ({ kind, body }: Entry): boolean => kind === FrameKind.write && body[0] === MutationKinds.delete.code
+  const isDelete = ({ kind, body }: KeyEntry): boolean =>
+    kind === FrameKind.write && body[0] === MutationKinds.delete.code
   stubIf(() => writing() && isDelete(writing()!) === fromDeletes, TableFinder, 'seek', Seek.absent)
 }
 

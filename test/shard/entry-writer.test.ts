@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { FrameReader } from '../../src/batch/batch.ts'
-import { Entry, EntryFlag } from '../../src/batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import type { Result } from '../../src/batch/result.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
@@ -30,7 +30,7 @@ const noBytes = new Uint8Array(0)
 function hexOf(result: Result, isStep: boolean): string {
   const frames = new FrameReader().open(result, result.bodyStart, isStep ? result.receiptStart : result.bodyStart)
   for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
-    if (frame instanceof Entry)
+    if (frame instanceof KeyEntry)
       Object.assign(frame, { id: 0, durability: 0, hash: 0, bytesMax: 0, deadline: 0, term: 0 })
   }
   result.id = 0
@@ -84,18 +84,18 @@ class Node {
   }
 
   /** Returns the record of an entry's key as it is in memory, or no bytes. */
-  inMemory(entry: Entry): Uint8Array {
+  inMemory(entry: KeyEntry): Uint8Array {
     const { store, replica } = this.fixture
     store.find(entry.partition, replica.hashOf(entry), entry.bucketId, entry.key, 0, entry.keyBytes)
     return store.found.u8.slice(store.found.at, store.found.at + store.found.bytes)
   }
 
-  portable({ key, bucketId }: Entry): Uint8Array {
+  portable({ key, bucketId }: KeyEntry): Uint8Array {
     return this.fixture.run(entryOf(FrameKind.read, key, noBytes, { bucketId })).response!.body
   }
 
   /** Runs an entry, and returns all that it caused. */
-  run(entry: Entry) {
+  run(entry: KeyEntry) {
     this.wasInPlace = false
     const { error, response } = this.fixture.run(entry)
     const { store } = this.fixture
@@ -118,7 +118,7 @@ class Draws {
     this.#others = others
   }
 
-  next(): [way: string, entry: Entry] {
+  next(): [way: string, entry: KeyEntry] {
     const random = this.#random
     const name = random.pick(['a', 'bb', 'cccc'])
     const way = random.pick(['write alone', 'write', 'merge', 'apply alone', 'apply', 'merge strong'] as const)
@@ -151,7 +151,7 @@ class Draws {
     }
   }
 
-  #write(key: string, isReplicated: boolean): Entry {
+  #write(key: string, isReplicated: boolean): KeyEntry {
     const random = this.#random
     const nowMs = this.#own.clock.epochMs()
     const ageMs = random.chance(1, 10) ? Limits.stampAgeMsMax + random.below(2) : random.below(3)
@@ -168,7 +168,7 @@ class Draws {
     return writeEntry(bytesOf(key), nowMs, { ...parts, ...order }, { flags, durability: this.#durability() })
   }
 
-  #apply(key: string, term: number): Entry {
+  #apply(key: string, term: number): KeyEntry {
     const random = this.#random
     const kind = random.pick(['put', 'put', 'delete', 'increment', 'increment', 'get'] as const)
     const operation = operationOf(kind, key, kind === 'put' || kind === 'increment' ? this.#content() : {})
@@ -226,7 +226,7 @@ test('EntryWriter: entries give the same results and records in place as when th
 test('EntryWriter: common entries are applied in place', () => {
   const [node, other] = [new Node(0), new Node(100)]
   let sequence = 0
-  const assertInPlace = (entry: Entry, what: string): void => {
+  const assertInPlace = (entry: KeyEntry, what: string): void => {
     node.run(entry)
     assert.ok(node.wasInPlace, what)
   }
@@ -240,12 +240,12 @@ test('EntryWriter: common entries are applied in place', () => {
     if (index === 4) node.restart()
     for (const each of [node, other]) each.clock.advance(1)
     const nowMs = node.clock.epochMs()
-    const apply = (key: string, term: number): Entry => {
+    const apply = (key: string, term: number): KeyEntry => {
       const writer = writerOf({ id: index % 2, sequence: ++sequence, timeMs: nowMs })
       const operations = [operationOf('put', key, parts)]
       return applyEntry({ writer, operations }, { ...strong, term, flags: EntryFlag.prepared })
     }
-    const assertReplicated = (what: string, next: (isLater: number) => Entry): void => {
+    const assertReplicated = (what: string, next: (isLater: number) => KeyEntry): void => {
       const [own, later] = [next(0), next(1)]
       const { key, bucketId } = own
       assertInPlace(own, `${what} ${index}`)
@@ -269,21 +269,21 @@ test('EntryWriter: common entries are applied in place', () => {
 })
 
 /** Sends entries that share one iteration, and returns their error codes. */
-function codesOf({ fixture }: Node, entries: readonly Entry[]): (string | undefined)[] {
+function codesOf({ fixture }: Node, entries: readonly KeyEntry[]): (string | undefined)[] {
   const results = entries.map((entry) => send((done) => fixture.submit(entry, done)))
   fixture.iterate()
   return results.map(({ calls, error }) => (calls === 0 ? 'no result' : error && `${error.code} ${error.outcome}`))
 }
 
-const putEntry = (node: Node, key: string, text: string): Entry =>
+const putEntry = (node: Node, key: string, text: string): KeyEntry =>
   writeEntry(bytesOf(key), node.clock.epochMs(), { operand: bytesOf(text), isBlind: true })
 
 test('Shard: a refused entry does not affect the other entries of its iteration', () => {
   const [node, undisturbed] = [new Node(0), new Node(0)]
   const key = bytesOf('{shared}')
-  const inTerm = (term: number, text: string): Entry =>
+  const inTerm = (term: number, text: string): KeyEntry =>
     applyEntry(requestOf(putOf('{shared}', text)), { ...strong, term, flags: EntryFlag.prepared })
-  const refused: [Entry, string][] = [
+  const refused: [KeyEntry, string][] = [
     [entryOf(FrameKind.write, key, key, { flags: EntryFlag.replicated }), 'UNPROCESSABLE'],
     [entryOf(FrameKind.apply, key, key, { ...strong, term: 2 }), 'UNPROCESSABLE'],
     [mergeEntry(key, key), 'UNPROCESSABLE'],
@@ -306,7 +306,7 @@ test('Shard: a refused entry does not affect the other entries of its iteration'
 test('Shard: a full disk refuses the entries that grow, and serves the deletes and reads between them', () => {
   const node = new Node(0)
   const { fixture, clock } = node
-  const apply = (...request: Parameters<typeof operationOf>): Entry =>
+  const apply = (...request: Parameters<typeof operationOf>): KeyEntry =>
     applyEntry(requestOf(operationOf(...request)), strong)
   const [operand, keys] = [bytesOf('value'), ['kept', 'deleted']]
   codesOf(

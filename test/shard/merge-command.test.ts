@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
-import type { Entry } from '../../src/batch/entry.ts'
+import type { KeyEntry } from '../../src/batch/entry.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import type { Topology } from '../../src/cluster/topology/topology.ts'
 import { Limits, versionSetBytesMax } from '../../src/config.ts'
@@ -60,7 +60,7 @@ function setOf(
 }
 
 /** Submits an entry and waits. Returns its error, if any. */
-function run(sim: ClusterSim, node: SimNode, entry: Entry): SunwiseError | undefined {
+function run(sim: ClusterSim, node: SimNode, entry: KeyEntry): SunwiseError | undefined {
   const errors: (SunwiseError | undefined)[] = []
   node.act(({ localShards }) => submit(localShards, node.clock, entry, (error) => errors.push(error)))
   assert.ok(sim.passUntil(() => errors.length > 0, 3000))

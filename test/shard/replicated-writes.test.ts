@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { type Entry, EntryFlag } from '../../src/batch/entry.ts'
+import { EntryFlag, type KeyEntry } from '../../src/batch/entry.ts'
 import type { Result } from '../../src/batch/result.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
@@ -66,7 +66,7 @@ class Replica {
     return set
   }
 
-  #run(entry: Entry): Result {
+  #run(entry: KeyEntry): Result {
     const { error, response } = this.fixture.run(entry)
     assert.ifError(error)
     return response!

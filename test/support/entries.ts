@@ -1,5 +1,5 @@
 /** Builds entries (src/batch/entry.ts) as the layers above a shard do, and submits them. */
-import { Entry, EntryFlag, type Service } from '../../src/batch/entry.ts'
+import { EntryFlag, KeyEntry, type Service } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
 import { Result } from '../../src/batch/result.ts'
@@ -26,11 +26,11 @@ type Numbers =
   | 'user'
   | 'positions'
   | 'term'
-export type EntryFields = Partial<Pick<Entry, Numbers> & { readonly durability: Durability }>
+export type EntryFields = Partial<Pick<KeyEntry, Numbers> & { readonly durability: Durability }>
 
-export function entryOf(kind: number, key: Uint8Array, body: Uint8Array, fields: EntryFields = {}): Entry {
+export function entryOf(kind: number, key: Uint8Array, body: Uint8Array, fields: EntryFields = {}): KeyEntry {
   const { bucketId = 1, durability = 'os', ...numbers } = fields
-  const entry = new Entry().create(kind, bucketId, key, body.length)
+  const entry = new KeyEntry().create(kind, bucketId, key, body.length)
   entry.u8.set(body, entry.bodyStart)
   return Object.assign(entry, numbers, { durability: DurabilityNumber[durability] })
 }
@@ -38,13 +38,18 @@ export function entryOf(kind: number, key: Uint8Array, body: Uint8Array, fields:
 let lastId = 0
 
 /** Returns a replicated, empty put that replaces all that the replica holds, unless `parts` say otherwise. */
-export function writeEntry(key: Uint8Array, nowMs: number, parts: Partial<Mutation>, fields: EntryFields = {}): Entry {
+export function writeEntry(
+  key: Uint8Array,
+  nowMs: number,
+  parts: Partial<Mutation>,
+  fields: EntryFields = {},
+): KeyEntry {
   const stamp = { timeUs: 1000 * Math.floor(nowMs), id: ++lastId }
   const mutation = encodeMutation({ ...bareMutation('put'), contentType: 'text/plain', stamp, ...parts })
   return entryOf(FrameKind.write, key, mutation, { flags: EntryFlag.replicated, bytesMax: 1024, ...fields })
 }
 
-export function mergeEntry(key: Uint8Array, record: Uint8Array, fields: EntryFields = {}): Entry {
+export function mergeEntry(key: Uint8Array, record: Uint8Array, fields: EntryFields = {}): KeyEntry {
   return entryOf(FrameKind.replicate, key, record, fields)
 }
 
@@ -55,15 +60,21 @@ export function encodeRequest(request: StepRequest): Uint8Array {
   return bytes
 }
 
-export function applyEntry(request: StepRequest, fields: EntryFields = {}): Entry {
+export function applyEntry(request: StepRequest, fields: EntryFields = {}): KeyEntry {
   return entryOf(FrameKind.apply, request.operations[0]!.key, encodeRequest(request), { bytesMax: 1 << 20, ...fields })
 }
 
 /** Returns a view of all bytes of a frame. */
-export const bytesOfFrame = ({ u8, start, bytes }: Entry | Result): Uint8Array => u8.subarray(start, start + bytes)
+export const bytesOfFrame = ({ u8, start, bytes }: KeyEntry | Result): Uint8Array => u8.subarray(start, start + bytes)
 
 /** Sets the deadline of an entry and submits it. `done` gets a copy of the result. */
-export function submit(service: Service, clock: Clock, entry: Entry, done: Callback<Result>, timeoutMs = 1000): void {
+export function submit(
+  service: Service,
+  clock: Clock,
+  entry: KeyEntry,
+  done: Callback<Result>,
+  timeoutMs = 1000,
+): void {
   entry.deadline = Math.ceil(clock.monotonicMs() + timeoutMs)
   const handler = handlerOf((result) =>
     result instanceof Result ? done(undefined, new Result().copy(result)) : done(result, undefined),

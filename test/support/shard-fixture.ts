@@ -8,7 +8,7 @@ import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { bucketIdOf } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { Entry } from '../../src/batch/entry.ts'
+import type { KeyEntry } from '../../src/batch/entry.ts'
 import type { Result as EntryResult } from '../../src/batch/result.ts'
 import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
@@ -396,13 +396,13 @@ export class ShardFixture {
   }
 
   /** Sends an entry to the shards, as the node thread does. */
-  submit(entry: Entry, done: Callback<EntryResult>, timeoutMs?: number): void {
+  submit(entry: KeyEntry, done: Callback<EntryResult>, timeoutMs?: number): void {
     submit(this.replica, this.options.clock, entry, done, timeoutMs)
   }
 
   // Requests that run iterations until they get responses.
 
-  run(entry: Entry): Result<EntryResult> {
+  run(entry: KeyEntry): Result<EntryResult> {
     return this.wait((done) => this.submit(entry, done))
   }
 

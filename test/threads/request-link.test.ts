@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
-import { Entry, EntryFlag, type Handler } from '../../src/batch/entry.ts'
+import { EntryFlag, type Handler, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
 import { Result } from '../../src/batch/result.ts'
@@ -25,10 +25,10 @@ class Fixture {
   /** Time that a request waits in the ring buffer. */
   waitMs = 0
   readonly requested: { readonly request: NodeThreadRequest; readonly done: Callback<unknown> }[] = []
-  readonly entries: { readonly entry: Entry; readonly handler: Handler; readonly token: number }[] = []
+  readonly entries: { readonly entry: KeyEntry; readonly handler: Handler; readonly token: number }[] = []
   readonly member: NodeThread = {
     request: (request, done) => this.requested.push({ request, done }),
-    submit: (entry, handler, token) => this.entries.push({ entry: new Entry().copy(entry), handler, token }),
+    submit: (entry, handler, token) => this.entries.push({ entry: new KeyEntry().copy(entry), handler, token }),
   }
   readonly responses: unknown[] = []
   readonly logged: unknown[] = []
@@ -64,7 +64,7 @@ class Fixture {
   }
 
   /** Sends an entry that may take 100 ms. Its response is the body of its result. */
-  submit(kind: number, signal = { aborted: false }, flags = 0): Entry {
+  submit(kind: number, signal = { aborted: false }, flags = 0): KeyEntry {
     const entry = entryOf(kind, key, key, { flags, deadline: Math.ceil(this.nowMs + 100) })
     const { onResult } = handlerOf((result) =>
       this.responses.push(result instanceof Result ? [...result.body] : result),
@@ -164,7 +164,7 @@ test('RequestLink settles each request exactly once, even when the response is l
 test('RequestLink refuses a request that is too large for a ring buffer', () => {
   const fixture = new Fixture()
   const { onResult } = handlerOf((error) => fixture.responses.push(error))
-  fixture.link.submit({ bytes: Limits.ringMessageBytesMax + 4 } as Entry, { onResult }, 0)
+  fixture.link.submit({ bytes: Limits.ringMessageBytesMax + 4 } as KeyEntry, { onResult }, 0)
   assert.deepEqual(fixture.takeErrors(), ['REQUEST_TOO_LARGE none'])
   assert.deepEqual([fixture.entries.length, fixture.link.pendingCount], [0, 0])
 })

@@ -3,7 +3,7 @@
  * and holds back requests while this member catches up with changes that it may have missed.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { Entry, type Handler } from '../../batch/entry.ts'
+import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { catchUpMs, EpochSync } from '../../cluster/topology/epoch-sync.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
@@ -81,12 +81,12 @@ export class EpochGate {
   }
 
   /** Passes a client's entry to the coordinator. */
-  submit(entry: Entry, handler: Handler, token: number): void {
-    if (this.isCatchingUp) this.#submitLater(new Entry().copy(entry), handler, token)
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
+    if (this.isCatchingUp) this.#submitLater(new KeyEntry().copy(entry), handler, token)
     else this.#options.member.coordinator.submit(entry, handler, token)
   }
 
-  #submitLater(entry: Entry, handler: Handler, token: number): void {
+  #submitLater(entry: KeyEntry, handler: Handler, token: number): void {
     const { member, clock } = this.#options
     const nowMs = clock.monotonicMs()
     const settings = (): string => JSON.stringify(member.bucket(entry.bucketId))

@@ -23,7 +23,7 @@
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { LatencyEstimate } from '../../base/latency-estimate.ts'
-import { digestBytes, Entry, EntryFlag, type Handler, type Service } from '../../batch/entry.ts'
+import { digestBytes, EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet, KeyRecord } from '../../batch/key-record.ts'
 import { Operation, OperationPool } from '../../batch/operation.ts'
@@ -404,7 +404,7 @@ class Read extends Operation {
     this.#wakeAtMs = clock.monotonicMs() + slowMs
     this.#waiting = stale.reduce((mask, position) => mask | (1 << position), 0)
     if (stale.length === 0) return this.#evaluateRepair()
-    const repair = new Entry().derive(entry, FrameKind.replicate, 0, record.length)
+    const repair = new KeyEntry().derive(entry, FrameKind.replicate, 0, record.length)
     repair.u8.set(record, repair.bodyStart)
     repair.durability = DurabilityNumber[bucketOf(entry.bucketId)?.durability ?? durability]
     const tokens = stale.map((position) => this.tokenFor(2 * position))
@@ -550,7 +550,7 @@ export class Reads {
   }
 
   /** Reads the key of any entry, at its level. For `prepare`, the entry has the term and the replicas. */
-  read(entry: Entry, purpose: Purpose, handler: Handler, token: number, without = noNodes, isOfFull = false): void {
+  read(entry: KeyEntry, purpose: Purpose, handler: Handler, token: number, without = noNodes, isOfFull = false): void {
     const read = this.#reads.take()
     if (entry.kind === FrameKind.read && without === noNodes) {
       assert(entry.bodyBytes === digestBytes, 'A read must have space for a digest')

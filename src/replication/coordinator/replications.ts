@@ -12,7 +12,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { Entry, EntryFlag, type Handler } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import { Operation, OperationPool } from '../../batch/operation.ts'
@@ -189,7 +189,7 @@ class Replication extends Operation {
     this.#troubled.hintFor[position] = missing
     this.#fallbacks |= 1 << position
     this.#waiting |= 1 << position
-    const hint = new Entry().derive(entry, FrameKind.replicate, EntryFlag.hint, entry.bodyBytes + target.length)
+    const hint = new KeyEntry().derive(entry, FrameKind.replicate, EntryFlag.hint, entry.bodyBytes + target.length)
     hint.u8.set(entry.body, hint.bodyStart)
     for (let at = 0; at < target.length; at++) hint.u8[hint.bodyStart + entry.bodyBytes + at] = target.charCodeAt(at)
     this.call(this.#parts.replicas.of(fallback), hint, position)
@@ -399,7 +399,7 @@ export class Replications {
    * is the first pass of a write with that stamp, and the replicas check it.
    */
   replicate(
-    entry: Entry,
+    entry: KeyEntry,
     record: Span,
     holder: string | undefined,
     holderFlags: number,

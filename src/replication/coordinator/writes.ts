@@ -26,7 +26,7 @@
 import { assert } from '../../base/assert.ts'
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { LatencyEstimate } from '../../base/latency-estimate.ts'
-import { Entry, EntryFlag, type Handler, type Service } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import { Operation, OperationPool } from '../../batch/operation.ts'
@@ -244,7 +244,7 @@ class Write extends Operation {
   }
 
   #readAt(level: number, deadlineMs: number, done: (set: VersionSet | SunwiseError) => void): void {
-    const read = new Entry().derive(this.entry, FrameKind.write, 0, 0)
+    const read = new KeyEntry().derive(this.entry, FrameKind.write, 0, 0)
     read.level = level
     read.deadline = deadlineMs
     this.#phase = 'reading'
@@ -501,7 +501,7 @@ export class Writes implements Service {
   }
 
   /** Runs a `write` entry with a stamp, in a bucket that exists. The result is its summary. */
-  submit(entry: Entry, handler: Handler, token: number): void {
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
     this.#writes.submit(entry, handler, token)
   }
 

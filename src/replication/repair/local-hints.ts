@@ -1,7 +1,7 @@
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { noBytes } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { Entry, EntryFlag } from '../../batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
@@ -100,7 +100,7 @@ export class LocalHints {
     decode: (result: Result) => Response,
     done: Callback<Response>,
   ): void {
-    const entry = new Entry().create(kind, hintBucketId, encodeHintKey(hint), value.length)
+    const entry = new KeyEntry().create(kind, hintBucketId, encodeHintKey(hint), value.length)
     entry.u8.set(value, entry.bodyStart)
     // The record has a key of its own, but is in the slot of the key that the hint is about.
     entry.slot = slotOfKey(hint.key, 0, hint.key.length)

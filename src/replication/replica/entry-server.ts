@@ -4,7 +4,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { ReceivedBatch } from '../../batch/batch.ts'
-import { type Entry, EntryFlag, type Service } from '../../batch/entry.ts'
+import { EntryFlag, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { nobody, Operation, OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
@@ -148,7 +148,7 @@ export class EntryServer {
   }
 
   /** Serves an entry of `batch`, and changes its bytes. `nowMs` is on the monotonic clock. */
-  receive(peer: string, batch: ReceivedBatch, entry: Entry, nowMs: number): void {
+  receive(peer: string, batch: ReceivedBatch, entry: KeyEntry, nowMs: number): void {
     const timeoutMs = batch.timeoutMsOf(entry)
     const operation = this.#entries.take()
     operation.peer = peer
@@ -158,7 +158,7 @@ export class EntryServer {
     operation.start(nobody, 0)
   }
 
-  #refusal({ epoch, beganAtMs }: ReceivedBatch, entry: Entry, timeoutMs: number): SunwiseError | undefined {
+  #refusal({ epoch, beganAtMs }: ReceivedBatch, entry: KeyEntry, timeoutMs: number): SunwiseError | undefined {
     const { routes, clock, isRetiredBucket } = this.#options
     const routing = this.#options.routing()
     const { partition, bucketId, minEpoch, kind } = entry

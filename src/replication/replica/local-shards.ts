@@ -11,7 +11,7 @@ import { ByteReader, ByteWriter, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import { Calls } from '../../batch/calls.ts'
-import { Entry, EntryFlag, type Handler, type Service } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { KeyRecord } from '../../batch/key-record.ts'
 import { handlerOf } from '../../batch/operation.ts'
@@ -94,7 +94,7 @@ export class LocalShards implements Service {
   readonly #calls = new Calls()
   readonly #record = new KeyRecord()
   readonly #digest = new DigestSum()
-  readonly #sent = new Entry()
+  readonly #sent = new KeyEntry()
   readonly #read = new Result()
   readonly #received = new Result()
   readonly #touched = new Uint8Array(Limits.partitions)
@@ -171,7 +171,7 @@ export class LocalShards implements Service {
   }
 
   /** Returns the hash under which the shards store the key of an entry. */
-  hashOf({ bucketId, u8, keyStart, keyBytes }: Entry): number {
+  hashOf({ bucketId, u8, keyStart, keyBytes }: KeyEntry): number {
     this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
     return this.#hash.low | 0
   }
@@ -193,7 +193,7 @@ export class LocalShards implements Service {
   }
 
   /** Runs an entry. A read fails with RESYNCING if the partition may have lost data, except for repair. */
-  submit(entry: Entry, handler: Handler, token: number): void {
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
     if (entry.kind > FrameKind.prepare || entry.has(EntryFlag.afterWrites))
       return this.#sendEntry(entry, handler, token)
     const found = this.#readHere(entry, noBlocks)
@@ -201,7 +201,7 @@ export class LocalShards implements Service {
     else handler.onResult(found, token)
   }
 
-  #sendEntry(entry: Entry, handler: Handler, token: number): void {
+  #sendEntry(entry: KeyEntry, handler: Handler, token: number): void {
     const { shards } = this.#options
     const { kind, partition } = entry
     const shard = shardOfPartition(partition, shards.count)
@@ -243,7 +243,7 @@ export class LocalShards implements Service {
   }
 
   /** Returns the result of a read, or what it needs first. */
-  #readHere(entry: Entry, loaded: readonly LoadedBlock[]): Result | Exclude<Peeked, 'found'> {
+  #readHere(entry: KeyEntry, loaded: readonly LoadedBlock[]): Result | Exclude<Peeked, 'found'> {
     const { partition, u8, i32, keyStart } = entry
     if (!entry.has(EntryFlag.repair) && this.isResyncing(partition)) return this.#refusal(partition)
     const record = this.#record
@@ -262,7 +262,7 @@ export class LocalShards implements Service {
   }
 
   /** The promise is read after the record. So it is at least the one that held when the record was read. */
-  #withPromise(entry: Entry, result: Result): Result {
+  #withPromise(entry: KeyEntry, result: Result): Result {
     if (!entry.has(EntryFlag.inTerm)) return result
     result.term = this.#options.promised?.(entry.partition) ?? 0
     if (this.readerOf(entry.partition).isFull === true) result.flags |= ResultFlag.full
@@ -270,8 +270,8 @@ export class LocalShards implements Service {
   }
 
   /** Continues a read. It fails if its partition loses data meanwhile, or the key might wrongly seem absent. */
-  #readLater(entry: Entry, need: 'needsBlock' | 'needsShard', handler: Handler, token: number): void {
-    const own = new Entry().copy(entry)
+  #readLater(entry: KeyEntry, need: 'needsBlock' | 'needsShard', handler: Handler, token: number): void {
+    const own = new KeyEntry().copy(entry)
     const drops = this.#drops
     own.kind = FrameKind.read
     const checked = handlerOf((result) => {
@@ -284,7 +284,7 @@ export class LocalShards implements Service {
   }
 
   /** Loads blocks until a read needs no more. The read counts as one pending request until it ends. */
-  #load(entry: Entry, handler: Handler): void {
+  #load(entry: KeyEntry, handler: Handler): void {
     const shard = shardOfPartition(entry.partition, this.#options.shards.count)
     const reader = this.#options.readerOf(shard)
     const tables = reader.tables!

@@ -1,7 +1,7 @@
 /** Implements `Replica` with the shards of this node. */
 import { keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { Entry, EntryFlag, type Handler } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { DurabilityNumber } from '../../config.ts'
@@ -42,7 +42,7 @@ export class OwnReplica extends Replica {
     return this.#shards.isResyncing(partition)
   }
 
-  submit(entry: Entry, handler: Handler, token: number): void {
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
     const { kind } = entry
     if (kind === FrameKind.prepare) return this.#prepare(entry, handler, token)
     if (kind === FrameKind.replicate && entry.has(EntryFlag.hint)) return this.#keepHint(entry, handler, token)
@@ -51,16 +51,16 @@ export class OwnReplica extends Replica {
   }
 
   /** Reads a key once the entry's term is promised durably. */
-  #prepare(entry: Entry, handler: Handler, token: number): void {
+  #prepare(entry: KeyEntry, handler: Handler, token: number): void {
     const promises = this.#promises!
     const { partition, term } = entry
     const refusal = promises.admit(partition, term)
     if (refusal !== undefined) return handler.onResult(refusal, token)
     if (promises.hasPromised(partition, term)) this.#shards.submit(entry, handler, token)
-    else this.#promiseFirst(new Entry().copy(entry), handler, token)
+    else this.#promiseFirst(new KeyEntry().copy(entry), handler, token)
   }
 
-  #promiseFirst(entry: Entry, handler: Handler, token: number): void {
+  #promiseFirst(entry: KeyEntry, handler: Handler, token: number): void {
     this.#promises!.promise(entry.partition, entry.term, (error) => {
       if (error === undefined) this.#shards.submit(entry, handler, token)
       else handler.onResult(withOutcome(error, 'none'), token)
@@ -68,7 +68,7 @@ export class OwnReplica extends Replica {
     })
   }
 
-  #keepHint({ bucketId, key, body, durability }: Entry, handler: Handler, token: number): void {
+  #keepHint({ bucketId, key, body, durability }: KeyEntry, handler: Handler, token: number): void {
     const end = portableBytesAt(body, 0)
     if (!(end < body.length))
       return handler.onResult(new SunwiseError('UNPROCESSABLE', 'The hint names no replica'), token)

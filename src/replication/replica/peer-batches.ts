@@ -6,7 +6,7 @@
 import type { SunwiseError } from '../../base/errors.ts'
 import { batchHeaderBytes, FrameReader, FrameWriter, type ReceivedBatch } from '../../batch/batch.ts'
 import { Calls } from '../../batch/calls.ts'
-import { Entry, EntryFlag, type Handler, peerFlags } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, KeyEntry, peerFlags } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
@@ -62,7 +62,7 @@ export class PeerBatches {
   readonly #byNode = new Map<string, Peer>()
   readonly #peers: Peer[] = []
   #isFlushDue = false
-  readonly #entry = new Entry()
+  readonly #entry = new KeyEntry()
   readonly #result = new Result()
   readonly #failure = new Result()
 
@@ -95,7 +95,7 @@ export class PeerBatches {
   }
 
   /** Like `Service.submit`, for a node. */
-  submit(node: string, entry: Entry, handler: Handler, token: number): void {
+  submit(node: string, entry: KeyEntry, handler: Handler, token: number): void {
     const peer = this.#peerOf(node)
     const { u8, i32, start } = this.#append(peer, entry.bytes)
     const copy = this.#entry.moveTo(u8, i32, start)
@@ -126,7 +126,7 @@ export class PeerBatches {
     return this.#failure.createFailure({ code, outcome, extra: isForPeers ? extra : undefined })
   }
 
-  #append(peer: Peer, bytes: number): Pick<Entry, 'u8' | 'i32' | 'start'> {
+  #append(peer: Peer, bytes: number): Pick<KeyEntry, 'u8' | 'i32' | 'start'> {
     const { clock, defer } = this.#options
     const epoch = this.#options.epoch()
     // Each entry is routed by the epoch of its batch.
@@ -170,7 +170,7 @@ export class PeerBatches {
     const short = new FrameWriter()
     short.begin(this.#options.epoch(), this.#options.clock.epochMs(), 0)
     for (let frame = reader.next(); frame !== undefined; frame = reader.next()) {
-      if (frame instanceof Entry) this.#calls.end(frame.id, error)
+      if (frame instanceof KeyEntry) this.#calls.end(frame.id, error)
       else {
         const isShort = frame.bodyBytes === 0 || frame.kind === FrameKind.failure
         const result = isShort
@@ -209,7 +209,7 @@ export class PeerBatches {
   returned(node: string, batch: ReceivedBatch): void {
     const error = refusedBy(node, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
     for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
-      if (frame instanceof Entry) this.#calls.end(frame.id, error)
+      if (frame instanceof KeyEntry) this.#calls.end(frame.id, error)
     }
   }
 

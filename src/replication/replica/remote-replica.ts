@@ -3,7 +3,7 @@
  * the partition's minEpoch, so the other node can refuse it if their topologies are too far apart.
  * Every error is a `CallError` (peer-calls.ts).
  */
-import type { Entry, Handler } from '../../batch/entry.ts'
+import type { Handler, KeyEntry } from '../../batch/entry.ts'
 import type { Clock } from '../../env.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback } from '../requests.ts'
@@ -35,7 +35,7 @@ export class RemoteReplica extends Replica {
     this.#options = options
   }
 
-  submit(entry: Entry, handler: Handler, token: number): void {
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
     this.#options.batches.submit(this.#node, entry, handler, token)
   }
 

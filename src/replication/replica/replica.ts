@@ -10,7 +10,7 @@
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { digestBytes, Entry, EntryFlag, type Handler, type Service } from '../../batch/entry.ts'
+import { digestBytes, EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
@@ -31,7 +31,7 @@ export abstract class Replica implements Service {
     this.#clock = clock
   }
 
-  abstract submit(entry: Entry, handler: Handler, token: number): void
+  abstract submit(entry: KeyEntry, handler: Handler, token: number): void
   /** Returns the next keys of partitions, including deleted keys. */
   abstract page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void
   /** Returns a part of a partition's hash tree. */
@@ -46,7 +46,7 @@ export abstract class Replica implements Service {
 
   /** Submits a `read` entry, for work in the background. */
   read({ bucketId, key }: ReplicaKey, call: ReplicaCall, done: Callback<ReplicaReadResponse>): void {
-    const entry = new Entry().create(FrameKind.read, bucketId, key, digestBytes)
+    const entry = new KeyEntry().create(FrameKind.read, bucketId, key, digestBytes)
     entry.u8.fill(0, entry.bodyStart, entry.bytes)
     this.#call(entry, call, (result) => {
       if (!(result instanceof Result)) return done(result, undefined)
@@ -68,7 +68,7 @@ export abstract class Replica implements Service {
     done: Callback<MergeResponse>,
     dotSet: Uint8Array = noDotSet,
   ): void {
-    const entry = new Entry().create(FrameKind.replicate, bucketId, key, set.length + dotSet.length)
+    const entry = new KeyEntry().create(FrameKind.replicate, bucketId, key, set.length + dotSet.length)
     entry.durability = DurabilityNumber[durability]
     entry.u8.set(set, entry.bodyStart)
     entry.u8.set(dotSet, entry.bodyStart + set.length)
@@ -77,7 +77,7 @@ export abstract class Replica implements Service {
     )
   }
 
-  #call(entry: Entry, call: ReplicaCall, done: (result: Result | SunwiseError) => void): void {
+  #call(entry: KeyEntry, call: ReplicaCall, done: (result: Result | SunwiseError) => void): void {
     const throttle = this.isRemote ? call.throttle : undefined
     const handler = handlerOf((result) => {
       if (result instanceof Result) throttle?.charge(result.bytes)

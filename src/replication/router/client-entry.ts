@@ -1,6 +1,6 @@
 /** What the router's reads, writes and strong requests share. */
 import type { SunwiseError } from '../../base/errors.ts'
-import { Entry, type Service } from '../../batch/entry.ts'
+import { KeyEntry, type Service } from '../../batch/entry.ts'
 import { nobody, Operation } from '../../batch/operation.ts'
 import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
@@ -22,7 +22,7 @@ export type RouterParts = EntryOptions & { readonly mutations: Mutations; readon
 
 /** A waiting request keeps no larger entry. It needs only the key. */
 const keptBytesMax = 2 * Limits.keyBytesMax + 1024
-const head = new Entry()
+const head = new KeyEntry()
 
 /** A client's request, from the moment it becomes an entry until its callback has the response. */
 export abstract class ClientEntry<Response> extends Operation {

@@ -4,7 +4,7 @@ import { copyBytes, copyWords, noBytes, u32At, u64At } from '../../base/bytes.ts
 import { SunwiseError } from '../../base/errors.ts'
 import { ScratchBytes, scratchBytesMax } from '../../base/scratch-bytes.ts'
 import { SipHash } from '../../base/siphash.ts'
-import type { Entry } from '../../batch/entry.ts'
+import type { KeyEntry } from '../../batch/entry.ts'
 import { KeyRecord } from '../../batch/key-record.ts'
 import { type Result, ResultFlag } from '../../batch/result.ts'
 import { SummaryAt } from '../../batch/write-summary.ts'
@@ -194,7 +194,7 @@ export class ResponseBuilder {
   }
 
   /** Returns the response to a write in an available bucket, from the summary in its result. */
-  ofSummary(entry: Entry, result: Result, isDelete: boolean): WriteResponse {
+  ofSummary(entry: KeyEntry, result: Result, isDelete: boolean): WriteResponse {
     const { bodyStart, bodyBytes } = result
     const bytes = this.allocate(bodyBytes + entry.keyBytes)
     for (let at = 0; at < bodyBytes; at++) bytes[at] = result.u8[bodyStart + at]!

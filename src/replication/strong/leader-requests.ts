@@ -14,7 +14,7 @@
  * however many leaders get it (versions/strong/responses.ts).
  */
 import { SunwiseError } from '../../base/errors.ts'
-import { type Entry, EntryFlag, type Handler, type Service } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { Operation, OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
@@ -327,7 +327,7 @@ export class LeaderRequests implements Service {
   }
 
   /** Has the leader of its partition run an `apply` entry. */
-  submit(entry: Entry, handler: Handler, token: number): void {
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
     this.#requests.submit(entry, handler, token)
   }
 

@@ -8,7 +8,7 @@
  * steps, because any change of leader is safe. If the replica is displaced again soon, the next return
  * waits twice as long.
  */
-import { Entry, type Handler } from '../../batch/entry.ts'
+import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
@@ -144,7 +144,7 @@ export class Leadership {
     const node = this.#successorOf(partition)
     if (node === undefined) return void this.#transfers.delete(partition)
     this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: true })
-    const entry = new Entry().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
+    const entry = new KeyEntry().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
     entry.term = promises.of(partition)
     entry.positions = routes.of(partition).self
     entry.deadline = nowMs + takeOverMsMax
@@ -162,7 +162,7 @@ export class Leadership {
   }
 
   /** Runs a `takeOver` entry: takes a new term, unless this node could not serve the partition well. */
-  takeOver({ partition, term: known, positions }: Entry, handler: Handler, token: number): void {
+  takeOver({ partition, term: known, positions }: KeyEntry, handler: Handler, token: number): void {
     const { promises, localShards } = this.#parts
     promises.learn(partition, known)
     const isFit = localShards.readerOf(partition).isFull !== true && this.#reachesAll(partition)

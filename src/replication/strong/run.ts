@@ -30,7 +30,7 @@ import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { FrameReader, FrameWriter } from '../../batch/batch.ts'
-import { Entry, EntryFlag, type Handler, type Service } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Operation } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
@@ -46,7 +46,7 @@ import type { Term, Terms } from './terms.ts'
 
 /** A request that this node leads. It gets its response or its failure through `onResult`. */
 export type LedRequest = Handler & {
-  readonly entry: Entry
+  readonly entry: KeyEntry
   readonly token: number
   /** Its keys, if it has several or is not about a client's key. */
   readonly keys: readonly Uint8Array[] | undefined
@@ -67,9 +67,9 @@ type Reply = [handler: Handler, token: number]
 export type RunParts = CoordinatorParts & {
   readonly localShards: Service
   /** See coordinator/reads.ts and coordinator/replications.ts. */
-  readonly reads: { read(entry: Entry, purpose: 'prepare', ...reply: Reply): void }
+  readonly reads: { read(entry: KeyEntry, purpose: 'prepare', ...reply: Reply): void }
   readonly replications: {
-    replicate(entry: Entry, record: Span, holder: string, holderFlags: number, stampUs: 0, ...reply: Reply): void
+    replicate(entry: KeyEntry, record: Span, holder: string, holderFlags: number, stampUs: 0, ...reply: Reply): void
   }
   readonly terms: Terms
   /** A moving average of the time that majorities take. */
@@ -190,7 +190,7 @@ export class Run extends Operation {
   }
 
   /** The request that is the whole step. Undefined if there are several, or it has several keys. */
-  get #single(): Entry | undefined {
+  get #single(): KeyEntry | undefined {
     const [first] = this.requests
     return this.#kind === StepKind.run && this.requests.length === 1 && first!.keys === undefined
       ? first!.entry
@@ -223,7 +223,7 @@ export class Run extends Operation {
     this.call(localShards, this.#inTerm(entry))
   }
 
-  #inTerm(entry: Entry): Entry {
+  #inTerm(entry: KeyEntry): KeyEntry {
     entry.term = this.term.number
     entry.level = quorumLevel
     entry.durability = DurabilityNumber.sync
@@ -231,7 +231,7 @@ export class Run extends Operation {
     return entry
   }
 
-  #stepEntry(): Entry {
+  #stepEntry(): KeyEntry {
     const { bucketId, partition } = this.queue
     const parts = this.#known
     const requests = this.#kind === StepKind.run ? this.requests : noRequests
@@ -327,14 +327,14 @@ export class Run extends Operation {
   }
 
   /** Returns an entry that makes a replica check the term, and store nothing. */
-  #noRecord(): Entry {
+  #noRecord(): KeyEntry {
     const { bucketId, partition } = this.queue
     const entry = this.entry.create(FrameKind.replicate, bucketId, intentKeyOf(partition), emptyRecord.length)
     entry.u8.set(emptyRecord, entry.bodyStart)
     return entry
   }
 
-  #prepareEntry(index: number): Entry {
+  #prepareEntry(index: number): KeyEntry {
     const groups = this.#groups
     const entry =
       this.#keys === undefined
@@ -379,7 +379,7 @@ export class Run extends Operation {
     const names: string[] = []
     const frames = this.#framesOf(this.#stepped)
     for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
-      if (frame instanceof Entry) names.push(nameOf(frame.bucketId, frame.key))
+      if (frame instanceof KeyEntry) names.push(nameOf(frame.bucketId, frame.key))
     }
     return names
   }

@@ -20,7 +20,7 @@ import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { FrameReader, FrameWriter } from '../../batch/batch.ts'
-import { Entry, EntryFlag } from '../../batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
@@ -129,7 +129,7 @@ export class StrongWrites {
   /** The body of the result of a step with a term, and cursors for its frames. */
   readonly #frames = new FrameWriter()
   readonly #response = new Result()
-  readonly #record = new Entry()
+  readonly #record = new KeyEntry()
   readonly #span = new Span()
   /** The highest term of a step, by partition. */
   readonly #terms = new Float64Array(Limits.partitions)
@@ -444,7 +444,7 @@ export class StrongWrites {
 }
 
 /** Decodes an `apply` or `step` entry. Returns undefined if a request is malformed. */
-function stepOf(entry: Entry): Step | undefined {
+function stepOf(entry: KeyEntry): Step | undefined {
   const { term, partition, bucketId, start, bodyStart, bodyBytes } = entry
   const isStep = entry.kind === FrameKind.step
   const kind = isStep ? entry.positions : StepKind.run
@@ -462,7 +462,7 @@ function stepOf(entry: Entry): Step | undefined {
   const parts = isStep
     ? reader.open(entry, bodyStart, bodyStart + bodyBytes)
     : reader.open(entry, start, start + entry.bytes)
-  for (let part = parts.next(); part instanceof Entry; part = parts.next()) {
+  for (let part = parts.next(); part instanceof KeyEntry; part = parts.next()) {
     if (part.kind === FrameKind.read) step.unconfirmed.add(keyText(part.key))
     else if (part.kind === FrameKind.prepare) {
       const word = part.bodyStart >>> 2

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import type { Entry, Handler } from '../../../src/batch/entry.ts'
+import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result } from '../../../src/batch/result.ts'
 import { catchUpMs } from '../../../src/cluster/topology/epoch-sync.ts'
@@ -21,7 +21,7 @@ async function outcomesOf(learned: Partial<Learned>): Promise<readonly unknown[]
     membership: { isAlive: () => true },
     bucket: () => state.bucket,
     coordinator: {
-      submit: ({ key }: Entry, handler: Handler, token: number) => {
+      submit: ({ key }: KeyEntry, handler: Handler, token: number) => {
         assert.deepEqual([key[0], handler.isAborted?.(token)], [1, true], 'The copy has the key and the signal')
         handler.onResult(new Result(), token)
       },

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Entry, type Handler } from '../../../src/batch/entry.ts'
+import { type Handler, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result, ResultFlag } from '../../../src/batch/result.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
@@ -32,7 +32,7 @@ export const conflict = resultOf(ResultFlag.durable, emptyRecord)
 
 export const nodesIn = ({ nodes = [] }: Receipt): string => nodes.map(({ node }) => node).join('')
 
-type Asked = { readonly node: string; readonly entry: Entry; readonly handler: Handler; readonly token: number }
+type Asked = { readonly node: string; readonly entry: KeyEntry; readonly handler: Handler; readonly token: number }
 
 /** Entries that have no result yet. */
 export class AskedEntries {
@@ -42,9 +42,9 @@ export class AskedEntries {
     return this.waiting.map(({ node }) => node)
   }
 
-  add(node: string, entry: Entry, handler: Handler, token: number): void {
+  add(node: string, entry: KeyEntry, handler: Handler, token: number): void {
     const u8 = entry.u8.slice(entry.start, entry.start + entry.bytes)
-    this.waiting.push({ node, entry: new Entry().moveTo(u8, new Int32Array(u8.buffer), 0), handler, token })
+    this.waiting.push({ node, entry: new KeyEntry().moveTo(u8, new Int32Array(u8.buffer), 0), handler, token })
   }
 
   take(node: string): Asked {
@@ -99,7 +99,7 @@ export class CoordinatorFixture {
   constructor(self = 'a', pendingBytesMax = 10_000) {
     this.self = self
     const { clock, random, routing } = this
-    const entriesOf = ({ kind }: Entry): AskedEntries =>
+    const entriesOf = ({ kind }: KeyEntry): AskedEntries =>
       kind === FrameKind.read ? this.reads : kind === FrameKind.replicate ? this.merges : this.writes
     const common = { clock, random, localShards: {} as LocalShards, durability: 'sync' } as const
     this.options = {

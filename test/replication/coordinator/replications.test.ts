@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteBudget } from '../../../src/base/byte-budget.ts'
-import { Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
 import { Result, ResultFlag } from '../../../src/batch/result.ts'
@@ -34,7 +34,7 @@ class Fixture extends CoordinatorFixture {
 
   /** Sends a record whose dot replica a has assigned. It may take 5 s. */
   start({ level = quorumLevel, sloppy = false, term = 0, isChecked = false } = {}): this {
-    const entry = new Entry().create(FrameKind.write, 1, this.key, 0)
+    const entry = new KeyEntry().create(FrameKind.write, 1, this.key, 0)
     Object.assign(entry, {
       level,
       term,

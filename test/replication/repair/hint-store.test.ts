@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { Entry } from '../../../src/batch/entry.ts'
+import type { KeyEntry } from '../../../src/batch/entry.ts'
 import { Result, ResultFlag } from '../../../src/batch/result.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
@@ -49,7 +49,7 @@ function valuesOf(set: Uint8Array): string[] {
   return decoded.versions.map(({ value }) => textOf(value)).sort()
 }
 
-type Sent = { readonly to: string; readonly entry: Entry }
+type Sent = { readonly to: string; readonly entry: KeyEntry }
 
 let starts = 0
 

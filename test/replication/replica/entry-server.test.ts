@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FrameWriter, ReceivedBatch } from '../../../src/batch/batch.ts'
-import { type Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { EntryFlag, type KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result } from '../../../src/batch/result.ts'
 import { Limits } from '../../../src/config.ts'
@@ -85,7 +85,7 @@ class Fixture {
     frames.begin(1, this.clock.epochMs() - ageMs, 0)
     entry.copyTo(frames.append(entry.bytes))
     assert.ok(batch.load(frames.written))
-    const received = batch.next() as Entry
+    const received = batch.next() as KeyEntry
     this.#server.receive('peer', batch, received, this.clock.monotonicMs())
     received.u8.fill(0xdd)
   }

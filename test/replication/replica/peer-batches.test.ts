@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { ReceivedBatch } from '../../../src/batch/batch.ts'
-import { type Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { EntryFlag, type KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
 import { Result } from '../../../src/batch/result.ts'
@@ -22,7 +22,7 @@ class Fixture {
   epoch = 1
   /** The send queues refuse longer messages. */
   freeBytes = Number.POSITIVE_INFINITY
-  readonly sent: { readonly node: string; readonly batch: ReceivedBatch; readonly frames: (Entry | Result)[] }[] = []
+  readonly sent: { readonly node: string; readonly batch: ReceivedBatch; readonly frames: (KeyEntry | Result)[] }[] = []
   /** 'ack', or the reason and the outcome of a failure. */
   readonly results: string[] = []
   readonly learned: number[][] = []
@@ -82,7 +82,7 @@ test('PeerBatches sends one message for each peer and turn, whatever the buckets
   fixture.batches.respond('b', 1, ack)
   assert.deepEqual(fixture.sizes, [])
   assert.deepEqual(fixture.endTurn().submit('c').endTurn().sizes, ['b 51', 'c 50', 'c 1'])
-  const entries = fixture.sent[1]!.frames as Entry[]
+  const entries = fixture.sent[1]!.frames as KeyEntry[]
   assert.ok(new Set(entries.map(({ partition }) => partition)).size > 40)
   assert.ok(entries.every(({ minEpoch, partition, flags }) => minEpoch === partition && flags === 0))
 })

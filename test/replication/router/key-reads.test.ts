@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
@@ -47,7 +47,7 @@ class Fixture {
   reads = 0
   readonly router: Router
   /** Entries that went to the node thread. */
-  readonly sent: Entry[] = []
+  readonly sent: KeyEntry[] = []
 
   constructor(epoch = 7, replicas: readonly string[] = [second, self, third]) {
     const options = {
@@ -63,7 +63,7 @@ class Fixture {
       localShards: new LocalShards(options),
       sharedRouting: this.sharedRouting,
       durability: 'sync',
-      service: { submit: (entry) => this.sent.push(new Entry().copy(entry)) },
+      service: { submit: (entry) => this.sent.push(new KeyEntry().copy(entry)) },
       lists: { list: () => assert.fail('No list is expected') },
     })
     this.publish(epoch, replicas)

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { bucketIdOf } from '../../../src/base/ids.ts'
 import { FrameWriter } from '../../../src/batch/batch.ts'
-import { Entry } from '../../../src/batch/entry.ts'
+import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
 import { Result } from '../../../src/batch/result.ts'
@@ -24,9 +24,9 @@ const record = new Uint8Array(1024 * 1024)
 const ack = new Result().create(0, 0)
 
 /** Returns the result of a step. A request gets a response, and writes `record`. */
-function stepped({ positions, bucketId, key }: Entry): Result {
+function stepped({ positions, bucketId, key }: KeyEntry): Result {
   const frames = new FrameWriter()
-  const written = new Entry().create(FrameKind.replicate, bucketId, key, record.length)
+  const written = new KeyEntry().create(FrameKind.replicate, bucketId, key, record.length)
   for (const frame of positions === StepKind.run ? [ack, written] : []) frame.copyTo(frames.append(frame.bytes))
   return new Result().createWith(0, frames.written)
 }
@@ -84,7 +84,7 @@ function leaderFixture() {
     const checks = others.map((other) => ({ key: bytesOf(other), mutation: bareMutation('check') }))
     const request = { writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }, ...checks] }
     const tail = encodeRequestTail(request)
-    const entry = new Entry().create(FrameKind.apply, bucket.id, key, requestBytes(request, tail))
+    const entry = new KeyEntry().create(FrameKind.apply, bucket.id, key, requestBytes(request, tail))
     writeRequest(entry.u8, entry.bodyStart, request, tail)
     entry.deadline = parts.clock!.monotonicMs() + 1000
     leader.submit(entry, handler, 0)

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SipHash } from '../../../src/base/siphash.ts'
 import { FrameReader } from '../../../src/batch/batch.ts'
-import { Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { ResultFlag } from '../../../src/batch/result.ts'
 import { partitionOfKey, partitionOfSlot, shardOfPartition } from '../../../src/cluster/slots.ts'
@@ -304,7 +304,7 @@ test('Steps: idempotency records count as no keys, and leave the tables after th
 })
 
 type KeyedSet = { readonly key: Uint8Array; readonly set: Uint8Array }
-type StepParts = { kind?: number; known?: readonly KeyedSet[]; entries?: readonly Entry[]; flags?: number }
+type StepParts = { kind?: number; known?: readonly KeyedSet[]; entries?: readonly KeyEntry[]; flags?: number }
 type Stepped = { code: string | undefined; responses: Uint8Array[]; written: KeyedSet[] }
 
 /** A replica in a cluster. */
@@ -341,7 +341,7 @@ class Replica extends Run {
     }
     const frames = response && new FrameReader().open(response, response.bodyStart, response.receiptStart)
     for (let frame = frames?.next(); frame !== undefined; frame = frames?.next()) {
-      if (frame instanceof Entry) stepped.written.push({ key: frame.key, set: frame.body })
+      if (frame instanceof KeyEntry) stepped.written.push({ key: frame.key, set: frame.body })
       else stepped.responses.push(frame.body)
     }
     return stepped

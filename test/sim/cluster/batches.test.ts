@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
-import { Entry, EntryFlag } from '../../../src/batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { type Result, ResultFlag } from '../../../src/batch/result.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
@@ -15,10 +15,10 @@ import { type Attempt, diskFull, refuseEntries, SimClient } from './sim-client.t
 import type { SimNode } from './sim-node.ts'
 
 const keys = Array.from({ length: 40 }, (_, index) => `key${index}`)
-const keyOf = ({ key }: Entry): string => Buffer.from(key).toString()
+const keyOf = ({ key }: KeyEntry): string => Buffer.from(key).toString()
 const textOf = ({ values }: ReadResponse): string => values.map(({ value }) => Buffer.from(value).toString()).join()
 
-type Batch = { readonly to: string; readonly bytes: number; readonly frames: readonly (Entry | Result)[] }
+type Batch = { readonly to: string; readonly bytes: number; readonly frames: readonly (KeyEntry | Result)[] }
 
 /** A cluster without exchanges, in which every replica has every key with the value `old`. */
 class Fixture {
@@ -82,16 +82,17 @@ class Fixture {
     return this.batches.filter(({ frames }) => frames.some((frame) => frame.kind === kind)).map(({ to }) => to)
   }
 
-  entriesOf(kind: number): Entry[] {
-    return this.batches.flatMap(({ frames }) => frames.filter((frame) => frame.kind === kind) as Entry[])
+  entriesOf(kind: number): KeyEntry[] {
+    return this.batches.flatMap(({ frames }) => frames.filter((frame) => frame.kind === kind) as KeyEntry[])
   }
 
   /** The keys of which a replica returned its record to a read. */
   get returnedKeys(): string[] {
     const results = this.batches.flatMap(({ frames }) =>
-      frames.filter((frame): frame is Result => !(frame instanceof Entry)),
+      frames.filter((frame): frame is Result => !(frame instanceof KeyEntry)),
     )
-    const isReturned = ({ id }: Entry): boolean => results.some((each) => each.id === id && !each.has(ResultFlag.same))
+    const isReturned = ({ id }: KeyEntry): boolean =>
+      results.some((each) => each.id === id && !each.has(ResultFlag.same))
     return [...new Set(this.entriesOf(FrameKind.read).filter(isReturned).map(keyOf))].sort()
   }
 
@@ -221,7 +222,9 @@ test('Batches: a strong read asks more than a majority once a replica has promis
     for (const { node } of isOwn ? [at] : others)
       node.promises.learn(partition, nextTerm(node.promises.of(partition), 0))
     assert.deepEqual(fixture.read(at, ['key0', 'key1']).map(textOf), ['old', 'old'])
-    const asked = fixture.batches.flatMap(({ frames }) => frames.filter((frame) => frame instanceof Entry).map(keyOf))
+    const asked = fixture.batches.flatMap(({ frames }) =>
+      frames.filter((frame) => frame instanceof KeyEntry).map(keyOf),
+    )
     assert.ok(asked.slice(2).includes('key0') && !asked.slice(2).includes('key1'), asked.join())
   }
 })

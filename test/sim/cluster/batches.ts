@@ -1,23 +1,23 @@
 /** Looks into the batches that simulated nodes send each other (src/batch/batch.ts). */
 import { batchHeaderBytes, ReceivedBatch } from '../../../src/batch/batch.ts'
-import { Entry } from '../../../src/batch/entry.ts'
+import { KeyEntry } from '../../../src/batch/entry.ts'
 import { Result } from '../../../src/batch/result.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 
 const batch = new ReceivedBatch()
 
 /** Returns copies of the frames in the body of a data message. None if it is no batch. */
-export function framesIn(body: Uint8Array): (Entry | Result)[] {
-  const frames: (Entry | Result)[] = []
+export function framesIn(body: Uint8Array): (KeyEntry | Result)[] {
+  const frames: (KeyEntry | Result)[] = []
   if (!batch.load(body)) return frames
   for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
     const u8 = frame.u8.slice(frame.start, frame.start + frame.bytes)
-    frames.push((frame instanceof Entry ? new Entry() : new Result()).moveTo(u8, new Int32Array(u8.buffer), 0))
+    frames.push((frame instanceof KeyEntry ? new KeyEntry() : new Result()).moveTo(u8, new Int32Array(u8.buffer), 0))
   }
   return frames
 }
 
-export const entriesIn = (body: Uint8Array): Entry[] => framesIn(body).filter((frame) => frame instanceof Entry)
+export const entriesIn = (body: Uint8Array): KeyEntry[] => framesIn(body).filter((frame) => frame instanceof KeyEntry)
 
 /** Whether a whole message is a batch with a frame of one of these kinds. */
 export function hasKind(message: Uint8Array, ...kinds: readonly number[]): boolean {

@@ -4,7 +4,7 @@
 
 import type { ErrorCode } from '../../../src/base/errors.ts'
 import { batchHeaderBytes } from '../../../src/batch/batch.ts'
-import { Entry } from '../../../src/batch/entry.ts'
+import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result } from '../../../src/batch/result.ts'
 import { decodePartitionMessage, type PartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
@@ -45,7 +45,7 @@ export type DataItem = {
   readonly to: string
   /** The type of a result is `result` if its entry arrived before the tap was there. */
   readonly type: EntryType | `${EntryType}Result` | PartitionMessage['type']
-  readonly entry?: Entry
+  readonly entry?: KeyEntry
   readonly result?: Result
   readonly message?: PartitionMessage
 }
@@ -59,8 +59,8 @@ const entryTypes = new Map(Object.entries(FrameKind).map(([type, kind]) => [kind
 export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | ErrorCode): () => void {
   const { deliver } = sim.network
   const resultTypes = new Map<string, DataItem['type']>()
-  const pass = (from: string, to: string, frame: Entry | Result): Uint8Array[] => {
-    if (frame instanceof Entry) {
+  const pass = (from: string, to: string, frame: KeyEntry | Result): Uint8Array[] => {
+    if (frame instanceof KeyEntry) {
       const type = entryTypes.get(frame.kind)!
       resultTypes.set(`${to} ${from} ${frame.id}`, `${type}Result`)
       return observe({ from, to, type, entry: frame }) ? [frame.u8] : []
