@@ -128,8 +128,6 @@ class FastRequest extends HttpRequest {
     this.respondWithLines(status, givenLines, body)
   }
 
-  readonly copiesBodies = true
-
   respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void {
     if (this.gone || this.over) lines.clear()
     if (!this.mayRespond()) return

@@ -106,9 +106,6 @@ export abstract class HttpRequest {
   /** Like `respond`, but takes the encoded header lines out of `lines`. */
   abstract respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void
 
-  /** Whether a small body is copied at once, so that the caller may reuse its memory. */
-  abstract readonly copiesBodies: boolean
-
   /** Whether a response was started. */
   get begun(): boolean {
     return this.#begun

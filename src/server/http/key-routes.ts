@@ -61,8 +61,8 @@ export function findBucket(httpContext: HttpContext, segment: string): ResolvedB
   throw httpContext.buckets.missing(name)
 }
 
-function readOptionsOf({ r, timeoutMs }: Readonly<Query>, borrows: boolean): ReadOptions {
-  return r === undefined && timeoutMs === undefined && borrows ? plainRead : { r, timeoutMs, borrows }
+function readOptionsOf({ r, timeoutMs }: Readonly<Query>): ReadOptions {
+  return r === undefined && timeoutMs === undefined ? plainRead : { r, timeoutMs, borrows: true }
 }
 
 function writeOptionsOf(request: HttpRequest, query: Readonly<Query>): WriteRequestOptions {
@@ -146,7 +146,7 @@ export class KeyOperation {
     this.bucket = findBucket(httpContext, target.slice(keyPathStart.length, slash))
     if (safe) checkQuorum('r', query.r, this.bucket)
     else checkQuorum('w', query.w, this.bucket)
-    this.options = safe ? readOptionsOf(query, request.copiesBodies) : this.#writeOptions()
+    this.options = safe ? readOptionsOf(query) : this.#writeOptions()
     this.key = query.key64 ? keyDecoder.decode64(target, slash + 1, end) : keyDecoder.decode(target, slash + 1, end)
     this.valueBytesMax = Math.min(httpContext.limits.valueBytesMax, this.bucket.valueBytesMax)
   }

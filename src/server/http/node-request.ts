@@ -2,7 +2,9 @@
  * A request that Node's parser has read (handover.ts). Its body arrives as a stream
  * (request-body.ts), and its response may be one (response-stream.ts).
  */
+
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { scratchBytesMax } from '../../base/scratch-bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Output } from '../output.ts'
 import { bufferOf } from './base64.ts'
@@ -109,10 +111,9 @@ export class NodeHttpRequest extends HttpRequest {
     this.settle(status, this.method === 'HEAD' ? 0 : bytes)
   }
 
-  readonly copiesBodies = false
-
   respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void {
-    this.respond(status, takeFields(lines), body)
+    // A small body may be borrowed from the router, and Node keeps what it is given.
+    this.respond(status, takeFields(lines), body && body.length <= scratchBytesMax ? Buffer.from(body) : body)
   }
 
   /** Like `mayRespond`, and adds the headers that all responses have. */

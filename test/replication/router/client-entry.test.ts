@@ -17,7 +17,8 @@ import { bucketOf, ShardFixture } from '../../support/shard-fixture.ts'
 
 const buckets = [bucketOf(), bucketOf({ id: 2 as never, consistency: 'strong' })]
 const key = bytesOf('key')
-const open = (): ShardFixture => new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
+const open = (): ShardFixture =>
+  new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), segmentBytes: 32 * 1024 }).open()
 
 test('Router: a waiting write retains neither its large entry nor the memory of its caller', () => {
   for (const bucket of buckets) {

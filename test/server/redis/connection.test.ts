@@ -45,7 +45,7 @@ test('Redis connection: a pipeline on one key is one request', async () => {
   await using harness = await RedisHarness.start()
   using client = await harness.connect()
   assert.deepEqual(await pipeline(client, 'INCR n', 'INCR n', 'GET n', 'INCR n'), [1, 2, '2', 3])
-  assert.equal(harness.commandSequences, 1)
+  assert.equal(harness.writes, 1)
 })
 
 test('Redis connection: an error says whether the write may have applied', async () => {
@@ -76,11 +76,11 @@ test('Redis connection: waiting writes of a client that has gone never start', a
   const client = await harness.connect()
   harness.held = []
   client.write('SET {a}1 x\r\nSET {a}2 x\r\n')
-  await until('the first write starts', () => harness.commandSequences === 1)
+  await until('the first write starts', () => harness.writes === 1)
   client.socket.resetAndDestroy()
   await until('the server notices', () => harness.listener.connectionCount === 0)
   harness.held.pop()!()
-  assert.equal(harness.commandSequences, 1)
+  assert.equal(harness.writes, 1)
 })
 
 test('Redis connection: after a pause, only writes of clients that are still connected are applied', async () => {

@@ -3,7 +3,13 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { textOf } from '../../../src/redis/binary-text.ts'
 import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
-import type { DataRequests, ReadResponse, ResolvedBucket } from '../../../src/replication/requests.ts'
+import type {
+  Callback,
+  DataRequests,
+  ReadResponse,
+  ResolvedBucket,
+  WriteResponse,
+} from '../../../src/replication/requests.ts'
 import { Admission } from '../../../src/server/admission.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import { ClientCounters, createCounterMemory } from '../../../src/server/client-counters.ts'
@@ -11,7 +17,7 @@ import type { Listener } from '../../../src/server/listener.ts'
 import { createServer } from '../../../src/server/redis/start.ts'
 import { Scheduler } from '../../../src/server/scheduler.ts'
 import { type Services, serverLimitsOf } from '../../../src/server/services.ts'
-import type { Content } from '../../../src/versions/mutation.ts'
+import { bareMutation, type Content, MutationKinds } from '../../../src/versions/mutation.ts'
 import { RespClient } from '../../support/redis.ts'
 import { strongBucket } from '../../support/shard-fixture.ts'
 
@@ -21,9 +27,9 @@ export class RedisHarness implements AsyncDisposable {
   readonly contents = new Map<string, Content>()
   readonly listener: Listener
   readonly admission: Admission
-  /** Command sequences that have arrived. */
-  commandSequences = 0
-  /** While it is set, each command sequence waits here until the test runs it. */
+  /** Requests to write that have arrived. */
+  writes = 0
+  /** While it is set, each write waits here until the test runs it. */
   held: ((error?: SunwiseError) => void)[] | undefined
   /** Added to the monotonic clock. To the listener, a jump looks like a pause. */
   offsetMs = 0
@@ -47,18 +53,22 @@ export class RedisHarness implements AsyncDisposable {
   }
 
   constructor() {
-    const router: Pick<DataRequests, 'get' | 'runCommandSequence'> = {
+    const router: Pick<DataRequests, 'get' | 'mutate' | 'runCommandSequence'> = {
       get: (_bucket, key, _options, done) => {
         const content = this.contents.get(textOf(key))
         this.offsetMs += this.readMs
         done(undefined, { values: content === undefined ? [] : [content] } as unknown as ReadResponse)
       },
-      runCommandSequence: (_bucket, { value }, done) => {
-        const run = (error?: SunwiseError): void => (error ? done(error, undefined) : done(undefined, this.#run(value)))
-        this.commandSequences++
-        if (this.held === undefined) setImmediate(run)
-        else this.held.push(run)
+      mutate: (_bucket, { op, key, value, options }, done) => {
+        const mutation = { ...bareMutation(op, value!.slice()), contentType: options?.contentType ?? '' }
+        const name = textOf(key)
+        this.#write(done, () => {
+          const content = MutationKinds[op].next(this.contents.get(name), mutation) as Content
+          this.contents.set(name, content)
+          return { value: content.value } as WriteResponse
+        })
       },
+      runCommandSequence: (_bucket, { value }, done) => this.#write(done, () => this.#run(value)),
     }
     const clock = {
       monotonicMs: () => (performance.now() + this.offsetMs) as MonotonicMs,
@@ -85,6 +95,13 @@ export class RedisHarness implements AsyncDisposable {
       thread: 0,
     }
     this.listener = createServer(services as unknown as Services) as Listener
+  }
+
+  #write<Response>(done: Callback<Response>, apply: () => Response): void {
+    const run = (error?: SunwiseError): void => (error ? done(error, undefined) : done(undefined, apply()))
+    this.writes++
+    if (this.held === undefined) setImmediate(run)
+    else this.held.push(run)
   }
 
   #run(commandSequence: Uint8Array): Uint8Array {
