@@ -79,9 +79,11 @@ for (const consistency of ['available', 'strong'] as const) {
       for (let atMs = 1000; atMs < 15_000; atMs += 3000) {
         const node = random.pick(sim.nodes)
         sim.events.after(atMs, () => node.isUp && node.hangDisk())
-        sim.events.after(atMs + random.between(2500, 6000), () => {
-          if (node.isUp && node.node.stalledDisks.has(node.nodeId)) stalls++
-          node.resumeDisk()
+        sim.events.after(atMs + random.between(2500, 6000), () => node.resumeDisk())
+      }
+      for (let atMs = 0; atMs < 20_000; atMs += 100) {
+        sim.events.after(atMs, () => {
+          stalls += sim.nodes.filter((each) => each.isUp && each.node.stalledDisks.has(each.nodeId)).length
         })
       }
       assert.deepEqual(sim.run().violations, [], seed)
