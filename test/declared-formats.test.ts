@@ -269,7 +269,6 @@ const compare = {
   ...request,
   type: 'compare',
   partition: 9,
-  wantsDotSet: true,
   of: 'children',
   numbers: none,
   stable: value,

@@ -248,9 +248,9 @@ export class ReplicaExchange {
       if (own !== undefined && theirs !== undefined && !this.#isEnded) done(own, theirs)
     }
     const wantsDotSet = this.#dotSet.length === 0
-    const request = { partition, of, numbers, wantsDotSet, stable: this.#stable }
+    const request = { partition, of, numbers, stable: wantsDotSet ? this.#stable : undefined }
     const compareOwn = (): void =>
-      replicas.own.compare({ ...request, wantsDotSet: false }, this.#call, (_error, response) => {
+      replicas.own.compare({ ...request, stable: undefined }, this.#call, (_error, response) => {
         if (response === undefined) return this.cut()
         own = response.result
         settle()

@@ -108,7 +108,7 @@ export class OwnReplica extends Replica {
       this.#shards.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
         bytes === undefined ? end(error, undefined) : use(bytes),
       )
-    if (request.wantsDotSet) {
+    if (request.stable !== undefined) {
       query(CompareVerb.dotSet, noBytes, (bytes) => {
         dotSet = bytes
         if (bytes.length === 0) end(noDotSet(partition), undefined)

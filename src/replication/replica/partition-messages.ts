@@ -16,7 +16,7 @@ import { bytes, flag, type Infer, integer, list, maybe, oneOf, text, u32, uint }
 import { hintBucketId, Limits } from '../../config.ts'
 
 /** The first byte. The other messages of the data channel are batches, whose first byte is below 128. */
-const version = 128
+const version = 129
 /** Maximum number of tree nodes or leaves in one request. Its response is many times larger. */
 export const comparedNodesMax = 1024
 /** Maximum number of partitions in one attest request. */
@@ -45,15 +45,14 @@ const compareShape = v.object({
   of: oneOf(['children', 'leafKeys']),
   /** The tree nodes or leaves, a u16 each. */
   numbers: bytes(0, 2 * comparedNodesMax),
-  wantsDotSet: flag,
-  /** With `wantsDotSet`: what the caller knows to be stable (versions/stability.ts). */
-  stable: encoded,
+  /** What the caller knows to be stable (versions/stability.ts). It also asks for the dot set. */
+  stable: maybe(encoded),
 })
 
 const comparedShape = v.object({
-  /** The partition's dot set from before the tree was read. Empty without `wantsDotSet`. */
+  /** The partition's dot set from before the tree was read. Empty unless it was asked for. */
   dotSet: encoded,
-  /** What the replica knows to be stable. Empty without `wantsDotSet`. */
+  /** What the replica knows to be stable. Empty without the dot set. */
   stable: encoded,
   /** The replica lost data, so it may lack keys that it acknowledged. */
   isResyncing: flag,

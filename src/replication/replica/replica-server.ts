@@ -94,7 +94,8 @@ export class ReplicaServer {
    * the missing keys as deleted. If data is lost later, the next response has another `bootId`.
    */
   #compare(from: string, message: PartitionRequest<'compare'>, call: ReplicaCall): void {
-    const { partition, wantsDotSet, timeoutMs } = message
+    const { partition, timeoutMs } = message
+    const wantsDotSet = message.stable !== undefined
     const { own } = this.#options.replicas
     const refusal = this.#refusal(message, partition)
     if (refusal !== undefined) return this.#fail(from, message, refusal)

@@ -19,7 +19,6 @@ const compare = {
   partition: 1,
   of: 'children',
   numbers: nothing,
-  wantsDotSet: false,
   stable: nothing,
 } as const
 

@@ -39,7 +39,7 @@ class Fixture {
   request(): void {
     const head = { requestId: 0xc000_0001, epoch: 1, minEpoch: 0, timeoutMs: 1000, partition: 3 }
     const [numbers, stable] = [new Uint8Array(2), new Uint8Array(0)]
-    this.#replica.receive('n1', { type: 'compare', ...head, wantsDotSet: true, of: 'children', numbers, stable })
+    this.#replica.receive('n1', { type: 'compare', ...head, of: 'children', numbers, stable })
   }
 
   respondToAll(): void {
