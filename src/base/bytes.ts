@@ -15,15 +15,22 @@ export function pad4(bytes: number): number {
 }
 
 /**
- * Copies 4-byte words between aligned views. Up to about 512 bytes a loop is faster than
- * `set(subarray())`, which allocates a view.
+ * Copies 4-byte words between aligned views. Up to a record with 1 KB it uses a loop, because
+ * `set(subarray())` allocates a view.
  */
 export function copyWords(source: Int32Array, from: number, target: Int32Array, to: number, words: number): void {
-  if (words > 128) {
+  if (words > 400) {
     target.set(source.subarray(from, from + words), to)
     return
   }
-  for (let index = 0; index < words; index++) target[to + index] = source[from + index]!
+  let index = 0
+  for (; index + 4 <= words; index += 4) {
+    target[to + index] = source[from + index]!
+    target[to + index + 1] = source[from + index + 1]!
+    target[to + index + 2] = source[from + index + 2]!
+    target[to + index + 3] = source[from + index + 3]!
+  }
+  for (; index < words; index++) target[to + index] = source[from + index]!
 }
 
 /** Copies bytes of any alignment. */

@@ -99,6 +99,8 @@ export type WriteRequestOptions = {
   /** Stored and returned with the value. Undefined: application/octet-stream. */
   readonly contentType?: string | undefined
   readonly durability?: Durability | undefined
+  /** See `ReadOptions`. */
+  readonly borrows?: boolean | undefined
   /** If false, the callback of a write that succeeds gets no response. */
   readonly needsResponse?: boolean | undefined
   readonly identity?: WriteIdentity | undefined

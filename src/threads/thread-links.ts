@@ -255,7 +255,8 @@ export class ThreadLinks implements Shards, Responses {
 
   /** Publishes all committed frames and wakes the threads that sleep. */
   publish(): void {
-    for (const peer of this.#list) {
+    for (let index = 0; index < this.#list.length; index++) {
+      const peer = this.#list[index]!
       if (!peer.isDirty && peer.producer.outboxBytes === 0) continue
       peer.isDirty = false
       this.#publishTo(peer)
@@ -272,7 +273,8 @@ export class ThreadLinks implements Shards, Responses {
    * if a frame has arrived meanwhile.
    */
   prepareSleep(): boolean {
-    for (const peer of this.#list) {
+    for (let index = 0; index < this.#list.length; index++) {
+      const peer = this.#list[index]!
       if (peer.consumer.prepareSleep()) continue
       this.awake()
       return false
@@ -282,6 +284,6 @@ export class ThreadLinks implements Shards, Responses {
 
   /** Withdraws the announcement. */
   awake(): void {
-    for (const peer of this.#list) peer.consumer.awake()
+    for (let index = 0; index < this.#list.length; index++) this.#list[index]!.consumer.awake()
   }
 }

@@ -14,6 +14,7 @@ import { ClientEntry, type RouterParts } from './client-entry.ts'
 class KeyWrite extends ClientEntry<WriteResponse> {
   #isDelete = false
   #needsResponse = true
+  #borrows = false
 
   write(
     bucket: ResolvedBucket,
@@ -35,6 +36,7 @@ class KeyWrite extends ClientEntry<WriteResponse> {
     }
     this.#isDelete = mutation.kind === 'delete'
     this.#needsResponse = options.needsResponse !== false
+    this.#borrows = options.borrows === true
     this.run(bucket, options, done)
   }
 
@@ -43,7 +45,9 @@ class KeyWrite extends ClientEntry<WriteResponse> {
     else
       this.deliver(
         undefined,
-        this.#needsResponse ? this.parts.responses.ofSummary(this.entry, result, this.#isDelete) : undefined,
+        this.#needsResponse
+          ? this.parts.responses.ofSummary(this.entry, result, this.#isDelete, this.#borrows)
+          : undefined,
       )
   }
 }

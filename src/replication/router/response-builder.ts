@@ -70,6 +70,7 @@ export class ResponseBuilder {
   /** What a borrowed response consists of. */
   readonly #view = new RecordView(this)
   readonly #valueBytes = new ScratchBytes()
+  readonly #contextBytes = new ScratchBytes()
   readonly #values = [
     {
       value: noBytes as Uint8Array,
@@ -194,21 +195,15 @@ export class ResponseBuilder {
   }
 
   /** Returns the response to a write in an available bucket, from the summary in its result. */
-  ofSummary(entry: KeyEntry, result: Result, isDelete: boolean): WriteResponse {
+  ofSummary(entry: KeyEntry, result: Result, isDelete: boolean, borrows: boolean): WriteResponse {
     const { bodyStart, bodyBytes } = result
-    const bytes = this.allocate(bodyBytes + entry.keyBytes)
+    const bytes = borrows ? this.#valueBytes.of(bodyBytes + entry.keyBytes) : this.allocate(bodyBytes + entry.keyBytes)
     for (let at = 0; at < bodyBytes; at++) bytes[at] = result.u8[bodyStart + at]!
     copyBytes(entry.u8, entry.keyStart, bytes, bodyBytes, entry.keyBytes)
     const confirmation = this.confirmationOf(result, this.#options.sharedRouting.at(entry.partition))
     const receipt = confirmation.receiptFor(ReceiptUse.write, bodyBytes === 0 ? 0 : u32At(bytes, SummaryAt.siblings))
-    return new SummaryResponse(
-      this,
-      entry.bucketId,
-      bytes,
-      bodyBytes,
-      isDelete ? result.has(ResultFlag.hadValue) : undefined,
-      receipt,
-    )
+    const existed = isDelete ? result.has(ResultFlag.hadValue) : undefined
+    return new SummaryResponse(this, entry.bucketId, bytes, bodyBytes, existed, receipt, borrows)
   }
 
   /** Returns the response to a read that has become an `apply` entry. */
@@ -289,6 +284,11 @@ export class ResponseBuilder {
     return { keys: listed, cursor, receipt: isStrong && receipt ? { ...receipt, linearizable: false } : receipt }
   }
 
+  /** Returns memory for a context that has `bytes` before its mac. */
+  tokenFor(bytes: number, isBorrowed: boolean): Uint8Array {
+    return isBorrowed ? this.#contextBytes.of(bytes + macBytes) : this.allocate(bytes + macBytes)
+  }
+
   /** Converts a stored time for the client. */
   wallMs(storeMs: number | undefined): number | undefined {
     return wallMsOf(this.#options.clock, storeMs)
@@ -311,7 +311,6 @@ class RecordView implements ReadResponse {
   record!: KeyRecord
   isBorrowed = false
   readonly #responses: ResponseBuilder
-  readonly #contextBytes = new ScratchBytes()
 
   constructor(responses: ResponseBuilder) {
     this.#responses = responses
@@ -337,7 +336,7 @@ class RecordView implements ReadResponse {
     const { set, cursor, actors } = this.record
     const seen = set === undefined ? cursor.seen : { ...set, vector: contextVectorOf(set) }
     const bytes = seenBytes(seen)
-    const token = this.isBorrowed ? this.#contextBytes.of(bytes + macBytes) : this.#responses.allocate(bytes + macBytes)
+    const token = this.#responses.tokenFor(bytes, this.isBorrowed)
     encodeSeen(token, 0, this.partition, seen, set === undefined ? cursor : actors)
     signContext(this.#responses.mac, token, bytes, bucket.id, key.u8, key.start, key.start + key.length)
     return token
@@ -360,6 +359,7 @@ class SummaryResponse implements WriteResponse {
   /** The summary (batch/write-summary.ts), and then the key. */
   readonly #bytes: Uint8Array
   readonly #keyStart: number
+  readonly #isBorrowed: boolean
 
   constructor(
     responses: ResponseBuilder,
@@ -368,7 +368,9 @@ class SummaryResponse implements WriteResponse {
     keyStart: number,
     existed: boolean | undefined,
     receipt: Receipt,
+    isBorrowed: boolean,
   ) {
+    this.#isBorrowed = isBorrowed
     this.siblings = receipt.siblings!
     this.existed = existed
     this.receipt = receipt
@@ -396,7 +398,7 @@ class SummaryResponse implements WriteResponse {
   get context(): Uint8Array | undefined {
     if (this.#keyStart === 0) return undefined
     const bytes = this.#keyStart - SummaryAt.context
-    const token = this.#responses.allocate(bytes + macBytes)
+    const token = this.#responses.tokenFor(bytes, this.#isBorrowed)
     for (let at = 0; at < bytes; at++) token[at] = this.#bytes[SummaryAt.context + at]!
     signContext(this.#responses.mac, token, bytes, this.#bucketId, this.#bytes, this.#keyStart, this.#bytes.length)
     return token

@@ -94,6 +94,7 @@ function writeOptionsOf(request: HttpRequest, query: Readonly<Query>): WriteRequ
     idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
     user: request.requester.name || undefined,
     signal: request.connection.signal,
+    borrows: true,
   }
 }
 

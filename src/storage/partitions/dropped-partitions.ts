@@ -84,7 +84,7 @@ export class DroppedPartitions {
   /** All dropped partitions, in order. */
   get all(): readonly number[] {
     const partitions: number[] = []
-    for (const [partition, isDropped] of this.#isDropped.entries()) if (isDropped === 1) partitions.push(partition)
+    for (let at = this.#isDropped.indexOf(1); at >= 0; at = this.#isDropped.indexOf(1, at + 1)) partitions.push(at)
     return partitions
   }
 

@@ -17,7 +17,7 @@ import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
-import { digestText, metadataHeadBytes } from '../version-set.ts'
+import { DigestSum, digestText, metadataHeadBytes } from '../version-set.ts'
 
 export type KeyMetadataHead = {
   /**
@@ -168,8 +168,12 @@ export function etagText({ term, sequence }: Ballot): string {
   return hexOf(term) + hexOf(sequence)
 }
 
+const halves = new DigestSum()
+
 function hexOf(value: number): string {
-  return digestText({ high: Math.floor(value / 0x1_0000_0000), low: value >>> 0 })
+  halves.high = Math.floor(value / 0x1_0000_0000)
+  halves.low = value >>> 0
+  return digestText(halves)
 }
 
 /** Returns the ETag that `etagText` wrote, or undefined for any other text. */

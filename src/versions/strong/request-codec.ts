@@ -235,16 +235,17 @@ export function decodeResponse(bytes: Uint8Array, start = 0, end: number = bytes
 }
 
 function readResults(reader: ByteReader): readonly StrongOperationResult[] {
-  const results: StrongOperationResult[] = []
-  while (reader.remaining > 0 && !reader.failed && results.length < Limits.transactionOperationsMax) {
+  // Most responses have one result, and `push` would allocate space for 17.
+  const results = new Array<StrongOperationResult>(Math.min(1, reader.remaining))
+  for (let count = 0; reader.remaining > 0 && !reader.failed && count < Limits.transactionOperationsMax; count++) {
     const flags = reader.u8()
-    results.push({
+    results[count] = {
       existed: (flags & ResultBit.existed) !== 0,
       etag: flags & ResultBit.etag ? readBallot(reader) : undefined,
       modifiedAtMs: flags & ResultBit.live ? reader.u64() : undefined,
       expiresAtMs: flags & ResultBit.expiry ? reader.u64() : 0,
       returned: flags & ResultBit.value ? { contentType: readType(reader), value: reader.view() } : undefined,
-    })
+    }
   }
   return results
 }

@@ -141,64 +141,98 @@ type Bytes = { readonly u8: Uint8Array; readonly start: number; readonly length:
 /**
  * Writes the key metadata after a change to the start of `into`, and returns its size. This is what the
  * functions above do together, without decoding. Returns -1 if they are needed: the request may have
- * run before, the reply cache may be full, or `old` is malformed.
+ * run before, the reply cache may be full, or `old` is malformed. Changes `change.writer`.
  */
 export function writeNextMetadata(old: Bytes, change: NextChange, response: Bytes, into: Uint8Array): number {
-  const { u8, start, length } = old
-  const { writer, hasWriter, nowMs, closedMs } = change
-  const keptMs = 2 * Limits.repeatMsMax
-  let forgottenMs = length === 0 ? 0 : u64At(u8, start + MetadataAt.forgottenMs)
-  let keptUntilMs = 0
+  let end = copyOtherWriters(old, change, into)
+  if (end >= 0 && change.hasWriter) end = writeOwnWriter(old.u8, change, response, into, end)
+  if (end >= 0) writeHead(change, into)
+  return end
+}
+
+/**
+ * What the parts of `writeNextMetadata` pass on. V8 would box the times as arguments or results.
+ * `own` is the position of the request's writer in the old metadata, or -1.
+ */
+const found = { forgottenMs: 0, keptUntilMs: 0, own: -1 }
+const keptMs = 2 * Limits.repeatMsMax
+
+function copyOtherWriters({ u8, start, length }: Bytes, change: NextChange, into: Uint8Array): number {
+  found.forgottenMs = length === 0 ? 0 : u64At(u8, start + MetadataAt.forgottenMs)
+  found.keptUntilMs = 0
+  found.own = -1
   let to = metadataHeadBytes
-  let writers = 1
-  let own = -1
-  for (let at = start + metadataHeadBytes, next = at; at < start + length; at = next) {
+  for (let at = start + metadataHeadBytes, next = at, writers = 2; at < start + length; at = next, writers++) {
     next = endOfWriter(u8, at, start + length)
     const timeMs = u64At(u8, at + WriterAt.timeMs)
-    if (next < 0 || u8[at + WriterAt.isKeyed] !== 0 || timeMs > timeMsMax || ++writers > Limits.recentWritersMax)
+    if (next < 0 || u8[at + WriterAt.isKeyed] !== 0 || timeMs > timeMsMax || writers > Limits.recentWritersMax)
       return -1
-    if (timeMs + keptMs < nowMs) forgottenMs = Math.max(forgottenMs, timeMs)
-    else if (hasWriter && u64At(u8, at) === writer.id) own = at
+    if (timeMs + keptMs < change.nowMs) {
+      if (timeMs > found.forgottenMs) found.forgottenMs = timeMs
+    } else if (change.hasWriter && u64At(u8, at) === change.writer.id) found.own = at
     else {
-      keptUntilMs = Math.max(keptUntilMs, timeMs + keptMs)
+      if (timeMs + keptMs > found.keptUntilMs) found.keptUntilMs = timeMs + keptMs
       for (let from = at; from < next; from++) into[to++] = u8[from]!
     }
   }
-  if (hasWriter) {
-    if (closedMs !== undefined && writer.timeMs <= Math.max(forgottenMs, closedMs)) return -1
-    const knownFrom = own < 0 ? 0 : u64At(u8, own + WriterAt.openFrom)
-    if (writer.sequence < knownFrom) return -1
-    const openFrom = Math.max(Math.min(writer.openFrom, writer.sequence), knownFrom)
-    const timeMs = Math.max(writer.timeMs, own < 0 ? 0 : u64At(u8, own + WriterAt.timeMs))
-    const head = to
-    let count = 1
-    to += WriterAt.responses
-    for (let left = own < 0 ? 0 : u16At(u8, own + WriterAt.count), at = own + WriterAt.responses; left > 0; left--) {
-      const sequence = u64At(u8, at)
-      const next = at + 12 + u32At(u8, at + 8)
-      if (sequence === writer.sequence) return -1
-      if (sequence >= openFrom) count++
-      if (sequence >= openFrom) while (at < next) into[to++] = u8[at++]!
-      at = next
-    }
-    putU64(into, head + WriterAt.id, writer.id)
-    into[head + WriterAt.isKeyed] = 0
-    putU64(into, head + WriterAt.openFrom, openFrom)
-    putU64(into, head + WriterAt.timeMs, timeMs)
-    putU16(into, head + WriterAt.count, count)
-    putU64(into, to, writer.sequence)
-    putU32(into, to + 8, response.length)
-    to += 12
-    for (let at = 0; at < response.length; at++) into[to++] = response.u8[response.start + at]!
-    keptUntilMs = Math.max(keptUntilMs, timeMs + keptMs)
+  return to
+}
+
+function writeOwnWriter(
+  u8: Uint8Array,
+  { writer, closedMs }: NextChange,
+  response: Bytes,
+  into: Uint8Array,
+  head: number,
+): number {
+  const { own } = found
+  if (closedMs !== undefined && (writer.timeMs <= found.forgottenMs || writer.timeMs <= closedMs)) return -1
+  if (writer.openFrom > writer.sequence) writer.openFrom = writer.sequence
+  if (own >= 0 && !joinsWriter(u8, own, writer)) return -1
+  let count = 1
+  let to = head + WriterAt.responses
+  for (let left = own < 0 ? 0 : u16At(u8, own + WriterAt.count), at = own + WriterAt.responses; left > 0; left--) {
+    const sequence = u64At(u8, at)
+    const next = at + 12 + u32At(u8, at + 8)
+    if (sequence === writer.sequence) return -1
+    if (sequence >= writer.openFrom) count++
+    if (sequence >= writer.openFrom) while (at < next) into[to++] = u8[at++]!
+    at = next
   }
-  putU64(into, MetadataAt.keptUntilMs, Math.max(keptUntilMs, forgottenMs))
+  writeWriter(writer, into, head, to)
+  putU16(into, head + WriterAt.count, count)
+  putU32(into, to + 8, response.length)
+  to += 12
+  for (let at = 0; at < response.length; at++) into[to++] = response.u8[response.start + at]!
+  return to
+}
+
+/** Raises a writer to what the cache knows of it. False: the writer has ended the request. */
+function joinsWriter(u8: Uint8Array, at: number, writer: NextChange['writer']): boolean {
+  const knownFrom = u64At(u8, at + WriterAt.openFrom)
+  const timeMs = u64At(u8, at + WriterAt.timeMs)
+  if (knownFrom > writer.openFrom) writer.openFrom = knownFrom
+  if (timeMs > writer.timeMs) writer.timeMs = timeMs
+  return writer.sequence >= knownFrom
+}
+
+function writeWriter(writer: NextChange['writer'], into: Uint8Array, head: number, responseAt: number): void {
+  putU64(into, head + WriterAt.id, writer.id)
+  into[head + WriterAt.isKeyed] = 0
+  putU64(into, head + WriterAt.openFrom, writer.openFrom)
+  putU64(into, head + WriterAt.timeMs, writer.timeMs)
+  putU64(into, responseAt, writer.sequence)
+  if (writer.timeMs + keptMs > found.keptUntilMs) found.keptUntilMs = writer.timeMs + keptMs
+}
+
+function writeHead(change: NextChange, into: Uint8Array): void {
+  const { forgottenMs, keptUntilMs } = found
+  putU64(into, MetadataAt.keptUntilMs, keptUntilMs > forgottenMs ? keptUntilMs : forgottenMs)
   putU64(into, MetadataAt.term, change.term)
   putU64(into, MetadataAt.sequence, change.sequence)
-  putU64(into, MetadataAt.modifiedAtMs, nowMs)
+  putU64(into, MetadataAt.modifiedAtMs, change.nowMs)
   putU64(into, MetadataAt.forgottenMs, forgottenMs)
   into[MetadataAt.isInTransaction] = 0
-  return to
 }
 
 /** Returns where the writer at `at` of a reply cache ends, or -1 if that is beyond `end`. */

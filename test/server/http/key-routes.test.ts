@@ -250,6 +250,7 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the router u
     expiresAtMs: undefined,
     contentType: undefined,
     durability: 'os',
+    borrows: true,
     identity: undefined,
     idempotencyKey: undefined,
     user: undefined,
