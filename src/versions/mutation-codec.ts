@@ -18,9 +18,11 @@
  *
  * The decoder never throws, because a peer's bytes are not trusted.
  */
+
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter, copyBytes, pad4, putU16, putU32, putU64, u32At } from '../base/bytes.ts'
+import { sorted } from '../base/sorted.ts'
 import { ballotBytes, readBallot, writeBallot } from './ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
@@ -209,8 +211,8 @@ function isValid({ stamp, isBlind, needsDedupId, context }: Mutation): boolean {
   if (context === undefined) return true
   const isDot = ({ counter }: ContextEntry): boolean => counter > 0 && counter <= counterMax
   const byActor = (a: ContextEntry, b: ContextEntry): number => a.high - b.high || a.low - b.low
-  const sorted = context.vector.toSorted(byActor)
-  const isVector = sorted.every((entry, at) => isDot(entry) && (at === 0 || byActor(sorted[at - 1]!, entry) < 0))
+  const vector = sorted(context.vector, byActor)
+  const isVector = vector.every((entry, at) => isDot(entry) && (at === 0 || byActor(vector[at - 1]!, entry) < 0))
   return isVector && (context.dot === undefined || isDot(context.dot))
 }
 

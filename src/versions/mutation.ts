@@ -13,7 +13,9 @@
  *   yes      yes      both: its second pass
  *   no       no       all that the replica holds. Only for a sole replica
  */
+
 import type { ErrorCode } from '../base/errors.ts'
+import { sorted } from '../base/sorted.ts'
 import type { Ballot } from './ballot.ts'
 import { ContentTypes, DefaultType } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
@@ -213,7 +215,7 @@ export function seenIn(
   actors: { readonly indexOf: ActorIndexer },
 ): Seen | undefined {
   const indexed = ({ low, high, counter }: ContextEntry): VectorEntry => ({ actor: actors.indexOf(low, high), counter })
-  const entries = vector.map(indexed).sort((a, b) => a.actor - b.actor)
+  const entries = sorted(vector.map(indexed), (a, b) => a.actor - b.actor)
   // If there is no index left for the actor of the dot, no version has that dot.
   return entries[0]?.actor === -1 ? undefined : { vector: entries, lastBlindStamp, dot: dot && indexed(dot) }
 }

@@ -40,8 +40,10 @@
  * This file does not issue counters, and does not know which dots other keys hold: see
  * dot-set.ts.
  */
+
 import { assert } from '../base/assert.ts'
 import { noBytes } from '../base/bytes.ts'
+import { sorted } from '../base/sorted.ts'
 import { compareStamps, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
 
 /** Index of an actor in this node's actor table, a u16. An actor is one incarnation of one node. */
@@ -204,8 +206,14 @@ export function compareDots(a: VectorEntry, b: VectorEntry): number {
 /** Returns a set in which `rename` has replaced each actor index. */
 export function renameActors(set: VersionSet, rename: (actor: ActorIndex) => ActorIndex): VersionSet {
   if (set.vector.every(({ actor }) => rename(actor) === actor)) return set
-  const versions = set.versions.map((version) => ({ ...version, actor: rename(version.actor) })).sort(compareDots)
-  const vector = set.vector.map(({ actor, counter }) => ({ actor: rename(actor), counter })).sort(compareDots)
+  const versions = sorted(
+    set.versions.map((version) => ({ ...version, actor: rename(version.actor) })),
+    compareDots,
+  )
+  const vector = sorted(
+    set.vector.map(({ actor, counter }) => ({ actor: rename(actor), counter })),
+    compareDots,
+  )
   return { ...set, versions, vector }
 }
 
@@ -453,24 +461,14 @@ export function modifiedAtMsOf(version: Version | undefined): number | undefined
   return version?.stamp === undefined || version.tombstone ? undefined : Math.floor(version.stamp.timeUs / 1000)
 }
 
-/**
- * Returns items in the order of their actors' 64-bit ids, which is the same on every node. There are
- * few, and `sort` would allocate a kilobyte for them.
- */
+/** Returns items in the order of their actors' 64-bit ids, which is the same on every node. */
 export function inIdOrder<Item extends { readonly actor: ActorIndex }>(
   items: readonly Item[],
   actors: ActorTable,
 ): Item[] {
   const compare = ({ actor: a }: Item, { actor: b }: Item): number =>
     (actors.highOf(a) >>> 0) - (actors.highOf(b) >>> 0) || (actors.lowOf(a) >>> 0) - (actors.lowOf(b) >>> 0)
-  const sorted = items.slice()
-  if (items.length > 16) return sorted.sort(compare)
-  for (let next = 1; next < items.length; next++) {
-    let at = next
-    for (; at > 0 && compare(sorted[at - 1]!, items[next]!) > 0; at--) sorted[at] = sorted[at - 1]!
-    sorted[at] = items[next]!
-  }
-  return sorted
+  return sorted(items, compare)
 }
 
 /** Whether a read of the set would return a value. */

@@ -1,15 +1,17 @@
 /** Writes a key of an available bucket for a client. */
+import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
 import { DurabilityNumber } from '../../config.ts'
-import type { Mutation } from '../../versions/mutation.ts'
+import { bareMutation, type Mutation } from '../../versions/mutation.ts'
 import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { checkLevel, levelCodeOf } from '../quorum.ts'
 import type { Callback, ResolvedBucket, WriteOperation, WriteRequestOptions, WriteResponse } from '../requests.ts'
 import { ClientEntry, type RouterParts } from './client-entry.ts'
+import type { Writable } from './mutations.ts'
 
 class KeyWrite extends ClientEntry<WriteResponse> {
   #isDelete = false
@@ -54,6 +56,8 @@ class KeyWrite extends ClientEntry<WriteResponse> {
 
 export class KeyWrites {
   readonly #parts: RouterParts
+  /** The mutation of each write, until it has become an entry. */
+  readonly #mutation: Writable<Mutation> = bareMutation('put')
   readonly #writes: OperationPool<KeyWrite>
 
   constructor(parts: RouterParts) {
@@ -71,8 +75,9 @@ export class KeyWrites {
     const { member, mutations } = this.#parts
     const problem =
       member === undefined ? checkLevel(options.w ?? bucket.w, bucket.replicationFactor, 1, 'w') : undefined
-    const mutation = problem ?? mutations.available(bucket, write, member !== undefined)
+    const mutation = problem ?? mutations.available(bucket, write, member !== undefined, this.#mutation)
     if (mutation instanceof SunwiseError) done(mutation, undefined)
     else this.#writes.take().write(bucket, write.key, mutation, options, done)
+    this.#mutation.operand = noBytes
   }
 }

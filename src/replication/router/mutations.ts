@@ -42,8 +42,8 @@ export class Mutations {
     this.#options = options
   }
 
-  /** Makes `into` the mutation for an operation in a strong bucket. Its operand is still the caller's memory. */
-  strong(
+  /** Makes `into` the mutation for an operation, without stamp and context. Its operand is still the caller's memory. */
+  of(
     bucket: ResolvedBucket,
     operation: TransactOperation,
     into: Writable<Mutation> = bareMutation(operation.op),
@@ -93,8 +93,13 @@ export class Mutations {
    * has a context. A retry then finds the write by the stamp's id, and a read knows that the value had
    * a context (versions/version-set.ts: returnedVersions).
    */
-  available(bucket: ResolvedBucket, write: WriteOperation, isReplicated: boolean): Mutation | SunwiseError {
-    const { op, key, value = noBytes, options = noOptions } = write
+  available(
+    bucket: ResolvedBucket,
+    write: WriteOperation,
+    isReplicated: boolean,
+    into: Writable<Mutation> = bareMutation(write.op),
+  ): Mutation | SunwiseError {
+    const { op, key, options = noOptions } = write
     const given = options.context && this.#contextIn(bucket, key, options.context)
     if (given instanceof SunwiseError) return given
     const context = bucket.conflict === 'lww' ? undefined : given
@@ -103,17 +108,12 @@ export class Mutations {
     // The first attempt of a retried write may still arrive, so the key needs a dedup id. A blind
     // write needs none, because the earlier stamp of its first attempt loses anyway.
     const mayHaveDuplicates = isReplicated && options.identity?.isRepeat === true && context !== undefined
-    return {
-      kind: op,
-      operand: value,
-      contentType: options.contentType ?? '',
-      expiresAtMs: this.#expiryOf(options, bucket),
-      stamp,
-      isBlind: isReplicated && context === undefined,
-      context,
-      condition: undefined,
-      needsDedupId: mayHaveDuplicates,
-    }
+    this.of(bucket, write, into)
+    into.stamp = stamp
+    into.isBlind = isReplicated && context === undefined
+    into.context = context
+    into.needsDedupId = mayHaveDuplicates
+    return into
   }
 
   #stampOf(options: WriteRequestOptions, context: Uint8Array | undefined): Stamp {

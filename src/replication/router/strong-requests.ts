@@ -156,7 +156,7 @@ export class StrongRequests {
     const { mutations } = this.#parts
     const { operations } = single
     singleOperation.key = write.key
-    mutations.strong(bucket, write, singleOperation.mutation)
+    mutations.of(bucket, write, singleOperation.mutation)
     const hasWriter = (options.identity ?? options.idempotencyKey) !== undefined
     single.writer = hasWriter ? mutations.writerOf(options, operations, [write]) : undefined
     const request = this.#take(options.needsResponse === false ? undefined : this.#written)
@@ -173,7 +173,7 @@ export class StrongRequests {
   ): void {
     const { mutations, responses } = this.#parts
     const kinds = requested.map(({ op }) => op)
-    const operations = requested.map((each) => ({ key: each.key, mutation: mutations.strong(bucket, each) }))
+    const operations = requested.map((each) => ({ key: each.key, mutation: mutations.of(bucket, each) }))
     const writer = mutations.writerOf(options, operations, requested)
     this.#take<TransactionResponse>((results, confirmation) => {
       const resultOf = (op: TransactOperation['op'], index: number): TransactOperationResult => {
@@ -192,7 +192,7 @@ export class StrongRequests {
   ): void {
     const { key, checks, value, neverGrows, options } = commandSequence
     const { mutations } = this.#parts
-    const operations = checks.map((check) => ({ key: check.key, mutation: mutations.strong(bucket, check) }))
+    const operations = checks.map((check) => ({ key: check.key, mutation: mutations.of(bucket, check) }))
     operations.push({ key, mutation: bareMutation('commandSequence', value) })
     const writer = mutations.writerOf(options, operations, checks)
     const request = this.#take(outputOf)
