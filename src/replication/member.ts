@@ -50,7 +50,7 @@ import { ReplicaManager } from './repair/replica-manager.ts'
 import { type GatheredReports, type NodeDescription, type ReportRequest, Reports } from './repair/reports.ts'
 import { ResyncList } from './repair/resync-list.ts'
 import { RollbackCheck } from './repair/rollback-check.ts'
-import { StabilityRounds } from './repair/stability-rounds.ts'
+import { StabilityRounds, type StabilityRoundsOptions } from './repair/stability-rounds.ts'
 import { Transfers } from './repair/transfers.ts'
 import { EntryServer } from './replica/entry-server.ts'
 import { HintCredit } from './replica/hint-credit.ts'
@@ -126,6 +126,7 @@ export type ClusterMemberOptions = LeadershipOptions & {
   readonly seeds: readonly string[]
   /** Pause between two exchanges with other nodes, in milliseconds. */
   readonly exchangePauseMs: number
+  readonly stabilityPauseMs: StabilityRoundsOptions['pauseMs']
   /** Routine exchanges that the node runs together while it is idle. Default: 1. */
   readonly idleExchangeGroup?: number
   /**
@@ -179,8 +180,6 @@ const barredWaitMs = 10_000
 const majorityWaitMs = 1_000
 /** Ticks without work after which a node is idle. */
 const quietTicksMin = 40
-/** With the default pause, the rounds of a busy node cover all partitions in about four seconds. */
-const exchangesPerStabilityRound = 2
 
 export class ClusterMember {
   readonly localShards: LocalShards
@@ -374,8 +373,7 @@ export class ClusterMember {
       holdersOf: (partition) => this.replicaManager.holdersOf(partition),
       isAlive: (other) => this.isAlive(other),
       isIdle: () => this.isIdle || this.#unchangedTicks >= quietTicksMin,
-      pauseMs: exchangesPerStabilityRound * options.exchangePauseMs,
-      idleSlowdown: options.idleExchangeGroup ?? 1,
+      pauseMs: options.stabilityPauseMs,
       onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),
     })
     const repairFirst = (partition: number): void => this.exchanges.repairFirst(partition)

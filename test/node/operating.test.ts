@@ -42,6 +42,7 @@ class Operated implements AsyncDisposable {
         zone: '',
         tuning: {
           exchangePauseMs: 5,
+          stabilityPauseMs: { busy: 10, idle: 320 },
           membership: { probeIntervalMs: 100, probeTimeoutMs: 50, smallClusterSuspicionMs: 500 },
         },
         ...options,

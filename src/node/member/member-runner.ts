@@ -110,7 +110,9 @@ export type MemberRunnerOptions = MemberSettings & {
   readonly config: Config
   readonly openPeers: OpenPeers
   readonly onFatal: (error: SunwiseError) => void
-  readonly tuning?: Partial<Pick<ClusterMemberOptions, 'membership' | 'exchangePauseMs'>> | undefined
+  readonly tuning?:
+    | Partial<Pick<ClusterMemberOptions, 'membership' | 'exchangePauseMs' | 'stabilityPauseMs'>>
+    | undefined
 }
 
 /** Tick interval of a node that is not idle. */
@@ -129,6 +131,8 @@ const stageTickMs = 5
 const stageStartMs = 200
 /** Pause between two exchanges with other replicas, in milliseconds. */
 const exchangePauseMsDefault = 100
+/** A busy node covers all partitions in about ten seconds. A tombstone stays for a minute anyway. */
+const stabilityPauseMs = { busy: 600, idle: 6400 }
 /** Routine exchanges that an idle node runs together. */
 const idleExchangeGroup = 32
 /** Interval for updating the shared status. */
@@ -526,6 +530,7 @@ export class MemberRunner {
     this.#admission = undefined
     this.#member = new ClusterMember({
       exchangePauseMs: exchangePauseMsDefault,
+      stabilityPauseMs,
       idleExchangeGroup,
       ...this.#options.tuning,
       nodeId: node.identity.nodeId,

@@ -34,10 +34,8 @@ export type StabilityRoundsOptions = {
   readonly isAlive: (node: string) => boolean
   /** Whether this node has had no writes lately. */
   readonly isIdle: () => boolean
-  /** Pause between two rounds of a node that is not idle, in milliseconds. */
-  readonly pauseMs: number
-  /** An idle node pauses this many times as long. */
-  readonly idleSlowdown: number
+  /** Pause between two rounds, in milliseconds. */
+  readonly pauseMs: { readonly busy: number; readonly idle: number }
   /** Called when a peer has dots that this node's dot set has lacked since the previous round. */
   readonly onGap: (partition: number, peer: string) => void
 }
@@ -66,8 +64,8 @@ export class StabilityRounds {
   }
 
   tick(nowMs: number): void {
-    const { pauseMs, idleSlowdown, isIdle } = this.#options
-    if (nowMs < this.#endedMs + pauseMs * (isIdle() ? idleSlowdown : 1)) return
+    const { pauseMs, isIdle } = this.#options
+    if (nowMs < this.#endedMs + (isIdle() ? pauseMs.idle : pauseMs.busy)) return
     const partitions = this.#nextPartitions()
     this.#endedMs = partitions.length === 0 ? nowMs : Number.POSITIVE_INFINITY
     this.#run(partitions)

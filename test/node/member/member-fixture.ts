@@ -33,6 +33,7 @@ export class MemberFixture implements AsyncDisposable {
         zone: '',
         tuning: {
           exchangePauseMs: 5,
+          stabilityPauseMs: { busy: 10, idle: 320 },
           membership: { probeIntervalMs: 200, probeTimeoutMs: 100, smallClusterSuspicionMs: 500 },
         },
       },

@@ -75,6 +75,7 @@ async function begin(
             zone: '',
             tuning: {
               exchangePauseMs: 5,
+              stabilityPauseMs: { busy: 10, idle: 320 },
               membership: { probeIntervalMs: 100, probeTimeoutMs: 50, smallClusterSuspicionMs: 500 },
             },
           },

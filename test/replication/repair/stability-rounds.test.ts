@@ -35,8 +35,7 @@ class Fixture {
     holdersOf: () => this.holders,
     isAlive: () => true,
     isIdle: () => false,
-    pauseMs: 200,
-    idleSlowdown: 1,
+    pauseMs: { busy: 200, idle: 200 },
     onGap: (_partition, peer) => this.gaps.add(peer),
   })
 

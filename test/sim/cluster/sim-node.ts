@@ -311,6 +311,7 @@ export class SimNode {
       seeds,
       clusterKey,
       exchangePauseMs: this.exchangePauseMs,
+      stabilityPauseMs: { busy: 2 * this.exchangePauseMs, idle: 2 * this.exchangePauseMs },
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,
       leadershipWaitMs: this.#options.leadershipWaitMs,
