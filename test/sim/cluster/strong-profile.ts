@@ -120,7 +120,10 @@ const slowOneIn = 50
 const clocksOneIn = 30
 /** In the last of this many rounds through the themes, some clients send Redis commands. */
 const redisOneIn = 3
-/** In every other round, leadership returns so soon that it meets the next faults. */
+/**
+ * In every other round, leadership returns so soon that it meets the next faults. Not where failovers
+ * are timed: such quick changes lengthen them on purpose (src/replication/strong/backoff.ts).
+ */
 const shortWaitMs = 300
 
 /** Returns one of the seeds whose clocks jump. */
@@ -150,7 +153,8 @@ export function strongProfileOf(seed: string, operations: number): ClusterSimOpt
     ...themed,
     faults: offsetMsMax > 0 ? [...faults, 'offset'] : faults,
     offsetMsMax,
-    leadershipWaitMs: Math.floor(number / themes.length) % 2 === 1 ? shortWaitMs : undefined,
+    leadershipWaitMs:
+      Math.floor(number / themes.length) % 2 === 1 && !faults.includes('oneNode') ? shortWaitMs : undefined,
   } satisfies ClusterSimOptions
   const hasRedis = Math.floor(number / themes.length) % redisOneIn === redisOneIn - 1 && themed.usesStoreTime !== true
   return hasRedis ? { ...profile, features: [...profile.features, 'redis'] } : profile
