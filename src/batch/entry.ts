@@ -4,7 +4,8 @@
  *
  *      0 u8 FrameKind   1 u8 level (bits 0-3) and durability (bits 4-5)   2 u16 slot   4 u32 id
  *      8 u32 bucketId
- *     12 u32 to a shard: the key's hash. To a peer: the minEpoch of the partition
+ *     12 u32 to a shard: the key's hash. To a peer: the minEpoch of the partition. To the
+ *        coordinator: a hash of the bucket's settings
  *     16 u32 bytesMax   20 u16 keyBytes   22 u16 EntryFlag   24 u32 bodyBytes
  *     28 i32 deadline: low bits of the sender's monotonic time in ms
  *     32 u32 user: a hash of the name, or 0 (shard/backlog.ts)

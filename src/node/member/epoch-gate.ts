@@ -13,6 +13,7 @@ import type { ClusterMember } from '../../replication/member.ts'
 import { bucketsChanged, tooLate } from '../../replication/quorum.ts'
 import { Channel, framed } from '../../replication/replica/peer-network.ts'
 import type { Callback } from '../../replication/requests.ts'
+import { settingsHashOf } from '../../replication/router/client-entry.ts'
 import { decodeMessage, encodeMessage } from '../../threads/request-codec.ts'
 import type { ListRequest } from '../../threads/request-link.ts'
 
@@ -33,14 +34,20 @@ export type SpreadChange = { readonly outcome: ChangeOutcome; readonly unconfirm
 
 type Deferred = { readonly untilMs: number; readonly release: () => void }
 
+/** The time in which all threads follow a node that has caught up. */
+const applyMsMax = 2000
+
 export class EpochGate {
   readonly sync: EpochSync
   readonly #options: EpochGateOptions
   #deferred: Deferred[] = []
   #heldBytes = 0
+  /** Until then, the threads may have had outdated buckets. */
+  #outdatedUntilMs: number
 
   constructor(options: EpochGateOptions) {
     this.#options = options
+    this.#outdatedUntilMs = options.clock.monotonicMs() + applyMsMax
     const { member } = options
     const addressOf = (nodeId: string): string =>
       member.membership.addressOf(nodeId) ?? member.topology!.members.find((each) => each.nodeId === nodeId)!.address
@@ -82,21 +89,25 @@ export class EpochGate {
 
   /** Passes a client's entry to the coordinator. */
   submit(entry: KeyEntry, handler: Handler, token: number): void {
-    if (this.isCatchingUp) this.#submitLater(new KeyEntry().copy(entry), handler, token)
+    const nowMs = this.#options.clock.monotonicMs()
+    if (this.sync.isCatchingUp(nowMs)) this.#submitLater(new KeyEntry().copy(entry), handler, token, nowMs)
+    else if (entry.beganMs(nowMs) <= this.#outdatedUntilMs) this.#submitIfCurrent(entry, handler, token)
     else this.#options.member.coordinator.submit(entry, handler, token)
   }
 
-  #submitLater(entry: KeyEntry, handler: Handler, token: number): void {
-    const { member, clock } = this.#options
-    const nowMs = clock.monotonicMs()
-    const settings = (): string => JSON.stringify(member.bucket(entry.bucketId))
-    const madeWith = settings()
+  #submitLater(entry: KeyEntry, handler: Handler, token: number, nowMs: number): void {
     this.#runLater(entry.bucketId, entry.capacity, entry.deadlineMs(nowMs) - nowMs, (error) => {
-      // The entry depends on the settings of its bucket.
-      const problem = error ?? (settings() === madeWith ? undefined : bucketsChanged())
-      if (problem === undefined) member.coordinator.submit(entry, handler, token)
-      else handler.onResult(problem, token)
+      if (error === undefined) this.#submitIfCurrent(entry, handler, token)
+      else handler.onResult(error, token)
     })
+  }
+
+  /** Refuses an entry that its thread made with settings of the bucket that no longer hold. */
+  #submitIfCurrent(entry: KeyEntry, handler: Handler, token: number): void {
+    const { member } = this.#options
+    const bucket = member.bucket(entry.bucketId)
+    if (bucket !== undefined && settingsHashOf(bucket) !== entry.hash) handler.onResult(bucketsChanged(), token)
+    else member.coordinator.submit(entry, handler, token)
   }
 
   /** Runs a list with the current settings of its bucket. */
@@ -145,6 +156,7 @@ export class EpochGate {
 
   /** Called every 20 to 100 ms. */
   tick(nowMs: number): void {
+    if (this.isCatchingUp) this.#outdatedUntilMs = nowMs + applyMsMax
     this.sync.tick(nowMs)
     if (this.#deferred.length === 0) return
     const untilMs = this.isCatchingUp ? nowMs : Number.POSITIVE_INFINITY

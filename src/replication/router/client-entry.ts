@@ -46,7 +46,8 @@ export abstract class ClientEntry<Response> extends Operation {
     const nowMs = this.parts.clock.monotonicMs()
     entry.deadline = Math.ceil(nowMs + (options.timeoutMs ?? Limits.timeoutMsDefault))
     entry.began = options.beganMs ?? nowMs
-    entry.user = hashOfUser(options.user)
+    entry.user = hashOfText(options.user)
+    if (this.parts.member !== undefined) entry.hash = settingsHashOf(bucket)
     entry.bytesMax = versionSetBytesMax(bucket.valueBytesMax)
     this.bucket = bucket
     this.#done = done
@@ -77,10 +78,22 @@ export abstract class ClientEntry<Response> extends Operation {
   }
 }
 
-/** Returns the 32-bit FNV-1a hash of a user's name, or 0 without one. Users with equal hashes share their turns. */
-function hashOfUser(user: string | undefined): number {
-  if (user === undefined || user === '') return 0
+const settingsHashes = new WeakMap<ResolvedBucket, number>()
+
+/** Returns a hash of the settings of a bucket that go into an entry. */
+export function settingsHashOf(bucket: ResolvedBucket): number {
+  const known = settingsHashes.get(bucket)
+  if (known !== undefined) return known
+  const { ttlMs, r, w, sloppy, durability, valueBytesMax } = bucket
+  const hash = hashOfText([ttlMs, r, w, sloppy, durability, valueBytesMax].join())
+  settingsHashes.set(bucket, hash)
+  return hash
+}
+
+/** Returns the 32-bit FNV-1a hash of a text, or 0 without one. Users with equal hashes share their turns. */
+function hashOfText(text: string | undefined): number {
+  if (text === undefined || text === '') return 0
   let hash = 0x811c9dc5 | 0
-  for (let at = 0; at < user.length; at++) hash = Math.imul(hash ^ user.charCodeAt(at), 0x01000193)
+  for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193)
   return hash
 }

@@ -8,13 +8,15 @@ import { catchUpMs } from '../../../src/cluster/topology/epoch-sync.ts'
 import type { Clock } from '../../../src/env.ts'
 import { EpochGate } from '../../../src/node/member/epoch-gate.ts'
 import type { ClusterMember } from '../../../src/replication/member.ts'
+import type { ResolvedBucket } from '../../../src/replication/requests.ts'
+import { settingsHashOf } from '../../../src/replication/router/client-entry.ts'
 import { created, idOf } from '../../cluster/topology/topology-fixture.ts'
 import { entryOf } from '../../support/entries.ts'
 
 type Learned = { usersVersion: number; bucket: object | undefined }
 
 /** Holds back an entry, a list and a change at a member that has just started. Returns how they end. */
-async function outcomesOf(learned: Partial<Learned>): Promise<readonly unknown[]> {
+async function outcomesOf(learned: Partial<Learned>, ttlMsOfThread = 1): Promise<readonly unknown[]> {
   const state: Learned = { usersVersion: 1, bucket: { ttlMs: 1 } }
   const member = {
     topology: created(2),
@@ -39,6 +41,7 @@ async function outcomesOf(learned: Partial<Learned>): Promise<readonly unknown[]
   })
   const outcomeOf = (result: unknown): string => (result instanceof SunwiseError ? result.code : 'ran')
   const entry = entryOf(FrameKind.write, Uint8Array.of(1), new Uint8Array(0), { deadline: 5000 })
+  entry.hash = settingsHashOf({ ttlMs: ttlMsOfThread } as ResolvedBucket)
   const write = new Promise((onResult) => gate.submit(entry, { onResult, isAborted: () => true }, 0))
   entry.u8.fill(0)
   const list = new Promise((done) => gate.list({ op: 'list', bucketId: 1, options: { limit: 1, values: false } }, done))
@@ -57,5 +60,6 @@ test('EpochGate refuses requests that it held back if the users changed meanwhil
 
 test('EpochGate refuses an entry that it held back if its bucket changed meanwhile', async () => {
   assert.deepEqual(await outcomesOf({ bucket: { ttlMs: 2 } }), ['NOT_READY', 'ran', 'ran'])
+  assert.deepEqual(await outcomesOf({}, 0), ['NOT_READY', 'ran', 'ran'], 'Its thread was behind the member')
   assert.deepEqual(await outcomesOf({ bucket: undefined }), ['NOT_READY', 'NOT_READY', 'ran'])
 })
