@@ -13,7 +13,7 @@ import { ResultFlag } from '../batch/result.ts'
 import { summarizeRecord, summarizeSet } from '../batch/write-summary.ts'
 import { Limits } from '../config.ts'
 import { decodeSet, encodeSet, portableBytesAt } from '../storage/portable-record.ts'
-import { recordBytesOf, recordHeaderBytes, twoWordsAt } from '../storage/record.ts'
+import { asViews, recordBytesOf, recordHeaderBytes, twoWordsAt } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
 import type { ContextEntry } from '../versions/context.ts'
 import { DotSet } from '../versions/dot-set.ts'
@@ -145,7 +145,7 @@ export class AvailableWrites {
     if (mutation === undefined || needsStrongBucket(mutation)) return malformed('write')
     const isDelete = mutation.kind === 'delete'
     const oldBytes = store.found.bytes
-    const stored = store.setOf(store.found)
+    const stored = store.setOf(store.found, asViews)
     const set = this.#withoutOldIds(stored, partition)
     const dot = { actor: store.actor, counter: store.nextCounter(partition) }
     // Check this even if nothing will be written. Later writes must not get counters that the
