@@ -38,16 +38,37 @@ export class FoundRecord {
     this.address = 0
     this.isIndexed = false
   }
+}
 
-  /**
-   * Returns a pointer that stays valid during later lookups, until the store's next `commit` or
-   * `tick`. A record from a table is copied to the heap, so the caller must limit the total size.
-   */
-  keep(): FoundRecord {
-    const kept = Object.assign(new FoundRecord(), this)
-    if (!this.isInTable) return kept
-    const i32 = this.i32.slice(this.at >>> 2, (this.at + this.bytes) >>> 2)
-    kept.inBuffer(new Uint8Array(i32.buffer), i32, 0)
+/** Keeps found records valid during later lookups, for a command with several keys. */
+export class KeptRecords {
+  /** Copies of the records from tables. It is reused, because fresh megabytes cost more than the copy. */
+  #words: Int32Array = noWords
+  #isUsed = false
+  /** The size of the copies since `clear`. The caller must limit it. */
+  copiedBytes = 0
+
+  /** Returns a pointer that is valid until `clear`, or the store's next `commit` or `tick`. */
+  keep(found: FoundRecord): FoundRecord {
+    const kept = Object.assign(new FoundRecord(), found)
+    if (!found.isInTable) return kept
+    const at = this.copiedBytes
+    this.copiedBytes += found.bytes
+    this.#isUsed = true
+    // Earlier copies stay in the old buffer.
+    if (this.copiedBytes > this.#words.byteLength) this.#words = new Int32Array(Math.ceil((1.5 * this.copiedBytes) / 4))
+    this.#words.set(found.i32.subarray(found.at >>> 2, (found.at + found.bytes) >>> 2), at >>> 2)
+    kept.inBuffer(new Uint8Array(this.#words.buffer), this.#words, at)
     return kept
+  }
+
+  clear(): void {
+    this.copiedBytes = 0
+  }
+
+  /** Frees the buffer if it was not used since the last tick. */
+  tick(): void {
+    if (!this.#isUsed) this.#words = noWords
+    this.#isUsed = false
   }
 }

@@ -26,7 +26,7 @@ import { Result, ResultFlag } from '../../batch/result.ts'
 import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
 import { leadMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
-import type { FoundRecord } from '../../storage/found-record.ts'
+import { type FoundRecord, KeptRecords } from '../../storage/found-record.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../storage/memory/arena.ts'
 import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
 import { asViews, encodeRecord, recordBytesOf } from '../../storage/record.ts'
@@ -125,6 +125,7 @@ export class StrongWrites {
   readonly #commandFailed: (thrown: unknown) => void
   readonly #hash: KeyHash
   readonly #undoLogs = new UndoLogs()
+  readonly #kept = new KeptRecords()
   readonly #common = new CommonRequest()
   /** The body of the result of a step with a term, and cursors for its frames. */
   readonly #frames = new FrameWriter()
@@ -145,6 +146,7 @@ export class StrongWrites {
   }
 
   tick(): void {
+    this.#kept.tick()
     this.#undoLogs.tick(this.#writer.clock.monotonicMs())
   }
 
@@ -259,6 +261,7 @@ export class StrongWrites {
     const intentKey = intentKeyOf(step.partition)
     const keys = step.kind === StepKind.run ? step.requests.flatMap(keysOfRequest) : [intentKey]
     if (keys.some((key) => partitionOfKey(key) !== step.partition)) return malformed('request')
+    this.#kept.clear()
     let obstacle = this.#load(step, keys)
     if (obstacle !== undefined) return obstacle
     const isStale = ({ set }: Loaded): boolean => termOfStamp(set.lastBlindStamp) < step.term
@@ -290,7 +293,6 @@ export class StrongWrites {
   #load(step: Step, keys: readonly Uint8Array[]): Obstacle {
     const store = this.#store
     const { partition, bucketId } = step
-    let copiedBytes = 0
     for (const key of keys) {
       const text = keyText(key)
       if (step.keys.has(text)) continue
@@ -299,11 +301,10 @@ export class StrongWrites {
       if (store.lookup(partition, hash, bucketId, key, 0, key.length, this.#writer.parts.blocks()) === Seek.waits)
         return 'block'
       // A small request may name hundreds of large values. Only those from tables are copied.
-      if (store.found.isInTable) copiedBytes += store.found.bytes
-      if (copiedBytes > store.options.budgetBytes / 2) {
+      if (store.found.isInTable && this.#kept.copiedBytes + store.found.bytes > store.options.budgetBytes / 2) {
         return new SunwiseError('REQUEST_TOO_LARGE', 'The values of the keys do not fit into memory; name fewer keys')
       }
-      const old = store.found.keep()
+      const old = this.#kept.keep(store.found)
       step.keys.set(text, { key, hash, old, set: store.setOf(old, asViews) })
     }
     return undefined
