@@ -58,7 +58,7 @@ export class ShardResults {
     return this.#waiting.length === 0
   }
 
-  /** Whether so many bytes of results wait that the shard must take no further entry. */
+  /** Whether the waiting results have reached their limit. The shard then accepts no more entries. */
   get isFull(): boolean {
     return this.#waiting.length >= Limits.shardResultBytesMax
   }

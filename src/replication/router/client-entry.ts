@@ -12,7 +12,7 @@ import type { ResponseBuilder, ResponseBuilderOptions } from './response-builder
 export type EntryOptions = ResponseBuilderOptions & {
   readonly random: Random
   readonly localShards: LocalShards
-  /** Runs the entries: the shards of a single node, or the way to a member's coordinator. */
+  /** Runs entries on the local shards (single node), or sends them to the coordinator (cluster). */
   readonly service: Service
   /** Durability for buckets that set none. */
   readonly durability: Durability

@@ -148,7 +148,7 @@ class LeaderRequest extends Operation {
     const { entry } = this
     const { routes, promises, pauses, replicas } = this.#parts
     if (this.isAborted()) return this.#fail(new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
-    // Its client may have repeated it elsewhere during a pause, so long ago that the key has forgotten.
+    // During a long pause, the client may have retried on another node, and the cached reply may have expired.
     if (pauses.holdsBack(this.#askedMs)) return this.#wait(tooLate(), nowMs)
     const route = this.#followRoute()
     const minority = routes.unreachable(route, route.groups)
