@@ -20,8 +20,10 @@ export const Limits = {
   partitions: 1024,
   /** Partitions of the largest cluster: one per slot. */
   partitionsMax: 16384,
-  /** Maximum replicas of a partition, and so the highest replication factor. */
+  /** Maximum replicas of a partition in one site, and so the highest replication factor. */
   replicasMax: 5,
+  /** Maximum replicas of a partition in all sites. A term has four bits for its leader. */
+  replicasInAllSitesMax: 15,
   /** The replication factor of a new cluster. */
   replicationFactorDefault: 3,
   /**
@@ -36,6 +38,7 @@ export const Limits = {
   membersKnownMax: 2000,
   memberAddressBytesMax: 255,
   zoneBytesMax: 64,
+  siteNameBytesMax: 32,
   memberNameBytesMax: 64,
   /**
    * Maximum offset between a node's clock and those of its peers. Beyond it, the node reports a
@@ -64,8 +67,8 @@ export const Limits = {
    * than this cannot help the node detect that its disk was rolled back.
    */
   runHistoryMax: 64,
-  /** Maximum size of an encoded topology. The largest valid one takes 1.9 MiB. */
-  topologyBytesMax: 2 * MiB,
+  /** Maximum size of an encoded topology. The largest valid one takes 2.6 MiB. */
+  topologyBytesMax: 3 * MiB,
   /** Nodes that can wait for an operator to add them. */
   waitingNodesMax: 64,
   /** Topology changes that can wait on one node. Further ones get 503 OVERLOADED. */
@@ -260,6 +263,12 @@ export const Limits = {
    */
   repairWindowBytes: 2 * MiB,
   repairWindowKeysMax: 512,
+  /**
+   * Writes that a node has in flight to another site, and that it relays for other sites. Further
+   * ones become hints. Repair has as many in flight, because most of them are on the link.
+   */
+  siteWritesPendingMax: 2048,
+  siteBytesPendingMax: 8 * MiB,
   /** Tables that a node receives at a time. Each waits in memory until it is written. */
   ingestsMax: 4,
   /** Size of a received table: this share of a shard's memory, at most `ingestBytesMax`. */
@@ -765,10 +774,13 @@ const recordOverheadBytes = 64 * KiB
  * into one record on every node, however little memory it has. So the replicas share the capacity
  * of the smallest segment (`segmentBytesOf` in threads/memory-plan.ts), which is 1.5 times the
  * limit of a single node. With 5 replicas, each still accepts a value of the maximum size.
+ *
+ * With several sites, the capacity has five shares too. If more replicas are all cut off from each
+ * other and fill their shares, the status reports the key until a client merges its siblings.
  */
 export function versionSetBytesMax(valueBytesMax: number, replicas = 1): number {
   const alone = Math.max(4 * valueBytesMax, Limits.transactionBytesDefault)
-  return Math.min(alone, Math.floor((1.5 * alone - recordOverheadBytes) / replicas))
+  return Math.min(alone, Math.floor((1.5 * alone - recordOverheadBytes) / Math.min(replicas, Limits.replicasMax)))
 }
 
 /** Returns how much one transaction may write. All its writes must fit into one record. */

@@ -9,6 +9,7 @@
  * ```
  */
 
+import { settled } from './os/settled.ts'
 import './os/require-node.ts'
 import type { StoreState } from './api/bucket.ts'
 import { propertiesOfBucket } from './api/option-checks.ts'
@@ -82,6 +83,7 @@ export type Member = {
   /** The node's `name` option. */
   readonly name?: string
   readonly address: string
+  readonly site: string
   readonly zone: string
   readonly weight: number
   readonly isAlive: boolean
@@ -107,12 +109,12 @@ export class LocalStore extends LocalBucket implements Store {
   }
 
   get nodeId(): string {
-    return this.#embedded.nodeId
+    return this.#embedded.info.nodeId
   }
 
   /** Number of records recovered from the log at the start. */
   get recoveredRecords(): number {
-    return this.#embedded.recoveredRecords
+    return this.#embedded.info.recoveredRecords
   }
 
   bucket(name: string): LocalBucket {
@@ -133,11 +135,9 @@ export class LocalStore extends LocalBucket implements Store {
   }
 
   deleteBucket(name: string): Promise<void> {
-    return new Promise((resolve, reject) => {
+    return settled((done) => {
       if (this.#embedded.failure !== undefined) throw this.#embedded.failure
-      this.#embedded.runtime.buckets.delete(name, undefined, (error) =>
-        error === undefined ? resolve() : reject(error),
-      )
+      this.#embedded.runtime.buckets.delete(name, undefined, done)
     })
   }
 
@@ -163,19 +163,19 @@ export class LocalStore extends LocalBucket implements Store {
     // Before the first `await`, during which the caller may change its working directory.
     const target = realPathOf(directory)
     const { createCheckpoint } = await import('./data-directory/checkpoint.ts')
-    const moved = checkPinned(this.#embedded.directory)
+    const moved = checkPinned(this.#embedded.info.directory)
     if (moved !== undefined) throw moved
-    return await createCheckpoint(this.#embedded.directory.path, target, options)
+    return await createCheckpoint(this.#embedded.info.directory.path, target, options)
   }
 
   /** Address at which other nodes reach this one. Undefined if the store is not in a cluster. */
   get peerAddress(): string | undefined {
-    return this.#embedded.peerAddress
+    return this.#embedded.info.peerAddress
   }
 
   /** Address of the console and the HTTP API. Undefined without the option `http`. */
   get url(): string | undefined {
-    return this.#embedded.url
+    return this.#embedded.info.url
   }
 
   /** Returns the members of the cluster. Rejects with CONFLICT if the store is not in a cluster. */

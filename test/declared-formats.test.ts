@@ -162,14 +162,14 @@ format(
     { type: 'claim', nonce, clusterId },
     { type: 'vote', nonce, isGranted: true, placement: undefined },
     { type: 'vote', nonce, isGranted: false, placement: undefined },
-    { type: 'vote', nonce, isGranted: true, placement: { name: 'db2', weight: 1.5, zone: 'east' } },
+    { type: 'vote', nonce, isGranted: true, placement: { name: 'db2', weight: 1.5, site: 'east', zone: 'a' } },
   ],
   [
     { type: 'request', nonce: nonce.subarray(1) },
     { type: 'welcome', nonce, clusterId, clusterKey: new Uint8Array(17) },
     { type: 'claim', nonce, clusterId: noId },
-    { type: 'vote', nonce, isGranted: false, placement: { weight: 1, zone: '' } },
-    { type: 'vote', nonce, isGranted: true, placement: { weight: Number.NaN, zone: '' } },
+    { type: 'vote', nonce, isGranted: false, placement: { weight: 1, site: 'east', zone: '' } },
+    { type: 'vote', nonce, isGranted: true, placement: { weight: Number.NaN, site: 'east', zone: '' } },
   ],
 )
 
@@ -201,6 +201,7 @@ format('stored transfers', transfersCodec, [
 
 const report: NodeReport = {
   epoch: 7,
+  lags: [{ site: 'west', lagMs: 80 }],
   version: '1.2.3',
   url: 'https://db1:7070',
   redis: { host: 'db1', port: 6379 },

@@ -57,6 +57,7 @@ const sampleNames = [
   'keeps hints only in memory',
   'joins dot sets although a key failed',
   'ignores If-Match',
+  'keeps no hint for a site',
   'commits a script without a condition',
   'reuses dots after a power cut',
   'does not read a key at its first use in a term',

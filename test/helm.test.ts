@@ -34,6 +34,8 @@ const otherValues = [
   ...['image.pullSecrets={e}', 'nodeSelector.disk=ssd', 'tolerations[0].key=kv', 'priorityClassName=high'],
   ...['podAnnotations.a=b', 'service.annotations.a=b', 'env.SUNWISE_COMPRESSION=zstd', 'shards=4'],
   'redis.enabled=true',
+  ...['site=west', 'join={a.east.example.org:7071,b.east.example.org:7071}', 'peerDomain=west.example.org'],
+  'networkPolicy.peers[0].ipBlock.cidr=10.1.0.0/16',
   'networkPolicy.clients[0].podSelector.matchLabels.app=web',
 ]
 
@@ -60,6 +62,9 @@ describe('Helm chart (slow)', needsHelm, () => {
     assert.throws(() => render('tls.secret=mine'), /secret/)
     assert.throws(() => render('resources.limits.memory=2G'), /memory/)
     assert.throws(() => render('resources.limits.memory=256Mi'), /at least 512Mi/)
+    assert.throws(() => render('join={a.example.org:7071}'), /Set site, too/)
+    assert.throws(() => render('site=west', 'join={a.example.org}'), /join/)
+    assert.throws(() => render(`site=${'x'.repeat(53)}`), /Choose shorter ones/)
     assert.throws(() => helm('template', 'x'.repeat(40), chart), /shorter release name/)
   })
 
@@ -147,6 +152,23 @@ describe('Helm chart (slow)', needsHelm, () => {
       scraped.map((service) => at(service, 'spec', 'ports', 0, 'name')),
       [at(monitor, 'spec', 'endpoints', 0, 'port')],
     )
+  })
+
+  test('a second site has other node names, addresses for all sites, and a job that only waits', () => {
+    const [first, second] = [render(), render(...otherValues)]
+    assert.deepEqual([settingsIn(first).site, settingsIn(first).name], ['', 'sunwise-0'])
+    const { site, name, replaces, advertise, join } = settingsIn(second)
+    assert.deepEqual([site, name, replaces], ['west', 'west-sunwise-0', 'west-sunwise-0'])
+    assert.equal(advertise, 'sunwise-0.west.example.org:7071')
+    const others = ['a.east.example.org:7071', 'b.east.example.org:7071']
+    assert.deepEqual(join, [...[0, 1, 2].map((pod) => `sunwise-${pod}.west.example.org:7071`), ...others])
+    assert.deepEqual(
+      [first, second].map((release) => environmentOf(release.podOf('Job'), 'setup')['JOIN']),
+      [undefined, others.join(',')],
+    )
+    assert.deepEqual(at(second.one('NetworkPolicy'), 'spec', 'ingress', 0, 'from', 1), {
+      ipBlock: { cidr: '10.1.0.0/16' },
+    })
   })
 
   test('redis.enabled opens one port in the node, the service and the network policy', () => {

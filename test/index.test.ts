@@ -66,7 +66,7 @@ test('Store.get() returns the bytes, content type and receipt of a put', async (
     ['value'],
   )
   assert.equal(entry.expiresAtMs, undefined)
-  assert.deepEqual(entry.receipt, { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1, siblings: 1 })
+  assert.deepEqual(entry.receipt, { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 1, siblings: 1 })
   assert.deepEqual(written.receipt, entry.receipt)
   assert.equal(written.siblings, 1)
   assert.equal((await store.get('plain'))!.contentType, 'text/x-test')

@@ -23,6 +23,22 @@ tests:
         eval_time: 6m
         exp_samples: []
 
+  - name: Degraded requests fire while they go on, a short burst does not
+    interval: 1m
+    input_series:
+      - series: sunwise_degraded_operations_total{operation="write", job="kv", instance="a"}
+        values: 0+10x6 60x5
+      - series: sunwise_degraded_operations_total{operation="write", job="kv", instance="b"}
+        values: 0 0 10x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="SunwiseRequestsDegraded", instance="a"}', value: 1 }
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
+
   - name: A stalled disk fires until it has recovered
     interval: 1m
     input_series:
@@ -137,6 +153,24 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="SunwiseMemberDown"}', value: 1 }
+
+  - name: A site that stays behind fires once, a short cut does not
+    interval: 1m
+    input_series:
+      - series: sunwise_site_lag_seconds{job="kv", instance="a", site="west"}
+        values: 0 90 150 0 90+60x9
+      - series: sunwise_site_lag_seconds{job="kv", instance="b", site="west"}
+        values: 0x3 90+60x9
+      - series: sunwise_site_lag_seconds{job="kv", instance="c", site="east"}
+        values: 0.1x13
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="SunwiseSiteLags"}', value: 1 }
 
   - name: A disk that fills within a day fires, a slower one does not
     interval: 5m

@@ -15,6 +15,18 @@ groups:
             {{ $value | humanizePercentage }} of the keys in at least one bucket. Too many replicas are
             down, full, stalled or resyncing. "sunwise status" names the buckets, the cause and the cure.
 
+      - alert: SunwiseRequestsDegraded
+        expr: rate(sunwise_degraded_operations_total[2m]) > 0
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: Reads or writes succeed without a majority of the replicas
+          description: >-
+            {{ $labels.operation | title }}s through {{ $labels.instance }} are degraded. Reads may be
+            old, and a write may be on one disk only. "sunwise status" names the missing nodes. Start
+            them.
+
       - alert: SunwiseDiskFull
         expr: sunwise_disk_full == 1 or max without (shard) (sunwise_shard_write_refusal == 2)
         for: 1m
@@ -88,6 +100,16 @@ groups:
             The cluster {{ $labels.job }} may not survive another failure. "sunwise status" names the
             member. Start it, or replace it.
 
+      - alert: SunwiseSiteLags
+        expr: max by (job, site) (sunwise_site_lag_seconds) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A site is more than a minute behind the others
+          description: >-
+            The site {{ $labels.site }} lacks writes of the last {{ $value | humanizeDuration }}. They
+            are lost if the site that has them is lost. Check the link, and run "sunwise status".
       - alert: SunwiseDiskFillsUp
         expr: predict_linear(sunwise_disk_free_bytes[6h], 24 * 3600) < 0
         for: 1h

@@ -180,7 +180,12 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   slots: undefined,
   partitions: undefined,
   partitionsMax: undefined,
-  replicasMax: 'Replicas of a key: the highest number for `sunwise cluster replicas`',
+  replicasMax: 'Replicas of a key in one site: the highest number for `sunwise cluster replicas`',
+  replicasInAllSitesMax:
+    'Replicas of a key in all sites. A site or a number of replicas that would exceed it is refused',
+  siteNameBytesMax: 'Length of the name of a site. A longer one is refused',
+  siteWritesPendingMax: undefined,
+  siteBytesPendingMax: undefined,
   clusterMembersMax: 'Members of a cluster. A further one cannot join',
   membersKnownMax: undefined,
   memberAddressBytesMax: 'Length of the address of a node. A longer one is refused',

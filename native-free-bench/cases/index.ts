@@ -14,6 +14,7 @@ import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetAsync, memoryGetInto } from './memory-get.ts'
 import { mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency } from './mix.ts'
 import { redisCases, redisGet, redisSet } from './redis.ts'
+import { sitesCases } from './sites.ts'
 import { soak } from './soak.ts'
 import { steadyChurn } from './steady-churn.ts'
 import { steadyJoin } from './steady-join.ts'
@@ -34,6 +35,7 @@ export const allCases: readonly Case[] = [
   ...[clusterList, clusterKill, clusterSlowNode, clusterHungDisk],
   ...[clusterJoin, steadyJoin, clusterFirstSecond, clusterIdle],
   ...[strongGet, strongPut, strongPutPipelined, strongSwap, strongIncrement],
+  ...sitesCases,
   ...redisCases,
   ...[mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency],
   ...countCases,

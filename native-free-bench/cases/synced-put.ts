@@ -34,5 +34,10 @@ export const syncedPut: Case = {
       target: 10,
       start: (settings) => inChild('disk', 'append', { ...settings, recordsPerSync: 1 }),
     },
+    {
+      name: 'Sunwise',
+      usage: 'strong bucket',
+      start: (settings) => inChild('sunwise-library', 'put', { ...optionsOf(settings), bucket: 'strong' }),
+    },
   ],
 }

@@ -11,7 +11,10 @@ export type Unit =
   | '% of a core'
   | '% below 1 ms'
   | 'x the rate before'
+  | 'x the peak rate'
   | 'x the keys of two minutes'
+  | 'failed requests'
+  | 'round trips'
 
 /** Secondary figures, by a name that includes the unit. */
 export type Metrics = Readonly<Record<string, number>>

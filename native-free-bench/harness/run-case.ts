@@ -2,7 +2,7 @@
  * Measures one case. The systems take turns in every round, so that a change in the machine's speed
  * affects all of them alike.
  */
-import type { Baseline, Case, Measurement, Metrics, Settings, Start, System } from './case.ts'
+import type { Baseline, Case, Measurement, Metrics, Settings, Start, System, Unit } from './case.ts'
 import { busyCores, isOnPath } from './machine.ts'
 import { median, ratio, rounded, spread } from './statistics.ts'
 
@@ -28,6 +28,8 @@ const idleWaitMs = 10_000
 const idleSampleMs = 250
 /** More background load than this gives the result a warning. */
 const busyCoresMax = 0.5
+/** In any other unit, 0 means that the measurement has failed. */
+const unitsWithZero: readonly Unit[] = ['% below 1 ms', 'failed requests', 'round trips']
 
 export function isInstalled({ program }: Baseline | Case): boolean {
   return program === undefined || isOnPath(program)
@@ -56,7 +58,7 @@ export async function runCase(
       onStep(`round ${round + 1} of ${rounds}`, round)
       for (const [index, system] of systems.entries()) {
         const measurement = await system.run()
-        const isPossible = measurement.value > 0 || (measurement.value === 0 && unit === '% below 1 ms')
+        const isPossible = measurement.value > 0 || (measurement.value === 0 && unitsWithZero.includes(unit))
         if (!(isPossible && Number.isFinite(measurement.value))) {
           throw new Error(`${installed[index - 1]?.name ?? 'Sunwise'} measured ${measurement.value} ${unit}`)
         }

@@ -193,7 +193,8 @@ class LoadRun {
 
   #sendDue(nowMs: number): void {
     while (this.#freeSlots.length > 0 && !this.#hasSentAll(nowMs) && this.#dueMs(nowMs) <= nowMs) {
-      const slot = this.#freeSlots.pop()!
+      // Each connection gets one of the first requests, because a server soon closes one that has sent nothing.
+      const slot = (this.#sent < this.#connections.length ? this.#freeSlots.shift() : this.#freeSlots.pop())!
       this.#sinceMs[slot] = this.#dueMs(nowMs)
       const request = this.#source.request(slot)
       this.#sent++

@@ -16,6 +16,7 @@ type Modules = {
   'sunwise-client': typeof import('./sunwise-client.ts')
   'sunwise-hung-disk': typeof import('./sunwise-hung-disk.ts')
   'sunwise-library': typeof import('./sunwise-library.ts')
+  'sunwise-sites': typeof import('./sunwise-sites.ts')
 }
 
 type OptionsOf<Start> = Start extends (options: infer Options) => unknown ? Options : never

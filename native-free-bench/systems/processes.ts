@@ -66,8 +66,8 @@ export class Processes {
 }
 
 /** Polls until `isTrue` resolves to true. A rejection counts as false. */
-export async function waitUntil(condition: string, isTrue: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + waitMsMax
+export async function waitUntil(condition: string, isTrue: () => Promise<boolean>, limitMs = waitMsMax): Promise<void> {
+  const deadlineMs = performance.now() + limitMs
   let cause: unknown
   while (performance.now() < deadlineMs) {
     try {

@@ -146,6 +146,8 @@ const peerAddress = async (): Promise<string> => `127.0.0.1:${await unusedPort()
 type ClusterOptions = {
   /** The number of nodes that found the cluster. Default 3. */
   readonly size?: number
+  /** Their peer addresses, instead of `size`. */
+  readonly seeds?: readonly string[]
   /** Returns flags that override the defaults of a node, given by its index. */
   readonly flagsOf?: (node: number) => readonly string[]
   readonly environmentOf?: (node: number) => NodeJS.ProcessEnv
@@ -180,10 +182,12 @@ export class Cluster implements Servers {
   /** Founds a cluster without data. */
   static found(directory: string, options: ClusterOptions = {}): Promise<Cluster> {
     return Processes.start(async (processes) => {
-      const seeds = await Promise.all(Array.from({ length: options.size ?? 3 }, peerAddress))
+      const seeds = options.seeds ?? (await Promise.all(Array.from({ length: options.size ?? 3 }, peerAddress)))
       const program = options.program ?? (profilerFlags.length > 0 ? sources : await buildProgram(directory))
       const cluster = new Cluster(processes, directory, seeds, { ...options, program })
       for (const seed of seeds) await cluster.addNode(seed)
+      // A node that misses the founding has to join, which takes far longer.
+      for (const { origin } of cluster.nodes) await waitUntilOk(`${origin}/healthz`)
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
       await cluster.balanced()

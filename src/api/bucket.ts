@@ -16,6 +16,7 @@ import {
   checkTimeout,
   checkTouchTtl,
   checkTransaction,
+  degradedReporterOf,
   keysMaxOf,
   optionsOfBatch,
   optionsOfClear,
@@ -116,7 +117,11 @@ export class StoreBucket implements Bucket {
     try {
       if (options !== noOptions) optionsOfGet.check(options)
       this.#store.limit?.check(1)
-      return this.#tracked(1, this.#transport.get(ownKeyOf(key), options, entryOf))
+      const own = ownKeyOf(key)
+      if (options.onDegraded === undefined) return this.#tracked(1, this.#transport.get(own, options, entryOf))
+      return this.#tracked(1, this.#find(own, options, degradedReporterOf(options))).then((found) =>
+        entryOf(found, own),
+      )
     } catch (error) {
       return Promise.reject(error)
     }
@@ -125,7 +130,10 @@ export class StoreBucket implements Bucket {
   async has(key: Key, options: GetOptions = noOptions): Promise<boolean> {
     optionsOfGet.check(options)
     this.#store.limit?.check(1)
-    return await this.#tracked(1, this.#transport.has(ownKeyOf(key), options))
+    const report = degradedReporterOf(options)
+    const presence = await this.#tracked(1, this.#transport.has(ownKeyOf(key), options))
+    report(presence)
+    return presence.hasValue
   }
 
   async getMany(keys: readonly Key[], options: GetOptions = noOptions): Promise<(Entry | undefined)[]> {
@@ -235,7 +243,7 @@ export class StoreBucket implements Bucket {
 
   async clear(options: ClearOptions = {}): Promise<number> {
     optionsOfClear.check(options)
-    const { w: _w, sloppy: _sloppy, durability: _durability, ...read } = options
+    const { w: _w, durability: _durability, ...read } = options
     const keys: Uint8Array[] = []
     let deleted = 0
     let hasDeleted = false
@@ -271,6 +279,7 @@ export class StoreBucket implements Bucket {
     )
     const range = { prefix, gt, gte, lt, lte, reverse: Boolean(options.reverse) }
     let left = keysMaxOf(options)
+    const report = degradedReporterOf(options)
     const request = { ...range, r, values, timeoutMs, signal, wholePartitions: left === Number.POSITIVE_INFINITY }
     // The size of a page adapts to the size of the values, to bound the memory.
     let pageKeys: number = values ? FIRST_PAGE_KEYS : Limits.listLimitDefault
@@ -284,6 +293,7 @@ export class StoreBucket implements Bucket {
         pageKeys = Math.max(1, pageKeys >> 2)
         continue
       }
+      report(page)
       let bytes = 0
       for (const { key, response } of page.keys) {
         // Copies the key, so that an application that keeps it does not keep the whole page.
@@ -301,6 +311,12 @@ export class StoreBucket implements Bucket {
     }
   }
 
+  async #find(key: Key, options: GetOptions, report: (found: FoundValues) => void): Promise<FoundValues> {
+    const found = await this.#transport.get(key, options, unchanged)
+    report(found)
+    return found
+  }
+
   #change(
     key: Key,
     next: UpdateRequest['next'],
@@ -309,10 +325,15 @@ export class StoreBucket implements Bucket {
   ): Promise<Entry | undefined> {
     const { limit, updates } = this.#store
     limit?.check(1)
+    const report = degradedReporterOf(options)
     const bucket: UpdatedBucket = {
       name: this.name,
-      find: (own, read) => this.#transport.get(own, read, unchanged),
-      write: (own, writes, limits) => this.#replace(own, writes, limits),
+      find: (own, read) => this.#find(own, read, report),
+      write: async (own, writes, limits) => {
+        const results = await this.#replace(own, writes, limits)
+        for (const written of results) report(written)
+        return results
+      },
     }
     const { timeoutMs = this.#store.timeoutMs } = options
     const request = { bucket, key: ownKeyOf(key), next, needsStrongBucket, options: { ...options }, timeoutMs }
@@ -336,23 +357,29 @@ export class StoreBucket implements Bucket {
   #runBatch<Result>(
     length: number,
     operationAt: BatchSource['operationAt'],
-    { r, w, sloppy, durability, timeoutMs = this.#store.timeoutMs, signal }: BatchOptions,
+    options: BatchOptions,
     resultOf: (result: OperationResult, key: Key) => Result,
   ): Promise<Result[]> {
+    const { r, w, durability, timeoutMs = this.#store.timeoutMs, signal } = options
     checkTimeout(timeoutMs)
+    const report = degradedReporterOf(options)
     const count = Math.min(length, Limits.batchOperationsMax)
     this.#store.limit?.check(count)
     const transport = this.#transport
     const source: BatchSource = {
       length,
       operationAt,
-      send: (operations, timeoutMs) => transport.batch(operations, { r, w, sloppy, durability, timeoutMs, signal }),
+      send: (operations, timeoutMs) => transport.batch(operations, { r, w, durability, timeoutMs, signal }),
       sendAlone: async ({ key, value, write }, timeoutMs) => {
-        const request = { ...write, w, sloppy, durability, timeoutMs, signal }
+        const request = { ...write, w, durability, timeoutMs, signal }
         return { op: 'put', response: await transport.write('put', key, value, request, unchanged) }
       },
     }
-    return this.#tracked(count, new LongBatch(source, timeoutMs, resultOf).run())
+    const reported = (result: OperationResult, key: Key): Result => {
+      if ('response' in result) report(result.response)
+      return resultOf(result, key)
+    }
+    return this.#tracked(count, new LongBatch(source, timeoutMs, reported).run())
   }
 
   #tracked<Result>(operations: number, work: Promise<Result>): Promise<Result> {
@@ -372,7 +399,6 @@ function writeRequestOf(options: PutOptions & { readonly key?: Key }, contentTyp
     timeoutMs: options.timeoutMs,
     signal: options.signal,
     w: options.w,
-    sloppy: options.sloppy,
     durability: options.durability,
     context: options.context,
     ifMatch: typeof ifMatch === 'string' && ifMatch !== '*' ? [ifMatch] : ifMatch,

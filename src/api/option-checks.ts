@@ -25,6 +25,7 @@ import type {
   TransactionOptions,
   UpdateOptions,
 } from './store.ts'
+import type { Page } from './transport.ts'
 import { writeKindNames } from './write-kinds.ts'
 
 /** Maps option names from HTTP, the command line and other stores to ours, for suggestions. */
@@ -57,7 +58,6 @@ export const propertiesOfBucket = new OptionValidator<BucketInfo>(
     consistency: true,
     r: true,
     w: true,
-    sloppy: true,
     conflict: true,
     durability: true,
     ttlMs: true,
@@ -99,6 +99,23 @@ export function checkFunction(call: 'update' | 'merge', next: unknown): void {
   if (typeof next === 'function') return
   const message = `The second argument of ${call} is of type ${typeof next}; expected a function that returns the next value`
   throw new SunwiseError('BAD_REQUEST', message)
+}
+
+/**
+ * Returns a function that calls `onDegraded` for a degraded response. The check is early, because
+ * the first call may come only with an outage.
+ * @throws BAD_REQUEST
+ */
+export function degradedReporterOf({ onDegraded }: GetOptions): (response: Pick<Page, 'receipt'>) => void {
+  if (onDegraded !== undefined && typeof onDegraded !== 'function') {
+    throw new SunwiseError(
+      'BAD_REQUEST',
+      `The option 'onDegraded' is of type ${typeof onDegraded}; expected a function`,
+    )
+  }
+  return (response) => {
+    if (onDegraded !== undefined && response.receipt?.degraded === true) onDegraded()
+  }
 }
 
 /** @throws BAD_TTL */

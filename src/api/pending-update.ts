@@ -45,13 +45,13 @@ export class PendingUpdate {
   readonly #onSettled: () => void
 
   constructor(request: UpdateRequest, onSettled: () => void) {
-    const { signal, r, w, sloppy, durability, expiresAtMs } = request.options
+    const { signal, r, w, durability, expiresAtMs } = request.options
     this.request = request
     this.deadlineMs = performance.now() + request.timeoutMs
     this.result = this.#resolvers.promise
     // A transaction cannot carry these replication options. And an `expiresAtMs` in the past would
     // remove the value that the next call builds on.
-    this.mayShareWrite = (r ?? w ?? sloppy ?? durability ?? expiresAtMs) === undefined
+    this.mayShareWrite = (r ?? w ?? durability ?? expiresAtMs) === undefined
     this.#onSettled = onSettled
     this.#timer = setTimeout(() => this.timeOut(), request.timeoutMs)
     signal?.addEventListener('abort', this.#abort)

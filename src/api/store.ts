@@ -54,16 +54,16 @@ export type CallOptions = {
 export type GetOptions = CallOptions & {
   /** Replicas that must respond. Default: the bucket's setting. */
   readonly r?: QuorumLevel
+  /**
+   * Called for each degraded response, before the call returns or yields its result. It serves the
+   * results that have no receipt, such as an absent key, a list, or the count of `clear`.
+   */
+  readonly onDegraded?: () => void
 }
 
 export type WriteOptions = CallOptions & {
   /** Replicas that must have the write. Default: the bucket's setting. */
   readonly w?: QuorumLevel
-  /**
-   * Whether other nodes may accept the write for unreachable replicas. The receipt says if they
-   * did. One replica must still respond.
-   */
-  readonly sloppy?: boolean
   /** How durable the write is on each replica when it is acknowledged. */
   readonly durability?: Durability
 }
@@ -152,10 +152,9 @@ export type KeyRange = {
   readonly lte?: Key
 }
 
-export type ListOptions = CallOptions &
+/** `r` counts the replicas of each partition. */
+export type ListOptions = GetOptions &
   KeyRange & {
-    /** Replicas per partition that must respond. Default: the bucket's setting for reads. */
-    readonly r?: QuorumLevel
     /** Lists the greatest key first. It needs a prefix with a whole tag. */
     readonly reverse?: boolean
     /** Maximum number of keys. */
@@ -308,9 +307,9 @@ export type BucketProperties = {
    * needs a majority of its replicas. It refuses weaker properties, except `r: 'one'`.
    */
   readonly consistency?: 'available' | 'strong'
+  /** The default levels of requests: `prefer-quorum` in an available bucket, else `quorum`. */
   readonly r?: QuorumLevel
   readonly w?: QuorumLevel
-  readonly sloppy?: boolean
   /** `siblings` keeps all concurrent values. `lww` ignores contexts, and keeps the last one. */
   readonly conflict?: 'siblings' | 'lww'
   /** Null uses the server's default. */

@@ -7,7 +7,7 @@
  * second promise.
  */
 import type { SunwiseError } from '../base/errors.ts'
-import type { WriteOperation } from '../replication/requests.ts'
+import type { Receipt, WriteOperation } from '../replication/requests.ts'
 import type { FoundValues, TransportWriteResponse } from './results.ts'
 import type { BatchOptions, GetOptions, Key, KeyRange, ListOptions, PutOptions, TransactionOptions } from './store.ts'
 
@@ -78,12 +78,15 @@ export type Page = {
   readonly keys: readonly { readonly key: Uint8Array; readonly response: FoundValues | undefined }[]
   /** Undefined on the last page. */
   readonly cursor: string | Uint8Array | undefined
+  readonly receipt?: Pick<Receipt, 'degraded'> | undefined
 }
+
+export type Presence = { readonly hasValue: boolean; readonly receipt: Receipt }
 
 /** The requests of one bucket. */
 export interface Transport {
-  /** Returns whether a key has a value. */
-  has(key: Key, request: ReadRequest): Promise<boolean>
+  /** Finds out whether a key has a value. */
+  has(key: Key, request: ReadRequest): Promise<Presence>
   get<Result>(key: Key, request: ReadRequest, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result>
   /** `value` is the operand, if the kind of write has one. */
   write<Result>(

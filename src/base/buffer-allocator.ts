@@ -48,21 +48,17 @@ export class PoolingAllocator implements BufferAllocator {
   /** Free buffers by size class. */
   readonly #free: Uint8Array[][] = []
   readonly #allocated = new Map<ArrayBufferLike, Uint8Array>()
-  #freeBytes = 0
+  freeBytes = 0
 
   /** `keptBytesMax` bounds the free memory that is kept when a job ends. */
   constructor(keptBytesMax: number) {
     this.#keptBytesMax = keptBytesMax
   }
 
-  get freeBytes(): number {
-    return this.#freeBytes
-  }
-
   allocate(bytes: number): Uint8Array {
     const size = sizeOf(bytes)
     const kept = this.#free[size]?.pop()
-    if (kept !== undefined) this.#freeBytes -= kept.length
+    if (kept !== undefined) this.freeBytes -= kept.length
     const buffer = kept ?? new Uint8Array(bytesOf(size))
     this.#allocated.set(buffer.buffer, buffer)
     return buffer
@@ -75,15 +71,15 @@ export class PoolingAllocator implements BufferAllocator {
     const size = sizeOf(buffer.length)
     this.#free[size] ??= []
     this.#free[size].push(buffer)
-    this.#freeBytes += buffer.length
+    this.freeBytes += buffer.length
   }
 
   /** Frees all buffers of the finished job. Drops the largest ones above `keptBytesMax`. */
   end(): void {
     for (const buffer of this.#allocated.values()) this.release(buffer)
-    for (let size = this.#free.length - 1; size >= 0 && this.#freeBytes > this.#keptBytesMax; size--) {
+    for (let size = this.#free.length - 1; size >= 0 && this.freeBytes > this.#keptBytesMax; size--) {
       const free = this.#free[size] ?? []
-      while (free.length > 0 && this.#freeBytes > this.#keptBytesMax) this.#freeBytes -= free.pop()!.length
+      while (free.length > 0 && this.freeBytes > this.#keptBytesMax) this.freeBytes -= free.pop()!.length
     }
   }
 }

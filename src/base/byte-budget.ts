@@ -3,25 +3,17 @@ import { assert } from './assert.ts'
 
 export class ByteBudget {
   readonly bytesMax: number
-  #bytes = 0
-  #requests = 0
+  /** Reserved bytes. */
+  bytes = 0
+  /** Number of requests between `enter` and `leave`. */
+  requests = 0
 
   constructor(bytesMax: number) {
     this.bytesMax = bytesMax
   }
 
-  /** Reserved bytes. */
-  get bytes(): number {
-    return this.#bytes
-  }
-
-  /** Number of requests between `enter` and `leave`. */
-  get requests(): number {
-    return this.#requests
-  }
-
   fits(bytes: number): boolean {
-    return this.#bytes + bytes <= this.bytesMax
+    return this.bytes + bytes <= this.bytesMax
   }
 
   /**
@@ -29,7 +21,7 @@ export class ByteBudget {
    * because of its size.
    */
   admits(bytes: number): boolean {
-    return this.#bytes === 0 || this.fits(bytes)
+    return this.bytes === 0 || this.fits(bytes)
   }
 
   /**
@@ -46,23 +38,23 @@ export class ByteBudget {
   /** Reserves bytes, even beyond the limit. */
   reserve(bytes: number): void {
     assert(Number.isInteger(bytes), 'A budget counts whole bytes, since sums of fractions do not return to zero')
-    this.#bytes += bytes
+    this.bytes += bytes
   }
 
   release(bytes: number): void {
-    assert(bytes <= this.#bytes, 'Released bytes must not exceed reserved bytes')
-    this.#bytes -= bytes
+    assert(bytes <= this.bytes, 'Released bytes must not exceed reserved bytes')
+    this.bytes -= bytes
   }
 
   /** Like `reserve`, and counts one more request. */
   enter(bytes: number): void {
-    this.#requests++
+    this.requests++
     this.reserve(bytes)
   }
 
   /** Like `release`, and counts one request less. */
   leave(bytes: number): void {
-    this.#requests--
+    this.requests--
     this.release(bytes)
   }
 }

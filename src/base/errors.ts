@@ -183,3 +183,6 @@ export function otherFormat(what: string, found: number | string, supported: num
     'Run "sunwise export" with the version that wrote it, then "sunwise import" with this version on a new directory'
   return new SunwiseError('DIRECTORY_UNUSABLE', message)
 }
+
+/** Returns the message of anything that was thrown. */
+export const reasonOf = (thrown: unknown): string => (thrown instanceof Error ? thrown.message : String(thrown))

@@ -147,6 +147,12 @@ export const EventTable = {
       `this node stays in zone "${f.zone}" with weight ${f.weight}, as recorded in the topology; ` +
       `to change that: sunwise cluster adjust ${f.member} ${f.flags}`,
   ),
+  'node.siteIgnored': warn(
+    '`--site` differs from the topology',
+    (f: Member & { site: string; wanted: string }) =>
+      `this node stays in the site "${f.site}", because a member cannot change its site. To move it to "${f.wanted}", ` +
+      `run "sunwise cluster leave ${f.member}", and then start it with an empty directory`,
+  ),
   'node.removed': warn(
     'the node is no longer a member',
     (_: None) =>
@@ -164,7 +170,7 @@ export const EventTable = {
   ),
 
   'problem.began': warn(
-    'the status shows a problem with the quorum, the voters, memory, the clock or a key',
+    'the status shows a problem with the quorum, a site, the voters, memory, the clock or a key',
     (f: { kind: string; problem: string; advice?: string | undefined }) =>
       f.advice === undefined ? f.problem : `${f.problem}. ${f.advice}`,
   ),
@@ -206,7 +212,7 @@ export const EventTable = {
       `Founded the cluster ${f.clusterId} with ${f.members} ${f.members === 1 ? 'member' : 'members'}`,
   ),
   'cluster.changed': info(
-    'an operator changed the members or the number of replicas, or requested a repair',
+    'an operator changed the members, the home site or the number of replicas, or requested a repair',
     (f: By & { change: string }) => `Accepted the command "${f.change}", by ${f.by}`,
     forAdmins,
   ),
@@ -232,7 +238,7 @@ export const EventTable = {
   'repair.resumed': repair.resumed,
   'repair.finished': repair.finished,
   'hints.started': info(
-    'this node keeps writes for a member',
+    'this node keeps writes for a member or a site',
     (f: Member) => `Keeping the writes that ${f.member} misses, to deliver them later`,
   ),
   'hints.finished': info(

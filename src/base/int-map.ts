@@ -17,14 +17,10 @@ export class IntMap<Value> {
   #heads = new Int32Array(initialSlots)
   readonly #values: (Value | undefined)[] = []
   #free = -1
-  #size = 0
+  size = 0
 
   constructor() {
     this.#arrange(0)
-  }
-
-  get size(): number {
-    return this.#size
   }
 
   has(key: number): boolean {
@@ -45,7 +41,7 @@ export class IntMap<Value> {
       this.#free = this.#nexts[slot]!
       this.#keys[slot] = key
       this.#link(slot)
-      this.#size++
+      this.size++
     }
     this.#values[slot] = value
   }
@@ -64,7 +60,7 @@ export class IntMap<Value> {
     this.#values[slot] = undefined
     this.#nexts[slot] = this.#free
     this.#free = slot
-    this.#size--
+    this.size--
     return true
   }
 
@@ -75,7 +71,7 @@ export class IntMap<Value> {
   *[Symbol.iterator](): Generator<readonly [number, Value]> {
     const keys: number[] = []
     // Slots are reused last in, first out. So a small map has its entries near the start.
-    for (let slot = 0; keys.length < this.#size; slot++) {
+    for (let slot = 0; keys.length < this.size; slot++) {
       if (this.#values[slot] !== undefined) keys.push(this.#keys[slot]!)
     }
     for (const key of keys) {

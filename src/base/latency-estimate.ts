@@ -26,12 +26,8 @@ export class LatencyEstimate {
   readonly #samples = new Float64Array(samplesMax)
   readonly #sorted = new Float64Array(samplesMax)
   #count = 0
-  #hedgeMs = firstMs
-
   /** The estimate, in milliseconds. */
-  get hedgeMs(): number {
-    return this.#hedgeMs
-  }
+  hedgeMs = firstMs
 
   /** Records the duration of an operation, in milliseconds. */
   record(durationMs: number): void {
@@ -44,6 +40,6 @@ export class LatencyEstimate {
     this.#sorted.fill(Number.POSITIVE_INFINITY, known)
     this.#sorted.sort()
     const at = Math.min(known - 1, Math.floor(known * percentile))
-    this.#hedgeMs = Math.min(mostMs, Math.max(leastMs, this.#sorted[at]!))
+    this.hedgeMs = Math.min(mostMs, Math.max(leastMs, this.#sorted[at]!))
   }
 }

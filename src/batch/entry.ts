@@ -57,11 +57,11 @@ export const EntryFlag = {
   mayGrow: 1 << 6,
   /** Apply: the leader must not compare the deadline with its own clock, because the clocks differ. */
   ignoresClock: 1 << 7,
+  /** Replicate: the record is from another site. The node passes it on to the replicas of its own. */
+  relay: 1 << 8,
 
   // The other flags never leave their node.
 
-  /** Write: fallbacks may take the write. */
-  sloppy: 1 << 8,
   /** Write: an earlier attempt with the same id may have been applied. */
   repeat: 1 << 9,
   /**
@@ -81,7 +81,7 @@ export const EntryFlag = {
   changes: 1 << 15,
 } as const
 /** The flags that a peer may set. */
-export const peerFlags = EntryFlag.sloppy - 1
+export const peerFlags = EntryFlag.repeat - 1
 
 /** Gets the result of an entry. */
 export type Handler = {

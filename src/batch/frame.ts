@@ -129,6 +129,7 @@ export class Frame implements FrameTarget {
 
   /** Returns the own buffer to the pool. Nothing may refer to its memory afterwards. */
   release(): void {
+    if (this.u8 === noBytes && this.#own === undefined) return
     if (this.#own !== undefined) returnBuffer(this.#own)
     this.#own = undefined
     this.moveTo(noBytes, noWords, 0)

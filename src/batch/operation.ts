@@ -108,10 +108,11 @@ export abstract class Operation implements Handler {
     this.pool.budget?.reserve(bytes)
   }
 
-  /** Counts the operation as a request until it ends. */
-  protected count(): void {
-    if (!this.#isCounted) this.pool.budget?.enter(0)
-    this.#isCounted = true
+  /** Counts the operation as a request until it ends, or stops counting it. */
+  protected count(isCounted = true): void {
+    if (isCounted && !this.#isCounted) this.pool.budget?.enter(0)
+    if (!isCounted && this.#isCounted) this.pool.budget?.leave(0)
+    this.#isCounted = isCounted
   }
 
   /** Passes the result to the handler. The operation goes on. */
@@ -146,9 +147,8 @@ export abstract class Operation implements Handler {
   protected end(): void {
     if (this.hasEnded) return
     this.nextRound()
-    if (this.#isCounted) this.pool.budget?.leave(0)
+    this.count(false)
     this.pool.budget?.release(this.#heldBytes)
-    this.#isCounted = false
     this.#heldBytes = 0
     this.pool.remove(this)
   }

@@ -40,6 +40,8 @@ export const ResultFlag = {
   full: 1 << 9,
   /** After the prepare of a leader: all replicas have the record whose digest is the body. */
   unanimous: 1 << 10,
+  /** A relay has reached less than a majority of its site. */
+  degraded: 1 << 11,
 } as const
 
 const outcomes: readonly unknown[] = ['none', 'partial', 'unknown']

@@ -2,10 +2,11 @@
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { HttpClient } from '../client/http-client.ts'
+import { levelNames } from '../cluster/names.ts'
 import type { Durability, KeyPairFiles } from '../config.ts'
 import type { QuorumLevel } from '../replication/requests.ts'
 import { directoryClient } from './directory-client.ts'
-import { type OutputFormat, type ResolvedSettings, SettingTable } from './settings.ts'
+import { flagOf, integerFrom, type OutputFormat, type ResolvedSettings, SettingTable } from './settings.ts'
 import type { Terminal } from './terminal.ts'
 
 export type CommandContext = {
@@ -66,7 +67,6 @@ export function textOption(context: CommandContext, name: string): string | unde
 export function parsedOption<Value>(
   context: CommandContext,
   name: string,
-  flag: string,
   parse: (text: string) => Value | undefined,
   expected: string,
 ): Value | undefined {
@@ -74,36 +74,23 @@ export function parsedOption<Value>(
   if (text === undefined) return undefined
   const value = parse(text)
   if (value !== undefined) return value
-  throw new SunwiseError('BAD_CONFIG', `${flag} is ${JSON.stringify(text)}; expected ${expected}`)
+  throw new SunwiseError('BAD_CONFIG', `${flagOf(name)} is ${JSON.stringify(text)}; expected ${expected}`)
 }
 
 /** Returns the milliseconds of a positive duration. @throws SunwiseError `BAD_CONFIG` */
-export function durationOption(context: CommandContext, name: string, flag: string): number | undefined {
+export function durationOption(context: CommandContext, name: string): number | undefined {
   const parse = (text: string): number | undefined => parseDurationMs(text) || undefined
-  return parsedOption(context, name, flag, parse, durationExpected(textOption(context, name) ?? ''))
+  return parsedOption(context, name, parse, durationExpected(textOption(context, name) ?? ''))
 }
 
-/**
- * Parses a number of replicas: `one`, `quorum`, `all` or a number. @throws SunwiseError
- * `BAD_CONFIG`
- */
-export function levelOption(context: CommandContext, name: string, flag: string): QuorumLevel | undefined {
+/** Parses a level: its name, or a number of replicas. @throws SunwiseError `BAD_CONFIG` */
+export function levelOption(context: CommandContext, name: string): QuorumLevel | undefined {
   const parse = (text: string): QuorumLevel | undefined =>
-    text === 'one' || text === 'quorum' || text === 'all' ? text : integerFrom(1)(text)
-  return parsedOption(context, name, flag, parse, 'one, quorum, all or a positive integer')
+    levelNames.find((level) => level === text) ?? integerFrom(1)(text)
+  return parsedOption(context, name, parse, `${levelNames.join(', ')} or a positive integer`)
 }
 
 /** Parses `--durability`. @throws SunwiseError `BAD_CONFIG` */
 export function durabilityOption(context: CommandContext): Durability | undefined {
-  const parse = (text: string): Durability | undefined =>
-    text === 'sync' || text === 'interval' || text === 'os' ? text : undefined
-  return parsedOption(context, 'durability', '--durability', parse, 'sync, interval or os')
+  return parsedOption(context, 'durability', SettingTable.durability.parse, 'sync, interval or os')
 }
-
-/** Parses an integer from `min` to `max`, for `parsedOption`. */
-export const integerFrom =
-  (min: number, max: number = Number.MAX_SAFE_INTEGER) =>
-  (text: string): number | undefined => {
-    const value = /^\d{1,15}$/.test(text) ? Number(text) : Number.NaN
-    return value >= min && value <= max ? value : undefined
-  }

@@ -20,10 +20,9 @@ export function directoryClient(directory: string, options: Options = {}): HttpC
     const { shortPathOf } = await import('../data-directory/directory-lock.ts')
     const { socketNames } = await import('../data-directory/socket-file.ts')
     if (socket.destroyed) return
-    const short = shortPathOf(directory)
+    using short = shortPathOf(directory)
     // For a path, the system call is made before `connect` returns.
     socket.connect(join(short.directory, socketNames.api))
-    short.dispose()
   }
   const tunnel = { name: `the node in "${directory}"`, connect }
   return new HttpClient({ ...options, endpoint: 'http://localhost', tunnel, environment: {} })

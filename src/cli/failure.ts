@@ -7,14 +7,6 @@ import { escapeCommands, jsonText, note, styled, type Terminal } from './termina
 export type ExitCode = 0 | 1 | 2 | 3 | 4 | 5 | 6 | 7
 
 /**
- * Returns `error` as an Error. System errors stay unchanged, since they name the file and the
- * reason.
- */
-export function codedErrorOf(error: unknown): SunwiseError | Error {
-  return error instanceof Error ? error : new Error(String(error))
-}
-
-/**
  * Returns the exit code of a failure from the table of errors. If an error code usually means that
  * nothing changed, but this failure may have changed something, the exit code is 6. An example is a
  * connection lost during a write.
@@ -27,7 +19,8 @@ export function exitCodeOf(error: unknown): ExitCode {
 
 /** Prints a failure on stderr, as text or as a JSON object. */
 export function reportFailure(terminal: Terminal, error: unknown, output: OutputFormat): void {
-  const failure = codedErrorOf(error)
+  // System errors stay unchanged, since they name the file and the reason.
+  const failure = error instanceof Error ? error : new Error(String(error))
   const coded = failure instanceof SunwiseError ? failure : undefined
   if (output === 'json') {
     const { code, outcome, retryable, status } = coded ?? { code: 'INTERNAL', outcome: 'unknown', retryable: false }

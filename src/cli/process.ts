@@ -51,7 +51,8 @@ if (/--endpoint[= ]\S*@/.test(process.argv.join(' '))) process.title = 'sunwise'
 // Loaded only by the commands that need them.
 const startServer: StartServer = async (options) => {
   const { startServer: start } = await import('../node/server.ts')
-  return start(options)
+  const { devLinkOfParent } = await import('./node/dev-link.ts')
+  return start({ ...options, devLink: devLinkOfParent() })
 }
 const deepCheck: DeepCheck = async (directory) => {
   const { deepCheck: check } = await import('./node/deep-check.ts')

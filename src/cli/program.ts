@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { Command, CommanderError } from 'commander'
 import { SunwiseError } from '../base/errors.ts'
+import { levelNames } from '../cluster/names.ts'
 import { backupsKeptDefault, certificateDaysDefault } from '../config.ts'
 import { version } from '../os/version.ts'
 import type { CommandContext } from './command-context.ts'
@@ -12,7 +13,14 @@ import { type ExitCode, exitCodeOf, reportFailure } from './failure.ts'
 import { devNodesMax } from './node/dev-ports.ts'
 import type { DeepCheck } from './node/doctor-command.ts'
 import type { StartServer } from './node/start-command.ts'
-import { CONFIG_VARIABLE, type OutputFormat, resolveSettings, type SettingName, SettingTable } from './settings.ts'
+import {
+  CONFIG_VARIABLE,
+  type OutputFormat,
+  resolveSettings,
+  type SettingName,
+  SettingTable,
+  settingNames,
+} from './settings.ts'
 import { note, type Terminal } from './terminal.ts'
 
 /** Dependencies of the command line on lower layers. */
@@ -22,41 +30,9 @@ export type Machinery = {
   readonly deepCheck?: DeepCheck
 }
 
-const serverSettings = [
-  'dataDir',
-  'http',
-  'redis',
-  'tlsCert',
-  'tlsKey',
-  'behindTlsProxy',
-  'peer',
-  'advertise',
-  'join',
-  'name',
-  'zone',
-  'weight',
-  'manualJoin',
-  'replaces',
-  'peerCert',
-  'peerKey',
-  'peerCa',
-  'shards',
-  'memory',
-  'durability',
-  'syncInterval',
-  'valueMax',
-  'compression',
-  'scrubRate',
-  'repairRate',
-  'adminFile',
-  'insecure',
-  'allowedHosts',
-  'salvage',
-  'drainTimeout',
-  'logFormat',
-] as const satisfies readonly SettingName[]
 const connectionSettings = ['endpoint', 'tokenFile', 'user', 'passwordFile', 'ca', 'timeout'] as const
-const clientSettings = [...connectionSettings, 'bucket'] as const satisfies readonly SettingName[]
+const clientSettings: readonly SettingName[] = [...connectionSettings, 'bucket']
+const serverSettings = settingNames.filter((name) => name !== 'output' && !clientSettings.includes(name))
 
 /** Default data directory of commands that work with the data of `dev`. */
 const devDirectory: Partial<Record<SettingName, string>> = { dataDir: './data/dev' }
@@ -169,81 +145,74 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
       getErrHasColors: () => false,
     })
 
-  const add = (
-    name: string,
-    description: string,
-    settings: readonly SettingName[],
-    fallbacks: Partial<Record<SettingName, string>>,
-    action: Action,
-    parent: Command = program,
-  ): Command => {
-    const command = parent.command(name).description(description)
-    // Commander passes the operands first, then the options and the command.
-    command.action(async (...passed: unknown[]) => {
-      const operands = passed.slice(0, -2).flat() as string[]
-      const options = passed.at(-2) as Readonly<Record<string, unknown>>
-      let output = outputOf(options, terminal)
-      try {
-        const context = contextOf(terminal, options, fallbacks)
-        output = context.output
-        done(await action(context, ...operands))
-      } catch (error) {
-        reportFailure(terminal, error, output)
-        done(exitCodeOf(error))
-      }
-    })
-    addSettings(command, settings)
-    return command
-  }
-  const addKey64 = (command: Command): Command =>
-    command.option('--key64', 'the keys are in base64url, for keys that are not text')
+  /** Returns a function that adds commands with these settings to `parent`. */
+  const adderOf =
+    (parent: Command, settings: readonly SettingName[], fallbacks: typeof devDirectory = {}) =>
+    (name: string, description: string, action: Action): Command => {
+      const command = parent.command(name).description(description)
+      // Commander passes the operands first, then the options and the command.
+      command.action(async (...passed: unknown[]) => {
+        const operands = passed.slice(0, -2).flat() as string[]
+        const options = passed.at(-2) as Readonly<Record<string, unknown>>
+        let output = outputOf(options, terminal)
+        try {
+          const context = contextOf(terminal, options, fallbacks)
+          output = context.output
+          done(await action(context, ...operands))
+        } catch (error) {
+          reportFailure(terminal, error, output)
+          done(exitCodeOf(error))
+        }
+      })
+      addSettings(command, settings)
+      return command
+    }
+  const addLocal = adderOf(program, [])
+  const addDev = adderOf(program, serverSettings, devDirectory)
+  const addDirectory = adderOf(program, ['dataDir'], devDirectory)
+  const addAdmin = adderOf(program, connectionSettings)
+  const addData = adderOf(program, clientSettings)
+  const addKeyed: typeof addData = (...command) =>
+    addData(...command).option('--key64', 'the keys are in base64url, for keys that are not text')
 
-  add('start', 'run a server', serverSettings, {}, async (context) => {
+  adderOf(program, serverSettings)('start', 'run a server', async (context) => {
     const { startCommand } = await import('./node/start-command.ts')
     return startCommand(context, machinery.startServer)
   })
-  add(
-    'dev',
-    'run a server or a small cluster on this machine, to try things out',
-    serverSettings,
-    devDirectory,
-    async (context) => {
-      const { devClusterCommand, devNodesOf } = await import('./node/dev-cluster.ts')
-      const { devCommand } = await import('./node/start-command.ts')
-      const nodes = devNodesOf(context)
-      return nodes === 1 ? devCommand(context, machinery.startServer) : devClusterCommand(context, nodes)
-    },
-  ).option('--nodes <count>', `number of nodes, 1 to ${devNodesMax} (default: 1)`)
-  add(
+  addDev('dev', 'run a server or a small cluster on this machine, to try things out', async (context) => {
+    const { devClusterCommand, devLayoutOf } = await import('./node/dev-cluster.ts')
+    const { devCommand } = await import('./node/start-command.ts')
+    const layout = devLayoutOf(context)
+    if (layout.count === 1) return devCommand(context, machinery.startServer)
+    // Nodes cannot change their site, so a cluster with sites gets another default directory.
+    const dataDir = context.settings.dataDir!
+    const isDefault = context.options['dataDir'] === undefined && dataDir === devDirectory.dataDir
+    const settings = { ...context.settings, dataDir: layout.sites && isDefault ? `${dataDir}-sites` : dataDir }
+    return devClusterCommand({ ...context, settings }, layout)
+  })
+    .option(
+      '--nodes <count>',
+      `number of nodes, 1 to ${devNodesMax} (default: 1). With --sites: in each site (default: 3)`,
+    )
+    .option('--sites <count>', 'run 2 or 3 sites, with a slow link that the console can cut')
+  addAdmin(
     'status',
     'say whether all is well, and show each node and all work in progress',
-    connectionSettings,
-    {},
     commandsOf(() => import('./cluster/status-command.ts'))('statusCommand'),
   )
     .alias('info')
     .option('--wait <duration>', 'wait at most this long until all is well and no work is left')
     .option('--watch', 'show each change, until Ctrl-C')
-  addKey64(add('get <key>', 'print a value', clientSettings, {}, ofData('getCommand')))
+  const levels = `${levelNames.join(', ')} or a number`
+  addKeyed('get <key>', 'print a value', ofData('getCommand'))
     .option('--all', 'print all values of the key, as JSON')
-    .option('--r <level>', 'replicas that must respond: one, quorum, all or a number')
-  const addLevels = (command: Command): Command =>
-    command
-      .option('--w <level>', 'replicas that must confirm: one, quorum, all or a number')
+    .option('--r <level>', `replicas that must respond: ${levels}`)
+  const addWrite: typeof addData = (...command) =>
+    addKeyed(...command)
+      .option('--w <level>', `replicas that must confirm: ${levels}`)
       .option('--durability <level>', 'when a replica confirms: sync, interval or os')
-      .option('--sloppy', 'other nodes may accept the write for all replicas but one')
-      .option('--no-sloppy', 'only replicas may accept the write')
-  addLevels(
-    addKey64(
-      add(
-        'put <key> [value]',
-        'write a value. Use - to read it from standard input',
-        clientSettings,
-        {},
-        ofData('putCommand'),
-      ).alias('set'),
-    ),
-  )
+  addWrite('put <key> [value]', 'write a value. Use - to read it from standard input', ofData('putCommand'))
+    .alias('set')
     .option('-f, --file <file>', 'read the value from a file')
     .option('--ttl <duration>', 'time until the value expires, such as 30s or 7d')
     .option('--expires-at <time>', 'when the value expires, such as 2030-01-31T12:00:00Z')
@@ -252,27 +221,21 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--if-match <etag>', 'write only if the key has this etag. Needs a strong bucket')
     .option('--if-none-match', 'write only if the key has no value. Needs a strong bucket')
     .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
-  addLevels(addKey64(add('delete <key>', 'delete a key', clientSettings, {}, ofData('deleteCommand'))))
+  addWrite('delete <key>', 'delete a key', ofData('deleteCommand'))
     .alias('del')
     .option('--prefix', 'delete all keys that begin with <key>, and print their number')
     .option('--all', 'with --prefix, allow the empty prefix')
     .option('--context <context>', 'context of an earlier read. Only the values of that read are deleted')
     .option('--if-match <etag>', 'delete only if the key has this etag. Needs a strong bucket')
     .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
-  addKey64(
-    add('touch <key>', 'give a key of a strong bucket a new time to live', clientSettings, {}, ofData('touchCommand')),
-  )
+  addKeyed('touch <key>', 'give a key of a strong bucket a new time to live', ofData('touchCommand'))
     .requiredOption('--ttl <duration>', 'time until the value expires, such as 30s or 7d, or none')
     .option('--if-match <etag>', 'change the key only if it has this etag')
     .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
-  addKey64(
-    add(
-      'incr <key> [by]',
-      'add to an integer in a strong bucket, and print the total. Default: 1',
-      clientSettings,
-      {},
-      ofData('incrementCommand'),
-    ),
+  addKeyed(
+    'incr <key> [by]',
+    'add to an integer in a strong bucket, and print the total. Default: 1',
+    ofData('incrementCommand'),
   )
     .alias('increment')
     .option('--min <integer>', 'fail instead of lowering the total below this')
@@ -280,76 +243,68 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--ttl <duration>', 'time until the key expires, if this command creates it')
     .option('--if-match <etag>', 'change the key only if it has this etag')
     .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
-  add(
+  addData(
     'transaction [file]',
     'apply a JSON array of operations to a strong bucket, all or none. Default: standard input',
-    clientSettings,
-    {},
     commandsOf(() => import('./data/transaction-command.ts'))('transactionCommand'),
   )
     .alias('txn')
     .option('--idempotency-key <text>', 'a repeat with the same text counts once')
-  addKey64(add('list [prefix]', 'list keys', clientSettings, {}, ofData('listCommand')))
+  addKeyed('list [prefix]', 'list keys', ofData('listCommand'))
     .aliases(['ls', 'keys'])
     .option('--limit <count>', 'maximum number of keys')
     .option('--values', 'also print the values')
+    .option('--r <level>', `replicas that must respond: ${levels}`)
     .option('--gt <key>', 'only keys after this one. This and the next options need a prefix with a {tag}')
     .option('--gte <key>', 'only keys from this one on')
     .option('--lt <key>', 'only keys before this one')
     .option('--lte <key>', 'only keys up to this one')
     .option('--reverse', 'list the greatest key first')
-  add(
+  addData(
     'import <source>',
     'write records from a file with NDJSON or a JSON array, from standard input (-), or from redis://host:port/db',
-    clientSettings,
-    {},
     commandsOf(() => import('./data/import-command.ts'))('importCommand'),
   )
     .option('--key-field <name>', 'field that contains the key. The whole record is stored as the value')
     .option('--skip <count>', 'records to skip at the beginning')
     .option('--cluster-hosts <hosts>', 'other hosts of a Redis Cluster that may be read, comma-separated')
     .option('--concurrency <count>', 'batches in progress at a time (default: 8)')
-  add(
+  const oneSite = [
+    '--one-site',
+    'read a majority in one site only. Recent writes of other sites may be missing',
+  ] as const
+  addData(
     'export <file>',
     'write all records of a bucket to a file, as NDJSON. Use - for standard output',
-    clientSettings,
-    {},
     commandsOf(() => import('./data/export-command.ts'))('exportCommand'),
-  ).option('--prefix <prefix>', 'only keys with this prefix')
-  add(
-    'doctor',
-    'check the machine and the data directory for common problems',
-    serverSettings,
-    devDirectory,
-    async (context) => {
-      const { doctorCommand } = await import('./node/doctor-command.ts')
-      return doctorCommand(context, machinery.deepCheck)
-    },
   )
-  add(
+    .option('--prefix <prefix>', 'only keys with this prefix')
+    .option(...oneSite)
+  addDev('doctor', 'check the machine and the data directory for common problems', async (context) => {
+    const { doctorCommand } = await import('./node/doctor-command.ts')
+    return doctorCommand(context, machinery.deepCheck)
+  })
+  addLocal(
     'cert <hosts...>',
     'create a TLS certificate for each host, and an authority if there is none. A host is its comma-separated names and IP addresses',
-    [],
-    {},
     commandsOf(() => import('./node/cert-command.ts'))('certCommand'),
   )
     .option('--dir <directory>', 'directory of the authority and the certificates (default: certs)')
     .option('--days <count>', `days until the certificates expire (default: ${certificateDaysDefault})`)
     .option('--clients-only', 'the certificates can serve clients, such as at a proxy, but cannot join a cluster')
   const backup = program.command('backup').description('back up a running cluster or server, and restore it')
-  backup.showHelpAfterError('(use --help to see all commands and options)')
-  const addBackup = (name: string, description: string, run: Action): Command =>
-    add(name, description, connectionSettings, {}, run, backup)
+  const addBackup = adderOf(backup, connectionSettings)
+  const addOffline = adderOf(backup, [])
   addBackup(
     'create <directory>',
     'add a backup of all buckets and users to a directory',
     ofBackups('backupCreateCommand'),
-  ).option('--keep <count>', `backups to keep; older ones are removed (default: ${backupsKeptDefault})`)
-  add('list <directory>', 'list the backups in a directory', [], {}, ofBackups('backupListCommand'), backup)
-  const number = ['--number <number>', 'number of the backup in "backup list" (default: the latest)'] as const
-  add('verify <directory>', 'check a backup for damage', [], {}, ofBackups('backupVerifyCommand'), backup).option(
-    ...number,
   )
+    .option('--keep <count>', `backups to keep; older ones are removed (default: ${backupsKeptDefault})`)
+    .option(...oneSite)
+  addOffline('list <directory>', 'list the backups in a directory', ofBackups('backupListCommand'))
+  const number = ['--number <number>', 'number of the backup in "backup list" (default: the latest)'] as const
+  addOffline('verify <directory>', 'check a backup for damage', ofBackups('backupVerifyCommand')).option(...number)
   addBackup(
     'restore <directory>',
     'restore a backup into a running cluster or server',
@@ -358,86 +313,57 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option(...number)
     .option('--overwrite', 'restore although the store has keys, and replace those that are in the backup')
     .option('--no-users', 'leave out users and tokens')
-  add(
+  addDirectory(
     'checkpoint <directory>',
     'copy the store in --data-dir to a new data directory, also while it runs. Not for members of a cluster',
-    ['dataDir'],
-    devDirectory,
     ofDirectories('checkpointCommand'),
   )
-  add(
-    'verify',
-    'check all tables and logs of a data directory for damage',
-    ['dataDir'],
-    devDirectory,
-    ofDirectories('verifyCommand'),
-  )
+  addDirectory('verify', 'check all tables and logs of a data directory for damage', ofDirectories('verifyCommand'))
   const bucket = program.command('bucket').description('list, create, change and delete buckets')
-  bucket.showHelpAfterError('(use --help to see all commands and options)')
-  add('list', 'list the buckets and their properties', connectionSettings, {}, ofBuckets('bucketListCommand'), bucket)
-  add(
-    'create <name>',
-    'create a bucket, or change its properties',
-    connectionSettings,
-    {},
-    ofBuckets('bucketCreateCommand'),
-    bucket,
-  )
+  const addBucket = adderOf(bucket, connectionSettings)
+  addBucket('list', 'list the buckets and their properties', ofBuckets('bucketListCommand'))
+  addBucket('create <name>', 'create a bucket, or change its properties', ofBuckets('bucketCreateCommand'))
     .alias('put')
     .option(
       '--consistency <kind>',
       'available (default), or strong for locks, counters and transactions. It cannot be changed later',
     )
-    .option('--r <level>', 'replicas that must respond to a read: one, quorum, all or a number')
+    .option('--r <level>', `replicas that must respond to a read: ${levels}`)
     .option('--w <level>', 'replicas that must confirm a write')
-    .option('--sloppy', 'other nodes may accept writes for all replicas but one')
-    .option('--no-sloppy', 'only replicas may accept writes')
     .option('--conflict <kind>', 'siblings keeps concurrent writes, lww only the last one. It cannot be changed later')
     .option('--durability <level>', 'when a write is acknowledged: sync, interval or os')
     .option('--ttl <duration>', 'default time to live of values, or none')
     .option('--value-max <size>', 'maximum size of a value')
     .option('--non-atomic-multi', 'a Redis MULTI that cannot be atomic, such as one across slots, runs as a batch')
     .option('--no-non-atomic-multi', 'such a MULTI is refused (default)')
-  add(
-    'delete <name>',
-    'delete a bucket with all its keys',
-    connectionSettings,
-    {},
-    ofBuckets('bucketDeleteCommand'),
-    bucket,
-  )
+  addBucket('delete <name>', 'delete a bucket with all its keys', ofBuckets('bucketDeleteCommand'))
     .alias('remove')
     .option('--yes', 'do not ask for confirmation')
   const user = program.command('user').description('manage users and their roles')
   const token = program.command('token').description('manage the tokens of users')
-  for (const group of [user, token]) group.showHelpAfterError('(use --help to see all commands and options)')
-  const addToUsers = (parent: Command, name: string, description: string, run: Action): Command =>
-    add(name, description, connectionSettings, {}, run, parent)
+  const addUser = adderOf(user, connectionSettings)
+  const addToken = adderOf(token, connectionSettings)
   const asks = 'Asks for the password, or reads standard input'
-  addToUsers(user, 'add <name>', `add a user, or replace its role and buckets. ${asks}`, ofUsers('userAddCommand'))
+  addUser('add <name>', `add a user, or replace its role and buckets. ${asks}`, ofUsers('userAddCommand'))
     .option('--role <role>', 'monitor, read, write or admin')
     .option(
       '--buckets <names>',
       'comma-separated buckets that the role is limited to, or * (default for a new user: *)',
     )
     .option('--keep-password', 'keep the password of an existing user')
-  addToUsers(user, 'list', 'list the users and their roles', ofUsers('userListCommand'))
-  addToUsers(user, 'remove <name>', 'remove a user and revoke its tokens', ofUsers('userRemoveCommand')).alias('delete')
-  addToUsers(user, 'password <name>', `change the password of a user. ${asks}`, ofUsers('userPasswordCommand')).alias(
-    'passwd',
-  )
-  addToUsers(
-    token,
+  addUser('list', 'list the users and their roles', ofUsers('userListCommand'))
+  addUser('remove <name>', 'remove a user and revoke its tokens', ofUsers('userRemoveCommand')).alias('delete')
+  addUser('password <name>', `change the password of a user. ${asks}`, ofUsers('userPasswordCommand')).alias('passwd')
+  addToken(
     'create <user>',
     'create a token with the rights of a user, and print it once',
     ofUsers('tokenCreateCommand'),
   ).option('--description <text>', 'what the token is for')
-  addToUsers(token, 'list', 'list the tokens, without their secrets', ofUsers('tokenListCommand'))
-  addToUsers(token, 'revoke <id>', 'revoke a token, also on open connections', ofUsers('tokenRevokeCommand'))
+  addToken('list', 'list the tokens, without their secrets', ofUsers('tokenListCommand'))
+  addToken('revoke <id>', 'revoke a token, also on open connections', ofUsers('tokenRevokeCommand'))
   const cluster = program.command('cluster').description('show a cluster, and change its members')
-  cluster.showHelpAfterError('(use --help to see all commands and options)')
-  const addCluster = (name: string, description: string, run: Action): Command =>
-    add(name, description, clientSettings, {}, run, cluster)
+  const addCluster = adderOf(cluster, clientSettings)
+  const addSetup = adderOf(cluster, connectionSettings)
   // Users of other stores try `cluster status`. Without this hidden command, Commander would
   // suggest `stay`.
   cluster
@@ -461,21 +387,11 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'show where a key is stored, and what each replica has',
     ofClusters('clusterExplainCommand'),
   )
-  add(
-    'init',
-    'found a cluster. Run this once, at one of the waiting nodes',
-    connectionSettings,
-    {},
-    ofChanges('clusterInitCommand'),
-    cluster,
-  )
-  add(
+  addSetup('init', 'found a cluster. Run this once, at one of the waiting nodes', ofChanges('clusterInitCommand'))
+  addSetup(
     'recover',
     'give barred voters their votes back while another member is down. Keeps all members',
-    connectionSettings,
-    {},
     ofChanges('clusterRecoverCommand'),
-    cluster,
   )
   const addChange = (name: string, description: string, run: Action): Command =>
     addCluster(name, description, run)
@@ -485,7 +401,9 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'add [nodes...]',
     'add waiting nodes. Without a name, add the node at --endpoint',
     ofChanges('clusterAddCommand'),
-  ).alias('join')
+  )
+    .alias('join')
+    .option('--site <name>', 'add this site, with all its waiting nodes')
   addChange(
     'leave <nodes...>',
     'remove running nodes after they have sent their data to the others',
@@ -497,19 +415,23 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--weight <number>', 'share of the data, relative to the other nodes')
     .option('--zone <name>', 'failure domain of the node, such as its rack')
   addChange(
-    'remove <nodes...>',
+    'remove [nodes...]',
     'remove nodes that are down and will not come back, or waiting nodes; a running node leaves',
     ofChanges('clusterRemoveCommand'),
-  ).option('--force', 'remove one node even if it had the only copy of some writes')
+  )
+    .option('--site <name>', 'remove all nodes of this site, after they have handed over their data')
+    .option('--force', 'remove one node or a lost site at once, even if it had the only copy of some writes')
+  addChange('home [site]', 'show or move the home site of strong buckets', ofChanges('clusterHomeCommand')).option(
+    '--span',
+    'let their quorums span all sites, so that they survive the loss of one. Needs three sites',
+  )
   addChange('replicas [count]', 'show or set the number of replicas of each key', ofChanges('clusterReplicasCommand'))
-  add(
+  addAdmin(
     'repair',
     'compare all replicas, repair differences, and wait until that is done',
-    connectionSettings,
-    {},
     commandsOf(() => import('./cluster/repair-command.ts'))('repairCommand'),
   ).option('--no-wait', 'return at once')
-  add('version', 'print versions', [], {}, commandsOf(() => import('./version-command.ts'))('versionCommand'))
+  addLocal('version', 'print versions', commandsOf(() => import('./version-command.ts'))('versionCommand'))
   return program
 }
 

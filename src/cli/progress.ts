@@ -17,9 +17,10 @@ export type ProgressState = {
   /** Processed bytes. */
   readonly bytes: number
   /** Total number of bytes, or undefined if it is unknown, for example for a pipe. */
-  readonly bytesTotal: number | undefined
-  readonly failures: number
-  readonly elapsedMs: number
+  readonly bytesTotal?: number | undefined
+  readonly failures?: number
+  /** Default: the time since the bar was created. */
+  readonly elapsedMs?: number
 }
 
 const PARTIAL_BLOCKS = ['', '▏', '▎', '▍', '▌', '▋', '▊', '▉']
@@ -37,8 +38,8 @@ export function renderBar(share: number, width: number): string {
  */
 export function renderProgress(state: ProgressState, width: number, barWidth: number): string {
   const parts = [state.label]
-  const { count, countTotal, unit } = state
-  const seconds = state.elapsedMs / 1000
+  const { count, countTotal, unit, failures = 0, elapsedMs = 0 } = state
+  const seconds = elapsedMs / 1000
   const [done, total] = countTotal === undefined ? [state.bytes, state.bytesTotal] : [count, countTotal]
   if (total !== undefined) {
     // Empty work is complete. A file that grows can have more bytes than its total.
@@ -52,10 +53,10 @@ export function renderProgress(state: ProgressState, width: number, barWidth: nu
     details.push(`${formatCount(count / seconds)}/s`)
     if (countTotal === undefined) details.push(`${formatBytes(state.bytes / seconds)}/s`)
     if (total !== undefined && done > 0 && done < total) {
-      details.push(`ETA ${formatDuration((state.elapsedMs * (total - done)) / done)}`)
+      details.push(`ETA ${formatDuration((elapsedMs * (total - done)) / done)}`)
     }
   }
-  if (state.failures > 0) details.push(`${formatCount(state.failures)} failed`)
+  if (failures > 0) details.push(`${formatCount(failures)} failed`)
   const line = [parts.join(' '), ...details].join(' · ')
   return line.length <= width ? line : line.slice(0, width)
 }
@@ -74,7 +75,8 @@ export class ProgressBar {
   /** Calls `state` for each update. The timer does not keep the process alive. */
   constructor(terminal: Terminal, state: () => ProgressState) {
     this.#terminal = terminal
-    this.#state = state
+    const startedMs = performance.now()
+    this.#state = () => ({ elapsedMs: performance.now() - startedMs, ...state() })
     this.#isTerminal = terminal.stderr.isTTY === true && terminal.environment['TERM'] !== 'dumb'
     this.#timer = setInterval(() => this.#show(), this.#isTerminal ? REDRAW_MS : LINE_MS)
     this.#timer.unref()
@@ -91,6 +93,10 @@ export class ProgressBar {
   stop(): void {
     clearInterval(this.#timer)
     if (this.#isTerminal && this.#terminal.stderr.writable) this.#terminal.stderr.write('\r\x1b[K')
+  }
+
+  [Symbol.dispose](): void {
+    this.stop()
   }
 
   #show(): void {

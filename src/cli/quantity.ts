@@ -3,46 +3,24 @@
  * `:7070`). Durations are in `base/duration.ts`. Parsers never clamp. They return undefined for
  * invalid text, and the caller names the option.
  */
+
 import { isIPv6 } from 'node:net'
+import type { Address } from '../transport/peer-address.ts'
 
 /** Units are powers of 1024, as in Redis, PostgreSQL and the JVM. */
-const BYTES_PER_UNIT: Readonly<Record<string, number>> = {
-  '': 1,
-  b: 1,
-  k: 1024,
-  kb: 1024,
-  ki: 1024,
-  kib: 1024,
-  m: 1024 ** 2,
-  mb: 1024 ** 2,
-  mi: 1024 ** 2,
-  mib: 1024 ** 2,
-  g: 1024 ** 3,
-  gb: 1024 ** 3,
-  gi: 1024 ** 3,
-  gib: 1024 ** 3,
-  t: 1024 ** 4,
-  tb: 1024 ** 4,
-  ti: 1024 ** 4,
-  tib: 1024 ** 4,
-}
+const UNIT_PREFIXES = ['', 'k', 'm', 'g', 't']
 
 /**
  * Parses a size such as `1048576`, `512mb` or `1.5GiB`. Returns bytes, or undefined if the text is
  * invalid.
  */
 export function parseBytes(text: string): number | undefined {
-  const match = /^(\d{1,16}(?:\.\d{1,9})?) ?([a-z]{0,3})$/i.exec(text)
+  const match = /^(\d{1,16}(?:\.\d{1,9})?) ?(?:([kmgt])i?)?b?$/i.exec(text)
   if (match === null) return undefined
-  const unit = match[2]!.toLowerCase()
-  if (!Object.hasOwn(BYTES_PER_UNIT, unit)) return undefined
-  const amount = Number(match[1]) * BYTES_PER_UNIT[unit]!
+  const amount = Number(match[1]) * 1024 ** UNIT_PREFIXES.indexOf(match[2]?.toLowerCase() ?? '')
   const whole = Math.round(amount)
   return Number.isSafeInteger(whole) && (whole > 0 || amount === 0) ? whole : undefined
 }
-
-/** The address of a server. `host` has no brackets. */
-export type Address = { readonly host: string; readonly port: number }
 
 /**
  * Parses `host:port`, `[ipv6]:port`, `:port` or `port` (both on 127.0.0.1), or `host` (with
@@ -57,11 +35,6 @@ export function parseAddress(text: string, portDefault: number): Address | undef
   if (text.startsWith('[') && !isIPv6(match[1]!)) return undefined
   const port = match[2] === undefined ? portDefault : Number(match[2])
   return port > 65535 ? undefined : { host: match[1] || '127.0.0.1', port }
-}
-
-/** Formats an address as `host:port`, with brackets around IPv6. */
-export function formatAddress(address: Address): string {
-  return `${address.host.includes(':') ? `[${address.host}]` : address.host}:${address.port}`
 }
 
 /** Formats a size: `512 B`, `1.5 MiB`. */

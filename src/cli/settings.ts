@@ -1,7 +1,7 @@
 /**
- * The table of all settings. Each row has the flag, the environment variable, the key in the
- * configuration file, the parser, the default and the help text. The command line, errors and
- * documentation tests use this table.
+ * The table of all settings. Each row has the parser, the default and the help text. Its name is
+ * the key in the configuration file, and gives the flag and the environment variable. The command
+ * line, errors and documentation tests use this table.
  *
  * Precedence: flag, environment, file, default. An unknown name is an error with a suggestion,
  * because a misspelled `SUNWISE_DURABILTY` must not silently mean the default. Other programs share
@@ -12,72 +12,29 @@ import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { suggestionFor } from '../base/suggestion.ts'
 import { SECRET_VARIABLES, withoutSecrets } from '../client/credentials.ts'
-import { bucketNameRule, isBucketName, isMemberName } from '../cluster/names.ts'
-import type { Compression, Durability } from '../config.ts'
+import { bucketNameRule, isBucketName, isMemberName, isSiteName, siteNameRule } from '../cluster/names.ts'
 import { ConfigDefaults, Limits } from '../config.ts'
 import { parsePeerAddress } from '../transport/peer-address.ts'
-import type { Address } from './quantity.ts'
 import { parseAddress, parseBytes } from './quantity.ts'
 
 /** The format in which commands print results. */
 export type OutputFormat = 'text' | 'json'
 
 /** The parsed values of all settings. */
-export type SettingValues = {
-  readonly dataDir: string
-  readonly http: Address
-  readonly redis: Address
-  readonly tlsCert: string
-  readonly tlsKey: string
-  readonly behindTlsProxy: boolean
-  readonly peer: Address
-  readonly advertise: string
-  readonly join: readonly string[]
-  readonly name: string
-  readonly zone: string
-  readonly weight: number
-  readonly manualJoin: boolean
-  readonly replaces: string
-  readonly peerCert: string
-  readonly peerKey: string
-  readonly peerCa: string
-  readonly shards: number
-  readonly memory: number
-  readonly durability: Durability
-  readonly syncInterval: number
-  readonly valueMax: number
-  readonly compression: Compression
-  readonly scrubRate: number
-  readonly repairRate: number
-  readonly adminFile: string
-  readonly insecure: boolean
-  readonly allowedHosts: readonly string[]
-  readonly salvage: boolean
-  readonly drainTimeout: number
-  readonly logFormat: OutputFormat
-  readonly endpoint: readonly URL[]
-  readonly tokenFile: string
-  readonly user: string
-  readonly passwordFile: string
-  readonly ca: string
-  readonly bucket: string
-  readonly timeout: number
-  readonly output: OutputFormat
-}
+export type SettingValues = { readonly [Name in SettingName]: NonNullable<ReturnType<Rows[Name]['parse']>> }
 
 /** The name of a setting, which is also its key in the configuration file. */
-export type SettingName = keyof SettingValues
+export type SettingName = keyof Rows
+type Rows = typeof rows
 
 /**
  * A row of the table. `parse` receives the raw text. It returns the value, or undefined if the
  * text is invalid.
  */
-export type Setting<Value> = {
-  readonly flag: string
+type Setting<Value = unknown> = {
   readonly short?: string
   /** Placeholder for the argument in the help text. Undefined for a flag without an argument. */
   readonly argument: string | undefined
-  readonly env: `SUNWISE_${string}`
   readonly help: string
   /** What `parse` accepts, for error messages. A function receives the invalid text. */
   readonly expected: string | ((text: string) => string)
@@ -104,6 +61,9 @@ const between =
   }
 
 const parseInteger = (text: string): number | undefined => (/^\d{1,15}$/.test(text) ? Number(text) : undefined)
+
+/** Returns a parser of the integers from `min` to `max`. */
+export const integerFrom = (min: number, max = Number.MAX_SAFE_INTEGER) => between(min, max, parseInteger)
 
 function parseBoolean(text: string): boolean | undefined {
   // Tools that are written in Python render booleans as True and False.
@@ -142,83 +102,61 @@ function parseEndpoints(text: string): readonly URL[] | undefined {
   return endpoints.every((one) => one !== undefined) ? endpoints : undefined
 }
 
-export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValues[Name]> } = {
+// What settings of the same kind have in common.
+const path = { argument: '<file>', expected: 'the path of a file', fallback: '', parse: parseFile }
+const toggle = { argument: undefined, expected: 'true or false', fallback: 'false', parse: parseBoolean }
+const format = { argument: '<format>', expected: 'text or json', fallback: 'text', parse: oneOf('text', 'json') }
+
+const rows = {
   dataDir: {
-    flag: '--data-dir',
     argument: '<directory>',
-    env: 'SUNWISE_DATA_DIR',
     help: 'data directory of the node',
     expected: 'the path of a directory',
     fallback: undefined,
     parse: (text) => (text === '' || text.includes('\0') ? undefined : text),
   },
   http: {
-    flag: '--http',
     argument: '<host:port>',
-    env: 'SUNWISE_HTTP',
     help: 'address for HTTP clients. Port 0 picks a free port',
     expected: 'host:port, with a port from 0 to 65535',
     fallback: '127.0.0.1:7070',
     parse: (text) => parseAddress(text, 7070),
   },
   redis: {
-    flag: '--redis',
     argument: '<host:port>',
-    env: 'SUNWISE_REDIS',
     help: 'address for Redis clients. Without it, start serves none, and dev takes 6379 or the next free port',
     expected: 'host:port, with a port from 0 to 65535',
     fallback: undefined,
     parse: (text) => parseAddress(text, redisPortDefault),
   },
   tlsCert: {
-    flag: '--tls-cert',
-    argument: '<file>',
-    env: 'SUNWISE_TLS_CERT',
+    ...path,
     help: 'certificate that clients see, a PEM file with its chain. Turns on TLS for clients',
-    expected: 'the path of a file',
-    fallback: '',
-    parse: parseFile,
   },
   tlsKey: {
-    flag: '--tls-key',
-    argument: '<file>',
-    env: 'SUNWISE_TLS_KEY',
+    ...path,
     help: 'private key of --tls-cert',
-    expected: 'the path of a file',
-    fallback: '',
-    parse: parseFile,
   },
   behindTlsProxy: {
-    flag: '--behind-tls-proxy',
-    argument: undefined,
-    env: 'SUNWISE_BEHIND_TLS_PROXY',
+    ...toggle,
     help: 'a proxy ends TLS for clients, so the server needs users but no certificate',
-    expected: 'true or false',
-    fallback: 'false',
-    parse: parseBoolean,
   },
   peer: {
-    flag: '--peer',
     argument: '<host:port>',
-    env: 'SUNWISE_PEER',
     help: 'address for other nodes. With --join, the default is the address of this host that --join lists',
     expected: 'host:port, with a port from 0 to 65535',
     fallback: undefined,
     parse: (text) => parseAddress(text, 7071),
   },
   advertise: {
-    flag: '--advertise',
     argument: '<host:port>',
-    env: 'SUNWISE_ADVERTISE',
     help: 'address that other nodes connect to, if it differs from --peer',
     expected: 'host:port',
     fallback: '',
     parse: (text) => (text === '' || parsePeerAddress(text) !== undefined ? text : undefined),
   },
   join: {
-    flag: '--join',
     argument: '<addresses>',
-    env: 'SUNWISE_JOIN',
     help: 'comma-separated addresses of the nodes of the cluster, the same on each host. This node joins them',
     expected: 'comma-separated host:port addresses',
     fallback: '',
@@ -226,171 +164,122 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     isList: true,
   },
   name: {
-    flag: '--name',
     argument: '<name>',
-    env: 'SUNWISE_NAME',
     help: 'name of this node in "sunwise status", and in commands that take a node',
     expected: `up to ${Limits.memberNameBytesMax} letters, digits, dots, dashes or underscores`,
     fallback: '',
     parse: (text) => (text === '' || isMemberName(text) ? text : undefined),
   },
-  zone: {
-    flag: '--zone',
+  site: {
     argument: '<name>',
-    env: 'SUNWISE_ZONE',
+    help: 'data centre of this node when it joins. Each site has its own replicas of every key',
+    expected: siteNameRule,
+    fallback: '',
+    parse: (text) => (text === '' || isSiteName(text) ? text : undefined),
+  },
+  zone: {
+    argument: '<name>',
     help: 'failure domain of this node, such as its rack. Replicas of a key go to different zones',
     expected: `up to ${Limits.zoneBytesMax} letters, digits, dots, dashes or underscores`,
     fallback: '',
     parse: (text) => (/^[A-Za-z0-9._-]*$/.test(text) && text.length <= Limits.zoneBytesMax ? text : undefined),
   },
   weight: {
-    flag: '--weight',
     argument: '<number>',
-    env: 'SUNWISE_WEIGHT',
     help: 'share of the data when the node joins, relative to the other nodes. 1 if not set',
     expected: 'a number from 0.01 to 100, in hundredths',
     fallback: undefined,
     parse: parseWeight,
   },
   manualJoin: {
-    flag: '--manual-join',
-    argument: undefined,
-    env: 'SUNWISE_MANUAL_JOIN',
+    ...toggle,
     help: 'with --join: wait until an operator runs "cluster add"',
-    expected: 'true or false',
-    fallback: 'false',
-    parse: parseBoolean,
   },
   replaces: {
-    flag: '--replaces',
     argument: '<node>',
-    env: 'SUNWISE_REPLACES',
     help: 'with --join: take the place of this lost member, given by its name or id',
     expected: 'the name or id of a node',
     fallback: '',
     parse: (text) => (text === '' || isMemberName(text) ? text : undefined),
   },
   peerCert: {
-    flag: '--peer-cert',
-    argument: '<file>',
-    env: 'SUNWISE_PEER_CERT',
+    ...path,
     help: 'certificate of this node, a PEM file. Turns on TLS between nodes',
-    expected: 'the path of a file',
-    fallback: '',
-    parse: parseFile,
   },
   peerKey: {
-    flag: '--peer-key',
-    argument: '<file>',
-    env: 'SUNWISE_PEER_KEY',
+    ...path,
     help: 'private key of --peer-cert',
-    expected: 'the path of a file',
-    fallback: '',
-    parse: parseFile,
   },
   peerCa: {
-    flag: '--peer-ca',
-    argument: '<file>',
-    env: 'SUNWISE_PEER_CA',
+    ...path,
     help: 'PEM file of the certificate authority. Every node that it signs can join this cluster',
-    expected: 'the path of a file',
-    fallback: '',
-    parse: parseFile,
   },
   shards: {
-    flag: '--shards',
     argument: '<count>',
-    env: 'SUNWISE_SHARDS',
     help: 'number of worker threads. 0 means one per core. It can change at each start',
     expected: `a number from 0 to ${Limits.shardsMax}`,
     fallback: String(ConfigDefaults.shards),
-    parse: between(0, Limits.shardsMax, parseInteger),
+    parse: integerFrom(0, Limits.shardsMax),
   },
   memory: {
-    flag: '--memory',
     argument: '<size>',
-    env: 'SUNWISE_MEMORY',
     help: 'memory for data, caches and queues',
     expected: 'a size of at least 16mb such as 512mb or 1gb',
     fallback: '1gb',
     parse: between(16 * 1024 ** 2, Number.MAX_SAFE_INTEGER, parseBytes),
   },
   durability: {
-    flag: '--durability',
     argument: '<level>',
-    env: 'SUNWISE_DURABILITY',
     help: 'when a write is acknowledged: when it is on disk (sync), or when the kernel has it (interval, os)',
     expected: 'sync, interval or os',
     fallback: ConfigDefaults.durability,
     parse: oneOf('sync', 'interval', 'os'),
   },
   syncInterval: {
-    flag: '--sync-interval',
     argument: '<duration>',
-    env: 'SUNWISE_SYNC_INTERVAL',
     help: 'time between syncs with --durability interval',
     expected: (text) => durationExpected(text, ' from 1ms to 1m'),
     fallback: `${ConfigDefaults.syncIntervalMs}ms`,
     parse: between(1, 60_000, parseDurationMs),
   },
   valueMax: {
-    flag: '--value-max',
     argument: '<size>',
-    env: 'SUNWISE_VALUE_MAX',
     help: 'maximum size of a value',
     expected: 'a size from 1b to 16mb',
     fallback: '1mb',
     parse: between(1, Limits.valueBytesMax, parseBytes),
   },
   compression: {
-    flag: '--compression',
     argument: '<kind>',
-    env: 'SUNWISE_COMPRESSION',
     help: 'compression of tables on disk. zstd saves space and makes reads from disk slower',
     expected: 'none or zstd',
     fallback: ConfigDefaults.compression,
     parse: oneOf('none', 'zstd'),
   },
   scrubRate: {
-    flag: '--scrub-rate',
     argument: '<size>',
-    env: 'SUNWISE_SCRUB_RATE',
     help: 'bytes of tables checked for damage per second. 0 turns the check off',
     expected: 'a size from 0 to 1gb',
     fallback: '4mb',
     parse: between(0, 1024 ** 3, parseBytes),
   },
   repairRate: {
-    flag: '--repair-rate',
     argument: '<size>',
-    env: 'SUNWISE_REPAIR_RATE',
     help: 'bytes per second for repairing replicas and moving data to other nodes. A higher rate slows down requests',
     expected: 'a size from 1mb to 1tb',
     fallback: '32mb',
     parse: between(1024 ** 2, 1024 ** 4, parseBytes),
   },
   adminFile: {
-    flag: '--admin-file',
-    argument: '<file>',
-    env: 'SUNWISE_ADMIN_FILE',
+    ...path,
     help: 'file with the first admin as NAME:PASSWORD. It is ignored once the store has users',
-    expected: 'the path of a file',
-    fallback: '',
-    parse: parseFile,
   },
   insecure: {
-    flag: '--insecure',
-    argument: undefined,
-    env: 'SUNWISE_INSECURE',
+    ...toggle,
     help: 'for labs: allow addresses other than loopback without TLS and without users. Existing users still apply',
-    expected: 'true or false',
-    fallback: 'false',
-    parse: parseBoolean,
   },
   allowedHosts: {
-    flag: '--allowed-hosts',
     argument: '<names>',
-    env: 'SUNWISE_ALLOWED_HOSTS',
     help: 'comma-separated host names that clients may use, besides localhost, the address and the names in --tls-cert',
     expected: 'comma-separated host names',
     fallback: '',
@@ -398,36 +287,22 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     isList: true,
   },
   salvage: {
-    flag: '--salvage',
-    argument: undefined,
-    env: 'SUNWISE_SALVAGE',
+    ...toggle,
     help: 'start with a damaged log or table. Data that cannot be read is lost',
-    expected: 'true or false',
-    fallback: 'false',
-    parse: parseBoolean,
   },
   drainTimeout: {
-    flag: '--drain-timeout',
     argument: '<duration>',
-    env: 'SUNWISE_DRAIN_TIMEOUT',
     help: 'time for running requests to finish when the server stops',
     expected: (text) => durationExpected(text, ' up to 1h'),
     fallback: '10s',
     parse: between(0, 3_600_000, parseDurationMs),
   },
   logFormat: {
-    flag: '--log-format',
-    argument: '<format>',
-    env: 'SUNWISE_LOG_FORMAT',
+    ...format,
     help: 'format of the log on stderr: text or json',
-    expected: 'text or json',
-    fallback: 'text',
-    parse: oneOf('text', 'json'),
   },
   endpoint: {
-    flag: '--endpoint',
     argument: '<url,...>',
-    env: 'SUNWISE_ENDPOINT',
     help: 'comma-separated URLs of servers of one cluster. The first that responds is used',
     expected: 'comma-separated URLs such as http://127.0.0.1:7070',
     fallback: 'http://127.0.0.1:7070',
@@ -435,73 +310,57 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     isList: true,
   },
   tokenFile: {
-    flag: '--token-file',
-    argument: '<file>',
-    env: 'SUNWISE_TOKEN_FILE',
+    ...path,
     help: 'file that holds a token. SUNWISE_TOKEN takes the token itself',
-    expected: 'the path of a file',
-    fallback: '',
-    parse: parseFile,
   },
   user: {
-    flag: '--user',
     argument: '<name>',
-    env: 'SUNWISE_USER',
     help: 'user to log in as, with --password-file or SUNWISE_PASSWORD',
     expected: 'the name of a user',
     fallback: '',
     parse: (text) => text,
   },
   passwordFile: {
-    flag: '--password-file',
-    argument: '<file>',
-    env: 'SUNWISE_PASSWORD_FILE',
+    ...path,
     help: 'file that holds the password of --user',
-    expected: 'the path of a file',
-    fallback: '',
-    parse: parseFile,
   },
   ca: {
-    flag: '--ca',
-    argument: '<file>',
-    env: 'SUNWISE_CA',
+    ...path,
     help: 'PEM file of the authority that signed the certificates of https endpoints',
-    expected: 'the path of a file',
-    fallback: '',
-    parse: parseFile,
   },
   bucket: {
-    flag: '--bucket',
     short: '-b',
     argument: '<name>',
-    env: 'SUNWISE_BUCKET',
     help: 'bucket to use',
     expected: bucketNameRule,
     fallback: 'default',
     parse: (text) => (isBucketName(text) ? text : undefined),
   },
   timeout: {
-    flag: '--timeout',
     argument: '<duration>',
-    env: 'SUNWISE_TIMEOUT',
     help: 'time limit of each request',
     expected: (text) => durationExpected(text, ' from 1ms to 10m'),
     fallback: `${Limits.timeoutMsDefault / 1000}s`,
     parse: between(1, Limits.timeoutMsMax, parseDurationMs),
   },
   output: {
-    flag: '--output',
     short: '-o',
-    argument: '<format>',
-    env: 'SUNWISE_OUTPUT',
+    ...format,
     help: 'format of the results: text or json',
-    expected: 'text or json',
-    fallback: 'text',
-    parse: oneOf('text', 'json'),
   },
-}
+} satisfies Record<string, Setting>
 
-const settingNames = Object.keys(SettingTable) as SettingName[]
+export const settingNames = Object.keys(rows) as SettingName[]
+
+/** Returns the flag of a setting or an option: `--data-dir` for `dataDir`. */
+export const flagOf = (name: string): string => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`
+
+/** Returns the environment variable of a setting: `SUNWISE_DATA_DIR` for `dataDir`. */
+const variableOf = (name: string): string => `SUNWISE_${name.replace(/[A-Z]/g, '_$&').toUpperCase()}`
+
+export const SettingTable = Object.fromEntries(
+  settingNames.map((name) => [name, { ...rows[name], flag: flagOf(name), env: variableOf(name) }]),
+) as { readonly [Name in SettingName]: Setting<SettingValues[Name]> & { readonly flag: string; readonly env: string } }
 
 /**
  * The variable with the path of the configuration file. It is not a setting, so it is not in the

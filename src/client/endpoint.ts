@@ -53,6 +53,8 @@ export class Endpoint {
   readonly progressAtMs: Record<LatencyClass, number> = { get: 0, write: 0, batch: 0, list: 0 }
   /** Id of the node at this endpoint, once it is known. */
   nodeId: string | undefined = undefined
+  /** Its site, once it is known and if the cluster has several. */
+  site: string | undefined = undefined
   /**
    * Whether the server keeps connections open. If so, a response that closes one means that the
    * server is stopping.

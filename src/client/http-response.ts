@@ -145,14 +145,14 @@ export function numberIn(text: string | undefined): number | undefined {
 }
 
 /** The receipt for responses without one, for example from another program. It claims nothing. */
-const unknownReceipt: Receipt = { acks: 0, replicas: 0, sloppy: false, durable: false, epoch: 0 }
+const unknownReceipt: Receipt = { acks: 0, replicas: 0, degraded: false, durable: false, epoch: 0 }
 
 /** Returns `receipt` if it is valid. */
 function receiptIn(receipt: unknown): Receipt | undefined {
   if (!isObject(receipt)) return undefined
-  const { acks, replicas, epoch, sloppy, durable, nodes } = receipt
+  const { acks, replicas, epoch, degraded, durable, nodes } = receipt
   const areNumbers = typeof acks === 'number' && typeof replicas === 'number' && typeof epoch === 'number'
-  const areFlags = typeof sloppy === 'boolean' && typeof durable === 'boolean'
+  const areFlags = typeof degraded === 'boolean' && typeof durable === 'boolean'
   const areNodes = nodes === undefined || (Array.isArray(nodes) && nodes.every(isObject))
   return areNumbers && areFlags && areNodes ? (receipt as Receipt) : undefined
 }

@@ -13,6 +13,9 @@
  * with an open circuit come last. If a server is not ready, the request goes to the next one at
  * once. After any other refusal, the retry waits for a random time.
  *
+ * The client's site is that of the first endpoint that has responded, in the order of the list.
+ * Servers of other sites come after all its servers whose circuits are closed.
+ *
  * A request leaves a server that makes no progress (stall-limit.ts). The connection of a write is
  * reset first, so that the server drops it.
  *
@@ -61,12 +64,14 @@ const noReplicas: readonly string[] = []
 
 export type SenderOptions = {
   readonly endpoints: readonly (string | URL)[]
+  /** Carries the requests instead of the network. The endpoint then gives only their Host. */
   readonly tunnel?: Tunnel | undefined
+  /** Default time limit of a request. */
   readonly timeoutMs: number
-  /** Maximum connections per server. */
+  /** Maximum connections per server. While a request waits for one, its deadline keeps running. */
   readonly connectionsMax: number
   readonly attemptsMax: number
-  /** Maximum requests in progress. */
+  /** Maximum requests in progress. Further ones fail with `OVERLOADED`. */
   readonly pendingMax: number
   readonly credentials?: Credentials | undefined
   /** The source of credentials that were not given. Default: that of the process. */
@@ -216,6 +221,10 @@ export class HttpSender {
   #timer: NodeJS.Timeout | undefined = undefined
   #checkAtMs = NEVER
   #rotation = 0
+  /** The client's site. Undefined in a cluster of one site. */
+  #site: string | undefined
+  /** Until the site is known, requests try the endpoints in their order. */
+  #isSiteKnown = false
   #ring: Ring | undefined
   #ringDueAtMs = 0
   #isFetchingRing = false
@@ -331,23 +340,29 @@ export class HttpSender {
 
   /**
    * Returns the best endpoint that is not `excluded`: replicas of the key first, then the others in
-   * rotation, and open circuits last.
+   * rotation, then other sites in the same way, and open circuits last.
    */
   #choose(key: Uint8Array | undefined, excluded: readonly Endpoint[] | undefined): Endpoint | undefined {
     const all = this.#endpoints
     const replicas = key === undefined || this.#ring === undefined ? noReplicas : replicasOf(this.#ring, key)
     let best: Endpoint | undefined
     let bestRank = NEVER
+    const first = this.#isSiteKnown ? this.#rotation : 0
     for (let offset = 0; offset < all.length && bestRank > 0; offset++) {
-      const endpoint = all[(this.#rotation + offset) % all.length]!
+      const endpoint = all[(first + offset) % all.length]!
       if (excluded?.includes(endpoint)) continue
       const index = endpoint.nodeId === undefined ? -1 : replicas.indexOf(endpoint.nodeId)
-      const rank = (index < 0 ? replicas.length : index) + (endpoint.circuit.isOpen ? Limits.clusterMembersMax : 0)
+      const tier = (endpoint.circuit.isOpen ? 2 : 0) + (this.#isRemote(endpoint) ? 1 : 0)
+      const rank = (index < 0 ? replicas.length : index) + tier * Limits.clusterMembersMax
       if (rank >= bestRank) continue
       best = endpoint
       bestRank = rank
     }
     return best
+  }
+
+  #isRemote(endpoint: Endpoint | undefined): boolean {
+    return this.#site !== undefined && endpoint?.site !== this.#site
   }
 
   readonly #events: AttemptEvents = {
@@ -396,6 +411,10 @@ export class HttpSender {
     const { request } = attempt
     const { call } = request
     if (error.code === 'WRONG_EPOCH') this.#refreshRingSoon()
+    // A site that responds keeps its requests, also while it is busy. Another may lack recent writes.
+    const staysInSite = response !== undefined && !isAway(error) && !this.#isRemote(attempt.endpoint)
+    const startsOver = staysInSite && this.#isRemote(this.#choose(undefined, request.tried))
+    if (startsOver) request.tried = [...this.#endpoints]
     const isElsewhere = this.#choose(undefined, request.tried)?.circuit.isOpen === false
     // A certificate that is refused concerns only one server.
     const isOfServer = error.code === 'BAD_CONFIG' && response === undefined && isElsewhere
@@ -635,10 +654,16 @@ export class HttpSender {
       queried.map(async (endpoint) => {
         const response = await this.#get(endpoint, '/v1/cluster')
         const identity = response?.status === 200 ? identityIn(jsonOf(response)) : undefined
-        if (identity !== undefined) endpoint.nodeId = identity.nodeId
+        if (identity !== undefined) {
+          endpoint.nodeId = identity.nodeId
+          endpoint.site = identity.site
+          this.#site = this.#endpoints.find(({ nodeId }) => nodeId !== undefined)!.site
+        }
+        if (response !== undefined && endpoint === this.#endpoints[0]) this.#isSiteKnown = true
         return identity?.epoch ?? -1
       }),
     )
+    this.#isSiteKnown = true
     const newest = Math.max(-1, ...epochs)
     if (newest < 0 || newest === this.#ring?.epoch) return
     const response = await this.#get(queried[epochs.indexOf(newest)]!, '/v1/ring')

@@ -9,6 +9,7 @@ import type {
   OperationResult,
   Page,
   PageRequest,
+  Presence,
   ReadRequest,
   StoreOperation,
   TransactionRequest,
@@ -24,13 +25,13 @@ import { BatchRun, committedIn, rowOf } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
-import { epochOf, foundIn, type KeyResponse, writtenIn } from './key-response.ts'
+import { epochOf, foundIn, KeyResponse, writtenIn } from './key-response.ts'
 import { queryOf } from './option-formats.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 const accepted = {
   get: [200, 204, 300, 404],
-  write: [200, 201, 204],
+  write: [200, 201, 202, 204],
   writeIfPresent: [200, 204, 404],
   json: [200],
 } as const
@@ -63,9 +64,10 @@ export class HttpTransport implements Transport {
   }
 
   /** Does not use HEAD, whose errors have no problem document. */
-  async has(key: Key, request: ReadRequest): Promise<boolean> {
+  async has(key: Key, request: ReadRequest): Promise<Presence> {
     const response = this.#withEpochRecorded(await this.#read(key, `${queryOf('get', request)}&values=0`, request))
-    return response.status === 204 || foundIn(response).values.length > 0
+    const found = response.status === 204 ? new KeyResponse(response, 1) : foundIn(response)
+    return { hasValue: found.siblings > 0, receipt: found.receipt }
   }
 
   #read(key: Key, query: string, request: ReadRequest): Promise<HttpResponse> {
@@ -190,7 +192,7 @@ export class HttpTransport implements Transport {
       if (key === undefined) throw new SunwiseError('INTERNAL', 'The server listed an unreadable key')
       return { key, response: values && isObject(row) ? entryIn(row) : undefined }
     })
-    return { keys, cursor: stringIn(content, 'cursor') }
+    return { keys, cursor: stringIn(content, 'cursor'), receipt: { degraded: content['degraded'] === true } }
   }
 
   #pathOf(key: Key, query: string): string {

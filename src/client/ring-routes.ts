@@ -13,15 +13,18 @@ import { isObject, stringIn } from './http-response.ts'
 /** Node ids of each partition's replicas, the preferred one first. */
 export type Ring = { readonly epoch: number; readonly partitions: readonly (readonly string[])[] }
 
-/** The node at an endpoint, and its current epoch. */
-export type ServerIdentity = { readonly nodeId: string; readonly epoch: number }
+/** The node at an endpoint, and its current epoch. `site` is undefined in a cluster of one site. */
+export type ServerIdentity = { readonly nodeId: string; readonly epoch: number; readonly site: string | undefined }
 
 /** Parses a response of `/v1/cluster`. Returns undefined if it is invalid. */
 export function identityIn(document: unknown): ServerIdentity | undefined {
   if (!isObject(document)) return undefined
   const nodeId = stringIn(document, 'nodeId')
-  const epoch = document['epoch']
-  return nodeId === undefined || typeof epoch !== 'number' ? undefined : { nodeId, epoch }
+  const { epoch, members } = document
+  if (nodeId === undefined || typeof epoch !== 'number') return undefined
+  const site = stringIn(document, 'site')
+  const hasOtherSite = Array.isArray(members) && members.some((member) => isObject(member) && member['site'] !== site)
+  return { nodeId, epoch, site: hasOtherSite ? site : undefined }
 }
 
 /** Parses a response of `/v1/ring`. Returns undefined if any part of it is invalid. */

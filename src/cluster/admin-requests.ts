@@ -12,6 +12,9 @@ import type { Requester } from './topology/requester.ts'
  *             even if it may have the only copy
  *   replace   `by`, which waits to be admitted, takes the place of the node
  *   adjust    changes the node's share of the data, or its zone
+ *
+ * `addSite` joins all waiting nodes of a site. `removeSite` lets all members of a site leave. With
+ * `force` it removes them at once.
  */
 export type MemberIntent =
   | { readonly type: 'join'; readonly nodeIds?: readonly string[] | undefined }
@@ -25,6 +28,8 @@ export type MemberIntent =
       readonly weight?: number | undefined
       readonly zone?: string | undefined
     }
+  | { readonly type: 'addSite'; readonly site: string }
+  | { readonly type: 'removeSite'; readonly site: string; readonly force: boolean }
 
 /** `now` makes the change. `preview` changes nothing and returns the expected effects. */
 export const changeModes = ['now', 'preview'] as const
@@ -35,6 +40,8 @@ export type ClusterChange =
   | { readonly type: 'member'; readonly intent: MemberIntent; readonly mode: ChangeMode }
   /** Sets the number of replicas of each key. */
   | { readonly type: 'replicas'; readonly replicationFactor: number; readonly mode: ChangeMode }
+  /** Sets the home site of strong buckets, and whether their quorums span all sites. */
+  | { readonly type: 'home'; readonly site: string; readonly spans: boolean; readonly mode: ChangeMode }
   /** Founds a cluster at this node, which must be waiting for one. */
   | { readonly type: 'init' }
   /** Gives barred voters their votes back, without the members that are down. */
@@ -43,7 +50,14 @@ export type ClusterChange =
   | { readonly type: 'repair' }
 
 /** The last part of the path of each cluster change. */
-export type ClusterChangeName = MemberIntent['type'] | 'replicas' | 'init' | 'recover'
+export type ClusterChangeName =
+  | Exclude<MemberIntent['type'], 'addSite' | 'removeSite'>
+  | 'add-site'
+  | 'remove-site'
+  | 'home'
+  | 'replicas'
+  | 'init'
+  | 'recover'
 
 /** A query about the cluster. */
 export type ClusterQuery =

@@ -21,6 +21,18 @@ export function isMemberName(text: string): boolean {
   return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= Limits.memberNameBytesMax
 }
 
+/** The site of a node that was started without one. */
+export const defaultSiteName = 'default'
+export const siteNameRule = `1 to ${Limits.siteNameBytesMax} of A-Z a-z 0-9 . _ -`
+
+/** Whether this text is a valid name for a site. */
+export function isSiteName(text: string): boolean {
+  return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= Limits.siteNameBytesMax
+}
+
+/** The levels of requests that are not numbers, from the weakest to the strictest. */
+export const levelNames = ['one', 'prefer-quorum', 'quorum', 'each', 'all'] as const
+
 /** Orders names for people: db2 comes before db10. */
 export function compareNames(a: string, b: string): number {
   const padded = (name: string): string => name.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(20, '0'))

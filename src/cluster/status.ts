@@ -17,6 +17,8 @@ export type Problem = {
   readonly severity: 'warning' | 'critical'
   /** Name of the node. Undefined for a problem of the whole cluster. */
   readonly node?: string | undefined
+  /** Set for a problem of a whole site. */
+  readonly site?: string | undefined
   readonly sinceMs: number
   /** What is wrong, as a clause that names the node: "n2 is down". */
   readonly message: string
@@ -28,12 +30,19 @@ export type Problem = {
 export const impactOperations = ['read', 'write', 'delete'] as const
 export type ImpactOperation = (typeof impactOperations)[number]
 
-/** Operations that fail now, at the `r` and `w` of their buckets. */
+/** `degrade`: the operations succeed without a majority of the replicas. */
+export const impactEffects = ['fail', 'degrade'] as const
+export type ImpactEffect = (typeof impactEffects)[number]
+
+/** Operations that fail or are degraded now, at the `r` and `w` of their buckets. */
 export type Impact = {
+  readonly effect: ImpactEffect
+  /** The sites whose nodes receive these operations. Nothing is known of a site that is cut off. */
+  readonly sites: readonly string[]
   readonly operations: readonly ImpactOperation[]
   readonly buckets: readonly string[]
   /**
-   * The partitions in which the operations fail. `share` is their share of all partitions, from 0
+   * The partitions of the affected keys. `share` is their share of all partitions, from 0
    * to 1.
    */
   readonly partitions: readonly number[]
@@ -62,6 +71,8 @@ export type Task = {
   readonly about: string
   /** Name of the node that catches up or hands over. Undefined for work of the whole cluster. */
   readonly node?: string | undefined
+  /** Set if a whole site catches up. */
+  readonly site?: string | undefined
   readonly done: number
   readonly total: number
   readonly unit: string
@@ -107,6 +118,9 @@ export type NodeFigures = {
   readonly memoryBytesMax: number
   /** The partitions in which the node leads strong buckets, as far as it knows. */
   readonly ledPartitions: number
+  /** Degraded responses to the node's clients since its start. A page of a list is one read. */
+  readonly degradedReads: number
+  readonly degradedWrites: number
 }
 
 /** What a node reports about itself. For a node that is down, these are its last known values. */
@@ -133,6 +147,7 @@ export type NodeStatus = Partial<NodeFacts> & {
   readonly sinceMs: number
   /** The address at which other nodes reach the node. */
   readonly address?: string | undefined
+  readonly site: string
   /** The node's zone, or an empty string if it has none. */
   readonly zone: string
   /** Number of partitions of which the node holds a replica. */
@@ -146,6 +161,23 @@ export type NodeStatus = Partial<NodeFacts> & {
   readonly samples?: readonly StatusSample[] | undefined
   readonly events?: readonly StatusEvent[] | undefined
 }
+
+export type SiteStatus = {
+  readonly name: string
+  /** Whether the site is the home of strong buckets. */
+  readonly isHome: boolean
+  /** Number of its members, and of those that respond to the serving node. */
+  readonly nodes: number
+  readonly nodesUp: number
+  /**
+   * Age of the oldest write of other sites that this site has not confirmed, or 0. Undefined if no
+   * node of another site responds.
+   */
+  readonly lagMs?: number | undefined
+}
+
+/** The simulated link of `dev --sites`. A cut separates `site` from the other sites. */
+export type DevLink = { readonly site: string; readonly isCut: boolean; readonly roundTripMs: number }
 
 export type ClusterStatus = {
   readonly atMs: number
@@ -161,13 +193,17 @@ export type ClusterStatus = {
    * to do.
    */
   readonly summary: string
-  /** The failing operations, those with the largest share of partitions first. */
+  /** The failing operations, then the degraded ones. Of each, the largest share is first. */
   readonly impacts: readonly Impact[]
   /** Worst first. */
   readonly problems: readonly Problem[]
   readonly tasks: readonly Task[]
+  /** Sorted by name. Empty outside a cluster. */
+  readonly sites: readonly SiteStatus[]
   /** Sorted by name. */
   readonly nodes: readonly NodeStatus[]
   /** The buckets that the user may see. Empty on a node that waits for a cluster. */
   readonly buckets: readonly BucketSize[]
+  /** Only on the nodes of `dev --sites`. */
+  readonly devLink?: DevLink | undefined
 }

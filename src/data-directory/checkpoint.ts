@@ -9,6 +9,7 @@
  * The catalog is written last, in one commit. A node refuses logs and tables without their catalog,
  * so it cannot serve a partial copy even under the temporary name.
  */
+
 import { randomBytes } from 'node:crypto'
 import { lstatSync } from 'node:fs'
 import { open, rename, rm } from 'node:fs/promises'
@@ -18,12 +19,12 @@ import { Limits } from '../config.ts'
 import { HostCatalog } from '../os/catalog.ts'
 import { diskError, HostDisk } from '../os/disk.ts'
 import { inheritOwner } from '../os/file-owner.ts'
-import { existingParent, makeDirectories } from '../os/make-directory.ts'
+import { existingParent, makeDirectories, syncDirectory } from '../os/make-directory.ts'
 import { realPathOf } from '../os/pinned-directory.ts'
+import { settled } from '../os/settled.ts'
 import { type PinnedShard, pinnedRows } from '../storage/file-pin.ts'
 import { segmentFileName } from '../storage/log/commit-log.ts'
 import { tableIdOf } from '../storage/tables/sstable.ts'
-import { tableFileName } from '../storage/tables/table-catalog.ts'
 import { checkWithin, type TableCheck, type TableCheckInput } from '../storage/tables/table-check.ts'
 import type { TableStats } from '../storage/tables/table-manifest.ts'
 import { JobPool } from '../threads/job-pool.ts'
@@ -31,7 +32,7 @@ import { newClusterId } from './data-directory.ts'
 import { missingLog, relistLogFiles } from './log-files.ts'
 import { NodeRecord } from './node-record.ts'
 import { type FileProgress, type PinnedFiles, pinFiles, tablesOf } from './pinned-files.ts'
-import { logDirectoryOf, partitionsOf, tablesDirectory } from './reshard.ts'
+import { logDirectoryOf, partitionsOf, tablePathOf, tablesDirectory } from './reshard.ts'
 
 export type CheckpointOptions = {
   readonly onProgress?: (progress: FileProgress) => void
@@ -59,24 +60,21 @@ export async function createCheckpoint(
   options: CheckpointOptions = {},
 ): Promise<CheckpointSummary> {
   const target = realPathOf(path)
-  const { source, missingLogs, close } = await pinFiles(dataDirectory)
+  await using pin = await pinFiles(dataDirectory)
+  const { source, missingLogs } = pin
+  if (source.isMember) throw memberError(source.directory)
+  if (missingLogs.length > 0) throw missingLog(source.directory, missingLogs)
+  const existing = existingParent(target)
+  const partial = makePartialDirectory(target, source.directory)
   try {
-    if (source.isMember) throw memberError(source.directory)
-    if (missingLogs.length > 0) throw missingLog(source.directory, missingLogs)
-    const existing = existingParent(target)
-    const partial = makePartialDirectory(target, source.directory)
-    try {
-      const summary = await new CheckpointWriter(source, partial, options).write()
-      // Fails if another process has put files at the target meanwhile.
-      await rename(partial, target)
-      for (let created = target; created !== existing; created = dirname(created)) await syncDirectory(dirname(created))
-      return summary
-    } catch (error) {
-      await rm(partial, { recursive: true, force: true }).catch(() => {})
-      throw error instanceof SunwiseError ? error : diskError('write the checkpoint', target, error)
-    }
-  } finally {
-    await close()
+    const summary = await new CheckpointWriter(source, partial, options).write()
+    // Fails if another process has put files at the target meanwhile.
+    await rename(partial, target)
+    for (let created = target; created !== existing; created = dirname(created)) await syncDirectory(dirname(created))
+    return summary
+  } catch (error) {
+    await rm(partial, { recursive: true, force: true }).catch(() => {})
+    throw error instanceof SunwiseError ? error : diskError('write the checkpoint', target, error)
   }
 }
 
@@ -161,12 +159,10 @@ class CheckpointWriter {
 
   /** Copies a table, and checks every block of the copy on another thread. */
   async #copyTable({ tableId, fileBytes }: TableStats, jobs: JobPool): Promise<void> {
-    const path = `${tablesDirectory}/${tableFileName(tableId)}`
+    const path = tablePathOf(tableId)
     await this.#writeFile(path, this.#read(path, fileBytes))
     const input: TableCheckInput = { path, tableId: tableIdOf(tableId)! }
-    const check = await new Promise<TableCheck>((resolve, reject) => {
-      jobs.run('check', input, (error, output) => (error === undefined ? resolve(output as TableCheck) : reject(error)))
-    })
+    const check = (await settled<unknown>((done) => jobs.run('check', input, done))) as TableCheck
     // Damage outside these ranges does not matter: no shard reads the table there.
     const ranges = this.#source.shards.flatMap(({ rows }) => rows.filter((row) => row.tableId === tableId))
     const [finding] = checkWithin(check, ranges).findings
@@ -176,24 +172,22 @@ class CheckpointWriter {
   /** Yields the first `bytes` of a file of the source. Each chunk overwrites the one before. */
   async *#read(path: string, bytes: number): AsyncGenerator<Uint8Array> {
     const buffer = Buffer.allocUnsafe(Math.min(chunkBytes, bytes))
-    const file = await open(join(this.#source.directory, path), 'r').catch(async (error: NodeJS.ErrnoException) => {
-      // A node may remove files once the pin has ended, which is no damage.
-      await this.#source.check()
-      throw error.code === 'ENOENT' ? this.#damaged(path, 'it is missing') : error
-    })
-    try {
-      for (let at = 0; at < bytes; ) {
-        if (performance.now() - this.#checkedMs > checkIntervalMs) {
-          await this.#source.check()
-          this.#checkedMs = performance.now()
-        }
-        const { bytesRead } = await file.read(buffer, 0, Math.min(chunkBytes, bytes - at), at)
-        if (bytesRead === 0) throw this.#damaged(path, `it ends after ${at} of ${bytes} bytes`)
-        yield buffer.subarray(0, bytesRead)
-        at += bytesRead
+    await using file = await open(join(this.#source.directory, path), 'r').catch(
+      async (error: NodeJS.ErrnoException) => {
+        // A node may remove files once the pin has ended, which is no damage.
+        await this.#source.check()
+        throw error.code === 'ENOENT' ? this.#damaged(path, 'it is missing') : error
+      },
+    )
+    for (let at = 0; at < bytes; ) {
+      if (performance.now() - this.#checkedMs > checkIntervalMs) {
+        await this.#source.check()
+        this.#checkedMs = performance.now()
       }
-    } finally {
-      await file.close()
+      const { bytesRead } = await file.read(buffer, 0, Math.min(chunkBytes, bytes - at), at)
+      if (bytesRead === 0) throw this.#damaged(path, `it ends after ${at} of ${bytes} bytes`)
+      yield buffer.subarray(0, bytesRead)
+      at += bytesRead
     }
   }
 
@@ -228,21 +222,17 @@ class CheckpointWriter {
   async #writeCatalog(logs: readonly string[]): Promise<void> {
     const { identity, log, rows, shards } = this.#source
     const tableRows = shards.flatMap((pinned, shard) => pinnedRows(pinned, shard, partitionsOf(shard, shards.length)))
-    const catalog = await HostCatalog.open(join(this.#directory, 'catalog'))
-    try {
-      await new NodeRecord(catalog).putCheckpoint(
-        // If the copy and the original each found a cluster, their members must refuse each other.
-        { ...identity, clusterId: newClusterId() },
-        log,
-        shards.map(({ syncedEnd }) => syncedEnd),
-        [
-          ...[...new Map([...rows, ...tableRows])].map(([key, value]) => ({ op: 'put', key, value }) as const),
-          ...relistLogFiles(catalog, new HostDisk(this.#directory), logs),
-        ],
-      )
-    } finally {
-      await catalog.close()
-    }
+    await using catalog = await HostCatalog.open(join(this.#directory, 'catalog'))
+    await new NodeRecord(catalog).putCheckpoint(
+      // If the copy and the original each found a cluster, their members must refuse each other.
+      { ...identity, clusterId: newClusterId() },
+      log,
+      shards.map(({ syncedEnd }) => syncedEnd),
+      [
+        ...[...new Map([...rows, ...tableRows])].map(([key, value]) => ({ op: 'put', key, value }) as const),
+        ...relistLogFiles(catalog, new HostDisk(this.#directory), logs),
+      ],
+    )
   }
 
   /**
@@ -253,9 +243,4 @@ class CheckpointWriter {
     const message = `Cannot copy "${join(this.#source.directory, path)}": ${why}. Restore a backup, or start with --salvage`
     return new SunwiseError(path.startsWith(tablesDirectory) ? 'TABLE_CORRUPT' : 'LOG_CORRUPT', message)
   }
-}
-
-async function syncDirectory(path: string): Promise<void> {
-  const directory = await open(path, 'r')
-  await directory.sync().finally(() => directory.close())
 }

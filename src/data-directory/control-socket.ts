@@ -16,8 +16,9 @@
  * that an embedded store loads no HTTP code until a command needs it.
  */
 
+import { once } from 'node:events'
 import { rmSync } from 'node:fs'
-import { createConnection, createServer, type Server, type Socket } from 'node:net'
+import { createConnection, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { otherFormat, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
@@ -81,11 +82,12 @@ export async function openControlSocket(pinned: PinnedDirectory, node: ControlNo
     new ControlConnection(socket, node, pinned)
   })
   try {
-    await listenAtName(directory, socketNames.control, (path) => listening(server, path))
+    await listenAtName(directory, socketNames.control, (path) => once(server.listen(path), 'listening'))
   } catch (error) {
     server.close()
     throw error
   }
+  server.on('error', () => {})
   server.unref()
   return {
     close: () =>
@@ -100,17 +102,6 @@ export async function openControlSocket(pinned: PinnedDirectory, node: ControlNo
         for (const socket of open) socket.destroy()
       }),
   }
-}
-
-function listening(server: Server, path: string): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once('error', reject)
-    server.listen(path, () => {
-      server.off('error', reject)
-      server.on('error', () => {})
-      resolve()
-    })
-  })
 }
 
 /** Server side of one connection. */
@@ -229,9 +220,8 @@ function encodePinned(pinned: PinnedNode): PinnedJson {
     rows: pinned.rows.map(([key, value]) => [key, Buffer.from(value).toString('base64')] as const),
     shards: pinned.shards.map((shard) => ({
       ...shard,
-      segments: shard.segments.map(({ segment, bytes, head }) => ({
-        segment,
-        bytes,
+      segments: shard.segments.map(({ head, ...segment }) => ({
+        ...segment,
         head: head === undefined ? null : Buffer.from(head).toString('base64'),
       })),
     })),
@@ -244,9 +234,8 @@ function decodePinned(pinned: PinnedJson): PinnedNode {
     rows: pinned.rows.map(([key, value]) => [key, Buffer.from(value, 'base64')] as const),
     shards: pinned.shards.map((shard) => ({
       ...shard,
-      segments: shard.segments.map(({ segment, bytes, head }) => ({
-        segment,
-        bytes,
+      segments: shard.segments.map(({ head, ...segment }) => ({
+        ...segment,
         head: head === null ? undefined : Buffer.from(head, 'base64'),
       })),
     })),
@@ -276,18 +265,13 @@ export class ControlClient {
 
   /** Connects to the node that runs on a directory. Resolves to undefined if none listens there. */
   static async connect(directory: string): Promise<ControlClient | undefined> {
-    const path = shortPathOf(directory)
+    using path = shortPathOf(directory)
     try {
       const socket = createConnection(join(path.directory, socketNames.control))
-      await new Promise<void>((resolve, reject) => {
-        socket.once('connect', resolve)
-        socket.once('error', reject)
-      })
+      await once(socket, 'connect')
       return new ControlClient(socket, directory)
     } catch {
       return undefined
-    } finally {
-      path.dispose()
     }
   }
 

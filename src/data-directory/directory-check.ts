@@ -3,18 +3,20 @@
  * it. A running node pins its tables during the check. Its logs change too fast to be checked from
  * outside.
  */
-import { SunwiseError } from '../base/errors.ts'
+
+import { reasonOf, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import { HostDisk } from '../os/disk.ts'
-import { nativeCrc32, zstd } from '../os/native-codecs.ts'
+import { nativeCrc32 } from '../os/native-codecs.ts'
+import { withFile } from '../storage/files.ts'
 import { tableIdOf } from '../storage/tables/sstable.ts'
 import { readTableMeta } from '../storage/tables/sstable-meta.ts'
-import { tableFileName } from '../storage/tables/table-catalog.ts'
-import { checkTable, checkWithin } from '../storage/tables/table-check.ts'
+import { checkWithin } from '../storage/tables/table-check.ts'
 import type { TableRow, TableStats } from '../storage/tables/table-manifest.ts'
 import { checkLogsOf, type LogFinding } from './log-check.ts'
 import { type FileProgress, type PinnedFiles, pinFiles, tablesOf } from './pinned-files.ts'
-import { tablesDirectory } from './reshard.ts'
+import { tablePathOf } from './reshard.ts'
+import { checkStoredTable } from './table-salvage.ts'
 
 export type DirectoryCheck = {
   readonly tables: number
@@ -34,19 +36,15 @@ export async function checkDirectory(
   onProgress: (progress: FileProgress) => void,
   signal?: AbortSignal,
 ): Promise<DirectoryCheck> {
-  const opened = await pinFiles(dataDirectory)
-  try {
-    const { source, isOffline, missingLogs } = opened
-    const ends = source.shards.map(({ syncedEnd }) => syncedEnd)
-    const inTables = await checkTables(source, onProgress, signal)
-    const findings = [...inTables.findings]
-    const logs = isOffline ? await checkLogsOf(source.directory, source.log, ends, missingLogs) : undefined
-    for (const { shard, error } of logs ?? [])
-      if (error !== undefined) findings.push(`log of shard ${shard}: ${error.message}`)
-    return { ...inTables, logs, findings }
-  } finally {
-    await opened.close()
-  }
+  await using opened = await pinFiles(dataDirectory)
+  const { source, isOffline, missingLogs } = opened
+  const ends = source.shards.map(({ syncedEnd }) => syncedEnd)
+  const inTables = await checkTables(source, onProgress, signal)
+  const findings = [...inTables.findings]
+  const logs = isOffline ? await checkLogsOf(source.directory, source.log, ends, missingLogs) : undefined
+  for (const { shard, error } of logs ?? [])
+    if (error !== undefined) findings.push(`log of shard ${shard}: ${error.message}`)
+  return { ...inTables, logs, findings }
 }
 
 /**
@@ -94,30 +92,23 @@ export async function checkTables(
  * knows of. No node may run on `directory`.
  */
 export async function checkTablesQuickly(directory: string): Promise<{ tables: number; findings: readonly string[] }> {
-  const opened = await pinFiles(directory)
-  try {
-    const disk = new HostDisk(opened.source.directory)
-    const tables = tablesOf(opened.source.shards)
-    const findings = tables.flatMap((stats) => {
-      const path = pathOf(stats)
-      try {
-        const file = disk.openNow(path)
-        try {
-          const size = file.sizeNow()
-          if (size !== stats.fileBytes) return [`${path}: it has ${size} bytes instead of ${stats.fileBytes}`]
-          readTableMeta(file, tableIdOf(stats.tableId), nativeCrc32)
-          return []
-        } finally {
-          file.close()
-        }
-      } catch (error) {
-        return [`${path}: ${messageOf(error)}`]
-      }
-    })
-    return { tables: tables.length, findings: [...new Set([...findings, ...opened.recorded])] }
-  } finally {
-    await opened.close()
-  }
+  await using opened = await pinFiles(directory)
+  const disk = new HostDisk(opened.source.directory)
+  const tables = tablesOf(opened.source.shards)
+  const findings = tables.flatMap((stats) => {
+    const path = tablePathOf(stats.tableId)
+    try {
+      return withFile(disk, path, (file) => {
+        const size = file.sizeNow()
+        if (size !== stats.fileBytes) return [`${path}: it has ${size} bytes instead of ${stats.fileBytes}`]
+        readTableMeta(file, tableIdOf(stats.tableId), nativeCrc32)
+        return []
+      })
+    } catch (error) {
+      return [`${path}: ${reasonOf(error)}`]
+    }
+  })
+  return { tables: tables.length, findings: [...new Set([...findings, ...opened.recorded])] }
 }
 
 function checkOne(
@@ -126,27 +117,17 @@ function checkOne(
   rows: readonly TableRow[],
   throttle: (bytes: number) => void,
 ): { readonly records: number; readonly findings: readonly string[] } {
-  const path = pathOf(stats)
+  const path = tablePathOf(stats.tableId)
   try {
-    const file = disk.openNow(path)
-    try {
-      const tableId = tableIdOf(stats.tableId)
-      const check = checkTable({ file, tableId, crc32: nativeCrc32, codec: zstd, throttle })
-      const { records, findings } = checkWithin(check, rows)
-      const lines = findings.map(({ detail }) => `${path}: ${detail}`)
-      if (check.findings.length === 0 && records !== stats.records) {
-        lines.push(`${path}: it has ${records} records, and the catalog says ${stats.records}`)
-      }
-      return { records, findings: lines }
-    } finally {
-      file.close()
+    const check = checkStoredTable(disk, stats.tableId, throttle)
+    const { records, findings } = checkWithin(check, rows)
+    const lines = findings.map(({ detail }) => `${path}: ${detail}`)
+    if (check.findings.length === 0 && records !== stats.records) {
+      lines.push(`${path}: it has ${records} records, and the catalog says ${stats.records}`)
     }
+    return { records, findings: lines }
   } catch (error) {
     if (error instanceof SunwiseError && error.code === 'ABORTED') throw error
-    return { records: 0, findings: [`${path}: ${messageOf(error)}`] }
+    return { records: 0, findings: [`${path}: ${reasonOf(error)}`] }
   }
 }
-
-const pathOf = ({ tableId }: TableStats): string => `${tablesDirectory}/${tableFileName(tableId)}`
-
-const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

@@ -27,7 +27,9 @@
  * The lock does not work between machines that share the directory over a network file system. Each
  * sees the other's socket as dead.
  */
+
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import {
   chmodSync,
   closeSync,
@@ -75,13 +77,13 @@ export type DirectoryLock = {
 export async function acquireDirectoryLock(directory: string): Promise<DirectoryLock> {
   const server = createServer()
   const responded = respondWithProcessId(server)
-  let path: ShortPath | undefined
   let number: number
   try {
-    path = shortPathOf(directory)
+    using path = shortPathOf(directory)
     const newName = newSocketName()
     try {
-      await listen(server, join(path.directory, newName))
+      // In a worker of node:cluster, the primary would own the socket without `exclusive`.
+      await once(server.listen({ path: join(path.directory, newName), exclusive: true }), 'listening')
       shareSocket(join(path.directory, newName))
       number = await takeNumber(directory, path.directory, newName)
       await removeOldNames(directory, path.directory, number)
@@ -92,8 +94,6 @@ export async function acquireDirectoryLock(directory: string): Promise<Directory
     await closeServer(server, responded)
     if (error instanceof SunwiseError) throw error
     throw accessError(directory, directory, error)
-  } finally {
-    path?.dispose()
   }
   server.unref()
   let released: Promise<void> | undefined
@@ -112,13 +112,9 @@ export async function acquireDirectoryLock(directory: string): Promise<Directory
  */
 export async function holderOf(directory: string): Promise<string | undefined> {
   if (!existsSync(directory)) return undefined
-  const path = shortPathOf(directory)
-  try {
-    const highest = highestNumber(path.directory)
-    return highest === 0 ? undefined : await probeHolder(directory, path.directory, `lock.${highest}`)
-  } finally {
-    path.dispose()
-  }
+  using path = shortPathOf(directory)
+  const highest = highestNumber(path.directory)
+  return highest === 0 ? undefined : await probeHolder(directory, path.directory, `lock.${highest}`)
 }
 
 /** Links the socket `newName` to the next number and returns that number. */
@@ -248,17 +244,6 @@ function respondWithProcessId(server: Server): Set<Socket> {
   return open
 }
 
-function listen(server: Server, path: string): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once('error', reject)
-    // In a worker of node:cluster, the primary would otherwise own the socket.
-    server.listen({ path, exclusive: true }, () => {
-      server.off('error', reject)
-      resolve()
-    })
-  })
-}
-
 function closeServer(server: Server, open: ReadonlySet<Socket>): Promise<void> {
   return new Promise((resolve) => {
     server.close(() => resolve())
@@ -266,7 +251,7 @@ function closeServer(server: Server, open: ReadonlySet<Socket>): Promise<void> {
   })
 }
 
-type ShortPath = { readonly directory: string; readonly dispose: () => void }
+type ShortPath = Disposable & { readonly directory: string }
 
 /**
  * Returns a path to the directory that is short enough for a socket address. It is needed only
@@ -274,13 +259,13 @@ type ShortPath = { readonly directory: string; readonly dispose: () => void }
  * a symbolic link in the system's temporary directory.
  */
 export function shortPathOf(directory: string, descriptors: string = '/proc/self/fd'): ShortPath {
-  if (Buffer.byteLength(directory) <= directoryBytesMax) return { directory, dispose: () => {} }
+  if (Buffer.byteLength(directory) <= directoryBytesMax) return { directory, [Symbol.dispose]: () => {} }
   if (existsSync(descriptors)) {
     const descriptor = openSync(directory, modes.O_RDONLY | modes.O_DIRECTORY)
-    return { directory: `${descriptors}/${descriptor}`, dispose: () => closeSync(descriptor) }
+    return { directory: `${descriptors}/${descriptor}`, [Symbol.dispose]: () => closeSync(descriptor) }
   }
   const parent = mkdtempSync(join(tmpdir(), 'sunwise-'))
   const link = join(parent, 'd')
   symlinkSync(resolvePath(directory), link)
-  return { directory: link, dispose: () => rmSync(parent, { recursive: true, force: true }) }
+  return { directory: link, [Symbol.dispose]: () => rmSync(parent, { recursive: true, force: true }) }
 }

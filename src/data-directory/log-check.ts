@@ -8,8 +8,7 @@ import { HostCatalog } from '../os/catalog.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32 } from '../os/native-codecs.ts'
 import type { LogPosition } from '../storage/log/log-group.ts'
-import { type RecoveredLog, recoverLog, segmentsOnDisk } from '../storage/log/log-recovery.ts'
-import { Arena, createArenaMemory } from '../storage/memory/arena.ts'
+import { readLog } from '../storage/log/log-recovery.ts'
 import { missingLogParts } from './data-directory.ts'
 import { missingLog } from './log-files.ts'
 import { type LogRow, NodeRecord } from './node-record.ts'
@@ -27,16 +26,12 @@ export type LogFinding = {
 
 /** Reads the logs of all shards. Rejects with CATALOG_CORRUPT if the catalog cannot be read. */
 export async function checkLogs(directory: string): Promise<readonly LogFinding[]> {
-  const catalog = await HostCatalog.open(join(directory, 'catalog'))
-  try {
-    const record = NodeRecord.open(catalog, directory)
-    const { log } = record
-    if (log === undefined) return []
-    const missing = missingLogParts(catalog, new HostDisk(directory), log)
-    return await checkLogsOf(directory, log, record.cleanEnds(log.generation), missing)
-  } finally {
-    await catalog.close()
-  }
+  await using catalog = await HostCatalog.open(join(directory, 'catalog'))
+  const record = NodeRecord.open(catalog, directory)
+  const { log } = record
+  if (log === undefined) return []
+  const missing = missingLogParts(catalog, new HostDisk(directory), log)
+  return await checkLogsOf(directory, log, record.cleanEnds(log.generation), missing)
 }
 
 /**
@@ -64,28 +59,12 @@ function checkLog(
   shard: number,
   syncedEnd: LogPosition | undefined,
 ): Promise<LogFinding> {
-  const disk = new HostDisk(root)
   const directory = logDirectoryOf(generation, shard)
-  const empty = { shard, records: 0, bytes: 0, droppedBytes: 0 }
-  const segments = segmentsOnDisk(disk, directory, segmentBytes)
+  const options = { disk: new HostDisk(root), directory, seal: { crc32: nativeCrc32, ...secret }, syncedEnd }
   return new Promise((resolve) => {
-    recoverLog(
-      {
-        disk,
-        directory,
-        arena: new Arena(createArenaMemory(segmentBytes, Math.max(1, segments))),
-        seal: { crc32: nativeCrc32, ...secret },
-        salvage: false,
-        syncedEnd,
-        readOnly: true,
-        alive: () => {},
-        visit: () => {},
-      },
-      (error: SunwiseError | undefined, log: RecoveredLog | undefined) => {
-        if (log === undefined) return resolve({ ...empty, error })
-        const { records, bytes, droppedBytes } = log
-        resolve({ shard, records, bytes, droppedBytes, error })
-      },
-    )
+    readLog({ ...options, salvage: false, visit: () => {} }, segmentBytes, (error, log) => {
+      const { records = 0, bytes = 0, droppedBytes = 0 } = log ?? {}
+      resolve({ shard, records, bytes, droppedBytes, error })
+    })
   })
 }

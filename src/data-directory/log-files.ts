@@ -6,10 +6,12 @@
  * is never truncated, and it is removed only after its row is. Therefore no crash can leave a
  * listed file missing or empty, and no acknowledged write is in a file that is not listed.
  */
+
 import { SunwiseError } from '../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk, Done } from '../env.ts'
 import { HostDisk, type HostDiskOptions } from '../os/disk.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import { fileSizeOf } from '../storage/files.ts'
 import { segmentFileName } from '../storage/log/commit-log.ts'
 import { listSegments } from '../storage/log/log-recovery.ts'
 
@@ -53,12 +55,7 @@ export function missingLog(root: string, [path, ...others]: readonly string[]): 
 /** Whether a file is missing or has no bytes. */
 function isEmpty(disk: Disk, path: string): boolean {
   try {
-    const file = disk.openNow(path)
-    try {
-      return file.sizeNow() === 0
-    } finally {
-      file.close()
-    }
+    return fileSizeOf(disk, path) === 0
   } catch (error) {
     if (((error as Error).cause as NodeJS.ErrnoException | undefined)?.code === 'ENOENT') return true
     throw error

@@ -29,13 +29,15 @@
  *   topology/     the topology log of a member: cluster/topology/topology-log-store.ts
  */
 
-import { otherFormat, SunwiseError } from '../base/errors.ts'
+import { otherFormat } from '../base/errors.ts'
 import { timeRowKey } from '../cluster/time/time-agreement.ts'
 import type { Metadata, TopologyBucket } from '../cluster/topology/topology.ts'
 import { noUsers, type UserSet } from '../cluster/topology/users.ts'
 import { Limits } from '../config.ts'
 import type { Catalog, CatalogEdit } from '../env.ts'
+import { settled } from '../os/settled.ts'
 import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
+import { badRow } from '../storage/tables/table-health.ts'
 
 /**
  * Format version of data directories. Raise it with any format on disk, so that data of another
@@ -78,7 +80,9 @@ export type ActorRow = {
 
 const topologyRowKey = 'topology/topology'
 
-const encode = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
+function put(key: string, row: unknown): CatalogEdit {
+  return { op: 'put', key, value: new TextEncoder().encode(JSON.stringify(row)) }
+}
 
 /** Reads and writes the rows. A write is durable when its promise resolves. */
 export class NodeRecord {
@@ -134,7 +138,7 @@ export class NodeRecord {
   }
 
   putIdentity(identity: Identity): Promise<void> {
-    return this.#commit([{ op: 'put', key: 'identity', value: encode(identity) }])
+    return this.#commit([put('identity', identity)])
   }
 
   /** Whether the node has a cluster topology. */
@@ -152,15 +156,12 @@ export class NodeRecord {
   }
 
   putMember(): Promise<void> {
-    return this.#commit([{ op: 'put', key: 'member', value: encode({}) }])
+    return this.#commit([put('member', {})])
   }
 
   /** Stores the identity of a node that was configured to join a cluster. */
   putJoining(identity: Identity): Promise<void> {
-    return this.#commit([
-      { op: 'put', key: 'identity', value: encode(identity) },
-      { op: 'put', key: 'joining', value: encode({}) },
-    ])
+    return this.#commit([put('identity', identity), put('joining', {})])
   }
 
   /** Stores the difference between two states of the metadata. */
@@ -172,32 +173,29 @@ export class NodeRecord {
     const hasSameUsers = users === before.users && tokens === before.tokens
     return this.#commit([
       ...gone.map(({ name }) => ({ op: 'delete' as const, key: `buckets/${name}` })),
-      ...changed.map((bucket) => ({ op: 'put' as const, key: `buckets/${bucket.name}`, value: encode(bucket) })),
-      { op: 'put', key: 'bucketId', value: encode({ next }) },
-      ...(hasSameUsers ? [] : [{ op: 'put' as const, key: 'users', value: encode({ users, tokens }) }]),
+      ...changed.map((bucket) => put(`buckets/${bucket.name}`, bucket)),
+      put('bucketId', { next }),
+      ...(hasSameUsers ? [] : [put('users', { users, tokens })]),
     ])
   }
 
   /** Writes the log row and other edits in one commit. */
   putLog(log: LogRow, edits: readonly CatalogEdit[] = []): Promise<void> {
-    return this.#commit([...edits, { op: 'put', key: 'log', value: encode(log) }])
+    return this.#commit([...edits, put('log', log)])
   }
 
   /** Writes the actor row and other edits in one commit. */
   putActor(actor: ActorRow, edits: readonly CatalogEdit[] = []): Promise<void> {
-    return this.#commit([...edits, { op: 'put', key: 'actor', value: encode(actor) }])
+    return this.#commit([...edits, put('actor', actor)])
   }
 
   recordUnsynced(sinceMs: number): Promise<void> {
-    return this.#commit([{ op: 'put', key: 'unsynced', value: encode({ since: sinceMs }) }])
+    return this.#commit([put('unsynced', { since: sinceMs })])
   }
 
   /** Records a clean stop: all data is on stable storage, and the logs end at `ends`. */
   recordCleanStop(generation: number, ends: readonly LogPosition[]): Promise<void> {
-    return this.#commit([
-      { op: 'delete', key: 'unsynced' },
-      { op: 'put', key: 'ends', value: encode({ generation, ends }) },
-    ])
+    return this.#commit([{ op: 'delete', key: 'unsynced' }, put('ends', { generation, ends })])
   }
 
   /**
@@ -210,11 +208,7 @@ export class NodeRecord {
     ends: readonly LogPosition[],
     edits: readonly CatalogEdit[],
   ): Promise<void> {
-    return this.putLog(log, [
-      ...edits,
-      { op: 'put', key: 'identity', value: encode(identity) },
-      { op: 'put', key: 'ends', value: encode({ generation: log.generation, ends }) },
-    ])
+    return this.putLog(log, [...edits, put('identity', identity), put('ends', { generation: log.generation, ends })])
   }
 
   clearEnds(): Promise<void> {
@@ -230,14 +224,12 @@ export class NodeRecord {
     try {
       return JSON.parse(new TextDecoder().decode(bytes)) as Row
     } catch (cause) {
-      throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${key}" of the catalog; restore a backup`, { cause })
+      throw badRow(key, cause)
     }
   }
 
   #commit(edits: readonly CatalogEdit[]): Promise<void> {
-    return new Promise((resolve, reject) => {
-      this.#catalog.commit(edits, (error) => (error === undefined ? resolve() : reject(error)))
-    })
+    return settled((done) => this.#catalog.commit(edits, done))
   }
 }
 

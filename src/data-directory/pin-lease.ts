@@ -11,15 +11,15 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
-import type { PinnedSegment, PinnedShard } from '../storage/file-pin.ts'
-import type { ControlNode, NodePin, PinnedNode } from './control-socket.ts'
+import type { PinnedShard } from '../storage/file-pin.ts'
+import type { NodePin, PinnedNode } from './control-socket.ts'
 
 /** The node whose files are pinned. */
 export type PinnableNode = {
   /** The reason why the node cannot pin its files now. Undefined if it can. */
-  readonly problem: string | undefined
+  problem(): string | undefined
   /** Number of shard crashes so far. */
-  readonly crashes: number
+  crashes(): number
   /**
    * Makes every shard pin its files. Rejects if one crashes. Shards that already have a pin
    * return its current files.
@@ -28,11 +28,9 @@ export type PinnableNode = {
   releaseShards(what: 'log' | 'all'): void
   /** Returns what a checkpoint contains about the node itself. */
   describe(): Omit<PinnedNode, 'shards'>
-  /** Returns known damage, one line each. */
-  damage(): readonly string[]
 }
 
-export class PinLease implements Pick<ControlNode, 'pin' | 'damage'> {
+export class PinLease {
   readonly #node: PinnableNode
   readonly #logPinMs: number
   readonly #silenceMs: number
@@ -58,10 +56,6 @@ export class PinLease implements Pick<ControlNode, 'pin' | 'damage'> {
     )
   }
 
-  damage(): readonly string[] {
-    return this.#node.damage()
-  }
-
   async pin(): Promise<NodePin> {
     const node = this.#node
     if (this.#present !== undefined) {
@@ -70,7 +64,8 @@ export class PinLease implements Pick<ControlNode, 'pin' | 'damage'> {
         'Cannot read the files: another checkpoint or verify is running on this directory; wait until it finishes',
       )
     }
-    if (node.problem !== undefined) throw new SunwiseError('NOT_READY', `Cannot read the files: ${node.problem}`)
+    const problem = node.problem()
+    if (problem !== undefined) throw new SunwiseError('NOT_READY', `Cannot read the files: ${problem}`)
     let cutFor: string | undefined
     const own = {
       cut: (why: string): void => {
@@ -79,7 +74,7 @@ export class PinLease implements Pick<ControlNode, 'pin' | 'damage'> {
       },
     }
     this.#present = own
-    const crashesBefore = node.crashes
+    const crashesBefore = node.crashes()
     const release = (what: 'log' | 'all'): void => {
       clearTimeout(timer)
       if (this.#present !== own) return
@@ -99,7 +94,7 @@ export class PinLease implements Pick<ControlNode, 'pin' | 'damage'> {
     }
     const check = (): void => {
       if (cutFor !== undefined) throw new SunwiseError('OVERLOADED', `Cannot read the files: ${cutFor}`)
-      if (node.crashes !== crashesBefore) {
+      if (node.crashes() !== crashesBefore) {
         throw new SunwiseError('SHARD_UNAVAILABLE', 'Cannot read the files: a shard crashed meanwhile; try again')
       }
       if (!isLogPinned && this.#present === own) awaitSign()
@@ -110,7 +105,7 @@ export class PinLease implements Pick<ControlNode, 'pin' | 'damage'> {
       // removed before the second pin began.
       const shards = await node.pinShards()
       check()
-      const logBytes = shards.reduce((sum, { segments }) => sum + bytesOf(segments), 0)
+      const logBytes = shards.flatMap(({ segments }) => segments).reduce((sum, { bytes }) => sum + bytes, 0)
       const copyMs = Math.ceil(logBytes / Limits.checkpointLogBytesPerSecond) * 1000
       if (copyMs > this.#logPinMs) {
         clearTimeout(timer)
@@ -124,8 +119,4 @@ export class PinLease implements Pick<ControlNode, 'pin' | 'damage'> {
       throw error
     }
   }
-}
-
-function bytesOf(segments: readonly PinnedSegment[]): number {
-  return segments.reduce((sum, { bytes }) => sum + bytes, 0)
 }

@@ -3,6 +3,7 @@
  * node is asked over its control socket to pin its files. If no node is running, this process takes
  * the directory lock instead.
  */
+
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
@@ -10,6 +11,7 @@ import { HostCatalog } from '../os/catalog.ts'
 import { HostDisk } from '../os/disk.ts'
 import { checkPinned, realPathOf } from '../os/pinned-directory.ts'
 import type { PinnedSegment, PinnedShard } from '../storage/file-pin.ts'
+import { fileSizeOf } from '../storage/files.ts'
 import { segmentFileName } from '../storage/log/commit-log.ts'
 import { listSegments } from '../storage/log/log-recovery.ts'
 import { loadTables, recordedDamage } from '../storage/tables/table-catalog.ts'
@@ -33,7 +35,7 @@ export type PinnedFiles = PinnedNode & {
 /** How much of a data directory has been copied or checked. */
 export type FileProgress = { readonly bytes: number; readonly bytesTotal: number; readonly files: number }
 
-export type DirectoryPin = {
+export type DirectoryPin = AsyncDisposable & {
   readonly source: PinnedFiles
   /** Missing files and directories of the log. A running node refuses to pin such a log. */
   readonly missingLogs: readonly string[]
@@ -41,7 +43,6 @@ export type DirectoryPin = {
   readonly recorded: readonly string[]
   /** Whether no node runs on the directory. */
   readonly isOffline: boolean
-  close(): Promise<void>
 }
 
 /** Returns each table once. Several shards may use parts of the same table. */
@@ -50,7 +51,7 @@ export function tablesOf(shards: readonly PinnedShard[]): TableStats[] {
 }
 
 /**
- * Pins the files until `close`. Rejects with DIRECTORY_UNUSABLE if `path` is no data directory, and
+ * Pins the files until disposal. Rejects with DIRECTORY_UNUSABLE if `path` is no data directory, and
  * with NOT_READY or OVERLOADED if its node cannot pin them now.
  */
 export async function pinFiles(path: string): Promise<DirectoryPin> {
@@ -82,7 +83,7 @@ async function openRunning(dataDirectory: string, holder: string): Promise<Direc
       isOffline: false,
       missingLogs: [],
       recorded: [],
-      close: async () => client.close(),
+      [Symbol.asyncDispose]: async () => client.close(),
     }
   } catch (error) {
     client.close()
@@ -96,51 +97,37 @@ async function openOffline(dataDirectory: string): Promise<DirectoryPin> {
     refuseLostCatalog(disk, dataDirectory, true)
     throw noData(dataDirectory, 'there is no catalog in it')
   }
-  const lock = await acquireDirectoryLock(dataDirectory)
-  let catalog: HostCatalog | undefined
-  try {
-    catalog = await HostCatalog.open(join(dataDirectory, 'catalog'))
-    const record = NodeRecord.open(catalog, dataDirectory)
-    const { identity, log } = record
-    if (identity === undefined || log === undefined) {
-      throw noData(dataDirectory, 'no server has finished its first start in it')
-    }
-    const shards = Array.from({ length: log.shards }, (_, shard) => {
-      const { rows, stats, flushedThrough } = loadTables(catalog!, shard, partitionsOf(shard, log.shards))
-      const segments = offlineSegments(disk, logDirectoryOf(log.generation, shard))
-      // After a crash, only the log itself tells how far it was synced.
-      const syncedEnd = record.cleanEnds(log.generation)?.[shard] ?? { sequence: 0, bytes: 0 }
-      return { segments, syncedEnd, rows: rows.rows, stats: [...stats.values()], flushedThrough } satisfies PinnedShard
-    })
-    const source: PinnedFiles = {
-      directory: dataDirectory,
-      identity,
-      log,
-      isMember: record.isMember || record.isJoining,
-      rows: catalog.scan('').filter(([key]) => isCopiedRow(key)),
-      shards,
-      releaseLogs: async () => {},
-      check: async () => {
-        const moved = checkPinned(lock.directory)
-        if (moved !== undefined) throw moved
-      },
-    }
-    const opened = catalog
-    return {
-      source,
-      isOffline: true,
-      missingLogs: missingLogParts(opened, disk, log),
-      recorded: recordedDamage(opened),
-      close: async () => {
-        await opened.close()
-        await lock.release()
-      },
-    }
-  } catch (error) {
-    await catalog?.close()
-    await lock.release()
-    throw error
+  await using cleanup = new AsyncDisposableStack()
+  const lock = cleanup.adopt(await acquireDirectoryLock(dataDirectory), (held) => held.release())
+  const catalog = cleanup.use(await HostCatalog.open(join(dataDirectory, 'catalog')))
+  const record = NodeRecord.open(catalog, dataDirectory)
+  const { identity, log } = record
+  if (identity === undefined || log === undefined) {
+    throw noData(dataDirectory, 'no server has finished its first start in it')
   }
+  const shards = Array.from({ length: log.shards }, (_, shard) => {
+    const { rows, stats, flushedThrough } = loadTables(catalog, shard, partitionsOf(shard, log.shards))
+    const segments = offlineSegments(disk, logDirectoryOf(log.generation, shard))
+    // After a crash, only the log itself tells how far it was synced.
+    const syncedEnd = record.cleanEnds(log.generation)?.[shard] ?? { sequence: 0, bytes: 0 }
+    return { segments, syncedEnd, rows: rows.rows, stats: [...stats.values()], flushedThrough } satisfies PinnedShard
+  })
+  const source: PinnedFiles = {
+    directory: dataDirectory,
+    identity,
+    log,
+    isMember: record.isMember || record.isJoining,
+    rows: catalog.scan('').filter(([key]) => isCopiedRow(key)),
+    shards,
+    releaseLogs: async () => {},
+    check: async () => {
+      const moved = checkPinned(lock.directory)
+      if (moved !== undefined) throw moved
+    },
+  }
+  const damage = { missingLogs: missingLogParts(catalog, disk, log), recorded: recordedDamage(catalog) }
+  const held = cleanup.move()
+  return { source, isOffline: true, ...damage, [Symbol.asyncDispose]: () => held.disposeAsync() }
 }
 
 function noData(directory: string, why: string): SunwiseError {
@@ -150,9 +137,7 @@ function noData(directory: string, why: string): SunwiseError {
 
 function offlineSegments(disk: HostDisk, directory: string): PinnedSegment[] {
   return listSegments(disk, directory).map((segment) => {
-    const file = disk.openNow(`${directory}/${segmentFileName(segment)}`)
-    const bytes = file.sizeNow()
-    file.close()
+    const bytes = fileSizeOf(disk, `${directory}/${segmentFileName(segment)}`)
     return { segment, bytes, head: undefined }
   })
 }

@@ -3,12 +3,14 @@
  * the segment size changes, the next start rewrites the log as a new generation before any worker
  * runs. The switch takes effect with one catalog commit.
  */
+
 import { SunwiseError } from '../base/errors.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../cluster/slots.ts'
-import type { Catalog, Disk, Done, Logger } from '../env.ts'
+import type { Catalog, Disk, Logger } from '../env.ts'
 import { nativeCrc32 } from '../os/native-codecs.ts'
+import { settled } from '../os/settled.ts'
 import { type Resharded, reshardLogs } from '../storage/log/log-resharder.ts'
-import { reshardTables } from '../storage/tables/table-catalog.ts'
+import { reshardTables, tableFileName } from '../storage/tables/table-catalog.ts'
 import type { PartitionRange } from '../storage/tables/table-manifest.ts'
 import { relistLogFiles } from './log-files.ts'
 import type { LogRow, NodeRecord } from './node-record.ts'
@@ -50,7 +52,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
     await removeGeneration(disk, generation)
     const newDirectories = range(shards).map((shard) => logDirectoryOf(generation, shard))
     for (const directory of newDirectories) disk.makeDirectoryNow(directory)
-    const { records, positionShift } = await new Promise<Resharded>((resolve, reject) => {
+    const { records, positionShift } = await settled<Resharded>((done) => {
       reshardLogs(
         {
           disk,
@@ -66,7 +68,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
           shardOfSlot: (slot) => shardOfPartition(partitionOfSlot(slot), shards),
           partitionOfSlot,
         },
-        (error, resharded) => (resharded === undefined ? reject(error) : resolve(resharded)),
+        done,
       )
     }).catch(async (error: unknown) => {
       // The current generation is unchanged. On a full disk, the incomplete new one takes most of
@@ -79,14 +81,9 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
     const positionOffset = (present.positionOffset ?? 0) + positionShift
     row = { ...present, generation, shards, segmentBytes, retired, positionOffset }
     // The new logs number their segments from the start, so no flushed position is valid any more.
-    await record.putLog(row, [
-      ...reshardTables(
-        catalog,
-        present.shards,
-        range(shards).map((shard) => partitionsOf(shard, shards)),
-      ),
-      ...relistLogFiles(catalog, disk, newDirectories),
-    ])
+    const ranges = range(shards).map((shard) => partitionsOf(shard, shards))
+    const tableEdits = reshardTables(catalog, present.shards, ranges)
+    await record.putLog(row, [...tableEdits, ...relistLogFiles(catalog, disk, newDirectories)])
   }
   for (const generation of row.retired) await removeGeneration(disk, generation)
   // An interrupted attempt may have left a newer generation that was never committed.
@@ -116,12 +113,9 @@ export function partitionsOf(shard: number, shards: number): PartitionRange {
 /** Directory of all shards' tables, relative to the data directory. */
 export const tablesDirectory = 'tables'
 
-const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
+export const tablePathOf = (tableId: string): string => `${tablesDirectory}/${tableFileName(tableId)}`
 
-const settled = (start: (done: Done) => void): Promise<void> =>
-  new Promise((resolve, reject) => {
-    start((error) => (error === undefined ? resolve() : reject(error)))
-  })
+const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
 
 /** Moves a damaged generation away and keeps its files for inspection. */
 async function quarantine(disk: Disk, generation: number): Promise<void> {

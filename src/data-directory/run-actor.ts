@@ -12,7 +12,8 @@ export class RunActor {
   readonly #record: NodeRecord
   readonly #broadcast: (message: ToThread) => void
   readonly row: ActorRow
-  #isUnsyncedRecorded: boolean
+  /** Whether the catalog durably records that unsynced writes may exist. */
+  isUnsyncedRecorded: boolean
   #recording: Promise<void> | undefined
   /**
    * Whether the files may have been rolled back, so that other nodes have later writes by this
@@ -27,12 +28,7 @@ export class RunActor {
     this.#record = record
     this.#broadcast = broadcast
     this.row = row
-    this.#isUnsyncedRecorded = record.isUnsynced
-  }
-
-  /** Whether the catalog durably records that unsynced writes may exist. */
-  get isUnsyncedRecorded(): boolean {
-    return this.#isUnsyncedRecorded
+    this.isUnsyncedRecorded = record.isUnsynced
   }
 
   /**
@@ -45,9 +41,9 @@ export class RunActor {
   }
 
   async #storeUnsynced(): Promise<void> {
-    if (this.#isUnsyncedRecorded) return
+    if (this.isUnsyncedRecorded) return
     await this.#record.recordUnsynced(Date.now())
-    this.#isUnsyncedRecorded = true
+    this.isUnsyncedRecorded = true
     this.#broadcast({ type: 'unsyncedRecorded' })
   }
 

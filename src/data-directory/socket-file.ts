@@ -17,7 +17,7 @@ export async function listenAtName(
   name: string,
   listen: (path: string) => Promise<unknown>,
 ): Promise<void> {
-  const short = shortPathOf(directory)
+  using short = shortPathOf(directory)
   try {
     // Closing a server removes the path that it was bound to, even if another store is there now.
     const path = join(short.directory, newSocketName())
@@ -30,7 +30,5 @@ export async function listenAtName(
     renameSync(path, join(short.directory, name))
   } catch (cause) {
     throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot listen in "${directory}": ${String(cause)}`, { cause })
-  } finally {
-    short.dispose()
   }
 }

@@ -3,18 +3,21 @@
  * table is read completely. A table with nothing left is renamed. Old values and deleted keys in
  * older tables may then reappear. That is why a salvage takes a new actor and logs what it removed.
  */
+
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { CatalogEdit, Logger } from '../env.ts'
 import type { HostCatalog } from '../os/catalog.ts'
 import type { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
+import { settled } from '../os/settled.ts'
+import { withFile } from '../storage/files.ts'
 import { tableIdOf } from '../storage/tables/sstable.ts'
 import { loadTables, tableFileName } from '../storage/tables/table-catalog.ts'
 import { checkTable, type TableCheck } from '../storage/tables/table-check.ts'
 import { damageEdit } from '../storage/tables/table-health.ts'
-import { type RowPart, rowEdits, statsKey } from '../storage/tables/table-manifest.ts'
-import { partitionsOf, tablesDirectory } from './reshard.ts'
+import { clip, type RowPart, rowEdits, statsKey } from '../storage/tables/table-manifest.ts'
+import { partitionsOf, tablePathOf, tablesDirectory } from './reshard.ts'
 
 /** Suffix of an abandoned table's file. The program ignores such files. */
 const asideSuffix = '.damaged'
@@ -39,17 +42,16 @@ export async function salvageTables(
       const check = checks.get(row.tableId) ?? checkFile(disk, row.tableId)
       checks.set(row.tableId, check)
       for (const finding of check.findings) {
-        const firstPartition = Math.max(row.firstPartition, finding.firstPartition)
-        const endPartition = Math.min(row.endPartition, finding.endPartition)
-        if (firstPartition >= endPartition) continue
-        remove.push({ ...row, firstPartition, endPartition })
+        const [part] = clip([row], finding)
+        if (part === undefined) continue
+        remove.push(part)
         const { records } = stats.get(row.tableId)!
         const all =
           finding.endPartition >= Limits.partitions
             ? `all of its ${records} records`
-            : `its records in partition ${firstPartition}`
+            : `its records in partition ${part.firstPartition}`
         const lost = `${finding.detail}; ${all} of shard ${shard} are lost`
-        logger.emit('salvage.skipped', { path: pathOf(row.tableId), lost })
+        logger.emit('salvage.skipped', { path: tablePathOf(row.tableId), lost })
       }
     }
     const after = before.apply({ remove, add: [] })
@@ -60,28 +62,19 @@ export async function salvageTables(
   const lost = [...checks.keys()].filter((tableId) => !named.has(tableId))
   for (const tableId of lost) edits.push({ op: 'delete', key: statsKey(tableId) })
   if (edits.length === 0) return
-  await new Promise<void>((resolve, reject) => {
-    catalog.commit(edits, (error) => (error === undefined ? resolve() : reject(error)))
-  })
+  await settled((done) => catalog.commit(edits, done))
   const present = new Set(disk.listNow(tablesDirectory))
   for (const tableId of lost) {
     if (!present.has(tableFileName(tableId))) continue
-    const path = pathOf(tableId)
-    await new Promise<void>((resolve, reject) => {
-      disk.rename(path, `${path}${asideSuffix}`, (error) => (error === undefined ? resolve() : reject(error)))
-    })
+    const path = tablePathOf(tableId)
+    await settled((done) => disk.rename(path, `${path}${asideSuffix}`, done))
     logger.emit('salvage.renamed', { path, to: `${path}${asideSuffix}` })
   }
 }
 
 function checkFile(disk: HostDisk, tableId: string): TableCheck {
   try {
-    const file = disk.openNow(pathOf(tableId))
-    try {
-      return checkTable({ file, tableId: tableIdOf(tableId), crc32: nativeCrc32, codec: zstd, throttle: () => {} })
-    } finally {
-      file.close()
-    }
+    return checkStoredTable(disk, tableId, () => {})
   } catch (error) {
     if (!(error instanceof SunwiseError)) throw error
     // Salvage removes unreadable tables too.
@@ -89,4 +82,8 @@ function checkFile(disk: HostDisk, tableId: string): TableCheck {
   }
 }
 
-const pathOf = (tableId: string): string => `${tablesDirectory}/${tableFileName(tableId)}`
+/** Reads and checks a whole table. @throws DISK_FAILED, and the errors of `throttle` */
+export function checkStoredTable(disk: HostDisk, tableId: string, throttle: (bytes: number) => void): TableCheck {
+  const options = { tableId: tableIdOf(tableId), crc32: nativeCrc32, codec: zstd, throttle }
+  return withFile(disk, tablePathOf(tableId), (file) => checkTable({ file, ...options }))
+}

@@ -1,7 +1,7 @@
 /** Validates the options with which an application makes its store a member of a cluster. */
 import { resolve } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
-import { isMemberName } from '../cluster/names.ts'
+import { isMemberName, isSiteName, siteNameRule } from '../cluster/names.ts'
 import type { CertificateFiles } from '../config.ts'
 import { parsePeerAddress } from '../transport/peer-address.ts'
 import type { EmbeddedMember } from './embedded-messages.ts'
@@ -30,6 +30,8 @@ export type MemberOptions = {
   readonly advertise?: string
   /** Human-readable name, used by `members()` and commands. Must be unique in the cluster. */
   readonly name?: string
+  /** Data centre of the node when it joins. Each site has its own replicas of every key. */
+  readonly site?: string
   /** Location of the node. Replicas of a key are in different zones if there are enough zones. */
   readonly zone?: string
   /** Share of the data relative to other members, 0.01 to 100. Default: 1. */
@@ -52,13 +54,13 @@ const weightMax = 100
 /** @internal Returns undefined if the store runs alone. @throws BAD_CONFIG */
 export function memberOf(options: MemberOptions): EmbeddedMember | undefined {
   const { peer, join = [], advertise = '', name, zone = '', weight, peerCertificates, insecure = false } = options
-  const { manualJoin: isManualJoin = false, replaces } = options
+  const { manualJoin: isManualJoin = false, replaces, site } = options
   const fail = (what: string): never => {
     throw new SunwiseError('BAD_CONFIG', `Cannot open the store as a member: ${what}`)
   }
   if (peer === undefined && join.length === 0) {
     const hasPlacement =
-      advertise !== '' || zone !== '' || weight !== undefined || isManualJoin || replaces !== undefined
+      advertise !== '' || zone !== '' || isManualJoin || [site, weight, replaces].some((each) => each !== undefined)
     return hasPlacement || peerCertificates !== undefined ? fail('give `peer` or `join`, too') : undefined
   }
   const listen =
@@ -70,6 +72,7 @@ export function memberOf(options: MemberOptions): EmbeddedMember | undefined {
   }
   if (name !== undefined && !isMemberName(name))
     fail(`name ${JSON.stringify(name)} is invalid; use letters, digits, dots, dashes or underscores`)
+  if (site !== undefined && !isSiteName(site)) fail(`site ${JSON.stringify(site)} is invalid; use ${siteNameRule}`)
   if (weight !== undefined && !(weight >= weightMin && weight <= weightMax)) {
     fail(`weight must be ${weightMin} to ${weightMax}`)
   }
@@ -86,6 +89,7 @@ export function memberOf(options: MemberOptions): EmbeddedMember | undefined {
     peers: { listen, listed: join, advertise, certificates, insecure },
     join,
     name,
+    site,
     zone,
     weight,
     isManualJoin,

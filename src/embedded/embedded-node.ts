@@ -13,7 +13,7 @@ import type { ClusterOptions } from '../node/server.ts'
 import type { CallMessage, MetadataHandlers } from '../threads/messages.ts'
 import { ThreadCalls } from '../threads/thread-calls.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
-import { formatPeerAddress } from '../transport/peer-address.ts'
+import { formatAddress } from '../transport/peer-address.ts'
 import type { EmbeddedData, EmbeddedHandlers, EmbeddedMember, FromNode, Started } from './embedded-messages.ts'
 
 assert(parentPort !== null, 'The node of an embedded store must run in a worker thread')
@@ -44,7 +44,7 @@ async function begin(data: EmbeddedData): Promise<Running> {
     const { startListeningNode } = await import('../node/server.ts')
     const server = await startListeningNode({ ...config, ...http, cluster, logger, onFatal }, true)
     const close = (): Promise<void> => server.drain(drainMs).finally(() => server.close())
-    const url = `${http.tls === undefined ? 'http' : 'https'}://${formatPeerAddress(server.address)}`
+    const url = `${http.tls === undefined ? 'http' : 'https'}://${formatAddress(server.address)}`
     return { node: server.node, member: server.member, url, close }
   }
   const isMember = cluster !== undefined

@@ -13,7 +13,7 @@ import { type Config, Limits } from '../config.ts'
 import { type LoggedEvent, loggedEvent } from '../monitoring/event-log.ts'
 import { SharedStatus } from '../node/member/shared-status.ts'
 import { requestCollection } from '../os/free-memory.ts'
-import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import { settled } from '../os/settled.ts'
 import { moduleUrl, workerOptions } from '../os/worker-options.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
 import type { Callback, DataRequests } from '../replication/requests.ts'
@@ -57,7 +57,9 @@ const pauseMs = 1
 /** Everything that refers to the store's shared memory. */
 type Attached = {
   readonly runtime: ThreadRuntime
+  /** Handles asynchronous requests. */
   readonly router: DataRequests
+  /** Reads on this thread. They block it while the disk is read. */
   readonly reads: SynchronousReads
   readonly loop: ThreadLoop
 }
@@ -66,13 +68,7 @@ export class EmbeddedStore {
   /** Undefined after `close`, so that an application that keeps the store does not keep its memory. */
   #attached: Attached | undefined
   readonly #memoryBytes: number
-  readonly nodeId: string
-  /** Address where other nodes reach this one. Undefined if the store runs alone. */
-  readonly peerAddress: string | undefined
-  /** Undefined unless the store serves HTTP. */
-  readonly url: string | undefined
-  readonly directory: PinnedDirectory
-  readonly recoveredRecords: number
+  readonly info: Omit<Started, 'init'>
   readonly counters: ClientCounters
   readonly #worker: Worker
   readonly #sharedStatus: SharedStatus | undefined
@@ -161,18 +157,13 @@ export class EmbeddedStore {
     })
   }
 
-  private constructor(worker: Worker, started: Started, { config, cluster }: EmbeddedData, log: Log) {
+  private constructor(worker: Worker, { init, ...info }: Started, { config, cluster }: EmbeddedData, log: Log) {
     this.#worker = worker
     this.#memoryBytes = config.memoryBytes
     this.#name = cluster?.name
     this.#log = log
-    this.directory = started.directory
-    this.nodeId = started.nodeId
-    this.recoveredRecords = started.recoveredRecords
-    const { init } = started
+    this.info = info
     this.counters = new ClientCounters(init.counterMemory, embeddedProtocol)
-    this.peerAddress = started.peerAddress
-    this.url = started.url
     const pool = new BytePool()
     const runtime = new ThreadRuntime(init, this.#calls, (bytes) => pool.allocate(bytes))
     const { links, bell, buckets, readers, clock } = runtime
@@ -222,22 +213,12 @@ export class EmbeddedStore {
     worker.unref()
   }
 
-  /** @throws CLOSED after `close` has ended, like `router` and `reads` */
+  /** @throws CLOSED after `close` has ended, like `parts` */
   get runtime(): ThreadRuntime {
-    return this.#parts.runtime
+    return this.parts.runtime
   }
 
-  /** Handles asynchronous requests. */
-  get router(): DataRequests {
-    return this.#parts.router
-  }
-
-  /** Reads on this thread. They block it while the disk is read. */
-  get reads(): SynchronousReads {
-    return this.#parts.reads
-  }
-
-  get #parts(): Attached {
+  get parts(): Attached {
     if (this.#attached === undefined) throw this.#failure
     return this.#attached
   }
@@ -257,7 +238,7 @@ export class EmbeddedStore {
 
   /** Moves this node's data to the other nodes. Resolves when the node is no longer a member. */
   async leave(): Promise<void> {
-    const intent = { type: 'leave', nodeIds: [this.nodeId] } as const
+    const intent = { type: 'leave', nodeIds: [this.info.nodeId] } as const
     await this.#ofMember((member, done) => member.change({ type: 'member', intent, mode: 'now' }, undefined, done))
     while (this.#sharedStatus!.memberStatus !== 'removed') {
       if (this.#failure !== undefined) throw this.#failure
@@ -266,11 +247,11 @@ export class EmbeddedStore {
   }
 
   #ofMember(sendRequest: (member: ClusterRequests, done: Callback<unknown>) => void): Promise<unknown> {
-    return new Promise((resolve, reject) => {
+    return settled((done) => {
       if (this.#failure !== undefined) throw this.#failure
       if (this.runtime.cluster === undefined)
         throw new SunwiseError('CONFLICT', 'The store is not part of a cluster; open it with `peer` or `join`')
-      sendRequest(this.runtime.cluster, (error, response) => (error === undefined ? resolve(response) : reject(error)))
+      sendRequest(this.runtime.cluster, done)
     })
   }
 
@@ -312,7 +293,7 @@ export class EmbeddedStore {
   #release(error: SunwiseError): void {
     clearInterval(this.#timer)
     this.runtime.close(error)
-    this.#parts.loop.stop()
+    this.parts.loop.stop()
     this.runtime.bell[Symbol.dispose]()
   }
 
@@ -367,7 +348,7 @@ export class EmbeddedStore {
       case 'startFailed':
         return
       default:
-        if (this.runtime.receive(message)) this.#parts.loop.schedule()
+        if (this.runtime.receive(message)) this.parts.loop.schedule()
     }
   }
 
@@ -378,7 +359,7 @@ export class EmbeddedStore {
     for (let shard = 0; shard < this.runtime.readers.length; shard++) this.runtime.localShards.shardDown(shard)
     this.#release(error)
     if (this.#failure === undefined)
-      this.#log(loggedEvent(this.#name ?? this.nodeId, 'node.failed', { error: error.message, code: error.code }))
+      this.#log(loggedEvent(this.#name ?? this.info.nodeId, 'node.failed', { error: error.message, code: error.code }))
     this.#failure ??= error
   }
 }

@@ -37,7 +37,7 @@ export class LocalBucket extends StoreBucket {
     const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
     const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
     checkKeyBytes(bytes)
-    const value = this.#embedded.reads.get(bucket.id, keyBytes, 0, bytes)
+    const value = this.#embedded.parts.reads.get(bucket.id, keyBytes, 0, bytes)
     this.#embedded.counters.call(Operation.get, undefined, 0)
     return value
   }
@@ -54,7 +54,7 @@ export class LocalBucket extends StoreBucket {
     const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
     const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
     checkKeyBytes(bytes)
-    const length = this.#embedded.reads.getInto(bucket.id, keyBytes, 0, bytes, target)
+    const length = this.#embedded.parts.reads.getInto(bucket.id, keyBytes, 0, bytes, target)
     this.#embedded.counters.call(Operation.get, undefined, 0)
     return length
   }

@@ -9,6 +9,7 @@ import {
   type OperationResult,
   type Page,
   type PageRequest,
+  type Presence,
   type ReadRequest,
   type StoreOperation,
   type TransactionRequest,
@@ -58,12 +59,12 @@ export class LocalTransport implements Transport {
         counters.call(Counted.get, error, startedAtMs)
         return error === undefined ? resolve(resultOf(found!, key)) : reject(error)
       }
-      this.embedded.router.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
+      this.embedded.parts.router.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
     })
   }
 
-  has(key: Key, request: ReadRequest): Promise<boolean> {
-    return this.get(key, request, ({ values }) => values.length > 0)
+  has(key: Key, request: ReadRequest): Promise<Presence> {
+    return this.get(key, request, ({ values, receipt }) => ({ hasValue: values.length > 0, receipt }))
   }
 
   write<Result>(
@@ -75,7 +76,7 @@ export class LocalTransport implements Transport {
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
       const options = writeOptionsOf(request)
-      this.embedded.router.mutate(
+      this.embedded.parts.router.mutate(
         this.bucket(),
         { op, key: bytesOfKey(key), value, options },
         this.#settling(Counted[op], request, resultOf, resolve, reject),
@@ -85,9 +86,9 @@ export class LocalTransport implements Transport {
 
   batch(operations: readonly StoreOperation[], request: BatchRequest): Promise<readonly OperationResult[]> {
     return new Promise((resolve, reject) => {
-      const { r, w, sloppy, durability, timeoutMs, signal } = request
+      const { r, w, durability, timeoutMs, signal } = request
       const converted = operations.map((operation) => new RouterOperation(operation) as DataOperation)
-      const options = { r, w, sloppy, durability, timeoutMs, signal }
+      const options = { r, w, durability, timeoutMs, signal }
       const bucket = this.bucket()
       checkQuorum('r', r, bucket)
       checkQuorum('w', w, bucket)
@@ -96,14 +97,14 @@ export class LocalTransport implements Transport {
         return results
       }
       const done = this.#settling(Counted.batch, request, counted, resolve, reject)
-      this.embedded.router.batch(bucket, converted, options, done)
+      this.embedded.parts.router.batch(bucket, converted, options, done)
     })
   }
 
   transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
     return new Promise((resolve, reject) => {
       const { timeoutMs, signal, idempotencyKey } = request
-      this.embedded.router.transact(
+      this.embedded.parts.router.transact(
         this.bucket(),
         operations.map((operation) => new RouterOperation(operation) as TransactOperation),
         { timeoutMs, signal, idempotencyKey },
@@ -116,7 +117,7 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const { cursor, signal: _signal, ...others } = request
       const options = { ...others, cursor: cursor as Uint8Array | undefined }
-      this.embedded.router.list(
+      this.embedded.parts.router.list(
         this.bucket(),
         options,
         this.#settling(Counted.list, request, unchanged<Page>, resolve, reject),
@@ -160,7 +161,6 @@ function writeOptionsOf(request: WriteRequest): WriteRequestOptions {
   if (request === noOptions) return noOptions
   return {
     w: request.w,
-    sloppy: request.sloppy,
     timeoutMs: request.timeoutMs,
     context: request.context === undefined ? undefined : parseContext(request.context),
     ifMatch: request.ifMatch,

@@ -78,6 +78,7 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
     join: true,
     advertise: true,
     name: true,
+    site: true,
     zone: true,
     weight: true,
     manualJoin: true,

@@ -84,8 +84,11 @@ function rightsOf({ role, buckets }: Metadata['users'][number]): string {
 /** Returns a change of the cluster in the words of its command. */
 export function describeChange(change: ClusterChange, topology: Topology): string {
   if (change.type === 'replicas') return `replicas ${change.replicationFactor}`
+  if (change.type === 'home') return `home ${change.site}${change.spans ? ' --span' : ''}`
   if (change.type !== 'member') return change.type
   const { intent } = change
+  if (intent.type === 'addSite') return `add --site ${intent.site}`
+  if (intent.type === 'removeSite') return `remove --site ${intent.site}${intent.force ? ' --force' : ''}`
   const nodes = [...topology.members, ...topology.waiting]
   const words = [intent.type === 'join' ? 'add' : intent.type]
   for (const nodeId of 'nodeId' in intent ? [intent.nodeId] : (intent.nodeIds ?? []))

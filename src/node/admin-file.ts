@@ -10,7 +10,7 @@ import type { Node } from './node.ts'
  * correct a password. So an old file undoes no later change. `joins`: the node has `--join`.
  */
 export async function applyAdminFile(node: Node, path: string, joins: boolean): Promise<void> {
-  const waitsForCluster = joins && !node.hasTopology && node.isEmpty
+  const waitsForCluster = joins && !node.record.isMember && node.isEmpty
   if (node.metadata.hasUsers && !waitsForCluster) return
   const { name, password } = await readAdminFile(path)
   await node.metadata.putFirstAdmin(name, await hashPassword(password))

@@ -37,8 +37,10 @@ export class MetadataRegistry {
   readonly #valueBytesMax: number
   readonly #changed: (metadata: ThreadMetadata) => Promise<void>
   readonly #logger: Logger
-  #stored: Metadata
-  #usersVersion = 0
+  /** The metadata, with the properties of buckets that were requested. */
+  stored: Metadata
+  /** Incremented at each change of users or tokens. */
+  usersVersion = 0
   /** Resolves when all changes so far have been stored, or have failed. */
   #queue: Promise<unknown> = Promise.resolve()
 
@@ -62,34 +64,24 @@ export class MetadataRegistry {
     this.#logger = logger
     this.#valueBytesMax = valueBytesMax
     this.#changed = changed
-    this.#stored = record.metadata()
+    this.stored = record.metadata()
   }
 
   /** The metadata as threads use it. Each bucket has the value size limit currently in force. */
   get inForce(): ThreadMetadata {
-    const { buckets, nextBucketId, users, tokens } = this.#stored
+    const { buckets, nextBucketId, users, tokens } = this.stored
     return {
-      buckets: buckets.map((bucket) => bucketInForce(bucket, this.#valueBytesMax, this.#stored.replicationFactor)),
+      buckets: buckets.map((bucket) => bucketInForce(bucket, this.#valueBytesMax, this.stored.replicationFactor)),
       bucketsBelow: nextBucketId,
       users,
       tokens,
-      usersVersion: this.#usersVersion,
+      usersVersion: this.usersVersion,
     }
-  }
-
-  /** The metadata, with the properties of buckets that were requested. */
-  get stored(): Metadata {
-    return this.#stored
   }
 
   /** Once true, this stays true. */
   get hasUsers(): boolean {
-    return this.#stored.users.length > 0
-  }
-
-  /** Incremented at each change of users or tokens. */
-  get usersVersion(): number {
-    return this.#usersVersion
+    return this.stored.users.length > 0
   }
 
   async ensureBuiltInBuckets(): Promise<void> {
@@ -111,7 +103,7 @@ export class MetadataRegistry {
       throw new SunwiseError('BAD_BUCKET', `Invalid bucket ${problem}`)
     }
     const isNamed = (bucket: { readonly name: string }): boolean => bucket.name === name
-    let [created, buckets] = [false, this.#stored.buckets]
+    let [created, buckets] = [false, this.stored.buckets]
     await this.#change(requester, (before) => {
       const after = withBucket(before, name, properties)
       created = !before.buckets.some(isNamed)
@@ -119,7 +111,7 @@ export class MetadataRegistry {
       return after
     })
     return {
-      bucket: bucketInForce(buckets.find(isNamed)!, this.#valueBytesMax, this.#stored.replicationFactor),
+      bucket: bucketInForce(buckets.find(isNamed)!, this.#valueBytesMax, this.stored.replicationFactor),
       created,
     }
   }
@@ -140,12 +132,12 @@ export class MetadataRegistry {
 
   /** Stores an admin on this node alone, before it serves or reaches a cluster. */
   async putFirstAdmin(name: string, passwordHash: string): Promise<void> {
-    const present = this.#stored
+    const present = this.stored
     const refused = await this.#apply((before) =>
       usersAfter(before, { type: 'putUser', name, role: 'admin', passwordHash }),
     )
     if (refused !== undefined) throw errorOfRefusal(refused)
-    logChanges(this.#logger, metadataEvents(present, this.#stored, undefined))
+    logChanges(this.#logger, metadataEvents(present, this.stored, undefined))
   }
 
   /** Gives the users of this node to a cluster that has none. */
@@ -168,7 +160,7 @@ export class MetadataRegistry {
 
   /** A node keeps its own users while its cluster has none, because it must never become open. */
   #usersOf(agreed: UserSet): UserSet {
-    const { users, tokens } = agreed.users.length > 0 ? agreed : this.#stored
+    const { users, tokens } = agreed.users.length > 0 ? agreed : this.stored
     return { users, tokens }
   }
 
@@ -190,14 +182,14 @@ export class MetadataRegistry {
 
   #apply(change: (before: Metadata) => Partial<Metadata> | TopologyRefusal): Promise<TopologyRefusal | undefined> {
     const result = this.#queue.then(async () => {
-      const before = this.#stored
+      const before = this.stored
       const changed = change(before)
       if (isRefusal(changed)) return changed
       const after = { ...before, ...changed }
       const hasOtherUsers = !isSameUsers(before, after)
       await this.#record.replaceMetadata(before, after)
-      this.#stored = after
-      if (hasOtherUsers) this.#usersVersion++
+      this.stored = after
+      if (hasOtherUsers) this.usersVersion++
       await this.#changed(this.inForce)
       return undefined
     })

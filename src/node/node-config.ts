@@ -1,7 +1,7 @@
 /** Completes and checks the settings of a node. */
 import { availableParallelism } from 'node:os'
 import { SunwiseError } from '../base/errors.ts'
-import { type Compression, type Config, ConfigDefaults, Limits } from '../config.ts'
+import { type Config, ConfigDefaults, Limits } from '../config.ts'
 import { machineMemoryBytes } from '../os/machine-memory.ts'
 import { realPathOf } from '../os/pinned-directory.ts'
 import { shardsCarriedBy } from '../threads/memory-plan.ts'
@@ -11,16 +11,13 @@ function defaultShards(options: Pick<Config, 'memoryBytes' | 'valueBytesMax'>): 
   return Math.max(1, Math.min(Limits.shardsMax, availableParallelism(), shardsCarriedBy(options)))
 }
 
+type Defaulted = 'segmentBytes' | 'compression' | 'scrubBytesPerSecond' | 'repairBytesPerSecond'
+
+/** The user's settings. With `shards: 0`, there is one shard per core. */
+export type ConfigOptions = Omit<Config, Defaulted> & { readonly [Name in Defaulted]?: Config[Name] | undefined }
+
 /** Adds defaults to the user's settings and checks them. @throws BAD_CONFIG */
-export function configOf(
-  options: Omit<Config, 'segmentBytes' | 'shards' | 'compression' | 'scrubBytesPerSecond' | 'repairBytesPerSecond'> & {
-    readonly shards: number
-    readonly segmentBytes?: number
-    readonly compression?: Compression | undefined
-    readonly scrubBytesPerSecond?: number | undefined
-    readonly repairBytesPerSecond?: number | undefined
-  },
-): Config {
+export function configOf(options: ConfigOptions): Config {
   const check = (isGood: boolean, what: string): void => {
     if (!isGood) throw new SunwiseError('BAD_CONFIG', `Cannot start: ${what}`)
   }

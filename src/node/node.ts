@@ -8,7 +8,6 @@
  * workers, and wait until each has recovered.
  */
 
-import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
@@ -28,6 +27,7 @@ import {
   missingLogParts,
   prepareLog,
   prepareTables,
+  randomWords,
   refuseLostCatalog,
   refuseMember,
   refuseSalvage,
@@ -40,7 +40,7 @@ import { logDirectoryOf, partitionsOf, tablesDirectory } from '../data-directory
 import { RunActor } from '../data-directory/run-actor.ts'
 import { checkTableMemory } from '../data-directory/table-memory-check.ts'
 import { salvageTables } from '../data-directory/table-salvage.ts'
-import type { Catalog, CatalogEdit } from '../env.ts'
+import type { CatalogEdit } from '../env.ts'
 import type { EventLog } from '../monitoring/event-log.ts'
 import { NodeMetrics } from '../monitoring/metrics/node-metrics.ts'
 import { StatusMonitor } from '../monitoring/status/status-monitor.ts'
@@ -50,9 +50,9 @@ import { HostClock } from '../os/clock.ts'
 import { HostDisk } from '../os/disk.ts'
 import { DiskMonitor } from '../os/disk-monitor.ts'
 import { checkPinned, type PinnedDirectory } from '../os/pinned-directory.ts'
+import { settled } from '../os/settled.ts'
 import { readResyncList } from '../replication/repair/resync-list.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
-import type { ServerCertificate } from '../server/tls-acceptor.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
 import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
 import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../storage/shard-memory.ts'
@@ -108,17 +108,24 @@ export type NodeOptions = {
   readonly onFatal: (error: SunwiseError) => void
 }
 
+type Attachment = { readonly init: ThreadInit; readonly transfer: readonly BellPort[] }
+
 const superviseMs = 500
 
 export class Node {
   readonly #options: NodeOptions
   readonly #lock: DirectoryLock
   readonly #disk: HostDisk
-  readonly #catalog: HostCatalog
-  readonly #record: NodeRecord
+  /** The member keeps its own rows here too. Only this thread writes the catalog. */
+  readonly catalog: HostCatalog
+  readonly record: NodeRecord
+  readonly directory: PinnedDirectory
+  readonly logger: EventLog
+  readonly shards: number
   identity: Identity
   readonly #actor: RunActor
   readonly #logRow: LogRow
+  readonly #budgetBytes: number
   readonly metadata: MetadataRegistry
   readonly metrics: NodeMetrics
   readonly status: StatusMonitor
@@ -129,9 +136,9 @@ export class Node {
   readonly #diskMonitor: DiskMonitor
   #slowReads = 0
   /** Seed of the hash tables in memory. */
-  readonly hashSeed = { low: randomBytes(4).readUInt32LE(), high: randomBytes(4).readUInt32LE() }
+  readonly hashSeed = randomWords()
   readonly #threads: ShardThreads
-  readonly #workers = new ShardWorkers({
+  readonly workers = new ShardWorkers({
     createMemory: (shard) => this.#createMemory(shard),
     startThread: (shard, links) => this.#startThread(shard, links),
     handlersOf: (shard) => ({
@@ -151,7 +158,11 @@ export class Node {
   #control: ControlSocket | undefined
   #pinLease: PinLease | undefined
   #isFatal = false
-  #mayLackWrites = false
+  /**
+   * Whether acknowledged writes may have been lost since the last run. This run then has a new
+   * actor.
+   */
+  readonly mayLackWrites: boolean
   #supervisor: NodeJS.Timeout | undefined
 
   private constructor(
@@ -161,21 +172,27 @@ export class Node {
     record: NodeRecord,
     identity: Identity,
     actor: ActorRow,
-    isActorKept: boolean,
+    previousActor: ActorRow | undefined,
     logRow: LogRow,
     threads: ShardThreads,
   ) {
     this.#options = options
     this.#lock = lock
+    this.directory = lock.directory
+    this.logger = options.logger
+    this.shards = logRow.shards
     this.#disk = new HostDisk(lock.directory)
-    this.#catalog = catalog
-    this.#record = record
+    this.catalog = catalog
+    this.record = record
     this.identity = identity
+    const isActorKept = previousActor?.low === actor.low && previousActor.high === actor.high
+    this.mayLackWrites = previousActor !== undefined && !isActorKept
     // Even files without a topology may be a snapshot from before this node's cluster was founded.
     // Other members may then have later writes of this actor.
     const mayBeStale = options.isMember === true && isActorKept
-    this.#actor = new RunActor(record, actor, mayBeStale, (message) => this.#workers.broadcast(message))
+    this.#actor = new RunActor(record, actor, mayBeStale, (message) => this.workers.broadcast(message))
     this.#logRow = logRow
+    this.#budgetBytes = shardBudgetOf(options.config, options)
     this.#threads = threads
     this.time = new TimeAgreement(new StoreClock(new HostClock()), catalog, options.logger)
     if (options.isMember !== true) this.time.tick(true)
@@ -184,15 +201,15 @@ export class Node {
     this.metadata = new MetadataRegistry(
       record,
       options.config.valueBytesMax,
-      (metadata) => this.#workers.setMetadata(metadata),
+      (metadata) => this.workers.setMetadata(metadata),
       options.logger,
     )
     this.metrics = new NodeMetrics(options.config.shards, () => ({
       controls: this.memories.map(({ control }) => control),
-      disk: this.#diskMonitor.space,
+      disk: this.#diskMonitor.reserve,
       isDiskStalled: this.isDiskStalled,
       memoryBytesMax: residentBytesMax(options.config.memoryBytes),
-      crashes: this.crashes,
+      crashes: this.workers.crashes,
       impacts: () => this.status.impacts(),
       droppedBroadcasts: droppedBroadcastsOf(this.#broadcastMemory),
     }))
@@ -247,9 +264,7 @@ export class Node {
       if (options.salvage) {
         await salvageTables(catalog, disk, logRow.shards, options.logger)
       }
-      const isActorKept = before?.low === actor.low && before.high === actor.high
-      node = new Node(options, lock, catalog, record, identity, actor, isActorKept, logRow, threads)
-      node.#mayLackWrites = before !== undefined && !isActorKept
+      node = new Node(options, lock, catalog, record, identity, actor, before, logRow, threads)
       await node.metadata.ensureBuiltInBuckets()
       if (config.durability !== 'sync') await node.#actor.recordUnsynced()
       await node.#startWorkers()
@@ -271,34 +286,17 @@ export class Node {
     }
   }
 
-  get directory(): PinnedDirectory {
-    return this.#lock.directory
-  }
-
-  get logger(): EventLog {
-    return this.#options.logger
-  }
-
-  get shards(): number {
-    return this.#logRow.shards
-  }
-
   get recoveredRecords(): number {
-    return this.#workers.all.reduce((sum, shard) => sum + shard.recoveredRecords, 0)
+    return this.workers.all.reduce((sum, shard) => sum + shard.recoveredRecords, 0)
   }
 
   get memories(): readonly ShardMemory[] {
-    return this.#workers.memories
+    return this.workers.memories
   }
 
   /** Whether the disk hangs or is very slow. */
   get isDiskStalled(): boolean {
-    return this.#diskMonitor.isStalled
-  }
-
-  /** Worker crashes since the start. */
-  get crashes(): number {
-    return this.#workers.crashes
+    return this.#diskMonitor.health.isStalled
   }
 
   /** Settings for the threads that listen. */
@@ -309,16 +307,16 @@ export class Node {
 
   /** Reasons to send requests to another node. Empty when all shards serve. */
   get problems(): string[] {
-    const down = this.#workers.all.filter((shard) => !shard.isUp).map((shard) => `shard ${shard.shard} is recovering`)
-    return this.#workers.isStopping ? [...down, 'the node is stopping'] : down
+    const down = this.workers.all.filter((shard) => !shard.isUp).map((shard) => `shard ${shard.shard} is recovering`)
+    return this.workers.isStopping ? [...down, 'the node is stopping'] : down
   }
 
   /**
    * Connects the front end and returns what its thread needs. `mailbox` gets all later messages.
    */
-  attachFrontEnd(mailbox: Mailbox): { readonly init: ThreadInit; readonly transfer: readonly BellPort[] } {
+  attachFrontEnd(mailbox: Mailbox): Attachment {
     assert(this.#options.frontEnd, 'The node must have been started with a front end')
-    const links = this.#workers.attachFrontEnd(mailbox)
+    const links = this.workers.attachFrontEnd(mailbox)
     return { init: this.#init(frontEndThread, links), transfer: links.map((link) => link.port!) }
   }
 
@@ -326,23 +324,16 @@ export class Node {
    * Connects an application whose store is a cluster member. Its requests go to the node thread,
    * which is the front end.
    */
-  attachApplication(mailbox: Mailbox): {
-    readonly init: ThreadInit
-    readonly transfer: readonly BellPort[]
-  } {
+  attachApplication(mailbox: Mailbox): Attachment {
     assert(this.#member !== undefined, 'The node must be a member')
-    const application = this.#workers.attachApplication(mailbox)
+    const application = this.workers.attachApplication(mailbox)
     return { init: this.#init(applicationThread, [application]), transfer: [application.port!] }
-  }
-
-  /** Whether the application of a member, if there is one, uses the latest metadata. */
-  get hasApplicationMetadata(): boolean {
-    return this.#workers.hasApplicationMetadata
   }
 
   /** Changes buckets or users, or gathers the status, for another thread. */
   async admin(request: AdminRequest): Promise<unknown> {
     if (request.op === 'metrics') return this.metrics.render()
+    if (request.op === 'setDevLink') return this.status.devLink!(request.isCut)
     const { requester } = request
     if (request.op === 'status') return this.status.gather(request.sinceMs, requester)
     if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties, requester)
@@ -355,14 +346,9 @@ export class Node {
 
   // For the cluster member (member-runner.ts).
 
-  /** The catalog, where the member keeps its own rows too. Only this thread writes it. */
-  get catalog(): Catalog {
-    return this.#catalog
-  }
-
   /** Whether the node has no data: neither log records nor tables. */
   get isEmpty(): boolean {
-    return this.recoveredRecords === 0 && this.#catalog.scan('row/').length === 0
+    return this.recoveredRecords === 0 && this.catalog.scan('row/').length === 0
   }
 
   /**
@@ -393,28 +379,10 @@ export class Node {
     for (const { control } of this.memories) Atomics.store(new Int32Array(control), ControlWord.needsNewActor, 0)
   }
 
-  /**
-   * Whether acknowledged writes may have been lost since the last run. This run then has a new
-   * actor.
-   */
-  get mayLackWrites(): boolean {
-    return this.#mayLackWrites
-  }
-
-  /** Whether the catalog has the topology of a cluster. */
-  get hasTopology(): boolean {
-    return this.#record.isMember
-  }
-
-  /** Whether the node was ever configured to join a cluster. It may not have joined yet. */
-  get isJoining(): boolean {
-    return this.#record.isJoining
-  }
-
   /** Serves HTTP in the data directory. The cluster member replaces this, to serve on this thread. */
   serveApi = async (serving: ServingInit): Promise<void> => {
     if (this.#member !== undefined) throw new SunwiseError('NOT_READY', 'The node is starting; try again')
-    await this.#workers.serveApi(serving)
+    await this.workers.serveApi(serving)
   }
 
   /** Where the member publishes its state for the workers (shared-status.ts). */
@@ -427,20 +395,10 @@ export class Node {
     return new SharedRouting(this.#member!.replicas)
   }
 
-  /** Whether the node was ever a member. If it no longer is, it was removed from its cluster. */
-  get wasMember(): boolean {
-    return this.#record.wasMember
-  }
-
-  /** Records that the node is a member. Durable when the promise resolves. */
-  recordMember(): Promise<void> {
-    return this.#record.putMember()
-  }
-
   /** Adopts the id and the key of the cluster to join. Durable when the promise resolves. */
   async joinCluster(clusterId: string, clusterKey: Uint8Array): Promise<void> {
     const identity = { ...this.identity, clusterId, clusterKey: Buffer.from(clusterKey).toString('base64') }
-    await this.#record.putJoining(identity)
+    await this.record.putJoining(identity)
     this.identity = identity
   }
 
@@ -449,91 +407,65 @@ export class Node {
     const catalogPath = `catalog/${catalogFileName}`
     return [
       ...(existsSync(join(this.directory.path, catalogPath)) ? [] : [catalogPath]),
-      ...missingLogParts(this.#catalog, this.#disk, this.#logRow),
-      ...missingTables(this.#catalog, this.#disk, tablesDirectory).map((name) => `${tablesDirectory}/${name}`),
+      ...missingLogParts(this.catalog, this.#disk, this.#logRow),
+      ...missingTables(this.catalog, this.#disk, tablesDirectory).map((name) => `${tablesDirectory}/${name}`),
     ]
   }
 
   /** @throws LOG_CORRUPT if a part of the log was deleted under the running node */
   #checkLogFiles(): void {
-    const missing = missingLogParts(this.#catalog, this.#disk, this.#logRow)
+    const missing = missingLogParts(this.catalog, this.#disk, this.#logRow)
     if (missing.length > 0) throw missingLog(this.directory.path, missing)
   }
 
   #openControl(): Promise<ControlSocket> {
-    const node = this
     const lease = new PinLease({
-      get problem() {
-        return node.problems[0]
-      },
-      get crashes() {
-        return node.crashes
-      },
+      problem: () => this.problems[0],
+      crashes: () => this.workers.crashes,
       pinShards: async () => {
         this.#checkLogFiles()
-        return await this.#workers.pin()
+        return await this.workers.pin()
       },
       // Shards that are down pin nothing, and neither do their restarted workers.
-      releaseShards: (what) => this.#workers.sendToWorkers({ type: 'release', what }),
+      releaseShards: (what) => this.workers.sendToWorkers({ type: 'release', what }),
       describe: () => ({
         identity: this.identity,
         log: this.#logRow,
         isMember: this.#member !== undefined,
-        rows: this.#catalog.scan('').filter(([key]) => isCopiedRow(key)),
+        rows: this.catalog.scan('').filter(([key]) => isCopiedRow(key)),
       }),
-      damage: () => recordedDamage(this.#catalog),
     })
     this.#pinLease = lease
     return openControlSocket(this.directory, {
       pin: () => lease.pin(),
-      damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...lease.damage()],
+      damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...recordedDamage(this.catalog)],
       serveApi: async () => {
         const { servingOf } = await import('./serving.ts')
+        const { nodeId } = this.identity
         await this.serveApi(
-          this.serving ?? {
-            ...servingOf(this.#options.config),
-            nodeId: this.identity.nodeId,
-            warnings: this.status.warnings,
-          },
+          this.serving ?? { ...servingOf(this.#options.config), nodeId, warnings: this.status.warnings },
         )
       },
     })
   }
 
-  /** See `ShardWorkers.listen`. */
-  listen(certificate: ServerCertificate | undefined): Promise<void> {
-    return this.#workers.listen(certificate)
-  }
-
-  /** Makes the workers use another certificate for new connections of clients. */
-  setCertificate(certificate: ServerCertificate): void {
-    this.#workers.setCertificate(certificate)
-  }
-
-  /**
-   * Refuses new requests. Resolves when the requests in progress have ended, or after `graceMs`.
-   */
-  drain(graceMs: number): Promise<void> {
-    return this.#workers.drain(graceMs)
-  }
-
   /** Stops cleanly: syncs all acknowledged writes, then records the clean stop in the catalog. */
   async close(): Promise<void> {
-    this.#workers.beginStop()
+    this.workers.beginStop()
     await this.#control?.close()
     // Supervision continues. Otherwise a worker that hangs now would block the stop forever.
-    const ends = await this.#workers.close()
+    const ends = await this.workers.close()
     await this.#terminateAll()
-    this.#workers.failCalls(new SunwiseError('CLOSED', 'The node has stopped'))
+    this.workers.failCalls(new SunwiseError('CLOSED', 'The node has stopped'))
     await new Promise<void>((resolve) => this.time.save(resolve))
-    if (ends !== undefined) await this.#record.recordCleanStop(this.#logRow.generation, ends)
-    await this.#catalog.close()
+    if (ends !== undefined) await this.record.recordCleanStop(this.#logRow.generation, ends)
+    await this.catalog.close()
     await this.#lock.release()
-    if (this.#workers.stopFailure !== undefined) throw this.#workers.stopFailure
+    if (this.workers.stopFailure !== undefined) throw this.workers.stopFailure
   }
 
   async #startWorkers(): Promise<void> {
-    await this.#workers.start(this.shards)
+    await this.workers.start(this.shards)
     this.status.tick()
     this.#supervisor = setInterval(() => this.#supervise(), superviseMs)
   }
@@ -541,7 +473,7 @@ export class Node {
   #createMemory(shard: number): ShardMemory {
     const { generation, segmentBytes } = this.#logRow
     const onDisk = segmentsOnDisk(this.#disk, logDirectoryOf(generation, shard), segmentBytes)
-    const memory = createShardMemory(planShard(this.#budget(), segmentBytes, onDisk))
+    const memory = createShardMemory(planShard(this.#budgetBytes, segmentBytes, onDisk))
     this.#diskMonitor.show(memory)
     if (this.#actor.mayBeStale) new Int32Array(memory.control)[ControlWord.needsNewActor] = 1
     return memory
@@ -551,21 +483,17 @@ export class Node {
     const { config, logger } = this.#options
     return new DiskMonitor({
       directory: this.directory,
-      reserveBytes: reserveBytesOf(flushBytesOf(this.#budget(), this.#logRow.segmentBytes), config.memoryBytes),
+      reserveBytes: reserveBytesOf(flushBytesOf(this.#budgetBytes, this.#logRow.segmentBytes), config.memoryBytes),
       memories: () => this.memories,
       logger,
-      catalogTimer: this.#catalog.timer,
-      probe: () => this.#workers.sendToWorkers({ type: 'probeDisk' }),
+      catalogTimer: this.catalog.timer,
+      probe: () => this.workers.sendToWorkers({ type: 'probeDisk' }),
       becameFull: () => {
         this.#pinLease?.diskIsFull()
         // The disk may be full from the start, before there is a status.
         if (this.#supervisor !== undefined) this.status.tick()
       },
     })
-  }
-
-  #budget(): number {
-    return shardBudgetOf(this.#options.config, this.#options)
   }
 
   #init(thread: number, links: readonly Link[]): ThreadInit {
@@ -594,18 +522,18 @@ export class Node {
         shard: shard.shard,
         directory: this.directory,
         logDirectory: logDirectoryOf(this.#logRow.generation, shard.shard),
-        logFiles: listedLogFiles(this.#catalog),
+        logFiles: listedLogFiles(this.catalog),
         logSecret: this.#logRow.secret,
-        budgetBytes: this.#budget(),
+        budgetBytes: this.#budgetBytes,
         memoryBytes: config.memoryBytes,
         compactionThreads: compactionThreads(),
         actor: { low: this.#actor.row.low, high: this.#actor.row.high },
         syncIntervalMs: config.syncIntervalMs,
         compression: config.compression,
         scrubBytesPerSecond: config.scrubBytesPerSecond / this.shards,
-        syncedEnd: this.#record.cleanEnds(this.#logRow.generation)?.[shard.shard],
+        syncedEnd: this.record.cleanEnds(this.#logRow.generation)?.[shard.shard],
         tables: this.#tablesOf(shard.shard),
-        resyncList: readResyncList(this.#catalog).filter((each) => shardOfPartition(each, this.shards) === shard.shard),
+        resyncList: readResyncList(this.catalog).filter((each) => shardOfPartition(each, this.shards) === shard.shard),
         serving: this.#options.listensItself === true ? undefined : this.serving,
       },
     }
@@ -613,7 +541,7 @@ export class Node {
   }
 
   #tablesOf(shard: number): ShardInit['tables'] {
-    const { rows, stats, ...others } = loadTables(this.#catalog, shard, partitionsOf(shard, this.shards))
+    const { rows, stats, ...others } = loadTables(this.catalog, shard, partitionsOf(shard, this.shards))
     return { rows: rows.rows, stats: [...stats.values()], ...others }
   }
 
@@ -633,11 +561,10 @@ export class Node {
   }
 
   #runJob(kind: string, input: unknown): Promise<unknown> {
-    return new Promise((resolve, reject) =>
+    return settled((done) =>
       this.#jobs.run(kind, input, (error, output) => {
         this.#diskMonitor.jobEnded(error)
-        if (error === undefined) resolve(output)
-        else reject(error)
+        done(error, output)
       }),
     )
   }
@@ -650,7 +577,7 @@ export class Node {
     const response = Promise.withResolvers<readonly string[]>()
     const commit = (): Promise<void> =>
       new Promise((resolve) => {
-        commitTables(this.#catalog, this.shards, shard, edits, unnamed, (error, orphans) => {
+        commitTables(this.catalog, this.shards, shard, edits, unnamed, (error, orphans) => {
           resolve()
           // Whether the rows were written is unknown until the catalog is reopened. A shard cannot
           // safely assume either outcome.
@@ -676,7 +603,7 @@ export class Node {
     this.#diskMonitor.tick()
     this.metrics.tick(nowMs)
     this.status.tick()
-    this.#workers.checkHangs(nowMs)
+    this.workers.checkHangs(nowMs)
   }
 
   /** Sets the rate of background jobs according to how much they delay requests. */
@@ -684,7 +611,7 @@ export class Node {
     let debt = 0
     let lateMs = 0
     let slowReads = 0
-    for (const { memory, isUp } of this.#workers.all) {
+    for (const { memory, isUp } of this.workers.all) {
       if (!isUp) continue
       const control = new Int32Array(memory.control)
       debt = Math.max(debt, Atomics.load(control, ControlWord.debtPermille) / 1000)
@@ -706,19 +633,19 @@ export class Node {
   }
 
   #fatal(cause: unknown): void {
-    if (this.#isFatal || this.#workers.isStopping) return
+    if (this.#isFatal || this.workers.isStopping) return
     this.#isFatal = true
     clearInterval(this.#supervisor)
     const error = checkPinned(this.directory) ?? workerFailure(cause)
     void this.#terminateAll().finally(() => {
       this.#options.onFatal(error)
-      this.#workers.failCalls(error)
+      this.workers.failCalls(error)
     })
   }
 
   async #terminateAll(): Promise<void> {
     clearInterval(this.#supervisor)
-    await Promise.all([this.#workers.terminate(), this.#jobs.close(), this.#diskMonitor.close()])
+    await Promise.all([this.workers.terminate(), this.#jobs.close(), this.#diskMonitor.close()])
     await this.#tablesCommitted
   }
 }

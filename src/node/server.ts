@@ -4,8 +4,8 @@
  * thread, becomes the node thread.
  */
 import { setFlagsFromString } from 'node:v8'
-import type { Compression, Durability } from '../config.ts'
 import type { EventLog } from '../monitoring/event-log.ts'
+import type { DevLinkControl } from '../monitoring/status/status-monitor.ts'
 import { probeBinds } from '../os/address.ts'
 import { listenersOf } from '../server/protocols.ts'
 import { limitMainHeap } from '../threads/heap-limits.ts'
@@ -21,41 +21,30 @@ import type { MemberSettings } from './member/member-lifecycle.ts'
 import type { MemberRunner, MemberRunnerOptions, OpenPeers } from './member/member-runner.ts'
 import type { MemberStatus } from './member/shared-status.ts'
 import { Node } from './node.ts'
-import { configOf } from './node-config.ts'
+import { type ConfigOptions, configOf } from './node-config.ts'
 import { servingOf } from './serving.ts'
 
-export type ServerOptions = ClientSecurity & {
-  readonly directory: string
-  readonly http: { readonly host: string; readonly port: number }
-  /** Address for Redis clients. If left out, the server serves none. */
-  readonly redis?: ServerOptions['http'] | undefined
-  /** 0: one per core. */
-  readonly shards: number
-  readonly memoryBytes: number
-  readonly durability: Durability
-  readonly syncIntervalMs: number
-  readonly valueBytesMax: number
-  readonly compression?: Compression | undefined
-  /**
-   * Rate at which tables are checked for damage, bytes per second. Default 4 MiB, 0 for no checks.
-   */
-  readonly scrubBytesPerSecond?: number | undefined
-  /** Maximum rate of repair traffic between replicas, bytes per second. Default 32 MiB. */
-  readonly repairBytesPerSecond?: number | undefined
-  /** File with the first admin (admin-file.ts). */
-  readonly adminFile?: string | undefined
-  /** Names that clients may send as Host, besides localhost and the server's address. */
-  readonly allowedHosts?: readonly string[] | undefined
-  /** Time for the warm-up (http/warm-up.ts), during which `/readyz` returns 503. Default: 0. */
-  readonly warmUpMs?: number | undefined
-  /** Makes the node a cluster member. If left out, the node serves alone. */
-  readonly cluster?: ClusterOptions | undefined
-  /** Keeps the readable part of a damaged log, under a new actor. */
-  readonly salvage?: boolean | undefined
-  readonly logger: EventLog
-  /** Called at most once, when the server can no longer serve. */
-  readonly onFatal: (error: Error) => void
-}
+export type ServerOptions = ClientSecurity &
+  ConfigOptions & {
+    readonly http: { readonly host: string; readonly port: number }
+    /** Address for Redis clients. If left out, the server serves none. */
+    readonly redis?: ServerOptions['http'] | undefined
+    /** File with the first admin (admin-file.ts). */
+    readonly adminFile?: string | undefined
+    /** Names that clients may send as Host, besides localhost and the server's address. */
+    readonly allowedHosts?: readonly string[] | undefined
+    /** Time for the warm-up (http/warm-up.ts), during which `/readyz` returns 503. Default: 0. */
+    readonly warmUpMs?: number | undefined
+    /** Makes the node a cluster member. If left out, the node serves alone. */
+    readonly cluster?: ClusterOptions | undefined
+    /** Keeps the readable part of a damaged log, under a new actor. */
+    readonly salvage?: boolean | undefined
+    /** Only for the nodes of `dev --sites`. */
+    readonly devLink?: DevLinkControl | undefined
+    readonly logger: EventLog
+    /** Called at most once, when the server can no longer serve. */
+    readonly onFatal: (error: Error) => void
+  }
 
 export type ClusterOptions = MemberSettings & {
   /** Opens the address where other nodes reach this one. */
@@ -97,6 +86,8 @@ export function startServer(options: ServerOptions): Promise<RunningServer> {
   // After one burst, V8 would allocate all later request objects in the old generation, where they
   // keep garbage alive. The embedded library does not set this, because it does not own its process.
   setFlagsFromString('--no-allocation-site-pretenuring')
+  // A member has more kinds of operations (batch/operation.ts) than the four that V8 would inline.
+  setFlagsFromString('--max-valid-polymorphic-map-count=16')
   if (options.cluster !== undefined) limitMainHeap(options.memoryBytes)
   return startListeningNode(options, false)
 }
@@ -123,6 +114,7 @@ export async function startListeningNode(
       allowedHosts: options.allowedHosts ?? [],
       allowsOpenStore: allowsOpenStore(options),
       warmUpMs: options.warmUpMs ?? 0,
+      hasDevLink: options.devLink !== undefined,
     }),
     listensItself,
     frontEnd: isEmbedded || options.cluster !== undefined,
@@ -133,7 +125,8 @@ export async function startListeningNode(
   })
   if (certificate !== undefined) node.metrics.clientCertificateExpiryMs = certificate.expiryMs
   node.status.http = { scheme: certificate === undefined ? 'http' : 'https', host, port }
-  node.status.redis = listeners.find(({ protocol }) => protocol === 'redis')
+  node.status.redis = redis
+  node.status.devLink = options.devLink
   let member: MemberRunner | undefined
   let stopWatching: (() => void) | undefined
   const isLocked = (): boolean => !allowsOpenStore(options) && !node.metadata.hasUsers
@@ -151,7 +144,7 @@ export async function startListeningNode(
       const { MemberRunner } = await import('./member/member-runner.ts')
       member = await MemberRunner.start({ ...cluster, initCommand, node, config, onFatal })
     }
-    const serving = listensItself ? member! : node
+    const serving = listensItself ? member! : node.workers
     await serving.listen(certificate?.current())
     stopWatching = certificate?.watch((changed) => serving.setCertificate(changed))
     member?.joined.then(
@@ -177,7 +170,7 @@ export async function startListeningNode(
       return member?.memberStatus
     },
     drain: async (graceMs) => {
-      await Promise.all([member?.drain(graceMs), node.drain(graceMs)])
+      await Promise.all([member?.drain(graceMs), node.workers.drain(graceMs)])
     },
     close: async () => {
       stopWatching?.()

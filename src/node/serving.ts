@@ -17,6 +17,7 @@ export function servingOf(config: Config, settings: Partial<Serving> = {}): Serv
     allowsOpenStore: true,
     loginMemory: createLoginMemory(),
     warmUpMs: 0,
+    hasDevLink: false,
     ...settings,
   }
 }

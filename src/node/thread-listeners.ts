@@ -143,6 +143,9 @@ function servicesOf(
     health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings, shedsClients },
     status: (sinceMs, requester, done) => runtime.adminCalls.send({ op: 'status', sinceMs, requester }, done),
     metrics: () => runtime.metrics(),
+    setDevLink: serving.hasDevLink
+      ? (isCut, done) => runtime.adminCalls.send({ op: 'setDevLink', isCut }, done)
+      : undefined,
     version,
     nodeId: serving.nodeId,
     allowedHosts: serving.allowedHosts,

@@ -28,19 +28,20 @@
  * (directory-lock.ts).
  */
 
-import { closeSync, existsSync, fstatSync, fsyncSync, mkdirSync, openSync, renameSync, rmSync } from 'node:fs'
+import { closeSync, existsSync, fstatSync, mkdirSync, openSync, renameSync, rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import type { RootDatabase } from 'lmdb'
 import { assert } from '../base/assert.ts'
-import { otherFormat, SunwiseError } from '../base/errors.ts'
+import { otherFormat, reasonOf, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../env.ts'
 import { catalogFileName, checkCatalogFile, readUsedPages } from './catalog-file.ts'
-import { diskError, zeroFill } from './disk.ts'
+import { diskError, syncDirectoryNow, zeroFill } from './disk.ts'
 import { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
 import { crc32 } from './native-codecs.ts'
+import { settled } from './settled.ts'
 
 const require = createRequire(import.meta.url)
 
@@ -157,6 +158,10 @@ export class HostCatalog implements Catalog {
     closeSync(this.#descriptor)
   }
 
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
   async #run(): Promise<void> {
     for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
       const call = this.timer.begin(Limits.diskSlowBulkMs)
@@ -178,7 +183,7 @@ export class HostCatalog implements Catalog {
       await applyEdits(this.#database, edits)
       return undefined
     } catch (error) {
-      const message = `Cannot commit to the catalog "${this.#directory}": ${messageOf(error)}; restart the node`
+      const message = `Cannot commit to the catalog "${this.#directory}": ${reasonOf(error)}; restart the node`
       this.#failure = new SunwiseError('DISK_FAILED', message, { cause: error })
       return this.#failure
     }
@@ -231,7 +236,7 @@ export class HostCatalog implements Catalog {
 
   #readError(error: unknown): SunwiseError {
     if (error instanceof SunwiseError) return error
-    const message = `Cannot read the catalog "${this.#directory}": ${messageOf(error)}; restart the node`
+    const message = `Cannot read the catalog "${this.#directory}": ${reasonOf(error)}; restart the node`
     return new SunwiseError('DISK_FAILED', message, { cause: error })
   }
 }
@@ -258,10 +263,6 @@ function corrupt(directory: string, why: string): SunwiseError {
   return new SunwiseError('CATALOG_CORRUPT', `Cannot use the catalog "${directory}": ${why}`)
 }
 
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
-}
-
 function openEnvironment(directory: string): RootDatabase<Buffer, string> {
   // Load LMDB only now, while the shard threads load their code. Its ES module consists of many
   // files and would take 40 ms longer.
@@ -278,7 +279,7 @@ function openEnvironment(directory: string): RootDatabase<Buffer, string> {
     for (const name of [catalogFileName, 'lock.mdb']) inheritOwner(join(directory, name))
     return database
   } catch (cause) {
-    throw new SunwiseError('CATALOG_CORRUPT', `Cannot open the catalog "${directory}": ${messageOf(cause)}`, { cause })
+    throw new SunwiseError('CATALOG_CORRUPT', `Cannot open the catalog "${directory}": ${reasonOf(cause)}`, { cause })
   }
 }
 
@@ -318,23 +319,12 @@ async function createCatalog(directory: string): Promise<void> {
   } finally {
     await database.close()
   }
-  syncDirectory(unfinished)
+  syncDirectoryNow(unfinished)
   renameSync(unfinished, directory)
-  syncDirectory(dirname(directory))
-}
-
-function syncDirectory(directory: string): void {
-  const descriptor = openSync(directory, 'r')
-  try {
-    fsyncSync(descriptor)
-  } finally {
-    closeSync(descriptor)
-  }
+  syncDirectoryNow(dirname(directory))
 }
 
 /** Extends a file with synced zeros to at least `bytes`. The file is unchanged after an error. */
 function extendFile(descriptor: number, bytes: number): Promise<void> {
-  return new Promise((resolve, reject) => {
-    zeroFill(descriptor, bytes, (error) => (error === undefined ? resolve() : reject(error)))
-  })
+  return settled((done) => zeroFill(descriptor, bytes, done))
 }

@@ -2,6 +2,7 @@
  * Implements `Clock` with the clocks of the system. All threads of a process share the same
  * monotonic time, so deadlines can travel with commands between threads.
  */
+import { performance } from 'node:perf_hooks'
 import type { EpochMs, MonotonicMs } from '../base/ids.ts'
 import type { Clock } from '../env.ts'
 

@@ -29,9 +29,9 @@ export type DiskMonitorOptions = {
 
 export class DiskMonitor {
   readonly #options: DiskMonitorOptions
-  readonly #reserve: DiskReserve
+  readonly reserve: DiskReserve
   #wasFull = false
-  readonly #health = new DiskHealth()
+  readonly health = new DiskHealth()
   /** Copies of the memory of all disk timers, as of the last tick. */
   #timers: readonly Int32Array[] = []
   /** Number of DISK_FULL errors in each shard's log, as of the last tick. */
@@ -48,36 +48,23 @@ export class DiskMonitor {
       report: (error: SunwiseError) =>
         logger.emit('node.error', { what: 'Cannot monitor or reserve disk space', error: error.message }),
     }
-    this.#reserve = new DiskReserve(reserveOptions, performance.now())
-  }
-
-  get space(): Pick<DiskReserve, 'isFull' | 'freeBytes' | 'reserveBytes'> {
-    return this.#reserve
-  }
-
-  get isFull(): boolean {
-    return this.#reserve.isFull
-  }
-
-  /** Whether the disk hangs or is very slow. */
-  get isStalled(): boolean {
-    return this.#health.isStalled
+    this.reserve = new DiskReserve(reserveOptions, performance.now())
   }
 
   /** Writes the disk's state into the memory of a new shard. */
   show({ control }: ShardMemory): void {
-    writeDiskState(new Int32Array(control), this.#reserve)
+    writeDiskState(new Int32Array(control), this.reserve)
   }
 
   /** Updates the free space after a job, before the next one starts. */
   jobEnded(error: SunwiseError | undefined): void {
     if (error?.code === 'DISK_FULL') this.onDiskFull()
-    else this.#reserve.tick(performance.now())
+    else this.reserve.tick(performance.now())
   }
 
   /** Records a DISK_FULL error, which is more reliable than the number of free bytes. */
   onDiskFull(): void {
-    this.#reserve.onDiskFull(performance.now())
+    this.reserve.onDiskFull(performance.now())
   }
 
   /** Must be called twice a second. */
@@ -90,11 +77,11 @@ export class DiskMonitor {
       this.#met[shard] = met
     }
     if (hasMet) this.onDiskFull()
-    else this.#reserve.tick(performance.now())
+    else this.reserve.tick(performance.now())
   }
 
   close(): Promise<void> {
-    return new Promise((resolve) => this.#reserve.close(resolve))
+    return new Promise((resolve) => this.reserve.close(resolve))
   }
 
   #sampleSpeed(): void {
@@ -102,9 +89,9 @@ export class DiskMonitor {
     const before = this.#timers
     const shared = [catalogTimer.words, ...memories().map(({ control }) => diskTimerWordsOf(control))]
     this.#timers = shared.map((words) => words.slice())
-    this.#health.sample(before.some((words, index) => hadSlowCall(words, this.#timers[index]!)))
+    this.health.sample(before.some((words, index) => hadSlowCall(words, this.#timers[index]!)))
     // Requests for probes would pile up at a thread that is blocked.
-    if (this.#health.needsProbe && !this.#timers.some(isBlockedOnDisk)) probe()
+    if (this.health.needsProbe && !this.#timers.some(isBlockedOnDisk)) probe()
   }
 
   /** Returns an upper estimate: the data in memory and in tables, plus the log of this run. */

@@ -38,7 +38,7 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { assert } from '../base/assert.ts'
-import { SunwiseError } from '../base/errors.ts'
+import { reasonOf, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { Disk, DiskFile, Done, ReadDone } from '../env.ts'
 import { DiskTimer } from './disk-timer.ts'
@@ -71,8 +71,7 @@ export function diskError(action: string, path: string, error: unknown): Sunwise
     const message = `Cannot ${action} "${path}": this process has no free file descriptor (${code}); close connections, or raise the limit (ulimit -n)`
     return new SunwiseError('OVERLOADED', message, { outcome: 'none', cause: error })
   }
-  const detail = error instanceof Error ? error.message : String(error)
-  return new SunwiseError('DISK_FAILED', `Cannot ${action} "${path}": ${detail}`, { cause: error })
+  return new SunwiseError('DISK_FAILED', `Cannot ${action} "${path}": ${reasonOf(error)}`, { cause: error })
 }
 
 /**
@@ -411,7 +410,7 @@ function closeQuietly(descriptor: number): void {
   }
 }
 
-function syncDirectoryNow(full: string): void {
+export function syncDirectoryNow(full: string): void {
   const descriptor = openSync(full, modes.O_RDONLY | modes.O_DIRECTORY)
   try {
     fsyncSync(descriptor)
@@ -427,7 +426,7 @@ function syncDirectoryNow(full: string): void {
 const inlineBytesMax = 512 * 1024
 class HostFile implements DiskFile {
   readonly path: string
-  readonly #descriptor: number
+  readonly handle: number
   readonly #disk: HostDisk
   #failure: SunwiseError | undefined
   #isClosed = false
@@ -438,14 +437,14 @@ class HostFile implements DiskFile {
 
   constructor(path: string, descriptor: number, disk: HostDisk) {
     this.path = path
-    this.#descriptor = descriptor
+    this.handle = descriptor
     this.#disk = disk
   }
 
   sizeNow(): number {
     this.#checkOpen()
     try {
-      return fstatSync(this.#descriptor).size
+      return fstatSync(this.handle).size
     } catch (error) {
       throw diskError('inspect', this.path, error)
     }
@@ -454,7 +453,7 @@ class HostFile implements DiskFile {
   readNow(buffer: Uint8Array, start: number, end: number, at: number): number {
     this.#checkRange(buffer, start, end, at)
     try {
-      return readFully(this.#descriptor, buffer, start, end, at)
+      return readFully(this.handle, buffer, start, end, at)
     } catch (error) {
       throw diskError('read', this.path, error)
     }
@@ -463,7 +462,7 @@ class HostFile implements DiskFile {
   read(buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void {
     this.#checkRange(buffer, start, end, at)
     this.#inFlight++
-    new RangeRead(this.#descriptor, buffer, start, end, at, (cause, bytes) => {
+    new RangeRead(this.handle, buffer, start, end, at, (cause, bytes) => {
       const error = cause === undefined ? undefined : diskError('read', this.path, cause)
       this.#onCompleted()
       done(error, bytes)
@@ -478,7 +477,7 @@ class HostFile implements DiskFile {
     timer.beginBlocking()
     try {
       while (next < end) {
-        const count = writeSync(this.#descriptor, buffer, next, end - next, at + next - start)
+        const count = writeSync(this.handle, buffer, next, end - next, at + next - start)
         if (count === 0) throw new Error('The system call wrote 0 bytes')
         next += count
       }
@@ -506,7 +505,7 @@ class HostFile implements DiskFile {
     }
     const more = (): void => {
       if (next === end) return finish(undefined)
-      write(this.#descriptor, buffer, next, end - next, at + next - start, (error, count) => {
+      write(this.handle, buffer, next, end - next, at + next - start, (error, count) => {
         if (error !== null) return finish(error)
         if (count === 0) return finish(new Error('The system call wrote 0 bytes'))
         next += count
@@ -514,10 +513,6 @@ class HostFile implements DiskFile {
       })
     }
     more()
-  }
-
-  get handle(): number {
-    return this.#descriptor
   }
 
   syncNow(): void {
@@ -531,7 +526,7 @@ class HostFile implements DiskFile {
   #syncInline(): void {
     this.#disk.timer.beginBlocking()
     try {
-      fdatasyncSync(this.#descriptor)
+      fdatasyncSync(this.handle)
     } catch (cause) {
       this.#recordSync(cause)
     }
@@ -554,7 +549,7 @@ class HostFile implements DiskFile {
     }
     this.#inFlight++
     const call = timer.begin(isSmall ? Limits.diskSlowMs : Limits.diskSlowBulkMs)
-    fdatasync(this.#descriptor, (cause) => {
+    fdatasync(this.handle, (cause) => {
       timer.end(call)
       if (isSmall) syncPolicy.add(performance.now() - startMs, false)
       if (cause !== null) this.#recordSync(cause)
@@ -570,7 +565,7 @@ class HostFile implements DiskFile {
     this.#isClosed = true
     if (this.#inFlight > 0) return
     try {
-      closeSync(this.#descriptor)
+      closeSync(this.handle)
     } catch (error) {
       throw final(diskError('close', this.path, error))
     }
@@ -588,7 +583,7 @@ class HostFile implements DiskFile {
   /** Ends a pool operation. The last one after `close` closes the descriptor. */
   #onCompleted(): void {
     this.#inFlight--
-    if (this.#isClosed && this.#inFlight === 0) closeQuietly(this.#descriptor)
+    if (this.#isClosed && this.#inFlight === 0) closeQuietly(this.handle)
   }
 
   #recordWrite(cause: unknown): SunwiseError {

@@ -30,23 +30,19 @@ export class InlineSyncPolicy {
   #count = 0
   #slow = 0
   #fast = 0
-  #isInline = true
-  #patience = patienceMin
-
   /** Whether the next sync should run inline. An unknown disk counts as fast. */
-  get isInline(): boolean {
-    return this.#isInline
-  }
+  isInline = true
+  #patience = patienceMin
 
   /** Records the duration of a sync. `wasInline` says how it ran. */
   add(durationMs: number, wasInline: boolean): void {
-    if (wasInline !== this.#isInline) return
+    if (wasInline !== this.isInline) return
     const position = this.#count % durationsKept
     if (this.#count >= durationsKept) this.#recordDuration(this.#latestMs[position]!, -1)
     this.#latestMs[position] = durationMs
     this.#recordDuration(durationMs, 1)
     this.#count++
-    if (this.#isInline ? this.#slow > 1 : this.#mayTryAgain()) this.#change()
+    if (this.isInline ? this.#slow > 1 : this.#mayTryAgain()) this.#change()
   }
 
   #recordDuration(durationMs: number, change: number): void {
@@ -59,10 +55,10 @@ export class InlineSyncPolicy {
   }
 
   #change(): void {
-    if (this.#isInline) {
+    if (this.isInline) {
       this.#patience = this.#count >= lastingSyncs ? patienceMin : Math.min(patienceMax, 2 * this.#patience)
     }
-    this.#isInline = !this.#isInline
+    this.isInline = !this.isInline
     this.#count = 0
     this.#slow = 0
     this.#fast = 0

@@ -2,7 +2,9 @@
  * Creates directories. Node's own recursive mkdir loops forever on file systems that report ENOENT
  * below an existing directory, as /proc does.
  */
+
 import { existsSync, mkdirSync, statSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { inheritOwner } from './file-owner.ts'
 
@@ -24,6 +26,11 @@ export function makeDirectories(path: string, mode: number): void {
 export function existingParent(path: string): string {
   const parent = dirname(resolve(path))
   return existsSync(parent) || parent === dirname(parent) ? parent : existingParent(parent)
+}
+
+export async function syncDirectory(path: string): Promise<void> {
+  await using directory = await open(path)
+  await directory.sync()
 }
 
 function isDirectory(path: string): boolean {

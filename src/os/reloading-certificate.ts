@@ -8,7 +8,7 @@ import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls'
-import { SunwiseError } from '../base/errors.ts'
+import { reasonOf, SunwiseError } from '../base/errors.ts'
 import { type KeyPairFiles, Limits } from '../config.ts'
 import type { Clock, Logger } from '../env.ts'
 
@@ -207,8 +207,7 @@ function load({ files, tls, problemOf }: ReloadingCertificateOptions, pem: Pem):
     if (problem !== undefined) throw new Error(problem)
     return { options, context: createSecureContext(options), own }
   } catch (error) {
-    const why = error instanceof Error ? error.message : String(error)
-    const message = `Cannot use the certificate "${files.certificate}" with the key "${files.key}": ${why}`
+    const message = `Cannot use the certificate "${files.certificate}" with the key "${files.key}": ${reasonOf(error)}`
     throw new SunwiseError('BAD_CONFIG', message, { cause: error })
   }
 }

@@ -26,7 +26,7 @@ export class Collection {
   #decoded: Map<string, string> | undefined
   /** The value was stored without an index. Its first edit turns all fields into changes. */
   #needsIndex: boolean
-  #size: number
+  size: number
   #jsonBytes: number
 
   /** If `stored` is undefined, the collection is empty. @throws Refusal */
@@ -36,13 +36,9 @@ export class Collection {
     this.#index = new CollectionIndex(type, stored ?? noBytes, work)
     const { count, json } = this.#index
     this.#needsIndex = stored !== undefined && count === 0
-    this.#size = this.#needsIndex ? this.#decode().size : count
+    this.size = this.#needsIndex ? this.#decode().size : count
     // The closing bracket takes the place of the last entry's comma.
     this.#jsonBytes = count === 0 ? 1 : json.length
-  }
-
-  get size(): number {
-    return this.#size
   }
 
   /** @throws Refusal */
@@ -84,7 +80,7 @@ export class Collection {
       this.#needsIndex = false
       all.apply()
     }
-    return this.#planFrom(this.#size, edit)
+    return this.#planFrom(this.size, edit)
   }
 
   #planFrom(sizeBefore: number, edit: Edit): ReturnType<Collection['plan']> {
@@ -111,7 +107,7 @@ export class Collection {
       planned.push([field, { name, rank, start, end, entry, isAppended, value }, existed])
     }
     const apply = (): void => {
-      this.#size = size
+      this.size = size
       this.#jsonBytes = bytes
       for (const [field, change, existed] of planned) {
         if (!existed) this.#changes.delete(field)

@@ -9,6 +9,7 @@ import { Limits, transactionBytesMax } from '../config.ts'
 import { isReservedKey } from '../shard/strong/reserved-keys.ts'
 import type { Ballot } from '../versions/ballot.ts'
 import { withoutIndex } from '../versions/collection-format.ts'
+import { contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
 import { etagOfText } from '../versions/strong/key-metadata.ts'
 import { acksNeeded, checkLevel } from './quorum.ts'
@@ -256,6 +257,7 @@ function checkListPrefix(prefix: Uint8Array): SunwiseError | undefined {
  * Allows visible ASCII and spaces, as in an HTTP header, so that the type can be sent back in one.
  */
 function checkContentType(contentType: string): SunwiseError | undefined {
+  if (contentTypeCodeOf(contentType) !== contentTypeSpelledOut) return undefined
   let isPlain = contentType.length <= Limits.contentTypeBytesMax && contentType.trim() === contentType
   for (let index = 0; index < contentType.length && isPlain; index++) {
     const code = contentType.charCodeAt(index)

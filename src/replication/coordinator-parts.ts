@@ -10,6 +10,7 @@ import type { HintSink } from './replica/replica.ts'
 import type { Routes } from './replica/routes.ts'
 import type { Routing } from './replica/routing.ts'
 import type { ResolvedBucket } from './requests.ts'
+import type { SiteLinks } from './site-links.ts'
 import type { Promises } from './strong/promises.ts'
 
 export type CoordinatorOptions = {
@@ -37,6 +38,7 @@ export type CoordinatorParts = CoordinatorOptions & {
   readonly actors: ActorRegistry
   readonly budget: ByteBudget
   readonly pauses: PauseGuard
+  readonly siteLinks: Pick<SiteLinks, 'send'>
   /** Returns why a new request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined
 }

@@ -47,9 +47,16 @@ import { OversizedKeys } from './repair/oversized-keys.ts'
 import { RepairBudget } from './repair/repair-budget.ts'
 import { RepairTracker } from './repair/repair-tracker.ts'
 import { ReplicaManager } from './repair/replica-manager.ts'
-import { type GatheredReports, type NodeDescription, type ReportRequest, Reports } from './repair/reports.ts'
+import {
+  type GatheredReports,
+  type NodeDescription,
+  type ReportRequest,
+  Reports,
+  type SiteLag,
+} from './repair/reports.ts'
 import { ResyncList } from './repair/resync-list.ts'
 import { RollbackCheck } from './repair/rollback-check.ts'
+import { SiteLags } from './repair/site-lags.ts'
 import { StabilityRounds, type StabilityRoundsOptions } from './repair/stability-rounds.ts'
 import { Transfers } from './repair/transfers.ts'
 import { EntryServer } from './replica/entry-server.ts'
@@ -207,6 +214,7 @@ export class ClusterMember {
   readonly replicaManager: ReplicaManager
   readonly #resyncList: ResyncList
   readonly backlogs: Backlogs
+  readonly #siteLags: SiteLags
   #isFounding = false
   readonly #options: ClusterMemberOptions
   readonly #server: ReplicaServer
@@ -229,8 +237,6 @@ export class ClusterMember {
   /** Since when barred voters block changes. Undefined: they do not. */
   #barredSinceMs: number | undefined
   #quietTicks = 0
-  /** Ticks since the latest write to this node's replicas. */
-  #unchangedTicks = 0
   /** Number of messages from peers that could not be decoded. */
   malformed = 0
 
@@ -372,7 +378,6 @@ export class ClusterMember {
       localShards: this.localShards,
       holdersOf: (partition) => this.replicaManager.holdersOf(partition),
       isAlive: (other) => this.isAlive(other),
-      isIdle: () => this.isIdle || this.#unchangedTicks >= quietTicksMin,
       pauseMs: options.stabilityPauseMs,
       onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),
     })
@@ -390,6 +395,7 @@ export class ClusterMember {
       credit,
       repairFirst,
       leader: this.coordinator.leader,
+      relays: this.coordinator.relays,
     })
     const liveBuckets = (): Iterable<ResolvedBucket> => this.#buckets.values()
     const isOnResyncList = (partition: number): boolean => this.#resyncList.has(partition)
@@ -457,13 +463,20 @@ export class ClusterMember {
       replicaManager: this.replicaManager,
       moves: this.#moves,
     })
+    this.#siteLags = new SiteLags({
+      ...common,
+      hints,
+      links: this.coordinator.siteLinks,
+      replicaManager: this.replicaManager,
+      hasRestarted: this.topologyLog.topology !== undefined,
+    })
     this.reports = new Reports({
       self: nodeId,
       calls: this.calls,
       report: ({ startsRepair, sinceMs }) => {
         if (startsRepair === true) this.backlogs.repairAll()
         const description = options.describe?.(sinceMs) ?? noDescription
-        return { ...description, epoch: routing().epoch, backlogs: this.backlogs.list() }
+        return { ...description, epoch: routing().epoch, backlogs: this.backlogs.list(), lags: this.siteLags() }
       },
       send: (to, bytes) => this.#peers.send(to, Channel.reports, bytes),
     })
@@ -532,7 +545,7 @@ export class ClusterMember {
 
   /** Number of unfinished requests, including completed writes that still wait for replicas. */
   get pendingCount(): number {
-    return this.coordinator.pendingCount + this.#lists.pendingCount
+    return this.coordinator.pendingCount + this.coordinator.siteLinks.pendingCount + this.#lists.pendingCount
   }
 
   /** Whether any work is left that advances on ticks. */
@@ -640,6 +653,11 @@ export class ClusterMember {
     this.reports.gather([...alive, ...waiting.map(({ nodeId }) => nodeId)], request, done)
   }
 
+  /** Returns how far each other site is behind the writes of this node. Requires a topology. */
+  siteLags(): readonly SiteLag[] {
+    return this.#siteLags.list()
+  }
+
   /** Returns a bucket of the current topology. */
   bucket(id: number): ResolvedBucket | undefined {
     return this.#buckets.get(id)
@@ -655,7 +673,7 @@ export class ClusterMember {
 
   /** Returns the replicas that may lead a partition. The leader of the highest known term is first. */
   leadersOf(partition: number): readonly string[] {
-    const { nodes, candidates: mask } = this.#routes.of(partition)
+    const { nodes, candidates: mask } = this.#routes.of(partition, 'strong')
     const candidates = nodesIn(nodes, mask)
     const leader = nodes[leaderOf(this.#routes, partition, this.promises.of(partition))]
     return candidates.toSorted((a, b) => Number(b === leader) - Number(a === leader))
@@ -813,8 +831,6 @@ export class ClusterMember {
     }
     if (this.#hasWork) this.wake()
     else if (!this.isIdle) this.#quietTicks++
-    this.#unchangedTicks = this.localShards.hasChanged ? 0 : Math.min(quietTicksMin, this.#unchangedTicks + 1)
-    this.localShards.hasChanged = false
     this.localShards.tick()
     this.coordinator.tick()
     this.#lists.tick()
@@ -829,6 +845,7 @@ export class ClusterMember {
     this.#stability.tick(nowMs)
     this.#moves.tick(nowMs)
     this.backlogs.tick(nowMs)
+    this.#siteLags.tick()
   }
 
   /** Creates the cluster. `tick` retries if this fails, for example because the disk is full. */

@@ -7,17 +7,22 @@ import type { QuorumLevel, ResolvedBucket } from './requests.ts'
 
 export { acksNeeded }
 
-/** A level in an entry (batch/entry.ts) is one of these two, or a number of replicas. */
+/** A level in an entry (batch/entry.ts) is one of these, or a number of replicas. */
 export const quorumLevel = 0
+export const preferQuorumLevel = 13
+export const eachLevel = 14
 export const allLevel = 15
 
 export function levelCodeOf(level: QuorumLevel): number {
-  return level === 'quorum' ? quorumLevel : level === 'all' ? allLevel : level === 'one' ? 1 : level
+  if (level === 'prefer-quorum') return preferQuorumLevel
+  if (typeof level === 'number') return level
+  return level === 'quorum' ? quorumLevel : level === 'one' ? 1 : level === 'each' ? eachLevel : allLevel
 }
 
 /** Like `acksNeeded`, for the level of an entry. */
 export function acksOfLevel(level: number, replicas: number): number {
-  return level === quorumLevel ? (replicas >>> 1) + 1 : level === allLevel ? replicas : level
+  if (level === allLevel) return replicas
+  return level === quorumLevel || level >= preferQuorumLevel ? (replicas >>> 1) + 1 : level
 }
 
 /** Returns the number of replicas in a mask. */
@@ -48,6 +53,37 @@ export function verdict(
   return isMet ? 'met' : 'pending'
 }
 
+/** Returns the union of the groups in which the replicas of a mask do not meet a level. */
+export function shortGroups(groups: readonly number[], level: number, mask: number): number {
+  let short = 0
+  for (let at = 0; at < groups.length; at++)
+    if (countOf(groups[at]! & mask) < acksOfLevel(level, countOf(groups[at]!))) short |= groups[at]!
+  return short
+}
+
+/**
+ * Returns the replicas of a group that `prefer-quorum` needs a majority of. That is the whole group,
+ * unless silent replicas leave it without a majority. Then it is those that are left, if any. A resync
+ * waits for the silent replicas, so a resyncing replica is not among them.
+ */
+export function degradedGroup(group: number, silent: number, resyncing: number): number {
+  const left = (group & silent) === 0 ? group : group & ~(silent | resyncing)
+  return left !== 0 && 2 * countOf(left) <= countOf(group) ? left : group
+}
+
+/** Returns whether the replicas of `able` will meet a level once it has left out those of `silent`. */
+export function mayDegrade(
+  groups: readonly number[],
+  level: number,
+  able: number,
+  silent: number,
+  resyncing = 0,
+): boolean {
+  if (level !== preferQuorumLevel) return false
+  const left = groups.map((group) => degradedGroup(group, silent, resyncing))
+  return left.some((group, at) => group !== groups[at]) && shortGroups(left, level, able) === 0
+}
+
 /**
  * Checks a level against the replication factor and the current number of replicas.
  *
@@ -60,7 +96,7 @@ export function checkLevel(
   replicas: number,
   name: 'r' | 'w',
 ): SunwiseError | undefined {
-  if (level === 'one' || level === 'quorum' || level === 'all') return undefined
+  if (typeof level === 'string') return undefined
   if (!Number.isInteger(level) || level < 1 || level > replicationFactor) {
     return new SunwiseError(
       'BAD_QUORUM',
@@ -122,19 +158,23 @@ export function refusalsText(needed: number, replicas: number, refusals: readonl
   return `Cannot write to ${needed} of the key's ${replicas} replicas: ${reasons}. See "sunwise status"`
 }
 
+/** `site` is that of the replicas, unless it is the receiver's. */
 export function quorumNotMet(
   needed: number,
   acks: number,
   replicas: number,
   outcome: Outcome,
   refusals?: readonly ReplicaRefusal[],
+  site?: string,
 ): SunwiseError {
   if (refusals !== undefined) {
     const extra = { needed, acks, replicas, refusals }
     return new SunwiseError('QUORUM_NOT_MET', refusalsText(needed, replicas, refusals), { outcome, extra })
   }
-  const message = `Only ${acks} of the key's ${replicas} replicas responded, but the request needs ${needed}`
-  return new SunwiseError('QUORUM_NOT_MET', message, { outcome, extra: { needed, acks, replicas } })
+  const where = site === undefined ? '' : ` in the site "${site}"`
+  const message = `Only ${acks} of the key's ${replicas} replicas${where} responded, but the request needs ${needed}`
+  const extra = { needed, acks, replicas, ...(site !== undefined && { site }) }
+  return new SunwiseError('QUORUM_NOT_MET', message, { outcome, extra })
 }
 
 /** Moves the nodes with stalled disks to the end. Returns the same array if there are none. */
@@ -187,6 +227,14 @@ export function isTransient(failure: { readonly code: SunwiseError['code'] } | u
  */
 export function isTransientForRead(failure: { readonly code: SunwiseError['code'] } | undefined): boolean {
   return isTransient(failure) || failure?.code === 'RESYNCING'
+}
+
+/**
+ * Returns whether a request waits for a replica that responds but does not serve yet. Otherwise a replica
+ * that returns would fail requests that had degraded without it.
+ */
+export function isStarting(level: number, failure: { readonly code: ErrorCode } | undefined): boolean {
+  return level === preferQuorumLevel && failure?.code === 'SHARD_UNAVAILABLE'
 }
 
 const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([

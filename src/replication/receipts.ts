@@ -1,8 +1,8 @@
 /**
  * The receipt of a result (batch/result.ts) says which replicas confirmed it:
  *
- *     0 u32 hash of the rest   4 u32 epoch   8 u8 replicas   9 u8 repaired   10 u8 count
- *    11 count x { u8 flags: 1 fallback, 2 durable | u32 length, node } padded
+ *     0 u32 hash of the rest   4 u32 epoch   8 u8 replicas   9 u8 repaired   10 u8 degraded   11 u8 count
+ *    12 count x { u8 flags: 1 fallback, 2 durable | u32 length, node } padded
  *
  * Few receipts differ, so both ends keep the ones that they have seen.
  */
@@ -15,11 +15,17 @@ const texts = new AsciiStringCache()
 const nodeBytesMax = 256
 const cachedMax = 256
 
-export function encodeReceipt(epoch: number, replicas: number, repaired: number, nodes: readonly ReceiptNode[]): Span {
+export function encodeReceipt(
+  epoch: number,
+  replicas: number,
+  repaired: number,
+  isDegraded: boolean,
+  nodes: readonly ReceiptNode[],
+): Span {
   const writer = new ByteWriter()
   writer.u32(0)
   writer.u32(epoch)
-  for (const count of [replicas, repaired, nodes.length]) writer.u8(count)
+  for (const count of [replicas, repaired, Number(isDegraded), nodes.length]) writer.u8(count)
   for (const { node, isFallback, isDurable } of nodes) {
     writer.u8((isFallback ? 1 : 0) | (isDurable ? 2 : 0))
     writer.text(node)
@@ -46,14 +52,18 @@ export class Confirmation {
     this.#receipt = receipt
   }
 
+  get isDegraded(): boolean {
+    return this.#receipt.degraded
+  }
+
   /** Returns the receipt for a response that has `siblings` values. Undefined: it is not about one key. */
   receiptFor(use: number, siblings: number | undefined): Receipt {
     const at = siblings === undefined || siblings > 1 ? -1 : 2 * use + siblings
     const known = at < 0 ? undefined : this.#variants[at]
     if (known !== undefined) return known
-    const { acks, replicas, sloppy, durable, epoch, nodes, repaired = 0 } = this.#receipt
+    const { acks, replicas, degraded, durable, epoch, nodes, repaired = 0 } = this.#receipt
     const receipt = Object.freeze({
-      ...{ acks, replicas, sloppy, durable, epoch },
+      ...{ acks, replicas, degraded, durable, epoch },
       ...(siblings !== undefined && { siblings }),
       ...(use >= ReceiptUse.linearizable && { linearizable: use === ReceiptUse.linearizable }),
       ...(nodes && { nodes }),
@@ -82,12 +92,12 @@ export class ReceiptCache {
 }
 
 function decodeReceipt(reader: ByteReader): Receipt {
-  const [epoch, replicas, repaired] = [reader.u32(), reader.u8(), reader.u8()]
+  const [epoch, replicas, repaired, degraded] = [reader.u32(), reader.u8(), reader.u8(), reader.u8() !== 0]
   const nodes = Array.from({ length: reader.u8() }, () => {
     const flags = reader.u8()
     return { node: reader.text(texts, nodeBytesMax) ?? '', isFallback: (flags & 1) !== 0, isDurable: (flags & 2) !== 0 }
   })
   const acks = nodes.filter(({ isFallback }) => !isFallback).length
   const durable = nodes.every(({ isDurable }) => isDurable)
-  return { acks, replicas, sloppy: acks < nodes.length, durable, epoch, nodes, repaired }
+  return { acks, replicas, degraded, durable, epoch, nodes, repaired }
 }

@@ -63,12 +63,7 @@ const table = {
     description: 'Replicas that must respond to a read',
   },
   w: { type: 'quorum', ...ofQuorumWrites, description: 'Replicas that must acknowledge a write' },
-  sloppy: {
-    type: 'boolean',
-    ...ofQuorumWrites,
-    description:
-      'Whether other nodes may act as fallbacks for unreachable replicas; defaults to the setting of the bucket',
-  },
+  onDegraded: { type: 'callback', calls: ['get', 'merge', 'batch', 'list', 'clear'] },
   durability: {
     type: 'durability',
     ...ofQuorumWrites,

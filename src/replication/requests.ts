@@ -18,8 +18,12 @@ import type { SlotLock } from '../versions/strong/slot-locks.ts'
 /** A bucket as requests use it (cluster/topology/buckets.ts: bucketInForce). */
 export type ResolvedBucket = BucketInForce
 
-/** `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */
-export type QuorumLevel = 'one' | 'quorum' | 'all' | number
+/**
+ * How many replicas must respond. `one`, `quorum` (a majority) and numbers count those in the receiver's
+ * site. `prefer-quorum` is `quorum` while one can be reached, and otherwise degrades to the replicas
+ * that are left. `each` needs a majority in every site, and `all` every replica.
+ */
+export type QuorumLevel = 'one' | 'prefer-quorum' | 'quorum' | 'each' | 'all' | number
 
 /**
  * Lower-case hexadecimal digits, without quotes. In an available bucket there are 16 digits, from a
@@ -47,7 +51,7 @@ export type ReadOptions = {
  * do not set their own.
  */
 export type BatchRequestOptions = Pick<ReadOptions, 'r'> &
-  Pick<WriteRequestOptions, 'w' | 'sloppy' | 'durability' | 'timeoutMs' | 'signal' | 'user'>
+  Pick<WriteRequestOptions, 'w' | 'durability' | 'timeoutMs' | 'signal' | 'user'>
 
 /** Identifies a write over all its attempts, so that a repeat counts once. */
 export type WriteIdentity = {
@@ -71,11 +75,6 @@ export type WriteIdentity = {
 
 export type WriteRequestOptions = {
   readonly w?: QuorumLevel | undefined
-  /**
-   * Whether other nodes may take the write for replicas that are down. Undefined: the bucket's
-   * default. The receipt says whether they did.
-   */
-  readonly sloppy?: boolean | undefined
   readonly timeoutMs?: number | undefined
   /**
    * Opaque bytes from an earlier response. The write replaces exactly what that response showed.
@@ -146,9 +145,10 @@ export type ReceiptNode = {
 export type Receipt = {
   /** Number of the key's replicas that responded in time. */
   readonly acks: number
+  /** Number of the replicas that the level counts: those of one site, or of all. */
   readonly replicas: number
-  /** At least one fallback was counted. */
-  readonly sloppy: boolean
+  /** No quorum could be reached, so the request went on with fewer replicas. */
+  readonly degraded: boolean
   /** Every ack was on stable storage. */
   readonly durable: boolean
   /** Epoch of the topology that the request used. */

@@ -27,7 +27,12 @@ export type CounterMemory = {
   readonly buffer: SharedArrayBuffer
   readonly protocols: readonly string[]
   readonly threads: number
+  /** Degraded reads and writes of all protocols. The routers of all threads add to them. */
+  readonly degraded: BigUint64Array
 }
+
+export const degradedOperations = ['read', 'write'] as const
+export type DegradedOperation = (typeof degradedOperations)[number]
 
 /** What a request does. `other` is every request that is not for keys, such as a health check. */
 export const operationNames = ['get', ...writeKindNames, 'list', 'batch', 'transaction', 'other'] as const
@@ -77,7 +82,16 @@ const callsPerTimedCall = 17
 const resultOf = (status: number): number => (status < 400 ? 0 : status < 500 ? 1 : 2)
 
 export function createCounterMemory(protocols: readonly string[], threads: number): CounterMemory {
-  return { buffer: new SharedArrayBuffer(threads * protocols.length * blockLength * 8), protocols, threads }
+  const degraded = new BigUint64Array(new SharedArrayBuffer(8 * degradedOperations.length))
+  return { buffer: new SharedArrayBuffer(threads * protocols.length * blockLength * 8), protocols, threads, degraded }
+}
+
+export function countDegraded({ degraded }: CounterMemory, operation: DegradedOperation): void {
+  Atomics.add(degraded, degradedOperations.indexOf(operation), 1n)
+}
+
+export function degradedCountOf({ degraded }: CounterMemory, operation: DegradedOperation): number {
+  return Number(Atomics.load(degraded, degradedOperations.indexOf(operation)))
 }
 
 function blockOf({ buffer, protocols }: CounterMemory, protocol: string, thread: number): Float64Array {

@@ -43,10 +43,11 @@ const catchUpBytesMax = 512 * 1024
 const strideMax = 16
 const strideMs = 0.2
 /** Size of the hash table of unfinished requests. A power of two. */
-const chainCount = 64
+const chainCount = 256
 /** Maximum number of request objects that the connections of a thread keep for reuse. */
 const spareRequestsMax = Limits.pendingRequestsMax
 let spareRequests = 0
+const spareOutputs: Output[] = []
 
 /** The `orderKey` of a request that runs after all earlier requests, and before all later ones. */
 export const alone = -1
@@ -83,7 +84,7 @@ export abstract class PipelinedRequest {
   earlier: this | undefined = undefined
   later: this | undefined = undefined
   /** Holds the reply while earlier requests are unfinished. */
-  readonly reply = new Output()
+  reply: Output | undefined = undefined
 
   /**
    * Starts the request. It must lead to one call of `finish`, possibly at once. It is also called
@@ -486,13 +487,15 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
   /** Returns where to encode the reply to a request. Call `finish` right after encoding it. */
   outputFor(request: Request): Output {
     this.#replyStart = this.output.length
-    return request === this.#first ? this.output : request.reply
+    if (request === this.#first) return this.output
+    request.reply ??= spareOutputs.pop() ?? new Output()
+    return request.reply
   }
 
   /** Ends a request whose reply was encoded. The caller must not use the request afterwards. */
   finish(request: Request): void {
     const isFirst = request === this.#first
-    const bytes = isFirst ? this.output.length - this.#replyStart : request.reply.length
+    const bytes = isFirst ? this.output.length - this.#replyStart : (request.reply?.length ?? 0)
     request.state = 'finished'
     this.#unfinished--
     this.#requestBytes -= request.bytes
@@ -523,8 +526,13 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
   /** Moves the replies that are next in order to the output. */
   #takeReplies(): void {
     for (let request = this.#first; request?.state === 'finished'; request = this.#first) {
-      this.#earlyBytes -= request.reply.length
-      if (request.reply.length > 0) request.reply.moveTo(this.output)
+      const { reply } = request
+      if (reply !== undefined) {
+        this.#earlyBytes -= reply.length
+        reply.moveTo(this.output)
+        if (spareOutputs.length < spareRequestsMax) spareOutputs.push(reply)
+        request.reply = undefined
+      }
       this.#first = request.next
       request.next = undefined
       this.#depth--
@@ -549,7 +557,7 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
     this.#isDropping = true
     while (this.#firstReady !== undefined) this.#startReady()
     this.#isDropping = false
-    for (let request = this.#first; request !== undefined; request = request.next) request.reply.clear()
+    for (let request = this.#first; request !== undefined; request = request.next) request.reply?.clear()
     this.output.clear()
     this.#replyMemory.release()
     this.#dropSpare()

@@ -15,6 +15,7 @@ const copiedBytesMax = 16 * 1024
 /** Up to this length, a loop is faster than a call into Node. */
 const loopBytesMax = 40
 
+const base64UrlDigits = Buffer.from('ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_')
 const empty = Buffer.alloc(0)
 /** Spare buffers, by the leading zeros of their size. */
 const pool = Array.from({ length: 32 }, (): Buffer[] => [])
@@ -68,6 +69,19 @@ export class Output {
     const start = this.#extend(digits)
     const buffer = this.#buffer
     for (let at = start + digits - 1; at >= start; at--, rest = (rest / 10) | 0) buffer[at] = 0x30 + (rest % 10)
+  }
+
+  /** Writes bytes as base64url, without padding. */
+  base64Url(bytes: Uint8Array): void {
+    let to = this.#extend(Math.ceil((4 * bytes.length) / 3))
+    const buffer = this.#buffer
+    let bits = 0
+    let count = 0
+    for (let at = 0; at < bytes.length; at++) {
+      bits = (bits << 8) | bytes[at]!
+      for (count += 8; count >= 6; count -= 6) buffer[to++] = base64UrlDigits[(bits >> (count - 6)) & 63]!
+    }
+    if (count > 0) buffer[to] = base64UrlDigits[(bits << (6 - count)) & 63]!
   }
 
   /** Writes one byte per character. */

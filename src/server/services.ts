@@ -1,6 +1,6 @@
 /** What a thread gives to each protocol that it serves, and what it gets back. */
 import type { ClusterRequests } from '../cluster/admin-requests.ts'
-import type { ClusterStatus } from '../cluster/status.ts'
+import type { ClusterStatus, DevLink } from '../cluster/status.ts'
 import type { Requester } from '../cluster/topology/requester.ts'
 import type { UserAdmin } from '../cluster/topology/users.ts'
 import { type Config, httpBytesMax, Limits } from '../config.ts'
@@ -69,6 +69,8 @@ export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger' | 'admiss
   readonly status: (sinceMs: number | undefined, requester: Requester, done: Callback<ClusterStatus>) => void
   /** Returns the node's metrics as Prometheus text. */
   readonly metrics: () => Promise<string>
+  /** Cuts or heals the link between the sites. Only on the nodes of `dev --sites`. */
+  readonly setDevLink?: ((isCut: boolean, done: Callback<DevLink>) => void) | undefined
   /** The only service that each protocol has for itself. */
   readonly counters: ClientCounters
   readonly limits: ServerLimits

@@ -7,6 +7,7 @@ export function publishStatistics(control: Int32Array, store: ShardStore): void 
   control[ControlWord.liveKiB] = Math.floor(store.live.bytes / 1024)
   control[ControlWord.tableKiB] = Math.floor(store.tables.fileBytes / 1024)
   control[ControlWord.logKiB] = Math.floor(store.log.bytesWritten / 1024)
+  control[ControlWord.transientAdded] = store.live.transientAdded
   control[ControlWord.diskFullErrors] = store.spaceErrors
   control[ControlWord.writeRefusal] = WriteRefusal[store.budget.writeRefusal ?? 'none']
   control[ControlWord.debtPermille] = Math.round(store.tables.debt * 1000)

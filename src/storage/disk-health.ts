@@ -15,30 +15,26 @@ const recoverySamples = { least: 10, most: 160 } as const
 const relapseSamples = 240
 
 export class DiskHealth {
-  #isStalled = false
+  isStalled = false
   #slowInRow = 0
   #fastInRow = 0
   #fastNeeded: number = recoverySamples.least
   #sinceRecovery = Number.POSITIVE_INFINITY
 
-  get isStalled(): boolean {
-    return this.#isStalled
-  }
-
   /** Whether the next sample needs a disk call, even if no request makes one. */
   get needsProbe(): boolean {
-    return this.#isStalled || this.#slowInRow > 0
+    return this.isStalled || this.#slowInRow > 0
   }
 
   sample(wasSlow: boolean): void {
     this.#slowInRow = wasSlow ? this.#slowInRow + 1 : 0
     this.#fastInRow = wasSlow ? 0 : this.#fastInRow + 1
     this.#sinceRecovery++
-    if (this.#isStalled && this.#fastInRow >= this.#fastNeeded) {
-      this.#isStalled = false
+    if (this.isStalled && this.#fastInRow >= this.#fastNeeded) {
+      this.isStalled = false
       this.#sinceRecovery = 0
-    } else if (!this.#isStalled && this.#slowInRow >= stallSamples) {
-      this.#isStalled = true
+    } else if (!this.isStalled && this.#slowInRow >= stallSamples) {
+      this.isStalled = true
       const isRelapse = this.#sinceRecovery <= relapseSamples
       this.#fastNeeded = isRelapse ? Math.min(recoverySamples.most, 2 * this.#fastNeeded) : recoverySamples.least
     }

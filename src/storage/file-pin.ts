@@ -3,8 +3,10 @@
  * moment would leave. While a shard is pinned, no segment of its log is retired and no table file
  * is removed. Everything named here therefore stays as it is.
  */
+
 import { SunwiseError } from '../base/errors.ts'
-import type { Disk } from '../env.ts'
+import type { Disk, Done } from '../env.ts'
+import { withFile } from './files.ts'
 import { type CommitLog, segmentFileName } from './log/commit-log.ts'
 import type { LogPosition } from './log/log-group.ts'
 import { listSegments } from './log/log-recovery.ts'
@@ -56,7 +58,7 @@ export type PinnableStore = {
   readonly log: CommitLog
   readonly tables: Tables
   commit(): void
-  whenSynced(done: (error: SunwiseError | undefined) => void): void
+  whenSynced(done: Done): void
 }
 
 /** Keeps the files of a shard as they are while a checkpoint copies them. */
@@ -113,14 +115,10 @@ export class FilePin {
     return listSegments(disk, directory).map((segment) => {
       const bytes = written.get(segment)
       if (bytes !== undefined) return { segment, bytes, head: undefined }
-      const file = disk.openNow(`${directory}/${segmentFileName(segment)}`)
-      try {
-        const head = new Uint8Array(pinnedHeadBytes)
-        const read = file.readNow(head, 0, pinnedHeadBytes, 0)
-        return { segment, bytes: read, head: head.subarray(0, read) }
-      } finally {
-        file.close()
-      }
+      const head = new Uint8Array(pinnedHeadBytes)
+      const path = `${directory}/${segmentFileName(segment)}`
+      const read = withFile(disk, path, (file) => file.readNow(head, 0, pinnedHeadBytes, 0))
+      return { segment, bytes: read, head: head.subarray(0, read) }
     })
   }
 }

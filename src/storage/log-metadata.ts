@@ -3,6 +3,7 @@
  * partitions, dropped partitions, and the times of logged-times.ts. The head of each segment
  * repeats all of it, so that older segments can be retired. Recovery restores it from there.
  */
+import { ByteWriter } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import { DotSet } from '../versions/dot-set.ts'
@@ -23,6 +24,7 @@ import {
   encodeSegmentHead,
   encodeTimes,
   encodeTrackedDotSets,
+  payloadReader,
   trackedDotSetsBytesMax,
 } from './log/log-control.ts'
 import { type LoggedTimes, noTimes } from './log/logged-times.ts'
@@ -65,13 +67,9 @@ export function segmentHead(
     ...(gone.length === 0 ? [] : [encodeDropped(gone)]),
     ...(times.current === noTimes ? [] : [encodeTimes(times.current)]),
   ]
-  const head = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0))
-  let at = 0
-  for (const part of parts) {
-    head.set(part, at)
-    at += part.length
-  }
-  return head
+  const head = new ByteWriter()
+  for (const part of parts) head.raw(part)
+  return head.written
 }
 
 /** Restores what a control record says. Returns an error if the log contradicts itself. */
@@ -85,16 +83,17 @@ export function replayControl(
   const { directory } = store.options
   const { dotSets, dropped } = store.partitions
   const kind = controlKind(u8, at)
+  const payload = payloadReader(u8, i32, at)
   if (kind === ControlKind.actors) {
-    const table = decodeActors(u8, i32, at)
+    const table = decodeActors(payload)
     if (table === undefined || !actors.replay(table.first, table.ids)) return damaged(directory, 'actors')
   } else if (kind === ControlKind.counters) {
-    const entries = decodeCounters(u8, i32, at)
+    const entries = decodeCounters(payload)
     if (entries === undefined) return damaged(directory, 'counters')
     for (const entry of entries) dotSets.recordCounter(entry.partition, entry.actor, entry.counter)
   } else if (kind === ControlKind.trackedDotSets || kind === ControlKind.replacedDotSets) {
     const indexOf = (low: number, high: number): number => actors.indexOf(low, high)
-    const tracked = decodeTrackedDotSets(u8, i32, at)
+    const tracked = decodeTrackedDotSets(payload)
     if (tracked === undefined) return damaged(directory, 'tracked dot sets')
     for (const { partition, dotSet: bytes } of tracked) {
       const dotSet = DotSet.decode(bytes, 0, bytes.length, indexOf)
@@ -104,19 +103,19 @@ export function replayControl(
       dropped.takeBack(partition)
     }
   } else if (kind === ControlKind.dropped) {
-    const partitions = decodeDropped(u8, i32, at)
+    const partitions = decodeDropped(payload)
     if (partitions === undefined) return damaged(directory, 'dropped partitions')
     for (const partition of partitions) {
       if (dotSets.dotSetOf(partition) !== undefined) dotSets.untrack(partition)
       dropped.replay(partition)
     }
   } else if (kind === ControlKind.times) {
-    const logged = decodeTimes(u8, i32, at)
+    const logged = decodeTimes(payload)
     if (logged === undefined) return damaged(directory, 'times')
     times.replay(logged)
   } else if (kind === ControlKind.segmentHead) {
     const { shard, shards } = store.options
-    const head = decodeSegmentHead(u8, i32, at)
+    const head = decodeSegmentHead(payload)
     if (head?.shard === shard && head.shards === shards) return undefined
     const found = head === undefined ? 'an unreadable head' : `the log of shard ${head.shard} of ${head.shards}`
     const message = `Cannot recover the commit log in "${directory}": it holds ${found}, not that of shard ${shard} of ${shards}; put the directories back in their places, or restore a backup`

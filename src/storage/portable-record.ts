@@ -11,7 +11,7 @@
  * allocating. The decoders never throw, because a peer's bytes are not trusted.
  */
 import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
-import { pad4, u16At, u32At } from '../base/bytes.ts'
+import { noBytes, pad4, u16At, u32At } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import type { ActorIndexer } from '../versions/dot-set.ts'
 import { compareStamps, type Stamp, stampBytes } from '../versions/stamp.ts'
@@ -45,7 +45,6 @@ export const actorIdBytes = 8
 /** Why bytes are not a portable record. `actor`: the actor table has no space for one of its actors. */
 export type RecordFault = 'version' | 'length' | 'order' | 'form' | 'actor'
 
-const noKey = new Uint8Array(0)
 const printable = /^[ -~]+$/
 
 const wordsOf = (bytes: Uint8Array): Int32Array => new Int32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2)
@@ -59,7 +58,7 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
   const portable = renameActors(set, (actor) => order.indexOf(actor))
   const u8 = pooledBytes(recordBytesOf(portable, 0) + actorIdBytes * order.length)
   const i32 = wordsOf(u8)
-  let word = encodeRecord(u8, i32, 0, portableRecordVersion, 0, noKey, 0, 0, portable) >>> 2
+  let word = encodeRecord(u8, i32, 0, portableRecordVersion, 0, noBytes, 0, 0, portable) >>> 2
   for (const actor of order) {
     i32[word++] = actors.lowOf(actor)
     i32[word++] = actors.highOf(actor)
@@ -129,7 +128,7 @@ function isEncodingOf(set: VersionSet, record: Int32Array, recordBytes: number):
   if (recordBytesOf(set, 0) !== recordBytes) return false
   const u8 = recordBytes <= scratch.length ? scratch : new Uint8Array(recordBytes)
   const i32 = u8 === scratch ? scratchWords : wordsOf(u8)
-  encodeRecord(u8, i32, 0, portableRecordVersion, 0, noKey, 0, 0, set)
+  encodeRecord(u8, i32, 0, portableRecordVersion, 0, noBytes, 0, 0, set)
   for (let word = 0; word < recordBytes >>> 2; word++) if (i32[word] !== record[word]) return false
   return true
 }

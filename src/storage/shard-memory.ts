@@ -57,6 +57,8 @@ export const ControlWord = {
   liveKiB: 64,
   tableKiB: 65,
   logKiB: 66,
+  /** Number of tombstones and expiring records that were written: u32. */
+  transientAdded: 67,
   /** 1: writes are refused for lack of memory. 2: for lack of disk space. */
   writeRefusal: 75,
   /** How far compaction is behind, in thousandths. At 0 it keeps up, at 1000 writers stop. */

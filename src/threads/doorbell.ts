@@ -29,18 +29,10 @@ export class Doorbell {
   readonly #ports: (MessagePort | undefined)[] = []
   #onWake: (() => void) | undefined = undefined
   #isReferenced = true
-  #bellsRung = 0
-  #bellsHeard = 0
-
   /** Number of bells that this thread rang. Each costs a system call and wakes a thread. */
-  get bellsRung(): number {
-    return this.#bellsRung
-  }
-
+  bellsRung = 0
   /** Number of bells heard. Several threads may ring at once for the same sleep. */
-  get bellsHeard(): number {
-    return this.#bellsHeard
-  }
+  bellsHeard = 0
 
   /**
    * Sets the callback, which runs in its own event loop iteration for each bell heard. Call this
@@ -79,7 +71,7 @@ export class Doorbell {
   ring(peer: ThreadId): void {
     const port = this.#ports[peer]
     if (port === undefined) return
-    this.#bellsRung++
+    this.bellsRung++
     port.postMessage(0)
   }
 
@@ -95,7 +87,7 @@ export class Doorbell {
   }
 
   readonly #hear = (): void => {
-    this.#bellsHeard++
+    this.bellsHeard++
     this.#onWake?.()
   }
 }

@@ -49,9 +49,7 @@ export class JobPool implements Jobs {
     const task: JobTask = { kind, input, directory: this.#directory, control: this.#control, isThrottled }
     const result: Promise<JobResult> = pool.then((threads) => threads.run(task, { name: 'runJob' }))
     const running = result.then(
-      ({ error, output }) => {
-        done(error && errorOf(error), output)
-      },
+      ({ error, output }) => done(error && errorOf(error), output),
       (cause: unknown) => {
         const code = this.#isClosed ? 'CLOSED' : isShortage(cause) ? 'OVERLOADED' : 'INTERNAL'
         done(new SunwiseError(code, `Job "${kind}" got no response: ${String(cause)}`, { cause }), undefined)
@@ -74,10 +72,8 @@ export class JobPool implements Jobs {
     const control = new Int32Array(this.#control)
     Atomics.store(control, JobControl.cancelled, 1)
     Atomics.notify(control, JobControl.cancelled)
-    let timer: NodeJS.Timeout | undefined
-    const late = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, closeMs)
-    })
+    const { promise: late, resolve } = Promise.withResolvers<void>()
+    const timer = setTimeout(resolve, closeMs)
     await Promise.race([Promise.all(this.#running), late])
     clearTimeout(timer)
     await Promise.all([this.#urgent, this.#background].map(async (pool) => (await pool)?.destroy()))

@@ -6,10 +6,12 @@
  * Flushes and ingests only work in bursts, because writers and moves wait for them. With a lower
  * priority they would hardly run while requests keep all cores busy.
  */
+
 import { readlinkSync } from 'node:fs'
 import { setPriority } from 'node:os'
 import { PoolingAllocator } from '../base/buffer-allocator.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { stackOf } from '../base/events.ts'
 import { slotInPartition } from '../cluster/slots.ts'
 import { Limits } from '../config.ts'
 import type { JobWorld } from '../env.ts'
@@ -60,11 +62,8 @@ export function runJob(task: JobTask): JobResult {
     if (error instanceof SunwiseError) {
       return { error: { code: error.code, message: error.message }, output: undefined }
     }
-    const message = error instanceof Error ? (error.stack ?? error.message) : String(error)
-    return {
-      error: { code: 'INTERNAL', message: `Job "${task.kind}" failed unexpectedly: ${message}` },
-      output: undefined,
-    }
+    const message = `Job "${task.kind}" failed unexpectedly: ${stackOf(error)}`
+    return { error: { code: 'INTERNAL', message }, output: undefined }
   } finally {
     memory.end()
   }

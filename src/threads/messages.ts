@@ -22,8 +22,7 @@ import type { ServerCertificate } from '../server/tls-acceptor.ts'
 import type { PinnedShard } from '../storage/file-pin.ts'
 import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
 import type { ShardMemory } from '../storage/shard-memory.ts'
-import type { DamageById } from '../storage/tables/table-health.ts'
-import type { TableRow, TableStats } from '../storage/tables/table-manifest.ts'
+import type { CatalogTables } from '../storage/tables/table-catalog.ts'
 import type { Link } from './thread-links.ts'
 
 /** An error that crosses a thread boundary. */
@@ -80,12 +79,7 @@ export type ShardInit = {
   /** End of the log after a clean stop. Undefined if the last stop was not clean. */
   readonly syncedEnd: LogPosition | undefined
   /** Catalog data about this shard's tables. */
-  readonly tables: {
-    readonly rows: readonly TableRow[]
-    readonly stats: readonly TableStats[]
-    readonly flushedThrough: number
-    readonly damaged: DamageById
-  }
+  readonly tables: Omit<CatalogTables, 'rows' | 'stats'> & Pick<PinnedShard, 'rows' | 'stats'>
   /** Partitions of this shard that may lack writes known to other nodes. */
   readonly resyncList: readonly number[]
   /** Undefined if the worker does not listen. */
@@ -117,6 +111,8 @@ export type ServingInit = {
   readonly allowsOpenStore: boolean
   /** Time for the warm-up of a listener. 0 for none. */
   readonly warmUpMs: number
+  /** Whether the node belongs to `dev --sites`. */
+  readonly hasDevLink: boolean
 }
 
 /** How all listeners of a thread listen. */
@@ -185,6 +181,7 @@ export type AdminRequest = { readonly requester?: Requester | undefined } & (
   | { readonly op: 'deleteBucket'; readonly name: string }
   | { readonly op: 'changeUsers'; readonly change: UserChange }
   | { readonly op: 'metrics' }
+  | { readonly op: 'setDevLink'; readonly isCut: boolean }
   | { readonly op: 'status'; readonly sinceMs: number | undefined }
 )
 

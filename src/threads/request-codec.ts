@@ -38,7 +38,7 @@ const Name = { end: 0, spelled: 1, first: 2 } as const
 
 /** Frequent property names. Others work too, but take longer. */
 const names = `op bucketId key value options r timeoutMs context contentType response values etag expiresAtMs
-  modifiedAtMs siblings receipt acks replicas sloppy durable epoch nodes node isFallback isDurable
+  modifiedAtMs siblings receipt acks replicas degraded durable epoch nodes node isFallback isDurable
   linearizable`.split(/\s+/)
 const codeOfName = new Map(names.map((name, index) => [name, Name.first + index]))
 

@@ -14,7 +14,7 @@
  * client has gone.
  */
 import { AssertionError } from '../base/assert.ts'
-import { pad4 } from '../base/bytes.ts'
+import { noBytes, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Calls } from '../batch/calls.ts'
 import { EntryFlag, type Handler, KeyEntry, type Service } from '../batch/entry.ts'
@@ -44,7 +44,6 @@ const headBytes = 16
 const graceMs = 2000
 /** A change of the cluster takes several rounds between its voters. */
 const changeMs = 60_000
-const noMessage = new Uint8Array(0)
 
 /** The sending end. */
 export class RequestLink implements NodeThread {
@@ -127,7 +126,7 @@ export class RequestLink implements NodeThread {
   #cancel(id: number): boolean {
     const target = this.#links.beginTo(nodeThread, headBytes)
     if (target === undefined) return false
-    writeFrame(target, FrameKind.cancel, id, noMessage, 0)
+    writeFrame(target, FrameKind.cancel, id, noBytes, 0)
     this.#links.commitTo(nodeThread)
     return true
   }

@@ -90,7 +90,8 @@ const shortageRetryMs = 2000
 
 export class ShardWorkers {
   readonly #options: ShardWorkersOptions
-  readonly #shards: ShardWorker[] = []
+  /** All workers, ordered by shard number. */
+  readonly all: ShardWorker[] = []
   #frontEnd: Mailbox | undefined
   #application: Mailbox | undefined
   /** Changes of the metadata that the application has not confirmed yet. */
@@ -99,8 +100,13 @@ export class ShardWorkers {
   readonly #failureTimesMs: number[] = []
   readonly #restarting = new Set<ShardWorker>()
   #lastCheckMs = 0
-  #isStopping = false
-  #stopFailure: SunwiseError | undefined
+  /** Whether the node is stopping. Workers that crash now are not restarted. */
+  isStopping = false
+  /**
+   * The error of a worker that crashed while the node was stopping. The stop is then not a clean
+   * one.
+   */
+  stopFailure: SunwiseError | undefined
   /** Worker crashes since the start. */
   crashes = 0
 
@@ -108,26 +114,8 @@ export class ShardWorkers {
     this.#options = options
   }
 
-  /** All workers, ordered by shard number. */
-  get all(): readonly ShardWorker[] {
-    return this.#shards
-  }
-
   get memories(): readonly ShardMemory[] {
-    return this.#shards.map((shard) => shard.memory)
-  }
-
-  /** Whether the node is stopping. Workers that crash now are not restarted. */
-  get isStopping(): boolean {
-    return this.#isStopping
-  }
-
-  /**
-   * The error of a worker that crashed while the node was stopping. The stop is then not a clean
-   * one.
-   */
-  get stopFailure(): SunwiseError | undefined {
-    return this.#stopFailure
+    return this.all.map((shard) => shard.memory)
   }
 
   /**
@@ -135,7 +123,7 @@ export class ShardWorkers {
    */
   async start(count: number): Promise<void> {
     for (let shard = 0; shard < count; shard++) {
-      this.#shards.push({
+      this.all.push({
         shard,
         worker: undefined,
         memory: this.#options.createMemory(shard),
@@ -146,23 +134,22 @@ export class ShardWorkers {
         hangWatch: new HangDetector(),
       })
     }
-    const links = this.#shards.map(() => [] as Link[])
-    for (const a of this.#shards) {
-      for (const b of this.#shards) {
-        if (a.shard > b.shard) continue
-        const [first, second] = connectPair(threadOfShard(a.shard), threadOfShard(b.shard))
-        links[a.shard]!.push(first)
-        if (a !== b) links[b.shard]!.push(second)
+    const links = this.all.map(() => [] as Link[])
+    for (let a = 0; a < count; a++) {
+      for (let b = a; b < count; b++) {
+        const [first, second] = connectPair(threadOfShard(a), threadOfShard(b))
+        links[a]!.push(first)
+        if (a !== b) links[b]!.push(second)
       }
     }
-    await Promise.all(this.#shards.map((shard) => this.#startThread(shard, links[shard.shard]!)))
+    await Promise.all(this.all.map((shard) => this.#startThread(shard, links[shard.shard]!)))
     this.#lastCheckMs = performance.now()
   }
 
   /** Connects thread 0 to every shard. `mailbox` gets all later messages. */
   attachFrontEnd(mailbox: Mailbox): readonly Link[] {
     this.#frontEnd = mailbox
-    return this.#shards.map((shard) => {
+    return this.all.map((shard) => {
       const [front, worker] = connectPair(frontEndThread, threadOfShard(shard.shard))
       this.#post(shard, { type: 'connect', link: worker }, [worker.port!])
       return front
@@ -179,7 +166,7 @@ export class ShardWorkers {
 
   /** Sends a message to all threads. */
   broadcast(message: ToThread): void {
-    for (const shard of this.#shards) this.#post(shard, message)
+    for (const shard of this.all) this.#post(shard, message)
     this.#frontEnd?.post(message, [])
     this.#application?.post(message, [])
   }
@@ -193,7 +180,7 @@ export class ShardWorkers {
   async setMetadata(metadata: ThreadMetadata): Promise<void> {
     // A call fails only if the worker has ended. Its successor starts with the latest metadata.
     const pending = new Map(
-      this.#shards.map((shard) => [shard, shard.calls?.call('setMetadata', metadata).catch(() => {})]),
+      this.all.map((shard) => [shard, shard.calls?.call('setMetadata', metadata).catch(() => {})]),
     )
     void this.#frontEnd?.setMetadata(metadata)
     if (this.#application !== undefined) {
@@ -202,7 +189,7 @@ export class ShardWorkers {
     }
     // A recovery may take long, so a worker counts only from the moment at which it is up.
     for (;;) {
-      const serving = this.#shards.find((shard) => shard.isUp && pending.has(shard))
+      const serving = this.all.find((shard) => shard.isUp && pending.has(shard))
       if (serving === undefined) return
       await pending.get(serving)
       pending.delete(serving)
@@ -216,7 +203,7 @@ export class ShardWorkers {
 
   /** Sends a message to all workers that are up. */
   sendToWorkers(message: ToThread): void {
-    for (const shard of this.#shards) if (shard.isUp) this.#post(shard, message)
+    for (const shard of this.all) if (shard.isUp) this.#post(shard, message)
   }
 
   /**
@@ -224,24 +211,24 @@ export class ShardWorkers {
    * current ones. Rejects if a shard is down or crashes.
    */
   async pin(): Promise<readonly PinnedShard[]> {
-    const down = this.#shards.find(({ isUp }) => !isUp)
+    const down = this.all.find(({ isUp }) => !isUp)
     if (down !== undefined) {
       throw new SunwiseError('SHARD_UNAVAILABLE', `Cannot pin the files: shard ${down.shard} is not running; try again`)
     }
-    return await Promise.all(this.#shards.map(({ calls }) => calls!.call('pin', undefined)))
+    return await Promise.all(this.all.map(({ calls }) => calls!.call('pin', undefined)))
   }
 
   /** Makes every worker start its listeners, or only shard 0 if the system cannot share a port. */
   async listen(certificate: ServerCertificate | undefined): Promise<void> {
-    const count = this.#shards.length
+    const count = this.all.length
     this.#listen = { certificate, reusePort: count > 1 }
-    const first = await this.#startListening(this.#shards[0]!)
+    const first = await this.#startListening(this.all[0]!)
     if (count > 1 && !first.reusePort) {
       this.#options.logger.emit('listener.unshared', {})
       this.#listen = { certificate, reusePort: false }
       return
     }
-    await Promise.all(this.#shards.slice(1).map((shard) => this.#startListening(shard)))
+    await Promise.all(this.all.slice(1).map((shard) => this.#startListening(shard)))
   }
 
   /**
@@ -249,8 +236,8 @@ export class ShardWorkers {
    * is down.
    */
   async serveApi(serving: ServingInit): Promise<void> {
-    const first = this.#shards[0]!
-    if (!first.isUp || this.#isStopping)
+    const first = this.all[0]!
+    if (!first.isUp || this.isStopping)
       throw new SunwiseError('NOT_READY', 'The node is recovering or stopping; try again')
     await first.calls!.call('serveApi', serving)
   }
@@ -258,7 +245,7 @@ export class ShardWorkers {
   /** Gives another certificate to the workers that listen, and to those that replace them. */
   setCertificate(certificate: ServerCertificate): void {
     this.#listen = { ...this.#listen!, certificate }
-    for (const shard of this.#shards) this.#post(shard, { type: 'certificate', certificate })
+    for (const shard of this.all) this.#post(shard, { type: 'certificate', certificate })
   }
 
   /** Finds and restarts workers that hang. Called regularly. */
@@ -266,11 +253,11 @@ export class ShardWorkers {
     // If the node thread itself was paused, old heartbeats prove nothing.
     const wasPaused = nowMs - this.#lastCheckMs > ownPauseMs
     this.#lastCheckMs = nowMs
-    for (const shard of this.#shards) {
+    for (const shard of this.all) {
       const control = new Int32Array(shard.memory.control)
       const runDelayFile = Atomics.load(control, ControlWord.runDelayFile)
       // A thread cannot be ended inside a disk call, and its successor would wait for the same disk.
-      const waitsForDisk = !this.#isStopping && isBlockedOnDisk(diskTimerWordsOf(shard.memory.control))
+      const waitsForDisk = !this.isStopping && isBlockedOnDisk(diskTimerWordsOf(shard.memory.control))
       if (wasPaused || waitsForDisk || shard.worker === undefined || runDelayFile === 0) {
         shard.hangWatch = new HangDetector()
         continue
@@ -284,7 +271,7 @@ export class ShardWorkers {
 
   /** Turns off restarts of crashed workers. */
   beginStop(): void {
-    this.#isStopping = true
+    this.isStopping = true
   }
 
   /**
@@ -293,7 +280,7 @@ export class ShardWorkers {
    */
   async drain(graceMs: number): Promise<void> {
     this.beginStop()
-    const drained = this.#shards.filter(({ isUp }) => isUp).map(({ calls }) => calls!.call('drain', graceMs))
+    const drained = this.all.filter(({ isUp }) => isUp).map(({ calls }) => calls!.call('drain', graceMs))
     await Promise.race([
       Promise.allSettled(drained),
       new Promise((resolve) => setTimeout(resolve, graceMs + 1000).unref()),
@@ -307,18 +294,18 @@ export class ShardWorkers {
    */
   async close(): Promise<readonly LogPosition[] | undefined> {
     this.beginStop()
-    const closed = this.#shards.filter(({ isUp }) => isUp).map((shard) => this.#closeShard(shard))
+    const closed = this.all.filter(({ isUp }) => isUp).map((shard) => this.#closeShard(shard))
     const ends = (await Promise.allSettled(closed)).flatMap((outcome) =>
       outcome.status === 'fulfilled' ? [outcome.value] : [],
     )
-    return ends.length === this.#shards.length ? ends : undefined
+    return ends.length === this.all.length ? ends : undefined
   }
 
   /** Ends all threads at once. */
   async terminate(): Promise<void> {
     this.beginStop()
-    const workers = this.#shards.flatMap(({ worker }) => (worker === undefined ? [] : [worker]))
-    for (const shard of this.#shards) {
+    const workers = this.all.flatMap(({ worker }) => (worker === undefined ? [] : [worker]))
+    for (const shard of this.all) {
       shard.worker = undefined
       shard.isUp = false
     }
@@ -329,7 +316,7 @@ export class ShardWorkers {
    * Fails all pending calls to the workers after `terminate`, such as a call that starts listeners.
    */
   failCalls(error: SunwiseError): void {
-    for (const { calls } of this.#shards) calls?.fail(error)
+    for (const { calls } of this.all) calls?.fail(error)
   }
 
   #post(shard: ShardWorker, message: ToThread, transfer: readonly BellPort[] = []): void {
@@ -392,7 +379,7 @@ export class ShardWorkers {
     const wasUp = shard.isUp
     shard.isUp = false
     shard.calls!.fail(workerFailure(cause))
-    if (this.#isStopping) {
+    if (this.isStopping) {
       this.#crashedWhileStopping(shard, worker, cause)
       return
     }
@@ -430,7 +417,7 @@ export class ShardWorkers {
   #crashedWhileStopping(shard: ShardWorker, worker: Worker, cause: Error): void {
     void worker.terminate()
     if (shard.hasEnded) return
-    this.#stopFailure ??= workerFailure(cause)
+    this.stopFailure ??= workerFailure(cause)
     this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: false })
     this.broadcast({ type: 'shardDown', shard: shard.shard })
   }
@@ -455,7 +442,7 @@ export class ShardWorkers {
       try {
         return await act()
       } catch (error) {
-        if (this.#isStopping) return
+        if (this.isStopping) return
         const hasCrashedAgain = error instanceof SunwiseError && !isStorageFailure(error)
         if (!isShortage(error) && !hasCrashedAgain) throw error
         this.#options.logger.emit('shard.waiting', { shard: shard.shard, attempt, error: workerFailure(error).message })
@@ -467,13 +454,13 @@ export class ShardWorkers {
   async #replace(shard: ShardWorker, worker: Worker, cause: Error): Promise<void> {
     await worker.terminate()
     await this.#options.beforeRestart(cause)
-    if (this.#isStopping) return
+    if (this.isStopping) return
     const thread = threadOfShard(shard.shard)
     this.#unpin(thread)
     shard.memory = this.#options.createMemory(shard.shard)
     const replaced: ToThread = { type: 'shardMemory', shard: shard.shard, memory: shard.memory }
     const links: Link[] = []
-    for (const other of this.#shards) {
+    for (const other of this.all) {
       const [mine, theirs] = connectPair(thread, threadOfShard(other.shard))
       links.push(mine)
       if (other === shard) continue
@@ -492,7 +479,7 @@ export class ShardWorkers {
 
   /** Clears the table pins of an ended thread, so that tables can be closed. */
   #unpin(thread: number): void {
-    for (const { memory } of this.#shards) Atomics.store(new Int32Array(memory.tables.pins), thread * pinWords, 0)
+    for (const { memory } of this.all) Atomics.store(new Int32Array(memory.tables.pins), thread * pinWords, 0)
   }
 }
 

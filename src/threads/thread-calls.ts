@@ -3,7 +3,9 @@
  * with its own table of handlers. Arguments and results are structured clones, so the requests of
  * clients use ring buffers instead (thread-links.ts).
  */
+
 import type { SunwiseError } from '../base/errors.ts'
+import { settled } from '../os/settled.ts'
 import type { Callback } from '../replication/requests.ts'
 import type { CallMessage } from './messages.ts'
 import { errorMessageOf, errorOf } from './thread-errors.ts'
@@ -32,9 +34,7 @@ export class ThreadCalls<Remote extends Handlers, Local extends Handlers = Handl
     name: Name,
     args: Parameters<Remote[Name]>[0],
   ): Promise<Awaited<ReturnType<Remote[Name]>>> {
-    return new Promise((resolve, reject) =>
-      this.send(name, args, (error, result) => (error === undefined ? resolve(result!) : reject(error))),
-    )
+    return settled((done) => this.send(name, args, done))
   }
 
   /** Like `call`, with a callback. `done` runs before the next message of the port is handled. */

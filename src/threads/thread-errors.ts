@@ -1,12 +1,11 @@
 /** Converts errors for messages between threads. A structured clone would lose the error's code. */
-import { SunwiseError } from '../base/errors.ts'
+import { reasonOf, SunwiseError } from '../base/errors.ts'
 import type { ErrorMessage } from './messages.ts'
 
 /** Returns the cause of a thread's failure as an error with a code. */
 export function workerFailure(cause: unknown): SunwiseError {
   if (cause instanceof SunwiseError) return cause
-  const message = cause instanceof Error ? cause.message : String(cause)
-  return new SunwiseError('INTERNAL', `A shard worker failed: ${message}`, { cause })
+  return new SunwiseError('INTERNAL', `A shard worker failed: ${reasonOf(cause)}`, { cause })
 }
 
 export function errorMessageOf(error: unknown): ErrorMessage {

@@ -2,6 +2,7 @@
  * The parts that every serving thread has, in shard workers and in the embedded front end: links,
  * readers of all shards' memory, a router, and the tables of buckets and users.
  */
+
 import type { SunwiseError } from '../base/errors.ts'
 import type { ClusterRequests } from '../cluster/admin-requests.ts'
 import { StoreClock } from '../cluster/time/store-clock.ts'
@@ -10,13 +11,14 @@ import { deviceBytesRead } from '../os/device-reads.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { HostRandom } from '../os/random.ts'
+import { settled } from '../os/settled.ts'
 import type { QuorumList } from '../replication/coordinator/quorum-list.ts'
 import { LocalShards } from '../replication/replica/local-shards.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
 import type { Callback, DataRequests } from '../replication/requests.ts'
 import { Router } from '../replication/router/router.ts'
 import { standalone } from '../replication/router/standalone.ts'
-import { MemtableReader } from '../storage/memory/memtable-reader.ts'
+import { countDegraded } from '../server/client-counters.ts'
 import type { Allocate } from '../storage/record.ts'
 import type { ShardMemory } from '../storage/shard-memory.ts'
 import { ShardReader } from '../storage/shard-reader.ts'
@@ -114,6 +116,7 @@ export class ThreadRuntime {
       sharedRouting: new SharedRouting(member.replicas),
       service: node,
       lists: { list },
+      onDegraded: (operation) => countDegraded(init.counterMemory, operation),
     })
     this.cluster = {
       query: (query, done) => node.request({ op: 'query', query }, done),
@@ -138,9 +141,7 @@ export class ThreadRuntime {
    * cannot crowd out changes of users.
    */
   metrics(): Promise<string> {
-    this.#metrics ??= new Promise<string>((resolve, reject) =>
-      this.adminCalls.send<string>({ op: 'metrics' }, (error, text) => (error ? reject(error) : resolve(text!))),
-    ).finally(() => {
+    this.#metrics ??= settled<string>((done) => this.adminCalls.send({ op: 'metrics' }, done)).finally(() => {
       this.#metrics = undefined
     })
     return this.#metrics
@@ -165,11 +166,8 @@ export class ThreadRuntime {
    * is.
    */
   blockingReaderOf(shard: number): ShardReader {
-    const reader = this.#blockingReaders[shard]
-    if (reader !== undefined) return reader
-    const made = this.#readerOf(this.#memories[shard]!, this.#blockingReadPolicy)
-    this.#blockingReaders[shard] = made
-    return made
+    this.#blockingReaders[shard] ??= this.#readerOf(this.#memories[shard]!, this.#blockingReadPolicy)
+    return this.#blockingReaders[shard]
   }
 
   #readerOf(memory: ShardMemory, readPolicy: ReadPolicy): ShardReader {
@@ -181,7 +179,7 @@ export class ThreadRuntime {
       reader: this.#thread,
       readPolicy,
     })
-    return new ShardReader(new MemtableReader(memory, weakOrder), finder)
+    return new ShardReader(memory, weakOrder, finder)
   }
 
   /** Connects the links. Call this after the thread's loop has set the bell's callback. */

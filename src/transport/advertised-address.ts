@@ -8,9 +8,9 @@ import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { SunwiseError } from '../base/errors.ts'
 import { isLoopback } from '../os/address.ts'
-import { formatPeerAddress, type PeerAddress, parsePeerAddress } from './peer-address.ts'
+import { type Address, formatAddress, parsePeerAddress } from './peer-address.ts'
 
-export type AdvertisedAddress = { readonly listen: PeerAddress; readonly advertise: string }
+export type AdvertisedAddress = { readonly listen: Address; readonly advertise: string }
 
 /**
  * How this machine reaches a listed node: its own address on that route, and whether the route ends
@@ -25,7 +25,7 @@ const isWildcard = (host: string): boolean => /^(0\.0\.0\.0|\[?::\]?)$/.test(hos
  * undefined or empty if not set. Rejects with ADDRESS_UNAVAILABLE.
  */
 export async function findAdvertisedAddress(
-  listen: PeerAddress | undefined,
+  listen: Address | undefined,
   advertise: string,
   listed: readonly string[],
 ): Promise<AdvertisedAddress> {
@@ -41,7 +41,7 @@ export async function findAdvertisedAddress(
   // Several nodes on one machine cannot share a port, so take a free one.
   if (listen === undefined && isLoopback(ownHost)) return { listen: { host: ownHost, port: 0 }, advertise }
   const where = listen ?? { host: ownHost, port }
-  const found = isHere && where.port === port ? entry : formatPeerAddress({ host: ownHost, port: where.port })
+  const found = isHere && where.port === port ? entry : formatAddress({ host: ownHost, port: where.port })
   return { listen: where, advertise: advertise === '' ? found : advertise }
 }
 

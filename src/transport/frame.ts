@@ -28,7 +28,7 @@ export const frameHeaderBytes = 16
  * Protocol versions that this program supports. Two nodes use the highest version that both
  * support.
  */
-export const protocolVersions = { lowest: 18, highest: 18 } as const
+export const protocolVersions = { lowest: 19, highest: 19 } as const
 /** Maximum length of a response on the connection of a message. The ack of a probe must fit. */
 export const responseBytesMax = 2048
 
@@ -49,7 +49,7 @@ const magic = 0x316e5753
 export type FrameFault = 'magic' | 'version' | 'type' | 'flags' | 'length' | 'checksum' | 'content' | 'memory'
 
 /**
- * Handles one whole frame. The payload is `bytes[start, end)`, which does not change afterwards.
+ * Handles one whole frame. The payload is `bytes[start, end)`, and valid only during the call.
  * Returning a fault stops the decoder.
  */
 export type TakeFrame = (type: number, bytes: Uint8Array, start: number, end: number) => FrameFault | undefined
@@ -100,7 +100,7 @@ export class FrameDecoder {
     this.#forget()
   }
 
-  /** Decodes the next bytes, which must not change afterwards. Returns the first error, if any. */
+  /** Decodes the next bytes. Returns the first error, if any. */
   push(chunk: Uint8Array, take: TakeFrame): FrameFault | undefined {
     let at = 0
     while (at < chunk.length && !this.#isEnded) {
@@ -162,7 +162,6 @@ export class FrameDecoder {
       const bytes = frameHeaderBytes + readU32(this.#buffered, 12)
       if (bytes > frameHeaderBytes) return this.#hold(bytes)
     }
-    // The callback may keep views of this memory, so it is not reused.
     const buffered = this.#buffered
     this.#forget()
     return frameFault(buffered, 0, buffered.length, take)

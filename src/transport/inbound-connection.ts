@@ -42,7 +42,8 @@ export class InboundConnection {
   readonly #decoder: FrameDecoder
   readonly #messages: MessageReader
   readonly #openedMs: number
-  #heardMs: number
+  /** Time at which the peer last sent anything. */
+  heardMs: number
   #isEnded = false
   /** Time at which `renew` ended this side of the connection. */
   #leftMs = Number.POSITIVE_INFINITY
@@ -63,7 +64,7 @@ export class InboundConnection {
     this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveBudget)
     this.#messages = new MessageReader(Limits.peerMessageBytesMax, context.receiveBudget)
     this.#openedMs = context.nowMs()
-    this.#heardMs = this.#openedMs
+    this.heardMs = this.#openedMs
     socket.setNoDelay(true)
     socket.on('error', () => socket.destroy())
     socket.on('close', () => this.#end())
@@ -71,15 +72,10 @@ export class InboundConnection {
     socket.on('data', (chunk: Buffer) => this.#take(plainBytes(chunk)))
   }
 
-  /** Time at which the peer last sent anything. */
-  get heardMs(): number {
-    return this.#heardMs
-  }
-
   tick(nowMs: number): void {
     if (this.peer === undefined) {
       if (nowMs - this.#openedMs > Limits.peerHandshakeMs) this.close('handshakeTimeout')
-    } else if (nowMs - this.#heardMs > silenceMsMax[this.peer.priority]) this.close('dead')
+    } else if (nowMs - this.heardMs > silenceMsMax[this.peer.priority]) this.close('dead')
     else if (nowMs - this.#leftMs > Limits.peerHandshakeMs) this.close('overstays')
   }
 
@@ -134,7 +130,7 @@ export class InboundConnection {
     if (this.#isEnded) return
     const { counters, nowMs } = this.#context
     counters.bytesReceived += bytes.length
-    this.#heardMs = nowMs()
+    this.heardMs = nowMs()
     const fault = this.#decoder.push(bytes, (type, frame, start, end) => {
       counters.framesReceived++
       return this.#takeFrame(type, frame, start, end)

@@ -31,10 +31,7 @@ export class MessageReader {
     this.#forget()
   }
 
-  /**
-   * Delivers the messages that end within a payload, in order. Their bytes do not change
-   * afterwards.
-   */
+  /** Delivers the messages that end within a payload, in order. They may be views of `bytes`. */
   read(bytes: Uint8Array, start: number, end: number, deliver: (message: Uint8Array) => void): FrameFault | undefined {
     let at = start
     while (at < end && !this.#isEnded) {

@@ -90,7 +90,7 @@ export class OutboundConnection {
   #unheardSinceMs = Number.POSITIVE_INFINITY
   /** When to replace the connection, unless a pong arrives first. */
   #replaceAtMs = Number.POSITIVE_INFINITY
-  #usedMs: number
+  usedMs: number
   #whenDrained: (() => void) | undefined
   /**
    * Callbacks of `findDuplicateNode`, and the value of `counters.selfGreetings` at the last hello.
@@ -107,7 +107,7 @@ export class OutboundConnection {
     this.#context = context
     this.address = address
     this.#priority = priority
-    this.#usedMs = context.nowMs()
+    this.usedMs = context.nowMs()
     this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveBudget)
     const queueBytesMax = priority === 'probe' ? Limits.peerProbeQueueBytesMax : Limits.peerQueueBytesMax
     this.#queue = new SendQueue(
@@ -129,10 +129,6 @@ export class OutboundConnection {
     return this.#queue.bytes
   }
 
-  get usedMs(): number {
-    return this.#usedMs
-  }
-
   /** Queues a copy of a message. Returns false if it was not accepted. */
   send(message: Uint8Array): boolean {
     const { counters } = this.#context
@@ -146,7 +142,7 @@ export class OutboundConnection {
       counters.messagesRefused++
       return false
     }
-    this.#usedMs = nowMs
+    this.usedMs = nowMs
     this.#unheardSinceMs = Math.min(this.#unheardSinceMs, nowMs)
     counters.messagesSent++
     if (message.length >= packetBytes && this.#state === 'up') this.#flush()
@@ -344,7 +340,7 @@ export class OutboundConnection {
 
   #tickUp(nowMs: number): void {
     const idleMs = this.#priority === 'probe' ? Limits.peerProbeIdleMs : Limits.peerIdleMs
-    if (this.#queue.isEmpty && nowMs - this.#usedMs > idleMs) return this.#leave()
+    if (this.#queue.isEmpty && nowMs - this.usedMs > idleMs) return this.#leave()
     if (nowMs >= this.#replaceAtMs) return this.close()
     const ping = this.#ping
     if (ping !== undefined) {

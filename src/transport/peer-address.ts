@@ -5,13 +5,13 @@
 import { isIPv6 } from 'node:net'
 import { Limits } from '../config.ts'
 
-export type PeerAddress = { readonly host: string; readonly port: number }
+export type Address = { readonly host: string; readonly port: number }
 
 /**
  * Returns undefined if the text is not an address. It may come from an untrusted source. `portMin`
  * 0 allows port 0, which stands for any free port.
  */
-export function parsePeerAddress(text: string, portMin = 1): PeerAddress | undefined {
+export function parsePeerAddress(text: string, portMin = 1): Address | undefined {
   if (text.length > Limits.memberAddressBytesMax) return undefined
   const colon = text.lastIndexOf(':')
   const port = text.slice(colon + 1)
@@ -25,6 +25,6 @@ export function parsePeerAddress(text: string, portMin = 1): PeerAddress | undef
   return /^[A-Za-z0-9._-]+$/.test(host) ? { host, port: Number(port) } : undefined
 }
 
-export function formatPeerAddress({ host, port }: PeerAddress): string {
+export function formatAddress({ host, port }: Address): string {
   return `${host.includes(':') ? `[${host}]` : host}:${port}`
 }

@@ -5,7 +5,7 @@ import type { ByteBudget } from '../base/byte-budget.ts'
 import type { Priority, Random } from '../env.ts'
 import type { Peer, Respond } from '../replication/replica/peer-network.ts'
 import type { Versions } from './handshake.ts'
-import type { PeerAddress } from './peer-address.ts'
+import type { Address } from './peer-address.ts'
 import type { PeerCounters, PeerProblem } from './peer-counters.ts'
 
 export type PeerContext = {
@@ -24,7 +24,7 @@ export type PeerContext = {
    * Opens a connection. `ready` is called once it is writable. It ends only when both sides have
    * ended it.
    */
-  readonly dial: (address: PeerAddress, priority: Priority, ready: () => void) => Socket
+  readonly dial: (address: Address, priority: Priority, ready: () => void) => Socket
   /**
    * Returns whether the other end's certificate allows it to be this node. Always true without
    * certificates.

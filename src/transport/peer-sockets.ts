@@ -4,7 +4,7 @@
  * they exchange anything else. Without certificates, connections are neither encrypted nor
  * authenticated.
  */
-import { connect, createServer, type LookupFunction, type Server, type Socket } from 'node:net'
+import { connect, createServer, type LookupFunction, type Server, Socket } from 'node:net'
 import {
   connect as connectSecurely,
   createServer as createSecureServer,
@@ -15,13 +15,13 @@ import { Limits } from '../config.ts'
 import { bindErrorOf } from '../os/address.ts'
 import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
 import { DescriptorGuard } from '../os/resource-limits.ts'
-import { formatPeerAddress, type PeerAddress } from './peer-address.ts'
+import { type Address, formatAddress } from './peer-address.ts'
 import { isCertificateFor } from './peer-certificates.ts'
 
 export type PeerSocketsOptions = {
   /** Undefined: connections are not encrypted. */
   readonly certificates: ReloadingCertificate | undefined
-  /** Called with each connection that another node has opened. */
+  /** Called with each connection that another node has opened. Its chunks are valid only during their event. */
   readonly accepted: (socket: Socket) => void
   /** Called if one side has no certificate, or one that the other side rejects. */
   readonly unproven: (direction: 'in' | 'out', where: string, why: string) => void
@@ -74,7 +74,7 @@ export class PeerSockets {
    * Opens a connection, and calls `ready` once it is writable. The socket allows half-open
    * connections.
    */
-  dial({ host, port }: PeerAddress, lookup: LookupFunction, ready: () => void): Socket {
+  dial({ host, port }: Address, lookup: LookupFunction, ready: () => void): Socket {
     const { certificates, unproven } = this.#options
     const way = { host, port, lookup, allowHalfOpen: true }
     if (certificates === undefined) return this.#keep(connect(way, ready))
@@ -88,7 +88,7 @@ export class PeerSockets {
     const socket = connectSecurely({ ...way, ...proof }, ready)
     socket.on('error', (error: NodeJS.ErrnoException) => {
       const why = whyUnproven(error)
-      if (why !== undefined) unproven('out', formatPeerAddress({ host, port }), why)
+      if (why !== undefined) unproven('out', formatAddress({ host, port }), why)
     })
     return this.#keep(socket)
   }
@@ -121,7 +121,8 @@ export class PeerSockets {
 
   #makeServer(): Server {
     const { certificates, accepted, unproven } = this.#options
-    if (certificates === undefined) return createServer((socket) => accepted(this.#keep(socket)))
+    if (certificates === undefined)
+      return createServer({ pauseOnConnect: true }, (socket) => accepted(this.#keep(withSharedBuffer(socket))))
     const demands = { requestCert: true, rejectUnauthorized: true, handshakeTimeout: Limits.peerHandshakeMs }
     const server = createSecureServer({ ...certificates.options, ...demands }, (socket) => {
       this.#unproven.delete(endOf(socket))
@@ -161,6 +162,24 @@ export class PeerSockets {
     socket.once('close', () => this.#all.delete(socket))
     return socket
   }
+}
+
+const readBuffer = new Uint8Array(256 * 1024)
+
+/**
+ * Returns a socket that reads into one buffer, where Node would allocate one for each read. A server
+ * cannot pass `onread` to the sockets that it accepts, so a new socket takes over the handle.
+ */
+function withSharedBuffer(accepted: Socket & { _handle?: unknown }): Socket {
+  const callback = (bytes: number): boolean => {
+    socket.emit('data', readBuffer.subarray(0, bytes))
+    return true
+  }
+  // The type of `handle` differs between the versions of @types/node.
+  const options: object = { handle: accepted._handle, allowHalfOpen: false, onread: { buffer: readBuffer, callback } }
+  const socket: Socket = new Socket(options)
+  accepted._handle = null
+  return socket.once('close', () => accepted.destroy())
 }
 
 function endOf({ remoteAddress, remotePort }: Socket): string {

@@ -26,14 +26,14 @@ import { protocolVersions } from './frame.ts'
 import type { HandshakeRefusal, Hello, Versions } from './handshake.ts'
 import { InboundConnection } from './inbound-connection.ts'
 import { OutboundConnection } from './outbound-connection.ts'
-import { formatPeerAddress, parsePeerAddress } from './peer-address.ts'
+import { formatAddress, parsePeerAddress } from './peer-address.ts'
 import { readPeerCertificates } from './peer-certificates.ts'
 import type { PeerContext } from './peer-context.ts'
 import { PeerCounters } from './peer-counters.ts'
 import { PeerSockets } from './peer-sockets.ts'
 import { peerProblemText } from './peer-warnings.ts'
 
-export type PeerTransportOptions = {
+export type PeerTransportOptions = Partial<Pick<PeerContext, 'returned' | 'lost' | 'foundOtherCluster'>> & {
   /** Sixteen lower-case hexadecimal digits. */
   readonly nodeId: string
   /** Same format as `nodeId`. Undefined until the node has joined a cluster. */
@@ -50,23 +50,8 @@ export type PeerTransportOptions = {
   readonly versions?: Versions
   readonly clock: Clock
   readonly random: Random
-  /**
-   * Called with each message (peer-context.ts). The bytes do not change, but may be part of a larger
-   * buffer. Copy them if you retain them.
-   */
+  /** Called with each message (peer-context.ts). The bytes are valid only during the call. */
   readonly receive: (from: Peer, message: Uint8Array, respond: Respond | undefined) => void
-  /**
-   * Called with each accepted message that never left this process, because the other node was
-   * unreachable.
-   */
-  readonly returned?: (address: string, message: Uint8Array) => void
-  /**
-   * Called when a connection was lost (peer-context.ts). Messages sent to the address may not have
-   * arrived.
-   */
-  readonly lost?: (address: string) => void
-  /** Called after each attempt to reach an address where a node of another cluster responds. */
-  readonly foundOtherCluster?: (address: string) => void
   /**
    * Receives the reason why this node does not talk to a peer. The same text is repeated at most
    * once a minute.
@@ -106,8 +91,9 @@ export class PeerTransport implements Network {
   readonly #certificates: ReloadingCertificate | undefined
   #stopTicks: (() => void) | undefined
   #clusterId: string | undefined
-  #address = ''
-  #port = 0
+  /** Address where other nodes reach this one, `host:port`. */
+  address = ''
+  port = 0
   #isClosing = false
   #nextCertificatesMs = 0
 
@@ -135,7 +121,7 @@ export class PeerTransport implements Network {
     this.#context = {
       nodeId,
       versions,
-      address: () => this.#address,
+      address: () => this.address,
       clusterId: () => this.#clusterId,
       nowMs: () => clock.monotonicMs(),
       random,
@@ -183,15 +169,6 @@ export class PeerTransport implements Network {
     const transport = new PeerTransport(options, certificates)
     await transport.#open()
     return transport
-  }
-
-  /** Address where other nodes reach this one, `host:port`. */
-  get address(): string {
-    return this.#address
-  }
-
-  get port(): number {
-    return this.#port
   }
 
   /**
@@ -286,8 +263,8 @@ export class PeerTransport implements Network {
 
   async #open(): Promise<void> {
     const { host, port, advertised } = this.#options
-    this.#port = await this.#sockets.listen(host, port)
-    this.#address = advertised ?? formatPeerAddress({ host, port: this.#port })
+    this.port = await this.#sockets.listen(host, port)
+    this.address = advertised ?? formatAddress({ host, port: this.port })
     // Run after pending input. After a pause of this process, responses may be waiting, and their
     // peers are not dead.
     this.#stopTicks = onIdleTicks(() => setImmediate(() => this.tick()))

@@ -46,7 +46,7 @@ const fields = {
 const head = (kind: string, flags: string, bodyBytes: string): string =>
   `${kind} 22 e500 01000000 07000000 03000000 00010000 0500 ${flags} ${bodyBytes}000000 44000000 05000000 06000000 0000000000010000 6b65792d31000000`
 
-const receipt = encodeReceipt(4, 3, 1, [
+const receipt = encodeReceipt(4, 3, 1, true, [
   { node: 'n1', isFallback: false, isDurable: true },
   { node: 'n2', isFallback: true, isDurable: false },
 ])
@@ -90,7 +90,7 @@ const golden: readonly (readonly [KeyEntry | Result, string])[] = [
     result,
     hex(
       '80 00 1100 02000000 03000000 1c00 0300 0400000000010000 0500000000000000 06000000 61626300',
-      '01375dcd 04000000 03 01 02 02 02000000 6e31 01 02000000 6e32 000000', // receipt
+      '883f2bea 04000000 03 01 01 02 02 02000000 6e31 01 02000000 6e32 0000', // receipt
     ),
   ],
   [
@@ -118,7 +118,7 @@ const whole = batchOf(...golden.map(([frame]) => frame))
 
 test('Batch: every kind of frame between nodes has a fixed encoding', () => {
   for (const [frame, bytes] of golden) assert.equal(toHex(bytesOfFrame(frame)), hex(bytes))
-  assert.equal(toHex(whole), hex('01000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
+  assert.equal(toHex(whole), hex('02000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
   const flags = (names: string) => Object.fromEntries(names.split(' ').map((name, bit) => [name, 1 << bit]))
   assert.partialDeepStrictEqual(ResultFlag, flags('durable hadValue resyncing same conflict response mayHaveApplied'))
 })
@@ -135,7 +135,7 @@ test('ReceivedBatch: returns the header and the frames that were written', () =>
   assert.equal(batch.timeoutMsOf(entry), 0x33)
   assert.deepEqual([acked.credit, acked.closedMs, acked.term, acked.bootId], [3, 2 ** 40 + 4, 5, 6])
   assert.deepEqual(new ReceiptCache().of(acked.receiptIn(new Span())).receiptFor(ReceiptUse.read, 1), {
-    ...{ acks: 1, replicas: 3, sloppy: true, durable: false, epoch: 4, siblings: 1, repaired: 1 },
+    ...{ acks: 1, replicas: 3, degraded: true, durable: false, epoch: 4, siblings: 1, repaired: 1 },
     nodes: [
       { node: 'n1', isFallback: false, isDurable: true },
       { node: 'n2', isFallback: true, isDurable: false },
@@ -148,14 +148,14 @@ test('ReceivedBatch: refuses a batch with a frame that no peer may send', () => 
   const changed = (change: Partial<KeyEntry>, ofKey = key): KeyEntry =>
     Object.assign(entryOf(FrameKind.read, ofKey, none), change)
   const refused = {
-    'another version': whole.with(0, 2),
+    'another version': whole.with(0, 1),
     'a missing end': whole.subarray(0, -4),
     'a short header': whole.subarray(0, batchHeaderBytes - 1),
     'a step': batchOf(changed({ kind: FrameKind.step })),
     'no kind': batchOf(changed({ kind: 0 })),
     'a page': batchOf(Object.assign(new Result().create(0, 0), { kind: FrameKind.page })),
     'the slot of another key': batchOf(changed({ slot: 1 })),
-    'a flag of the node': batchOf(changed({ flags: EntryFlag.sloppy })),
+    'a flag of the node': batchOf(changed({ flags: EntryFlag.repeat })),
     'an unknown durability': batchOf(changed({ durability: 3 })),
     'a term that is too high': batchOf(changed({ term: 2 ** 53 })),
     'an empty key': batchOf(changed({}, none)),

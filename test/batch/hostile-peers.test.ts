@@ -124,7 +124,7 @@ for (const consistency of ['available', 'strong'] as const) {
         operations: 0,
         faults: [],
         consistency,
-        sloppy: consistency === 'available',
+        degrades: consistency === 'available',
       })
       const tamperer = new Tamperer(random)
       sim.start()

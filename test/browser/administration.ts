@@ -17,7 +17,7 @@ browserTest(
     await open('/#/buckets')
     await button(page, 'New bucket').click()
     await dialog.getByText('A read sees every write that was acknowledged before it').waitFor()
-    await dialog.getByLabel('Read quorum').selectOption({ label: 'one' })
+    await dialog.getByLabel('Read level').selectOption({ label: 'one' })
     await dialog.getByText('A read may miss an acknowledged write').waitFor()
     await dialog.getByLabel('Concurrent writes').selectOption({ label: 'Last write wins' })
     await dialog.getByLabel('Name').fill('default')

@@ -10,5 +10,6 @@ import './foreign-pages.ts'
 import './keys.ts'
 import './administration.ts'
 import './polling.ts'
+import './dev-link.ts'
 // Last, because it adds a node.
 import './node-changes.ts'

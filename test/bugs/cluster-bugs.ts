@@ -111,11 +111,17 @@ export const bugs: readonly Bug[] = [
   {
     name: 'counts only acks of the old replicas during a move',
     plant: () => wrapFunction(ackGroups, (original, ...args) => original(...args).slice(0, 1)),
+    // The new replicas would otherwise still get each write, which nearly always hides the bug.
+    patch: {
+      file: 'src/replication/replica/routes.ts',
+      find: 'nodes.filter((node) => asked.has(siteOf(node)))',
+      replace: 'nodesOf(writers)',
+    },
     test: {
       file: 'test/cluster/topology/replica-sets.test.ts',
       name: 'checkEpochs(): if a request is accepted, read and write majorities overlap',
     },
-    foundBySeed: 1_000_016,
+    foundBySeed: 1_000_026,
   },
   {
     name: 'does not advance minEpoch',
@@ -149,8 +155,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lets the remaining replicas skip catching up when a list gets shorter',
     plant: () =>
-      wrapFunction(workOf, (original, partition, nodeId) =>
-        partition.stage === 'streaming' && partition.old.includes(nodeId) ? undefined : original(partition, nodeId),
+      wrapFunction(workOf, (original, partition, nodeId, siteOf) =>
+        partition.stage === 'streaming' && partition.old.includes(nodeId) ? [] : original(partition, nodeId, siteOf),
       ),
     test: {
       file: 'test/cluster/topology/moves.test.ts',

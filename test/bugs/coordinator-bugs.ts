@@ -195,7 +195,7 @@ export const bugs: readonly Bug[] = [
     name: 'leaves no hint before the deadline',
     patch: {
       file: 'src/replication/coordinator/replications.ts',
-      find: 'if (this.hasResponded && !this.hasEnded)',
+      find: 'if (this.#isLate && this.hasResponded && !this.hasEnded)',
       replace: 'if (false)',
     },
     test: failover('an acked write leaves a hint for a silent replica long before its deadline'),
@@ -207,7 +207,7 @@ export const bugs: readonly Bug[] = [
         entry.level = 1
         original(entry, ...rest)
       }),
-    test: failover('fallbacks keep a sloppy write while one replica is up, then hand it over'),
+    test: failover('fallbacks keep a degraded write while one replica is up, then hand it over'),
   },
   {
     name: 'reports an unacknowledged local write as not applied',
@@ -301,9 +301,9 @@ export const bugs: readonly Bug[] = [
       withOptions(QuorumList, ({ routing }) => ({
         routing: () =>
           overriding(routing(), {
-            readersOf: (partition) =>
+            readersOf: (partition, scope) =>
               routing()
-                .readersOf(partition)
+                .readersOf(partition, scope)
                 .filter((node) => routing().isAlive(node)),
           }),
       })),

@@ -18,8 +18,8 @@ import { hasLeader, nextTerm, positionOf } from '../../src/replication/strong/te
 import { Terms } from '../../src/replication/strong/terms.ts'
 import { isReservedKey } from '../../src/shard/strong/reserved-keys.ts'
 import { StepKind } from '../../src/shard/strong/strong-writes.ts'
+import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
-import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { isInTransactionAt } from '../../src/versions/strong/key-metadata.ts'
 import { decodeResponse, isWrite } from '../../src/versions/strong/request-codec.ts'
 import { withResponse } from '../../src/versions/strong/responses.ts'
@@ -70,8 +70,8 @@ const found: readonly Omit<Bug, 'test'>[] = [
     name: 'needs a majority of only one group during a move',
     plant: () => {
       const isAccepting = during(Replications, 'replicate')
-      wrap(Routes, 'of', (original, partition) => {
-        const route = original(partition)
+      wrap(Routes, 'of', (original, partition, scope) => {
+        const route = original(partition, scope)
         return isAccepting()?.[0].hasTerm
           ? overriding(route, { groups: [route.readers], writers: route.readers })
           : route
@@ -127,7 +127,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
     plant: () =>
       wrap(Replications, 'replicate', (original, entry, record, holder, flags, stampUs, handler, token) => {
         if (record.length > emptyRecord.length) return original(entry, record, holder, flags, stampUs, handler, token)
-        handler.onResult(new Result().create(0, 0).setReceipt(encodeReceipt(1, 1, 0, [])), token)
+        handler.onResult(new Result().create(0, 0).setReceipt(encodeReceipt(1, 1, 0, false, [])), token)
       }),
     foundBySeed: 8,
   },
@@ -193,7 +193,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'takes a majority for all replicas',
-    patch: { file: reads, find: 'this.#responded !== this.#group', replace: 'false' },
+    patch: { file: reads, find: 'this.#responded !== this.#groups[0]', replace: 'false' },
     test: runTest('with full replicas, a record is written again if a replica that may have a later one is silent'),
   },
   {
@@ -203,12 +203,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'writes each key again in a new term although replicas are full',
-    plant: () => wrapGetter(ShardReader, 'isFull', () => false),
+    plant: () => wrapGetter(MemtableReader, 'isFull', () => false),
     test: runTest('with full replicas, a new leader reads keys without writing them again'),
   },
   {
     name: 'lets a full node take over partitions',
-    plant: () => wrapGetter(ShardReader, 'isFull', () => false),
+    plant: () => wrapGetter(MemtableReader, 'isFull', () => false),
     test: leadershipTest('a full or resyncing node takes over no partition'),
   },
   {

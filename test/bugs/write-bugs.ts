@@ -131,7 +131,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     name: 'shares a route among partitions that have different replicas',
     patch: {
       file: 'src/replication/replica/routes.ts',
-      find: 'JSON.stringify([writers, readers])',
+      find: 'JSON.stringify(placed)',
       replace: "''",
     },
     test: batchesTest('puts on five nodes share their messages, and each reaches its own replicas'),

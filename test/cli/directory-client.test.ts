@@ -27,7 +27,7 @@ test('--data-dir reaches a store without an address, and needs no login (slow)',
   // More connections open at once than the control socket accepts, and one is cut during a request.
   await using client = directoryClient(dir, { connectionsMax: 32, attemptsMax: 1, timeoutMs: 30_000 })
   await Promise.all(Array.from({ length: 24 }, () => client.buckets()))
-  const cut = client.users('PUT', 'users/app', { role: 'read', password: 'open sesame' })
+  const cut = client.admin('PUT', 'users/app', { role: 'read', password: 'open sesame' })
   setImmediate(() => client.close())
   await assert.rejects(cut, { code: 'CLOSED' })
 

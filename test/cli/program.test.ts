@@ -101,12 +101,11 @@ test('get, put and delete pass quorum and durability options to the server', asy
     assert.equal((await run(server, words)).code, 0, words.join(' '))
     return String(server.requests.at(-1)!.query)
   }
-  assert.match(
-    await queryOf('put', 'k', 'v', '--w', 'all', '--durability', 'os', '--no-sloppy'),
-    /w=all.*sloppy=0.*durability=os/,
-  )
+  assert.match(await queryOf('put', 'k', 'v', '--w', 'all', '--durability', 'os'), /w=all.*durability=os/)
   assert.match(await queryOf('get', 'k', '--r', '2'), /r=2/)
-  assert.doesNotMatch(await queryOf('put', 'k', 'v'), /w=|durability|sloppy/)
+  assert.match(await queryOf('get', 'k', '--r', 'prefer-quorum'), /r=prefer-quorum/)
+  assert.match(await queryOf('list', '--r', 'each'), /r=each/)
+  assert.doesNotMatch(await queryOf('put', 'k', 'v'), /w=|durability/)
   assert.match(await queryOf('delete', 'k', '--w', 'one'), /w=one/)
   for (const words of [
     ['get', 'k', '--r', 'most'],
@@ -604,6 +603,7 @@ test('start reports that the node was removed from its cluster', async () => {
     assert.deepEqual(cluster, {
       join: ['b:7071'],
       name: undefined,
+      site: undefined,
       zone: '',
       weight: 0.5,
       isManualJoin: true,
@@ -713,7 +713,10 @@ test('dev with TLS prints examples that trust the authority beside the certifica
 
 test('dev --nodes refuses invalid options before it starts a server', async () => {
   const directory = join(folder, 'dev-cluster')
-  mkdirSync(join(directory, 'n3'), { recursive: true })
+  const withSites = join(folder, 'dev-sites')
+  for (const node of [join(directory, 'n1'), join(directory, 'n3'), join(withSites, 'n1')])
+    mkdirSync(node, { recursive: true })
+  writePeerPorts(withSites, [], ['east', 'west'])
   const refused: [string[], RegExp][] = [
     [['--nodes', '0'], /--nodes is "0"; expected a number from 1 to 9/],
     [['--nodes', '10'], /--nodes is "10"; expected a number from 1 to 9/],
@@ -723,6 +726,13 @@ test('dev --nodes refuses invalid options before it starts a server', async () =
     [['--nodes', '3', '--http', '127.0.0.1:65534'], /does not leave 3 consecutive ports/],
     [['--nodes', '3', '--redis', '65535'], /--redis 127.0.0.1:65535 does not leave 3 consecutive ports/],
     [['--nodes', '2', '--data-dir', directory], /has more nodes than 2/],
+    [['--sites', '4'], /--sites is "4"; expected a number from 2 to 3/],
+    [['--sites', '2', '--nodes', '5'], /--nodes is "5"; expected a number from 1 to 4/],
+    [['--sites', '2', '--site', 'east'], /cannot be combined with .* --site or --zone/],
+    [['--sites', '2', '--peer-cert', 'cert.pem'], /--sites cannot be combined with --peer-cert/],
+    [['--sites', '2', '--data-dir', directory], /has other sites: run it without --sites/],
+    [['--nodes', '4', '--data-dir', withSites], /has other sites: run it with --sites 2 --nodes 1/],
+    [['--sites', '2', '--data-dir', withSites], /has other sites: run it with --sites 2 --nodes 1/],
   ]
   for (const [words, why] of refused) {
     const terminal = new FakeTerminal()

@@ -17,6 +17,7 @@ const samples: { readonly [Name in SettingName]: readonly [string, unknown] } = 
   advertise: ['node.example:82', 'node.example:82'],
   join: ['a.example:82, [::1]:82', ['a.example:82', '[::1]:82']],
   name: ['db1', 'db1'],
+  site: ['west', 'west'],
   zone: ['rack-1', 'rack-1'],
   weight: ['1.5', 1.5],
   manualJoin: ['1', true],

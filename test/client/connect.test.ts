@@ -102,7 +102,7 @@ test('Client gets, puts, deletes, lists and batches', async () => {
 
 test('Client returns the receipt of each response, or an empty one if a proxy removed it', async () => {
   await using fixture = await Fixture.start(1)
-  const receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 4, nodes: [{ node: 'a' }] }
+  const receipt = { acks: 2, replicas: 3, degraded: false, durable: true, epoch: 4, nodes: [{ node: 'a' }] }
   let hasReceipt = true
   fixture.intercept((request, response) => {
     assert.equal(request.query.get('receipt'), '1')
@@ -383,6 +383,32 @@ test('Operations of batches and waiting updates count towards the limit of a cli
   assert.equal((await client.batch([...reads, ...reads.slice(1)])).length, 5, 'failed operations no longer count')
 })
 
+test('Client stays in the site of its first endpoint while one of its nodes responds', async () => {
+  await using fixture = await Fixture.start(4)
+  const { client, servers } = fixture
+  const members = ['west', 'east', 'west', 'east'].map((site, index) => ({ nodeId: `n${index}`, site }))
+  for (const [index, server] of servers.entries()) {
+    server.clusterDocument = { ...members[index], epoch: 7, members }
+    server.cluster = { nodeId: `n${index}`, epoch: 7, partitions: [['n3', 'n2']] }
+  }
+  const usedBy = async (work: () => Promise<unknown>): Promise<number[]> => {
+    for (const server of servers) server.requests.length = 0
+    await work()
+    return [...servers.keys()].filter((index) => servers[index]!.requests.length > 0)
+  }
+  const gets = () => Promise.all(Array.from({ length: 8 }, () => client.get('k')))
+  assert.deepEqual(await usedBy(gets), [0], 'The client knows no sites yet')
+  await until('the client has the ring', () => client.ringEpoch === 7)
+  assert.deepEqual(await usedBy(gets), [2], 'The replica in its site comes before the preferred one')
+  let refusals = 3
+  fixture.intercept((_, response) => refusals-- > 0 && Boolean(FakeServer.problem(response, 'OVERLOADED')))
+  assert.deepEqual(await usedBy(() => client.get('k')), [0, 2], 'A busy site keeps its requests')
+  await servers[2]![Symbol.asyncDispose]()
+  assert.deepEqual(await usedBy(gets), [0])
+  await servers[0]![Symbol.asyncDispose]()
+  assert.deepEqual(await usedBy(gets), [3])
+})
+
 test('Client sends a key to its replica, and reloads the ring when the epoch changes', async () => {
   await using fixture = await Fixture.start(3)
   const { client, servers } = fixture
@@ -411,7 +437,7 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
   assert.equal(await requested(0), keys.length)
   publish(8, 1)
   assert.equal(await requested(0), keys.length, 'the client does not know the new topology yet')
-  const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 8 }
+  const receipt = { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 8 }
   fixture.intercept((_, response) => {
     response.setHeader('sunwise-receipt', JSON.stringify(receipt))
     return false

@@ -144,6 +144,12 @@ test('Client waits for a slow server if no other server is left', async () => {
 
 test('Client moves no write if all servers have stalled together', async () => {
   await using pair = await Pair.start()
+  // Requests go to the first endpoint until the client knows its site.
+  await until('the client uses both servers', async () => {
+    await pair.client.get('k')
+    return pair.seen.at(-1)!.server === pair.servers[1]
+  })
+  pair.seen.length = 0
   const stall = delay(700)
   pair.script = () => stall.then(() => false)
   await Promise.all(['a', 'b', 'c', 'd'].map((key) => pair.client.put(key, 'v')))

@@ -24,7 +24,7 @@ export type FakeRequest = {
  */
 export type Interceptor = (request: FakeRequest, response: ServerResponse) => boolean | Promise<boolean>
 
-const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
+const receipt = { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 1 }
 
 type Row = Readonly<Record<string, unknown>>
 

@@ -35,7 +35,7 @@ test('ringIn() and identityIn() refuse malformed documents', () => {
     { epoch: 1, partitions: [{ partition: 0 }] },
   ]
   for (const document of wrong) assert.equal(ringIn(document), undefined, JSON.stringify(document))
-  assert.deepEqual(identityIn({ nodeId: 'a', epoch: 2, more: true }), { nodeId: 'a', epoch: 2 })
+  assert.deepEqual(identityIn({ nodeId: 'a', epoch: 2, more: true }), { nodeId: 'a', epoch: 2, site: undefined })
   for (const document of [undefined, 'x', { nodeId: 'a' }, { nodeId: 1, epoch: 2 }])
     assert.equal(identityIn(document), undefined)
   fc.assert(

@@ -39,8 +39,8 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     )
     assert.equal(typeof entry.context, 'string')
     assert.deepEqual(textsOf(entry), ['Grüße'])
-    const { acks, replicas, sloppy, durable, siblings } = entry.receipt
-    assert.deepEqual([acks, replicas, sloppy, typeof durable, siblings], [1, 1, false, 'boolean', 1])
+    const { acks, replicas, degraded, durable, siblings } = entry.receipt
+    assert.deepEqual([acks, replicas, degraded, typeof durable, siblings], [1, 1, false, 'boolean', 1])
     assert.deepEqual(Object.keys(written.receipt).sort(), Object.keys(entry.receipt).sort())
   })
 
@@ -204,7 +204,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
   storeTest('the bucket strong always exists, and the consistency of a bucket is fixed', async (store) => {
     assert.equal((await store.buckets()).find(({ name }) => name === 'strong')?.consistency, 'strong')
     await rejectsWith(store.deleteBucket('strong'), 'CONFLICT', 'none')
-    await rejectsWith(store.putBucket('exact', { consistency: 'strong', sloppy: true }), 'BAD_BUCKET', 'none')
+    await rejectsWith(store.putBucket('exact', { consistency: 'strong', w: 'one' }), 'BAD_BUCKET', 'none')
     const made = await store.putBucket('exact', { consistency: 'strong' })
     assert.deepEqual(await store.putBucket('exact', made), { ...made, consistency: 'strong', durability: 'sync' })
     await rejectsWith(store.putBucket('exact', { consistency: 'available' }), 'CONFLICT', 'none')

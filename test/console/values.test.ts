@@ -164,9 +164,10 @@ describe('siblings in the console', () => {
 
 describe('buckets in the console', () => {
   const plain: BucketJson = {
-    ...{ name: 'b', consistency: 'available', r: 'quorum', w: 'quorum', sloppy: false },
+    ...{ name: 'b', consistency: 'available', r: 'quorum', w: 'quorum' },
     ...{ conflict: 'siblings', durability: null, ttl: null, valueBytesMax: 1, nonAtomicMulti: false },
   }
+  const preferring = { r: 'prefer-quorum', w: 'prefer-quorum' } as const
   const risks = (changed: Partial<BucketJson>, nodes = 3, factor = 3) =>
     guaranteesOf({ ...plain, ...changed }, nodes, factor).flatMap(({ topic, isRisk }) => (isRisk ? [topic] : []))
 
@@ -174,9 +175,8 @@ describe('buckets in the console', () => {
     assert.deepEqual(risks({}), [])
     assert.deepEqual(risks({ r: 'one' }), ['Reads'])
     assert.deepEqual(risks({ r: 2, w: 2 }, 5, 4), ['Reads', 'Conflicts'])
-    assert.deepEqual(risks({ sloppy: true }), ['Reads'])
-    assert.deepEqual(risks({ sloppy: true }, 4), ['Reads', 'Conflicts'])
-    assert.deepEqual(risks({ sloppy: true }, 3, 1), ['Reads', 'Failures', 'Durability'])
+    assert.deepEqual(risks(preferring), [])
+    assert.deepEqual(risks(preferring, 3, 1), ['Failures', 'Durability'])
     assert.deepEqual(risks({ r: 'one', w: 'all' }), ['Failures'])
     assert.deepEqual(risks({ conflict: 'lww', durability: 'os' }), ['Conflicts', 'Durability'])
   })
@@ -188,12 +188,26 @@ describe('buckets in the console', () => {
     assert.match(`${reads!.text} ${conflicts!.text}`, /linearizable.*no siblings/)
   })
 
+  it('limits each promise of the default level to responses that are not degraded', () => {
+    const topicsOf = (changed: Partial<BucketJson>, nodes: number) =>
+      guaranteesOf({ ...plain, ...changed }, nodes, 3).flatMap(({ topic, text }) =>
+        /degraded/.test(text) ? topic : [],
+      )
+    assert.deepEqual(topicsOf(preferring, 3), ['Reads', 'Failures', 'Conflicts', 'Durability'])
+    assert.deepEqual([topicsOf(preferring, 1), topicsOf({}, 3)], [[], []])
+  })
+
+  it('tells which levels count one site, and which need all', () => {
+    const [local] = guaranteesOf(plain, 3, 3, 2)
+    assert.match(local!.text, /before it in its site/)
+    const [reads, failures] = guaranteesOf({ ...plain, w: 'each' }, 3, 3, 2)
+    assert.doesNotMatch(reads!.text, /site/)
+    assert.match(failures!.text, /Writes fail while any site is cut off/)
+  })
+
   it('counts only the replicas that the nodes can hold', () => {
     assert.equal(guaranteesOf(plain, 5, 3)[1]!.text, 'Reads and writes work with 1 of 3 replicas down.')
     assert.equal(guaranteesOf(plain, 2, 3)[1]!.text, 'Reads and writes need every replica.')
-    const acceptsElsewhere = (nodes: number) =>
-      /Other nodes/.test(guaranteesOf({ ...plain, sloppy: true }, nodes, 3)[1]!.text)
-    assert.deepEqual([3, 4].map(acceptsElsewhere), [false, true])
     assert.match(guaranteesOf({ ...plain, w: 3 }, 2, 3)[1]!.text, /^Writes fail/)
   })
 })

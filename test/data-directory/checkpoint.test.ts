@@ -74,7 +74,7 @@ async function fileHandlePrototype(): Promise<FileHandle> {
  * damage anywhere in it matters.
  */
 async function wholeTableOf(directory: string): Promise<string> {
-  const { source, close } = await pinFiles(directory)
+  const { source, [Symbol.asyncDispose]: close } = await pinFiles(directory)
   await close()
   const { rows, stats } = source.shards[0]!
   const whole = rows.find(({ tableId, firstPartition, endPartition }) =>

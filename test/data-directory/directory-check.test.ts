@@ -121,7 +121,7 @@ test('checkTables() stops if the node no longer holds the tables (slow)', async 
     await assert.rejects(checkTables({ ...source, check: () => Promise.reject(cut) }, count, undefined, 0), cut)
     assert.equal(files, 1)
   } finally {
-    await opened.close()
+    await opened[Symbol.asyncDispose]()
   }
 })
 

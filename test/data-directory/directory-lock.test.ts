@@ -198,15 +198,15 @@ test('shortPathOf() uses a link in the temporary directory if descriptors have n
   await once(server, 'listening')
   assert.deepEqual(readdirSync(directory), ['socket'])
   server.close()
-  path.dispose()
+  path[Symbol.dispose]()
   assert.throws(() => readlinkSync(path.directory), /ENOENT/)
   const short = shortPathOf('/tmp')
   assert.equal(short.directory, '/tmp')
-  short.dispose()
+  short[Symbol.dispose]()
   if (process.platform === 'linux') {
     const viaDescriptor = shortPathOf(directory)
     assert.equal(realpathSync(viaDescriptor.directory), realpathSync(directory))
-    viaDescriptor.dispose()
+    viaDescriptor[Symbol.dispose]()
   }
 })
 
@@ -229,6 +229,7 @@ test('acquireDirectoryLock() fails with DIRECTORY_UNUSABLE if no socket can be c
 test('acquireDirectoryLock() suggests a remedy for a read-only file system', async (t) => {
   t.mock.method(Server.prototype, 'listen', function (this: Server) {
     setImmediate(() => this.emit('error', Object.assign(new Error('listen EROFS'), { code: 'EROFS' })))
+    return this
   })
   await assert.rejects(acquireDirectoryLock(temporaryDirectory(t)), {
     code: 'DIRECTORY_UNUSABLE',

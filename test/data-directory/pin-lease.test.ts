@@ -16,12 +16,8 @@ function fixture(): {
   const identity = { format: 1, nodeId: 'n', clusterId: 'c', clusterKey: '' }
   const lease = new PinLease(
     {
-      get problem() {
-        return node.problem
-      },
-      get crashes() {
-        return node.crashes
-      },
+      problem: () => node.problem,
+      crashes: () => node.crashes,
       pinShards: async () => {
         await node.response
         if (node.fails) throw new Error('a shard is gone')
@@ -30,7 +26,6 @@ function fixture(): {
       },
       releaseShards: (what) => released.push(what),
       describe: () => ({ identity, log, isMember: false, rows: [] }),
-      damage: () => [],
     },
     1000,
     5000,

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { type LocalStore, type OpenOptions, open } from '../../src/index.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
-import { succeed } from '../cli/run-command.ts'
+import { succeed, sunwise } from '../cli/run-command.ts'
 import { textOf } from '../support/bytes.ts'
 import { hasCode } from '../support/errors.ts'
 import { applicationLogger } from '../support/event-log.ts'
@@ -110,7 +110,13 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
   await until('Both have a replica of every key', () => haveAll([first, second]))
   await second.put('kept', 'by both', { w: 'all' })
   await second.close()
-  await first.put('missed', 'meanwhile', { w: 1 })
+  assert.equal((await first.put('missed', 'meanwhile')).receipt.degraded, true)
+  let degraded = 0
+  const options = { onDegraded: () => degraded++ }
+  await Promise.all([first.get('absent', options), first.has('absent', options), first.list(options).next()])
+  const { nodes } = JSON.parse((await sunwise(`status -o json --data-dir ${join(root, 'stays')}`)).output)
+  const own = nodes.find(({ nodeId }: { nodeId: string }) => nodeId === first.nodeId)
+  assert.deepEqual([degraded, own.degradedReads, own.degradedWrites], [3, 3, 1])
   await assert.rejects(
     openAt('comes and goes'),
     hasCode('DIRECTORY_UNUSABLE'),
@@ -149,7 +155,7 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
 test('An application with a join list waits until "cluster init" founds the cluster (slow)', async () => {
   const port = await unusedPort()
   const address = `127.0.0.1:${port}`
-  const opening = openAt('founder', { name: 'app1', peer: address, join: [address] })
+  const opening = openAt('founder', { name: 'app1', site: 'east', peer: address, join: [address] })
   let code = 1
   const terminal = new FakeTerminal()
   const words = ['cluster', 'init', '--data-dir', join(root, 'founder')]
@@ -162,6 +168,7 @@ test('An application with a join list waits until "cluster init" founds the clus
   await using store = await opening
   assert.match(terminal.output, /^founded cluster [0-9a-f]{16}/)
   await until('it has its name', async () => (await store.members())[0]!.name === 'app1')
+  assert.equal((await store.members())[0]!.site, 'east')
 })
 
 test('open() refuses invalid member options, and a start that waits for others can be aborted (slow)', async () => {
@@ -169,6 +176,8 @@ test('open() refuses invalid member options, and a start that waits for others c
     { peer: 'nowhere' },
     { join: ['127.0.0.1'] },
     { zone: 'a' },
+    { site: 'east' },
+    { peer: '127.0.0.1:0', site: 'a b' },
     { peer: '127.0.0.1:0', weight: 0 },
   ]) {
     await assert.rejects(openAt('refused', options), hasCode('BAD_CONFIG'), JSON.stringify(options))

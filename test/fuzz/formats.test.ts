@@ -20,6 +20,7 @@ import {
   encodeCounters,
   encodeSegmentHead,
   encodeTimes,
+  payloadReader,
 } from '../../src/storage/log/log-control.ts'
 import {
   groupBytes,
@@ -198,18 +199,18 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
       const bytes = input.length & ~3
       i32[0] = bytes
       const payload = bytes - recordHeaderBytes
-      const table = decodeActors(copy, i32, 0)
+      const table = decodeActors(payloadReader(copy, i32, 0))
       if (table !== undefined) assert.ok(8 + table.ids.length * 8 <= payload)
-      const entries = decodeCounters(copy, i32, 0)
+      const entries = decodeCounters(payloadReader(copy, i32, 0))
       if (entries !== undefined) {
         assert.ok(4 + entries.length * 12 <= payload)
         for (const { partition, actor, counter } of entries) {
           assert.ok(partition <= 0xffff && actor <= 0xffff && counter >= 0)
         }
       }
-      const times = decodeTimes(copy, i32, 0)
+      const times = decodeTimes(payloadReader(copy, i32, 0))
       if (times !== undefined) assert.ok(payload >= 16 && Object.values(times).every(Number.isSafeInteger))
-      const decoded = decodeSegmentHead(copy, i32, 0)
+      const decoded = decodeSegmentHead(payloadReader(copy, i32, 0))
       assert.equal(decoded !== undefined, payload >= 28)
       return decoded !== undefined
     },

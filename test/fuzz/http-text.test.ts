@@ -2,10 +2,11 @@
  * Fuzzes text from HTTP requests (targets, queries, header fields, encodings) and from the command
  * line.
  */
+
 import assert from 'node:assert/strict'
 import { formatDurationMs, parseDurationMs } from '../../src/base/duration.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
-import { formatAddress, parseAddress, parseBytes } from '../../src/cli/quantity.ts'
+import { parseAddress, parseBytes } from '../../src/cli/quantity.ts'
 import { isBucketName } from '../../src/cluster/names.ts'
 import { Limits } from '../../src/config.ts'
 import { decodeBase64, decodeBase64Url } from '../../src/server/http/base64.ts'
@@ -20,6 +21,7 @@ import {
   RequestFields,
 } from '../../src/server/http/request-fields.ts'
 import { bucketNameOf, decodedTooLong, decodePercent, KeyDecoder } from '../../src/server/http/target.ts'
+import { formatAddress } from '../../src/transport/peer-address.ts'
 import { fuzz, latin1Of, textOf } from './fuzzing.ts'
 
 /**

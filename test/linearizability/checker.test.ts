@@ -237,6 +237,16 @@ function randomHistory(random: SeededRandom, length: number, overlap: number, un
   })
 }
 
+/** Checks `calls` among 80 writes with their reads, and 20 unknown writes that took no effect. */
+function assertFewSteps(calls: readonly Call[]): void {
+  const others = Array.from({ length: 80 }, (_, index) => 10 * (index + 1)).flatMap((at) => [
+    call(at, at + 1, put(`v${at}`), {}),
+    call(at + 2, at + 3, get(), { value: `v${at}` }),
+    ...(at % 40 === 0 ? [call(at, at + 1, put(`lost${at}`), unknown)] : []),
+  ])
+  assert.equal(checkLinearizable([...calls, ...others], { stepsMax: 2000 }).kind, 'linearizable')
+}
+
 describe('the linearizability checker', () => {
   for (const [name, [shared, good, bad]] of Object.entries(anomalies)) {
     it(`refuses ${name}`, () => {
@@ -272,6 +282,30 @@ describe('the linearizability checker', () => {
     const history = randomHistory(new SeededRandom(1), 3000, 64, 0.01)
     const verdict = checkLinearizable(history, { stepsMax: 100 * history.length })
     assert.equal(verdict.kind, 'linearizable', 'report' in verdict ? verdict.report : '')
+  })
+
+  it('needs few steps for a slow write without an ETag, wherever it takes effect', () => {
+    const slow = call(0, 900, put('slow'), {})
+    for (const at of [5, 405, 805]) assertFewSteps([slow, call(at, at + 1, get(), { value: 'slow' })])
+  })
+
+  it('needs few steps for an unknown transaction that is read long after it took effect', () => {
+    assertFewSteps([
+      call(0, 1, [put('late', { key: 'b' }), put('late', { key: 'c' })], unknown),
+      call(5, 6, put('kept', { key: 'c' }), {}),
+      call(905, 906, [get(), get('b'), get('c')], [{}, { value: 'late' }, { value: 'kept' }]),
+    ])
+  })
+
+  it('needs few steps for a lock with many unknown attempts', () => {
+    const acquire = (at: number, ttl: number, outcome: Outcome) =>
+      call(at, at + 1, put(`${at}`, { ifNoneMatch: '*', expiry: { earliest: at + ttl, latest: at + ttl } }), outcome)
+    const history = Array.from({ length: 40 }, (_, round) => 100 * round).flatMap((at) => [
+      acquire(at, 5, { kind: 'ok', results: [wrote(at + 1)] }),
+      ...[50, 1, 1, 1].map((ttl, index) => acquire(at + 10 + index, ttl, unknown)),
+      acquire(at + 30, 5, { ...refused, etag: tag(at + 2) }),
+    ])
+    assert.equal(checkLinearizable(history, { stepsMax: 30_000 }).kind, 'linearizable')
   })
 
   it('says so if it gives up, and names the calls', () => {

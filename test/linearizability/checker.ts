@@ -4,13 +4,17 @@
  *
  * This is the search of Wing and Gong, with Lowe's memory of visited positions. It goes depth
  * first, but leaves an expensive position for later instead of exhausting it. Keys
- * that no transaction connects are checked separately. Four rules keep the search short, and none
+ * that no transaction connects are checked separately. These rules keep the search short, and none
  * changes its verdict:
  *
  *   - Calls that saw ETags of one key are tried in the order of these ETags.
+ *   - Otherwise the call that ends first is tried first, so a slow call is placed only when needed.
+ *   - A value or ETag that cannot return is not replaced while a call that saw it is still to come.
  *   - A read that fits the present state is placed at once, without alternatives.
- *   - A call with an unknown outcome is placed only directly before a call that it can affect.
- *   - Of equal calls with unknown outcomes, the one that started first is placed first.
+ *   - A call with an unknown outcome has succeeded if a value that only it writes was read.
+ *   - Any other call with an unknown outcome is placed only directly before a call it can affect.
+ *   - Of equal calls with unknown outcomes, the one that started first is placed first. Values that
+ *     nobody read count as equal.
  */
 import { apply, type Call, isWrite, type State } from './model.ts'
 
@@ -32,7 +36,7 @@ export function checkLinearizable(history: readonly Call[], options: CheckOption
     const keys = [...new Set(calls.flatMap(keysOf))]
     const report = findFallingETag(calls)
     if (report !== undefined) return { kind: 'violation', keys, report }
-    const search = new Search(calls, keys, options.stepsMax ?? 1_000_000 + 100 * calls.length)
+    const search = new Search(withEqualUnreadValues(calls), keys, options.stepsMax ?? 1_000_000 + 100 * calls.length)
     const kind = search.run()
     if (kind === 'violation') return { kind, keys, report: search.report('No order explains these calls') }
     if (kind === 'undecided') undecided ??= { kind, keys, report: search.report('The search gave up at these calls') }
@@ -130,6 +134,97 @@ type Position = {
   readonly last: { readonly entry: Entry; readonly before: Position['last'] } | undefined
 }
 
+const valueName = (key: string, value: string | null | undefined): string => JSON.stringify([key, value])
+
+const countersOf = (calls: readonly Call[]): Set<string> =>
+  new Set(calls.flatMap(({ operations }) => operations.filter(({ op }) => op === 'increment').map(({ key }) => key)))
+
+const UNREAD = '(unread)'
+
+/** Makes all values equal that no call has read, since no response tells them apart. */
+function withEqualUnreadValues(calls: readonly Call[]): readonly Call[] {
+  const counters = countersOf(calls)
+  const read = new Set(
+    calls.flatMap(({ outcome }) => (outcome.kind === 'ok' ? outcome.results.map(({ value }) => value) : [])),
+  )
+  if (read.has(UNREAD)) return calls
+  return calls.map((call) => ({
+    ...call,
+    operations: call.operations.map((each) =>
+      each.op === 'put' && !counters.has(each.key) && !read.has(each.value) ? { ...each, value: UNREAD } : each,
+    ),
+  }))
+}
+
+/**
+ * Knows which calls saw each version of a key. A version is an ETag, or a value that only one
+ * operation can write. Neither returns once it is replaced.
+ */
+class Readers {
+  readonly #calls: readonly Call[]
+  /** Ascending indexes of calls. */
+  readonly #byVersion = new Map<string, number[]>()
+
+  constructor(calls: readonly Call[]) {
+    this.#calls = calls
+    const all = calls.flatMap(({ operations }) => operations)
+    const counters = countersOf(calls)
+    const puts = Map.groupBy(all, (each) => (each.op === 'put' ? valueName(each.key, each.value) : ''))
+    for (const [id, call] of calls.entries()) {
+      for (const [key, rank] of ranksOf(call)) this.#add(`${rank} ${key}`, id)
+      if (call.outcome.kind !== 'ok') continue
+      for (const [index, { key }] of call.operations.entries()) {
+        const version = valueName(key, call.outcome.results[index]?.value)
+        if (!counters.has(key) && puts.get(version)?.length === 1) this.#add(version, id)
+      }
+    }
+  }
+
+  #add(version: string, id: number): void {
+    if (!this.#byVersion.has(version)) this.#byVersion.set(version, [])
+    this.#byVersion.get(version)!.push(id)
+  }
+
+  /** Turns an unknown call whose value was read into a success that ends with the first such read. */
+  confirmed(call: Call): Call {
+    if (call.outcome.kind !== 'unknown') return call
+    const readAt = call.operations
+      .flatMap((each) => (each.op === 'put' && this.#byVersion.get(valueName(each.key, each.value))) || [])
+      .reduce((earliest, id) => Math.min(earliest, this.#calls[id]!.endedAt), Infinity)
+    if (readAt === Infinity) return call
+    const label = `${call.label ?? 'call'} (unknown, but read)`
+    return { ...call, label, endedAt: Math.max(call.startedAt, readAt), outcome: { kind: 'ok', results: [] } }
+  }
+
+  /** Whether `entry` cannot be the next open call, whichever unknown calls precede it. */
+  isBlocked(from: Position, entry: Entry): boolean {
+    const { operations, outcome } = entry.call
+    if (outcome.kind !== 'ok') return false
+    return operations.some(({ op, key }, index) => {
+      const present = from.state[key]?.value
+      if (op === 'put' || op === 'delete') return this.#isNeeded(valueName(key, present), from, entry)
+      const seen = outcome.results[index]?.value
+      return seen !== present && entry.keys.indexOf(key) === index && this.#byVersion.has(valueName(key, seen))
+    })
+  }
+
+  /** Whether `entry`, by leaving `state`, replaces a version that another call still has to see. */
+  losesVersion(from: Position, entry: Entry, state: State): boolean {
+    return entry.keys.some((key) => {
+      const [old, next] = [from.state[key], state[key]!]
+      if (old === undefined || old === next) return false
+      if (old.value !== next.value && this.#isNeeded(valueName(key, old.value), from, entry)) return true
+      return old.isSeen && this.#isNeeded(`${old.etag} seen ${key}`, from, entry)
+    })
+  }
+
+  #isNeeded(version: string, { started, open }: Position, except: Entry): boolean {
+    const ids = this.#byVersion.get(version)
+    if (ids === undefined) return false
+    return ids.at(-1)! >= started || open.some((other) => other !== except && ids.includes(other.id))
+  }
+}
+
 /** A position after a chain of calls with unknown outcomes. */
 type Detour = { readonly position: Position; readonly chain: readonly Entry[] }
 
@@ -152,7 +247,7 @@ function isSubsequence(part: readonly Entry[], whole: readonly Entry[]): boolean
   return found === part.length
 }
 
-/** A position whose successors are being tried. `steps` were spent on it without finding one. */
+/** A position whose successors are being tried. `steps` were spent on it so far. */
 type Branch = {
   readonly position: Position
   readonly successors: Iterator<Position | undefined, undefined>
@@ -160,7 +255,7 @@ type Branch = {
   priority: number
 }
 
-/** Each time that the fruitless work on a position doubles, so many earlier ones get a turn. */
+/** Each time that the work on a position doubles, so many earlier ones get a turn. */
 const BACKTRACK_PER_DOUBLING = 4
 /** Most unknown calls take effect soon or never, so chains of the latest ones are tried first. */
 const LATEST_OPTIONAL = [2, 5, Infinity]
@@ -169,11 +264,14 @@ class Search {
   steps = 0
   readonly #entries: readonly Entry[]
   readonly #keys: readonly string[]
+  readonly #readers: Readers
   readonly #stepsMax: number
   #deepest: Position
 
   constructor(calls: readonly Call[], keys: readonly string[], stepsMax: number) {
-    this.#entries = calls.map((call, id) => ({
+    this.#readers = new Readers(calls)
+    const confirmed = calls.map((call) => this.#readers.confirmed(call))
+    this.#entries = confirmed.map((call, id) => ({
       id,
       call,
       keys: keysOf(call),
@@ -205,7 +303,8 @@ class Search {
       const { value: next, done } = branch.successors.next()
       if (next?.open.length === 0) return 'linearizable'
       if (this.steps > this.#stepsMax) return 'undecided'
-      if (next === undefined) branch.steps += this.steps - before
+      // Successors cost too. Otherwise a position with many of them would starve deeper ones.
+      branch.steps += this.steps - before
       if (!done) enqueue(branch)
       if (next !== undefined) visit(next)
     }
@@ -236,9 +335,9 @@ class Search {
     return JSON.stringify(this.#keys.map((key) => state[key]))
   }
 
-  #apply(state: State, entry: Entry, until: number): State[] {
+  #apply(from: Position, entry: Entry): State[] {
     this.steps += 1
-    return apply(state, entry.call, until)
+    return apply(from.state, entry.call, from.until).filter((state) => !this.#readers.losesVersion(from, entry, state))
   }
 
   /** Adds the calls that start before any open call ends. */
@@ -266,9 +365,12 @@ class Search {
   /** Also yields undefined now and then, so that the search can turn to other positions. */
   *#successors(from: Position): Generator<Position | undefined, undefined> {
     const candidates = withLowestETags(from.open)
+      .filter((entry) => !this.#readers.isBlocked(from, entry))
+      .sort((a, b) => a.call.endedAt - b.call.endedAt)
+    if (candidates.length === 0) return
     const moves: [Entry, State][] = []
     for (const entry of candidates) {
-      const states = this.#apply(from.state, entry, from.until)
+      const states = this.#apply(from, entry)
       if (states.includes(from.state) && neverWrites(entry.call)) {
         yield this.#place(from, entry, from.state)
         return
@@ -280,7 +382,7 @@ class Search {
     for (const count of LATEST_OPTIONAL) {
       for (const { position, chain } of this.#afterUnknownCalls(from, from.optional.slice(-count))) {
         for (const entry of candidates.filter((each) => canAffect(chain, each))) {
-          for (const state of this.#apply(position.state, entry, from.until)) yield this.#place(position, entry, state)
+          for (const state of this.#apply(position, entry)) yield this.#place(position, entry, state)
         }
         yield undefined
       }
@@ -299,7 +401,7 @@ class Search {
       for (const entry of usable.toReversed()) if (!chain.includes(entry)) firsts.set(entry.signature, entry)
       for (const entry of firsts.values()) {
         if (this.steps > this.#stepsMax) return
-        for (const state of this.#apply(position.state, entry, from.until)) {
+        for (const state of this.#apply(position, entry)) {
           const optional = position.optional.filter((other) => other !== entry)
           if (!visited.add(this.#stateName(state), optional)) continue
           const last = { entry, before: position.last }

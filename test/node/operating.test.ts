@@ -113,7 +113,7 @@ test('A node joins after a preview, is removed by force, and rejoins only on com
   await seesAll(b)
   const plan = JSON.parse(await sunwise(b, 'cluster add b:1 --dry-run -o json')) as Document
   const [join] = plan['changes'] as readonly Document[]
-  assert.deepEqual(join, { type: 'join', nodeId: b.nodeId, address: 'b:1', weight: 0.5, zone: '' })
+  assert.deepEqual(join, { type: 'join', nodeId: b.nodeId, address: 'b:1', weight: 0.5, site: 'default', zone: '' })
   assert.deepEqual([plan['replicasToMove'], plan['isSafe'], plan['risks']], [1024, true, []])
   assert.ok((plan['bytesToMove'] as number) > 0 && (plan['etaMs'] as number) > 0)
   assert.match(await sunwise(a, 'status --wait 1m'), /^All is well: the node is up\. New nodes wait/, 'Nothing moves')
@@ -131,7 +131,7 @@ test('A node joins after a preview, is removed by force, and rejoins only on com
   assert.match(await sunwise(a, 'cluster remove b:1', 4), /use force/)
   assert.match(
     await sunwise(a, 'cluster remove b:1 --force', 2),
-    /risk: 1024 of 1024 partitions have one other replica/,
+    /risk: 1024 of 1024 partitions have too few other replicas.*\n.*"strong"/,
   )
   await sunwise(a, 'cluster remove b:1 --force --yes')
   await atRest(a, 1)

@@ -33,6 +33,7 @@ async function start(name: string) {
     loginMemory: createLoginMemory(),
     allowsOpenStore: true,
     warmUpMs: 0,
+    hasDevLink: false,
   }
   const log = assert.fail
   const node = await Node.start({
@@ -51,15 +52,15 @@ test('Listeners: all start or none, they serve the same data, and a drain ends a
   await using started = await start('plain')
   const { node, first, second, release } = started
   const get = (port: number) => requestAt(port, false, 'GET', pathOf('a'))
-  await assert.rejects(node.listen(undefined), { code: 'ADDRESS_IN_USE' })
+  await assert.rejects(node.workers.listen(undefined), { code: 'ADDRESS_IN_USE' })
   await assert.rejects(get(first), { code: 'ECONNREFUSED' })
 
   await release()
-  await node.listen(undefined)
+  await node.workers.listen(undefined)
   await requestAt(first, false, 'PUT', pathOf('a'), 'b')
   assert.equal((await get(second)).body.toString(), 'b')
 
-  await node.drain(1000)
+  await node.workers.drain(1000)
   for (const port of [first, second]) await assert.rejects(get(port), { code: 'ECONNREFUSED' })
 })
 
@@ -76,10 +77,10 @@ test('Listeners: all get a new certificate (slow)', async () => {
   await using started = await start('tls')
   const { node, first, second, release } = started
   await release()
-  await node.listen({ ...old, hostNames: [] })
+  await node.workers.listen({ ...old, hostNames: [] })
   for (const port of [first, second]) assert.equal(await nameAt(port), 'old')
 
-  node.setCertificate({ ...renewed, hostNames: [] })
+  node.workers.setCertificate({ ...renewed, hostNames: [] })
   await until('the first listener has the new certificate', async () => (await nameAt(first)) === 'renewed')
   assert.equal(await nameAt(second), 'renewed')
 })

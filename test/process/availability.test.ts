@@ -171,7 +171,7 @@ test('No strong request fails, and p99 stays under 1 s, while one node of three 
   const old = await minority.request('GET', `${path}&r=one&receipt=1`)
   assert.deepEqual([old.status, old.body.toString()], [200, 'value'])
   assert.equal(JSON.parse(String(old.headers['sunwise-receipt'])).linearizable, false)
-  cluster.links.mend()
+  cluster.links.heal()
   await cluster.untilWhole()
 
   await cluster.kill(c)

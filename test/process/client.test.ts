@@ -40,7 +40,7 @@ test('Client and server understand each other (slow)', async () => {
   await client.put(bytes, 'left', { context })
   const { siblings, receipt } = await client.put(bytes, 'right', { context })
   assert.equal(siblings, 2)
-  assert.deepEqual([receipt.acks, receipt.replicas, receipt.sloppy], [1, 1, false])
+  assert.deepEqual([receipt.acks, receipt.replicas, receipt.degraded], [1, 1, false])
   const held = (await client.get(bytes))!
   assert.deepEqual(held.values.map(({ value }) => textOf(value)).sort(), ['left', 'right'])
   await assert.rejects(client.put(bytes, 'late', { ifMatch: etag! }), { code: 'NEEDS_STRONG_BUCKET', outcome: 'none' })
@@ -81,14 +81,14 @@ test('Client and server understand each other (slow)', async () => {
     return `${code} ${terminal.output}${terminal.errorText}`
   }
   assert.match(
-    await sunwise('bucket', 'create', 'long', '--w', 'all', '--sloppy', '--ttl', '7d', '--value-max', '64kb'),
+    await sunwise('bucket', 'create', 'long', '--w', 'all', '--ttl', '7d', '--value-max', '64kb'),
     /^0 .*created/,
   )
-  assert.match(await sunwise('bucket', 'list'), /^long +available +quorum +all +true +siblings +- +7d +65536 +false$/m)
+  assert.match(await sunwise('bucket', 'list'), /^long +available +prefer-quorum +all +siblings +- +7d +65536 +false$/m)
   assert.match(await sunwise('bucket', 'put', 'long', '--non-atomic-multi'), /^0 .*changed/)
   assert.match(await sunwise('bucket', 'list'), /^long .* 65536 +true$/m)
   assert.match(await sunwise('bucket', 'create', 'exact', '--consistency', 'strong'), /^0 .*created/)
-  assert.match(await sunwise('bucket', 'list'), /^exact +strong +quorum +quorum +false +siblings +sync /m)
+  assert.match(await sunwise('bucket', 'list'), /^exact +strong +quorum +quorum +siblings +sync /m)
   await client.deleteBucket('exact')
   assert.match(await sunwise('bucket', 'delete', 'long'), /^2 .*--yes/)
   assert.match(await sunwise('bucket', 'delete', 'long', '--yes'), /^0 .*deleted/)

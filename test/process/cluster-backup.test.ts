@@ -83,7 +83,7 @@ test('A backup of five nodes under load survives the death of its endpoint, and 
   assert.deepEqual(backupNumbers(backups), [], 'The node was killed before the end')
   const { code, stdout, stderr } = await backup.end(limitMs)
   assert.equal(code, 0, stderr)
-  assert.equal(JSON.parse(stdout).read, 'quorum')
+  assert.equal(JSON.parse(stdout).read, 'each')
   assert.ok(writes > writesBefore)
   t.diagnostic(`backup beside ${writes - writesBefore} writes: ${stdout.trim()}`)
   await load.stop()

@@ -59,7 +59,7 @@ class Writer {
     await until(
       `${key} is taken`,
       async () => {
-        const response = await server.request('PUT', pathOf(key), value)
+        const response = await server.request('PUT', `${pathOf(key)}?w=quorum`, value)
         if (response.status !== 204) this.refused++
         assert.ok(response.status === 204 || response.status >= 503, response.body.toString())
         return response.status === 204
@@ -75,7 +75,7 @@ class Writer {
       await until(
         `${key} can be read`,
         async () => {
-          const response = await server.request('GET', pathOf(key))
+          const response = await server.request('GET', `${pathOf(key)}?r=quorum`)
           text = response.body.toString()
           assert.ok(response.status === 200 || response.status >= 503, `${key}: ${text}`)
           return response.status === 200
@@ -94,7 +94,7 @@ class Writer {
     let cursor = ''
     let pages = 0
     for (let isThrough = false; !isThrough; ) {
-      const path = `/v1/kv/default?values=1&limit=20${cursor}`
+      const path = `/v1/kv/default?r=quorum&values=1&limit=20${cursor}`
       let text = ''
       await until(
         'a page can be read',

@@ -8,102 +8,28 @@ import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { devLinkVariable } from '../../src/cli/node/dev-link.ts'
 import { decodePeerPorts } from '../../src/cli/node/dev-ports.ts'
+import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { RespClient } from '../support/redis.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { program, TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
-import { type HttpResponse, pathOf, requestAt } from './server-process.ts'
+import { Dev, isRunning } from './dev-command.ts'
+import { pathOf, requestAt, ServerProcess } from './server-process.ts'
 
 const directory = temporaryDirectory()
 
-type DevNode = {
-  readonly name: string
-  readonly http: string
-  readonly redis: string
-  readonly peer: string
-  readonly pid: number
-}
-
-function isRunning(pid: number): boolean {
-  try {
-    process.kill(pid, 0)
-    return true
-  } catch {
-    return false
-  }
-}
-
-class Dev extends TestProcess {
-  nodes: readonly DevNode[] = []
-
-  private constructor(count: number) {
-    const words = ['--data-dir', directory, '--http', '127.0.0.1:0', '-o', 'json', '--memory', '64mb', '--shards', '1']
-    super([process.execPath, program, 'dev', '--nodes', String(count), ...words], { detached: true })
-  }
-
-  static async start(count: number): Promise<Dev> {
-    const dev = new Dev(count)
-    try {
-      const line = await within('dev is ready', dev.nextLine(), dev.waiting())
-      assert.ok(line !== undefined, dev.stderr)
-      dev.nodes = (JSON.parse(line) as { nodes: DevNode[] }).nodes
-      assert.equal(dev.nodes.length, count)
-      return dev
-    } catch (error) {
-      await dev[Symbol.asyncDispose]()
-      throw error
-    }
-  }
-
-  /** Sends SIGINT to all processes of the group, as a terminal does. */
-  interrupt(): void {
-    process.kill(-this.pid, 'SIGINT')
-  }
-
-  /** Waits until all nodes have ended. After a SIGKILL of `dev`, they must end by themselves. */
-  async allEnded(): Promise<void> {
-    await until('all nodes end', () => !this.nodes.some(({ pid }) => isRunning(pid)), this.waiting())
-  }
-
-  /** Sends a request, and retries while the status is 503 or higher. */
-  async request(index: number, method: string, key: string, value?: string): Promise<HttpResponse> {
-    const port = Number(new URL(this.nodes[index]!.http).port)
-    let response: HttpResponse | undefined
-    await until(
-      `${method} ${key}`,
-      async () => {
-        response = await requestAt(port, false, method, pathOf(key), value)
-        return response.status < 503
-      },
-      { explain: () => `${response?.body} ${this.stderr}` },
-    )
-    return response!
-  }
-
-  async write(index: number, key: string, value: string): Promise<void> {
-    const response = await this.request(index, 'PUT', key, value)
-    assert.equal(response.status, 204, response.body.toString())
-  }
-
-  async check(key: string, value: string): Promise<void> {
-    for (const [index] of this.nodes.entries()) {
-      const response = await this.request(index, 'GET', key)
-      assert.equal(response.status, 200, `${key} at ${this.nodes[index]!.name}: ${response.body}`)
-      assert.equal(response.body.toString(), value)
-    }
-  }
-
-  override async [Symbol.asyncDispose](): Promise<void> {
-    await this.kill()
-    await this.allEnded()
-  }
+async function startDev(count: number): Promise<Dev> {
+  const dev = await Dev.start(directory, '--nodes', String(count))
+  if (dev.nodes.length !== count) await dev[Symbol.asyncDispose]()
+  assert.equal(dev.nodes.length, count)
+  return dev
 }
 
 const peersOf = (dev: Dev): string[] => dev.nodes.map(({ peer }) => peer)
 
 test('dev --nodes: all nodes stop together and restart with the same data and ports (slow)', async () => {
-  await using dev = await Dev.start(2)
+  await using dev = await startDev(2)
   assert.deepEqual(
     dev.nodes.map(({ name }) => name),
     ['n1', 'n2'],
@@ -126,7 +52,7 @@ test('dev --nodes: all nodes stop together and restart with the same data and po
   assert.match(dev.stderr, / n2 node.stopped: stopped cleanly/m)
   assert.equal(dev.stdout.split('\n').length, 2, 'stdout holds the ready line only')
 
-  await using again = await Dev.start(2)
+  await using again = await startDev(2)
   assert.deepEqual(peersOf(again), peersOf(dev))
   await again.check('first', 'through n1')
   again.interrupt()
@@ -140,7 +66,7 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
   const otherServer = createServer().listen(kept[0]!, '127.0.0.1')
   await within('the port is taken', once(otherServer, 'listening'))
   using _otherServer = { [Symbol.dispose]: () => otherServer.close() }
-  await using dev = await Dev.start(3)
+  await using dev = await startDev(3)
   const ports = peersOf(dev).map((peer) => Number(peer.split(':')[1]))
   assert.notEqual(ports[0], kept[0])
   assert.equal(ports[1], kept[1])
@@ -172,11 +98,64 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
 })
 
 test('dev --nodes: killing dev ends all nodes and loses no acknowledged write (slow)', async () => {
-  await using dev = await Dev.start(3)
+  await using dev = await startDev(3)
   await dev.check('second', 'through n3')
   await dev.write(1, 'third', 'through n2')
   assert.equal((await dev.kill()).signal, 'SIGKILL')
   await dev.allEnded()
-  await using again = await Dev.start(3)
+  await using again = await startDev(3)
   await again.check('third', 'through n2')
+})
+
+const portOf = (http: string): number => Number(new URL(http).port)
+
+const setLink = (http: string, isCut: boolean, headers = {}) =>
+  requestAt(portOf(http), false, 'PUT', '/dev/link', JSON.stringify({ isCut }), {
+    'content-type': 'application/json',
+    ...headers,
+  })
+
+const statusAt = async (http: string): Promise<ClusterStatus> =>
+  JSON.parse((await requestAt(portOf(http), false, 'GET', '/v1/status')).body.toString())
+
+test('dev --sites: any node cuts and heals the slow link, but not for a foreign page (slow)', async (t) => {
+  const own = temporaryDirectory(t)
+  await using dev = await Dev.start(own, '--sites', '2')
+  const [east, west] = [dev.nodes[0]!.http, dev.nodes[3]!.http]
+  const sites = ['east', 'east', 'east', 'west', 'west', 'west']
+  assert.deepEqual(
+    (await statusAt(west)).nodes.map(({ site }) => site),
+    sites,
+  )
+  const startMs = performance.now()
+  assert.equal((await requestAt(portOf(east), false, 'PUT', `${pathOf('both')}?w=each`, 'v')).status, 204)
+  assert.ok(performance.now() - startMs >= 80, 'A write in both sites takes a round trip')
+
+  for (const headers of [{ origin: 'http://example.org' }, { 'sec-fetch-site': 'same-site' }, { host: 'example.org' }])
+    assert.match((await setLink(east, true, headers)).body.toString(), /ORIGIN_REFUSED|BAD_HOST/)
+  assert.deepEqual((await statusAt(east)).devLink, { site: 'east', isCut: false, roundTripMs: 80 })
+
+  assert.equal((await setLink(east, true)).status, 200)
+  assert.equal((await statusAt(west)).devLink?.isCut, true)
+  await dev.write(0, 'cut', 'in the east')
+  const hasArrived = async () => (await dev.request(3, 'GET', 'cut')).status === 200
+  await until('the west lags', async () => (await statusAt(east)).sites.some(({ lagMs }) => (lagMs ?? 0) > 1000))
+  assert.equal(await hasArrived(), false)
+  assert.equal((await setLink(west, false)).status, 200)
+  await until('the write arrives', hasArrived, dev.waiting())
+  assert.equal((await dev.stop()).code, 0, dev.stderr)
+
+  await using again = await Dev.start(own, '--sites', '2')
+  assert.deepEqual(peersOf(again), peersOf(dev))
+  await again.check('cut', 'in the east')
+})
+
+test('Neither start nor dev without sites has the route of the link (slow)', async (t) => {
+  const env = { [devLinkVariable]: '1' }
+  await using server = await ServerProcess.start(temporaryDirectory(t), { flags: ['--shards', '1'], env })
+  await using dev = await Dev.start(temporaryDirectory(t), '--nodes', '2')
+  for (const http of [server.ready.http, dev.nodes[0]!.http]) {
+    assert.match((await setLink(http, true)).body.toString(), /ROUTE_NOT_FOUND/)
+    assert.equal((await statusAt(http)).devLink, undefined)
+  }
 })

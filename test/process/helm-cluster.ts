@@ -12,7 +12,7 @@ import { type RequestOptions, request } from 'node:https'
 import { dirname, join, resolve } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { at, list, root, textOf, word, type Yaml } from '../deploy-files.ts'
-import { environmentOf, expanded, Release } from '../helm-chart.ts'
+import { chart, environmentOf, expanded, helm, Release } from '../helm-chart.ts'
 import { program, TestProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
 import { makeNetwork } from './host-network.ts'
@@ -148,14 +148,20 @@ async function outputOf(job: TestProcess): Promise<string> {
   return stdout
 }
 
-console.log('The job founds the cluster when all pods run')
+console.log('The job founds the cluster when all pods run, unless its release joins another site')
+const joining = new Release(helm('template', 'sunwise', chart, '-n', 'shop', '--set', 'site=west,join={east:7071}'))
+const joiningJob = startContainer(joining.podOf('Job'), 'setup')
 const firstJob = startJob()
 const nodes = [startNode(0), startNode(1)]
 await untilOnlyLastIsMissing(firstJob)
 const probes = ['startupProbe', 'livenessProbe', 'readinessProbe']
 assert.deepEqual(await Promise.all(probes.map((probe) => passes(0, probe))), [true, true, false])
+firstJob.signal('SIGSTOP')
 nodes.push(startNode(2))
+await until('the last pod waits for a cluster', () => nodes[2]!.stderr.includes('waiting for a cluster'), waiting)
+firstJob.signal('SIGCONT')
 assert.match(await outputOf(firstJob), /Founded/)
+assert.match(await outputOf(joiningJob), /^\S+ Waiting until the pods have joined .*\n\S+ The cluster serves at \S+\n$/)
 for (const ordinal of ordinals) await untilReady(ordinal)
 const placements = async () => (await clusterAt(0)).members.map(({ name, zone }) => `${name} ${zone}`).sort()
 const expected = ordinals.map((ordinal) => `sunwise-${ordinal} zone-${ordinal}`)

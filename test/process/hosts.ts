@@ -22,7 +22,7 @@ export type NodeFindings = {
   /** Number of all writes, and of those that failed. */
   readonly writes: number
   readonly failed: number
-  /** Error code of a write on the disconnected host. */
+  /** Error code of a quorum write on the disconnected host. */
   readonly alone: string
 }
 
@@ -99,7 +99,7 @@ async function run(): Promise<NodeFindings> {
 
 /** Writes on the host itself, because no other host can reach it. Returns the error code. */
 async function aloneAt(host: number): Promise<string> {
-  const request = `fetch('http://${addressOf(host)}:7070/v1/kv/default/alone?timeout=3s', { method: 'PUT', body: 'x' }).then((r) => r.json()).then((d) => console.log(d.code))`
+  const request = `fetch('http://${addressOf(host)}:7070/v1/kv/default/alone?w=quorum&timeout=3s', { method: 'PUT', body: 'x' }).then((r) => r.json()).then((d) => console.log(d.code))`
   return (await runProcess([...nodeOn(host), '-e', request])).stdout.trim()
 }
 

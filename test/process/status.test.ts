@@ -34,7 +34,7 @@ test('The next status after a node pauses or dies names it, and so does a lost q
   assert.equal(lost.health, 'critical')
   assert.match(
     lost.summary,
-    /^Reads, writes and deletes fail for all keys in all buckets\..* db1 cannot reach db2 and db3\./,
+    /^Reads, .* fail for all keys in the bucket "strong"\. .* are degraded .* "default"\..* db1 cannot reach db2 and db3\./,
   )
   assert.ok(rowOf(lost).sinceMs <= sinceMs, 'The time of the failure does not advance')
   await until('the log says so', () => /problem\.began: db1 cannot reach/.test(db1.process.stderr))

@@ -1,92 +1,166 @@
-/** Runs the example of docs/operations/two-sites.md while either site is down. */
+/** Checks what docs/operations/two-sites.md promises, on two sites of three processes. */
 import assert from 'node:assert/strict'
-import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { after, afterEach, before, describe, test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { fastifySessionStore } from '../../src/adapters/session.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
-import type { Store } from '../../src/index.ts'
+import type { ClusterStatus } from '../../src/cluster/status.ts'
+import { withSources } from '../support/sources.ts'
+import { runProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
 import { TorturedCluster, type TorturedNode } from '../torture/tortured-cluster.ts'
+import { type HttpResponse, problemOf } from './server-process.ts'
 
-const root = join(import.meta.dirname, '..', '..')
-const page = readFileSync(join(root, 'docs', 'operations', 'two-sites.md'), 'utf8')
+type Site = 'east' | 'west'
+
+const page = readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'operations', 'two-sites.md'), 'utf8')
 const blockOf = (language: string): string => page.split(`\`\`\`${language}\n`)[1]!.split('```')[0]!
-const users = Array.from({ length: 24 }, (_, index) => `user ${index}`)
 
-/** Runs the example once for each user, so that it meets every placement of replicas. */
-async function runExample(endpoints: readonly string[]): Promise<void> {
-  const program = blockOf('ts')
-    .replace("'sunwise/client'", JSON.stringify(join(root, 'src', 'client', 'connect.ts')))
-    .replace("['http://127.0.0.1:7070']", JSON.stringify(endpoints))
-    .replace(/^await profiles\.put[\s\S]*/m, (calls) => `for (const user of ${JSON.stringify(users)}) {\n${calls}}`)
-    .replaceAll("'ada'", 'user')
-  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module-typescript', '-e', program])
-  assert.equal(stdout, blockOf('text').repeat(users.length))
-}
+/** Long enough to tell a wait for the link from a busy machine. */
+const roundTripMs = 400
+const sites: readonly Site[] = ['east', 'west']
+const siteOfNode = sites.flatMap((site) => [site, site, site])
+const keys = Array.from({ length: 16 }, (_, index) => `key${index}`)
 
-/** Logs each user in, saves the session, and logs out. */
-async function useSessions(store: Store, round: number): Promise<void> {
-  const { get, set, compareAndSet, destroy } = fastifySessionStore(store, { bucket: 'sessions' })
-  for (const user of users) {
-    const id = `${user} ${round}`
-    await promisify(set)(id, {})
-    await promisify(compareAndSet)(id, id, { user })
-    assert.deepEqual(await promisify(get)(id), { user })
-    await promisify(destroy)(id)
-    assert.equal(await promisify(get)(id), null)
-  }
-}
+describe('Two sites (slow)', () => {
+  let cluster: TorturedCluster
+  const nodesIn = (site: Site): TorturedNode[] => cluster.nodes.filter((_, index) => siteOfNode[index] === site)
+  let turn = 0
+  /** Sends a request to the nodes of a site in turn. */
+  const send = (site: Site, method: string, path: string, body?: string): Promise<HttpResponse> =>
+    nodesIn(site)[turn++ % 3]!.server!.request(method, path, body)
+  const statusAt = async (site: Site): Promise<ClusterStatus> =>
+    JSON.parse((await send(site, 'GET', '/v1/status')).body.toString())
+  const lagOf = async (site: Site, seenFrom: Site): Promise<number | undefined> =>
+    (await statusAt(seenFrom)).sites.find(({ name }) => name === site)!.lagMs
 
-for (const zones of [
-  ['east', 'west', 'east', 'west'],
-  ['east', 'west'],
-]) {
-  test(`Two sites: ${zones.length} nodes serve all keys while either site is down (slow)`, async () => {
-    await using cluster = new TorturedCluster({ random: new SeededRandom('sites'), hasHook: false, log: () => {} })
-    await cluster.begin(zones.length, zones)
-    const endpoints = cluster.nodes.map(({ server }) => server!.ready.http)
-    {
-      await using store = connect({ endpoints })
-      for (const name of ['profiles', 'sessions']) await store.putBucket(name, { r: 'one', w: 'one' })
-      for (const user of users) await store.put(user, '0', { w: 'all' })
+  /** Runs `request` for one key after another. Returns the times, sorted. */
+  async function timesOf(request: (key: string) => Promise<unknown>): Promise<number[]> {
+    const times: number[] = []
+    for (const key of keys) {
+      const startMs = performance.now()
+      await request(key)
+      times.push(performance.now() - startMs)
     }
-    const writeLevels = zones.length > 2 ? { sloppy: true } : ({ w: 'one' } as const)
-    const levels = { ...writeLevels, r: 'one' } as const
-    const seesAlive = async (node: TorturedNode, count: number): Promise<boolean> =>
-      (await cluster.request(node, 'GET', '/v1/cluster'))?.body.toString().match(/"isAlive":true/g)?.length === count
+    return times.sort((a, b) => a - b)
+  }
 
-    for (const [round, lost] of ['east', 'west'].entries()) {
-      await Promise.all(cluster.nodes.filter((_, index) => zones[index] === lost).map((node) => cluster.kill(node)))
-      for (const node of cluster.up) await until('the loss is noticed', () => seesAlive(node, zones.length / 2))
-      // With r=one and w=one, only the same node is sure to show a write at once.
-      for (const [index, { server }] of cluster.up.entries()) {
-        const own = [server!.ready.http]
-        if (index === round % cluster.up.length) await runExample(own)
-        await using oneNode = connect({ endpoints: own })
-        await useSessions(oneNode, 10 * round + index)
+  /** Tolerates two stalls of the machine. */
+  function assertRoundTrips(times: readonly number[], count: number, what: string): void {
+    const counts = [times[0]!, times.at(-3)!].map((ms) => Math.floor(ms / roundTripMs))
+    assert.deepEqual(counts, [count, count], `${what} took ${times.map(Math.round)} ms`)
+  }
+
+  /** Writes and reads with the defaults. Nothing may fail, degrade or wait for the link. */
+  async function assertServesLocally(site: Site, prefix: string): Promise<void> {
+    const times = await timesOf(async (key) => {
+      const written = await send(site, 'PUT', `/v1/kv/default/${prefix}${key}`, site)
+      assert.equal(written.status, 204, written.body.toString())
+      assert.equal((await send(site, 'GET', `/v1/kv/default/${prefix}${key}`)).body.toString(), site)
+    })
+    assertRoundTrips(times, 0, `A put and a get in the ${site}`)
+    const listed = await send(site, 'GET', `/v1/kv/default?prefix=${prefix}`)
+    for (const key of keys) assert.ok(listed.body.includes(`"${prefix}${key}"`), listed.body.toString())
+  }
+
+  const writeEverywhere = async (key: string) =>
+    assert.equal((await send('east', 'PUT', `/v1/kv/default/${key}?w=each`, 'v')).status, 204)
+
+  const increment = (site: Site, prefix: string, expected: number) => async (key: string) =>
+    assert.equal(
+      (await send(site, 'POST', `/v1/kv/strong/${prefix}${key}?increment=1`)).body.toString(),
+      String(expected),
+    )
+
+  async function untilNoticed(site: Site): Promise<void> {
+    for (const node of nodesIn(site))
+      await until(`${node.name} misses the other site`, async () => {
+        const { body } = await node.server!.request('GET', '/v1/cluster')
+        return body.toString().match(/"isAlive":true/g)?.length === 3
+      })
+  }
+
+  before(async () => {
+    cluster = new TorturedCluster({ random: new SeededRandom('sites'), hasHook: false, roundTripMs, log: () => {} })
+    await cluster.begin(siteOfNode.length, [], siteOfNode)
+    await using store = connect({ endpoints: [cluster.nodes[0]!.server!.ready.http] })
+    await store.putBucket('sessions', {})
+  })
+  afterEach(() => cluster.links.heal())
+  after(() => cluster[Symbol.asyncDispose]())
+
+  test('only the level each, and strong requests from the other site, wait for the link', async () => {
+    for (const site of sites) await assertServesLocally(site, `${site}-first-`)
+    assertRoundTrips(await timesOf(writeEverywhere), 1, 'A put in each site')
+    assertRoundTrips(await timesOf(increment('east', 'first-', 1)), 0, 'An increment at home')
+    assertRoundTrips(await timesOf(increment('west', 'first-', 2)), 1, 'An increment from the west')
+  })
+
+  test('the example of the page runs', async () => {
+    const program = withSources(blockOf('ts'), [nodesIn('west')[0]!.server!.ready.http])
+    const { stdout, stderr } = await runProcess([process.execPath, '--input-type=module-typescript', '-e', program])
+    assert.equal(stdout, blockOf('text'), stderr)
+  })
+
+  test('both sites serve all keys during a cut, and converge after it', async () => {
+    await writeEverywhere('deleted')
+    cluster.links.cutOff('east')
+    // First before the nodes have noticed the cut, and then after.
+    for (const site of sites) await assertServesLocally(site, `${site}-early-`)
+    for (const site of sites) await untilNoticed(site)
+    for (const site of sites) await assertServesLocally(site, 'both-')
+    assert.equal((await send('west', 'DELETE', '/v1/kv/default/deleted')).status, 204)
+    assert.equal((await send('west', 'GET', '/v1/kv/default/east-early-key0')).status, 404)
+    assert.ok((await lagOf('west', 'east'))! > 0)
+
+    assertRoundTrips(await timesOf(increment('east', 'cut-', 1)), 0, 'An increment at home')
+    const refusals = await timesOf(async (key) => {
+      const { code, outcome } = problemOf(await send('west', 'POST', `/v1/kv/strong/cut-${key}?increment=1`))
+      assert.deepEqual([code, outcome], ['QUORUM_NOT_MET', 'none'])
+    })
+    assertRoundTrips(refusals, 0, 'The refusal of an increment')
+    assert.equal(problemOf(await send('east', 'GET', '/v1/kv/default/both-key0?r=each')).code, 'QUORUM_NOT_MET')
+
+    cluster.links.heal()
+    await cluster.untilWhole()
+    await until('no site lags', async () => (await lagOf('west', 'east')) === 0 && (await lagOf('east', 'west')) === 0)
+    // These reads stay in their site, so they cannot fetch what it has missed.
+    for (const site of sites) {
+      const read = (key: string) => send(site, 'GET', `/v1/kv/default/${key}`)
+      for (const key of keys) {
+        for (const writer of sites) assert.equal((await read(`${writer}-early-${key}`)).body.toString(), writer)
+        assert.equal((await read(`both-${key}`)).body.toString(), 'west', 'The later write stays')
       }
-      await using store = connect({ endpoints })
-      const defaults = await Promise.allSettled(users.map((user) => store.get(user, { timeoutMs: 300 })))
-      assert.ok(
-        defaults.some(({ status }) => status === 'rejected'),
-        'The default levels do not survive',
-      )
-      for (const user of users) {
-        const entry = await store.merge(user, ([value]) => String(Number(value) + 1), levels)
-        assert.equal(entry!.text(), String(round + 1))
-        await store.delete(`absent ${user}`, writeLevels)
-      }
-      assert.equal((await Array.fromAsync(store.list({ r: 'one' }))).length, users.length)
-      if (round > 0) continue
-      await Promise.all(cluster.nodes.map((node) => (node.isUp ? undefined : cluster.start(node))))
-      await cluster.untilWhole()
-      // The site that returned must have the writes before the other one fails.
-      for (const user of users) assert.equal((await store.get(user, { r: 'all', timeoutMs: 30_000 }))!.text(), '1')
+      assert.equal((await read('deleted')).status, 404)
+    }
+    await Promise.all(keys.map(increment('west', 'cut-', 2)))
+  })
+
+  test('a site serves all keys and sessions after the home is lost', async () => {
+    await writeEverywhere('kept')
+    let isLost = false
+    const loss = delay(50)
+      .then(() => Promise.all(nodesIn('east').map((node) => cluster.kill(node))))
+      .then(() => untilNoticed('west'))
+      .finally(() => (isLost = true))
+    while (!isLost) await assertServesLocally('west', 'loss-')
+    await loss
+    await assertServesLocally('west', 'alone-')
+    assert.equal((await send('west', 'GET', '/v1/kv/default/kept')).body.toString(), 'v')
+
+    await using store = connect({ endpoints: nodesIn('west').map(({ server }) => server!.ready.http) })
+    const { get, set, compareAndSet, destroy } = fastifySessionStore(store, { bucket: 'sessions' })
+    for (const id of keys) {
+      await promisify(set)(id, {})
+      await promisify(compareAndSet)(id, id, { user: id })
+      assert.deepEqual(await promisify(get)(id), { user: id })
+      await promisify(destroy)(id)
+      assert.equal(await promisify(get)(id), null)
     }
     assert.deepEqual(cluster.wrong, [])
   })
-}
+})

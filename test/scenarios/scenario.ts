@@ -5,9 +5,11 @@
  * output.
  *
  *   > nodes COUNT [...]          starts a cluster; every key has 3 replicas, or COUNT if that is less
- *                                [sloppy] [lww] [members=COUNT]: the other nodes are not members
+ *                                [lww] [members=COUNT]: the other nodes are not members
+ *                                [degrades]: the default level is prefer-quorum, and not quorum
+ *                                [sites=2]: the second half of the nodes is in another site
  *   > put NODE KEY VALUE [...]   [with NAME]: the context of an earlier get
- *                                [w=LEVEL] [sloppy] [ttl=MS]
+ *                                [w=LEVEL] [ttl=MS]
  *   > delete NODE KEY [...]      [with NAME] [w=LEVEL]
  *   > get NODE KEY [...]         [r=LEVEL] [as NAME]: stores the context under a name
  *   > batch NODE OP; OP; ...     each OP is put KEY VALUE, get KEY or delete KEY
@@ -102,7 +104,8 @@ class Scenario {
         keys: this.#keys,
         exchangePauseMs: 10_000,
         isSteady: true,
-        sloppy: words.includes('sloppy'),
+        degrades: words.includes('degrades'),
+        ...(words.includes('sites=2') && { sites: [Number(count) / 2, Number(count) / 2] }),
         conflict: words.includes('lww') ? 'lww' : 'siblings',
         members: numberOf(words, 'members') ?? Number(count),
       })
@@ -208,7 +211,6 @@ class Scenario {
     const options = {
       context: this.#contextOf(words),
       w: levelOf(words, 'w'),
-      sloppy: words.includes('sloppy') ? true : undefined,
       ttlMs: numberOf(words, 'ttl'),
       timeoutMs: 3000,
     }
@@ -371,7 +373,7 @@ class Scenario {
     for (const each of this.#cluster.nodes) {
       if (!each.isUp) continue
       for (const [target, count] of each.node.hints.counts())
-        lines.push(`${each.name} keeps ${count} for ${nameOf(target)}`)
+        lines.push(`${each.name} keeps ${count} for ${named(target)}`)
     }
     return lines.length === 0 ? ['none'] : lines
   }
@@ -388,18 +390,21 @@ function batchResultText(result: DataOperationResult): string {
   return result.response.values.map(({ value }) => textOf(value)).join(', ') || '(nothing)'
 }
 
-function receiptText({ acks, replicas, durable, nodes, repaired }: Receipt): string {
+function receiptText({ acks, replicas, degraded, durable, nodes, repaired }: Receipt): string {
   const parts = (nodes ?? [])
     .map(({ node, isFallback }) => nameOf(node) + (isFallback ? " in another's place" : ''))
     .sort()
-  const notes = [durable ? '' : 'not durable', (repaired ?? 0) > 0 ? `${repaired} repaired` : ''].filter(Boolean)
+  const notes = [
+    degraded ? 'degraded' : '',
+    durable ? '' : 'not durable',
+    (repaired ?? 0) > 0 ? `${repaired} repaired` : '',
+  ].filter(Boolean)
   return [`${acks} of ${replicas} (${parts.join(', ')})`, ...notes].join(', ')
 }
 
 function levelOf(words: readonly string[], name: string): QuorumLevel | undefined {
   const text = words.find((word) => word.startsWith(`${name}=`))?.slice(name.length + 1)
-  if (text === 'one' || text === 'quorum' || text === 'all') return text
-  return text === undefined ? undefined : Number(text)
+  return text === undefined || !/^\d+$/.test(text) ? (text as QuorumLevel | undefined) : Number(text)
 }
 
 function numberOf(words: readonly string[], name: string): number | undefined {

@@ -187,7 +187,7 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
     tally.verified += run.verified
     tally.refused += run.refused
     for (const { store } of run.fixture.shards) {
-      tally.loads += store.tables.reads.loads
+      tally.loads += store.tables.view.loads
       tally.flushes += store.tables.flushes
     }
   }
@@ -228,13 +228,13 @@ test('Shard: damage found by the slow read of a write starts a check of the tabl
   }
   for (let index = 0; index < 300; index++) write(index, {})
   const [path] = run.disk.paths().filter((name) => name.startsWith('tables/'))
-  assert.ok(path !== undefined && tables.reads.loads === 0)
+  assert.ok(path !== undefined && tables.view.loads === 0)
   run.disk.flipBit(path, Math.floor(run.disk.bytesOf(path).length / 3), 2)
   for (let index = 1; index < 300; index += 2) write(index, { ifNoneMatch: '*' })
-  assert.ok(run.refused > 0 && tables.reads.loads > 0)
-  for (let round = 0; tables.damagedTables === 0; round++) {
+  assert.ok(run.refused > 0 && tables.view.loads > 0)
+  for (let round = 0; tables.health.damagedTables === 0; round++) {
     assert.ok(round < 20_000, 'The check of the table ends')
     run.step()
   }
-  assert.equal(tables.damagedTables, 1)
+  assert.equal(tables.health.damagedTables, 1)
 })

@@ -53,7 +53,7 @@ test('Shard: a delete finds a value that is only in a table, without blocking on
   assert.deepEqual(['fast', 'fast', 'gone', 'expired', 'absent'].map(existed), [true, false, false, false, false])
   assert.ok(lists.disk.readsNow > before, 'The values were in tables')
   isSlow = true
-  const { loads } = lists.store.tables.reads
+  const { loads } = lists.store.tables.view
   assert.equal(existed('slow'), true)
-  assert.ok(lists.store.tables.reads.loads > loads)
+  assert.ok(lists.store.tables.view.loads > loads)
 })

@@ -34,6 +34,7 @@ import {
   factorKinds,
   faultKinds,
   imageKinds,
+  lastNodeKinds,
   losingKinds,
   moveKinds,
   oneNodeKinds,
@@ -42,6 +43,7 @@ import {
 } from './cluster/cluster-sim.ts'
 import { profileOf } from './cluster/profile.ts'
 import { kindOf, shrink, type Trial } from './cluster/shrink.ts'
+import { siteKinds } from './cluster/sim-sites.ts'
 import { featureKinds, otherFeatureKinds } from './cluster/workload.ts'
 
 const knownFaults: readonly FaultKind[] = [
@@ -56,6 +58,8 @@ const knownFaults: readonly FaultKind[] = [
   ...timeKinds,
   ...churnKinds,
   ...oneNodeKinds,
+  ...lastNodeKinds,
+  ...siteKinds,
   ...ambushKinds,
 ]
 const scenarios = join(import.meta.dirname, '..', 'scenarios')

@@ -2,9 +2,10 @@
  * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
- *                          [--only strong|available]
+ *                          [--only strong|available|sites]
  *
- * Four seeds in ten have strong buckets, and are named like `strong-42`.
+ * Two seeds in seven have strong buckets, and are named like `strong-42`. Two have several sites or requests
+ * that degrade, and are named like `sites-42`.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -21,24 +22,26 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sourceUnderTest } from '../source-under-test.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
 import { profileOf } from './cluster/profile.ts'
+import { sitesPrefix } from './cluster/sites-profile.ts'
 import { strongPrefix } from './cluster/strong-profile.ts'
 
 const project = join(import.meta.dirname, '..', '..')
 const seedsPerPortion = 5
 const violationsMax = 20
+const kinds = ['available', 'available', 'strong', 'sites', 'available', 'strong', 'sites']
 
 type Portion = { readonly first: number; readonly count: number }
 
 /** An exception thrown by a run, as opposed to a violation. */
 type Thrown = { readonly seed: string; readonly thrown: string }
 
-/** What each seed runs. `only` limits the sweep to one kind of bucket. */
+/** What each seed runs. `only` limits the sweep to one kind of seed. */
 type Plan = { readonly operations: number; readonly only: string | undefined }
 
-/** Ten numbers in a row have the same kind of bucket, because both kinds have ten themes. */
+/** Ten numbers in a row are of the same kind, so that each kind has all its themes. */
 function seedOf(number: number, { only }: Plan): string {
-  const isStrong = only === undefined ? Math.floor(number / 10) % 5 >= 3 : only === 'strong'
-  return isStrong ? strongPrefix + number : String(number)
+  const kind = only ?? kinds[Math.floor(number / 10) % kinds.length]
+  return (kind === 'strong' ? strongPrefix : kind === 'sites' ? sitesPrefix : '') + number
 }
 
 /** Runs portions of seeds on this thread until none are left. */
@@ -154,8 +157,8 @@ if (isMainThread) {
   const values: Partial<Record<string, string | boolean>> = parseArgs({ options }).values
   const text = (name: (typeof names)[number]): string | undefined => values[name]?.toString()
   const only = text('only')
-  if (only !== undefined && only !== 'strong' && only !== 'available') {
-    process.stderr.write('--only is strong or available\n')
+  if (only !== undefined && !kinds.includes(only)) {
+    process.stderr.write('--only is available, strong or sites\n')
     process.exit(2)
   }
   process.exitCode = await sweep(

@@ -11,8 +11,18 @@ export function reportWith(fields: Partial<NodeReport> = {}): NodeReport {
     figures: {},
     impaired: { offline: [], full: [], resyncing: [] },
     usage: [],
+    lags: [],
   }
-  return { epoch: 1, redis: undefined, isStarting: false, findings: [], backlogs: [], ...facts, ...history, ...fields }
+  return {
+    epoch: 1,
+    redis: undefined,
+    isStarting: false,
+    findings: [],
+    backlogs: [],
+    ...facts,
+    ...history,
+    ...fields,
+  }
 }
 
 /** Returns stable partitions with these replicas. */
@@ -20,8 +30,7 @@ export function partitionsOn(...replicas: readonly (readonly string[])[]): Parti
   return replicas.map((old) => ({ stage: 'stable', old, new: old, since: 0, minEpoch: 0 }))
 }
 
-const levels = { r: 'quorum', w: 'quorum', sloppy: false } as const
 export const builtInLevels: readonly [BucketLevels, BucketLevels] = [
-  { id: 1, name: 'default', consistency: 'available', ...levels },
-  { id: 2, name: 'strong', consistency: 'strong', ...levels },
+  { id: 1, name: 'default', consistency: 'available', r: 'prefer-quorum', w: 'prefer-quorum' },
+  { id: 2, name: 'strong', consistency: 'strong', r: 'quorum', w: 'quorum' },
 ]

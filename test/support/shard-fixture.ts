@@ -28,7 +28,6 @@ import type { Router } from '../../src/replication/router/router.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import type { ActorId } from '../../src/storage/log/log-control.ts'
 import type { LogPosition } from '../../src/storage/log/log-group.ts'
-import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import type { ShardStore } from '../../src/storage/store.ts'
@@ -223,7 +222,7 @@ export class ShardFixture {
         reader: 0,
         readPolicy: options.tables?.readPolicy,
       })
-      return new ShardReader(new MemtableReader(memory, false), finder)
+      return new ShardReader(memory, false, finder)
     })
     this.front = new SingleNode({
       clock,

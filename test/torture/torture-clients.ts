@@ -318,9 +318,9 @@ function headerOf(response: HttpResponse, name: string): string | undefined {
   return typeof value === 'string' ? value : undefined
 }
 
-function receiptOf(response: HttpResponse): Pick<Receipt, 'acks' | 'replicas' | 'sloppy' | 'nodes'> {
+function receiptOf(response: HttpResponse): Pick<Receipt, 'acks' | 'replicas' | 'degraded' | 'nodes'> {
   const whole = headerOf(response, 'sunwise-receipt')
   if (whole !== undefined) return JSON.parse(whole) as Receipt
   const [acks = 0, replicas = 0] = (headerOf(response, 'sunwise-acks') ?? '').split('/').map(Number)
-  return { acks, replicas, sloppy: headerOf(response, 'sunwise-sloppy') === '1' }
+  return { acks, replicas, degraded: headerOf(response, 'sunwise-degraded') === '1' }
 }

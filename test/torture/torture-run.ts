@@ -161,7 +161,7 @@ export class TortureRun implements AsyncDisposable {
       await strike()
       // Clients continue during the recovery, to test it too.
       this.say('all faults end')
-      cluster.links.mend()
+      cluster.links.heal()
       await sleep(Math.min(3_000, this.#options.strikeMs / 4))
       await Promise.all([clients.end(), strong.end()])
       const expiredMs = this.nowMs + shortTtlMsMax + this.#clocks.apartMs / 2
@@ -342,12 +342,12 @@ export class TortureRun implements AsyncDisposable {
     const { links, nodes } = this.cluster
     const shape = this.#random.pick(partitionShapes)
     count(shape)
-    links.mend()
+    links.heal()
     if (shape === 'mend') return
     const names = this.#random.shuffle(nodes.map(({ name }) => name))
     for (const [from, to] of cutsOf(shape, names)) links.cut(from, to)
     // This may also end a later cut. That is fine, since cuts should be short.
-    sleep(1_000 + this.#random.fraction() * cutMsMax).then(() => links.mend())
+    sleep(1_000 + this.#random.fraction() * cutMsMax).then(() => links.heal())
   }
 
   #slow(count: (what: string) => void): void {

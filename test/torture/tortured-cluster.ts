@@ -10,13 +10,13 @@ import { appendFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, renameSync,
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
+import { PeerLinks } from '../../src/cli/node/peer-links.ts'
 import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { faultEnvironment } from '../process/faults.ts'
 import { isFounded } from '../process/found-cluster.ts'
-import { type HttpResponse, ServerProcess } from '../process/server-process.ts'
+import { type HttpResponse, requestAt, ServerProcess } from '../process/server-process.ts'
 import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
-import { PeerLinks } from './peer-links.ts'
 
 /** Maximum time until a started node serves requests. */
 const startMsMax = 300_000
@@ -69,6 +69,8 @@ export type ClusterOptions = {
   readonly program?: string
   /** Loads the hook that injects disk and clock faults. */
   readonly hasHook: boolean
+  /** Time of a round trip between two sites. Default: 0. */
+  readonly roundTripMs?: number
   readonly log: (line: string) => void
 }
 
@@ -84,24 +86,30 @@ export class TorturedCluster implements AsyncDisposable {
 
   constructor(options: ClusterOptions) {
     this.#options = options
-    this.links = new PeerLinks()
+    this.links = new PeerLinks(options.roundTripMs)
   }
 
-  /** Founds a cluster of `count` nodes and waits until it is at rest. `zones`: by node. */
-  async begin(count: number, zones: readonly string[] = []): Promise<void> {
-    for (let index = 0; index < count; index++) await this.add(`n${index + 1}`, zones[index])
+  /** Founds a cluster of `count` nodes and waits until it is at rest. `zones` and `sites`: by node. */
+  async begin(count: number, zones: readonly string[] = [], sites: readonly string[] = []): Promise<void> {
+    for (let index = 0; index < count; index++) await this.add(`n${index + 1}`, zones[index], sites[index])
     const founders = this.nodes.map(({ name }) => this.links.addressOf(name)).join(',')
     const started = this.nodes.map((node) => this.start(node, ['--join', founders]))
+    // A site that missed the founding would wait for an operator.
+    for (const { name, httpPort } of this.nodes)
+      await this.#until(`${name} responds`, () =>
+        requestAt(httpPort, false, 'GET', '/healthz').then(Boolean, () => false),
+      )
     await this.#until('the cluster is founded', () => isFounded(this.nodes[0]!.httpPort))
     await Promise.all(started)
     await this.untilWhole()
   }
 
   /** Adds a node without starting it. */
-  async add(name: string, zone?: string): Promise<TorturedNode> {
+  async add(name: string, zone?: string, site?: string): Promise<TorturedNode> {
     const http = await unusedPort()
+    await this.links.add({ name, port: await unusedPort(), site })
     const placement = zone === undefined ? [] : ['--zone', zone]
-    const flags = [...(await this.links.add(name)), '--http', `127.0.0.1:${http}`, ...placement]
+    const flags = [...this.links.flagsOf(name), '--http', `127.0.0.1:${http}`, ...placement]
     const node = new TorturedNode(name, join(this.directory, name), http, flags)
     this.nodes.push(node)
     return node
@@ -254,7 +262,7 @@ export class TorturedCluster implements AsyncDisposable {
    * on timeout.
    */
   async recover(): Promise<void> {
-    this.links.mend()
+    this.links.heal()
     for (const node of this.nodes) if (node.isPaused) this.resume(node)
     await this.#until('nothing is done to any node', () => this.nodes.every(({ isBusy }) => !isBusy))
     await Promise.all(this.nodes.map((node) => (node.server === undefined ? this.start(node) : undefined)))
@@ -284,7 +292,7 @@ export class TorturedCluster implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.nodes.map((node) => this.kill(node)))
-    await this.links[Symbol.asyncDispose]()
+    this.links[Symbol.dispose]()
     if (!this.isKept) rmSync(this.directory, { recursive: true, force: true })
   }
 

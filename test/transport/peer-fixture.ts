@@ -42,7 +42,7 @@ export async function openPeer(options: Partial<PeerTransportOptions> = {}): Pro
     insecure: false,
     clock: new HostClock(),
     random: new HostRandom(),
-    receive: ({ address, nodeId }, bytes) => come.push({ from: address, nodeId, bytes }),
+    receive: ({ address, nodeId }, bytes) => come.push({ from: address, nodeId, bytes: bytes.slice() }),
     logger: testLog(warnings),
     ...options,
   })

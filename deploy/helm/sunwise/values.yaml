@@ -51,6 +51,14 @@ zones:
 # required: at most one pod per machine. preferred: pods may share a machine, to try the chart.
 antiAffinity: required
 
+# For a cluster in several sites, install one release in each site.
+# The name of this site. It cannot change after the installation.
+site: ""
+# Peer addresses of nodes in other sites, as HOST:7071. With any, the release founds no cluster.
+join: []
+# The other nodes reach a pod at POD.peerDomain, from every site. Default: NAME-peers.NAMESPACE.svc.
+peerDomain: ""
+
 redis:
   # Serves Redis clients on port 6379, with the same certificate and users as HTTP.
   enabled: false
@@ -65,6 +73,8 @@ networkPolicy:
   # Who may reach the HTTP and Redis ports, as entries of `from`. Include Prometheus.
   # Default: everybody.
   clients: []
+  # The nodes of other sites, which may reach the peer port too, as entries of `from`.
+  peers: []
 
 # Needs the Prometheus Operator.
 serviceMonitor:

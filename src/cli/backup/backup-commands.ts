@@ -1,11 +1,22 @@
 /** `backup create|list|verify|restore DIRECTORY`. A backup holds a store, read through its API. */
+
 import { SunwiseError } from '../../base/errors.ts'
 import { backupsKeptDefault } from '../../config.ts'
-import { type CommandContext, integerFrom, parsedOption } from '../command-context.ts'
+import { type CommandContext, parsedOption } from '../command-context.ts'
+import { show } from '../document.ts'
 import type { ExitCode } from '../failure.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { integerFrom } from '../settings.ts'
 import { note, print } from '../terminal.ts'
-import { backupNumbers, type Manifest, readBackup, readBackups, totalsOf } from './backup-directory.ts'
+import {
+  backupNumbers,
+  type Manifest,
+  type ReadLevel,
+  readBackup,
+  readBackups,
+  readLevels,
+  totalsOf,
+} from './backup-directory.ts'
 import { createBackup } from './create-backup.ts'
 import { restoreBackup, verifyBackup } from './restore-backup.ts'
 
@@ -14,7 +25,7 @@ const counted = (count: number, noun: string): string => `${formatCount(count)} 
 /** Returns the backup number of --number, or the latest one. @throws BAD_CONFIG */
 function numberOf(context: CommandContext, directory: string): number {
   const numbers = backupNumbers(directory)
-  const wanted = parsedOption(context, 'number', '--number', integerFrom(1), 'a backup number from "backup list"')
+  const wanted = parsedOption(context, 'number', integerFrom(1), 'a backup number from "backup list"')
   const number = wanted ?? numbers.at(-1)
   if (number !== undefined && numbers.includes(number)) return number
   const which = wanted === undefined ? 'no backup' : `no backup ${wanted}`
@@ -24,7 +35,7 @@ function numberOf(context: CommandContext, directory: string): number {
 function summaryOf(number: number, manifest: Manifest) {
   const { createdMs, buckets, users } = manifest
   const { records: keys, bytes } = totalsOf(manifest)
-  const read = buckets.every(({ read }) => read === 'all') ? 'all' : 'quorum'
+  const read = lowestLevelOf(manifest)
   const created = new Date(createdMs).toISOString()
   const parts = [counted(buckets.length, 'bucket'), counted(keys, 'key'), counted(users.length, 'user')]
   return {
@@ -33,18 +44,22 @@ function summaryOf(number: number, manifest: Manifest) {
   }
 }
 
+const lowestLevelOf = ({ buckets }: Manifest): ReadLevel =>
+  readLevels.findLast((level) => buckets.some(({ read }) => read === level)) ?? 'all'
+
 /** Returns what a backup may lack because a replica was not read, or undefined. */
-function warningOf({ buckets, replicationFactor }: Manifest): string | undefined {
-  const affected = buckets.filter(({ read }) => read === 'quorum').map(({ settings }) => settings)
-  if (affected.length === 0) return undefined
-  const weak = affected.filter(
-    ({ w, sloppy }) => sloppy || w === 'one' || (typeof w === 'number' && w < replicationFactor / 2),
-  )
+function warningOf(manifest: Manifest): string | undefined {
+  const { buckets, replicationFactor } = manifest
+  const level = lowestLevelOf(manifest)
+  if (level === 'all') return undefined
+  const affected = buckets.filter(({ read }) => read !== 'all').map(({ settings }) => settings)
+  const weak = affected.filter(({ w }) => w === 'one' || (typeof w === 'number' && w < replicationFactor / 2))
   const names = weak.length === 0 ? '' : ` These buckets write that way: ${weak.map(({ name }) => name).join(', ')}`
-  return (
-    'warning: not all replicas responded, so a majority was read. The backup may lack writes that were sloppy, ' +
-    `or acknowledged by less than a majority.${names}`
-  )
+  const lacks =
+    level === 'each'
+      ? 'not all replicas responded, so a majority was read. The backup may lack'
+      : 'a majority of one site was read. The backup may lack recent writes of other sites, and'
+  return `warning: ${lacks} writes that were degraded, or acknowledged by less than a majority.${names}`
 }
 
 /** Prints the result of a command that has run since `startedMs`. */
@@ -58,8 +73,7 @@ async function report(context: CommandContext, fields: object, text: string, sta
 export async function backupCreateCommand(context: CommandContext, directory: string): Promise<void> {
   const { terminal } = context
   const keep =
-    parsedOption(context, 'keep', '--keep', integerFrom(1, 1_000_000), 'a positive number of backups') ??
-    backupsKeptDefault
+    parsedOption(context, 'keep', integerFrom(1, 1_000_000), 'a positive number of backups') ?? backupsKeptDefault
   const aborting = new AbortController()
   const aborted = new SunwiseError('ABORTED', 'The backup was interrupted; earlier ones are intact', {
     outcome: 'none',
@@ -87,15 +101,16 @@ export async function backupListCommand(context: CommandContext, directory: stri
         ? { fields: { number, error: backup.error.message, code: backup.error.code }, text: backup.error.message }
         : summaryOf(number, backup.manifest)
     const line = 'created' in fields ? `${fields.created}  ${text}  read from ${replicasText[fields.read]}` : text
-    await print(
-      context.terminal.stdout,
-      context.output === 'json' ? `${JSON.stringify(fields)}\n` : `${number}  ${line}\n`,
-    )
+    await show(context, fields, () => `${number}  ${line}\n`)
   }
   return backups.some((backup) => 'error' in backup) ? 1 : 0
 }
 
-const replicasText: Readonly<Record<string, string>> = { all: 'all replicas', quorum: 'a majority' }
+const replicasText: Readonly<Record<ReadLevel, string>> = {
+  all: 'all replicas',
+  each: 'a majority',
+  quorum: 'a majority of one site',
+}
 
 /** Checks all files of a backup. Returns 1 if something is damaged. */
 export async function backupVerifyCommand(context: CommandContext, directory: string): Promise<ExitCode> {

@@ -23,8 +23,8 @@ import { otherFormat, SunwiseError } from '../../base/errors.ts'
 import { flag, hex64, type Infer, oneOf, problemOf, textWhere, uint } from '../../base/shape.ts'
 import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../cluster/names.ts'
 import { existsReadable } from '../../data-directory/directory-access.ts'
-import { existingParent, makeDirectories } from '../../os/make-directory.ts'
-import { openFileSink, syncDirectory } from '../data/exporter.ts'
+import { existingParent, makeDirectories, syncDirectory } from '../../os/make-directory.ts'
+import { openFileSink } from '../data/exporter.ts'
 
 const formatVersion = 4
 const manifestName = 'manifest.json'
@@ -36,6 +36,10 @@ const directoryMode = 0o700
 
 const level = v.union([v.string(), uint])
 
+/** The levels at which a backup reads, the strictest first. */
+export const readLevels = ['all', 'each', 'quorum'] as const
+export type ReadLevel = (typeof readLevels)[number]
+
 const bucketShape = v.object({
   /** As `GET /v1/buckets` shows them. The name is part of a path. */
   settings: v.object({
@@ -43,15 +47,14 @@ const bucketShape = v.object({
     consistency: oneOf(['available', 'strong']),
     r: level,
     w: level,
-    sloppy: flag,
     conflict: v.string(),
     durability: v.nullable(v.string()),
     ttl: v.nullable(v.string()),
     valueBytesMax: uint,
     nonAtomicMulti: flag,
   }),
-  /** How many replicas of each key were read, at least. */
-  read: oneOf(['all', 'quorum']),
+  /** The lowest level at which keys were read. `quorum` counts one site. */
+  read: oneOf(readLevels),
   records: uint,
   largestValueBytes: uint,
   /** Length and checksum of the file. */

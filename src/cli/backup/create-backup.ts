@@ -30,13 +30,11 @@ export async function createBackup(
 ): Promise<{ readonly number: number; readonly manifest: Manifest }> {
   const createdMs = Date.now()
   let current = { label: 'backup', counts: new ExportCounts(), startedMs: performance.now() }
-  const progress = new ProgressBar(context.terminal, () => progressOf(current))
-  using cleanup = new DisposableStack()
-  cleanup.defer(() => progress.stop())
+  using progress = new ProgressBar(context.terminal, () => progressOf(current))
   using reader = new StoreReader(context, signal, (line) => progress.note(line))
   const store = await reader.open()
   const readUsers = async () =>
-    (await reader.read((client) => client.users('GET', 'backup/users'))).document as Pick<Manifest, 'users' | 'tokens'>
+    (await reader.read((client) => client.admin('GET', 'backup/users'))).document as Pick<Manifest, 'users' | 'tokens'>
   // Refuses a caller who is no admin before the long part begins.
   await readUsers()
   for (const earlier of readBackups(directory)) {
@@ -57,15 +55,12 @@ export async function createBackup(
         const label = `backup ${name} (${buckets.length + 1}/${all.length})`
         current = { label, counts: new ExportCounts(), startedMs: performance.now() }
         try {
-          const sha256 = await writeBucket(
-            reader,
-            name,
-            join(part, bucketFileName(buckets.length, name)),
-            current.counts,
-          )
+          const file = join(part, bucketFileName(buckets.length, name))
+          const sha256 = await writeBucket(reader, name, file, current.counts)
           const { records, largestValueBytes, bytes } = current.counts
           // With at most two replicas, a majority is all of them.
-          const read = Math.min(store.replicationFactor, store.nodes) <= 2 ? 'all' : reader.level
+          const isAll = reader.level === 'each' && Math.min(store.replicationFactor, store.nodes) <= 2
+          const read = isAll ? 'all' : reader.level
           buckets.push({ settings, read, records, largestValueBytes, bytes, sha256 })
         } catch (error) {
           if (!(error instanceof SunwiseError) || error.code !== 'BUCKET_NOT_FOUND') throw error
@@ -108,7 +103,7 @@ function progressOf(bucket: { label: string; counts: ExportCounts; startedMs: nu
   // A list goes through the partitions in order, and they have about the same size.
   const bytesTotal = lastKey && (bytes * Limits.partitions) / (partitionOfKey(lastKey) + 1)
   const elapsedMs = performance.now() - bucket.startedMs
-  return { label: bucket.label, count: records, unit: 'keys', bytes, bytesTotal, failures: 0, elapsedMs }
+  return { label: bucket.label, count: records, unit: 'keys', bytes, bytesTotal, elapsedMs }
 }
 
 /**

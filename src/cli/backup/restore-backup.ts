@@ -33,34 +33,25 @@ export type RestoreCounts = { stored: number; expired: number; failed: number; u
 
 /** Reads all files of a backup. Returns an error for each one that is damaged. */
 export async function verifyBackup({ terminal }: CommandContext, backup: Backup): Promise<SunwiseError[]> {
-  const startedMs = performance.now()
   const state = { label: 'verify', count: 0, unit: 'files', bytes: 0, bytesTotal: totalsOf(backup.manifest).bytes }
   const errors: SunwiseError[] = []
-  const progress = new ProgressBar(terminal, () => ({
-    ...state,
-    failures: errors.length,
-    elapsedMs: performance.now() - startedMs,
-  }))
-  try {
-    for (; state.count < backup.manifest.buckets.length; state.count++) {
-      try {
-        for await (const chunk of readBucketFile(backup, state.count)) state.bytes += chunk.length
-      } catch (error) {
-        if (!(error instanceof SunwiseError) || error.code !== 'BACKUP_CORRUPT') throw error
-        errors.push(error)
-      }
+  using _progress = new ProgressBar(terminal, () => ({ ...state, failures: errors.length }))
+  for (; state.count < backup.manifest.buckets.length; state.count++) {
+    try {
+      for await (const chunk of readBucketFile(backup, state.count)) state.bytes += chunk.length
+    } catch (error) {
+      if (!(error instanceof SunwiseError) || error.code !== 'BACKUP_CORRUPT') throw error
+      errors.push(error)
     }
-    return errors
-  } finally {
-    progress.stop()
   }
+  return errors
 }
 
 export async function restoreBackup(context: CommandContext, backup: Backup): Promise<RestoreCounts> {
   const { terminal, options } = context
   const manifest = options['users'] === false ? { ...backup.manifest, users: [], tokens: [] } : backup.manifest
   await using client = clientOf(context)
-  const presentUsers = rowsOf((await client.users('GET', 'users')).document, 'users')
+  const presentUsers = rowsOf((await client.admin('GET', 'users')).document, 'users')
   if (manifest.users.length > 0 && presentUsers.length === 0) {
     const advice = 'Add an admin with "sunwise user add" or --admin-file, or restore with --no-users'
     throw new SunwiseError('CONFLICT', `Cannot restore: the backup has users, but this store is open to all. ${advice}`)
@@ -75,20 +66,21 @@ export async function restoreBackup(context: CommandContext, backup: Backup): Pr
 
   const restore = new Restore(context, client, backup)
   const release = terminal.onSignal(() => {
-    restore.note(incomplete)
+    restore.progress.note(incomplete)
     terminal.exit(1)
   })
   try {
     for (const index of manifest.buckets.keys()) await restore.restoreBucket(index, store, serverMax)
-    for (const warning of replicaWarningsOf(manifest.replicationFactor, store)) restore.note(`warning: ${warning}`)
+    for (const warning of replicaWarningsOf(manifest.replicationFactor, store))
+      restore.progress.note(`warning: ${warning}`)
     await restore.restoreUsers(manifest, presentUsers)
     return restore.counts
   } catch (error) {
-    restore.note(incomplete)
+    restore.progress.note(incomplete)
     throw error
   } finally {
     release()
-    restore.stop()
+    restore.progress.stop()
   }
 }
 
@@ -129,32 +121,22 @@ class Restore {
   readonly #context: CommandContext
   readonly #client: HttpClient
   readonly #backup: Backup
-  readonly #progress: ProgressBar
+  readonly progress: ProgressBar
   #bytes = 0
 
   constructor(context: CommandContext, client: HttpClient, backup: Backup) {
     this.#context = context
     this.#client = client
     this.#backup = backup
-    const startedMs = performance.now()
     const bytesTotal = totalsOf(backup.manifest).bytes
-    this.#progress = new ProgressBar(context.terminal, () => ({
+    this.progress = new ProgressBar(context.terminal, () => ({
       label: 'restore',
       count: this.counts.stored,
       unit: 'keys',
       bytes: this.#bytes,
       bytesTotal,
       failures: this.counts.failed,
-      elapsedMs: performance.now() - startedMs,
     }))
-  }
-
-  note(line: string): void {
-    this.#progress.note(line)
-  }
-
-  stop(): void {
-    this.#progress.stop()
   }
 
   async restoreBucket(index: number, store: StoreFacts, serverMax: number): Promise<void> {
@@ -169,7 +151,7 @@ class Restore {
     if (limit < serverMax) limit = (await put({ valueBytesMax: serverMax })).valueBytesMax
     await this.#restoreKeys(index)
     if (limit !== Math.min(valueBytesMax, serverMax)) await put({ valueBytesMax: Math.min(valueBytesMax, serverMax) })
-    for (const warning of warningsOf(bucket, store, serverMax)) this.note(`warning: bucket ${name} ${warning}`)
+    for (const warning of warningsOf(bucket, store, serverMax)) this.progress.note(`warning: bucket ${name} ${warning}`)
   }
 
   async #restoreKeys(index: number): Promise<void> {
@@ -183,7 +165,9 @@ class Restore {
       onResult: (_, { key }, error) => {
         if (error === undefined) counts.stored++
         else if (++counts.failed <= FAILURES_SHOWN)
-          this.note(`bucket ${name}, key ${jsonText(Buffer.from(key).toString())}: ${error.message} (${error.code})`)
+          this.progress.note(
+            `bucket ${name}, key ${jsonText(Buffer.from(key).toString())}: ${error.message} (${error.code})`,
+          )
       },
     })
     const reader = new ImportReader()
@@ -210,28 +194,32 @@ class Restore {
    */
   async restoreUsers({ users, tokens }: Manifest, present: readonly Row[]): Promise<void> {
     const presentTokens =
-      tokens.length === 0 ? [] : rowsOf((await this.#client.users('GET', 'tokens')).document, 'tokens')
+      tokens.length === 0 ? [] : rowsOf((await this.#client.admin('GET', 'tokens')).document, 'tokens')
     for (const { name, ...user } of users) {
       const existing = present.find((other) => other['name'] === name)
       if (existing === undefined) {
-        await this.#client.users('PUT', `backup/users/${name}`, user)
+        await this.#client.admin('PUT', `backup/users/${name}`, user)
         this.counts.users++
-        this.note(`added user ${name}: role ${user.role}, ${user.buckets ? `buckets ${user.buckets}` : 'all buckets'}`)
+        this.progress.note(
+          `added user ${name}: role ${user.role}, ${user.buckets ? `buckets ${user.buckets}` : 'all buckets'}`,
+        )
       } else if (existing['role'] === user.role && String(existing['buckets']) === String(user.buckets)) {
-        this.note(`user ${name} exists, and keeps its password`)
+        this.progress.note(`user ${name} exists, and keeps its password`)
       } else {
         // The user's old tokens would get rights that they never had.
-        this.note(`warning: user ${name} exists with other rights and stays so; its tokens are not restored`)
+        this.progress.note(`warning: user ${name} exists with other rights and stays so; its tokens are not restored`)
         continue
       }
       for (const { id, ...token } of tokens.filter((token) => token.user === name)) {
-        await this.#client.users('PUT', `backup/tokens/${id}`, token)
+        await this.#client.admin('PUT', `backup/tokens/${id}`, token)
         if (presentTokens.some((other) => other['id'] === id)) continue
         this.counts.tokens++
-        this.note(`added token ${id} of user ${name}${token.description ? `: ${jsonText(token.description)}` : ''}`)
+        this.progress.note(
+          `added token ${id} of user ${name}${token.description ? `: ${jsonText(token.description)}` : ''}`,
+        )
       }
     }
-    if (this.counts.users + this.counts.tokens > 0) this.note(loginsAreBack)
+    if (this.counts.users + this.counts.tokens > 0) this.progress.note(loginsAreBack)
   }
 }
 

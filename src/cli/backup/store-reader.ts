@@ -3,7 +3,8 @@
  * one is known. Any member can continue a list from its cursor.
  *
  * Lists read all replicas, so they see even a write that only one replica has acknowledged. Once that
- * fails, they read a majority, which has every write that a majority has acknowledged.
+ * fails, they read a majority in each site, which has every write that a majority has acknowledged.
+ * They never degrade. With --one-site they read a majority in the site of the first node.
  */
 
 import { setTimeout as delay } from 'node:timers/promises'
@@ -13,7 +14,9 @@ import type { HttpClient } from '../../client/http-client.ts'
 import { Limits } from '../../config.ts'
 import { isLoopback } from '../../os/address.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
+import { isOneSite, withSiteAdvice } from '../data/exporter.ts'
 import { type Row, rowsOf } from '../document.ts'
+import type { ReadLevel } from './backup-directory.ts'
 
 const RETRY_PAUSE_MS = 250
 
@@ -64,7 +67,7 @@ export function spareEndpoints(given: URL, urls: readonly unknown[]): URL[] {
 
 export class StoreReader implements Disposable {
   /** How many replicas the lists read now. It never rises again. */
-  level: 'all' | 'quorum' = 'all'
+  level: ReadLevel
   readonly #context: CommandContext
   readonly #signal: AbortSignal
   readonly #note: (line: string) => void
@@ -81,6 +84,7 @@ export class StoreReader implements Disposable {
     this.#signal = signal
     this.#note = note
     this.#clients = [clientOf(context)]
+    this.level = isOneSite(context) ? 'quorum' : 'all'
   }
 
   /**
@@ -92,14 +96,16 @@ export class StoreReader implements Disposable {
     const client = this.#clients[0]!
     const facts = await storeFactsOf(client)
     this.#storeId = facts.id
-    if (!facts.areAllUp) this.level = 'quorum'
+    if (!facts.areAllUp) this.#acceptMajorities()
     // With a data directory there are no credentials for other nodes.
     if (facts.nodes > 1 && textOption(context, 'dataDir') === undefined) {
       const status = await client.cluster('status').catch(({ message }: Error) => {
         this.#note(`warning: the backup depends on --endpoint, because the other nodes are unknown: ${message}`)
         return { nodes: [] }
       })
-      const urls = rowsOf(status, 'nodes').map(({ url }) => url)
+      const nodes = rowsOf(status, 'nodes')
+      const site = nodes.find(({ name }) => name === (status as Row)['node'])?.['site']
+      const urls = nodes.filter((node) => !isOneSite(context) || node['site'] === site).map(({ url }) => url)
       for (const url of spareEndpoints(context.settings.endpoint[0]!, urls))
         this.#clients.push(clientOf({ ...context, settings: { ...context.settings, endpoint: [url] } }))
     }
@@ -109,9 +115,13 @@ export class StoreReader implements Disposable {
   list(bucket: string, request: PageRequest): Promise<Page> {
     return this.read((client, failures) => {
       // Lower the level only at the second failure, because a single one may be transient.
-      if (failures >= 2) this.level = 'quorum'
+      if (failures >= 2) this.#acceptMajorities()
       return client.transport(bucket).list({ ...request, r: this.level, signal: this.#signal })
-    })
+    }).catch(withSiteAdvice)
+  }
+
+  #acceptMajorities(): void {
+    if (this.level === 'all') this.level = 'each'
   }
 
   /** Repeats `request` until it succeeds, fails for good, or has taken too long. */

@@ -1,21 +1,25 @@
 /**
- * `cluster init|add|leave|stay|replace|remove|adjust|replicas|recover`: changes a cluster.
+ * `cluster init|add|leave|stay|replace|remove|adjust|replicas|home|recover`: changes a cluster.
  * Each change is previewed first. If it has risks, it needs a confirmation, typed or
  * given by `--yes`. `--dry-run` only prints the preview.
  *
  * A node is given by its name, its id, a prefix of its id, or its address.
  */
 
+import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { Limits } from '../../config.ts'
-import { type CommandContext, clientOf, hasSeveralNodes, integerFrom } from '../command-context.ts'
+import { type CommandContext, clientOf, hasSeveralNodes, textOption } from '../command-context.ts'
 import { blockedText, type Row, rowsOf, show } from '../document.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { integerFrom } from '../settings.ts'
 import { note, readLine, styled } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
 import { NodeNames } from './node-names.ts'
+
+const pollMs = 250
 
 /** Returns the node that a word names. See `NodeNames.idOf`. */
 async function nodeOf(
@@ -65,13 +69,17 @@ async function change(
   body: Row,
   done: string,
 ): Promise<void> {
-  const plan = (await client.changeCluster(name, { ...body, mode: 'preview' })) as Row
+  const preview = (await client.changeCluster(name, { ...body, mode: 'preview' })) as Row
+  // The removal of a lost site may lose less once the home has moved. The risks are then those that remain.
+  const afterHomeMove = preview['afterHomeMove'] as { readonly home: string; readonly risks: Row[] } | undefined
+  const plan = afterHomeMove === undefined ? preview : { ...preview, risks: afterHomeMove.risks }
   if (context.options['dryRun'] === true) {
     if (plan['isPossible'] !== true) throw new SunwiseError('CONFLICT', String(plan['why']))
     const names = await NodeNames.of(client)
     return await show(context, plan, () => planText(plan, names))
   }
   await confirm(context, plan)
+  if (afterHomeMove !== undefined) await moveHome(context, client, afterHomeMove.home)
   const changed = (await client.changeCluster(name, { ...body, mode: 'now' })) as Row
   const next = 'see "sunwise status" for progress'
   await show(
@@ -79,6 +87,29 @@ async function change(
     changed,
     () => `${done}, committed in epoch ${changed['epoch']}; ${next}\n${blockedText(changed)}`,
   )
+}
+
+/** Moves strong buckets into one site, unless that move has begun. Resolves when it has ended. */
+async function moveHome({ terminal, output }: CommandContext, client: HttpClient, site: string): Promise<void> {
+  const read = async (): Promise<Row> => (await client.cluster('cluster')) as Row
+  if (output === 'text') note(terminal, `moving the home of strong buckets to ${site} first`)
+  const { home, spans } = await read()
+  const { epoch = 0 } = home === site && !spans ? {} : ((await client.changeCluster('home', { site })) as Row)
+  for (; ; await delay(pollMs)) {
+    const cluster = await read()
+    // With several endpoints, another node may respond, which does not have the change yet.
+    if (Number(cluster['epoch']) < Number(epoch)) continue
+    if (cluster['isHomeMoving'] === false) return
+    const cause = blockedText(cluster).trim()
+    if (cause !== '') throw new SunwiseError('CONFLICT', `Cannot move the home, so nothing was removed. ${cause}`)
+  }
+}
+
+/** Returns `--site`, which takes the place of nodes. Only the flag counts: the variable is a node's own site. */
+function siteOption(context: CommandContext, nodes: readonly string[]): string | undefined {
+  const site = textOption(context, 'site')
+  if (site === undefined || nodes.length === 0) return site
+  throw new SunwiseError('BAD_CONFIG', '--site stands for all nodes of a site: give either nodes or --site')
 }
 
 /** Founds a cluster at one node. */
@@ -101,12 +132,14 @@ export async function clusterRecoverCommand(context: CommandContext): Promise<vo
   await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on; ${next}\n`)
 }
 
-/** Adds waiting nodes, or the node at the endpoint. */
+/** Adds waiting nodes, a site, or the node at the endpoint. */
 export async function clusterAddCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
-  if (nodes.length === 0 && hasSeveralNodes(context)) {
+  const site = siteOption(context, nodes)
+  if (site === undefined && nodes.length === 0 && hasSeveralNodes(context)) {
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should join: name it, or give only its --endpoint')
   }
   await using client = clientOf(context)
+  if (site !== undefined) return await change(context, client, 'add-site', { site }, `the site ${site} joins`)
   if (nodes.length === 0) return await change(context, client, 'join', {}, 'the node joins')
   const { nodeIds, names } = await nodesOf(client, nodes, 'waiting')
   await change(context, client, 'join', { nodeIds }, `${names} ${nodeIds.length === 1 ? 'joins' : 'join'}`)
@@ -139,12 +172,19 @@ export async function clusterReplaceCommand(context: CommandContext, node: strin
   )
 }
 
-/** Removes nodes that are down and will not come back, or waiting nodes. */
+/** Removes nodes that are down and will not come back, waiting nodes, or a site. */
 export async function clusterRemoveCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
+  const site = siteOption(context, nodes)
+  if (site === undefined && nodes.length === 0)
+    throw new SunwiseError('BAD_CONFIG', 'Nothing to remove: give nodes or --site')
   await using client = clientOf(context)
+  const force = context.options['force'] === true
+  if (site !== undefined) {
+    const done = `the site ${site} ${force ? 'is removed' : 'leaves'}`
+    return await change(context, client, 'remove-site', { site, force }, done)
+  }
   // If two nodes share the name, guessing could lose the wrong one's data.
   const { nodeIds, names } = await nodesOf(client, nodes)
-  const force = context.options['force'] === true
   await change(context, client, 'remove', { nodeIds, force }, `${names} will be removed`)
 }
 
@@ -176,6 +216,19 @@ export async function clusterReplicasCommand(context: CommandContext, count: str
     throw new SunwiseError('BAD_CONFIG', message)
   }
   await change(context, client, 'replicas', { replicationFactor }, `the number of replicas is ${replicationFactor}`)
+}
+
+/** Shows or moves the home site of strong buckets. */
+export async function clusterHomeCommand(context: CommandContext, site: string | undefined): Promise<void> {
+  const spans = context.options['span'] === true
+  if (site === undefined && spans) throw new SunwiseError('BAD_CONFIG', '--span needs a home: give the name of a site')
+  await using client = clientOf(context)
+  const textOf = (home: unknown, isSpanning: unknown): string => `${home}${isSpanning ? ' (spanning all sites)' : ''}`
+  if (site !== undefined)
+    return await change(context, client, 'home', { site, spans }, `the home moves to ${textOf(site, spans)}`)
+  const cluster = (await client.cluster('cluster')) as Row
+  const shown = { home: cluster['home'], spans: cluster['spans'] }
+  await show(context, shown, () => `${textOf(shown.home, shown.spans)}\n`)
 }
 
 function planText(plan: Row, names: NodeNames): string {

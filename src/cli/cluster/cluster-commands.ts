@@ -7,20 +7,32 @@ import { NodeNames } from './node-names.ts'
 /** Maximum partition ranges per row of `cluster ring`. */
 const rangesShown = 8
 
+function hasSeveralSites(nodes: readonly Row[]): boolean {
+  return nodes.some(({ site }) => site !== nodes[0]!['site'])
+}
+
 function membersTable(members: readonly Row[]): string {
-  const rows = members.map(({ name, nodeId, address, zone, weight, state, isAlive, isVoter, partitions, protocol }) => [
-    name === undefined ? '-' : String(name),
-    String(nodeId),
-    String(address),
-    zone === '' ? '-' : String(zone),
-    String(weight),
-    String(state),
-    state === 'waiting' ? '-' : isAlive === true ? 'up' : 'down',
-    isVoter === true ? 'yes' : 'no',
-    String(partitions),
-    protocol === undefined ? '-' : String(protocol),
-  ])
-  return textTable(['name', 'id', 'address', 'zone', 'weight', 'state', 'is', 'votes', 'partitions', 'protocol'], rows)
+  const showsSites = hasSeveralSites(members)
+  const rows = members.map(
+    ({ name, nodeId, address, site, zone, weight, state, isAlive, isVoter, partitions, protocol }) => [
+      name === undefined ? '-' : String(name),
+      String(nodeId),
+      String(address),
+      ...(showsSites ? [String(site)] : []),
+      zone === '' ? '-' : String(zone),
+      String(weight),
+      String(state),
+      state === 'waiting' ? '-' : isAlive === true ? 'up' : 'down',
+      isVoter === true ? 'yes' : 'no',
+      String(partitions),
+      protocol === undefined ? '-' : String(protocol),
+    ],
+  )
+  const place = showsSites ? ['site', 'zone'] : ['zone']
+  return textTable(
+    ['name', 'id', 'address', ...place, 'weight', 'state', 'is', 'votes', 'partitions', 'protocol'],
+    rows,
+  )
 }
 
 /** Shows the members and the waiting nodes. */
@@ -73,14 +85,16 @@ export async function clusterExplainCommand(context: CommandContext, key: string
   const { nameOf } = await NodeNames.of(client)
   await show(context, document, () => {
     const needs = (group: unknown): string => `${(group as Row)['needed']} of ${rowsOf(group, 'replicas').length}`
-    const reads = needs(document['read'])
-    const writes = rowsOf(document, 'write').map(needs).join(' and ')
-    const rows = rowsOf(document, 'versions').map(({ nodeId, error, values, etag }) => [
+    const [reads, writes] = ['read', 'write'].map((name) => rowsOf(document, name).map(needs).join(' and '))
+    const versions = rowsOf(document, 'versions')
+    const showsSites = hasSeveralSites(versions)
+    const rows = versions.map(({ nodeId, site, error, values, etag }) => [
       nameOf(nodeId),
+      ...(showsSites ? [String(site)] : []),
       String(error ?? values ?? 0),
       String(etag ?? '-'),
     ])
     const head = `partition ${document['partition']}  reads need ${reads} replicas  writes need ${writes}\n`
-    return `${head}${textTable(['node', 'values', 'etag'], rows)}`
+    return `${head}${textTable(['node', ...(showsSites ? ['site'] : []), 'values', 'etag'], rows)}`
   })
 }

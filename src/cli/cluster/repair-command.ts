@@ -26,9 +26,6 @@ export async function repairCommand(context: CommandContext): Promise<void> {
     countTotal: task?.total,
     unit: 'pairs',
     bytes: 0,
-    bytesTotal: undefined,
-    failures: 0,
-    elapsedMs: performance.now() - startedMs,
   }))
   try {
     for (let heardAllMs = startedMs; ; await delay(pollMs)) {

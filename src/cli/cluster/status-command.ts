@@ -2,7 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import type { ClusterStatus, Health, NodeStatus, Task } from '../../cluster/status.ts'
+import type { ClusterStatus, Health, NodeStatus, SiteStatus, Task } from '../../cluster/status.ts'
 import { type CommandContext, clientOf, durationOption } from '../command-context.ts'
 import { readStatus, show } from '../document.ts'
 import { type ExitCode, reportFailure } from '../failure.ts'
@@ -19,7 +19,7 @@ const colors = { ok: 'green', busy: 'green', warning: 'yellow', critical: 'red' 
 >
 
 export async function statusCommand(context: CommandContext): Promise<ExitCode> {
-  const waitMs = durationOption(context, 'wait', '--wait')
+  const waitMs = durationOption(context, 'wait')
   const watches = context.options['watch'] === true
   if (watches && waitMs !== undefined)
     throw new SunwiseError('BAD_CONFIG', '--watch never ends and --wait does: give only one of them')
@@ -89,17 +89,32 @@ async function watch(context: CommandContext, client: HttpClient): Promise<ExitC
 
 function statusText(
   terminal: Terminal,
-  { atMs, health, summary, impacts, nodes, problems, tasks }: ClusterStatus,
+  { atMs, health, summary, impacts, sites, nodes, problems, tasks }: ClusterStatus,
 ): string {
   const ago = (sinceMs: number): string => formatDuration(Math.max(0, atMs - sinceMs))
-  const heads = ['name', 'state', 'for', 'version', 'zone', 'leads', 'keys', 'disk', 'disk free', 'memory']
+  const ifSites = (text: string): string[] => (sites.length > 1 ? [text] : [])
+  const heads = [
+    'name',
+    ...ifSites('site'),
+    'state',
+    'for',
+    'version',
+    'zone',
+    'leads',
+    'keys',
+    'disk',
+    'disk free',
+    'memory',
+  ]
   const sections = [
     // The summary has only the largest impacts.
     impacts.flatMap(({ message }) => (summary.includes(message.slice(1)) ? [] : `Also, ${message}.\n`)).join(''),
+    ...ifSites(textTable(['site', 'nodes up', 'lag'], sites.map(cellsOfSite))),
     textTable(
       heads,
-      nodes.map((node) => [node.name, stateOf(node), ago(node.sinceMs), ...factsOf(node)]),
+      nodes.map((node) => [node.name, ...ifSites(node.site), stateOf(node), ago(node.sinceMs), ...factsOf(node)]),
     ),
+    nodes.map(degradedText).join(''),
     // A single problem needs no list, because the summary describes it.
     (problems.length > 1 ? problems : [])
       .map(({ severity, message, sinceMs, advice }) => `${severity} for ${ago(sinceMs)}: ${message}\n  ${advice}\n`)
@@ -108,6 +123,19 @@ function statusText(
   ]
   const sentence = styled(terminal, terminal.stdout, colors[health], escapeCommands(summary))
   return `${sentence}\n\n${escapeCommands(sections.filter((text) => text !== '').join('\n'))}`
+}
+
+function cellsOfSite({ name, isHome, nodes, nodesUp, lagMs }: SiteStatus): string[] {
+  return [
+    isHome ? `${name} (home)` : name,
+    `${nodesUp} of ${nodes}`,
+    lagMs === undefined ? 'unknown' : formatDuration(lagMs),
+  ]
+}
+
+function degradedText({ name, degradedReads = 0, degradedWrites = 0 }: NodeStatus): string {
+  if (degradedReads + degradedWrites === 0) return ''
+  return `degraded on ${name} since its start: ${formatCount(degradedReads)} reads, ${formatCount(degradedWrites)} writes\n`
 }
 
 function stateOf({ state, liveness, condition }: NodeStatus): string {

@@ -27,7 +27,6 @@ export async function bucketListCommand(context: CommandContext): Promise<void> 
       'consistency',
       'r',
       'w',
-      'sloppy',
       'conflict',
       'durability',
       'ttl',
@@ -43,16 +42,15 @@ export async function bucketListCommand(context: CommandContext): Promise<void> 
 export async function bucketCreateCommand(context: CommandContext, name: string): Promise<void> {
   const { options, terminal } = context
   const ttl = textOption(context, 'ttl')
-  const ttlMs = ttl === 'none' ? undefined : durationOption(context, 'ttl', '--ttl')
+  const ttlMs = ttl === 'none' ? undefined : durationOption(context, 'ttl')
   const properties = {
     consistency: textOption(context, 'consistency'),
-    r: levelOption(context, 'r', '--r'),
-    w: levelOption(context, 'w', '--w'),
-    sloppy: typeof options['sloppy'] === 'boolean' ? options['sloppy'] : undefined,
+    r: levelOption(context, 'r'),
+    w: levelOption(context, 'w'),
     conflict: textOption(context, 'conflict'),
     durability: durabilityOption(context),
     ttl: ttlMs === undefined ? ttl : formatDurationMs(ttlMs),
-    valueBytesMax: parsedOption(context, 'valueMax', '--value-max', parseBytes, 'a size such as 64kb'),
+    valueBytesMax: parsedOption(context, 'valueMax', parseBytes, 'a size such as 64kb'),
     nonAtomicMulti: typeof options['nonAtomicMulti'] === 'boolean' ? options['nonAtomicMulti'] : undefined,
   }
   await using client = clientOf(context)

@@ -3,6 +3,7 @@
  * writes exactly the bytes of the value. It adds a newline only on a terminal. `-o json` prints
  * `value` for text, and `value64` for other bytes.
  */
+
 import { open } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
@@ -19,12 +20,13 @@ import {
   clientOf,
   durabilityOption,
   durationOption,
-  integerFrom,
   levelOption,
   parsedOption,
   textOption,
 } from '../command-context.ts'
+import { integerFrom } from '../settings.ts'
 import { isPlainLine, jsonText, note, print } from '../terminal.ts'
+import { degradedWarner } from './degraded-warning.ts'
 import { decodeBase64 } from './import-record.ts'
 
 /**
@@ -55,9 +57,10 @@ export async function getCommand(context: CommandContext, argument: string): Pro
   const key = keyOf(context, argument)
   const wantsAll = context.options['all'] === true
   const { terminal } = context
-  const r = levelOption(context, 'r', '--r')
+  const r = levelOption(context, 'r')
   await using client = clientOf(context)
   const entry = await client.transport().get(key, { r, siblings: wantsAll ? undefined : 'winner' }, unchanged)
+  if (entry.receipt.degraded) degradedWarner(context, 'read')()
   const [winner] = entry.values
   if (winner === undefined) {
     const extra = entry.context === undefined ? {} : { context: entry.context }
@@ -122,6 +125,7 @@ async function printReceipt(
   written: TransportWriteResponse,
 ): Promise<void> {
   const { receipt, expiresAtMs, siblings, etag, context: causal } = written
+  if (receipt.degraded) degradedWarner(context, 'write')()
   if (context.output === 'text') {
     if (siblings > 1) note(context.terminal, `the key now has ${siblings} siblings`)
     return
@@ -143,15 +147,14 @@ async function printReceipt(
 /** Returns the preconditions of a write, and its options that concern replicas. */
 function writeRequestOf(context: CommandContext): WriteRequest {
   const ifMatch = textOption(context, 'ifMatch')
-  const { ifNoneMatch, sloppy } = context.options
+  const { ifNoneMatch } = context.options
   return {
     context: textOption(context, 'context'),
     ifMatch: ifMatch === undefined || ifMatch === '*' ? ifMatch : [ifMatch],
     ifNoneMatch: ifNoneMatch === true ? '*' : undefined,
     idempotencyKey: checkIdempotencyKey(textOption(context, 'idempotencyKey')),
-    w: levelOption(context, 'w', '--w'),
+    w: levelOption(context, 'w'),
     durability: durabilityOption(context),
-    sloppy: typeof sloppy === 'boolean' ? sloppy : undefined,
   }
 }
 
@@ -164,8 +167,8 @@ function timeOf(text: string): number | undefined {
 /** Writes a value. Prints nothing on success, except with JSON output. */
 export async function putCommand(context: CommandContext, argument: string, value?: string): Promise<void> {
   const key = keyOf(context, argument)
-  const ttlMs = durationOption(context, 'ttl', '--ttl')
-  const expiresAtMs = parsedOption(context, 'expiresAt', '--expires-at', timeOf, 'a time such as 2030-01-31T12:00:00Z')
+  const ttlMs = durationOption(context, 'ttl')
+  const expiresAtMs = parsedOption(context, 'expiresAt', timeOf, 'a time such as 2030-01-31T12:00:00Z')
   const isText = value !== undefined && value !== '-'
   const contentType = textOption(context, 'contentType') ?? (isText ? DefaultType.text : undefined)
   const bytes = await valueArgument(context, value)
@@ -175,7 +178,7 @@ export async function putCommand(context: CommandContext, argument: string, valu
 }
 
 async function deletePrefix(context: CommandContext, argument: string): Promise<void> {
-  const { w, durability, sloppy, ...ofOneKey } = writeRequestOf(context)
+  const { w, durability, ...ofOneKey } = writeRequestOf(context)
   if (Object.values(ofOneKey).some((value) => value !== undefined)) {
     throw new SunwiseError(
       'BAD_REQUEST',
@@ -187,9 +190,12 @@ async function deletePrefix(context: CommandContext, argument: string): Promise<
     throw new SunwiseError('BAD_REQUEST', 'The prefix is empty; add --all to delete all keys of the bucket')
   }
   await using client = clientOf(context)
-  const deleted = await client
-    .bucket()
-    .clear({ prefix: keyOf(context, argument), w, durability, sloppy } as ClearOptions)
+  const deleted = await client.bucket().clear({
+    prefix: keyOf(context, argument),
+    w,
+    durability,
+    onDegraded: degradedWarner(context, 'clear'),
+  } as ClearOptions)
   await print(context.terminal.stdout, `${context.output === 'json' ? jsonText({ deleted }) : deleted}\n`)
 }
 
@@ -198,17 +204,14 @@ export async function deleteCommand(context: CommandContext, argument: string): 
   if (context.options['prefix'] === true) return await deletePrefix(context, argument)
   const key = keyOf(context, argument)
   await using client = clientOf(context)
-  await printReceipt(
-    context,
-    key,
-    await client.transport().write('delete', key, undefined, writeRequestOf(context), unchanged),
-  )
+  const written = await client.transport().write('delete', key, undefined, writeRequestOf(context), unchanged)
+  await printReceipt(context, key, written)
 }
 
 /** Gives a key a new time to live. @throws SunwiseError `NOT_FOUND` */
 export async function touchCommand(context: CommandContext, argument: string): Promise<void> {
   const key = keyOf(context, argument)
-  const ttlMs = context.options['ttl'] === 'none' ? Number.POSITIVE_INFINITY : durationOption(context, 'ttl', '--ttl')
+  const ttlMs = context.options['ttl'] === 'none' ? Number.POSITIVE_INFINITY : durationOption(context, 'ttl')
   await using client = clientOf(context)
   const written = await client
     .transport()
@@ -220,7 +223,7 @@ export async function touchCommand(context: CommandContext, argument: string): P
 /** Adds to a counter and prints the total, which has up to 64 bits. */
 export async function incrementCommand(context: CommandContext, argument: string, by?: string): Promise<void> {
   const key = keyOf(context, argument)
-  const request = { ...writeRequestOf(context), ttlMs: durationOption(context, 'ttl', '--ttl') }
+  const request = { ...writeRequestOf(context), ttlMs: durationOption(context, 'ttl') }
   const operand = incrementOperand(by, { min: textOption(context, 'min'), max: textOption(context, 'max') })
   await using client = clientOf(context)
   const written = await client.transport().write('increment', key, operand, request, unchanged)
@@ -240,15 +243,18 @@ function lineText(bytes: Uint8Array): string {
 
 /** Prints one key per line. With `--values`, the winning value follows after a tab. */
 export async function listCommand(context: CommandContext, prefix?: string): Promise<void> {
-  const limit = parsedOption(context, 'limit', '--limit', integerFrom(1), 'a positive integer')
+  const limit = parsedOption(context, 'limit', integerFrom(1), 'a positive integer')
   const values = context.options['values'] === true
   const bounds = ['gt', 'gte', 'lt', 'lte'].flatMap((name) => {
     const bound = textOption(context, name)
     return bound === undefined ? [] : [[name, keyOf(context, bound)] as const]
   })
+  const r = levelOption(context, 'r')
   await using client = clientOf(context)
   const listed: AsyncIterable<ListedKey & Partial<ListedEntry>> = client.bucket().list({
     values,
+    onDegraded: degradedWarner(context, 'read'),
+    ...(r === undefined ? {} : { r }),
     reverse: context.options['reverse'] === true,
     ...Object.fromEntries(bounds),
     ...(prefix === undefined || prefix === '' ? {} : { prefix: keyOf(context, prefix) }),

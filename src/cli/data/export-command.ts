@@ -2,14 +2,14 @@
  * `export FILE|-` writes every key of a bucket as a line of NDJSON, which `import` can read. The
  * output goes to `FILE.part`, which is renamed to `FILE` when it is complete and on stable storage.
  * The export is not a snapshot: concurrent writes may or may not be included. A transaction is
- * included with all its keys or with none.
+ * included with all its keys or with none. It never degrades: it reads a majority in each site, or fails.
  */
 import { ownBytesOfKey } from '../../base/to-bytes.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
-import { ProgressBar, type ProgressState } from '../progress.ts'
+import { ProgressBar } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { note, print } from '../terminal.ts'
-import { ExportCounts, exportRecords, openFileSink, type Sink } from './exporter.ts'
+import { ExportCounts, exportRecords, isOneSite, openFileSink, type Sink, withSiteAdvice } from './exporter.ts'
 
 async function openSink(context: CommandContext, file: string): Promise<Sink> {
   if (file !== '-') return await openFileSink(file)
@@ -26,21 +26,16 @@ export async function exportCommand(context: CommandContext, file: string): Prom
   const counts = new ExportCounts()
   await using client = clientOf(context)
   const sink = await openSink(context, file)
-  const progress = new ProgressBar(
-    terminal,
-    (): ProgressState => ({
-      label: 'export',
-      count: counts.records,
-      unit: 'records',
-      bytes: counts.bytes,
-      bytesTotal: undefined,
-      failures: 0,
-      elapsedMs: performance.now() - started,
-    }),
-  )
+  const progress = new ProgressBar(terminal, () => ({
+    label: 'export',
+    count: counts.records,
+    unit: 'records',
+    bytes: counts.bytes,
+  }))
   try {
     const transport = client.transport()
-    await exportRecords((request) => transport.list({ ...request, prefix }), sink, counts)
+    const r = isOneSite(context) ? 'quorum' : 'each'
+    await exportRecords((request) => transport.list({ ...request, prefix, r }).catch(withSiteAdvice), sink, counts)
   } finally {
     progress.stop()
   }

@@ -1,10 +1,13 @@
 /** Writes the keys of a bucket as lines of NDJSON (import-record.ts), for exports and backups. */
+
 import { open, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import type { Page, PageRequest } from '../../api/transport.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
+import { syncDirectory } from '../../os/make-directory.ts'
+import type { CommandContext } from '../command-context.ts'
 import { exportLine } from './import-record.ts'
 
 /**
@@ -29,6 +32,16 @@ export class ExportCounts {
   lastKey: Uint8Array | undefined
 }
 
+/** Whether the user accepts a majority of one site, instead of a majority in each. */
+export const isOneSite = ({ options }: CommandContext): boolean => options['oneSite'] === true
+
+/** Throws the error of a list. If a site is missing, adds how to go on without it. */
+export function withSiteAdvice(error: unknown): never {
+  if (!(error instanceof SunwiseError) || error.extra?.['site'] === undefined) throw error
+  const message = `${error.message}. Restore that site, or run the command in another one with --one-site`
+  throw new SunwiseError(error.code, message, { outcome: error.outcome, extra: error.extra })
+}
+
 /** Writes to `FILE.part`, which becomes `FILE` when it is complete and on stable storage. */
 export async function openFileSink(file: string): Promise<Sink> {
   const part = `${file}.part`
@@ -48,11 +61,6 @@ export async function openFileSink(file: string): Promise<Sink> {
       await rm(part, { force: true })
     },
   }
-}
-
-export async function syncDirectory(path: string): Promise<void> {
-  await using directory = await open(path)
-  await directory.sync()
 }
 
 /**

@@ -1,7 +1,9 @@
 /** Reads NDJSON or a JSON array as a stream, with bounded memory. */
+
 import { open } from 'node:fs/promises'
-import { type CommandContext, integerFrom, parsedOption, textOption } from '../command-context.ts'
+import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
 import { formatCount } from '../quantity.ts'
+import { integerFrom } from '../settings.ts'
 import { ImportReader, type Piece } from './import-reader.ts'
 import { parseImportRecord } from './import-record.ts'
 import type { ImportSource, SourceItem } from './import-source.ts'
@@ -10,7 +12,7 @@ const CHUNK_BYTES = 256 * 1024
 
 /** Opens a file, or standard input for `-`. */
 export async function openFileSource(context: CommandContext, file: string): Promise<ImportSource> {
-  const skip = parsedOption(context, 'skip', '--skip', integerFrom(0), 'a number') ?? 0
+  const skip = parsedOption(context, 'skip', integerFrom(0), 'a number') ?? 0
   const keyField = textOption(context, 'keyField')
   const handle = file === '-' ? undefined : await open(file)
   const bytesTotal = (await handle?.stat())?.size

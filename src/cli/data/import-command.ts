@@ -4,13 +4,16 @@
  * that Sunwise cannot hold are counted by reason, and are no failure. If the server fails, the import
  * ends and says how to resume it.
  */
+
 import type { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import { type CommandContext, clientOf, integerFrom, parsedOption } from '../command-context.ts'
+import { type CommandContext, clientOf, parsedOption } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
-import { ProgressBar, type ProgressState } from '../progress.ts'
+import { ProgressBar } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { integerFrom } from '../settings.ts'
 import { note, print } from '../terminal.ts'
+import { degradedWarning } from './degraded-warning.ts'
 import { openFileSource } from './file-source.ts'
 import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
 import { Importer } from './importer.ts'
@@ -36,8 +39,7 @@ const isUnexpected = (reason: string): boolean => !reason.startsWith('type ')
 /** Runs an import. Prints the summary on stderr as text, or on stdout as JSON. */
 export async function importCommand(context: CommandContext, sourceName: string): Promise<ExitCode> {
   const { terminal, output } = context
-  const concurrency =
-    parsedOption(context, 'concurrency', '--concurrency', integerFrom(1, 64), 'a number from 1 to 64') ?? 8
+  const concurrency = parsedOption(context, 'concurrency', integerFrom(1, 64), 'a number from 1 to 64') ?? 8
 
   const started = performance.now()
   const seen = { read: 0, invalid: 0, expired: 0 }
@@ -54,17 +56,13 @@ export async function importCommand(context: CommandContext, sourceName: string)
       if (error !== undefined) showProblem(`${source.nameOf(ordinal, key)}: ${error.message} (${error.code})`)
     },
   })
-  const progress = new ProgressBar(
-    terminal,
-    (): ProgressState => ({
-      label: 'import',
-      count: importer.counts.stored,
-      unit: 'records',
-      ...source.progress(),
-      failures: importer.counts.failed + importer.counts.unknown + seen.invalid,
-      elapsedMs: performance.now() - started,
-    }),
-  )
+  const progress = new ProgressBar(terminal, () => ({
+    label: 'import',
+    count: importer.counts.stored,
+    unit: 'records',
+    ...source.progress(),
+    failures: importer.counts.failed + importer.counts.unknown + seen.invalid,
+  }))
   const showProblem = (text: string): void => {
     shown++
     if (shown <= PROBLEMS_SHOWN) progress.note(text)
@@ -123,6 +121,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
     const speed = `${formatCount(stored / (elapsedMs / 1000))}/s`
     note(terminal, `${parts.join(', ')}; ${formatBytes(bytes)} in ${formatDuration(elapsedMs)} (${speed})`)
   }
+  if (importer.isDegraded) note(terminal, degradedWarning('write'))
   if (isCutShort) note(terminal, `incomplete; ${source.resumeAdvice(resumeAfter)}`)
   if (failure !== undefined) {
     reportFailure(terminal, failure, output)

@@ -70,6 +70,8 @@ export type ImporterOptions = {
 /** An import. Call `add` for each record in order, then `finish`. */
 export class Importer {
   readonly counts: ImportCounts = { stored: 0, failed: 0, unknown: 0, bytes: 0 }
+  /** Whether a write was acknowledged without a majority. A restore never is. */
+  isDegraded = false
   readonly #transport: Transport
   readonly #options: ImporterOptions
   /** The options of every request. */
@@ -88,7 +90,7 @@ export class Importer {
     this.#transport = client.transport(options.bucket)
     this.#options = options
     const { signal, isRestore } = options
-    this.#shared = isRestore ? { signal, w: 'quorum', sloppy: false, durability: 'sync' } : { signal }
+    this.#shared = isRestore ? { signal, w: 'quorum', durability: 'sync' } : { signal }
   }
 
   /** All records up to this ordinal are settled: sending them again would not help. */
@@ -209,6 +211,7 @@ export class Importer {
         ({ record }) => new StoreOperation('put', record.key, record.value, this.#writeOf(record)),
       )
       const results = await this.#transport.batch(operations, this.#shared)
+      this.isDegraded ||= results.some((result) => 'response' in result && result.response.receipt.degraded)
       const errors = results.map((result) => ('error' in result ? result.error : undefined))
       // All further records would be refused too.
       if (errors[0]?.code === 'FORBIDDEN') throw errors[0]
@@ -234,7 +237,10 @@ export class Importer {
         record.key,
         value.value,
         { ...this.#shared, ...this.#writeOf(value), context },
-        writtenOf,
+        (response) => {
+          this.isDegraded ||= response.receipt.degraded
+          return writtenOf(response)
+        },
       )
     const { context } = await put(record)
     if (record.siblings === undefined) return undefined

@@ -5,13 +5,14 @@
  *
  * Protocol: https://redis.io/docs/latest/develop/reference/protocol-spec/
  */
+
 import { once } from 'node:events'
 import { connect, isIP, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import * as v from 'valibot'
 import { escapeLine } from '../../base/control-characters.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { formatAddress } from '../quantity.ts'
+import { formatAddress } from '../../transport/peer-address.ts'
 
 export type RedisSourceServer = {
   readonly host: string

@@ -6,16 +6,17 @@
  * missed if it is new. The values of `windowBytes` are in memory at a time. Hashes and sets are read
  * in pages, so a huge one neither blocks Redis nor fills the memory.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { Limits } from '../../config.ts'
 import { dataCommands } from '../../redis/data-commands.ts'
 import { Keyspace } from '../../redis/keyspace.ts'
 import { bucketNameOf, databaseCount } from '../../server/redis/databases.ts'
+import { formatAddress } from '../../transport/peer-address.ts'
 import { withoutIndex } from '../../versions/collection-format.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { type CommandContext, textOption } from '../command-context.ts'
-import { formatAddress } from '../quantity.ts'
 import { redisPortDefault } from '../settings.ts'
 import { jsonText, note } from '../terminal.ts'
 import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
@@ -192,7 +193,7 @@ export async function openRedisSource(context: CommandContext, url: string, clie
         } while (cursor !== '0' && !signal.aborted)
       }
     },
-    progress: () => ({ count, countTotal, unit: 'keys', bytes: 0, bytesTotal: undefined }),
+    progress: () => ({ count, countTotal, unit: 'keys', bytes: 0 }),
     nameOf: (_, key) => `key ${jsonText(Buffer.from(key.subarray(0, 100)).toString())}`,
     resumeAdvice: () => 'run the import again',
     [Symbol.asyncDispose]: async () => {},

@@ -8,6 +8,7 @@
  * The files of all hosts have the same names, so all hosts can use the same settings. No file is
  * ever overwritten.
  */
+
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
@@ -15,7 +16,8 @@ import type { JsonGeneralName } from '@peculiar/x509'
 import { SunwiseError } from '../../base/errors.ts'
 import { quote } from '../../base/suggestion.ts'
 import { certificateDaysDefault } from '../../config.ts'
-import { type CommandContext, integerFrom, parsedOption, textOption } from '../command-context.ts'
+import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
+import { integerFrom } from '../settings.ts'
 import { jsonText, print } from '../terminal.ts'
 import {
   authorityDays,
@@ -79,7 +81,7 @@ export async function certCommand(context: CommandContext, ...operands: string[]
   const directory = textOption(context, 'dir') ?? 'certs'
   const isNode = context.options['clientsOnly'] !== true
   const days =
-    parsedOption(context, 'days', '--days', integerFrom(1, authorityDays), `a number from 1 to ${authorityDays}`) ??
+    parsedOption(context, 'days', integerFrom(1, authorityDays), `a number from 1 to ${authorityDays}`) ??
     certificateDaysDefault
   const [authorityPath, authorityKeyPath] = [join(directory, 'ca.pem'), join(directory, 'ca-key.pem')]
   const hosts = operands.map((operand) => hostOf(operand, directory))

@@ -8,32 +8,40 @@
  * A node that crashes or is killed is restarted after a few seconds, while the others keep serving.
  * If it keeps failing, or fails before the cluster is ready, all nodes stop with exit code 1.
  * `<data directory>/n1.pid` has the process id of n1, so that users can kill it.
+ *
+ * With `--sites`, the nodes reach each other through a proxy in this process (peer-links.ts). It
+ * delays the traffic between sites, and the console can cut it (dev-link.ts).
  */
+
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
+import type { DevLink } from '../../cluster/status.ts'
 import { EventLog, type LoggedEvent } from '../../monitoring/event-log.ts'
 import { version } from '../../os/version.ts'
-import { type CommandContext, integerFrom, parsedOption } from '../command-context.ts'
+import { type Address, formatAddress } from '../../transport/peer-address.ts'
+import { type CommandContext, parsedOption } from '../command-context.ts'
 import { directoryClient } from '../directory-client.ts'
 import type { ExitCode } from '../failure.ts'
-import { type Address, formatAddress } from '../quantity.ts'
-import { type SettingName, SettingTable } from '../settings.ts'
-import { printLine } from '../terminal.ts'
+import { integerFrom, type SettingName, SettingTable } from '../settings.ts'
+import { note, printLine } from '../terminal.ts'
+import type { DevLinkRequest } from './dev-link.ts'
 import {
   consecutiveAddresses,
   devNodesMax,
   devRedisAddresses,
   freePort,
   peerHost,
+  readDevSites,
   readPeerPorts,
   writePeerPorts,
 } from './dev-ports.ts'
 import { DevProcess, type NodeReady } from './dev-process.ts'
 import { eventOfLine, logWriter } from './log-lines.ts'
+import { PeerLinks } from './peer-links.ts'
 import { printExamples, printsJson } from './start-command.ts'
 
 /** Pause before a restart. It gives users time to see how the others react. */
@@ -45,13 +53,30 @@ const foundRetryMs = 50
 /** Longest wait for the data to spread before the cluster is reported as ready. */
 const spreadMsMax = 30_000
 
-/** Returns the number of nodes that `dev` should run. @throws SunwiseError `BAD_CONFIG` */
-export function devNodesOf(context: CommandContext): number {
-  const parse = (text: string): number | undefined => {
-    const count = integerFrom(1)(text)
-    return count !== undefined && count <= devNodesMax ? count : undefined
+const siteNames = ['east', 'west', 'north']
+const siteRoundTripMs = 80
+
+export type DevLayout = {
+  /** The number of nodes in all sites. */
+  readonly count: number
+  /** The site of each node. Undefined without `--sites`. */
+  readonly sites: readonly string[] | undefined
+}
+
+/** Returns the nodes that `dev` should run. @throws SunwiseError `BAD_CONFIG` */
+export function devLayoutOf(context: CommandContext): DevLayout {
+  const countOf = (option: string, min: number, max: number): number | undefined => {
+    const parse = (text: string): number | undefined => {
+      const count = integerFrom(min)(text)
+      return count !== undefined && count <= max ? count : undefined
+    }
+    return parsedOption(context, option, parse, `a number from ${min} to ${max}`)
   }
-  return parsedOption(context, 'nodes', '--nodes', parse, `a number from 1 to ${devNodesMax}`) ?? 1
+  const siteCount = countOf('sites', 2, siteNames.length)
+  const nodes = countOf('nodes', 1, Math.floor(devNodesMax / (siteCount ?? 1)))
+  if (siteCount === undefined) return { count: nodes ?? 1, sites: undefined }
+  const sites = siteNames.slice(0, siteCount).flatMap((site) => new Array<string>(nodes ?? 3).fill(site))
+  return { count: sites.length, sites }
 }
 
 /** Settings that differ between the nodes. */
@@ -71,15 +96,31 @@ function commonWords({ options, settings }: CommandContext, count: number): stri
   return words
 }
 
-function checkSettings({ settings }: CommandContext, count: number): void {
-  const { peer, advertise, name, zone, manualJoin, replaces, dataDir } = settings
-  const isOwn = settings.join.length > 0 || manualJoin || [advertise, name, zone, replaces].some((text) => text !== '')
+function checkSettings({ settings }: CommandContext, { count, sites }: DevLayout): void {
+  const { peer, advertise, name, site, zone, manualJoin, replaces, dataDir } = settings
+  const isOwn =
+    settings.join.length > 0 || manualJoin || [advertise, name, site, zone, replaces].some((text) => text !== '')
   if (peer !== undefined || isOwn)
     throw new SunwiseError(
       'BAD_CONFIG',
-      '--nodes cannot be combined with --peer, --join, --manual-join, --replaces, --advertise, --name or --zone: ' +
-        'use "sunwise start" for those',
+      '--nodes and --sites cannot be combined with --peer, --join, --manual-join, --replaces, --advertise, --name, ' +
+        '--site or --zone: use "sunwise start" for those',
     )
+  if (sites !== undefined && settings.peerCert !== '')
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      '--sites cannot be combined with --peer-cert, because the simulated link reads the traffic: leave it out',
+    )
+  const kept = readDevSites(dataDir!)
+  if (existsSync(join(dataDir!, nameOf(0))) && String(kept) !== String(sites)) {
+    const siteCount = new Set(kept).size
+    const flags =
+      kept === undefined ? 'without --sites' : `with --sites ${siteCount} --nodes ${kept.length / siteCount}`
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      `The cluster in ${dataDir} has other sites: run it ${flags}, or give another --data-dir`,
+    )
+  }
   for (const protocol of ['http', 'redis'] as const) {
     const address = settings[protocol]
     if (address === undefined || address.port + count - 1 <= 65_535) continue
@@ -99,6 +140,21 @@ const nameOf = (index: number): string => `n${index + 1}`
 
 const portOf = (address: string): number => Number(address.slice(address.lastIndexOf(':') + 1))
 
+async function freePortExcept(chosen: readonly number[]): Promise<number> {
+  for (;;) {
+    const port = await freePort()
+    if (port !== undefined && !chosen.includes(port)) return port
+  }
+}
+
+/** Cuts the first site off or heals the link, as a node asks. Returns the state of the link. */
+function serveLink(links: PeerLinks, { isCut }: DevLinkRequest): DevLink {
+  const site = siteNames[0]!
+  if (isCut === true) links.cutOff(site)
+  if (isCut === false) links.heal()
+  return { site, isCut: links.isCut, roundTripMs: links.roundTripMs }
+}
+
 class DevCluster {
   readonly #context: CommandContext
   readonly #write: (event: LoggedEvent) => void
@@ -106,6 +162,10 @@ class DevCluster {
   readonly logger: EventLog
   readonly #directory: string
   readonly #words: readonly string[]
+  readonly #sites: DevLayout['sites']
+  /** Only with sites. */
+  readonly #links: PeerLinks | undefined
+  /** The ports at which the nodes reach each other. */
   readonly #ports: (number | undefined)[]
   /** Running nodes by index. */
   readonly #nodes: (DevProcess | undefined)[] = []
@@ -122,7 +182,9 @@ class DevCluster {
   #isStopping = false
   #hasFailed = false
 
-  constructor(context: CommandContext, count: number) {
+  constructor(context: CommandContext, { count, sites }: DevLayout, links: PeerLinks | undefined) {
+    this.#sites = sites
+    this.#links = links
     this.#context = context
     this.#write = logWriter(context.terminal, context.settings.logFormat)
     this.logger = new EventLog(this.#write, 'dev')
@@ -140,11 +202,12 @@ class DevCluster {
    */
   async start(count: number): Promise<readonly NodeReady[] | undefined> {
     const ports = await this.#settledPorts(count)
+    await this.#addLinks(ports)
     this.#addresses.http = consecutiveAddresses(this.#context.settings.http, count)
     this.#addresses.redis = await devRedisAddresses(this.#context.settings, count)
     if (this.#isStopping) return undefined
     this.#ports[0] = ports[0]!
-    writePeerPorts(this.#directory, this.#ports)
+    writePeerPorts(this.#directory, this.#ports, this.#sites)
     const seeds = ports.map((port) => formatAddress({ host: peerHost, port })).join(',')
     for (let index = 0; index < count; index++) this.#spawn(index, ports[index]!, seeds)
     const all = Promise.all(this.#nodes.map((node) => node?.ready))
@@ -157,18 +220,29 @@ class DevCluster {
     return this.#isStopping ? undefined : (ready as readonly NodeReady[])
   }
 
+  /** With sites, gives `ports` to the proxy, and chooses other ports for the nodes behind it. */
+  async #addLinks(ports: readonly number[]): Promise<void> {
+    const chosen = [...ports]
+    for (const [index, site] of this.#sites?.entries() ?? []) {
+      const port = await freePortExcept(chosen)
+      chosen.push(port)
+      await this.#links!.add({ name: nameOf(index), port, site }, ports[index])
+    }
+  }
+
   /**
-   * Makes n1 found the cluster. n1 refuses while too few other nodes respond, or if it is already
-   * in a cluster.
+   * Makes n1 found the cluster once all nodes respond. A site that missed the founding would wait
+   * for an operator. n1 refuses if it is already in a cluster.
    */
   async #found(ready: DevProcess['ready']): Promise<void> {
     let isDone = false
     ready.then(() => {
       isDone = true
     })
-    await using client = this.#firstNode()
+    await using client = this.#clientOf(0)
     while (!isDone && !this.#isStopping) {
       try {
+        for (const index of this.#nodes.keys()) await this.#ping(index)
         await client.changeCluster('init')
         return
       } catch {
@@ -178,12 +252,21 @@ class DevCluster {
   }
 
   /**
+   * Rejects unless a node responds. Do not inline it: esbuild compiles `using` so that a block which
+   * has thrown once throws in every later iteration.
+   */
+  async #ping(index: number): Promise<void> {
+    await using client = this.#clientOf(index)
+    await client.cluster('status')
+  }
+
+  /**
    * Waits until every partition has all its replicas. Earlier writes would be on fewer nodes than
    * users expect.
    */
   async #untilSpread(count: number): Promise<void> {
     const byMs = performance.now() + spreadMsMax
-    await using client = this.#firstNode()
+    await using client = this.#clientOf(0)
     while (!this.#isStopping && performance.now() < byMs) {
       try {
         const { isAtRest, members } = (await client.cluster('cluster')) as {
@@ -198,9 +281,9 @@ class DevCluster {
     }
   }
 
-  /** Returns a client of n1 that needs neither credentials nor an authority. */
-  #firstNode(): HttpClient {
-    return directoryClient(join(this.#directory, nameOf(0)), { attemptsMax: 1 })
+  /** Returns a client of a node that needs neither credentials nor an authority. */
+  #clientOf(index: number): HttpClient {
+    return directoryClient(join(this.#directory, nameOf(index)), { attemptsMax: 1 })
   }
 
   /** Lets all nodes finish their running requests and stop. */
@@ -245,10 +328,9 @@ class DevCluster {
     const taken: number[] = []
     for (let index = 0; index < count; index++) {
       const kept = this.#ports[index]
-      let port = await freePort(kept)
+      const port = await freePort(kept)
       if (port === undefined) taken.push(kept!)
-      while (port === undefined || ports.includes(port)) port = await freePort()
-      ports.push(port)
+      ports.push(port === undefined || ports.includes(port) ? await freePortExcept(ports) : port)
     }
     if (taken.length > 1)
       throw new SunwiseError(
@@ -260,15 +342,21 @@ class DevCluster {
 
   #spawn(index: number, peerPort: number, seeds: string): DevProcess {
     const name = nameOf(index)
+    const links = this.#links
     const own = [
       `--data-dir=${join(this.#directory, name)}`,
       `--name=${name}`,
       `--http=${formatAddress(this.#addresses.http[index]!)}`,
       `--redis=${formatAddress(this.#addresses.redis[index]!)}`,
-      `--peer=${formatAddress({ host: peerHost, port: peerPort })}`,
+      ...(links?.flagsOf(name) ?? [`--peer=${formatAddress({ host: peerHost, port: peerPort })}`]),
       `--join=${seeds}`,
     ]
-    const node = new DevProcess(name, [...this.#words, ...own], (line) => this.#relay(name, line))
+    const node = new DevProcess(
+      name,
+      [...this.#words, ...own],
+      (line) => this.#relay(name, line),
+      links && ((request) => serveLink(links, request)),
+    )
     this.#nodes[index] = node
     const pidFile = join(this.#directory, `${name}.pid`)
     writeFileSync(pidFile, `${node.pid}\n`)
@@ -298,7 +386,7 @@ class DevCluster {
     }
     this.#ports[index] = portOf(ready.peer)
     try {
-      writePeerPorts(this.#directory, this.#ports)
+      writePeerPorts(this.#directory, this.#ports, this.#sites)
     } catch (error) {
       this.logger.emit('node.error', { what: `cannot save the port of ${nameOf(index)}`, error: String(error) })
       this.#hasFailed = true
@@ -342,11 +430,11 @@ class DevCluster {
   }
 }
 
-function readyLine(context: CommandContext, nodes: readonly NodeReady[]): string {
+function readyLine(context: CommandContext, nodes: readonly NodeReady[], { sites }: DevLayout): string {
   const { settings } = context
   const { pid } = process
   if (printsJson(context)) {
-    const named = nodes.map((node, index) => ({ name: nameOf(index), ...node }))
+    const named = nodes.map((node, index) => ({ name: nameOf(index), site: sites?.[index], ...node }))
     return JSON.stringify({ event: 'ready', version, nodes: named, dataDir: settings.dataDir, pid })
   }
   const http = nodes.map((node) => node.http).join(',')
@@ -354,13 +442,24 @@ function readyLine(context: CommandContext, nodes: readonly NodeReady[]): string
   return `sunwise ${version} ready nodes=${nodes.length} http=${http} redis=${redis} data=${settings.dataDir} pid=${pid}`
 }
 
-/** Runs a cluster of `count` nodes until it is stopped or fails. */
-export async function devClusterCommand(context: CommandContext, count: number): Promise<ExitCode> {
+/** Prints the addresses of each site on stderr, and how to cut the link. */
+function printSites(context: CommandContext, nodes: readonly NodeReady[], { sites }: DevLayout): void {
+  if (sites === undefined || printsJson(context)) return
+  const { terminal } = context
+  note(terminal, '')
+  for (const [site, own] of Map.groupBy(nodes, (_, index) => sites[index]!))
+    note(terminal, `  ${site.padEnd(9)}${own.map(({ http }) => http).join(' ')}`)
+  note(terminal, `  link     ${siteRoundTripMs} ms for a round trip; cut and heal it in the console`)
+}
+
+/** Runs a cluster until it is stopped or fails. */
+export async function devClusterCommand(context: CommandContext, layout: DevLayout): Promise<ExitCode> {
   const { terminal, settings } = context
-  checkSettings(context, count)
+  checkSettings(context, layout)
   mkdirSync(settings.dataDir!, { recursive: true })
   terminal.serveOthers()
-  const cluster = new DevCluster(context, count)
+  using links = layout.sites && new PeerLinks(siteRoundTripMs)
+  const cluster = new DevCluster(context, layout, links)
   let signals = 0
   const release = terminal.onSignal((signal) => {
     signals++
@@ -373,9 +472,10 @@ export async function devClusterCommand(context: CommandContext, count: number):
     }
   })
   try {
-    const nodes = await cluster.start(count)
+    const nodes = await cluster.start(layout.count)
     if (nodes !== undefined) {
-      printLine(terminal.stdout, readyLine(context, nodes))
+      printLine(terminal.stdout, readyLine(context, nodes, layout))
+      printSites(context, nodes, layout)
       printExamples(context, nodes[0]!.http, nodes.at(-1)!.http, nodes[0]!.redis)
     }
     return (await cluster.ended()) ? 0 : 1
@@ -389,5 +489,7 @@ export async function devClusterCommand(context: CommandContext, count: number):
  * warning would seem to still apply.
  */
 function isRoutine({ level, event }: LoggedEvent): boolean {
+  // The proxy of `--sites` accepts a connection to a node that does not listen yet, and closes it.
+  if (event === 'peer.failed') return true
   return level === 'info' && event !== 'member.up' && event !== 'problem.ended'
 }

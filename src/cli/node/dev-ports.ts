@@ -8,11 +8,14 @@
  * the node gets a new one, and the others update its address. Most nodes must be reachable for
  * that, so only one port may change at a time. A file that is unreadable or has another version
  * counts as empty.
+ *
+ * With `--sites`, the file also has the site of each node, and the ports are those of the proxy.
  */
+
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
-import type { Address } from '../quantity.ts'
+import type { Address } from '../../transport/peer-address.ts'
 import { type ResolvedSettings, redisPortDefault } from '../settings.ts'
 
 /** Maximum number of nodes. They all share the memory and processors of this machine. */
@@ -25,8 +28,8 @@ export type PeerPorts = readonly (number | undefined)[]
 
 const version = 1
 
-export function encodePeerPorts(ports: PeerPorts): string {
-  return `${JSON.stringify({ version, peerPorts: Array.from(ports, (port) => port ?? null) })}\n`
+export function encodePeerPorts(ports: PeerPorts, sites?: readonly string[]): string {
+  return `${JSON.stringify({ version, peerPorts: Array.from(ports, (port) => port ?? null), sites })}\n`
 }
 
 /** Parses the file's content. Returns no ports if it is invalid. */
@@ -55,6 +58,16 @@ export function readPeerPorts(directory: string): PeerPorts {
   }
 }
 
+/** Returns the site of each node in `directory`, or undefined if the nodes have no sites. */
+export function readDevSites(directory: string): readonly string[] | undefined {
+  try {
+    const { sites } = JSON.parse(readFileSync(fileOf(directory), 'utf8'))
+    return Array.isArray(sites) ? sites : undefined
+  } catch {
+    return undefined
+  }
+}
+
 /**
  * Returns the data directories of the nodes that `dev` created in `directory`, or [] if it created
  * none.
@@ -66,9 +79,9 @@ export function devNodeDirectories(directory: string): readonly string[] {
 }
 
 /** Replaces the file atomically. @throws the error of the file system */
-export function writePeerPorts(directory: string, ports: PeerPorts): void {
+export function writePeerPorts(directory: string, ports: PeerPorts, sites?: readonly string[]): void {
   const file = fileOf(directory)
-  writeFileSync(`${file}.new`, encodePeerPorts(ports), { flush: true })
+  writeFileSync(`${file}.new`, encodePeerPorts(ports, sites), { flush: true })
   renameSync(`${file}.new`, file)
 }
 

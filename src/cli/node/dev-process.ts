@@ -8,6 +8,8 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import type { Readable } from 'node:stream'
+import type { DevLink } from '../../cluster/status.ts'
+import { type DevLinkRequest, devLinkVariable } from './dev-link.ts'
 
 /** The content of the node's ready line. */
 export type NodeReady = {
@@ -56,14 +58,26 @@ export class DevProcess {
   /** The exit code or the signal, as text. */
   readonly ended: Promise<string>
 
-  /** `say` receives the node's log as JSON, and any other output except for its ready line. */
-  constructor(name: string, words: readonly string[], say: (line: string) => void) {
+  /**
+   * `say` receives the node's log as JSON, and any other output except for its ready line. With
+   * `serveLink`, the node's console controls the link between the sites.
+   */
+  constructor(
+    name: string,
+    words: readonly string[],
+    say: (line: string) => void,
+    serveLink?: (request: DevLinkRequest) => DevLink,
+  ) {
     this.name = name
     const command = ['start', ...words, '--log-format=json']
     this.#child = spawn(process.execPath, [...process.execArgv, process.argv[1]!, ...command], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       detached: true,
+      env: { ...process.env, [devLinkVariable]: serveLink && '1' },
     })
+    // A response cannot be sent if the node has ended, which `ended` reports.
+    if (serveLink)
+      this.#child.on('message', (request: DevLinkRequest) => this.#child.send(serveLink(request), () => {}))
     takeLines(this.#child.stderr!, say)
     this.ended = new Promise((resolve) => {
       this.#child.on('error', (error) => resolve(error.message))

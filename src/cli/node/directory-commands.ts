@@ -6,7 +6,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { FileProgress } from '../../data-directory/pinned-files.ts'
 import type { CommandContext } from '../command-context.ts'
 import type { ExitCode } from '../failure.ts'
-import { ProgressBar, type ProgressState } from '../progress.ts'
+import { ProgressBar } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { note, print } from '../terminal.ts'
 import { devNodeDirectories } from './dev-ports.ts'
@@ -18,39 +18,19 @@ async function followed<Result>(
   work: (onProgress: (progress: FileProgress) => void) => Promise<Result>,
 ): Promise<{ readonly result: Result; readonly elapsedMs: number }> {
   const started = performance.now()
-  let present: FileProgress | undefined
-  const state = (): ProgressState => ({
-    label,
-    count: present?.files ?? 0,
-    unit: 'files',
-    bytes: present?.bytes ?? 0,
-    bytesTotal: present?.bytesTotal,
-    failures: 0,
-    elapsedMs: performance.now() - started,
-  })
-  const progress = new ProgressBar(terminal, state)
-  try {
-    const result = await work((next) => {
-      present = next
-    })
-    return { result, elapsedMs: performance.now() - started }
-  } finally {
-    progress.stop()
-  }
+  const state = { label, count: 0, unit: 'files', bytes: 0 }
+  using _progress = new ProgressBar(terminal, () => state)
+  const result = await work(({ files, ...sizes }) => Object.assign(state, sizes, { count: files }))
+  return { result, elapsedMs: performance.now() - started }
 }
 
 function directoryOf({ settings }: CommandContext): string {
   const { dataDir } = settings
-  const [first, ...others] = dataDir === undefined ? [] : devNodeDirectories(dataDir)
-  if (first !== undefined) {
-    const nodes = [first, ...others].join(', ')
-    throw new SunwiseError(
-      'BAD_CONFIG',
-      `"${dataDir}" has the data of several nodes: name one of ${nodes} with --data-dir`,
-    )
-  }
-  if (dataDir !== undefined) return dataDir
-  throw new SunwiseError('BAD_CONFIG', 'Name the data directory with --data-dir')
+  if (dataDir === undefined) throw new SunwiseError('BAD_CONFIG', 'Name the data directory with --data-dir')
+  const nodes = devNodeDirectories(dataDir)
+  if (nodes.length === 0) return dataDir
+  const message = `"${dataDir}" has the data of several nodes: name one of ${nodes.join(', ')} with --data-dir`
+  throw new SunwiseError('BAD_CONFIG', message)
 }
 
 /** Copies --data-dir to `directory`. SIGINT aborts the copy, and a second one ends the process. */
@@ -83,8 +63,8 @@ export async function verifyCommand(context: CommandContext): Promise<ExitCode> 
   ).finally(release)
   const { tables, records, bytes, logs, findings } = result
   const isWell = findings.length === 0
+  const logRecords = logs?.reduce((sum, log) => sum + log.records, 0)
   if (output === 'json') {
-    const logRecords = logs?.reduce((sum, log) => sum + log.records, 0)
     await print(terminal.stdout, `${JSON.stringify({ ok: isWell, tables, records, bytes, logRecords, findings })}\n`)
     return isWell ? 0 : 1
   }
@@ -93,7 +73,7 @@ export async function verifyCommand(context: CommandContext): Promise<ExitCode> 
   const inLogs =
     logs === undefined
       ? 'its logs are in use'
-      : `${formatCount(logs.reduce((sum, log) => sum + log.records, 0))} records in ${formatCount(logs.length)} logs`
+      : `${formatCount(logRecords!)} records in ${formatCount(logs.length)} logs`
   const verdict = isWell ? 'no damage' : 'damage found'
   note(terminal, `${verdict}; checked ${inTables}; ${inLogs}; read in ${formatDuration(elapsedMs)}`)
   return isWell ? 0 : 1

@@ -8,25 +8,26 @@
 
 import { accessSync, constants, existsSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
-import { createServer } from 'node:net'
 import { availableParallelism, freemem, totalmem } from 'node:os'
 import { join, resolve } from 'node:path'
 import { json } from 'node:stream/consumers'
+import { reasonOf, type SunwiseError } from '../../base/errors.ts'
 import { messageOf } from '../../base/events.ts'
 import { ConfigDefaults, httpBytesMax, Limits, residentBytesMax } from '../../config.ts'
 import { accessError, checkAccess } from '../../data-directory/directory-access.ts'
 import { holderOf } from '../../data-directory/directory-lock.ts'
 import { NodeRecord } from '../../data-directory/node-record.ts'
 import { type ClientSecurity, checkEncryption } from '../../node/client-security.ts'
-import { isLoopback } from '../../os/address.ts'
+import { isLoopback, probeBind } from '../../os/address.ts'
 import { HostClock } from '../../os/clock.ts'
 import { machineMemoryBytes } from '../../os/machine-memory.ts'
 import { existingParent } from '../../os/make-directory.ts'
 import { listenersOf, type ProtocolName } from '../../server/protocols.ts'
 import { segmentBytesOf } from '../../threads/memory-plan.ts'
+import { type Address, formatAddress } from '../../transport/peer-address.ts'
 import { type CommandContext, tlsFilesOf } from '../command-context.ts'
 import type { ExitCode } from '../failure.ts'
-import { type Address, formatAddress, formatBytes, formatCount } from '../quantity.ts'
+import { formatBytes, formatCount } from '../quantity.ts'
 import { print, styled } from '../terminal.ts'
 import { devNodeDirectories } from './dev-ports.ts'
 
@@ -41,6 +42,9 @@ export type Verdict = {
   readonly advice?: string
 }
 
+/** A verdict without the name of its check. */
+type Finding = Omit<Verdict, 'check'>
+
 /** Checks the log and the tables of a data directory that no process uses. */
 export type DeepCheck = (directory: string) => Promise<readonly Verdict[]>
 
@@ -51,8 +55,7 @@ const OPEN_FILES_MIN = 1024
 /** Space for a few log segments and compactions. */
 const FREE_BYTES_MIN = 1024 ** 3
 
-function checkDirectory(directory: string): Verdict {
-  const check = 'data directory'
+function checkDirectory(directory: string): Finding {
   const path = resolve(directory)
   if (!existsSync(path)) {
     const parent = existingParent(path)
@@ -61,48 +64,41 @@ function checkDirectory(directory: string): Verdict {
     } catch (cause) {
       throw accessError(directory, parent, cause)
     }
-    return { check, state: 'ok', detail: `${path} does not exist yet; ${parent} is writable` }
+    return { state: 'ok', detail: `${path} does not exist yet; ${parent} is writable` }
   }
   const stats = statSync(path)
-  if (!stats.isDirectory()) return { check, state: 'bad', detail: `${path} is not a directory` }
+  if (!stats.isDirectory()) return { state: 'bad', detail: `${path} is not a directory` }
   checkAccess(path)
   const mode = (stats.mode & 0o777).toString(8)
   if ((stats.mode & 0o022) !== 0) {
     const advice = `chmod go-w ${path}`
-    return { check, state: 'warning', detail: `${path} can be changed by other users (mode ${mode})`, advice }
+    return { state: 'warning', detail: `${path} can be changed by other users (mode ${mode})`, advice }
   }
-  return { check, state: 'ok', detail: `${path} (mode ${mode})` }
+  return { state: 'ok', detail: `${path} (mode ${mode})` }
 }
 
-async function checkLock(directory: string): Promise<Verdict> {
-  const check = 'lock'
+async function checkLock(directory: string): Promise<Finding> {
   const holder = existsSync(directory) ? await holderOf(directory) : undefined
-  if (holder === undefined) return { check, state: 'ok', detail: lockIsFree }
+  if (holder === undefined) return { state: 'ok', detail: lockIsFree }
   const { ControlClient } = await import('../../data-directory/control-socket.ts')
   const client = await ControlClient.connect(directory)
   client?.close()
-  if (client !== undefined) return { check, state: 'ok', detail: `held by a running node, process ${holder}` }
-  return {
-    check,
-    state: 'warning',
-    detail: `held by process ${holder}`,
-    advice: 'a second server cannot use this directory',
-  }
+  if (client !== undefined) return { state: 'ok', detail: `held by a running node, process ${holder}` }
+  return { state: 'warning', detail: `held by process ${holder}`, advice: 'a second server cannot use this directory' }
 }
 
-function checkContent(directory: string): Verdict {
-  const check = 'content'
-  if (!existsSync(directory)) return { check, state: 'ok', detail: 'no data yet' }
+function checkContent(directory: string): Finding {
+  if (!existsSync(directory)) return { state: 'ok', detail: 'no data yet' }
   const names = readdirSync(directory)
-  if (names.length === 0) return { check, state: 'ok', detail: 'empty' }
+  if (names.length === 0) return { state: 'ok', detail: 'empty' }
   const nodes = devNodeDirectories(directory)
   if (nodes.length > 0) {
     const advice = `check each node separately: sunwise doctor --data-dir ${nodes[0]}`
-    return { check, state: 'ok', detail: `the data of ${nodes.length} nodes, created by npm start`, advice }
+    return { state: 'ok', detail: `the data of ${nodes.length} nodes, created by npm start`, advice }
   }
   if (!names.includes('catalog')) {
     const advice = 'use an empty directory, or the one that the server used before'
-    return { check, state: 'bad', detail: `not empty, and without a catalog (${names.slice(0, 3).join(', ')})`, advice }
+    return { state: 'bad', detail: `not empty, and without a catalog (${names.slice(0, 3).join(', ')})`, advice }
   }
   let segments = 0
   let bytes = 0
@@ -116,21 +112,19 @@ function checkContent(directory: string): Verdict {
     bytes += statSync(join(entry.parentPath, entry.name)).size
   }
   const detail = `catalog and ${formatCount(segments)} log files (${formatBytes(bytes)})`
-  return { check, state: 'ok', detail }
+  return { state: 'ok', detail }
 }
 
 /** Queries the running server for known damage. Its reads, compactions and scrubs record what they find. */
-async function checkRunning(directory: string): Promise<Verdict> {
-  const check = 'tables'
+async function checkRunning(directory: string): Promise<Finding> {
   const { ControlClient } = await import('../../data-directory/control-socket.ts')
   const client = await ControlClient.connect(directory)
-  if (client === undefined) return { check, state: 'ok', detail: 'not known: the server does not respond yet' }
+  if (client === undefined) return { state: 'ok', detail: 'not known: the server does not respond yet' }
   try {
     const damage = await client.damage()
-    if (damage.length === 0)
-      return { check, state: 'ok', detail: 'no damage is known; "sunwise verify" checks them in full' }
+    if (damage.length === 0) return { state: 'ok', detail: 'no damage is known; "sunwise verify" checks them in full' }
     const advice = 'a cluster repairs this from other replicas; on a single node, restore a backup'
-    return { check, state: 'bad', detail: `${damage.length} damaged: ${damage[0]}`, advice }
+    return { state: 'bad', detail: `${damage.length} damaged: ${damage[0]}`, advice }
   } finally {
     client.close()
   }
@@ -140,23 +134,17 @@ async function checkRunning(directory: string): Promise<Verdict> {
  * Opens the catalog and reads the identity of the node. No server may use the directory, but other
  * readers may.
  */
-async function checkFormat(directory: string): Promise<Verdict> {
-  const check = 'format'
+async function checkFormat(directory: string): Promise<Finding> {
   // Loaded only here, because no other client command needs the engine.
   const { HostCatalog } = await import('../../os/catalog.ts')
-  const catalog = await HostCatalog.open(join(directory, 'catalog'))
-  try {
-    const { identity, log } = NodeRecord.open(catalog, directory)
-    if (identity === undefined) return { check, state: 'ok', detail: 'no server has finished its first start here' }
-    const { format, nodeId } = identity
-    return { check, state: 'ok', detail: `format ${format}, node ${nodeId}, ${log?.shards ?? 0} shards` }
-  } finally {
-    await catalog.close()
-  }
+  await using catalog = await HostCatalog.open(join(directory, 'catalog'))
+  const { identity, log } = NodeRecord.open(catalog, directory)
+  if (identity === undefined) return { state: 'ok', detail: 'no server has finished its first start here' }
+  const { format, nodeId } = identity
+  return { state: 'ok', detail: `format ${format}, node ${nodeId}, ${log?.shards ?? 0} shards` }
 }
 
-function checkSpace(directory: string): Verdict {
-  const check = 'free space'
+function checkSpace(directory: string): Finding {
   const path = resolve(directory)
   const { bavail, bsize, type } = statfsSync(existsSync(path) ? path : existingParent(path))
   const bytes = bavail * bsize
@@ -164,13 +152,13 @@ function checkSpace(directory: string): Verdict {
   const kind = { 26985: 'NFS', [0xfe534d42]: 'SMB', 16914836: 'tmpfs' }[type]
   if (bytes < FREE_BYTES_MIN) {
     const advice = `free some space: at least ${formatBytes(FREE_BYTES_MIN)} should be free`
-    return { check, state: bytes < FREE_BYTES_MIN / 16 ? 'bad' : 'warning', detail: formatBytes(bytes), advice }
+    return { state: bytes < FREE_BYTES_MIN / 16 ? 'bad' : 'warning', detail: formatBytes(bytes), advice }
   }
   if (kind !== undefined) {
     const advice = 'use a local disk: syncs here are slow or not durable'
-    return { check, state: 'warning', detail: `${formatBytes(bytes)} on ${kind}`, advice }
+    return { state: 'warning', detail: `${formatBytes(bytes)} on ${kind}`, advice }
   }
-  return { check, state: 'ok', detail: formatBytes(bytes) }
+  return { state: 'ok', detail: formatBytes(bytes) }
 }
 
 /**
@@ -181,7 +169,7 @@ async function checkAddresses(settings: Examined): Promise<Verdict[]> {
   const verdicts: Verdict[] = []
   let node: string | undefined
   for (const { protocol, ...address } of listenersOf<Address>(settings)) {
-    const verdict = await checkPort(protocol, address)
+    const verdict = await verdictOf(`${protocol} address`, () => checkPort(protocol, address))
     const isTaken = verdict.state === 'warning'
     if (isTaken && protocol === 'http') node = await nodeAt(address, settings.tls !== undefined)
     const detail = `${formatAddress(address)} is served by ${node}`
@@ -209,16 +197,15 @@ async function nodeAt({ host, port }: Address, isTls: boolean): Promise<string |
 }
 
 /** Throws if `start` would refuse the address or the certificate. */
-async function checkTls(settings: Examined): Promise<Verdict> {
-  const check = 'client tls'
+async function checkTls(settings: Examined): Promise<Finding> {
   const { tls, behindTlsProxy, insecure = false } = settings
   checkEncryption({ ...settings, insecure })
   if (tls === undefined) {
-    if (behindTlsProxy === true) return { check, state: 'ok', detail: 'ends at a proxy' }
+    if (behindTlsProxy === true) return { state: 'ok', detail: 'ends at a proxy' }
     if (listenersOf<Address>(settings).every(({ host }) => isLoopback(host)))
-      return { check, state: 'ok', detail: 'not needed on loopback' }
+      return { state: 'ok', detail: 'not needed on loopback' }
     const advice = 'give --tls-cert and --tls-key from "sunwise cert"'
-    return { check, state: 'warning', detail: 'off: data and passwords cross the network unencrypted', advice }
+    return { state: 'warning', detail: 'off: data and passwords cross the network unencrypted', advice }
   }
   const { ReloadingCertificate } = await import('../../os/reloading-certificate.ts')
   const warnings: string[] = []
@@ -227,43 +214,33 @@ async function checkTls(settings: Examined): Promise<Verdict> {
     clock: new HostClock(),
     logger: { emit: (name, fields) => warnings.push(messageOf(name, fields)) },
   })
-  if (warnings.length === 0) return { check, state: 'ok', detail: `valid until ${expiry.toISOString()}` }
-  return { check, state: expiry.getTime() < Date.now() ? 'bad' : 'warning', detail: warnings.join('. ') }
+  if (warnings.length === 0) return { state: 'ok', detail: `valid until ${expiry.toISOString()}` }
+  return { state: expiry.getTime() < Date.now() ? 'bad' : 'warning', detail: warnings.join('. ') }
 }
 
-function checkPort(protocol: ProtocolName, address: Address): Promise<Verdict> {
-  const check = `${protocol} address`
+async function checkPort(protocol: ProtocolName, address: Address): Promise<Finding> {
   const advice = `choose another --${protocol}`
   const detail = formatAddress(address)
-  return new Promise((settle) => {
-    const probe = createServer()
-    probe.on('error', (error: NodeJS.ErrnoException) => {
-      const isTaken = error.code === 'EADDRINUSE'
-      settle({
-        check,
-        state: isTaken ? 'warning' : 'bad',
-        detail: isTaken ? `${detail} is in use` : `${detail}: ${error.message}`,
-        advice: isTaken ? `stop the process that listens there, or ${advice}` : advice,
-      })
-    })
-    probe.listen({ ...address, exclusive: true }, () => {
-      probe.close(() => settle({ check, state: 'ok', detail: `${detail} is free` }))
-    })
-  })
+  try {
+    await probeBind(address.host, address.port)
+    return { state: 'ok', detail: `${detail} is free` }
+  } catch (error) {
+    const { code, cause } = error as SunwiseError
+    if (code !== 'ADDRESS_IN_USE') return { state: 'bad', detail: `${detail}: ${reasonOf(cause)}`, advice }
+    return {
+      state: 'warning',
+      detail: `${detail} is in use`,
+      advice: `stop the process that listens there, or ${advice}`,
+    }
+  }
 }
 
-function checkOpenFiles(): Verdict {
-  const check = 'open files'
+function checkOpenFiles(): Finding {
   // Only Linux has the limit in a file, and Node has no API for it.
-  if (!existsSync('/proc/self/limits')) return { check, state: 'ok', detail: 'limit not known on this system' }
+  if (!existsSync('/proc/self/limits')) return { state: 'ok', detail: 'limit not known on this system' }
   const limit = /^Max open files\s+(\S+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? 'unknown'
-  if (Number(limit) >= OPEN_FILES_MIN || limit === 'unlimited') return { check, state: 'ok', detail: `limit ${limit}` }
-  return {
-    check,
-    state: 'warning',
-    detail: `limit ${limit}`,
-    advice: `raise it to ${OPEN_FILES_MIN} or more: ulimit -n`,
-  }
+  if (Number(limit) >= OPEN_FILES_MIN || limit === 'unlimited') return { state: 'ok', detail: `limit ${limit}` }
+  return { state: 'warning', detail: `limit ${limit}`, advice: `raise it to ${OPEN_FILES_MIN} or more: ulimit -n` }
 }
 
 /** The settings that `doctor` checks. */
@@ -280,8 +257,7 @@ type Examined = Partial<Omit<ClientSecurity, ProtocolName>> & {
 function checkMemory(
   { memory: budgetBytes, shards, valueMax = ConfigDefaults.valueBytesMax }: Examined,
   isRunning: boolean,
-): Verdict {
-  const check = 'memory'
+): Finding {
   // Throws if `start` would refuse the budget as too small.
   segmentBytesOf({ segmentBytes: 0, memoryBytes: budgetBytes, shards: Math.max(1, shards), valueBytesMax: valueMax })
   const total = machineMemoryBytes()
@@ -290,32 +266,26 @@ function checkMemory(
   const bodies = httpBytesMax(Limits.requestBodiesShare, { memoryBytes: budgetBytes, shards: threads })
   const needed = residentBytesMax(budgetBytes) + threads * bodies
   const detail = `budget ${formatBytes(budgetBytes)}, up to ${formatBytes(needed)} resident, of ${formatBytes(total)}`
-  if (needed > total) return { check, state: 'bad', detail, advice: 'lower --memory' }
+  if (needed > total) return { state: 'bad', detail, advice: 'lower --memory' }
   if (!isRunning && total === totalmem() && needed > freemem() + FREE_BYTES_MIN / 4) {
     const advice = `only ${formatBytes(freemem())} are free now; lower --memory if other programs need the rest`
-    return { check, state: 'warning', detail, advice }
+    return { state: 'warning', detail, advice }
   }
-  return { check, state: 'ok', detail }
+  return { state: 'ok', detail }
 }
 
-function checkShards(shards: number): Verdict {
-  const check = 'threads'
+function checkShards(shards: number): Finding {
   const cores = availableParallelism()
   const detail = `${shards === 0 ? 'one per core' : `${shards} shards`}, ${cores} cores`
-  if (shards <= 2 * cores) return { check, state: 'ok', detail }
-  return {
-    check,
-    state: 'warning',
-    detail,
-    advice: `use at most ${2 * cores} shards; more would compete for the cores`,
-  }
+  if (shards <= 2 * cores) return { state: 'ok', detail }
+  return { state: 'warning', detail, advice: `use at most ${2 * cores} shards; more would compete for the cores` }
 }
 
-async function verdictOf(check: string, run: () => Verdict | Promise<Verdict>): Promise<Verdict> {
+async function verdictOf(check: string, run: () => Finding | Promise<Finding>): Promise<Verdict> {
   try {
-    return await run()
+    return { check, ...(await run()) }
   } catch (error) {
-    return { check, state: 'bad', detail: error instanceof Error ? error.message : String(error) }
+    return { check, state: 'bad', detail: reasonOf(error) }
   }
 }
 
@@ -347,7 +317,7 @@ export async function examine(settings: Examined, deepCheck: DeepCheck | undefin
   try {
     return [...verdicts, ...(await deepCheck(dataDir))]
   } catch (error) {
-    return [...verdicts, { check: 'log', state: 'bad', detail: error instanceof Error ? error.message : String(error) }]
+    return [...verdicts, { check: 'log', state: 'bad', detail: reasonOf(error) }]
   }
 }
 

@@ -3,6 +3,7 @@
  * where. Its log goes to stderr. The first SIGTERM or SIGINT drains the server and ends it
  * with exit code 0. The second ends it at once.
  */
+
 import { existsSync } from 'node:fs'
 import { dirname, join as joinPath } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
@@ -11,9 +12,9 @@ import type { CertificateFiles } from '../../config.ts'
 import { EventLog } from '../../monitoring/event-log.ts'
 import type { RunningServer, ServerOptions } from '../../node/server.ts'
 import { version } from '../../os/version.ts'
+import { formatAddress } from '../../transport/peer-address.ts'
 import { type CommandContext, tlsFilesOf } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
-import { formatAddress } from '../quantity.ts'
 import { note, printLine, styled } from '../terminal.ts'
 import { devNodeDirectories, devRedisAddresses } from './dev-ports.ts'
 import { logWriter } from './log-lines.ts'
@@ -77,7 +78,8 @@ function certificatesOf({ peerCert, peerKey, peerCa }: CommandContext['settings'
   throw new SunwiseError('BAD_CONFIG', '--peer-cert, --peer-key and --peer-ca must be used together: give all three')
 }
 
-async function serve(
+/** Runs a server until it is stopped. Calls `hello` when the server is ready. */
+export async function startCommand(
   context: CommandContext,
   startServer: StartServer,
   hello?: (server: RunningServer) => void,
@@ -96,15 +98,15 @@ async function serve(
       'BAD_CONFIG',
       `"${dataDir}" has the data of ${nodes.length} nodes: run them with dev --nodes ${nodes.length}, or give another --data-dir`,
     )
-  const { peer, advertise, join, name, zone, weight, manualJoin, replaces } = settings
+  const { peer, advertise, join, name, site, zone, weight, manualJoin, replaces } = settings
   const certificates = certificatesOf(settings)
-  const hasPlacement = weight !== undefined || [advertise, zone, replaces].some(isSet)
+  const hasPlacement = weight !== undefined || [advertise, site, zone, replaces].some(isSet)
   const isForMembers = hasPlacement || manualJoin || certificates !== undefined
   const isMember = peer !== undefined || join.length > 0
   if (!isMember && isForMembers)
     throw new SunwiseError(
       'BAD_CONFIG',
-      '--manual-join, --replaces, --advertise, --zone, --weight and --peer-cert are for members of a cluster: give --join or --peer, too',
+      '--manual-join, --replaces, --advertise, --site, --zone, --weight and --peer-cert are for members of a cluster: give --join or --peer, too',
     )
   if (manualJoin && join.length === 0)
     throw new SunwiseError('BAD_CONFIG', '--manual-join is for nodes that join a cluster: give --join, too')
@@ -115,10 +117,7 @@ async function serve(
     const code = error instanceof SunwiseError ? error.code : 'INTERNAL'
     logger.emit('node.failed', { code, error: code === 'INTERNAL' ? stackOf(error) : (error as Error).message })
   }
-  let stop: (code: ExitCode) => void = () => {}
-  const stopped = new Promise<ExitCode>((resolve) => {
-    stop = resolve
-  })
+  const { promise: stopped, resolve: stop } = Promise.withResolvers<ExitCode>()
   let signals = 0
   const release = terminal.onSignal((signal) => {
     signals++
@@ -157,6 +156,7 @@ async function serve(
           },
           join,
           name: name === '' ? undefined : name,
+          site: site === '' ? undefined : site,
           zone,
           weight,
           isManualJoin: manualJoin,
@@ -208,11 +208,6 @@ async function serve(
 /** The command that runs this program, from the repository or from an installed package. */
 const program = import.meta.url.includes('/node_modules/') ? 'npx sunwise' : 'npm run -s sunwise --'
 
-/** Runs a server until it is stopped. */
-export function startCommand(context: CommandContext, startServer: StartServer): Promise<ExitCode> {
-  return serve(context, startServer)
-}
-
 /**
  * Returns the file that clients must trust, or undefined without TLS. `sunwise cert` puts it beside
  * the certificate. Any other certificate for experiments is probably self-signed.
@@ -246,7 +241,7 @@ export function printExamples(context: CommandContext, writtenAt: string, readAt
 /** Runs a server for experiments and prints examples on stderr. */
 export async function devCommand(context: CommandContext, startServer: StartServer): Promise<ExitCode> {
   const [redis] = await devRedisAddresses(context.settings, 1)
-  return serve({ ...context, settings: { ...context.settings, redis: redis! } }, startServer, (server) => {
+  return startCommand({ ...context, settings: { ...context.settings, redis: redis! } }, startServer, (server) => {
     const http = originOf(context, server)
     printExamples(context, http, http, redisUrlOf(context, server)!)
   })

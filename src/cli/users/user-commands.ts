@@ -11,27 +11,26 @@ import { readNewPassword } from './new-password.ts'
 export async function userAddCommand(context: CommandContext, name: string): Promise<void> {
   checkName(name)
   const expected = 'monitor, read, write or admin'
-  const role = parsedOption(context, 'role', '--role', (text) => roles.find((role) => role === text), expected)
+  const role = parsedOption(context, 'role', (text) => roles.find((role) => role === text), expected)
   if (role === undefined) throw new SunwiseError('BAD_CONFIG', `The user needs a --role: ${expected}`)
   const given = textOption(context, 'buckets')
   const expectedBuckets = `'*' or comma-separated names of ${bucketNameRule}`
-  const buckets =
-    given === '*' ? undefined : parsedOption(context, 'buckets', '--buckets', parseBuckets, expectedBuckets)
+  const buckets = given === '*' ? undefined : parsedOption(context, 'buckets', parseBuckets, expectedBuckets)
   await using client = clientOf(context)
-  const users = given === undefined ? rowsOf((await client.users('GET', 'users')).document, 'users') : []
+  const users = given === undefined ? rowsOf((await client.admin('GET', 'users')).document, 'users') : []
   const limit = users.find((user) => user['name'] === name)?.['buckets']
   if (Array.isArray(limit)) {
     const advice = `Add --buckets ${limit.join(',')} to keep that, or --buckets '*' to allow all buckets`
     throw new SunwiseError('BAD_CONFIG', `The user ${name} is limited to some buckets. ${advice}`)
   }
   const password = context.options['keepPassword'] === true ? undefined : await readNewPassword(context.terminal, name)
-  const { isNew, document } = await client.users('PUT', `users/${name}`, { role, buckets, password })
+  const { isNew, document } = await client.admin('PUT', `users/${name}`, { role, buckets, password })
   await report(context, { ...document, created: isNew }, `user ${name} ${isNew ? 'added' : 'changed'}`)
 }
 
 export async function userListCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
-  const document = (await client.users('GET', 'users')).document
+  const document = (await client.admin('GET', 'users')).document
   await show(context, document, () => {
     const rows = rowsOf(document, 'users').map(({ name, role, buckets }) => [
       String(name),
@@ -45,7 +44,7 @@ export async function userListCommand(context: CommandContext): Promise<void> {
 export async function userRemoveCommand(context: CommandContext, name: string): Promise<void> {
   checkName(name)
   await using client = clientOf(context)
-  const { document } = await client.users('DELETE', `users/${name}`)
+  const { document } = await client.admin('DELETE', `users/${name}`)
   await report(context, document, `user ${name} removed, and its tokens revoked`)
 }
 
@@ -53,7 +52,7 @@ export async function userPasswordCommand(context: CommandContext, name: string)
   checkName(name)
   await using client = clientOf(context)
   const password = await readNewPassword(context.terminal, name)
-  const { document } = await client.users('PUT', `users/${name}/password`, { password })
+  const { document } = await client.admin('PUT', `users/${name}/password`, { password })
   await report(context, document, `password of ${name} changed; its tokens stay valid`)
 }
 
@@ -62,7 +61,7 @@ export async function tokenCreateCommand(context: CommandContext, user: string):
   checkName(user)
   await using client = clientOf(context)
   const description = textOption(context, 'description')
-  const { document: result } = await client.users('POST', 'tokens', { user, description })
+  const { document: result } = await client.admin('POST', 'tokens', { user, description })
   await report(
     context,
     result,
@@ -73,7 +72,7 @@ export async function tokenCreateCommand(context: CommandContext, user: string):
 
 export async function tokenListCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
-  const document = (await client.users('GET', 'tokens')).document
+  const document = (await client.admin('GET', 'tokens')).document
   await show(context, document, () => {
     const rows = rowsOf(document, 'tokens').map(({ id, user, createdAtMs, description }) => [
       String(id),
@@ -90,7 +89,7 @@ export async function tokenRevokeCommand(context: CommandContext, id: string): P
   if (!/^[0-9a-f]{16}$/.test(id))
     throw new SunwiseError('BAD_USER', 'Give the id of the token: the 16 digits after "sunwise_". See "token list"')
   await using client = clientOf(context)
-  const { document } = await client.users('DELETE', `tokens/${id}`)
+  const { document } = await client.admin('DELETE', `tokens/${id}`)
   await report(context, document, `token ${id} revoked`)
 }
 

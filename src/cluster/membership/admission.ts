@@ -33,8 +33,8 @@ const nonceBytes = 16
 const identityShape = v.object({ clusterId: hexId, clusterKey: binary(clusterKeyBytes, clusterKeyBytes) })
 export type ClusterIdentity = Infer<typeof identityShape>
 
-/** The name, weight and zone of a founding member. */
-const placementShape = v.pick(nodeShape, ['name', 'weight', 'zone'])
+/** The name, weight, site and zone of a founding member. */
+const placementShape = v.pick(nodeShape, ['name', 'weight', 'site', 'zone'])
 export type FounderPlacement = Infer<typeof placementShape>
 
 /**
@@ -68,7 +68,7 @@ export type AdmissionMessage = Infer<typeof messageShape>
 type ClaimMessage = Extract<AdmissionMessage, { readonly type: 'claim' }>
 type VoteMessage = Extract<AdmissionMessage, { readonly type: 'vote' }>
 
-export const admissionCodec = new Codec(4, messageShape)
+export const admissionCodec = new Codec(5, messageShape)
 
 const requestIntervalMs = 500
 /** Used while a cluster is being founded. */

@@ -9,6 +9,7 @@
  *   ping       a member is pinged if a response is overdue, or if it has not responded for a while
  *   silent     a member is silent if it has not responded for `silenceMs`, or if its connection was
  *              lost. It stays silent until it responds, whatever gossip says
+ *   gone       a member has been silent for `silenceMs`. Requests that may degrade leave it out
  *   gossip     a member that gossip suspects or declares dead stays alive while it responds here
  *
  * The object has no thread, clock or socket of its own: its caller reports events and calls `tick`.
@@ -27,6 +28,8 @@ export type ReachabilityOptions = {
 
 /** Time without an expected response after which a member is silent. */
 export const silenceMs = 1500
+/** Time after its start in which this node waits for the first response of a member. */
+const firstResponseMs = 10_000
 /** Time until an expected response is overdue, and between the pings that follow. */
 const overdueMs = 250
 /** Time in which a healthy member responds to a ping. */
@@ -49,6 +52,8 @@ const tickMsMax = 200
 /** What this node has observed of another member. Times are on the clock of `#awakeMs`. */
 type Peer = {
   isSilent: boolean
+  /** When the member counts as gone, unless it responds. Infinite while nothing is amiss. */
+  goneAtMs: number
   respondedMs: number
   /** Since when a response is expected. Infinite if none is. */
   expectedMs: number
@@ -77,6 +82,7 @@ export class Reachability {
     const intervalMs = idleIntervalMs(others.length)
     const added = (index: number): Peer => ({
       isSilent: false,
+      goneAtMs: this.#awakeMs + firstResponseMs,
       respondedMs: Number.NEGATIVE_INFINITY,
       expectedMs: Number.POSITIVE_INFINITY,
       slowWaitMs: 0,
@@ -111,6 +117,14 @@ export class Reachability {
   }
 
   /**
+   * Returns whether a member has not responded for a while. A start, a pause of this node or a
+   * connection that is lost for a moment do not make it gone.
+   */
+  isGone(nodeId: string): boolean {
+    return (this.#peers.get(nodeId)?.goneAtMs ?? Number.POSITIVE_INFINITY) <= this.#awakeMs && !this.isAlive(nodeId)
+  }
+
+  /**
    * Returns whether a node has failed to respond in time to both a request and a ping. Such a node
    * may be about to become silent. If all members were slow recently, the cause is the network or
    * this node, so each member gets that much more time.
@@ -142,6 +156,7 @@ export class Reachability {
       peer.slowAtMs = this.#awakeMs
     }
     peer.isSilent = false
+    peer.goneAtMs = Number.POSITIVE_INFINITY
     peer.respondedMs = this.#awakeMs
     peer.expectedMs = Number.POSITIVE_INFINITY
   }
@@ -149,7 +164,12 @@ export class Reachability {
   /** Call this when the connection to a node was lost. */
   lost(nodeId: string): void {
     const peer = this.#peers.get(nodeId)
-    if (peer !== undefined) peer.isSilent = true
+    if (peer !== undefined) this.#onSilent(peer)
+  }
+
+  #onSilent(peer: Peer): void {
+    peer.isSilent = true
+    if (peer.goneAtMs === Number.POSITIVE_INFINITY) peer.goneAtMs = Math.min(peer.expectedMs, this.#awakeMs) + silenceMs
   }
 
   /** Called every 20 to 100 ms. */
@@ -158,7 +178,7 @@ export class Reachability {
     this.#tickMs = nowMs
     for (const [nodeId, peer] of this.#peers) {
       const gossiped = this.#options.membership.stateOf(nodeId)
-      if (gossiped === 'left' || this.#awakeMs - peer.expectedMs >= silenceMs) peer.isSilent = true
+      if (gossiped === 'left' || this.#awakeMs - peer.expectedMs >= silenceMs) this.#onSilent(peer)
       // Do not ping a node that is down. Gossip detects when it returns.
       const isDown = gossiped === undefined || gossiped === 'left' || (gossiped === 'dead' && peer.isSilent)
       if (isDown || this.#awakeMs < this.#pingDueMs(peer, gossiped)) continue

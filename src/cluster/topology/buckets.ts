@@ -56,8 +56,12 @@ export function withBucket(
   // Ignore an id and a name in `properties`: clients may send back a whole bucket that they have
   // read.
   const bucket = { ...withProperties(base, properties), id: base.id, name }
-  // The server's default does not apply to a strong bucket.
-  if (bucket.consistency === 'strong') bucket.durability ??= 'sync'
+  if (bucket.consistency === 'strong') {
+    // The server's default does not apply to a strong bucket, and its requests never degrade.
+    bucket.durability ??= 'sync'
+    for (const use of ['r', 'w'] as const)
+      if (properties[use] === undefined && bucket[use] === 'prefer-quorum') bucket[use] = 'quorum'
+  }
   if (
     present !== undefined &&
     bucket.consistency !== present.consistency &&
@@ -132,12 +136,11 @@ export function combinationProblem(bucket: TopologyBucket, replicationFactor: nu
   return level && `${level}: it must be at most the number of replicas, ${replicationFactor}`
 }
 
-function strongProblem({ r, w, sloppy, conflict, durability = 'sync' }: TopologyBucket): string | undefined {
+function strongProblem({ r, w, conflict, durability = 'sync' }: TopologyBucket): string | undefined {
   const problem = (property: string, rule: string): string =>
     `${property}: a strong bucket ${rule}. Leave it out, or use an available bucket`
   if (r !== 'quorum' && r !== 'one') return problem(`r=${r}`, 'reads with quorum or one')
   if (w !== 'quorum') return problem(`w=${w}`, 'always writes with quorum')
-  if (sloppy) return problem('sloppy=true', 'writes only to its replicas')
   if (conflict === 'lww') return problem('conflict=lww', 'orders all writes, and has no conflicts')
   return durability === 'sync' ? undefined : problem(`durability=${durability}`, 'always syncs')
 }

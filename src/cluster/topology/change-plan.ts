@@ -1,19 +1,23 @@
 /**
- * Previews a change of the members or of the replication factor: how much each node would hold, what
- * would move, and what the risks are.
+ * Previews a change of the members, the replication factor or the home: how much each node would hold,
+ * what would move, and what the risks are.
  */
 
 import { type Overload, overloadsOf } from './fair-shares.ts'
 import { blockedMovesOf, isAliveOrJoining } from './moves.ts'
-import { acksNeeded, readSet } from './replica-sets.ts'
+import { majorityOf } from './paxos.ts'
+import { acksNeeded, type Group, readGroups, readSet } from './replica-sets.ts'
+import { everySite, siteLookupOf, siteNamesOf, strongScope } from './sites.ts'
 import {
   type PartitionState,
   placedMembers,
   type Topology,
   type TopologyBucket,
+  type TopologyMember,
   type TopologyRefusal,
+  withSpans,
 } from './topology.ts'
-import { changedFrom, changeMembers, changeReplicationFactor, type MemberChange } from './transitions.ts'
+import { changedFrom, changeHome, changeMembers, changeReplicationFactor, type MemberChange } from './transitions.ts'
 
 /** How many partitions a node holds, before and after the changes. */
 export type NodeShare = {
@@ -35,6 +39,8 @@ export type RiskCode =
   | 'FEWER_ZONES'
   /** The nodes of a small zone would hold more than their weights say. */
   | 'UNEVEN_ZONES'
+  /** Strong buckets span sites now, and would no longer survive the loss of their home. */
+  | 'SPAN_ENDS'
   /** A node that stays in the cluster does not respond. */
   | 'NODE_DOWN'
   /** Planned moves wait for nodes that are down. */
@@ -82,12 +88,30 @@ export function planOfReplicationFactor(
   return { ...plan, risks: [...replicationFactorRisks(before, replicationFactor), ...plan.risks] }
 }
 
+/** Returns the effect of another home for the strong buckets, or why it is refused. */
+export function planOfHome(
+  topology: Topology,
+  home: string,
+  spans: boolean,
+  isAlive: (nodeId: string) => boolean,
+): ChangePlan | TopologyRefusal {
+  const before = withMovesEnded(topology)
+  const after = changeHome(before, home, spans)
+  return 'refused' in after ? after : planBetween(before, after, isAlive)
+}
+
+const membersIn = (members: readonly TopologyMember[], name: string): readonly TopologyMember[] =>
+  members.filter(({ site }) => site === name)
+
+/** Returns the words that name a site in a text, unless the cluster has only one. */
+const inSite = (topology: Topology, site: string): string =>
+  siteNamesOf(topology).length > 1 ? ` in the site "${site}"` : ''
+
 function replicationFactorRisks(before: Topology, factor: number): readonly Risk[] {
   const risks: Risk[] = []
-  const nodes = placedMembers(before).length
-  if (factor > nodes) {
-    const why = `Keys get only ${nodes} of ${factor} replicas until the cluster has ${factor} nodes`
-    risks.push({ risk: 'TOO_FEW_NODES', why })
+  for (const [site, { length }] of Map.groupBy(placedMembers(before), (member) => member.site)) {
+    const why = `Keys get only ${length} of ${factor} replicas until the cluster has ${factor} nodes${inSite(before, site)}`
+    if (factor > length) risks.push({ risk: 'TOO_FEW_NODES', why })
   }
   if (factor < before.replicationFactor) {
     const spare = factor - acksNeeded('quorum', factor)
@@ -111,23 +135,47 @@ function planBetween(before: Topology, after: Topology, isAlive: (nodeId: string
   return { nodes, replicasToMove, risks: risksOf(before, after, nodes, isAlive) }
 }
 
-/** Returns what is lost if a node is removed by force. */
-export function forceRisks(topology: Topology, nodeId: string): readonly Risk[] {
-  const { partitions } = topology
-  const held = partitions.map((partition) => readSet(partition)).filter((list) => list.includes(nodeId))
-  const only = held.filter((list) => list.length === 1).length
-  const oneOfTwo = held.filter((list) => list.length === 2).length
-  const risks: Risk[] = []
-  if (only > 0) {
-    const why = `${only} of ${partitions.length} partitions have their only replica on ${nodeId}: all their keys are lost`
-    risks.push({ risk: 'DATA_LOSS', why })
+/** Returns what is lost if nodes are removed by force. */
+export function forceRisks(topology: Topology, ...nodeIds: readonly string[]): readonly Risk[] {
+  const { partitions, members, buckets } = topology
+  const siteOf = siteLookupOf(topology)
+  const names = nodeIds.join(', ')
+  const leftOf = (group: Group): number => group.filter((nodeId) => !nodeIds.includes(nodeId)).length
+  // After an earlier removal, a write may be on only half of a group.
+  const mayLose = (group: Group): boolean => {
+    const left = leftOf(group)
+    if (left === 0) return true
+    return left < group.length && Math.ceil(group.length / 2) - (group.length - left) + majorityOf(left) <= left
   }
-  if (oneOfTwo > 0) {
-    const why = `${oneOfTwo} of ${partitions.length} partitions have one other replica: writes that it missed are lost`
-    risks.push({ risk: 'DATA_LOSS', why })
+  const shareOf = (test: (partition: PartitionState) => boolean): string | undefined => {
+    const { length } = partitions.filter(test)
+    return length === 0 ? undefined : `${length} of ${partitions.length} partitions`
   }
-  const why = `Writes that only ${nodeId} has are lost`
-  return risks.length > 0 ? risks : [{ risk: 'DATA_LOSS', why }]
+  const only = shareOf((partition) => leftOf(readSet(partition)) === 0)
+  const few = shareOf((partition) =>
+    readGroups(partition, everySite, siteOf).some((group) => leftOf(group) > 0 && mayLose(group)),
+  )
+  const strong = shareOf((partition) => readGroups(partition, strongScope, siteOf).some(mayLose))
+  const lostSites = siteNamesOf(topology).filter((site) =>
+    membersIn(members, site).every(({ nodeId }) => nodeIds.includes(nodeId)),
+  )
+  const strongNames = buckets.flatMap(({ name, consistency }) => (consistency === 'strong' ? `"${name}"` : []))
+  const hasMajority = partitions.every((partition) =>
+    readGroups(partition, strongScope, siteOf).every((group) => leftOf(group) >= majorityOf(group.length)),
+  )
+  const texts = [
+    only && `${only} have their only replica on ${names}: all their keys are lost`,
+    few && `${few} have too few other replicas: writes that these missed are lost`,
+    ...lostSites.map((site) => `Writes that the site "${site}" had not yet sent to another site are lost`),
+    strong &&
+      `In ${strong}, the strong buckets may lose acknowledged writes, or parts of transactions: ${strongNames.join(', ')}` +
+        (hasMajority && topology.spans
+          ? '. To keep them, first move the home to a site that is left, without --span'
+          : '. A counter can go back, and a lock can have two holders'),
+  ].filter((text) => text !== undefined)
+  const isAlone = nodeIds.length === 1
+  if (texts.length === 0) texts.push(`Writes that only ${names} ${isAlone ? 'has' : 'have'} are lost`)
+  return texts.map((why) => ({ risk: 'DATA_LOSS', why }))
 }
 
 /**
@@ -136,7 +184,9 @@ export function forceRisks(topology: Topology, nodeId: string): readonly Risk[] 
  */
 function withMovesEnded(topology: Topology): Topology {
   const ended = (partition: PartitionState): PartitionState =>
-    partition.stage === 'stable' ? partition : { ...partition, stage: 'stable', old: partition.new }
+    partition.stage === 'stable'
+      ? partition
+      : withSpans({ ...partition, stage: 'stable', old: partition.new }, partition.newSpans, partition.newSpans)
   return { ...topology, batch: 0, isPlanDue: false, partitions: topology.partitions.map(ended) }
 }
 
@@ -161,30 +211,12 @@ function risksOf(
   nodes: readonly NodeShare[],
   isAlive: (nodeId: string) => boolean,
 ): readonly Risk[] {
-  const risks: Risk[] = []
-  const { replicationFactor } = after
-  // A joining member does not count: if its join is cancelled, nothing is lost.
-  const present = before.members.filter(({ state }) => state === 'normal')
   const left = placedMembers(after)
-  if (left.length < replicationFactor && left.length < present.length) {
-    const why =
-      `Only ${left.length} of ${present.length} nodes would be left: the cluster is set to ${replicationFactor} replicas, ` +
-      `but its keys would have ${left.length}`
-    risks.push({ risk: 'TOO_FEW_NODES', why })
+  const risks = siteNamesOf({ ...after, members: left }).flatMap((site) => placementRisks(before, after, nodes, site))
+  if (before.spans && !after.spans) {
+    const why = `The strong buckets would no longer span sites: they stop if the site "${after.home}" is lost`
+    risks.push({ risk: 'SPAN_ENDS', why })
   }
-  const [zones, zonesLeft] = [zonesOf(present), zonesOf(left)]
-  const isNobodyLeaving = left.length === after.members.length
-  // Losing one of two zones is no risk if the change corrects a mistake: either some nodes had no
-  // zone, or a zone was too small and its nodes only change their zone.
-  const isCorrection = zones.size === 2 && (zones.has('') || (isNobodyLeaving && overloadsIn(before).length > 0))
-  if (!isCorrection && Math.min(zonesLeft.size, replicationFactor) < Math.min(zones.size, replicationFactor)) {
-    const lost = [...zones].filter((zone) => !zonesLeft.has(zone)).map((zone) => `"${zone}"`)
-    const why =
-      `No node would be left in zone ${lost.join(', ')}: ` +
-      `replicas of a key would span ${zonesLeft.size} instead of ${Math.min(zones.size, replicationFactor)} zones`
-    risks.push({ risk: 'FEWER_ZONES', why })
-  }
-  risks.push(...unevenZoneRisks(before, after, nodes))
   for (const { nodeId } of nodes) {
     // A node that is not a member yet is not monitored, so its silence means nothing.
     const isMember = before.members.some((member) => member.nodeId === nodeId)
@@ -194,20 +226,54 @@ function risksOf(
   return [...risks, ...blockedRisks(after, isAliveOrJoining(before, isAlive))]
 }
 
-function overloadsIn(topology: Topology): readonly Overload[] {
-  return overloadsOf(placedMembers(topology), topology.replicationFactor, topology.partitions.length)
+/** Returns the risks for the replicas in one site. */
+function placementRisks(before: Topology, after: Topology, nodes: readonly NodeShare[], site: string): readonly Risk[] {
+  const risks: Risk[] = []
+  const { replicationFactor } = after
+  // A joining member does not count: if its join is cancelled, nothing is lost.
+  const present = membersIn(before.members, site).filter(({ state }) => state === 'normal')
+  const left = membersIn(placedMembers(after), site)
+  if (left.length < replicationFactor && left.length < present.length) {
+    const why =
+      `Only ${left.length} of ${present.length} nodes would be left${inSite(after, site)}: ` +
+      `the cluster is set to ${replicationFactor} replicas, but its keys would have ${left.length}`
+    risks.push({ risk: 'TOO_FEW_NODES', why })
+  }
+  const [zones, zonesLeft] = [zonesOf(present), zonesOf(left)]
+  const isNobodyLeaving = left.length === membersIn(after.members, site).length
+  // Losing one of two zones is no risk if the change corrects a mistake: either some nodes had no
+  // zone, or a zone was too small and its nodes only change their zone.
+  const isCorrection = zones.size === 2 && (zones.has('') || (isNobodyLeaving && overloadsIn(before, site).length > 0))
+  if (!isCorrection && Math.min(zonesLeft.size, replicationFactor) < Math.min(zones.size, replicationFactor)) {
+    const lost = [...zones].filter((zone) => !zonesLeft.has(zone)).map((zone) => `"${zone}"`)
+    const why =
+      `No node would be left in zone ${lost.join(', ')}${inSite(after, site)}: ` +
+      `replicas of a key would span ${zonesLeft.size} instead of ${Math.min(zones.size, replicationFactor)} zones`
+    risks.push({ risk: 'FEWER_ZONES', why })
+  }
+  return [...risks, ...unevenZoneRisks(before, after, nodes, site)]
+}
+
+function overloadsIn(topology: Topology, site: string): readonly Overload[] {
+  const members = membersIn(placedMembers(topology), site)
+  return members.length === 0 ? [] : overloadsOf(members, topology.replicationFactor, topology.partitions.length)
 }
 
 /** Returns a risk for each zone whose nodes would receive partitions, and be more overloaded than now. */
-function unevenZoneRisks(before: Topology, after: Topology, nodes: readonly NodeShare[]): readonly Risk[] {
+function unevenZoneRisks(
+  before: Topology,
+  after: Topology,
+  nodes: readonly NodeShare[],
+  site: string,
+): readonly Risk[] {
   const percentOf = ({ share, byWeight }: Overload): number => Math.round(100 * (share / byWeight - 1))
-  const percents = new Map(overloadsIn(before).map((overload) => [overload.member.zone, percentOf(overload)]))
+  const percents = new Map(overloadsIn(before, site).map((overload) => [overload.member.zone, percentOf(overload)]))
   const growing = new Set(nodes.flatMap((node) => (node.after > node.before ? node.nodeId : [])))
-  const advice = zonesOf(placedMembers(after)).has('')
+  const advice = zonesOf(membersIn(placedMembers(after), site)).has('')
     ? 'Give a zone to all nodes or to none'
     : 'Give all zones about the same number of nodes'
   const risks = new Map<string, Risk>()
-  for (const overload of overloadsIn(after)) {
+  for (const overload of overloadsIn(after, site)) {
     const { nodeId, zone } = overload.member
     if (!growing.has(nodeId) || percentOf(overload) <= (percents.get(zone) ?? 0)) continue
     const why =

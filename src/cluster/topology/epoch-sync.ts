@@ -8,7 +8,8 @@
  *   catching up  a member that the change did not wait for was stopped, paused or cut off. It
  *                notices each of these itself, and queries all members for their epoch. It has caught
  *                up when a majority of the voters has responded and it has applied the latest
- *                epoch. It aborts after `catchUpMs`, because a node that is cut off must still serve
+ *                epoch. It aborts after `catchUpMs`, because a node that is cut off must still serve.
+ *                Requests wait meanwhile, unless the node was cut off together with its site
  *
  * Queries are repeated on each tick, so the member that responds keeps no state for them.
  *
@@ -17,6 +18,7 @@
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { type Infer, u32, uint } from '../../base/shape.ts'
+import { siteLookupOf } from './sites.ts'
 import type { Topology } from './topology.ts'
 
 /** Longest time that a change waits for a member that does not respond. */
@@ -67,6 +69,8 @@ export class EpochSync {
   #catchUp: { readonly untilMs: number; readonly epochs: Map<string, number> } | undefined
   #tickMs = Number.NEGATIVE_INFINITY
   #reachedVoters = false
+  /** Whether the node has been with its site since it last caught up. Its requests must not wait for the link. */
+  #hasStayedInSite = false
 
   constructor(options: EpochSyncOptions) {
     this.#options = options
@@ -74,7 +78,8 @@ export class EpochSync {
 
   /** Whether this node may have missed a change and is about to learn it. Requests should wait. */
   isCatchingUp(nowMs: number): boolean {
-    return this.#catchUp !== undefined || this.#wasAway(nowMs)
+    if (nowMs - this.#tickMs > pauseMs) return true
+    return !this.#hasStayedInSite && (this.#catchUp !== undefined || this.#wasAway(nowMs))
   }
 
   /** Until when this node can rule out that it missed a change. In the past if it cannot. */
@@ -91,6 +96,9 @@ export class EpochSync {
 
   /** Called every 20 to 100 ms. */
   tick(nowMs: number): void {
+    const isCurrent = this.#reachedVoters && this.#catchUp === undefined
+    this.#hasStayedInSite =
+      (isCurrent || this.#hasStayedInSite) && nowMs - this.#tickMs <= pauseMs && this.#reachesOwnSite
     if (this.#wasAway(nowMs)) {
       this.#round++
       this.#catchUp = { untilMs: nowMs + catchUpMs, epochs: new Map() }
@@ -126,6 +134,16 @@ export class EpochSync {
   /** Whether this node has just started, was paused, or reaches the voters again. */
   #wasAway(nowMs: number): boolean {
     return nowMs - this.#tickMs > pauseMs || (!this.#reachedVoters && this.#isMajority(this.#options.isAlive))
+  }
+
+  /** Whether the cluster has several sites, and this node reaches most members of its own. */
+  get #reachesOwnSite(): boolean {
+    const { nodeId: self, topology, isAlive } = this.#options
+    const { members } = topology()
+    const siteOf = siteLookupOf(topology())
+    const near = members.filter(({ site }) => site === siteOf(self))
+    const reached = near.filter(({ nodeId }) => nodeId === self || isAlive(nodeId))
+    return near.length < members.length && 2 * reached.length > near.length
   }
 
   /** Whether this node and those that pass a test are a majority of the voters. */

@@ -3,7 +3,8 @@ import { type Infer, problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import { defaultBucketName } from '../names.ts'
 import { combinationProblem } from './buckets.ts'
-import { compareMembers, isSameList, placedMembers, type Topology } from './topology.ts'
+import { replicaCountsOf, siteLookupOf } from './sites.ts'
+import { compareMembers, isChanging, placedMembers, type Topology } from './topology.ts'
 import { nodeShape, topologyShape } from './topology-shapes.ts'
 import { userProblems } from './users.ts'
 
@@ -28,7 +29,7 @@ export function memberProblem(member: Infer<typeof nodeShape>): string | undefin
   return problemOf(nodeShape, member)
 }
 
-function checkMembers({ members, voters, epoch }: Topology, problems: string[]): void {
+function checkMembers({ members, voters, epoch, home }: Topology, problems: string[]): void {
   const ids = new Map(members.map((member) => [member.nodeId, member]))
   if (ids.size !== members.length) problems.push('A member is listed twice')
   for (const [index, member] of members.entries()) {
@@ -40,6 +41,7 @@ function checkMembers({ members, voters, epoch }: Topology, problems: string[]):
   }
   const replaced = members.flatMap(({ replaces }) => replaces ?? [])
   if (new Set(replaced).size !== replaced.length) problems.push('A member is replaced twice')
+  if (!placedMembers({ members }).some(({ site }) => site === home)) problems.push(`The home ${home} has no member`)
   if (![1, 3, 5].includes(voters.length) || new Set(voters).size !== voters.length)
     problems.push(`There are ${voters.length} voters`)
   for (const voter of voters)
@@ -68,13 +70,19 @@ function checkPartitions(topology: Topology, problems: string[]): void {
   const { partitions, members, epoch, batch, isPlanDue } = topology
   const ids = new Set(members.map(({ nodeId }) => nodeId))
   const placed = new Set(placedMembers(topology).map(({ nodeId }) => nodeId))
-  const replicaCount = Math.min(topology.replicationFactor, placed.size)
+  const replicaCount = replicaCountsOf(placedMembers(topology), topology.replicationFactor).reduce((a, b) => a + b, 0)
+  const siteOf = siteLookupOf(topology)
   let moving = 0
   for (const [index, partition] of partitions.entries()) {
     const { old, new: planned, stage, since, minEpoch } = partition
     const name = `Partition ${index}`
     for (const list of old === planned ? [old] : [old, planned]) {
-      if (list.length < 1 || list.length > Limits.replicasMax) problems.push(`${name} has ${list.length} replicas`)
+      const sites = list.map(siteOf)
+      const hasTooMany = sites.some((site, at) => sites[at + Limits.replicasMax] === site)
+      if (list.length < 1 || list.length > Limits.replicasInAllSitesMax || hasTooMany)
+        problems.push(`${name} has ${list.length} replicas`)
+      if (sites.some((site, at) => site !== sites[at - 1] && sites.indexOf(site) < at))
+        problems.push(`${name} does not list the replicas of a site in a row`)
       if (new Set(list).size !== list.length) problems.push(`${name} has a replica twice`)
       if (!list.every((nodeId) => ids.has(nodeId))) problems.push(`${name} has a replica that is not a member`)
     }
@@ -86,7 +94,7 @@ function checkPartitions(topology: Topology, problems: string[]): void {
       problems.push(`${name} is placed on a leaving member`)
     if (stage === 'stable') continue
     moving++
-    if (isSameList(old, planned)) problems.push(`${name} moves to its current replicas`)
+    if (!isChanging(partition)) problems.push(`${name} moves to its current replicas`)
     if (since < batch) problems.push(`${name} has been moving since epoch ${since}, before batch ${batch}`)
   }
   if (moving > Limits.movingPartitionsMax) problems.push(`${moving} partitions move at once`)

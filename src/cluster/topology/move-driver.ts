@@ -41,6 +41,7 @@ import {
   workOf,
 } from './moves.ts'
 import type { ChangeDone, TopologyChange } from './proposals.ts'
+import { type SiteOf, siteLookupOf } from './sites.ts'
 import type { PartitionState, Stage, Topology } from './topology.ts'
 import { finish } from './transitions.ts'
 
@@ -165,14 +166,15 @@ export class MoveDriver {
     const hasCopiedMuch = this.#reported.values().some((each) => each.epoch === topology.epoch && each.hasCopiedMuch)
     this.#batchSize.trackMoves(topology, concerned.length, hasCopiedMuch, nowMs)
     const isResponsive = this.#responsiveNodes(topology)
-    if (canRollBack(from) && concerned.some((partition) => missingOf(partition, isResponsive).length > 0)) {
+    const siteOf = siteLookupOf(topology)
+    if (canRollBack(from) && concerned.some((partition) => missingOf(partition, isResponsive, siteOf).length > 0)) {
       this.#silentSinceMs ??= nowMs
       if (nowMs - this.#silentSinceMs >= this.#parameters.abortAfterMs) this.#change((each) => abortMoves(each, batch))
       return
     }
     this.#silentSinceMs = undefined
     const isReady = (partition: PartitionState): boolean =>
-      this.#isPassed(partition, isResponsive) && this.#isDone(topology, partition, isResponsive)
+      this.#isPassed(partition, isResponsive, siteOf) && this.#isDone(topology, partition, isResponsive)
     if (concerned.every(isReady)) this.#change((each) => advanceMoves(each, { batch, from }))
   }
 
@@ -184,12 +186,13 @@ export class MoveDriver {
     this.#silentSinceMs = undefined
     const size = this.#batchSize.next(nowMs)
     const isResponsive = this.#responsiveNodes(topology)
-    const canMove = (partition: PartitionState): boolean => missingOf(partition, isResponsive).length === 0
+    const siteOf = siteLookupOf(topology)
+    const canMove = (partition: PartitionState): boolean => missingOf(partition, isResponsive, siteOf).length === 0
     const silent = topology.members.flatMap(({ nodeId }) => (isResponsive(nodeId) ? [] : [nodeId])).join()
     if (this.#stuck?.topology === topology && this.#stuck.silent === silent) return
     const able = planned.filter(canMove)
     this.#stuck = able.length === 0 ? { topology, silent } : undefined
-    if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, isResponsive))) return
+    if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, isResponsive, siteOf))) return
     this.#change((each) => beginMoves(each, size, canMove))
   }
 
@@ -209,20 +212,20 @@ export class MoveDriver {
   }
 
   /** Whether no request can succeed at a stage before the current one. */
-  #isPassed(partition: PartitionState, isResponsive: (nodeId: string) => boolean): boolean {
+  #isPassed(partition: PartitionState, isResponsive: (nodeId: string) => boolean, siteOf: SiteOf): boolean {
     const { since, old, new: added } = partition
     const goesBy = (nodeId: string): boolean => (this.#reported.get(nodeId)?.epoch ?? 0) >= since
     const isThere = (nodeId: string): boolean => goesBy(nodeId) || !isResponsive(nodeId)
-    return old.every(isThere) && added.every(isThere) && isMajorityAt(partition, goesBy)
+    return old.every(isThere) && added.every(isThere) && isMajorityAt(partition, goesBy, siteOf)
   }
 
   /** Whether the nodes of a partition have done the work of the current stage. */
   #isDone(topology: Topology, partition: PartitionState, isResponsive: (nodeId: string) => boolean): boolean {
     return [...partition.old, ...partition.new].every((nodeId) => {
-      if (workOf(partition, nodeId) === undefined) return true
       const reported = this.#reported.get(nodeId)
       if (reported !== undefined && reported.epoch === topology.epoch && reported.isDone) return true
-      return partition.stage === 'cleanUp' && !isResponsive(nodeId)
+      if (partition.stage === 'cleanUp' && !isResponsive(nodeId)) return true
+      return workOf(partition, nodeId, siteLookupOf(topology)).length === 0
     })
   }
 

@@ -6,8 +6,9 @@
  * topology.ts together. The next batch starts when this one has ended. A transition names the batch
  * and the stage that it starts from. So two drivers at once, or a late one, cannot skip a stage.
  *
- * Before a transition, nodes have work to do (`workOf`). If a list only changes its order, no data
- * moves, and the driver waits for no node. At every stage, requests then go to the same nodes.
+ * Before a transition, nodes have work to do (`workOf`). The rules apply to each group of replicas
+ * that changes (replica-sets.ts). So a move within one site needs no other site. If a list only changes
+ * its order, no data moves, and the driver waits for no node.
  */
 
 import { assert } from '../../base/assert.ts'
@@ -15,7 +16,8 @@ import type { Infer } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import type { moveProgressShape } from './move-messages.ts'
 import { majorityOf } from './paxos.ts'
-import { isSameSet } from './replica-sets.ts'
+import { type GroupChange, groupChangesOf } from './replica-sets.ts'
+import { replicasFor, type SiteOf, siteLookupOf } from './sites.ts'
 import {
   isSettled,
   nextOf,
@@ -26,6 +28,7 @@ import {
   stages,
   type Topology,
   type TopologyRefusal,
+  withSpans,
 } from './topology.ts'
 
 /** The moves that a transition applies to. */
@@ -94,10 +97,8 @@ export function advanceMoves(topology: Topology, transition: MoveTransition): To
     const following = stages[stages.indexOf(stage) + 1]!
     return nextOf(topology, { partitions: moved(topology, (partition) => atStage(partition, following, epoch)) })
   }
-  const settled = (partition: PartitionState): PartitionState => ({
-    ...atStage(partition, 'stable', epoch),
-    old: partition.new,
-  })
+  const settled = (partition: PartitionState): PartitionState =>
+    withSpans({ ...atStage(partition, 'stable', epoch), old: partition.new }, partition.newSpans, partition.newSpans)
   return ended(topology, moved(topology, settled))
 }
 
@@ -143,53 +144,67 @@ function atStage(partition: PartitionState, stage: Stage, epoch: number): Partit
 /** The node must exchange data with `needed` of the `others`. */
 export type MoveWork = { readonly others: readonly string[]; readonly needed: number }
 
-/** Returns what the current stage requires of one replica besides the barrier, or undefined. */
-export function workOf(partition: PartitionState, nodeId: string): MoveWork | undefined {
+/** Returns what the current stage requires of one replica besides the barrier. It must do all of it. */
+export function workOf(partition: PartitionState, nodeId: string, siteOf: SiteOf): readonly MoveWork[] {
   const { stage, old, new: added } = partition
-  if (stage === 'streaming' && catchesUp(partition, nodeId)) {
-    const others = old.filter((other) => other !== nodeId)
-    return { others, needed: majorityOf(old.length) - (old.includes(nodeId) ? 1 : 0) }
-  }
-  if (stage === 'cleanUp' && old.includes(nodeId) && !added.includes(nodeId))
-    return { others: added, needed: majorityOf(added.length) }
-  return undefined
+  if (stage === 'cleanUp' && old.includes(nodeId) && !added.includes(nodeId)) return [handOverTo(added, nodeId, siteOf)]
+  if (stage !== 'streaming') return []
+  return groupChangesOf(partition, siteOf)
+    .filter((change) => catchesUp(change, nodeId))
+    .map(({ from }) => ({
+      others: from.filter((other) => other !== nodeId),
+      needed: majorityOf(from.length) - (from.includes(nodeId) ? 1 : 0),
+    }))
+}
+
+/** Returns the work of a node that gives its data to these replicas. It stays within its site if it can. */
+export function handOverTo(replicas: readonly string[], nodeId: string, siteOf: SiteOf): MoveWork {
+  const others = replicasFor(replicas, siteOf(nodeId), siteOf)
+  return { others, needed: majorityOf(others.length) }
 }
 
 /**
- * Whether a majority of each changing replica list has reached the current stage. Requests at an
- * earlier stage can then no longer succeed. At `cleanUp` the old lists no longer count: the next
- * stage reads and writes the same nodes.
+ * Whether a majority of each changing group has reached the current stage. Requests at an earlier
+ * stage can then no longer succeed. At `cleanUp` the old groups no longer count: the next stage reads
+ * and writes the same nodes.
  */
-export function isMajorityAt(partition: PartitionState, isThere: (nodeId: string) => boolean): boolean {
-  const { stage, old, new: added } = partition
-  if (isSameSet(old, added)) return true
-  return (stage === 'cleanUp' || hasMajority(old, isThere)) && hasMajority(added, isThere)
+export function isMajorityAt(partition: PartitionState, isThere: (nodeId: string) => boolean, siteOf: SiteOf): boolean {
+  return groupChangesOf(partition, siteOf).every(
+    ({ from, to }) => (partition.stage === 'cleanUp' || hasMajority(from, isThere)) && hasMajority(to, isThere),
+  )
 }
 
 /**
  * Returns the unreachable nodes that block a partition's move: nodes that must catch up, and nodes
- * in a replica list that has no reachable majority. Such a node may hold data that no other has.
+ * in a changing group that has no reachable majority. Such a node may hold data that no other has.
  */
-export function missingOf(partition: PartitionState, isResponsive: (nodeId: string) => boolean): readonly string[] {
+export function missingOf(
+  partition: PartitionState,
+  isResponsive: (nodeId: string) => boolean,
+  siteOf: SiteOf,
+): readonly string[] {
   const { stage, old, new: added } = partition
   if (old.every(isResponsive) && added.every(isResponsive)) return []
-  if (isSameSet(old, added)) return []
   const isFilled = stage !== 'stable' && !canRollBack(stage)
+  const changes = groupChangesOf(partition, siteOf)
   const isNeeded = (nodeId: string): boolean =>
-    (added.includes(nodeId) && !hasMajority(added, isResponsive)) ||
-    (stage !== 'cleanUp' && old.includes(nodeId) && !hasMajority(old, isResponsive)) ||
-    (!isFilled && catchesUp(partition, nodeId))
+    changes.some(
+      (change) =>
+        (change.to.includes(nodeId) && !hasMajority(change.to, isResponsive)) ||
+        (stage !== 'cleanUp' && change.from.includes(nodeId) && !hasMajority(change.from, isResponsive)) ||
+        (!isFilled && catchesUp(change, nodeId)),
+    )
   const nodes = [...old, ...added.filter((nodeId) => !old.includes(nodeId))]
   return nodes.filter((nodeId) => !isResponsive(nodeId) && isNeeded(nodeId))
 }
 
 /**
- * Whether a node must catch up with a majority of the old replicas before reads go to the new ones.
- * Every added node must. If the list gets shorter, so do its quorums. Then the remaining nodes must
- * too, because they may lack writes that a quorum of the longer list accepted.
+ * Whether a node must catch up with a majority of the old group before reads go to the new one.
+ * Every added node must. If the group gets smaller, so do its quorums. Then the remaining nodes must
+ * too, because they may lack writes that a quorum of the larger group accepted.
  */
-function catchesUp({ old, new: added }: PartitionState, nodeId: string): boolean {
-  return added.includes(nodeId) && (added.length < old.length || !old.includes(nodeId))
+function catchesUp({ from, to }: GroupChange, nodeId: string): boolean {
+  return to.includes(nodeId) && (to.length < from.length || !from.includes(nodeId))
 }
 
 function hasMajority(list: readonly string[], isCounted: (nodeId: string) => boolean): boolean {
@@ -215,14 +230,21 @@ export function blockedMovesOf(
 ): BlockedMoves | undefined {
   const missing = topology.partitions
     .filter((partition) => !isSettled(partition) || partition.stage !== 'stable')
-    .map((partition) => missingOf(partition, isResponsive))
+    .map((partition) => missingOf(partition, isResponsive, siteLookupOf(topology)))
     .filter((nodes) => nodes.length > 0)
   if (missing.length === 0) return undefined
   const nodes = [...new Set(missing.flat())].sort()
+  const what = `${missing.length} of ${topology.partitions.length} partitions cannot move while`
+  const [site, ...others] = new Set(nodes.map(siteLookupOf(topology)))
+  const isSiteDown =
+    others.length === 0 &&
+    topology.members.some((member) => member.site !== site) &&
+    topology.members.every((member) => member.site !== site || !isResponsive(member.nodeId))
   const [are, them] = nodes.length === 1 ? ['is', 'it'] : ['are', 'them']
-  const what = `${missing.length} of ${topology.partitions.length} partitions cannot move while ${nodes.join(' and ')} ${are} down`
-  const help = `start ${them}, or remove a node that will not come back: sunwise cluster remove NODE --force`
-  return { partitions: missing.length, nodes, why: `${what}; ${help}` }
+  const why = isSiteDown
+    ? `${what} the site "${site}" is unreachable; this change needs it, so check the link and its nodes`
+    : `${what} ${nodes.join(' and ')} ${are} down; start ${them}, or remove a node that will not come back: sunwise cluster remove NODE --force`
+  return { partitions: missing.length, nodes, why }
 }
 
 /** Counts nodes that a change has just added as alive, because they are not monitored yet. */
@@ -240,12 +262,13 @@ export function waitsOf(
   reported: ReadonlyMap<string, MoveProgress>,
   isResponsive: (nodeId: string) => boolean,
 ): readonly string[] {
+  const siteOf = siteLookupOf(topology)
   const isAwaited = (partition: PartitionState, nodeId: string): boolean => {
-    if (!isResponsive(nodeId)) return missingOf(partition, isResponsive).includes(nodeId)
+    if (!isResponsive(nodeId)) return missingOf(partition, isResponsive, siteOf).includes(nodeId)
     const progress = reported.get(nodeId)
     if (progress === undefined || progress.epoch < partition.since) return true
     const isDone = progress.epoch === topology.epoch && progress.isDone
-    return workOf(partition, nodeId) !== undefined && !isDone
+    return !isDone && workOf(partition, nodeId, siteOf).length > 0
   }
   const waits = new Set<string>()
   for (const partition of topology.partitions) {

@@ -8,10 +8,13 @@
  *   writeBothReadNew    new     old and new    old, and in new
  *   cleanUp             new     new            new
  *
+ * Within each list, the request's scope selects the groups that count (sites.ts).
+ *
  * A coordinator and a replica may be one stage apart: each writes to the nodes that the other
  * reads. Two stages apart this fails: a coordinator at `stable` would not write to the new
  * replicas, which one at `writeBothReadNew` reads.
  */
+import { everySite, groupsIn, type Scope, type SiteOf, siteLookupOf, strongScope } from './sites.ts'
 import type { PartitionState, Topology, TopologyBucket } from './topology.ts'
 
 /**
@@ -20,17 +23,38 @@ import type { PartitionState, Topology, TopologyBucket } from './topology.ts'
  */
 export type ReplicaUse = 'read' | 'write' | 'stability'
 
-/** Returns how many of `replicas` copies a level requires. `quorum` is a majority. */
+export type Group = readonly string[]
+
+/** Returns how many of a group of `replicas` a level requires, unless it degrades. */
 export function acksNeeded(level: TopologyBucket['r'], replicas: number): number {
-  if (level === 'one') return 1
-  if (level === 'quorum') return Math.floor(replicas / 2) + 1
-  if (level === 'all') return replicas
-  return level
+  if (typeof level === 'number') return level
+  return level === 'one' ? 1 : level === 'all' ? replicas : Math.floor(replicas / 2) + 1
 }
 
-/** Returns the replicas that reads go to. A reader merges the responses of R of them. */
-export function readSet({ stage, old, new: added }: PartitionState): readonly string[] {
-  return stage === 'writeBothReadNew' || stage === 'cleanUp' ? added : old
+/** Returns the scope of a level in an available bucket, for a receiver in `site`. */
+export function scopeOfLevel(level: TopologyBucket['r'], site: string): Scope {
+  return level === 'each' || level === 'all' ? everySite : { kind: 'site', site }
+}
+
+const readsNew = ({ stage }: PartitionState): boolean => stage === 'writeBothReadNew' || stage === 'cleanUp'
+
+/** Returns the replicas of all sites that serve reads. */
+export function readSet(partition: PartitionState): readonly string[] {
+  return readsNew(partition) ? partition.new : partition.old
+}
+
+function groupsOf(partition: PartitionState, list: 'old' | 'new', scope: Scope, siteOf: SiteOf): readonly Group[] {
+  return groupsIn(partition[list], (list === 'old' ? partition.oldSpans : partition.newSpans) ?? false, scope, siteOf)
+}
+
+/** Returns the groups of replicas that a read goes to. It merges R responses from each. */
+export function readGroups(partition: PartitionState, scope: Scope, siteOf: SiteOf): readonly Group[] {
+  return groupsOf(partition, readsNew(partition) ? 'new' : 'old', scope, siteOf)
+}
+
+/** Returns the lists that writes go to. */
+function writtenLists({ stage }: PartitionState): readonly ('old' | 'new')[] {
+  return stage === 'stable' ? ['old'] : stage === 'cleanUp' ? ['new'] : ['old', 'new']
 }
 
 /**
@@ -38,35 +62,45 @@ export function readSet({ stage, old, new: added }: PartitionState): readonly st
  * from each group, where W depends on the length of the group. Two groups of the same nodes count
  * as one.
  */
-export function ackGroups({ stage, old, new: added }: PartitionState): readonly (readonly string[])[] {
-  if (stage === 'stable') return [old]
-  if (stage === 'cleanUp') return [added]
-  return isSameSet(old, added) ? [old] : [old, added]
+export function ackGroups(partition: PartitionState, scope: Scope, siteOf: SiteOf): readonly Group[] {
+  const groups = writtenLists(partition).flatMap((list) => groupsOf(partition, list, scope, siteOf))
+  return groups.filter((group, index) => groups.findIndex((other) => isSameSet(other, group)) === index)
 }
 
-/** Returns the nodes that a request goes to. The read replicas come first. */
+/** Returns the nodes of all sites that have a use. The read replicas come first. */
 export function replicasOf(partition: PartitionState, purpose: ReplicaUse): readonly string[] {
   const readers = readSet(partition)
-  switch (purpose) {
-    case 'read':
-      return readers
-    case 'write':
-      return [...new Set([...readers, ...ackGroups(partition).flat()])]
-    default: {
-      const { stage, old, new: added } = partition
-      return stage === 'stable' ? readers : [...new Set([...readers, ...old, ...added])]
-    }
-  }
+  if (purpose === 'read' || partition.stage === 'stable') return readers
+  const lists = purpose === 'write' ? writtenLists(partition) : (['old', 'new'] as const)
+  return [...new Set([...readers, ...lists.flatMap((list) => partition[list])])]
 }
 
+/** A move replaces the group `from` with the group `to`, which has other nodes. */
+export type GroupChange = { readonly from: Group; readonly to: Group }
+
 /**
- * Returns the number of partitions without a majority of replicas that respond. Some of their keys
- * cannot be read or written.
+ * Returns the groups that a partition's move changes: those of single sites, and that of strong buckets.
+ * A site that comes starts from the home's group, and one that goes ends there.
  */
-export function quorumsMissing({ partitions }: Topology, isResponsive: (nodeId: string) => boolean): number {
+export function groupChangesOf(partition: PartitionState, siteOf: SiteOf): readonly GroupChange[] {
+  const sites = new Set([...partition.old, ...partition.new].map(siteOf))
+  const changes: GroupChange[] = []
+  for (const scope of [strongScope, ...sites.values().map((site): Scope => ({ kind: 'site', site }))]) {
+    const [from, to] = [groupsOf(partition, 'old', scope, siteOf)[0]!, groupsOf(partition, 'new', scope, siteOf)[0]!]
+    const isKnown = changes.some((change) => isSameSet(change.from, from) && isSameSet(change.to, to))
+    if (!isKnown && !isSameSet(from, to)) changes.push({ from, to })
+  }
+  return changes
+}
+
+/** Returns the number of partitions without a majority of a site's replicas that respond. */
+export function quorumsMissing(topology: Topology, isResponsive: (nodeId: string) => boolean, site: string): number {
+  const siteOf = siteLookupOf(topology)
   const hasQuorum = (partition: PartitionState): boolean =>
-    ackGroups(partition).every((group) => group.filter(isResponsive).length * 2 > group.length)
-  return partitions.filter((partition) => !hasQuorum(partition)).length
+    ackGroups(partition, { kind: 'site', site }, siteOf).every(
+      (group) => group.filter(isResponsive).length * 2 > group.length,
+    )
+  return topology.partitions.filter((partition) => !hasQuorum(partition)).length
 }
 
 /**

@@ -11,8 +11,11 @@ export function whyNoMajority(
   const majority = majorityOf(voters.length)
   if (voters.length - silent.length >= majority) return undefined
   const names = silent.map((voter) => memberLabel(members, voter)).join(', ')
+  const reached = new Set(members.flatMap(({ nodeId, site }) => (isAlive(nodeId) ? site : [])))
+  const lost = members.find(({ nodeId, site }) => silent.includes(nodeId) && !reached.has(site))
+  const operand = lost === undefined || reached.size === 0 ? 'NODE' : `--site ${lost.site}`
   return (
     `Cannot make the change: it needs ${majority} of ${voters.length} voters, and this node cannot reach ${names}. ` +
-    'Start them, or use a node that reaches them. If they are lost for good, run "sunwise cluster remove NODE --force"'
+    `Start them, or use a node that reaches them. If they are lost for good, run "sunwise cluster remove ${operand} --force"`
   )
 }

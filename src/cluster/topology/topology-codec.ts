@@ -6,9 +6,10 @@
  *   table      partition x Q
  *   changes    (u16 number, partition) for each partition that differs, ascending
  *
- *   partition  u8 bits: 0-2 stage, 3-5 length of old, 6 new differs and follows
- *              member x length of old  [u8 length of new  member x length of new]
- *              varint since  varint since - minEpoch
+ *   partition  u8 bits: 0-2 stage, 3-6 length of old, 7 `more` follows
+ *              member x length of old  [more]  varint since  varint since - minEpoch
+ *   more       u8 bits: 0-3 length of new, or 0 if it is the same list, 4 oldSpans, 5 newSpans
+ *              member x length of new
  *   member     index in the list of members: u8, or u16 if there are more than 256
  *
  * 1024 partitions of three replicas take 7 KiB. Each topology has exactly one encoding: the decoder
@@ -24,10 +25,10 @@ import { bytes as binary, hex64, type Infer, isEqual, u32 } from '../../base/sha
 import { SipHash } from '../../base/siphash.ts'
 import { Limits } from '../../config.ts'
 import { invariantsOf } from './invariants.ts'
-import { isSameList, type PartitionState, stages, type Topology, type TopologyMember } from './topology.ts'
+import { isSameList, type PartitionState, stages, type Topology, type TopologyMember, withSpans } from './topology.ts'
 import { topologyShape } from './topology-shapes.ts'
 
-const version = 10
+const version = 11
 const tableShape = binary(0, Limits.topologyBytesMax)
 const fieldsShape = v.partial(topologyShape)
 
@@ -176,7 +177,10 @@ export function applyDelta(before: Topology, beforeDigest: string, bytes: Uint8A
 
 const stageBits = 0b111
 const lengthShift = 3
-const hasNewBit = 1 << 6
+const lengthBits = 0b1111
+const hasMoreBit = 1 << 7
+const oldSpansBit = 1 << 4
+const newSpansBit = 1 << 5
 
 /** Returns the index of each member in the list. */
 function memberIndexesOf(members: readonly TopologyMember[]): ReadonlyMap<string, number> {
@@ -188,14 +192,13 @@ function writePartition(
   partition: PartitionState,
   memberIndexes: ReadonlyMap<string, number>,
 ): void {
-  const { stage, old, new: added, since, minEpoch } = partition
-  const hasNew = !isSameList(old, added)
-  writer.u8(stages.indexOf(stage) | (old.length << lengthShift) | (hasNew ? hasNewBit : 0))
+  const { stage, old, oldSpans, newSpans, since, minEpoch } = partition
+  const added = isSameList(old, partition.new) ? [] : partition.new
+  const more = added.length | (oldSpans ? oldSpansBit : 0) | (newSpans ? newSpansBit : 0)
+  writer.u8(stages.indexOf(stage) | (old.length << lengthShift) | (more === 0 ? 0 : hasMoreBit))
   writeReplicas(writer, old, memberIndexes)
-  if (hasNew) {
-    writer.u8(added.length)
-    writeReplicas(writer, added, memberIndexes)
-  }
+  if (more !== 0) writer.u8(more)
+  writeReplicas(writer, added, memberIndexes)
   writeVarint(writer, since)
   writeVarint(writer, since - minEpoch)
 }
@@ -203,12 +206,14 @@ function writePartition(
 function readPartition(reader: ByteReader, members: readonly TopologyMember[]): PartitionState | undefined {
   const bits = reader.u8()
   const stage = stages[bits & stageBits]
-  const old = readReplicas(reader, (bits >>> lengthShift) & 0b111, members)
-  const added = (bits & hasNewBit) === 0 ? old : readReplicas(reader, reader.u8(), members)
+  const old = readReplicas(reader, (bits >>> lengthShift) & lengthBits, members)
+  const more = bits & hasMoreBit ? reader.u8() : 0
+  const added = more & lengthBits ? readReplicas(reader, more & lengthBits, members) : old
   const since = readVarint(reader)
   const minEpoch = since - readVarint(reader)
   if (reader.failed || stage === undefined || old === undefined || added === undefined) return undefined
-  return { stage, old, new: added, since, minEpoch }
+  const partition = { stage, old, new: added, since, minEpoch }
+  return more > lengthBits ? withSpans(partition, (more & oldSpansBit) !== 0, (more & newSpansBit) !== 0) : partition
 }
 
 function writeReplicas(writer: ByteWriter, list: readonly string[], memberIndexes: ReadonlyMap<string, number>): void {
@@ -223,7 +228,6 @@ function readReplicas(
   length: number,
   members: readonly TopologyMember[],
 ): readonly string[] | undefined {
-  if (length > Limits.replicasMax) return undefined
   const list: string[] = []
   for (let left = length; left > 0; left--) {
     const member = members[members.length > 256 ? reader.u16() : reader.u8()]
@@ -236,7 +240,13 @@ function readReplicas(
 function isSamePartition(a: PartitionState, b: PartitionState): boolean {
   if (a === b) return true
   const isSame = a.stage === b.stage && a.since === b.since && a.minEpoch === b.minEpoch
-  return isSame && isSameList(a.old, b.old) && isSameList(a.new, b.new)
+  return (
+    isSame &&
+    a.oldSpans === b.oldSpans &&
+    a.newSpans === b.newSpans &&
+    isSameList(a.old, b.old) &&
+    isSameList(a.new, b.new)
+  )
 }
 
 function writeVarint(writer: ByteWriter, value: number): void {

@@ -298,7 +298,7 @@ export class TopologyLog {
       const advice = 'restore a backup into a new cluster'
       return done(failed('NOT_READY', `Cannot force a change: the cluster has used up its epochs; ${advice}`))
     }
-    const outcome = apply({ ...topology, members, voters: votersOf(members), epoch, changes: [] })
+    const outcome = apply({ ...topology, members, voters: votersOf(members, topology.home), epoch, changes: [] })
     if (isRefusal(outcome)) return done({ type: 'refused', refusal: outcome })
     // A discarded epoch may have begun a stage of any partition. The terms of strong buckets must
     // continue above those of that stage.

@@ -6,10 +6,22 @@
 import * as v from 'valibot'
 import { flag, hex64, hexId, integer, list, maybe, oneOf, text, textWhere, u32, uint } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
-import { bucketNameRule, isBucketName, isMemberName, isUserName, roles, userNameRule } from '../names.ts'
+import {
+  bucketNameRule,
+  isBucketName,
+  isMemberName,
+  isSiteName,
+  isUserName,
+  levelNames,
+  roles,
+  siteNameRule,
+  userNameRule,
+} from '../names.ts'
 
 const isWeight = (weight: unknown): boolean =>
   typeof weight === 'number' && weight >= 0.01 && weight <= 100 && Math.round(weight * 100) / 100 === weight
+
+const siteName = textWhere(isSiteName, `use ${siteNameRule}`)
 
 /** The fields that members and waiting nodes share. */
 export const nodeShape = v.object({
@@ -17,6 +29,8 @@ export const nodeShape = v.object({
   address: text(1, Limits.memberAddressBytesMax),
   /** The node's share of the data, relative to other members: a whole number of hundredths. */
   weight: v.custom<number>(isWeight, 'it must be 0.01 to 100, in hundredths'),
+  /** Each site has its own replicas of every key (sites.ts). A node never changes its site. */
+  site: siteName,
   zone: text(0, Limits.zoneBytesMax),
   /**
    * The id under which the node votes and proposes (topology-log.ts). A member that may have
@@ -48,18 +62,16 @@ export const waitingNodeShape = v.object({
 })
 
 const replicaCount = integer(1, Limits.replicasMax)
-const levelRule = 'it must be one, quorum, all, or 1 to the number of replicas'
-const level = v.union([oneOf(['one', 'quorum', 'all']), replicaCount], levelRule)
+const levelRule = `it must be ${levelNames.join(', ')}, or 1 to the number of replicas`
+const level = v.union([oneOf(levelNames), replicaCount], levelRule)
 
 /** What users can set for a bucket, with the defaults for a new one. */
 export const bucketPropertiesShape = v.object({
   /** In a `strong` bucket a leader orders the writes of a key (replication/strong/). */
   consistency: v.optional(oneOf(['available', 'strong']), 'available'),
-  /** Read quorum: `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */
-  r: v.optional(level, 'quorum'),
-  /** Write quorum, like `r`. */
-  w: v.optional(level, 'quorum'),
-  sloppy: v.optional(flag, false),
+  /** The levels of reads and writes (replication/requests.ts). In a strong bucket, the default is `quorum`. */
+  r: v.optional(level, 'prefer-quorum'),
+  w: v.optional(level, 'prefer-quorum'),
   conflict: v.optional(oneOf(['siblings', 'lww']), 'siblings'),
   /** Undefined: the server's default. */
   durability: maybe(oneOf(['sync', 'interval', 'os'])),
@@ -114,10 +126,14 @@ export const topologyShape = v.object({
   /** The members that decide the next epoch. */
   voters: list(hexId, 5),
   /**
-   * The number of replicas that each partition should have. A partition has another number until it
-   * has moved, or while there are too few members. Quorums count the replicas that it has.
+   * The number of replicas that each partition should have in each site. A partition has another number
+   * until it has moved, or while there are too few members. Quorums count the replicas that it has.
    */
   replicationFactor: replicaCount,
+  /** The site that should lead the strong buckets. A partition follows when it has moved. */
+  home: siteName,
+  /** Whether the quorums of strong buckets should count the replicas of all sites, and not only the home's. */
+  spans: flag,
   /** Ordered by id. */
   buckets: list(bucketShape, Limits.bucketsMax),
   /** Lower ids without a bucket are retired: all nodes drop their data. */

@@ -29,6 +29,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Infer } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import { placeReplicas } from './placement.ts'
+import { canSpan, siteLookupOf, siteNamesOf } from './sites.ts'
 import type { bucketShape, memberShape, topologyShape, waitingNodeShape } from './topology-shapes.ts'
 
 export type TopologyMember = Infer<typeof memberShape>
@@ -40,9 +41,12 @@ export type Stage = (typeof stages)[number]
 
 export type PartitionState = {
   readonly stage: Stage
-  /** Preference lists, the coordinator first. */
+  /** Preference lists of all sites, the home's first (sites.ts). The first node is the preferred leader. */
   readonly old: readonly string[]
   readonly new: readonly string[]
+  /** Whether the quorums of strong buckets count the whole list, and not only its home. See `withSpans`. */
+  readonly oldSpans?: true
+  readonly newSpans?: true
   /**
    * `since` is the epoch in which the partition reached this stage, `minEpoch` that of the stage
    * before. Requests from epochs before `minEpoch` are refused.
@@ -92,21 +96,36 @@ export function electableMembers(members: readonly TopologyMember[]): readonly T
 }
 
 /**
- * Returns the voters: the first 1, 3 or 5 electable members in join order, taking one from every
- * zone before a second from any zone.
+ * Returns the voters: 1, 3 or 5 electable members, taking one from every site before a second from
+ * any. Of two sites, the home has the majority. Of more, none has, so the loss of any leaves one.
  */
-export function votersOf(members: readonly TopologyMember[]): readonly string[] {
-  const normal = [...electableMembers(members)].sort(compareMembers)
-  const count = normal.length >= 5 ? 5 : normal.length >= 3 ? 3 : 1
-  const inZone = new Map<string, number>()
-  const ranked = normal.map(({ nodeId, zone }) => {
-    const rank = inZone.get(zone) ?? 0
-    inZone.set(zone, rank + 1)
-    return { nodeId, rank }
+export function votersOf(members: readonly TopologyMember[], home: string): readonly string[] {
+  const electable = electableMembers(members).toSorted(compareMembers)
+  const sites = siteNamesOf({ members: electable, home })
+  const bySite = sites.flatMap((name) =>
+    takingTurns(
+      electable.filter(({ site }) => site === name),
+      'zone',
+    ),
+  )
+  const ranked = takingTurns(bySite, 'site')
+  const isFit = (count: number): boolean => {
+    const hasMajority = (name: string): boolean =>
+      2 * ranked.slice(0, count).filter(({ site }) => site === name).length > count
+    return count <= ranked.length && (sites.length > 2 ? !sites.some(hasMajority) : hasMajority(sites[0]!))
+  }
+  return ranked.slice(0, [5, 3].find(isFit) ?? 1).map(({ nodeId }) => nodeId)
+}
+
+/** Orders members so that each zone or site has one before any has a second. Otherwise keeps their order. */
+function takingTurns(members: readonly TopologyMember[], by: 'zone' | 'site'): TopologyMember[] {
+  const counts = new Map<string, number>()
+  const ranked = members.map((member) => {
+    const rank = counts.get(member[by]) ?? 0
+    counts.set(member[by], rank + 1)
+    return { member, rank }
   })
-  // The sort is stable: members of equal rank stay in join order.
-  ranked.sort((a, b) => a.rank - b.rank)
-  return ranked.slice(0, count).map(({ nodeId }) => nodeId)
+  return ranked.sort((a, b) => a.rank - b.rank).map(({ member }) => member)
 }
 
 /** Whether a bucket had this id and was deleted. */
@@ -115,25 +134,42 @@ export function isRetiredBucket({ buckets, nextBucketId }: Topology, id: number)
 }
 
 /** Whether a partition neither moves nor is planned to move. */
-export function isSettled({ stage, old, new: planned }: PartitionState): boolean {
-  return stage === 'stable' && isSameList(old, planned)
+export function isSettled(partition: PartitionState): boolean {
+  return partition.stage === 'stable' && !isChanging(partition)
+}
+
+/** Whether the two lists of a partition differ, or what they mean for strong buckets. */
+export function isChanging({ old, new: planned, oldSpans, newSpans }: PartitionState): boolean {
+  return oldSpans !== newSpans || !isSameList(old, planned)
+}
+
+/** Returns a partition with these flags. A flag that is not set is absent, so that equal partitions look alike. */
+export function withSpans(partition: PartitionState, oldSpans = false, newSpans = false): PartitionState {
+  const { oldSpans: _old, newSpans: _new, ...rest } = partition
+  return { ...rest, ...(oldSpans && { oldSpans }), ...(newSpans && { newSpans }) }
 }
 
 export function isSameList(a: readonly string[], b: readonly string[]): boolean {
   return a === b || (a.length === b.length && a.every((nodeId, index) => nodeId === b[index]))
 }
 
-/** Returns the epoch after `topology`, with these changes. */
+/**
+ * Returns the epoch after `topology`, with these changes. If the home leaves, another site takes its
+ * place. Strong buckets stop spanning sites if that no longer protects them.
+ */
 export function nextOf(topology: Topology, changed: Partial<Topology>): Topology {
   const next = { ...topology, ...changed, epoch: topology.epoch + 1 }
-  if (changed.members === undefined) return next
-  const members = [...changed.members].sort(compareMembers)
-  return { ...next, members, voters: votersOf(members) }
+  if ((changed.members ?? changed.home ?? changed.replicationFactor) === undefined) return next
+  const members = changed.members?.toSorted(compareMembers) ?? next.members
+  const placed = placedMembers({ members })
+  const home = placed.some(({ site }) => site === next.home) ? next.home : placed[0]!.site
+  const spans = next.spans && canSpan(placed, next.replicationFactor)
+  return { ...next, members, home, spans, voters: votersOf(members, home) }
 }
 
 /**
- * Plans where each partition goes, for the current members and replication factor. Moves in
- * progress are left alone: they end as planned, and the new plan is made then.
+ * Plans where each partition goes, for the current members, replication factor and home. Moves
+ * in progress are left alone: they end as planned, and the new plan is made then.
  */
 export function planned(topology: Topology): Topology {
   if (topology.batch !== 0) return topology.isPlanDue ? topology : { ...topology, isPlanDue: true }
@@ -142,10 +178,21 @@ export function planned(topology: Topology): Topology {
     topology.members.flatMap(({ nodeId, replaces }) => (replaces === undefined ? [] : [[replaces, nodeId] as const])),
   )
   const before = topology.partitions.map(({ old }) => old.map((nodeId) => heirs.get(nodeId) ?? nodeId))
-  const lists = placeReplicas(placedMembers(topology), topology.replicationFactor, before, topology.partitions.length)
+  const members = placedMembers(topology)
+  const siteOf = siteLookupOf(topology)
+  const placements = siteNamesOf({ members, home: topology.home }).map((name) =>
+    placeReplicas(
+      members.filter(({ site }) => site === name),
+      topology.replicationFactor,
+      before.map((list) => list.filter((nodeId) => siteOf(nodeId) === name)),
+      before.length,
+    ),
+  )
   const partitions = topology.partitions.map((partition, index) => {
-    const list = isSameList(lists[index]!, partition.old) ? partition.old : lists[index]!
-    return isSameList(list, partition.new) ? partition : { ...partition, new: list }
+    const placed = placements.flatMap((lists) => lists[index]!)
+    const list = isSameList(placed, partition.old) ? partition.old : placed
+    const isKnown = isSameList(list, partition.new) && (partition.newSpans ?? false) === topology.spans
+    return isKnown ? partition : withSpans({ ...partition, new: list }, partition.oldSpans, topology.spans)
   })
   return { ...topology, partitions, isPlanDue: false }
 }
@@ -166,6 +213,8 @@ export type RefusalCode =
   | 'MEMBER_LEAVING'
   | 'BAD_MEMBER'
   | 'TOO_MANY_MEMBERS'
+  /** The site is unknown, there would be too many replicas in all sites, or strong buckets cannot span them. */
+  | 'BAD_SITE'
   /** No member would be left that can vote. */
   | 'LAST_MEMBER'
   /** The member may hold data that no other reachable node has. */

@@ -8,10 +8,12 @@
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
+import { defaultSiteName } from '../names.ts'
 import { levelAbove, withBuiltInBuckets } from './buckets.ts'
 import { memberProblem } from './invariants.ts'
 import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
-import { ackGroups, readSet, replicasOf } from './replica-sets.ts'
+import { readSet, replicasOf } from './replica-sets.ts'
+import { canSpan, everySite, groupsIn, siteLookupOf, siteNamesOf } from './sites.ts'
 import {
   electableMembers,
   type Metadata,
@@ -19,12 +21,15 @@ import {
   memberNamed,
   nextOf,
   type PartitionState,
+  placedMembers,
   planned,
+  type RefusalCode,
   refusal,
   type Topology,
   type TopologyMember,
   type TopologyRefusal,
   votersOf,
+  withSpans,
 } from './topology.ts'
 
 export type NewMember = {
@@ -32,6 +37,7 @@ export type NewMember = {
   readonly name?: string
   readonly address: string
   readonly weight?: number
+  readonly site?: string
   readonly zone?: string
   /** If absent, the node registers its acceptor once it learns that it is a member. */
   readonly acceptor?: string | undefined
@@ -81,7 +87,9 @@ export function create(creation: Creation): Topology | TopologyRefusal {
     clusterId: creation.clusterId,
     epoch,
     members: [founder],
-    voters: votersOf([founder]),
+    voters: votersOf([founder], founder.site),
+    home: founder.site,
+    spans: false,
     replicationFactor: Math.max(Limits.replicationFactorDefault, ...levels),
     ...withBuiltInBuckets({ buckets, nextBucketId }),
     users,
@@ -148,7 +156,14 @@ export function membersAfter(topology: Topology, changes: readonly MemberChange[
   if (electableMembers(members).length === 0) {
     return refusal('LAST_MEMBER', 'Cannot remove the last member that can vote')
   }
-  return members
+  return tooManyReplicas(members, topology.replicationFactor, 'BAD_SITE') ?? members
+}
+
+function tooManyReplicas(members: Members, factor: number, code: RefusalCode): TopologyRefusal | undefined {
+  const sites = new Set(placedMembers({ members }).map(({ site }) => site)).size
+  if (sites * factor <= Limits.replicasInAllSitesMax) return undefined
+  const why = `Cannot have ${factor} replicas in each of ${sites} sites: the limit is ${Limits.replicasInAllSitesMax} in all`
+  return refusal(code, why)
 }
 
 type Members = readonly TopologyMember[]
@@ -199,9 +214,10 @@ function joined(
   const member = memberOf(joiner, topology.epoch + 1, replaces)
   const problem = memberProblem(member)
   if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot let a node join with invalid ${problem}`)
-  const taken = nameTaken(members, member)
-  if (taken !== undefined) return taken
-  return [...members, member]
+  const leaver = members.find(({ nodeId }) => nodeId === replaces)
+  if (leaver !== undefined && leaver.site !== member.site)
+    return refusal('BAD_SITE', `Cannot replace ${replaces} from the site "${member.site}": use --site ${leaver.site}`)
+  return nameTaken(members, member) ?? [...members, member]
 }
 
 function left(topology: Topology, members: Members, nodeId: string, isDown: boolean): Members | TopologyRefusal {
@@ -229,10 +245,12 @@ function stayed(members: Members, nodeId: string): Members | TopologyRefusal {
   })
 }
 
-/** Returns whether, in some partition, the other replicas form no majority and so may lack writes. */
-function mayHoldOnlyCopy({ partitions }: Topology, nodeId: string): boolean {
-  return partitions.some(({ stage, old, new: added }) =>
-    (stage === 'stable' ? [old] : [old, added]).some((list) => list.length <= 2 && list.includes(nodeId)),
+/** Returns whether, in some partition, the other replicas of its site form no majority and so may lack writes. */
+function mayHoldOnlyCopy(topology: Topology, nodeId: string): boolean {
+  return topology.partitions.some(({ stage, old, new: added }) =>
+    (stage === 'stable' ? [old] : [old, added])
+      .flatMap((list) => groupsIn(list, false, everySite, siteLookupOf(topology)))
+      .some((group) => group.length <= 2 && group.includes(nodeId)),
   )
 }
 
@@ -258,43 +276,50 @@ function adjusted(members: Members, change: MemberChange & { readonly type: 'adj
 }
 
 /**
- * Removes a member at once, and loses all data that only this member holds. Meant for a node that
- * is down and will not come back, when nothing else helps.
+ * Removes members at once, and loses all data that only they hold. Meant for nodes that are down and
+ * will not come back, when nothing else helps.
  *
- * A partition that only this member held starts empty on another node. Moves are rolled back if
- * their new replicas do not serve reads yet. Otherwise the replicas that serve reads keep the
- * partition, and nothing waits for the removed member. If it was the only one of them, the old
- * replicas keep the partition, provided that they still acknowledge every write.
+ * A partition that only they held starts empty on another node. Moves are rolled back if their new
+ * replicas do not serve reads yet. Otherwise the replicas that serve reads keep the partition, and
+ * nothing waits for the removed members. If none of these is left, the old replicas keep the
+ * partition, provided that they still acknowledge every write.
  */
-export function forceRemove(topology: Topology, nodeId: string): Topology | TopologyRefusal {
-  if (!topology.members.some((member) => member.nodeId === nodeId))
-    return refusal('MEMBER_UNKNOWN', `Cannot remove ${nodeId}: it is not a member`)
+export function forceRemove(topology: Topology, ...nodeIds: readonly string[]): Topology | TopologyRefusal {
+  const unknown = nodeIds.find((nodeId) => !topology.members.some((member) => member.nodeId === nodeId))
+  if (unknown !== undefined) return refusal('MEMBER_UNKNOWN', `Cannot remove ${unknown}: it is not a member`)
+  const isRemoved = (nodeId: string | undefined): boolean => nodeIds.includes(nodeId!)
   const rest = topology.members
-    .filter((member) => member.nodeId !== nodeId)
-    .map((member) => (member.replaces === nodeId ? { ...member, replaces: undefined } : member))
-  if (rest.length === 0) return refusal('LAST_MEMBER', 'Cannot remove the only member')
+    .filter(({ nodeId }) => !isRemoved(nodeId))
+    .map((member) => (isRemoved(member.replaces) ? { ...member, replaces: undefined } : member))
+  if (rest.length === 0)
+    return refusal('LAST_MEMBER', `Cannot remove ${nodeIds.length === 1 ? 'the only member' : 'all members'}`)
   const hasNormal = electableMembers(rest).length > 0
   // If no member can vote any more, all remaining members become normal, so that the cluster can
   // still decide.
   const members = hasNormal
     ? rest
     : rest.map((member) => ({ ...member, state: 'normal' as const, replaces: undefined }))
-  const epoch = topology.epoch + 1
-  const spare = members.find(({ state }) => state !== 'leaving')!.nodeId
+  const next = nextOf(topology, { members })
+  const spare = placedMembers(next)[0]!.nodeId
+  const siteOf = siteLookupOf(topology)
   const partitions = topology.partitions.map((partition) => {
-    const back = canRollBack(partition.stage) ? rolledBack(partition, epoch) : partition
-    if (replicasOf(back, 'stability').includes(nodeId)) {
-      const left = [readSet(back), ...ackGroups(back)]
-        .map((list) => list.filter((replica) => replica !== nodeId))
-        .find((list) => list.length > 0)
-      return settledAt(left ?? [spare], epoch)
+    const back = canRollBack(partition.stage) ? rolledBack(partition, next.epoch) : partition
+    if (!replicasOf(back, 'stability').some(isRemoved)) {
+      // The partition cannot move to a removed member. `planned` finds another place for it, but only
+      // after the moves in progress have ended.
+      return back.new.some(isRemoved) ? withSpans({ ...back, new: back.old }, back.oldSpans, back.oldSpans) : back
     }
-    // The partition cannot move to the removed member. `planned` finds another place for it, but
-    // only after the moves in progress have ended.
-    return back.new.includes(nodeId) ? { ...back, new: back.old } : back
+    const readers = readSet(back)
+    const list = readers.every(isRemoved) && back.stage === 'writeBothReadNew' ? back.old : readers
+    const left = list.filter((nodeId) => !isRemoved(nodeId))
+    if (left.length === 0) return settledAt([spare], next.epoch)
+    // Only a move may take the strong buckets away from replicas that are still there.
+    const home = siteOf(left[0]!) === siteOf(list[0]!) ? siteOf(list[0]!) : next.home
+    const homeFirst = left.toSorted((a, b) => Number(siteOf(b) === home) - Number(siteOf(a) === home))
+    return settledAt(homeFirst, next.epoch, back.stage === 'stable' || list !== readers ? back.oldSpans : back.newSpans)
   })
   const batch = partitions.some(({ stage }) => stage !== 'stable') ? topology.batch : 0
-  return planned(nextOf(topology, { members, partitions, batch }))
+  return planned({ ...next, partitions, batch })
 }
 
 /**
@@ -349,18 +374,39 @@ export function changeReplicationFactor(topology: Topology, replicationFactor: n
         `${cannot}: bucket "${bucket.name}" has ${level}. Change the bucket first`,
       )
   }
-  return planned(nextOf(topology, { replicationFactor }))
+  return (
+    tooManyReplicas(topology.members, replicationFactor, 'BAD_REPLICATION_FACTOR') ??
+    planned(nextOf(topology, { replicationFactor }))
+  )
+}
+
+/**
+ * Makes a site the home of the strong buckets. If they span sites, their quorums count the replicas of
+ * all sites, and the home only provides the leaders. Partitions follow by ordinary moves.
+ */
+export function changeHome(topology: Topology, home: string, spans: boolean): Topology | TopologyRefusal {
+  const members = placedMembers(topology)
+  const sites = siteNamesOf({ members, home })
+  if (!sites.includes(home))
+    return refusal('BAD_SITE', `Cannot make "${home}" the home: the sites are ${sites.join(', ')}`)
+  if (spans && !canSpan(members, topology.replicationFactor)) {
+    const why = 'one site has half of the replicas or more, so its loss would stop them. Add a third site'
+    return refusal('BAD_SITE', `Cannot let the strong buckets span sites: ${why}`)
+  }
+  if (home === topology.home && spans === topology.spans)
+    return refusal('NO_CHANGE', `Cannot make "${home}" the home: it is the home already`)
+  return planned(nextOf(topology, { home, spans }))
 }
 
 function memberOf(
-  { nodeId, name, address, weight = 1, zone = '', acceptor }: NewMember,
+  { nodeId, name, address, weight = 1, site = defaultSiteName, zone = '', acceptor }: NewMember,
   joinedAt: number,
   replaces: string | undefined,
 ): TopologyMember {
   const named = name === undefined ? {} : { name }
-  return { nodeId, ...named, address, weight, zone, joinedAt, state: 'joining', replaces, acceptor }
+  return { nodeId, ...named, address, weight, site, zone, joinedAt, state: 'joining', replaces, acceptor }
 }
 
-function settledAt(list: readonly string[], epoch: number): PartitionState {
-  return { stage: 'stable', old: list, new: list, since: epoch, minEpoch: epoch }
+function settledAt(list: readonly string[], epoch: number, spans = false): PartitionState {
+  return withSpans({ stage: 'stable', old: list, new: list, since: epoch, minEpoch: epoch }, spans, spans)
 }

@@ -8,16 +8,20 @@ import { getHeapStatistics } from 'node:v8'
 import { assert } from '../../base/assert.ts'
 import { errorNumberOf } from '../../base/errors.ts'
 import { type MemberState, memberStates } from '../../cluster/membership/member-state.ts'
-import { type Impact, impactOperations } from '../../cluster/status.ts'
+import { type Impact, type ImpactOperation, impactOperations } from '../../cluster/status.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
+import { siteNamesOf } from '../../cluster/topology/sites.ts'
 import { residentBytes } from '../../os/resident-memory.ts'
 import { version } from '../../os/version.ts'
 import type { ClusterMember } from '../../replication/member.ts'
 import { repairKinds } from '../../replication/repair/repair-budget.ts'
+import type { SiteLag } from '../../replication/repair/reports.ts'
 import {
   type ClientTotals,
   type CountedOperation,
   Counter,
+  type DegradedOperation,
+  degradedOperations,
   durationBoundsMs,
   embeddedProtocol,
   operationNames,
@@ -37,7 +41,9 @@ export type MetricSources = {
   readonly disk: Pick<DiskReserve, 'isFull' | 'freeBytes' | 'reserveBytes'>
   readonly isDiskStalled: boolean
   readonly memoryBytesMax: number
+  /** For the clients of this node's site. */
   readonly impacts: readonly Impact[]
+  readonly degradedCount: (operation: DegradedOperation) => number
   readonly crashes: number
   readonly droppedBroadcasts: number
   readonly certificateExpiryMs: Readonly<Record<'clients' | 'peers', number | undefined>>
@@ -51,6 +57,10 @@ const byShard = { name: 'shard', of: (_: unknown, index: number) => String(index
 
 const node = rowsOf((sources: MetricSources) => [sources])
 const cluster = rowsOf(({ member }: MetricSources) => [member])
+const site = rowsOf(({ member }: MetricSources) => (member === undefined ? [] : lagsOf(member)), {
+  name: 'site',
+  of: (lag) => lag.site,
+})
 const peers = rowsOf((sources: MetricSources) => [sources.peers])
 const protocol = rowsOf(({ clients }: MetricSources) => clients, byProtocol)
 const listener = rowsOf(
@@ -68,6 +78,15 @@ function shard(name: string, help: string, read: (shard: Shard) => number): Metr
   return published(name, help, (values) => values[index])
 }
 
+/** Includes the node's own site, so that a cluster of one site has the metric too. */
+function lagsOf(member: ClusterMember): SiteLag[] {
+  const lags = member.siteLags()
+  return siteNamesOf(member.topology!).map((name) => lags.find((lag) => lag.site === name) ?? { site: name, lagMs: 0 })
+}
+
+const failing = (impacts: readonly Impact[], operation: ImpactOperation): Impact[] =>
+  impacts.filter(({ effect, operations }) => effect === 'fail' && operations.includes(operation))
+
 const droppedHints = { full: 'droppedFull', old: 'droppedOld', moved: 'droppedMoved' } as const
 
 /** The metrics, by their section in the docs. */
@@ -76,15 +95,20 @@ export const metricTable = {
     node(
       'sunwise_failing_keys_ratio',
       'Share of the keys for which an operation lacks replicas, in the bucket where it is largest',
-      ({ impacts }, { operation }) => impacts.find(({ operations }) => operations.includes(operation))?.share ?? 0,
+      ({ impacts }, { operation }) => failing(impacts, operation)[0]?.share ?? 0,
       { operation: impactOperations },
     ),
     node(
       'sunwise_failing_buckets',
       'Buckets in which an operation lacks replicas for some keys. The status names them',
-      ({ impacts }, { operation }) =>
-        impacts.flatMap(({ operations, buckets }) => (operations.includes(operation) ? buckets : [])).length,
+      ({ impacts }, { operation }) => failing(impacts, operation).flatMap(({ buckets }) => buckets).length,
       { operation: impactOperations },
+    ),
+    node(
+      'sunwise_degraded_operations_total',
+      'Reads and writes of all protocols that succeeded without a majority of the replicas',
+      ({ degradedCount }, { operation }) => degradedCount(operation),
+      { operation: degradedOperations },
     ),
     protocol(
       'sunwise_requests_total',
@@ -234,17 +258,17 @@ export const metricTable = {
     shard(
       'sunwise_shard_table_index_bytes',
       'Bytes of the indexes and filters of tables in memory',
-      ({ store }) => store.tables.bytesUsed - store.tables.cacheBytes,
+      ({ store }) => store.tables.bytesUsed - store.tables.view.cacheBytes,
     ),
     shard(
       'sunwise_shard_table_cache_bytes',
       'Capacity of the caches for tables',
-      ({ store }) => store.tables.cacheBytes,
+      ({ store }) => store.tables.view.cacheBytes,
     ),
     shard(
       'sunwise_shard_table_slow_reads_total',
       'Table blocks read asynchronously because the disk was slow',
-      ({ store }) => store.tables.reads.loads,
+      ({ store }) => store.tables.view.loads,
     ),
     shard(
       'sunwise_shard_table_runs',
@@ -271,12 +295,12 @@ export const metricTable = {
     shard(
       'sunwise_shard_compactions_over_limit',
       'Compactions skipped because the result would exceed the maximum table size',
-      ({ store }) => store.tables.compactionsOverLimit,
+      ({ store }) => store.tables.schedule.overLimit,
     ),
     shard(
       'sunwise_shard_tables_damaged',
       'Damaged tables. Reads of their keys may fail with TABLE_CORRUPT',
-      ({ store }) => store.tables.damagedTables,
+      ({ store }) => store.tables.health.damagedTables,
     ),
     shard(
       'sunwise_shard_tables_checked_bytes_total',
@@ -286,7 +310,7 @@ export const metricTable = {
     shard(
       'sunwise_shard_scrub_passes_total',
       'Completed checks of all tables for damage',
-      ({ store }) => store.tables.scrubPasses,
+      ({ store }) => store.tables.health.passes,
     ),
     shard(
       'sunwise_shard_tree_checks_total',
@@ -311,6 +335,11 @@ export const metricTable = {
       'Times that a member became suspect, or was declared dead',
       (member, { state }) => member.membership.failures[state],
       { state: ['suspect', 'dead'] },
+    ),
+    site(
+      'sunwise_site_lag_seconds',
+      'Age of the oldest write of this node that a site has not confirmed. 0 for its own site',
+      ({ lagMs }) => lagMs / 1000,
     ),
     cluster('sunwise_cluster_epoch', 'Epoch of the topology that this node uses', (member) => member.topology!.epoch),
     cluster(
@@ -369,12 +398,16 @@ export const metricTable = {
       (member, { kind }) => member.repairBudget.used[kind],
       { kind: repairKinds },
     ),
-    cluster('sunwise_hints', 'Hints that wait for their node', (member) => member.hints.count),
+    cluster('sunwise_hints', 'Hints that wait for their node or site', (member) => member.hints.count),
     cluster('sunwise_hint_bytes', 'Bytes of the hint budget in use', (member) => member.hints.bytes),
-    cluster('sunwise_hints_kept_total', 'Hints stored for unreachable nodes', (member) => member.hints.counters.kept),
+    cluster(
+      'sunwise_hints_kept_total',
+      'Hints stored for unreachable nodes or sites',
+      (member) => member.hints.counters.kept,
+    ),
     cluster(
       'sunwise_hints_delivered_total',
-      'Hints delivered to their node',
+      'Hints delivered to their node or site',
       (member) => member.hints.counters.delivered,
     ),
     cluster(

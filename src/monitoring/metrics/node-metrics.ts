@@ -5,6 +5,7 @@ import {
   ClientTotals,
   type CounterMemory,
   createCounterMemory,
+  degradedCountOf,
   embeddedProtocol,
 } from '../../server/client-counters.ts'
 import { protocols } from '../../server/protocols.ts'
@@ -42,6 +43,7 @@ export class NodeMetrics {
     return renderMetrics(allMetrics, {
       ...node,
       impacts: node.impacts(),
+      degradedCount: (operation) => degradedCountOf(this.counterMemory, operation),
       clients: ClientTotals.ofServed(this.counterMemory),
       certificateExpiryMs: this.certificateExpiryMs(),
       member: member?.topology === undefined ? undefined : member,
@@ -62,6 +64,8 @@ export class NodeMetrics {
       diskFreeBytes: Number.isFinite(disk.freeBytes) ? disk.freeBytes : 0,
       memoryBytes: residentBytes(),
       memoryBytesMax,
+      degradedReads: degradedCountOf(this.counterMemory, 'read'),
+      degradedWrites: degradedCountOf(this.counterMemory, 'write'),
     }
   }
 

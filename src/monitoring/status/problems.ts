@@ -3,7 +3,7 @@ import type { Problem } from '../../cluster/status.ts'
 
 type Wording = {
   readonly severity: Problem['severity']
-  /** `who` lists the nodes, and `are` is "is" or "are". */
+  /** `who` lists the nodes or sites, and `are` is "is" or "are". */
   readonly message: (words: { readonly who: string; readonly are: string; readonly detail: string }) => string
   /**
    * What the operator should do. Default: the detail of the finding. A function gets the text that
@@ -15,13 +15,6 @@ type Wording = {
 /** Causes come before their effects, because the summary names the first problem. */
 const wordings = {
   waiting: { severity: 'critical', message: ({ who }) => `${who} serves no requests yet` },
-  noQuorum: {
-    severity: 'critical',
-    message: ({ detail }) => detail,
-    // Do not advise a forced removal: one missed probe can cause this problem, and the removal
-    // would then split the cluster in two. `cluster remove` mentions `--force` when it is refused.
-    advice: 'Start the missing nodes, or check the network',
-  },
   noUsers: {
     severity: 'critical',
     message: ({ who, are }) => `${who} ${are} refusing all requests, because the cluster has no users`,
@@ -52,7 +45,22 @@ const wordings = {
     message: ({ who, are }) => `${who} ${are} in conflict with another node about the members of the cluster`,
     advice: 'Follow the advice of the event cluster.forked in the log',
   },
+  // Its impacts say whether requests fail. At the default level they are only degraded.
+  noQuorum: {
+    severity: 'warning',
+    message: ({ detail }) => detail,
+    // Do not advise a forced removal: one missed probe can cause this problem, and the removal
+    // would then split the cluster in two. `cluster remove` mentions `--force` when it is refused.
+    advice: 'Start the missing nodes, or check the network',
+  },
   barred: { severity: 'warning', message: () => 'barred voters keep the cluster from changing' },
+  siteDown: {
+    severity: 'warning',
+    message: ({ who, are }) => `the site${are === 'is' ? '' : 's'} ${who} ${are} unreachable`,
+    // As for `noQuorum`, the command mentions `--force` when it is refused.
+    advice: (site) =>
+      `Check the link and the nodes. A site catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site}`,
+  },
   down: {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} down`,
@@ -60,6 +68,12 @@ const wordings = {
       detail === 'replaced'
         ? 'The replacement has begun. A replaced node leaves the cluster once the new one has its data'
         : `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
+  },
+  siteLags: {
+    severity: 'warning',
+    message: ({ who, are }) => `the site${are === 'is' ? '' : 's'} ${who} ${are} behind with the writes of other sites`,
+    advice:
+      'A site catches up by itself. If the lag grows, check its nodes, the bandwidth of the link, and --repair-rate',
   },
   diskStalled: {
     severity: 'warning',
@@ -131,8 +145,13 @@ const wordings = {
 export type ProblemKind = keyof typeof wordings
 const kinds: readonly string[] = Object.keys(wordings)
 
-/** A problem before it is put into words. `node` is a name, and is left out for the whole cluster. */
-export type Finding = { readonly kind: ProblemKind; readonly node?: string | undefined; readonly detail?: string }
+/** A problem before it is put into words. `node` is a name, and is left out for a site or the whole cluster. */
+export type Finding = {
+  readonly kind: ProblemKind
+  readonly node?: string | undefined
+  readonly site?: string | undefined
+  readonly detail?: string
+}
 export type DatedFinding = Finding & { readonly sinceMs: number }
 
 export function isProblemKind(kind: string): kind is ProblemKind {
@@ -140,7 +159,7 @@ export function isProblemKind(kind: string): kind is ProblemKind {
 }
 
 export function isSameProblem(a: Finding, b: Finding): boolean {
-  return a.kind === b.kind && a.node === b.node
+  return a.kind === b.kind && a.node === b.node && a.site === b.site
 }
 
 /** Adds a start time to each finding: that of its earliest entry in `known`, or else now. */
@@ -155,12 +174,16 @@ export function worstFirst(findings: readonly DatedFinding[]): DatedFinding[] {
   return findings.toSorted((a, b) => kinds.indexOf(a.kind) - kinds.indexOf(b.kind) || a.sinceMs - b.sinceMs)
 }
 
-/** Puts a finding into words. `names` are all nodes that have the same problem. */
-export function problemOf({ kind, node, detail = '', sinceMs }: DatedFinding, names = [node ?? '']): Problem {
+/** Puts a finding into words. `names` are all nodes or sites that have the same problem. */
+export function problemOf(
+  { kind, node, site, detail = '', sinceMs }: DatedFinding,
+  names = [node ?? site ?? ''],
+): Problem {
   const { severity, message, advice = detail }: Wording = wordings[kind]
   const words = { who: listOf(names), are: names.length === 1 ? 'is' : 'are', detail }
-  const remedy = typeof advice === 'string' ? advice : advice(names.length === 1 ? words.who : 'NODE', detail)
-  return { kind, severity, node, sinceMs, message: message(words), advice: capitalized(remedy) }
+  const placeholder = site === undefined ? 'NODE' : 'SITE'
+  const remedy = typeof advice === 'string' ? advice : advice(names.length === 1 ? words.who : placeholder, detail)
+  return { kind, severity, node, site, sinceMs, message: message(words), advice: capitalized(remedy) }
 }
 
 const namesMax = 5
@@ -170,6 +193,11 @@ export function listOf(names: readonly string[]): string {
   const shown =
     names.length > namesMax ? [...names.slice(0, namesMax - 1), `${names.length - namesMax + 1} more`] : names
   return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
+}
+
+/** Returns a text such as `the buckets "a" and "b"`. */
+export function namedList(noun: string, names: readonly string[]): string {
+  return `the ${noun}${names.length === 1 ? '' : 's'} ${listOf(names.map((name) => `"${name}"`))}`
 }
 
 export function capitalized(text: string): string {

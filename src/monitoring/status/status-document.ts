@@ -1,8 +1,17 @@
 /** Builds the document of `/v1/status` from the reports of the nodes. */
 
 import { compareNames } from '../../cluster/names.ts'
-import type { ClusterStatus, Impact, NodeFigures, NodeStatus, StatusSample, Task } from '../../cluster/status.ts'
+import type {
+  ClusterStatus,
+  Impact,
+  NodeFigures,
+  NodeStatus,
+  SiteStatus,
+  StatusSample,
+  Task,
+} from '../../cluster/status.ts'
 import type { NodeReport, RepairBacklog } from '../../replication/repair/reports.ts'
+import { siteOfTarget } from '../../replication/replica/routing.ts'
 import { bucketSizesOf } from './bucket-sizes.ts'
 import { type ImpactInput, impactsOf, unimpaired } from './impact.ts'
 import {
@@ -10,12 +19,13 @@ import {
   type DatedFinding,
   isProblemKind,
   listOf,
+  namedList,
   type ProblemKind,
   problemOf,
   worstFirst,
 } from './problems.ts'
 
-export type NodeView = Pick<NodeStatus, 'name' | 'nodeId' | 'state' | 'address' | 'zone' | 'partitions'> & {
+export type NodeView = Pick<NodeStatus, 'name' | 'nodeId' | 'state' | 'address' | 'site' | 'zone' | 'partitions'> & {
   /** Undefined if the node did not respond. */
   readonly report: NodeReport | undefined
   readonly lastReport?: NodeReport | undefined
@@ -26,6 +36,8 @@ export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
   readonly node: string
   readonly epoch: number
   readonly replicationFactor: number
+  /** The home site of strong buckets. Undefined outside a cluster. */
+  readonly home: string | undefined
   readonly nodes: readonly NodeView[]
   /** The problems that no node reports about itself. */
   readonly findings: readonly DatedFinding[]
@@ -36,6 +48,8 @@ export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
 
 /** A task counts as stalled after this time without progress, with a known cause and without one. */
 const stalledAfterMs = { explained: 5_000, unexplained: 60_000 }
+/** From this lag on, a site that can be reached has a problem. */
+const siteLagMsMax = 60_000
 /** The problems that make a node refuse data that it should hold. */
 const refusals: readonly string[] = ['diskFull', 'memoryFull', 'keyTooLarge']
 
@@ -45,13 +59,14 @@ const impactCauses: readonly ProblemKind[] = [
   'shardDown',
   'diskFull',
   'memoryFull',
+  'siteDown',
   'down',
   'diskStalled',
   'resyncBlocked',
   'levelTooHigh',
 ]
 /** The problems that make no request fail. */
-const harmless: readonly ProblemKind[] = ['stalled', 'barred', 'certificateExpires']
+const harmless: readonly ProblemKind[] = ['stalled', 'barred', 'siteLags', 'certificateExpires']
 /** The problems that show as the state of their node. */
 const conditions: Partial<Record<ProblemKind, string>> = {
   noUsers: 'no users',
@@ -76,7 +91,11 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
           : { kind: 'unknown', detail: kind, sinceMs, node: name },
     ),
   )
-  const causes = [...view.findings, ...reported]
+  const sites = sitesOf(view)
+  const lagging = sites.flatMap(({ name, nodesUp, lagMs = 0 }): DatedFinding[] =>
+    nodesUp > 0 && lagMs >= siteLagMsMax ? [{ kind: 'siteLags', site: name, sinceMs: atMs - lagMs }] : [],
+  )
+  const causes = [...view.findings, ...reported, ...lagging]
   const backlogs = view.nodes.flatMap(({ report }) => report?.backlogs ?? [])
   const groups = [...Map.groupBy(backlogs, ({ kind, target }) => `${kind} ${target}`).values()]
   const tasks = groups.map((parts) => taskOf(parts, view, causes, atMs))
@@ -86,14 +105,15 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     const detail = `${about}, but this has stalled: ${listOf(waitsOn)}`
     return [{ kind: 'stalled', detail, sinceMs: progressMsOf(groups[index]!) }]
   })
-  // Leave out `requestsFail`, because the impacts say more precisely which requests fail.
+  const fails = impacts.some(({ effect }) => effect === 'fail')
+  // Leave out `requestsFail` if the impacts say more precisely which requests fail.
   const explained = (): DatedFinding[] => [
-    ...causes.filter(({ kind }) => kind !== 'requestsFail'),
+    ...causes.filter(({ kind }) => !fails || kind !== 'requestsFail'),
     ...unreportedCauses(view, impacts, atMs),
   ]
   const findings = worstFirst([...(impacts.length > 0 ? explained() : causes), ...stalls])
   const problems = [...Map.groupBy(findings, ({ kind }) => kind).values()]
-    .flatMap((same) => same.sort((a, b) => compareNames(a.node ?? '', b.node ?? '')))
+    .flatMap((same) => same.sort((a, b) => compareNames(subjectOf(a), subjectOf(b))))
     .map((finding) => problemOf(finding))
   const activities = activitiesOf(view, tasks)
   return {
@@ -101,19 +121,37 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     node: view.node,
     epoch: view.epoch,
     replicationFactor: view.replicationFactor,
-    health: impacts.length > 0 ? 'critical' : (problems[0]?.severity ?? (activities.length > 0 ? 'busy' : 'ok')),
+    health: fails ? 'critical' : (problems[0]?.severity ?? (activities.length > 0 ? 'busy' : 'ok')),
     summary:
       impacts.length > 0
         ? impactSummary(view, impacts, findings, atMs)
         : findings.length > 0
-          ? problemSummary(findings, atMs)
+          ? problemSummary(view, findings, atMs)
           : healthySummary(view, activities),
     impacts,
     problems,
     tasks,
+    sites,
     nodes: view.nodes.map((node) => nodeStatusOf(node, findings, atMs)),
     buckets: bucketSizesOf(view),
   }
+}
+
+function sitesOf({ nodes, home }: ClusterView): SiteStatus[] {
+  const members = nodes.filter(({ state }) => state !== 'standalone' && state !== 'waiting')
+  const lags = members.flatMap(({ report }) => report?.lags ?? [])
+  const sites = [...Map.groupBy(members, ({ site }) => site)].map(([name, inSite]): SiteStatus => {
+    const reported = lags.flatMap(({ site, lagMs }) => (site === name ? lagMs : []))
+    const nodesUp = inSite.filter(({ report }) => report !== undefined).length
+    const lagMs = reported.length === 0 ? undefined : Math.max(...reported)
+    return { name, isHome: name === home, nodes: inSite.length, nodesUp, lagMs }
+  })
+  return sites.sort((a, b) => compareNames(a.name, b.name))
+}
+
+/** Returns whether a finding says that a node is down, alone or with its site. */
+function isDown({ kind, node, site }: DatedFinding, view: Pick<NodeView, 'name' | 'site'>): boolean {
+  return (kind === 'down' && node === view.name) || (kind === 'siteDown' && site === view.site)
 }
 
 /** Returns the causes of impacts that are no problem by themselves, so that no node reports them. */
@@ -124,7 +162,7 @@ function unreportedCauses(view: ClusterView, impacts: readonly Impact[], atMs: n
     const sinceMs = report.backlogs.find(({ kind }) => kind === 'resync')?.sinceMs ?? atMs
     return [{ kind: 'resyncBlocked', node: name, sinceMs }]
   })
-  const allWell = view.nodes.map(({ nodeId }) => ({ nodeId, report: unimpaired }))
+  const allWell = view.nodes.map((node) => ({ ...node, report: unimpaired }))
   const failsAnyway = impactsOf({ ...view, nodes: allWell }).length > 0
   return failsAnyway ? [...resyncs, { kind: 'levelTooHigh', sinceMs: atMs }] : resyncs
 }
@@ -146,7 +184,7 @@ function nodeStatusOf(
   all: readonly DatedFinding[],
   atMs: number,
 ): NodeStatus {
-  const findings = all.filter((finding) => finding.node === node.name)
+  const findings = all.filter((finding) => finding.node === node.name || isDown(finding, node))
   const known = report ?? lastReport
   const figures = known?.figures as NodeFigures | undefined
   return {
@@ -155,7 +193,7 @@ function nodeStatusOf(
     ...node,
     liveness: report === undefined ? 'down' : 'up',
     condition: report && conditionOf(report, node.state, findings),
-    sinceMs: findings.find(({ kind }) => kind === 'down')?.sinceMs ?? figures?.startedMs ?? atMs,
+    sinceMs: all.find((finding) => isDown(finding, node))?.sinceMs ?? figures?.startedMs ?? atMs,
     version: known?.version as string,
     url: known?.url,
     problems: findings.map(({ kind }) => kind),
@@ -184,18 +222,22 @@ function taskOf(
       : parts.reduce((amount, part) => (kind === 'moves' ? Math.max(amount, part[field]) : amount + part[field]), 0)
   const namesOf = (isWanted: (nodeId: string) => boolean): string[] =>
     view.nodes.filter(({ nodeId }) => isWanted(nodeId)).map(({ name }) => name)
-  const awaited = namesOf((nodeId) => parts.some(({ waitsFor }) => waitsFor.includes(nodeId)))
+  const site = target === undefined ? undefined : siteOfTarget(target)
+  const awaited = view.nodes.filter(
+    (node) => node.site === site || parts.some(({ waitsFor }) => waitsFor.includes(node.nodeId)),
+  )
   const isOpenToAll = kind === 'repair' || kind === 'leftOver'
   const receivers = namesOf(
     (nodeId) => isOpenToAll || (kind === 'moves' ? view.receivers.has(nodeId) : nodeId === target),
   )
-  const down = findings.filter((each) => each.kind === 'down' && awaited.includes(each.node!))
+  const down = findings.filter((each) => awaited.some((node) => isDown(each, node)))
   const refusing = findings.filter((each) => refusals.includes(each.kind) && receivers.includes(each.node!))
   const barred = findings.filter((each) => each.kind === 'barred' && kind === 'moves')
   const causes = [...down, ...refusing, ...barred].map((finding) => problemOf(finding).message)
   const idleMs = atMs - progressMsOf(parts)
   const isHopeless = amountOf('blocked') >= amountOf('left') || (refusing.length > 0 && !isOpenToAll)
-  const unexplained = awaited.length === 0 ? 'the cause is unknown' : `it waits for ${listOf(awaited)}`
+  const unexplained =
+    awaited.length === 0 ? 'the cause is unknown' : `it waits for ${listOf(awaited.map(({ name }) => name))}`
   // A busy receiver may miss one report, and only its report shows that data moves.
   const mayBeBusy = kind === 'moves' && amountOf('blocked') === 0 && causes.length === down.length
   const isStalled =
@@ -208,7 +250,8 @@ function taskOf(
   return {
     kind,
     node,
-    ...taskWords(kind, node ?? 'a former member', view),
+    site,
+    ...taskWords(kind, node ?? (site === undefined ? 'a former member' : `the site ${site}`), view),
     done: amountOf('total') - amountOf('left'),
     total: amountOf('total'),
     sinceMs: Math.min(...parts.map(({ sinceMs }) => sinceMs)),
@@ -240,7 +283,10 @@ function moversOf(nodes: readonly NodeView[]): string[] {
 /** Describes the background work and the changes that are under way in a healthy cluster. */
 function activitiesOf({ nodes, epoch }: ClusterView, tasks: readonly Task[]): string[] {
   const starting = startingOf(nodes).map(({ name }) => `${name} is starting`)
-  const work = tasks.map(({ kind, node, about }) => (kind === 'hints' && node ? `${node} is catching up` : about))
+  const work = tasks.map(({ kind, node, site, about }) => {
+    const target = node ?? (site && `the site ${site}`)
+    return kind === 'hints' && target ? `${target} is catching up` : about
+  })
   if (work.length > 0) return [...starting, ...work]
   const isAgreed = nodes.every(({ report }) => report?.epoch === epoch)
   return [...moversOf(nodes), ...starting, ...(isAgreed ? [] : ['the nodes are applying a change'])]
@@ -259,7 +305,7 @@ function healthySummary({ nodes, waiting }: ClusterView, activities: readonly st
   return `All is well: ${listOf([up, ...activities])}.${advice}`
 }
 
-/** Returns a summary that says what fails, then all its causes, then the advice for them. */
+/** Returns a summary that says what fails or is degraded, then all its causes, then the advice for them. */
 function impactSummary(
   view: ClusterView,
   impacts: readonly Impact[],
@@ -267,7 +313,7 @@ function impactSummary(
   atMs: number,
 ): string {
   const failures = impacts.slice(0, impactsInSummaryMax).map(({ message }) => capitalized(message))
-  if (impacts.length > impactsInSummaryMax) failures.push('Further operations fail too')
+  if (impacts.length > impactsInSummaryMax) failures.push('Further operations are affected too')
   const causes = findings.filter(({ kind }) => impactCauses.includes(kind))
   const noQuorum = causes.find(({ kind }) => kind === 'noQuorum')
   const problems = [...Map.groupBy(causes, ({ kind }) => kind)].flatMap(([kind, same]) => {
@@ -285,15 +331,18 @@ function impactSummary(
 }
 
 /** Says whether requests fail, names the worst problem with all its nodes, and counts the other problems. */
-function problemSummary(all: readonly DatedFinding[], atMs: number): string {
+function problemSummary({ nodes }: ClusterView, all: readonly DatedFinding[], atMs: number): string {
   const failures = all.filter(({ kind }) => kind === 'requestsFail')
   const findings = all.filter(({ kind }) => kind !== 'requestsFail')
   const failure = failures[0] && problemOf(failures[0], nodesWith(failures))
   const isServed = findings.every(({ kind }) => impactCauses.includes(kind) || harmless.includes(kind))
+  // Nothing is known of the clients of a site that cannot be reached.
+  const reached = new Set(nodes.flatMap(({ site, report }) => (report === undefined ? [] : site)))
+  const where = nodes.every(({ site }) => reached.has(site)) ? '' : ` in ${namedList('site', [...reached].sort())}`
   const impact = failure
     ? `${capitalized(failure.message)}. `
     : isServed
-      ? 'All keys have enough replicas for reads and writes. '
+      ? `All keys have enough replicas for reads and writes${where}. `
       : ''
   const worst = findings[0]
   if (worst === undefined) return `${impact}${failure!.advice}.`
@@ -304,8 +353,12 @@ function problemSummary(all: readonly DatedFinding[], atMs: number): string {
   return `${impact}Since ${timeOf(worst.sinceMs, atMs)}, ${message}. ${advice}.${alsoText(others)}`
 }
 
+function subjectOf({ node, site }: DatedFinding): string {
+  return node ?? site ?? ''
+}
+
 function nodesWith(findings: readonly DatedFinding[]): string[] {
-  return findings.map(({ node = '' }) => node).sort(compareNames)
+  return findings.map(subjectOf).sort(compareNames)
 }
 
 function alsoText([next, ...rest]: readonly DatedFinding[]): string {

@@ -6,8 +6,9 @@ import { hostname } from 'node:os'
 import { isForAdmins } from '../../base/events.ts'
 import { SharedText } from '../../base/shared-text.ts'
 import type { RedisAddress } from '../../cluster/admin-requests.ts'
+import { defaultSiteName } from '../../cluster/names.ts'
 import { shardOfPartition } from '../../cluster/slots.ts'
-import type { ClusterStatus, Impact, NodeFigures, Problem } from '../../cluster/status.ts'
+import type { ClusterStatus, DevLink, Impact, NodeFigures, Problem } from '../../cluster/status.ts'
 import type { TimeAgreement } from '../../cluster/time/time-agreement.ts'
 import type { Requester } from '../../cluster/topology/requester.ts'
 import type { PartitionState } from '../../cluster/topology/topology.ts'
@@ -18,7 +19,7 @@ import { version } from '../../os/version.ts'
 import type { NodeDescription, RepairBacklog } from '../../replication/repair/reports.ts'
 import { readUsage, sumUsage } from '../../storage/bucket-usage.ts'
 import { ControlWord, isFull, type ShardMemory, ShardState, WriteRefusal } from '../../storage/shard-memory.ts'
-import { formatPeerAddress, parsePeerAddress } from '../../transport/peer-address.ts'
+import { formatAddress, parsePeerAddress } from '../../transport/peer-address.ts'
 import type { EventLog } from '../event-log.ts'
 import { sumOverShards } from '../metrics/metric-table.ts'
 import type { NodeMetrics } from '../metrics/node-metrics.ts'
@@ -34,6 +35,9 @@ import {
 } from './problems.ts'
 import { StallEvents } from './stall-events.ts'
 import { type ClusterView, statusDocument } from './status-document.ts'
+
+/** Cuts or heals the link of `dev --sites`, unless `isCut` is undefined. Resolves to its state. */
+export type DevLinkControl = (isCut?: boolean) => Promise<DevLink>
 
 export type StatusMonitorOptions = {
   readonly nodeId: string
@@ -52,6 +56,7 @@ export type NodesView = Omit<ClusterView, 'buckets'>
 export type MemberView = {
   readonly name: string
   readonly address: string | undefined
+  readonly site: string
   /**
    * The clock for the times in the status. It is corrected if the clock of this machine is far off,
    * so that all nodes give the same times.
@@ -109,6 +114,8 @@ export class StatusMonitor {
   http: { readonly scheme: string; readonly host: string; readonly port: number } | undefined
   /** Set if the node serves the Redis protocol. */
   redis: RedisAddress | undefined
+  /** Set on the nodes of `dev --sites`. */
+  devLink: DevLinkControl | undefined
 
   constructor(options: StatusMonitorOptions) {
     this.#options = options
@@ -121,6 +128,11 @@ export class StatusMonitor {
 
   get #nowMs(): number {
     return (this.member?.clock ?? this.#hostClock).epochMs()
+  }
+
+  /** The problems that this node knows of, worst first. */
+  get findings(): readonly DatedFinding[] {
+    return this.#findings
   }
 
   /** Must be called regularly. */
@@ -161,7 +173,8 @@ export class StatusMonitor {
     const alone = (): NodesView => this.#alone(sinceMs)
     const view = (await this.member?.gather(sinceMs, this.#findings, alone)) ?? alone()
     const buckets = this.#options.buckets().filter(({ name }) => requester?.buckets?.includes(name) ?? true)
-    const status = statusDocument({ ...view, buckets }, this.#nowMs)
+    const devLink = this.devLink && { devLink: await this.devLink() }
+    const status = { ...statusDocument({ ...view, buckets }, this.#nowMs), ...devLink }
     if (requester === undefined || (requester.role === 'admin' && requester.buckets === undefined)) return status
     // Some events name buckets and users.
     const nodes = status.nodes.map((node) => ({
@@ -171,27 +184,28 @@ export class StatusMonitor {
     return { ...status, nodes }
   }
 
-  /** Returns what fails, as far as this node knows without asking the others. */
+  /** Returns the impacts on the clients of this site, as far as this node knows without asking. */
   impacts(): Impact[] {
     const alone = this.#alone(undefined)
-    return impactsOf({
-      ...(this.member?.lastKnown(alone.nodes[0]!.report!) ?? alone),
-      buckets: this.#options.buckets(),
-    })
+    const { partitions, nodes } = this.member?.lastKnown(alone.nodes[0]!.report!) ?? alone
+    const all = impactsOf({ partitions, nodes, buckets: this.#options.buckets() })
+    return all.filter(({ sites }) => sites.includes(alone.nodes[0]!.site))
   }
 
   /** Returns the view of this node without a cluster. */
   #alone(sinceMs: number | undefined): NodesView {
     const { nodeId } = this.#options
-    const report = { ...this.describe(sinceMs), epoch: 0, backlogs: [] }
+    const report = { ...this.describe(sinceMs), epoch: 0, backlogs: [], lags: [] }
     const state = this.member === undefined ? 'standalone' : 'waiting'
     const held: PartitionState = { stage: 'stable', old: [nodeId], new: [nodeId], since: 0, minEpoch: 0 }
     const partitions = new Array<PartitionState>(this.member === undefined ? Limits.partitions : 0).fill(held)
-    const self = { name: this.#name, nodeId, state, zone: '', partitions: partitions.length, report } as const
+    const site = this.member?.site ?? defaultSiteName
+    const self = { name: this.#name, nodeId, state, site, zone: '', partitions: partitions.length, report } as const
     return {
       node: this.#name,
       epoch: 0,
       replicationFactor: Limits.replicationFactorDefault,
+      home: undefined,
       nodes: [self],
       partitions,
       findings: [],
@@ -293,7 +307,7 @@ export class StatusMonitor {
   #url(): string | undefined {
     if (this.http === undefined) return undefined
     const { scheme, host, port } = this.http
-    return `${scheme}://${formatPeerAddress({ host: this.#reachableHost(host), port })}`
+    return `${scheme}://${formatAddress({ host: this.#reachableHost(host), port })}`
   }
 
   /** A listener on all interfaces is reached where other nodes reach this one. */

@@ -14,6 +14,12 @@ export function waitsForResponse(listed: readonly string[]): string {
   return `waiting for a cluster of ${listed.join(', ')}: no other node responds yet. Check that they run and can be reached`
 }
 
+/** Says how to add the site of a node. `sites` are those of the cluster. */
+export function waitsForSite(site: string, sites: readonly string[]): string {
+  const add = `When all its nodes wait, run "sunwise cluster add --site ${site}"`
+  return `waiting for approval of the new site "${site}". ${add}. Or restart with an existing --site: ${sites.join(', ')}`
+}
+
 /** Says that a node accepts nobody, because its address needs users (client-security.ts). */
 export const lacksUsers =
   'the cluster has no users, so this node refuses all requests. Add an admin: sunwise user add NAME --role admin --data-dir DIR'

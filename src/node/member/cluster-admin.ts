@@ -4,9 +4,15 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
-import type { ClusterChange, ClusterLeaders, ClusterQuery, RedisAddress } from '../../cluster/admin-requests.ts'
+import type {
+  ClusterChange,
+  ClusterLeaders,
+  ClusterQuery,
+  MemberIntent,
+  RedisAddress,
+} from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
-import { planOfReplicationFactor } from '../../cluster/topology/change-plan.ts'
+import { planOfHome, planOfReplicationFactor } from '../../cluster/topology/change-plan.ts'
 import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
@@ -15,15 +21,16 @@ import {
   errorOfRefusal,
   isRefusal,
   memberLabel,
+  refusal,
   type Topology,
   type TopologyRefusal,
 } from '../../cluster/topology/topology.ts'
 import {
+  changeHome,
   changeMembers,
   changeReplicationFactor,
   forceRemove,
   type MemberChange,
-  type NewMember,
 } from '../../cluster/topology/transitions.ts'
 import { dropWaiting, isWaiting } from '../../cluster/topology/waiting-nodes.ts'
 import type { Logger } from '../../env.ts'
@@ -31,9 +38,17 @@ import { describeChange, logChanges, requesterName } from '../../monitoring/chan
 import type { ClusterMember } from '../../replication/member.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import type { Callback } from '../../replication/requests.ts'
-import { forcePlanDocument, type PlanContext, planDocument, silentOf } from './cluster-plan.ts'
+import {
+  forcePlanDocument,
+  type LastContact,
+  type PlanContext,
+  planDocument,
+  silentOf,
+  sitePlanDocument,
+} from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, ringDocument } from './cluster-report.ts'
-import { memberChangesOf } from './member-change.ts'
+import { memberChangesOf, membersToRemove } from './member-change.ts'
+import type { OwnEntry } from './member-lifecycle.ts'
 
 export type ClusterAdminOptions = {
   readonly nodeId: string
@@ -46,8 +61,9 @@ export type ClusterAdminOptions = {
    */
   readonly protocolWith: (address: string) => number | undefined
   readonly redisAddressOf: (nodeId: string) => RedisAddress | undefined
+  readonly lastContactWith: (site: string) => LastContact
   /** Returns the member entry with which this node would join. */
-  readonly self: () => NewMember
+  readonly self: () => OwnEntry
 }
 
 /** Proposes a change for the requester, and responds with the outcome. */
@@ -65,9 +81,10 @@ export class ClusterAdmin {
     const topology = member.topology!
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
     const known = { isAlive, protocolWith: this.#options.protocolWith }
+    const self = topology.members.find(({ nodeId }) => nodeId === this.#options.nodeId) ?? this.#options.self()
     switch (query.about) {
       case 'cluster':
-        return done(undefined, clusterDocument(topology, this.#options.nodeId, known, member.barredVoters))
+        return done(undefined, clusterDocument(topology, self, known, member.barredVoters))
       case 'ring':
         return done(undefined, ringDocument(topology))
       case 'key': {
@@ -77,7 +94,7 @@ export class ClusterAdmin {
         const { key } = query
         return member.inspector.inspect(bucket, key, (error, inspected) => {
           if (inspected === undefined) done(error, undefined)
-          else done(undefined, keyDocument(topology, bucket, key, isAlive, inspected))
+          else done(undefined, keyDocument(topology, self.site, bucket, key, isAlive, inspected))
         })
       }
       case 'leaders':
@@ -153,6 +170,15 @@ export class ClusterAdmin {
           done,
         )
       }
+      case 'home': {
+        const { site, spans, mode } = change
+        if (mode === 'now') return propose((before) => changeHome(before, site, spans))
+        return this.#plan(
+          member,
+          (context) => planDocument(context, [], planOfHome(context.topology, site, spans, isAlive)),
+          done,
+        )
+      }
       case 'recover':
         return this.#recover(member, changed)
       case 'repair':
@@ -173,18 +199,31 @@ export class ClusterAdmin {
     changed: ChangeDone,
   ): void {
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
-    if (intent.type === 'remove' && intent.nodeIds.some((nodeId) => isWaiting(topology, nodeId))) {
-      if (mode === 'now') return propose((before) => dropWaiting(before, intent.nodeIds))
-      const dropped = dropWaiting(topology, intent.nodeIds)
+    const waiting = waitingToRemove(topology, intent)
+    if (waiting.length > 0) {
+      if (mode === 'now') return propose((before) => dropWaiting(before, waiting))
+      const dropped = dropWaiting(topology, waiting)
       if (isRefusal(dropped)) return done(errorOfRefusal(dropped), undefined)
       return done(undefined, { epoch: topology.epoch, isPossible: true, isSafe: true, risks: [] })
     }
-    if (intent.type === 'remove' && intent.force) {
-      const nodeId = intent.nodeIds[0]!
-      const bypassesVoters = lacksMajority(member, nodeId)
-      if (bypassesVoters && hasCredentials(requester)) return done(bypassRefused(topology, nodeId), undefined)
-      if (mode === 'preview') return done(undefined, forcePlanDocument(topology, nodeId, isAlive))
-      const apply: TopologyChange = (before) => forceRemove(before, nodeId)
+    if ((intent.type === 'remove' || intent.type === 'removeSite') && intent.force) {
+      const site = intent.type === 'removeSite' ? intent.site : undefined
+      const nodeIdsIn = (current: Topology): readonly string[] | TopologyRefusal =>
+        intent.type === 'remove' ? intent.nodeIds : lostNodesOf(current, intent.site, this.#options.nodeId)
+      const nodeIds = nodeIdsIn(topology)
+      if (isRefusal(nodeIds)) return done(errorOfRefusal(nodeIds), undefined)
+      const bypassesVoters = lacksMajority(member, nodeIds)
+      const operand = site === undefined ? memberLabel(topology.members, nodeIds[0]!) : `--site ${site}`
+      if (bypassesVoters && hasCredentials(requester)) return done(bypassRefused(operand), undefined)
+      if (mode === 'preview') {
+        if (site === undefined) return done(undefined, forcePlanDocument(topology, nodeIds, isAlive))
+        const lastContact = this.#options.lastContactWith(site)
+        return done(undefined, sitePlanDocument(topology, { site, nodeIds, lastContact, bypassesVoters }, isAlive))
+      }
+      const apply: TopologyChange = (before) => {
+        const removed = nodeIdsIn(before)
+        return isRefusal(removed) ? removed : forceRemove(before, ...removed)
+      }
       return bypassesVoters ? member.topologyLog.force(apply, changed) : propose(apply)
     }
     const own = { ...this.#options.self(), acceptor: member.topologyLog.acceptor }
@@ -210,11 +249,29 @@ export class ClusterAdmin {
   }
 }
 
-/** Returns whether too few voters can vote on the removal of a node. */
-function lacksMajority(member: ClusterMember, removed: string): boolean {
+/** Returns the nodes to take off the waiting list. Empty if the intent is about members. */
+function waitingToRemove(topology: Topology, intent: MemberIntent): readonly string[] {
+  if (intent.type === 'remove')
+    return intent.nodeIds.some((nodeId) => isWaiting(topology, nodeId)) ? intent.nodeIds : []
+  if (intent.type !== 'removeSite' || topology.members.some(({ site }) => site === intent.site)) return []
+  return topology.waiting.flatMap(({ nodeId, site }) => (site === intent.site ? nodeId : []))
+}
+
+/** Returns the members of a site that is removed by force. `self` is the node that removes it. */
+function lostNodesOf(topology: Topology, site: string, self: string): readonly string[] | TopologyRefusal {
+  const members = membersToRemove(topology, site)
+  if (isRefusal(members)) return members
+  const nodeIds = members.map(({ nodeId }) => nodeId)
+  if (!nodeIds.includes(self)) return nodeIds
+  const advice = 'Send the command to a node of a site that stays'
+  return refusal('BAD_SITE', `Cannot remove the site "${site}" by force: this node is in it. ${advice}`)
+}
+
+/** Returns whether too few voters can vote on the removal of nodes. */
+function lacksMajority(member: ClusterMember, removed: readonly string[]): boolean {
   const { voters } = member.topology!
   const { barred } = member.topologyLog
-  const able = voters.filter((voter) => voter !== removed && member.isAlive(voter) && !barred.includes(voter))
+  const able = voters.filter((voter) => !removed.includes(voter) && member.isAlive(voter) && !barred.includes(voter))
   return able.length < majorityOf(voters.length)
 }
 
@@ -223,9 +280,9 @@ function lacksMajority(member: ClusterMember, removed: string): boolean {
  * the voters knows whether credentials are still valid. The other nodes would adopt a forced epoch
  * with this node's users, so a revoked token could undo its own revocation.
  */
-function bypassRefused({ members }: Topology, nodeId: string): SunwiseError {
-  const name = memberLabel(members, nodeId)
+function bypassRefused(operand: string): SunwiseError {
+  const name = operand.replace('--site', 'the site')
   const why = 'this node reaches no majority of the voters, so it cannot tell whether your credentials were revoked'
-  const advice = `Run this on the host of a surviving node: sunwise cluster remove ${name} --force --data-dir DIR`
+  const advice = `Run this on the host of a surviving node: sunwise cluster remove ${operand} --force --data-dir DIR`
   return new SunwiseError('FORBIDDEN', `Cannot remove ${name} by force over the network: ${why}. ${advice}`)
 }

@@ -7,7 +7,16 @@ import { compareNames } from '../../cluster/names.ts'
 import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
-import { isRefusal, type Topology, type TopologyRefusal } from '../../cluster/topology/topology.ts'
+import { readSet } from '../../cluster/topology/replica-sets.ts'
+import { siteLookupOf, siteNamesOf } from '../../cluster/topology/sites.ts'
+import {
+  isRefusal,
+  type PartitionState,
+  placedMembers,
+  type Topology,
+  type TopologyRefusal,
+  withSpans,
+} from '../../cluster/topology/topology.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { changeDocument } from './cluster-report.ts'
@@ -45,8 +54,8 @@ export function planDocument(
   const nodes = plan.nodes
     .map((share) => ({ ...share, bytes: bytesOf(share.receives) }))
     .sort((a, b) => compareNames(nameOf(a.nodeId), nameOf(b.nodeId)))
-  const risks = [...plan.risks, ...nodes.flatMap((node) => diskRisk(node, reports))].map((risk) =>
-    explainedWithNames(risk, topology),
+  const risks = [...siteRisks(topology, plan), ...plan.risks, ...nodes.flatMap((node) => diskRisk(node, reports))].map(
+    (risk) => explainedWithNames(risk, topology),
   )
   const most = Math.max(0, ...plan.nodes.map(({ receives }) => receives))
   return {
@@ -67,16 +76,85 @@ export function planDocument(
  */
 export function forcePlanDocument(
   topology: Topology,
-  nodeId: string,
+  nodeIds: readonly string[],
   isAlive: (nodeId: string) => boolean,
+  further: readonly Risk[] = [],
 ): Record<string, unknown> {
   const { epoch } = topology
-  const after = forceRemove(topology, nodeId)
+  const after = forceRemove(topology, ...nodeIds)
   if (isRefusal(after)) return { epoch, isPossible: false, ...explainedWithNames(after, topology) }
-  const risks = [...forceRisks(topology, nodeId), ...blockedRisks(after, isAlive)].map((risk) =>
+  const risks = [...forceRisks(topology, ...nodeIds), ...further, ...blockedRisks(after, isAlive)].map((risk) =>
     explainedWithNames(risk, topology),
   )
   return { epoch, isPossible: true, isSafe: false, risks, movesLeft: movesLeft(after) }
+}
+
+/** What this node last knew about another site. */
+export type LastContact = {
+  /** When this node noticed that the site is unreachable. Undefined if a node of the site responds. */
+  readonly sinceMs: number | undefined
+  /** How far the other sites were behind it, in its last reports. Undefined without any. */
+  readonly lagMs: number | undefined
+}
+
+export type LostSite = {
+  readonly site: string
+  readonly nodeIds: readonly string[]
+  readonly lastContact: LastContact
+  /** Whether the removal lacks a majority of the voters. No other change is possible then. */
+  readonly bypassesVoters: boolean
+}
+
+/**
+ * Returns the document for the forced removal of a site. `afterHomeMove` has the risks that remain
+ * if strong buckets that span sites first move to the site that it names.
+ */
+export function sitePlanDocument(
+  topology: Topology,
+  lost: LostSite,
+  isAlive: (nodeId: string) => boolean,
+): Record<string, unknown> {
+  const plan = forcePlanDocument(topology, lost.nodeIds, isAlive, [unsentRisk(lost)])
+  const home = lost.bypassesVoters ? undefined : survivingHomeOf(topology, lost.site, isAlive)
+  if (home === undefined) return plan
+  const siteOf = siteLookupOf(topology)
+  const partitions = topology.partitions.map((partition): PartitionState => {
+    const list = readSet(partition).toSorted((a, b) => Number(siteOf(b) === home) - Number(siteOf(a) === home))
+    return withSpans({ ...partition, stage: 'stable', old: list, new: list })
+  })
+  const moved = { ...topology, home, spans: false, batch: 0, partitions }
+  const why = `The strong buckets first move to the site "${home}", and lose nothing. They then no longer span sites`
+  const { risks } = forcePlanDocument(moved, lost.nodeIds, isAlive, [unsentRisk(lost), { risk: 'SPAN_ENDS', why }])
+  return { ...plan, afterHomeMove: { home, risks } }
+}
+
+/**
+ * Returns a site to which strong buckets that span sites can move now, preferably their home. The
+ * move needs a majority of their replicas, and all nodes of that site.
+ */
+function survivingHomeOf(topology: Topology, lost: string, isAlive: (nodeId: string) => boolean): string | undefined {
+  const spanning = topology.partitions.filter(({ oldSpans }) => oldSpans)
+  if (spanning.length === 0 || spanning.some(({ old }) => 2 * old.filter(isAlive).length <= old.length))
+    return undefined
+  const members = placedMembers(topology)
+  const isWhole = (name: string): boolean => members.every(({ nodeId, site }) => site !== name || isAlive(nodeId))
+  return siteNamesOf({ members, home: topology.home }).find((name) => name !== lost && isWhole(name))
+}
+
+function unsentRisk({ site, lastContact: { sinceMs, lagMs } }: LostSite): Risk {
+  if (sinceMs === undefined) {
+    const why = `The site "${site}" still responds. Without --force, it hands over all its writes`
+    return { risk: 'DATA_LOSS', why }
+  }
+  const time = `${new Date(sinceMs).toISOString().slice(0, 19).replace('T', ' ')} UTC`
+  const before =
+    lagMs === undefined
+      ? 'Earlier writes may be lost too, because this node has no report of its lag'
+      : `So are those of the ${(lagMs / 1000).toFixed(1)} s before, which is the lag in its last report`
+  const why =
+    `The site "${site}" has been unreachable since ${time} or earlier: all writes that it took since are lost. ` +
+    `${before}. Make sure that its nodes are stopped, or they go on as a second cluster`
+  return { risk: 'DATA_LOSS', why }
 }
 
 /** Returns the members that sent no report. */
@@ -93,6 +171,17 @@ function replicaBytesOf({ partitions }: Topology, reports: GatheredReports): num
   for (const { old } of partitions) for (const nodeId of old) if (reports.has(nodeId)) replicas++
   const bytes = [...reports.values()].reduce((sum, { figures }) => sum + (figures['dataBytes'] ?? 0), 0)
   return replicas === 0 ? undefined : bytes / replicas
+}
+
+/** Returns a risk for each site that has replicas, and would have none. */
+function siteRisks(topology: Topology, { nodes }: ChangePlan): readonly Risk[] {
+  const siteOf = siteLookupOf({ members: [...topology.members, ...topology.waiting] })
+  return [...Map.groupBy(nodes, ({ nodeId }) => siteOf(nodeId))].flatMap(([site, shares]): Risk[] => {
+    const isPlaced = placedMembers(topology).some((member) => member.site === site && member.state === 'normal')
+    if (!isPlaced || shares.some(({ after }) => after > 0)) return []
+    const home = site === topology.home ? ', and the home of strong buckets would move to another site' : ''
+    return [{ risk: 'FEWER_REPLICAS', why: `The site "${site}" would no longer have replicas${home}` }]
+  })
 }
 
 function diskRisk(

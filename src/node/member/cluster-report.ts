@@ -6,11 +6,11 @@ import { compareNames } from '../../cluster/names.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import type { BarredVoters } from '../../cluster/topology/barred-voters.ts'
 import { type BlockedMoves, blockedMovesOf, movesLeft, stageOfMoves } from '../../cluster/topology/moves.ts'
-import { ackGroups, readSet } from '../../cluster/topology/replica-sets.ts'
-import type { Topology } from '../../cluster/topology/topology.ts'
+import { ackGroups, acksNeeded, readGroups, scopeOfLevel } from '../../cluster/topology/replica-sets.ts'
+import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
+import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { MemberChange } from '../../cluster/topology/transitions.ts'
 import type { InspectedReplica } from '../../replication/coordinator/key-inspector.ts'
-import { acksNeeded } from '../../replication/quorum.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
 import { explainedWithNames } from './member-names.ts'
 
@@ -29,14 +29,18 @@ export type PeerObservations = {
 /** Returns the document of `/v1/cluster`: members, voters and moves. */
 export function clusterDocument(
   topology: Topology,
-  self: string,
+  self: Pick<TopologyMember, 'nodeId' | 'site'>,
   known: PeerObservations,
   barred: BarredVoters | undefined,
 ): Record<string, unknown> {
   return {
     clusterId: topology.clusterId,
     epoch: topology.epoch,
-    nodeId: self,
+    nodeId: self.nodeId,
+    site: self.site,
+    home: topology.home,
+    spans: topology.spans,
+    isHomeMoving: isHomeMoving(topology),
     isAtRest: isAtRest(topology) && barred === undefined,
     stage: stageOfMoves(topology),
     movesLeft: movesLeft(topology),
@@ -61,7 +65,7 @@ export function blockedPart(topology: Topology, isAlive: IsAlive): { readonly bl
 
 /**
  * Returns the document of `/v1/ring`: the replicas of each partition, preferred first, and the
- * planned ones.
+ * planned ones. Also the nodes of each site.
  */
 export function ringDocument(topology: Topology): Record<string, unknown> {
   const partitions = topology.partitions.map(({ stage, old, new: planned }, partition) => ({
@@ -70,15 +74,20 @@ export function ringDocument(topology: Topology): Record<string, unknown> {
     replicas: old,
     ...(planned === old ? {} : { planned }),
   }))
-  return { epoch: topology.epoch, partitions }
+  const sites = siteNamesOf(topology).map((name) => ({
+    name,
+    nodeIds: topology.members.flatMap(({ nodeId, site }) => (site === name ? nodeId : [])),
+  }))
+  return { epoch: topology.epoch, sites, partitions }
 }
 
 /**
  * Returns the document of `/v1/explain/{bucket}/{key}`: the key's partition, the replicas needed to
- * read and to write it, and the versions on each replica.
+ * read and to write it from `site`, and the versions on each replica.
  */
 export function keyDocument(
   topology: Topology,
+  site: string,
   bucket: ResolvedBucket,
   key: Uint8Array,
   isAlive: IsAlive,
@@ -87,28 +96,36 @@ export function keyDocument(
   const slot = slotOfKey(key, 0, key.length)
   const partition = partitionOfSlot(slot)
   const state = topology.partitions[partition]!
-  const readers = readSet(state)
-  const groups = ackGroups(state)
-  const describe = (nodeId: string): Record<string, unknown> => ({ nodeId, isAlive: isAlive(nodeId) })
+  const siteOf = siteLookupOf(topology)
+  const needs = (level: ResolvedBucket['r'], groupsOf: typeof readGroups): readonly object[] =>
+    groupsOf(state, bucket.consistency === 'strong' ? strongScope : scopeOfLevel(level, site), siteOf).map((group) => ({
+      level,
+      needed: acksNeeded(level, group.length),
+      replicas: group.map((nodeId) => ({ nodeId, site: siteOf(nodeId), isAlive: isAlive(nodeId) })),
+    }))
   return {
     epoch: topology.epoch,
     bucket: bucket.name,
     slot,
     partition,
     stage: state.stage,
-    read: { level: bucket.r, needed: acksNeeded(bucket.r, readers.length), replicas: readers.map(describe) },
-    write: groups.map((group) => ({
-      level: bucket.w,
-      needed: acksNeeded(bucket.w, group.length),
-      replicas: group.map(describe),
-    })),
-    versions: inspected,
+    site,
+    read: needs(bucket.r, readGroups),
+    write: needs(bucket.w, ackGroups),
+    versions: inspected.map((replica) => ({ ...replica, site: siteOf(replica.nodeId) })),
   }
 }
 
 /** Returns whether no member joins or leaves, and no partition moves. */
 export function isAtRest(topology: Topology): boolean {
   return movesLeft(topology) === 0 && topology.members.every(({ state }) => state === 'normal')
+}
+
+/** Returns whether the strong buckets of some partition have yet to follow the topology's home. */
+function isHomeMoving(topology: Topology): boolean {
+  const { partitions, home, spans } = topology
+  const siteOf = siteLookupOf(topology)
+  return partitions.some(({ old, oldSpans = false }) => oldSpans !== spans || siteOf(old[0]!) !== home)
 }
 
 /** Returns a member change without the acceptor id, which operators do not need. */
@@ -133,12 +150,13 @@ function nodesOf(topology: Topology, { isAlive, protocolWith }: PeerObservations
   const { members, voters } = topology
   const held = partitionCountsOf(topology)
   const sorted = members.toSorted((a, b) => compareNames(a.name ?? '', b.name ?? ''))
-  return sorted.map(({ nodeId, name, address, zone, weight, state, joinedAt, replaces }) => {
+  return sorted.map(({ nodeId, name, address, site, zone, weight, state, joinedAt, replaces }) => {
     const protocol = protocolWith(address)
     return {
       nodeId,
       ...(name === undefined ? {} : { name }),
       address,
+      site,
       zone,
       weight,
       state,

@@ -144,6 +144,7 @@ export class EpochGate {
     const deadlineMs = clock.monotonicMs() + timeoutMs
     // Leave half of the time for the request itself.
     this.#hold(timeoutMs / 2, () => {
+      this.#heldBytes -= bytes
       if (deadlineMs - clock.monotonicMs() < 1) run(tooLate())
       else if (usersVersion() !== checkedWith) run(usersChanged())
       else run(member.bucket(bucketId) === undefined ? bucketReplaced() : undefined)
@@ -162,7 +163,6 @@ export class EpochGate {
     const untilMs = this.isCatchingUp ? nowMs : Number.POSITIVE_INFINITY
     const due = this.#deferred.filter((deferred) => deferred.untilMs <= untilMs)
     this.#deferred = this.#deferred.filter((deferred) => deferred.untilMs > untilMs)
-    if (this.#deferred.length === 0) this.#heldBytes = 0
     for (const { release } of due) release()
   }
 }

@@ -1,13 +1,37 @@
 /** Converts an operator's request to a change of the current topology. */
 
 import type { MemberIntent } from '../../cluster/admin-requests.ts'
-import { refusal, type Topology, type TopologyRefusal, type WaitingNode } from '../../cluster/topology/topology.ts'
+import { defaultSiteName } from '../../cluster/names.ts'
+import { siteNamesOf } from '../../cluster/topology/sites.ts'
+import {
+  isRefusal,
+  placedMembers,
+  refusal,
+  type Topology,
+  type TopologyMember,
+  type TopologyRefusal,
+  type WaitingNode,
+} from '../../cluster/topology/topology.ts'
 import type { MemberChange, NewMember } from '../../cluster/topology/transitions.ts'
 
 export type IntentContext = {
   /** The member entry with which the node that received the request would join. */
   readonly own: NewMember
   readonly isAlive: (nodeId: string) => boolean
+}
+
+/** Returns whether a site has a member that is not leaving. */
+export function hasSite(topology: Topology, site: string): boolean {
+  return placedMembers(topology).some((member) => member.site === site)
+}
+
+/** Returns the members of a site that an operator wants to remove. */
+export function membersToRemove(topology: Topology, site: string): readonly TopologyMember[] | TopologyRefusal {
+  const members = topology.members.filter((member) => member.site === site)
+  const cannot = `Cannot remove the site "${site}"`
+  if (members.length === 0)
+    return refusal('BAD_SITE', `${cannot}: the cluster has only ${siteNamesOf(topology).join(', ')}`)
+  return members.length === topology.members.length ? refusal('BAD_SITE', `${cannot}: it is the only one`) : members
 }
 
 /** Returns the changes to make in one epoch. A forced removal does not come here. */
@@ -20,16 +44,39 @@ export function memberChangesOf(
     topology.waiting.find((node) => node.nodeId === nodeId)
   const joinOf = ({ replaces: _, ...joiner }: WaitingNode, leaver: string | undefined): MemberChange =>
     leaver === undefined ? { type: 'join', ...joiner } : { type: 'replace', leaver, isDown: !isAlive(leaver), joiner }
+  const joinsOf = (nodeIds: readonly string[]): readonly MemberChange[] =>
+    nodeIds.map(waitingNode).map((node) => {
+      if (node === undefined) return { type: 'join', ...own }
+      // The member to replace may have left while the node waited.
+      return joinOf(node, topology.members.find(({ nodeId }) => nodeId === node.replaces)?.nodeId)
+    })
+  const siteOf = (nodeId: string): string => (waitingNode(nodeId) ?? own).site ?? defaultSiteName
+  const isMember = topology.members.some(({ nodeId }) => nodeId === own.nodeId)
   switch (intent.type) {
     case 'join': {
       const { nodeIds = [own.nodeId] } = intent
       const unknown = nodeIds.find((nodeId) => nodeId !== own.nodeId && waitingNode(nodeId) === undefined)
       if (unknown !== undefined) return unknownJoiner(unknown)
-      return nodeIds.map(waitingNode).map((node) => {
-        if (node === undefined) return { type: 'join', ...own }
-        // The member to replace may have left while the node waited.
-        return joinOf(node, topology.members.find(({ nodeId }) => nodeId === node.replaces)?.nodeId)
-      })
+      const first = nodeIds.find((nodeId) => !(isMember && nodeId === own.nodeId) && !hasSite(topology, siteOf(nodeId)))
+      return first === undefined ? joinsOf(nodeIds) : newSite(first, siteOf(first))
+    }
+    case 'addSite': {
+      const { site } = intent
+      const candidates = new Set([...topology.waiting, ...(isMember ? [] : [own])].map(({ nodeId }) => nodeId))
+      const nodeIds = [...candidates].filter((nodeId) => siteOf(nodeId) === site)
+      if (nodeIds.length > 0) return joinsOf(nodeIds)
+      const advice = `Start its nodes with --site ${site} and --join`
+      return refusal('BAD_SITE', `Cannot add the site "${site}": none of its nodes waits to join. ${advice}`)
+    }
+    case 'removeSite': {
+      const { site } = intent
+      const members = membersToRemove(topology, site)
+      if (isRefusal(members)) return members
+      if (!members.some(({ nodeId }) => isAlive(nodeId))) {
+        const advice = 'If it is lost for good, add --force, which first says what is lost'
+        return refusal('FORCE_NEEDED', `Cannot let the site "${site}" hand over its data: it is unreachable. ${advice}`)
+      }
+      return placedMembers({ members }).map(({ nodeId }) => ({ type: 'leave', nodeId, isDown: !isAlive(nodeId) }))
     }
     case 'leave':
       // A node that is down hands over no data, so the other replicas must be complete.
@@ -54,6 +101,11 @@ export function memberChangesOf(
     case 'stay':
       return [intent]
   }
+}
+
+function newSite(nodeId: string, site: string): TopologyRefusal {
+  const advice = `Correct its --site, or add the whole site: sunwise cluster add --site ${site}`
+  return refusal('BAD_SITE', `Cannot add ${nodeId}: the cluster has no site "${site}". ${advice}`)
 }
 
 function unknownJoiner(nodeId: string): TopologyRefusal {

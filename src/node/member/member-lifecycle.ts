@@ -15,12 +15,14 @@ import { SunwiseError } from '../../base/errors.ts'
 import { isNodeId } from '../../cluster/names.ts'
 import type { TopologyChange } from '../../cluster/topology/proposals.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
+import { siteNamesOf } from '../../cluster/topology/sites.ts'
 import { memberNamed, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
-import { addWaiting, isWaiting, type JoinChange } from '../../cluster/topology/waiting-nodes.ts'
+import { addWaiting, dropWaiting, type JoinChange } from '../../cluster/topology/waiting-nodes.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { ClusterMember } from '../../replication/member.ts'
-import { waitsForCluster, waitsForResponse } from './bootstrap-messages.ts'
+import { waitsForCluster, waitsForResponse, waitsForSite } from './bootstrap-messages.ts'
+import { hasSite } from './member-change.ts'
 import { withNames } from './member-names.ts'
 import type { MemberStatus } from './shared-status.ts'
 
@@ -30,6 +32,8 @@ export type MemberSettings = {
   readonly join: readonly string[]
   /** The node's name. It can change at each start. Undefined keeps the current name. */
   readonly name?: string | undefined
+  /** The node's site. Undefined: not set. A joining node then gets the default site. */
+  readonly site?: string | undefined
   /** Replicas of a key are placed in different zones if there are enough. Empty if the operator set none. */
   readonly zone: string
   /**
@@ -45,10 +49,12 @@ export type MemberSettings = {
   readonly replaces?: string | undefined
 }
 
+/** This node as the topology should describe it. */
+export type OwnEntry = NewMember & Pick<TopologyMember, 'site' | 'zone' | 'weight'>
+
 export type MemberLifecycleOptions = {
   readonly wanted: MemberSettings
-  /** This node as the topology should describe it. */
-  readonly self: () => NewMember
+  readonly self: () => OwnEntry
   readonly clock: Clock
   /** Whether the node was a member before. If it no longer is, an operator removed it. */
   readonly wasMember: boolean
@@ -87,7 +93,7 @@ type OtherMember = { readonly nodeId: string; readonly problem: string; readonly
 
 export class MemberLifecycle {
   readonly #options: MemberLifecycleOptions
-  #status: MemberStatus = 'waiting'
+  status: MemberStatus = 'waiting'
   #wasMember: boolean
   /** The topology has listed this node as waiting. */
   #wasListed = false
@@ -118,10 +124,6 @@ export class MemberLifecycle {
     this.#nextReportMs = options.clock.monotonicMs() + firstReportMs
   }
 
-  get status(): MemberStatus {
-    return this.#status
-  }
-
   /** Stops making changes. */
   close(): void {
     this.#isClosed = true
@@ -131,7 +133,7 @@ export class MemberLifecycle {
   adopt(topology: Topology): void {
     // A process on a copy of the data directory may have changed the address.
     this.#isSettled = false
-    if (this.#status === 'member' && this.ownIn(topology) === undefined) this.#onRemoved()
+    if (this.status === 'member' && this.ownIn(topology) === undefined) this.#onRemoved()
   }
 
   /**
@@ -139,7 +141,7 @@ export class MemberLifecycle {
    * has admitted this node.
    */
   tick(member: ClusterMember | undefined, nowMs: number): void {
-    if (this.#status === 'member' && this.#isSettled) return
+    if (this.status === 'member' && this.#isSettled) return
     const { wanted, canFound, initCommand } = this.#options
     const { join } = wanted
     if (member === undefined) {
@@ -149,7 +151,7 @@ export class MemberLifecycle {
     if (topology === undefined) return
     const own = this.ownIn(topology)
     if (own !== undefined) return this.#enter(member, own, nowMs)
-    if (this.#status === 'removed') return this.#isEmpty ? undefined : this.#handOver(member, nowMs)
+    if (this.status === 'removed') return this.#isEmpty ? undefined : this.#handOver(member, nowMs)
     if (join.length === 0 || this.#wasMember) return this.#onRemoved()
     this.#join(member, topology, nowMs)
   }
@@ -171,11 +173,14 @@ export class MemberLifecycle {
     throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot start as a member: ${cause}. ${advice}`)
   }
 
-  /** Asks the cluster to add this node, or to list it as waiting. Retries until that succeeds. */
+  /**
+   * Asks the cluster to add this node, or to list it as waiting. Retries until that succeeds. A node
+   * of a new site always waits, so that a typing error does not create a site.
+   */
   #join(member: ClusterMember, topology: Topology, nowMs: number): void {
     const { logger, self, wanted } = this.#options
     const { join, isManualJoin = false, replaces } = wanted
-    const { nodeId } = self()
+    const { nodeId, site } = self()
     // A node may pass its own name even if no member has it. So the same command works for its
     // first start and for its replacement.
     const namesOther = replaces !== undefined && !isNodeId(replaces) && replaces !== wanted.name
@@ -183,18 +188,22 @@ export class MemberLifecycle {
       const message = `Cannot replace "${replaces}": the cluster has no member of this name. See "sunwise cluster members"`
       return this.#options.fail(new SunwiseError('BAD_CONFIG', message))
     }
-    if (isManualJoin && isWaiting(topology, nodeId)) {
-      this.waitsFor = `waiting for approval to join: run "sunwise cluster add ${wanted.name ?? nodeId}"`
+    const mustWait = (current: Topology): boolean => isManualJoin || !hasSite(current, site)
+    const listed = topology.waiting.find((node) => node.nodeId === nodeId)
+    // The operator has corrected --site. The node is listed again afterwards.
+    if (listed !== undefined && listed.site !== site)
+      return this.#change(member, (before) => dropWaiting(before, [nodeId]), nowMs)
+    if (listed !== undefined && mustWait(topology)) {
+      this.waitsFor = hasSite(topology, site)
+        ? `waiting for approval to join: run "sunwise cluster add ${wanted.name ?? nodeId}"`
+        : waitsForSite(site, siteNamesOf(topology))
       if (!this.#wasListed) logger.emit('node.waiting', { reason: this.waitsFor })
       this.#wasListed = true
       return
     }
-    if (this.#wasListed) {
-      this.#report(
-        nowMs,
-        'this node was removed while it waited; to join anyway, run "sunwise cluster add" at this node',
-      )
-      return
+    if (listed === undefined && this.#wasListed) {
+      const command = `sunwise cluster add${hasSite(topology, site) ? '' : ` --site ${site}`}`
+      return this.#report(nowMs, `this node was removed while it waited; to join anyway, run "${command}" at this node`)
     }
     const lost = this.#conflictingMember(topology)
     if (lost !== undefined) {
@@ -208,7 +217,7 @@ export class MemberLifecycle {
     const change = this.#joining(member, { ...self(), ...named, acceptor: member.topologyLog.acceptor })
     this.#change(
       member,
-      (before) => (isManualJoin ? addWaiting(before, change) : changeMembers(before, [change])),
+      (before) => (mustWait(before) ? addWaiting(before, change) : changeMembers(before, [change])),
       nowMs,
     )
   }
@@ -286,10 +295,10 @@ export class MemberLifecycle {
     // topology follows once they respond.
     if (hasMoved) void this.#changeAddress(member, own, nowMs)
     else if (name !== undefined && !this.#isSettled) this.#takeName(member, name, nowMs)
-    if (this.#status === 'member') return
+    if (this.status === 'member') return
     this.#admittedMs ??= nowMs
     const canServe =
-      this.#isCurrent(member) && quorumsMissing(member.topology!, (nodeId) => member.isAlive(nodeId)) === 0
+      this.#isCurrent(member) && quorumsMissing(member.topology!, (nodeId) => member.isAlive(nodeId), own.site) === 0
     if (!canServe && nowMs < this.#admittedMs + reachMs) return
     const { logger, recordMember } = this.#options
     this.#warnOfPlacement(own)
@@ -365,11 +374,13 @@ export class MemberLifecycle {
   }
 
   /**
-   * Logs how to change the zone or weight if the flags differ from the topology. The flags alone
+   * Logs how to change the site, zone or weight if the flags differ from the topology. The flags alone
    * change nothing, since otherwise a restart could move data.
    */
-  #warnOfPlacement({ nodeId, name, zone, weight }: TopologyMember): void {
+  #warnOfPlacement({ nodeId, name, site, zone, weight }: TopologyMember): void {
     const { wanted, logger } = this.#options
+    if (wanted.site !== undefined && wanted.site !== site)
+      logger.emit('node.siteIgnored', { member: name ?? nodeId, site, wanted: wanted.site })
     const flags: string[] = []
     if (wanted.zone !== '' && wanted.zone !== zone) flags.push(`--zone ${wanted.zone}`)
     if (wanted.weight !== undefined && wanted.weight !== weight) flags.push(`--weight ${wanted.weight}`)
@@ -402,7 +413,7 @@ export class MemberLifecycle {
   }
 
   #setStatus(memberStatus: MemberStatus): void {
-    this.#status = memberStatus
+    this.status = memberStatus
     this.#options.changed(memberStatus)
   }
 

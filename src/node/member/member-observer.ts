@@ -1,7 +1,7 @@
 /** Finds the problems of a member and of its cluster, and collects the reports for the status. */
 import { SunwiseError } from '../../base/errors.ts'
 import type { RedisAddress } from '../../cluster/admin-requests.ts'
-import { compareNames } from '../../cluster/names.ts'
+import { compareNames, defaultSiteName } from '../../cluster/names.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { Clock } from '../../env.ts'
@@ -15,7 +15,7 @@ import type { MemberSettings } from './member-lifecycle.ts'
 import type { MemberStatus } from './shared-status.ts'
 
 export type MemberObserverOptions = {
-  readonly wanted: Pick<MemberSettings, 'name'>
+  readonly wanted: Pick<MemberSettings, 'name' | 'site'>
   readonly nodeId: string
   readonly clock: Clock
   readonly address: () => string | undefined
@@ -58,6 +58,10 @@ export class MemberObserver implements MemberView {
     return this.#own?.name ?? this.#options.wanted.name ?? this.#options.nodeId
   }
 
+  get site(): string {
+    return this.#own?.site ?? this.#options.wanted.site ?? defaultSiteName
+  }
+
   get address(): string | undefined {
     return this.#options.address()
   }
@@ -85,9 +89,13 @@ export class MemberObserver implements MemberView {
     const member = this.#options.member()
     if (member === undefined) return undefined
     const { members, partitions } = member.topology!
-    const nodes = members.map(({ nodeId }) => {
-      if (nodeId === this.#options.nodeId) return { nodeId, report: own }
-      return { nodeId, report: member.isAlive(nodeId) ? (this.#currentReportOf(nodeId) ?? unimpaired) : undefined }
+    const nodes = members.map(({ nodeId, site }) => {
+      if (nodeId === this.#options.nodeId) return { nodeId, site, report: own }
+      return {
+        nodeId,
+        site,
+        report: member.isAlive(nodeId) ? (this.#currentReportOf(nodeId) ?? unimpaired) : undefined,
+      }
     })
     return { partitions, nodes }
   }
@@ -148,15 +156,16 @@ export class MemberObserver implements MemberView {
     )
     this.#shown = { atMs, findings }
     const held = partitionCountsOf(topology)
-    const nodes = members.map(({ nodeId, name = nodeId, state, address, zone }) => {
+    const nodes = members.map(({ nodeId, name = nodeId, state, address, site, zone }) => {
       const [report, lastReport] = [reports.get(nodeId), this.#lastReports.get(nodeId)]
-      return { name, nodeId, state, address, zone, partitions: held.get(nodeId) ?? 0, report, lastReport }
+      return { name, nodeId, state, address, site, zone, partitions: held.get(nodeId) ?? 0, report, lastReport }
     })
     const moving = partitions.filter(({ old, new: added }) => added !== old)
     return {
       node: this.name,
       epoch,
       replicationFactor: topology.replicationFactor,
+      home: topology.home,
       partitions,
       nodes: members.some(({ nodeId }) => nodeId === this.#options.nodeId) ? nodes : [...nodes, ...alone().nodes],
       findings,
@@ -168,6 +177,13 @@ export class MemberObserver implements MemberView {
   /** Returns where Redis clients reach another member, if that is known. */
   redisAddressOf(nodeId: string): RedisAddress | undefined {
     return this.#currentReportOf(nodeId)?.redis
+  }
+
+  /** Returns how far the other sites were behind a site, in the last reports of its nodes. */
+  lastLagBehind(site: string): number | undefined {
+    const members = this.#options.member()?.topology?.members.filter((member) => member.site === site) ?? []
+    const lags = members.flatMap(({ nodeId }) => this.#lastReports.get(nodeId)?.lags ?? [])
+    return lags.length === 0 ? undefined : Math.max(...lags.map(({ lagMs }) => lagMs))
   }
 
   #currentReportOf(nodeId: string): NodeReport | undefined {
@@ -188,14 +204,17 @@ export class MemberObserver implements MemberView {
     topology: Topology = member.topology!,
   ): Finding[] {
     const down = downFindings(topology, isUp)
-    const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp)
+    const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp, this.site)
+    const names = topology.members.flatMap(({ nodeId, name = nodeId, site }) =>
+      site === this.site && !isUp(nodeId) ? name : [],
+    )
     const keys =
       missing === topology.partitions.length ? 'all keys' : `${missing} of ${topology.partitions.length} partitions`
     const barred = member.barredVoters
     const findings: readonly (Finding | false)[] = [
       missing > 0 && {
         kind: 'noQuorum',
-        detail: `${this.name} cannot reach ${listOf(down.map(({ node }) => node).sort(compareNames))}, so reads and writes at a quorum fail for ${keys}`,
+        detail: `${this.name} cannot reach ${listOf(names.sort(compareNames))}, so a quorum is missing for ${keys}`,
       },
       barred !== undefined && { kind: 'barred', detail: barred.why },
       ...down,
@@ -204,12 +223,22 @@ export class MemberObserver implements MemberView {
   }
 }
 
-/** Returns a finding for each member that is down. Its detail says whether another node replaces it. */
-export function downFindings({ members }: Topology, isUp: (nodeId: string) => boolean): (Finding & { node: string })[] {
+/**
+ * Returns a finding for each member that is down. Its detail says whether another node replaces it.
+ * A site whose members are all down gets one finding instead.
+ */
+export function downFindings({ members }: Topology, isUp: (nodeId: string) => boolean): Finding[] {
   const replaced = new Set(members.map(({ replaces }) => replaces))
-  return members.flatMap(({ nodeId, name = nodeId }) =>
-    isUp(nodeId) ? [] : { kind: 'down', node: name, detail: replaced.has(nodeId) ? 'replaced' : '' },
-  )
+  const sites = Map.groupBy(members, ({ site }) => site)
+  return [...sites].flatMap(([site, inSite]): Finding[] => {
+    const down = inSite.filter(({ nodeId }) => !isUp(nodeId))
+    if (sites.size > 1 && down.length === inSite.length) return [{ kind: 'siteDown', site }]
+    return down.map(({ nodeId, name = nodeId }) => ({
+      kind: 'down',
+      node: name,
+      detail: replaced.has(nodeId) ? 'replaced' : '',
+    }))
+  })
 }
 
 /** Rejects if the node stops meanwhile, because its requests then never time out. */

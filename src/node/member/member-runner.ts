@@ -19,9 +19,11 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { assert } from '../../base/assert.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
 import { type ClusterIdentity, MemberAdmission } from '../../cluster/membership/admission.ts'
+import { defaultSiteName } from '../../cluster/names.ts'
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import { type Metadata, type MetadataChange, memberLabel, type Topology } from '../../cluster/topology/topology.ts'
@@ -34,10 +36,12 @@ import { nativeCrc32 } from '../../os/native-codecs.ts'
 import { HostRandom } from '../../os/random.ts'
 import { idleTickMs, Ticker } from '../../os/ticker.ts'
 import { ClusterMember, type ClusterMemberOptions } from '../../replication/member.ts'
+import { isPartitionMessage } from '../../replication/replica/partition-messages.ts'
 import {
   admissionMessage,
   admissionOf,
   Channel,
+  dataBodyStart,
   type Peer,
   type Respond,
 } from '../../replication/replica/peer-network.ts'
@@ -57,7 +61,7 @@ import { waitsForCluster } from './bootstrap-messages.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
 import { EpochGate } from './epoch-gate.ts'
-import { MemberLifecycle, type MemberSettings } from './member-lifecycle.ts'
+import { MemberLifecycle, type MemberSettings, type OwnEntry } from './member-lifecycle.ts'
 import { errorWithNames } from './member-names.ts'
 import { MemberObserver } from './member-observer.ts'
 import { type MemberStatus, SharedStatus } from './shared-status.ts'
@@ -194,7 +198,7 @@ export class MemberRunner {
         'Cannot join a cluster: this node already has data. Join with an empty directory, or start without --join'
       throw new SunwiseError('DIRECTORY_UNUSABLE', message)
     }
-    if (stored === undefined && join.length === 0 && node.isJoining) {
+    if (stored === undefined && join.length === 0 && node.record.isJoining) {
       const message = 'The node has not finished joining its cluster: start it with --join, or with another directory'
       throw new SunwiseError('DIRECTORY_UNUSABLE', message)
     }
@@ -232,7 +236,7 @@ export class MemberRunner {
     this.#options = options
     const { node } = options
     // Read now, so that a damaged catalog makes the start fail.
-    const { wasMember } = node
+    const { wasMember } = node.record
     this.#sharedStatus = new SharedStatus(node.statusMemory)
     this.joined = new Promise((resolve, reject) => {
       this.#joined = resolve
@@ -263,6 +267,10 @@ export class MemberRunner {
       check: (users, requester) => node.metadata.check(users, requester),
       protocolWith: (address) => this.#peers?.protocolWith(address),
       redisAddressOf: (other) => (other === nodeId ? node.status.redisAddress : observer.redisAddressOf(other)),
+      lastContactWith: (site) => ({
+        sinceMs: node.status.findings.find((each) => each.kind === 'siteDown' && each.site === site)?.sinceMs,
+        lagMs: observer.lastLagBehind(site),
+      }),
       self: () => this.#self(),
     })
     this.#loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
@@ -278,10 +286,10 @@ export class MemberRunner {
       self: () => this.#self(),
       clock,
       wasMember,
-      recordMember: () => node.recordMember(),
+      recordMember: () => node.record.putMember(),
       hasDuplicateAt: (address) => this.#peers!.hasDuplicateAt(address),
       initCommand: options.initCommand,
-      canFound: () => !node.isJoining && this.#reachesSeed,
+      canFound: () => !node.record.isJoining && this.#reachesSeed,
       changed: (memberStatus) => {
         this.#sharedStatus.memberStatus = memberStatus
         // Requests are refused until all threads use the cluster's users.
@@ -461,7 +469,7 @@ export class MemberRunner {
     const identity = identityOf(node)
     const admission = this.#member === undefined ? this.#admission : undefined
     // A node that stopped while joining a cluster already has that cluster's identity.
-    if (admission === undefined || node.isJoining) {
+    if (admission === undefined || node.record.isJoining) {
       const why = `this node is in cluster ${identity.clusterId} already`
       throw new SunwiseError('CONFLICT', `Cannot found a cluster: ${why}`)
     }
@@ -491,11 +499,12 @@ export class MemberRunner {
   }
 
   #requestAdmission(admitted: ConstructorParameters<typeof MemberAdmission>[0]['admitted']): MemberAdmission {
-    const { node, name, zone, weight = 1, isManualJoin = false } = this.#options
+    const { node, name, isManualJoin = false } = this.#options
+    const { weight, site, zone } = this.#self()
     return new MemberAdmission({
       clusterId: node.identity.clusterId,
       // With a manual join, the node waits until an operator adds it.
-      placement: isManualJoin ? undefined : { weight, zone, ...(name === undefined ? {} : { name }) },
+      placement: isManualJoin ? undefined : { weight, site, zone, ...(name === undefined ? {} : { name }) },
       seeds: this.#seeds,
       random: new HostRandom(),
       send: (address, bytes) => this.#peers?.send(address, admissionMessage(bytes), 'bulk'),
@@ -606,7 +615,9 @@ export class MemberRunner {
       this.#appliedUsersVersion = metadata.usersVersion
     }
     this.#metadataAdopted.then(onAdopted, () => {})
-    const warning = unevennessWarning(topology.members.length, topology.replicationFactor)
+    const site = this.#lifecycle.ownIn(topology)?.site
+    const inSite = topology.members.filter((member) => member.site === site)
+    const warning = site === undefined ? undefined : unevennessWarning(inSite.length, topology.replicationFactor)
     if (warning !== undefined && warning !== this.#unevenness) logger.emit('cluster.uneven', { reason: warning })
     this.#unevenness = warning
   }
@@ -655,7 +666,7 @@ export class MemberRunner {
       member,
       clock: this.#runtime.clock,
       appliedEpoch: () => {
-        if (node.hasApplicationMetadata) this.#appliedEpoch = this.#workersEpoch
+        if (node.workers.hasApplicationMetadata) this.#appliedEpoch = this.#workersEpoch
         return this.#appliedEpoch
       },
       usersVersion: () => this.#appliedUsersVersion,
@@ -665,9 +676,9 @@ export class MemberRunner {
   }
 
   /** Returns this node's entry for the topology. */
-  #self(): NewMember {
-    const { node, zone, weight = 1 } = this.#options
-    return { nodeId: node.identity.nodeId, address: this.#peers!.address, zone, weight }
+  #self(): OwnEntry {
+    const { node, site = defaultSiteName, zone, weight = 1 } = this.#options
+    return { nodeId: node.identity.nodeId, address: this.#peers!.address, site, zone, weight }
   }
 
   #fail(error: unknown): void {
@@ -708,7 +719,10 @@ export class MemberRunner {
 
   // Incoming messages.
 
-  #receivePeer(from: Peer, bytes: Uint8Array, respond: Respond | undefined): void {
+  #receivePeer(from: Peer, borrowed: Uint8Array, respond: Respond | undefined): void {
+    // A decoded message keeps views of its bytes. The member copies a batch into pooled memory.
+    const isBatch = borrowed[0] === Channel.data && !isPartitionMessage(borrowed[dataBodyStart])
+    const bytes = isBatch ? borrowed : pooledCopyOf(borrowed)
     if (bytes[0] === Channel.broadcast)
       return this.#hasClusterUsers ? this.#runtime.broadcasts.receivePeer(from.address, bytes) : undefined
     if (bytes[0] === Channel.epochs)

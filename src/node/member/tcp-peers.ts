@@ -4,7 +4,7 @@ import type { CertificateFiles } from '../../config.ts'
 import { HostClock } from '../../os/clock.ts'
 import { HostRandom } from '../../os/random.ts'
 import { findAdvertisedAddress } from '../../transport/advertised-address.ts'
-import type { PeerAddress } from '../../transport/peer-address.ts'
+import type { Address } from '../../transport/peer-address.ts'
 import { PeerTransport } from '../../transport/peer-transport.ts'
 import type { OpenPeers } from './member-runner.ts'
 
@@ -13,7 +13,7 @@ export type TcpPeersOptions = {
    * Listening address. If undefined, advertised-address.ts determines it from `listed`, which is
    * then required.
    */
-  readonly listen: PeerAddress | undefined
+  readonly listen: Address | undefined
   /** Address where other nodes reach this one. Empty if it is the listening address. */
   readonly advertise?: string
   /** Addresses of the cluster's nodes, possibly including this one. */

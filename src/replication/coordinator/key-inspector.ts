@@ -56,7 +56,9 @@ export class KeyInspector {
     if (this.#pending >= inspectionsMax)
       return done(new SunwiseError('OVERLOADED', 'Too many keys are inspected at once; try again'), undefined)
     const partition = partitionOfKey(key)
-    const nodes = [...new Set([routing.readersOf(partition), ...routing.writersOf(partition)].flat())]
+    const nodes = [
+      ...new Set([routing.readersOf(partition, 'everySite'), ...routing.writersOf(partition, 'everySite')].flat()),
+    ]
     const results: InspectedReplica[] = []
     this.#pending++
     const responded = (result: InspectedReplica): void => {

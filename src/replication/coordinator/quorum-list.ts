@@ -11,7 +11,7 @@
  * reads (reads.ts). Slow nodes are queried last for the rest of the list. An error concerns
  * only the first partition of a request. The others are read from other replicas, or in the next
  * round. A node that cannot be reached is not queried. If a partition has no quorum without a
- * suspected node, the list waits briefly for it, as a read does.
+ * suspected node, the list waits briefly for it. At `prefer-quorum` it degrades. Both work as in a read.
  *
  * Dead keys are included because another replica may not know of the delete. Lists repair nothing:
  * reads and exchanges do. So a list shows the merged state of R replicas, like a read. But
@@ -34,6 +34,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
+import { scopeOfLevel } from '../../cluster/topology/replica-sets.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { endOfPrefix, greaterKey, type ListBounds, lesserKey, successorOf } from '../../shard/key-range.ts'
@@ -43,11 +44,20 @@ import { join, liveVersions, type VersionSet } from '../../versions/version-set.
 import { badCursor, isRangeList } from '../checks.ts'
 import { CursorCodec, type CursorScope } from '../cursor.ts'
 import type { Found, FoundPage } from '../found.ts'
-import { acksNeeded, isTransientForRead, retryDelayMs, suspectWaitMs } from '../quorum.ts'
+import {
+  acksNeeded,
+  degradedGroup,
+  isStarting,
+  isTransientForRead,
+  levelCodeOf,
+  retryDelayMs,
+  suspectWaitMs,
+} from '../quorum.ts'
 import type { StoredPage } from '../replica/local-shards.ts'
 import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import type { Replicas } from '../replica/replicas.ts'
-import type { Routing } from '../replica/routing.ts'
+import { maskOf, nodesIn } from '../replica/routes.ts'
+import type { Routing, ScopeKind } from '../replica/routing.ts'
 import type { Callback, ListRequestOptions, QuorumLevel, Receipt, ReceiptNode, ResolvedBucket } from '../requests.ts'
 
 export type QuorumListOptions = {
@@ -61,11 +71,15 @@ export type QuorumListOptions = {
   readonly listsMax?: number
 }
 
+/** Replicas of which `needed` must respond. */
+type ReadGroup = { readonly nodes: readonly string[]; readonly needed: number }
+
 /** A partition of a round. */
 type PartitionRead = {
   readonly partition: number
-  /** The quorum, replica count and epoch, from the topology at the beginning of the round. */
-  readonly needed: number
+  /** The quorums, replica count and epoch, from the topology at the beginning of the round. */
+  readonly groups: readonly ReadGroup[]
+  readonly isDegraded: boolean
   readonly replicas: number
   readonly epoch: number
   /** Replicas that were not queried yet, preferred first. */
@@ -98,6 +112,9 @@ type List = {
   /** See `ListRequestOptions`. */
   readonly wholePartitions: boolean
   readonly level: QuorumLevel
+  readonly replicaScope: ScopeKind
+  /** The replica that last refused because it resyncs, and its partition. */
+  resyncing: { readonly partition: number; readonly node: string } | undefined
   readonly deadlineMs: number
   /** After this time, the page ends with the keys that it has. */
   readonly softDeadlineMs: number
@@ -175,7 +192,7 @@ export class QuorumList {
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, end?: number): void {
     const { limit, timeoutMs = Limits.timeoutMsDefault } = options
     const prefix = copyOf(options.prefix ?? noBytes)
-    const level = options.r ?? bucket.r
+    const { level, replicaScope } = quorumOf(bucket, options.r ?? bucket.r)
     const problem = this.#overloadError()
     if (problem !== undefined) return done(problem, undefined)
     const scope = { bucketId: bucket.id, prefix, bounds: boundsOf(prefix, options), values: options.values }
@@ -204,6 +221,8 @@ export class QuorumList {
       withValues: options.values,
       wholePartitions: options.wholePartitions === true,
       level,
+      replicaScope,
+      resyncing: undefined,
       deadlineMs: nowMs + timeoutMs,
       softDeadlineMs: nowMs + timeoutMs / 2,
       suspectsUntilMs: nowMs + Math.min(suspectWaitMs, timeoutMs / 2),
@@ -248,7 +267,7 @@ export class QuorumList {
     list.hedgeAtMs = this.#options.clock.monotonicMs() + this.#latency.hedgeMs
     for (let next = partition; next < Math.min(partition + window, endPartition); next++) {
       const read = this.#readOf(list, next)
-      if (read.others.length >= read.needed) list.round.push(read)
+      if (shortGroupOf(read, read.others) === undefined) list.round.push(read)
       else if (next === partition) return this.#lacksReplicas(list, read)
       else break
     }
@@ -259,10 +278,40 @@ export class QuorumList {
   #lacksReplicas(list: List, read: PartitionRead): void {
     const { clock, routing } = this.#options
     const suspects = read.unreachable.filter((node) => routing().isSuspect(node))
-    const mayWait = read.others.length + suspects.length >= read.needed && clock.monotonicMs() < list.suspectsUntilMs
-    if (!mayWait) return this.#fail(list, notMet(read, read.others.length))
+    const mayWait =
+      shortGroupOf(read, read.others, suspects) === undefined && clock.monotonicMs() < list.suspectsUntilMs
+    if (!mayWait && !this.#mayDegrade(list, read)) return this.#fail(list, this.#notMet(read, read.others))
     list.round = [read]
     this.#repeatRound(list)
+  }
+
+  /** Whether a partition can be read once the replicas that cannot be reached are gone. */
+  #mayDegrade({ level }: List, { groups }: PartitionRead): boolean {
+    const { nodes, needed } = groups[0]!
+    const alive = nodes.filter((node) => this.#options.routing().isAlive(node)).length
+    return level === 'prefer-quorum' && alive > 0 && alive < needed
+  }
+
+  #notMet(read: PartitionRead, able: readonly string[]): SunwiseError {
+    const routing = this.#options.routing()
+    const { partition } = read
+    const { nodes, needed } = shortGroupOf(read, able) ?? read.groups[0]!
+    const [acks, replicas] = [countIn(nodes, able), nodes.length]
+    const [site, ...others] = new Set(nodes.map((node) => routing.siteOf(node)))
+    const isFar = others.length === 0 && site !== routing.siteOf(this.#options.self)
+    const available = `${acks} of ${replicas} replicas${isFar ? ` in the site "${site}"` : ''} available`
+    const extra = { needed, acks, replicas, partition, ...(isFar && { site }) }
+    const message = `Cannot list partition ${partition}: ${available}, ${needed} required`
+    return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra })
+  }
+
+  /** Returns the replicas of a partition that its level counts. */
+  #countedOf({ level, resyncing }: List, partition: number, readers: readonly string[]): readonly string[] {
+    const routing = this.#options.routing()
+    const gone = level === 'prefer-quorum' ? readers.filter((node) => routing.isGone(node)) : noNodes
+    if (gone.length === 0) return readers
+    const refused = readers.filter((node) => resyncing?.partition === partition && resyncing.node === node)
+    return nodesIn(readers, degradedGroup(maskOf(readers, readers), maskOf(readers, gone), maskOf(readers, refused)))
   }
 
   #repeatRound(list: List): void {
@@ -271,27 +320,31 @@ export class QuorumList {
     list.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
   }
 
-  #readOf({ level, slow }: List, partition: number): PartitionRead {
+  #readOf(list: List, partition: number): PartitionRead {
+    const { level, replicaScope, slow } = list
     const { self } = this.#options
     const routing = this.#options.routing()
-    const readers = routing.readersOf(partition)
+    const readers = routing.readersOf(partition, replicaScope)
+    const counted = this.#countedOf(list, partition, readers)
     const others: string[] = []
     let unreachable = noNodes
     // Querying this node's own replica is cheapest.
     const rankOf = (node: string): number => (slow.has(node) || routing.isStalled(node) ? 2 : node === self ? 0 : 1)
     // An insertion sort, because this runs for every partition and `sort` allocates.
-    for (const node of readers) {
+    for (const node of counted) {
       if (routing.isAlive(node)) {
         let place = others.length
         for (; place > 0 && rankOf(others[place - 1]!) > rankOf(node); place--) others[place] = others[place - 1]!
         others[place] = node
       } else unreachable = [...unreachable, node]
     }
-    const needed = acksNeeded(level, readers.length)
+    const groups =
+      replicaScope === 'everySite' ? [...Map.groupBy(counted, (node) => routing.siteOf(node)).values()] : [counted]
     const { epoch } = routing
     return {
       partition,
-      needed,
+      groups: groups.map((nodes) => ({ nodes, needed: acksNeeded(level, nodes.length) })),
+      isDegraded: counted.length < readers.length,
       replicas: readers.length,
       epoch,
       others,
@@ -306,10 +359,7 @@ export class QuorumList {
   #query(list: List, reads: readonly PartitionRead[]): void {
     const byNode = new Map<string, PartitionRead[]>()
     for (const read of reads) {
-      const { needed, pages, waiting, others } = read
-      for (let left = Math.max(1, needed - pages.length - waiting.length); left > 0 && others.length > 0; left--) {
-        const node = others.shift()!
-        waiting.push(node)
+      for (let node = takeNext(read, true); node !== undefined; node = takeNext(read, false)) {
         const requested = byNode.get(node)
         if (requested === undefined) byNode.set(node, [read])
         else requested.push(read)
@@ -353,7 +403,10 @@ export class QuorumList {
     const { list, node, reads, range, sentMs } = query
     for (const { waiting } of reads) remove(waiting, node)
     const pages = response instanceof SunwiseError ? response : (readPages(range, response) ?? unreadable(node))
-    if (pages instanceof SunwiseError) return this.#queryOthers(list, reads, pages)
+    if (pages instanceof SunwiseError) {
+      if (pages.code === 'RESYNCING') list.resyncing = { partition: reads[0]!.partition, node }
+      return this.#queryOthers(list, reads, pages)
+    }
     if (node !== this.#options.self) this.#latency.record(this.#options.clock.monotonicMs() - sentMs)
     // A node that responds is no longer slow. Otherwise a node that was late once would rank as low
     // as a node that never responds.
@@ -370,8 +423,8 @@ export class QuorumList {
 
   /** Queries other replicas, because a node failed. */
   #queryOthers(list: List, reads: readonly PartitionRead[], failure: SunwiseError): void {
-    const lacking = reads.filter((read) => isInRound(list, read) && !isEnough(read, read.waiting.length))
-    const stuck = lacking.find(({ others }) => others.length === 0)
+    const lacking = reads.filter((read) => isInRound(list, read) && !isEnough(read, read.waiting))
+    const stuck = lacking.find((read) => !isEnough(read, [...read.waiting, ...read.others]))
     if (stuck !== undefined && stuck.partition === list.partition) return this.#failRound(list, stuck, failure)
     endBefore(list, stuck?.partition)
     this.#query(
@@ -387,16 +440,22 @@ export class QuorumList {
    */
   #failRound(list: List, read: PartitionRead, failure: SunwiseError): void {
     // A node that timed out may still be alive, so ask it again over a new connection.
-    if (isTransientForRead(failure) || failure.code === 'TIMEOUT') return this.#repeatRound(list)
+    const isTemporary = isTransientForRead(failure) || isStarting(levelCodeOf(list.level), failure)
+    if (isTemporary || failure.code === 'TIMEOUT' || this.#mayDegrade(list, read)) return this.#repeatRound(list)
     const isNotMet = failure.code === 'QUORUM_NOT_MET'
-    this.#fail(list, isNotMet ? notMet(read, read.pages.length) : ofPartition(read.partition, failure))
+    this.#fail(list, isNotMet ? this.#notMet(read, read.nodes) : ofPartition(read.partition, failure))
   }
 
   #hedge(list: List, nowMs: number): void {
     list.hedgeAtMs = nowMs + this.#latency.hedgeMs
     for (const query of list.queries) list.slow.add(query.node)
     const lacking = list.round.filter((read) => !isEnough(read))
-    for (const read of lacking) admitReturned(read, this.#options.routing())
+    const routing = this.#options.routing()
+    // A request to a node that is gone may be lost, so it must be sent again if the node returns.
+    const isStuck = (read: PartitionRead): boolean =>
+      this.#mayDegrade(list, read) || read.waiting.some((node) => routing.isGone(node))
+    if (list.level === 'prefer-quorum' && lacking.some(isStuck)) return this.#repeatRound(list)
+    for (const read of lacking) admitReturned(read, routing)
     this.#query(list, lacking)
   }
 
@@ -492,7 +551,8 @@ export class QuorumList {
 
   #expire(list: List): void {
     const silent = list.round.filter((read) => !isEnough(read))
-    const { partition, waiting, pages, needed } = silent[0]!
+    const { partition, waiting, pages, groups } = silent[0]!
+    const needed = groups.reduce((sum, group) => sum + group.needed, 0)
     const others = silent.length === 1 ? '' : ` (${silent.length - 1} more partitions are affected)`
     const who = waiting.length === 0 ? '' : `: no response from ${waiting.join(', ')}`
     const message =
@@ -545,9 +605,39 @@ function nextWindow({ round, window, keys, limit }: List, added: number): number
   return Math.max(firstWindow, Math.min(most, enough))
 }
 
-/** Returns whether enough replicas responded, counting `more` responses that are still expected. */
-function isEnough({ pages, needed }: PartitionRead, more = 0): boolean {
-  return pages.length + more >= needed
+/** Returns how a list counts replicas. In a strong bucket, a majority is that of its leaders, and never degrades. */
+function quorumOf({ consistency }: ResolvedBucket, level: QuorumLevel): Pick<List, 'level' | 'replicaScope'> {
+  const isStrong = consistency === 'strong' && level !== 'one' && level !== 1 && level !== 'all'
+  if (isStrong) return { level: typeof level === 'number' ? level : 'quorum', replicaScope: 'strong' }
+  return { level, replicaScope: scopeOfLevel(level, '').kind }
+}
+
+function countIn(nodes: readonly string[], some: readonly string[]): number {
+  let count = 0
+  for (const node of some) if (nodes.includes(node)) count++
+  return count
+}
+
+/** Returns the first group in which the replicas of two lists together are too few. */
+function shortGroupOf({ groups }: PartitionRead, some: readonly string[], more = noNodes): ReadGroup | undefined {
+  for (const group of groups) if (countIn(group.nodes, some) + countIn(group.nodes, more) < group.needed) return group
+  return undefined
+}
+
+/** Returns whether enough replicas responded, counting those of `more` too. */
+function isEnough(read: PartitionRead, more = noNodes): boolean {
+  return shortGroupOf(read, read.nodes, more) === undefined
+}
+
+/** Returns the next replica to query, which then counts as waiting. `mayHedge`: also if enough are waiting. */
+function takeNext(read: PartitionRead, mayHedge: boolean): string | undefined {
+  const { others, waiting } = read
+  const group = shortGroupOf(read, read.nodes, waiting) ?? (mayHedge ? shortGroupOf(read, read.nodes) : undefined)
+  const node = group && others.find((other) => group.nodes.includes(other))
+  if (node === undefined) return undefined
+  remove(others, node)
+  waiting.push(node)
+  return node
 }
 
 /** Returns whether the page takes all keys returned for a partition, even beyond its limit. */
@@ -569,8 +659,8 @@ function isPageFull({ keys, limit, bytes }: List): boolean {
   return keys.length >= limit || bytes >= Limits.listResponseBytesMax
 }
 
-function addsNothing({ pages }: PartitionRead, receipt: Receipt | undefined): boolean {
-  if (receipt === undefined || pages.length < receipt.acks) return false
+function addsNothing({ pages, isDegraded }: PartitionRead, receipt: Receipt | undefined): boolean {
+  if (receipt === undefined || pages.length < receipt.acks || (isDegraded && !receipt.degraded)) return false
   return pages.every(
     (page) => page.entries.length === 0 && page.end === undefined && (page.isDurable || !receipt.durable),
   )
@@ -582,24 +672,20 @@ function remove(nodes: string[], node: string): void {
   nodes.pop()
 }
 
-function receiptOf({ nodes: names, pages, replicas, epoch }: PartitionRead): Receipt {
+function receiptOf({ nodes: names, pages, replicas, epoch, isDegraded }: PartitionRead): Receipt {
   const nodes = names.map(
     (node, index): ReceiptNode => ({ node, isFallback: false, isDurable: pages[index]!.isDurable }),
   )
   const durable = nodes.every(({ isDurable }) => isDurable)
-  return { acks: nodes.length, replicas, sloppy: false, durable, epoch, nodes, repaired: 0 }
+  return { acks: nodes.length, replicas, degraded: isDegraded, durable, epoch, nodes, repaired: 0 }
 }
 
-/** Returns the receipt with fewer acks. It is durable only if both are. */
+/** Returns the receipt with fewer acks. It is durable only if both are, and degraded if either is. */
 export function leastReceipt(a: Receipt, b: Receipt): Receipt {
   const least = b.acks < a.acks ? b : a
   const durable = a.durable && b.durable
-  return least.durable === durable ? least : { ...least, durable }
-}
-
-function notMet({ partition, needed, replicas }: PartitionRead, acks: number): SunwiseError {
-  const message = `Cannot list partition ${partition}: ${acks} of ${replicas} replicas available, ${needed} required`
-  return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra: { needed, acks, replicas, partition } })
+  const degraded = a.degraded || b.degraded
+  return least.durable === durable && least.degraded === degraded ? least : { ...least, durable, degraded }
 }
 
 function ofPartition(partition: number, { code, message }: SunwiseError): SunwiseError {

@@ -7,6 +7,9 @@
  * 2013). If replicas refuse because they are at another epoch or lost data, the read is repeated until
  * its deadline.
  *
+ * At `prefer-quorum`, a read that lacks a majority waits until the silent replicas respond or are gone.
+ * Then it reads those that are left.
+ *
  * **Records that differ** are merged. Stale replicas get the merged record before the client does, so
  * no later read returns older data. A replica that lacks only a part of the vector is stale, too. If
  * the record is too large for a replica, the read still succeeds: only a client that sees all siblings
@@ -42,16 +45,20 @@ import {
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import {
   acksOfLevel,
+  allLevel,
   countOf,
+  isStarting,
   isTransientForRead,
   lacksCapacity,
-  quorumNotMet,
+  mayDegrade,
+  preferQuorumLevel,
   retryDelayMs,
+  shortGroups,
   suspectWaitMs,
   verdict,
   withOutcome,
 } from '../quorum.ts'
-import { maskOf, nodesIn, type PartitionRoute } from '../replica/routes.ts'
+import { maskOf, nodesIn, type PartitionRoute, scopeOfLevelCode } from '../replica/routes.ts'
 import { toStrongGet } from '../strong/strong-get.ts'
 import { epochOf } from '../strong/term.ts'
 
@@ -86,9 +93,12 @@ class Read extends Operation {
   /** When to hedge, or to end the waiting. */
   #wakeAtMs = 0
   #failure: SunwiseError | undefined = undefined
-  // Masks of positions. The replicas of `#group` are read, and `#needed` of them must respond.
-  #group = 0
-  #needed = 0
+  /** The responses must meet `#level` in each of these groups. A prepare has its only one in `#prepared`. */
+  #groups: readonly number[] = []
+  readonly #prepared = [0]
+  #level = 0
+  // Masks of positions.
+  #resyncing = 0
   #asked = 0
   #waiting = 0
   #responded = 0
@@ -121,6 +131,7 @@ class Read extends Operation {
     this.#deadlineMs = this.entry.deadlineMs(nowMs)
     this.#suspectsUntilMs = this.purpose === 'client' && this.without === noNodes ? nowMs + suspectWaitMs : 0
     this.#failure = undefined
+    this.#resyncing = 0
     this.#start(nowMs, true)
   }
 
@@ -134,19 +145,52 @@ class Read extends Operation {
     return this.entry.has(EntryFlag.inTerm) && this.purpose === 'client'
   }
 
+  get #currentRoute(): PartitionRoute {
+    const { entry } = this
+    return this.#parts.routes.of(
+      entry.partition,
+      entry.has(EntryFlag.inTerm) ? 'strong' : scopeOfLevelCode(entry.level),
+    )
+  }
+
+  /** Returns the replicas of the groups in which those of `mask` are too few. */
+  #shortOf(mask: number): number {
+    return shortGroups(this.#groups, this.#level, mask)
+  }
+
+  /** The number of responses that the read needs. */
+  get #needed(): number {
+    return this.#groups.reduce((sum, group) => sum + acksOfLevel(this.#level, countOf(group)), 0)
+  }
+
+  #notMet(acks: number): SunwiseError {
+    return this.#parts.routes.notMet(this.#route.nodes, this.#groups, this.#level, acks, 'none')
+  }
+
+  /** Whether the read will succeed once the replicas that cannot be reached are gone. */
+  get #mayDegrade(): boolean {
+    const alive = this.#parts.routes.alive(this.#route.nodes)
+    return mayDegrade(this.#groups, this.#level, alive, ~alive, this.#resyncing)
+  }
+
   /** Starts or repeats the read with the current replicas. Late results of earlier attempts do not count. */
   #start(nowMs: number, isFirst: boolean): void {
     const { entry } = this
     const { routes, routing, promises, isCatchingUp } = this.#parts
     const { partition, level } = entry
-    const route = routes.of(partition)
-    const groups = this.#isStrong ? route.groups : route.readGroups
+    const route = this.#currentRoute
+    const alive = routes.alive(route.nodes) | route.self
+    if (route !== this.#route) this.#resyncing = 0
     this.nextRound()
     this.#route = route
     this.#repair = undefined
-    const alive = routes.alive(route.nodes) | route.self
+    const wanted = this.#isStrong ? route.groups : route.readGroups
+    const mayLeaveOut = level === preferQuorumLevel && shortGroups(wanted, level, alive & ~this.#resyncing) !== 0
+    const groups = mayLeaveOut ? routes.degraded(route.nodes, wanted, this.#resyncing) : wanted
+    const isShort = shortGroups(groups, level, alive) !== 0
+    if (isShort && nowMs + retryDelayMs < this.#deadlineMs && mayDegrade(groups, level, alive, ~alive))
+      return this.#wait(nowMs)
     if (nowMs + retryDelayMs < Math.min(this.#deadlineMs, this.#suspectsUntilMs)) {
-      const isShort = verdict(groups, level, alive, 0) !== 'met'
       if ((isShort && routes.waitsForSuspects(route, groups, level)) || (!isFirst && isCatchingUp?.() === true))
         return this.#wait(nowMs)
     }
@@ -155,8 +199,9 @@ class Read extends Operation {
     // that this read would skip.
     if (this.#isStrong && groups.length > 1) return this.#askLeader()
     this.#stage = routing().changedAt(partition)
-    this.#group = this.purpose === 'prepare' ? entry.positions : route.readers
-    this.#needed = acksOfLevel(level, countOf(this.#group))
+    this.#prepared[0] = entry.positions
+    this.#groups = this.purpose === 'prepare' ? this.#prepared : this.#isStrong ? route.readGroups : groups
+    this.#level = level
     this.#asked =
       this.without === noNodes
         ? 0
@@ -164,9 +209,7 @@ class Read extends Operation {
             route.nodes,
             this.without.filter((node) => route.nodes.includes(node)),
           )
-    const reachable = countOf(this.#group & alive & ~this.#asked)
-    if (reachable < this.#needed)
-      return this.finish(quorumNotMet(this.#needed, reachable, countOf(this.#group), 'none'))
+    if (this.#shortOf(alive & ~this.#asked) !== 0) return this.finish(this.#notMet(alive & ~this.#asked))
     this.#phase = 'collecting'
     this.#waiting = this.#responded = this.#durable = this.#held = 0
     this.#promisedMax = this.#full = 0
@@ -197,13 +240,13 @@ class Read extends Operation {
     this.nextRound()
   }
 
-  /** Asks one more replica. Returns false if none is left. */
-  #askNext(): boolean {
+  /** Asks one more replica of a mask. Returns false if none is left. */
+  #askNext(mask: number): boolean {
     const { entry } = this
     const { routes, replicas, clock } = this.#parts
     const route = this.#route
     const position = route.firstOf(
-      this.#group & ~this.#asked & (routes.alive(route.nodes) | route.self),
+      mask & ~this.#asked & (routes.alive(route.nodes) | route.self),
       routes.stalled(route.nodes),
     )
     if (position < 0) return false
@@ -227,8 +270,9 @@ class Read extends Operation {
     this.#waiting &= ~bit
     if (this.#phase === 'repairing') return this.#onRepaired(position, result)
     const failure = result instanceof Result ? this.#take(position, result, (index & 1) === 1) : result
+    if (failure?.code === 'RESYNCING') this.#resyncing |= bit
     if (failure !== undefined) this.#failure = failure
-    else if (bit !== this.#route.self) this.#reads.recordLatency(this.#askedMs[position]!)
+    else if (bit & this.#route.near & ~this.#route.self) this.#reads.recordLatency(this.#askedMs[position]!)
     this.#evaluate()
   }
 
@@ -267,14 +311,12 @@ class Read extends Operation {
 
   #evaluate(): void {
     const responded = this.#responded
-    if (countOf(responded) < this.#needed) {
+    if (this.#shortOf(responded) !== 0) {
       // A replica may respond before `#askNext` returns, and this method then goes on from there.
-      while (
-        !this.hasEnded &&
-        this.#phase === 'collecting' &&
-        countOf(this.#responded | this.#waiting) < this.#needed
-      ) {
-        if (!this.#askNext()) return this.#onShort()
+      while (!this.hasEnded && this.#phase === 'collecting') {
+        const short = this.#shortOf(this.#responded | this.#waiting)
+        if (short === 0) return
+        if (!this.#askNext(short)) return this.#onShort()
       }
     } else if (this.purpose === 'forWrite' || this.#sameAs(31 - Math.clz32(responded), responded) !== responded)
       this.#onDifference()
@@ -287,19 +329,17 @@ class Read extends Operation {
   #onShort(): void {
     const failure = this.#failure
     const isTransient = isTransientForRead(failure)
-    const replicas = countOf(this.#group)
     if (this.#awaitsAll) {
-      this.#needed = acksOfLevel(this.entry.level, replicas)
+      this.#level = this.entry.level
       this.#full = 0
       return this.#evaluate()
     }
     // The leader waits for replicas that are not ready, and follows the topology meanwhile.
     if (this.#isStrong && isTransient) return this.#askLeader()
-    if (isTransient && this.purpose !== 'prepare') return this.#wait(this.#parts.clock.monotonicMs())
+    if ((isTransient && this.purpose !== 'prepare') || this.#mayDegrade || isStarting(this.#level, failure))
+      return this.#wait(this.#parts.clock.monotonicMs())
     const hasCause = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
-    this.finish(
-      hasCause ? withOutcome(failure, 'none') : quorumNotMet(this.#needed, countOf(this.#responded), replicas, 'none'),
-    )
+    this.finish(hasCause ? withOutcome(failure, 'none') : this.#notMet(this.#responded))
   }
 
   /** Returns the record on which all responses agree. Undefined if only the router has it. */
@@ -314,7 +354,11 @@ class Read extends Operation {
   }
 
   #finishWith(result: Result, acks: number, repaired: number): void {
-    if (this.purpose === 'client') result.setReceipt(this.#route.receiptOf(this.#group, acks, this.#durable, repaired))
+    const route = this.#route
+    if (this.purpose === 'client')
+      result.setReceipt(
+        route.receiptOf(route.readers, acks, this.#durable, this.#groups !== route.readGroups, repaired),
+      )
     const second = this.#repair?.second
     if (second === undefined) return this.finish(result)
     this.end()
@@ -335,7 +379,7 @@ class Read extends Operation {
 
   /** Whether a majority has agreed, and a prepare only waits to find out whether it is unanimous. */
   get #awaitsAll(): boolean {
-    return this.#needed > acksOfLevel(this.entry.level, countOf(this.#group))
+    return this.#level !== this.entry.level
   }
 
   #respondIfUnanimous(): void {
@@ -343,8 +387,8 @@ class Read extends Operation {
     record.loadBody(this.#agreed!)
     // A replica of another stage may have a later record that none of these has seen.
     if (epochOf(record.term) !== epochOf(this.entry.term) || this.#route.groups.length > 1) return this.#respondAgreed()
-    if (this.#responded !== this.#group) {
-      this.#needed = countOf(this.#group)
+    if (this.#responded !== this.#groups[0]) {
+      this.#level = allLevel
       this.#wakeAtMs = this.#parts.clock.monotonicMs() + slowMs
       return this.#evaluate()
     }
@@ -432,7 +476,7 @@ class Read extends Operation {
     const { failed, repaired, second } = this.#repair!
     const { nodes, readers } = this.#route
     const acks = this.#responded & ~this.#waiting
-    const state = verdict([this.#group], this.entry.level, acks, this.#waiting)
+    const state = verdict(this.#groups, this.#level, acks, this.#waiting)
     if (state === 'met') return this.#finishWith(this.#result, acks, repaired)
     if (state === 'pending') return
     const refused = [...this.without, ...nodesIn(nodes, failed)]
@@ -446,12 +490,8 @@ class Read extends Operation {
           ? others
           : undefined
     if (without === undefined) {
-      const acks = countOf(this.#responded)
-      return this.#fail(
-        isFull
-          ? this.#tooFullToAgree(nodesIn(nodes, failed))
-          : quorumNotMet(this.#needed, acks, countOf(readers), 'none'),
-      )
+      if (second === undefined && this.#mayDegrade) return this.#wait(this.#parts.clock.monotonicMs())
+      return this.#fail(isFull ? this.#tooFullToAgree(nodesIn(nodes, failed)) : this.#notMet(this.#responded))
     }
     if (second === undefined) {
       this.isOfFull = without === others
@@ -464,7 +504,7 @@ class Read extends Operation {
 
   #areEnoughLeft(without: readonly string[]): boolean {
     const { routes } = this.#parts
-    const route = routes.of(this.entry.partition)
+    const route = this.#currentRoute
     const left = maskOf(
       route.nodes,
       route.nodes.filter((node) => !without.includes(node)),
@@ -473,7 +513,7 @@ class Read extends Operation {
   }
 
   #tooFullToAgree(full: readonly string[]): SunwiseError {
-    const [needed, acks, replicas] = [this.#needed, countOf(this.#responded), countOf(this.#group)]
+    const [needed, acks, replicas] = [this.#needed, countOf(this.#responded), countOf(this.#route.readers)]
     const why = `they differ, and ${full.join(', ')} cannot store the newer version (${this.#failure!.code})`
     const [action, advice] =
       this.purpose === 'forWrite' ? ['write to', 'See "sunwise status"'] : ['read from', 'Read with a lower r']
@@ -494,14 +534,22 @@ class Read extends Operation {
       this.#fail(
         (this.#phase === 'waiting' && this.#failure) || new SunwiseError('TIMEOUT', message, { outcome: 'none' }),
       )
-    } else if (this.#wakeAtMs > nowMs) return
+    } else if (this.#waitsForGone) this.#start(nowMs, false)
+    else if (this.#wakeAtMs > nowMs) return
     else if (this.#phase === 'waiting') this.#start(nowMs, false)
     else if (this.#phase === 'repairing') this.#readBeside()
     else if (this.#awaitsAll) this.#onShort()
     else {
       this.#wakeAtMs = nowMs + this.#reads.latency.hedgeMs
-      this.#askNext()
+      this.#askNext(this.#shortOf(this.#responded))
     }
+  }
+
+  /** Whether the read waits for replicas that it may leave out by now. */
+  get #waitsForGone(): boolean {
+    if (this.#level !== preferQuorumLevel || this.#phase === 'waiting' || this.#repair?.second !== undefined)
+      return false
+    return this.#parts.routes.degraded(this.#route.nodes, this.#groups, this.#resyncing) !== this.#groups
   }
 
   /** Starts a second read without the replicas whose repair is slow. The first result is the response. */

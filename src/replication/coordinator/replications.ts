@@ -1,9 +1,12 @@
 /**
  * Sends a record to the replicas of its key, and counts the acks. While a partition moves, the level
  * must be reached among both the old and the new replicas. If the topology changes meanwhile, the
- * response waits for the current replicas. Replicas that missed the record get a hint. With `sloppy`, a
- * fallback node keeps it for them, and its ack counts. A replica with a stalled disk gets only the hint,
- * unless the others fail or are slow.
+ * response waits for the current replicas. Replicas that missed the record get a hint. A replica with a
+ * stalled disk gets only the hint, unless the others fail or are slow. Sites that the level does not
+ * count get the record in the background (../site-links.ts).
+ *
+ * At `prefer-quorum`, a write that lacks a majority waits until the silent replicas respond or are gone.
+ * Then it **degrades**: the replicas that are left are enough. Fallback nodes keep copies for the others.
  *
  * The operation responds when the level is met or no further ack can come, and ends when no ack is
  * outstanding. After a `checked` entry, the result says whether a replica reported a `conflict`. Its
@@ -11,13 +14,15 @@
  * record.
  */
 import { assert } from '../../base/assert.ts'
+import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag, type Handler, KeyEntry } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, type KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import { Operation, OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
-import { encodeSet } from '../../storage/portable-record.ts'
+import { Limits } from '../../config.ts'
+import { emptyRecord, encodeSet } from '../../storage/portable-record.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import { laterStamp } from '../../versions/stamp.ts'
 import { emptyVersionSet, joinVectors, type VersionSet } from '../../versions/version-set.ts'
@@ -25,21 +30,25 @@ import type { CoordinatorParts } from '../coordinator-parts.ts'
 import {
   acksOfLevel,
   countOf,
+  isStarting,
   isTransient,
   lacksCapacity,
-  quorumNotMet,
+  mayDegrade,
+  preferQuorumLevel,
   type ReplicaRefusal,
   retryDelayMs,
   stalledLast,
   verdict,
 } from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
-import { maskOf, nodesIn, type PartitionRoute } from '../replica/routes.ts'
+import { hintEntryOf } from '../replica/replica.ts'
+import { maskOf, nodesIn, type PartitionRoute, type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
 
 /** Replicas that are silent for this long get hints, and are not waited for if the level is met without them. */
 const silentMs = 1000
 /** A mask has this many positions. */
 const positionsMax = 31
+const relayBytesMax = 4 * Limits.siteBytesPendingMax
 
 /** What only a write with conflicts, refusals or fallbacks needs. */
 type Trouble = {
@@ -51,10 +60,14 @@ type Trouble = {
   readonly refusals: ReplicaRefusal[]
   /** For the position of each fallback: the position of the replica that it replaces. */
   readonly hintFor: number[]
+  /** The replicas for which a fallback was sought, and until when the response waits for fallbacks. */
+  replaced: number
+  fallbacksUntilMs: number
 }
 
 class Replication extends Operation {
   readonly #parts: CoordinatorParts
+  scope: RouteScope = 'site'
   /** A replica that has the record already, and the flags of its result. */
   holder: string | undefined = undefined
   holderFlags = 0
@@ -68,6 +81,8 @@ class Replication extends Operation {
   #writers = 0
   #deadlineMs = 0
   #silentAtMs = 0
+  /** Whether a tick has passed `#silentAtMs`. */
+  #isLate = false
   #resendAtMs = 0
   // Masks of positions.
   #acks = 0
@@ -94,16 +109,20 @@ class Replication extends Operation {
 
   protected begin(): void {
     const nowMs = this.#parts.clock.monotonicMs()
-    const route = this.#parts.routes.of(this.entry.partition)
+    const route = this.#parts.routes.of(this.entry.partition, this.scope)
     this.#route = route
     this.#nodes = route.nodes
     this.#groups = route.groups
     this.#writers = route.writers
     this.#deadlineMs = this.entry.deadlineMs(nowMs)
     this.#silentAtMs = nowMs + silentMs
+    this.#isLate = false
     this.#acks = this.#durable = this.#resyncing = this.#waiting = this.#toResend = 0
     this.#missed = this.#unreached = this.#covered = this.#fallbacks = 0
     if (this.holder !== undefined) this.#recordAck(1 << this.#positionOf(this.holder), this.holderFlags)
+    // An empty record only confirms a term.
+    for (let at = 0; at < route.relayed.length && this.entry.bodyBytes > emptyRecord.length; at++)
+      this.#parts.siteLinks.send(this.entry, route.relayed[at]!, this.holder)
     this.#spread()
   }
 
@@ -113,7 +132,16 @@ class Replication extends Operation {
   }
 
   get #troubled(): Trouble {
-    this.#trouble ??= { contexts: [], hasConflict: false, hadValue: false, closedMs: 0, refusals: [], hintFor: [] }
+    this.#trouble ??= {
+      contexts: [],
+      hasConflict: false,
+      hadValue: false,
+      closedMs: 0,
+      refusals: [],
+      hintFor: [],
+      replaced: 0,
+      fallbacksUntilMs: 0,
+    }
     return this.#trouble
   }
 
@@ -166,14 +194,24 @@ class Replication extends Operation {
     this.#send(returned)
   }
 
-  /** Records that waiting replicas need hints. If fallbacks are allowed, sends the record to one for each. */
+  /** Records that waiting replicas need hints. */
   #miss(mask: number): void {
-    for (let position = 0; mask >>> position !== 0 && !this.hasEnded; position++) {
-      if (((mask >>> position) & 1) === 0) continue
-      this.#missed |= 1 << position
-      if (this.entry.has(EntryFlag.sloppy) && !this.hasResponded) this.#askFallback(position)
-      this.#waiting &= ~(1 << position)
+    this.#missed |= mask
+    this.#waiting &= ~mask
+  }
+
+  /** Asks a fallback for each replica that is gone. Returns whether the response must still wait for one. */
+  #awaitsFallbacks(): boolean {
+    const trouble = this.#troubled
+    const nowMs = this.#parts.clock.monotonicMs()
+    const gone = this.#writers & ~this.#acks & this.#parts.routes.gone(this.#nodes)
+    if (trouble.replaced === 0) trouble.fallbacksUntilMs = nowMs + Math.min(silentMs, (this.#deadlineMs - nowMs) / 2)
+    // A fallback may fail at once, and the write may then respond before this loop goes on.
+    for (let left = gone & ~trouble.replaced; left !== 0 && !this.hasResponded; left = gone & ~trouble.replaced) {
+      trouble.replaced |= left & -left
+      this.#askFallback(31 - Math.clz32(left & -left))
     }
+    return (this.#waiting & this.#fallbacks) !== 0 && nowMs < trouble.fallbacksUntilMs
   }
 
   #askFallback(missing: number): void {
@@ -189,9 +227,7 @@ class Replication extends Operation {
     this.#troubled.hintFor[position] = missing
     this.#fallbacks |= 1 << position
     this.#waiting |= 1 << position
-    const hint = new KeyEntry().derive(entry, FrameKind.replicate, EntryFlag.hint, entry.bodyBytes + target.length)
-    hint.u8.set(entry.body, hint.bodyStart)
-    for (let at = 0; at < target.length; at++) hint.u8[hint.bodyStart + entry.bodyBytes + at] = target.charCodeAt(at)
+    const hint = hintEntryOf(entry, target)
     this.call(this.#parts.replicas.of(fallback), hint, position)
     hint.release()
   }
@@ -208,12 +244,13 @@ class Replication extends Operation {
     } else if (missing >= 0) {
       if (!this.hasResponded) this.#askFallback(missing)
       this.#waiting &= ~bit
-    } else if (!this.hasResponded && isTransient(result)) {
+    } else if (!this.hasResponded && (isTransient(result) || isStarting(this.entry.level, result))) {
       // One of the nodes is an epoch behind, or does not keep the partition yet. They will soon agree.
       if (this.#toResend === 0) this.#resendAtMs = this.#parts.clock.monotonicMs() + retryDelayMs
       this.#toResend |= bit
     } else {
       if (lacksCapacity(result.code)) this.#troubled.refusals.push({ node: this.#nodes[position]!, code: result.code })
+      if (!this.#parts.routing().isAlive(this.#nodes[position]!)) this.#unreached |= bit
       this.#miss(bit)
     }
     this.#evaluate()
@@ -229,22 +266,39 @@ class Replication extends Operation {
 
   /** The replicas that count towards the level. */
   get #counted(): number {
-    return (this.#acks & ~this.#fallbacks) | (this.entry.has(EntryFlag.sloppy) ? this.#covered : 0)
+    return this.#acks & ~this.#fallbacks
   }
 
   #evaluate(): void {
     if (this.hasEnded) return
-    if (!this.hasResponded && verdict(this.#groups, this.entry.level, this.#counted, 0) === 'met') {
-      if (this.#parts.routing().epoch !== this.#route.epoch) return this.#followTopology()
-      if (!this.#awaitsOthers) this.#respondMet()
+    if (!this.hasResponded) {
+      const isMet = verdict(this.#groups, this.entry.level, this.#counted, 0) === 'met'
+      const isComplete = isMet && !this.#awaitsOthers
+      const isDegraded = !isComplete && this.#isMetWithoutGone
+      if ((isMet || isDegraded) && this.#parts.routing().epoch !== this.#route.epoch) return this.#followTopology()
+      if (isComplete || (isDegraded && !this.#awaitsFallbacks() && !this.hasResponded)) this.#respondMet(isDegraded)
     }
     if (this.#waiting === 0 && !this.hasResponded) this.#sendToReturned()
-    if (this.#waiting === 0) this.#expire()
+    if (this.#waiting === 0 && (this.hasResponded || !this.#mayDegrade)) this.#expire()
+  }
+
+  get #isMetWithoutGone(): boolean {
+    const { level } = this.entry
+    // A write in good health need not look for replicas that are gone.
+    if (level !== preferQuorumLevel || (this.#missed === 0 && !this.#isLate)) return false
+    const groups = this.#parts.routes.degraded(this.#nodes, this.#groups, this.#resyncing, this.#acks)
+    return groups !== this.#groups && verdict(groups, level, this.#counted, 0) === 'met'
+  }
+
+  /** Whether the acks will be enough once the replicas that cannot be reached are gone. */
+  get #mayDegrade(): boolean {
+    const silent = ~(this.#parts.routes.alive(this.#nodes) | this.#acks)
+    return mayDegrade(this.#groups, this.entry.level, this.#counted, silent, this.#resyncing)
   }
 
   /** The current replicas must have the record, not the earlier ones. */
   #followTopology(): void {
-    const route = this.#parts.routes.of(this.entry.partition)
+    const route = this.#parts.routes.of(this.entry.partition, this.scope)
     if (new Set([...this.#nodes, ...route.nodes]).size > positionsMax) return this.#expire()
     for (const node of route.nodes) this.#positionOf(node)
     this.#route = route
@@ -271,7 +325,6 @@ class Replication extends Operation {
    * lost it since, and the other replicas that have it did not respond.
    */
   #mayMissEarlier(): boolean {
-    if (this.entry.has(EntryFlag.sloppy)) return false
     // An earlier write reached a majority of every group, so one group that shows it is enough.
     return this.#groups.every((group) => {
       const replicas = countOf(group)
@@ -282,11 +335,17 @@ class Replication extends Operation {
     })
   }
 
-  #respondMet(): void {
-    const result = this.#trouble?.hasConflict === true ? this.#conflict(this.#trouble) : this.#result.create(0, 0)
+  #respondMet(isDegraded: boolean): void {
+    const flags = isDegraded && this.scope === 'relay' ? ResultFlag.degraded : 0
+    const result = this.#trouble?.hasConflict === true ? this.#conflict(this.#trouble) : this.#result.create(flags, 0)
     const isPlain = this.#nodes === this.#route.nodes && this.#groups === this.#route.groups
-    if (result instanceof Result)
-      result.setReceipt(isPlain ? this.#route.receiptOf(this.#writers, this.#acks, this.#durable) : this.#receipt())
+    if (result instanceof Result && this.scope !== 'relay') {
+      result.setReceipt(
+        isPlain
+          ? this.#route.receiptOf(this.#writers, this.#acks, this.#durable, isDegraded)
+          : this.#receipt(isDegraded),
+      )
+    }
     this.respond(result)
     // The request has ended, but the operation still takes its place in the budget.
     this.count()
@@ -310,13 +369,13 @@ class Replication extends Operation {
     return this.#result
   }
 
-  #receipt(): Span {
+  #receipt(isDegraded: boolean): Span {
     // Ignore acks from nodes that lost the key in a later epoch.
     const nodes = nodesIn(this.#nodes, this.#acks & (this.#writers | this.#fallbacks)).map((node) => {
       const bit = maskOf(this.#nodes, [node])
       return { node, isFallback: (this.#fallbacks & bit) !== 0, isDurable: (this.#durable & bit) !== 0 }
     })
-    return encodeReceipt(this.#route.epoch, countOf(this.#writers), 0, nodes)
+    return encodeReceipt(this.#route.epoch, countOf(this.#writers), 0, isDegraded, nodes)
   }
 
   /** Ends the operation, at its deadline or when no ack is outstanding. */
@@ -336,9 +395,8 @@ class Replication extends Operation {
         'lost them, and another replica does not respond. Start that replica, or write with w=one'
       return new SunwiseError('RESYNCING', message, { outcome: 'partial' })
     }
-    const needed = Math.max(...this.#groups.map((group) => acksOfLevel(level, countOf(group))))
     const refusals = this.#trouble?.refusals.length ? this.#trouble.refusals : undefined
-    return quorumNotMet(needed, countOf(this.#acks), countOf(this.#writers), 'partial', refusals)
+    return this.#parts.routes.notMet(this.#nodes, this.#groups, level, this.#counted, 'partial', refusals)
   }
 
   /** Stores hints for the replicas that missed the record or are still silent. */
@@ -361,16 +419,16 @@ class Replication extends Operation {
     if (this.#deadlineMs <= nowMs) return this.#expire()
     if (this.#toResend !== 0 && this.#resendAtMs <= nowMs) this.#resend()
     if (this.#unreached !== 0 && !this.hasResponded) this.#sendToReturned()
-    if (this.#silentAtMs > nowMs) return
-    if (!this.hasResponded) this.#evaluate()
+    this.#isLate = this.#silentAtMs <= nowMs
+    if (!this.hasResponded && (this.#isLate || this.#missed !== 0)) this.#evaluate()
     // The hints are stored now, in case this node stops before the deadline.
-    if (this.hasResponded && !this.hasEnded) this.#storeHints()
+    if (this.#isLate && this.hasResponded && !this.hasEnded) this.#storeHints()
   }
 
   /** Retries replicas that failed transiently. Skips nodes that no longer own the key. */
   #resend(): void {
     const { routes } = this.#parts
-    const route = routes.of(this.entry.partition)
+    const route = routes.of(this.entry.partition, this.scope)
     const owners = nodesIn(route.nodes, route.writers & routes.alive(route.nodes))
     const due = this.#toResend
     const asked =
@@ -380,6 +438,7 @@ class Replication extends Operation {
         this.#nodes.filter((node) => owners.includes(node)),
       )
     this.#toResend = 0
+    this.#unreached |= due & ~asked & ~routes.alive(this.#nodes)
     this.#send(asked)
     this.#miss(due & ~asked)
     this.#evaluate()
@@ -388,9 +447,12 @@ class Replication extends Operation {
 
 export class Replications {
   readonly #replications: OperationPool<Replication>
+  /** Those for other sites. They have their own budget, so that a site that catches up cannot crowd out clients. */
+  readonly #relays: OperationPool<Replication>
 
   constructor(parts: CoordinatorParts) {
     this.#replications = new OperationPool(() => new Replication(parts), parts.budget)
+    this.#relays = new OperationPool(() => new Replication(parts), new ByteBudget(relayBytesMax))
   }
 
   /**
@@ -408,16 +470,38 @@ export class Replications {
     token: number,
   ): void {
     const replication = this.#replications.take()
-    const flags = (entry.flags & EntryFlag.sloppy) | (stampUs === 0 ? 0 : EntryFlag.checked)
-    const own = replication.entry.derive(entry, FrameKind.replicate, flags, record.length)
+    const own = replication.entry.derive(
+      entry,
+      FrameKind.replicate,
+      stampUs === 0 ? 0 : EntryFlag.checked,
+      record.length,
+    )
     record.copyTo(own.i32, own.bodyStart >>> 2)
+    replication.scope = entry.hasTerm ? 'strong' : scopeOfLevelCode(entry.level)
     replication.holder = holder
     replication.holderFlags = holderFlags
     replication.stampUs = stampUs
     replication.start(handler, token)
   }
 
+  /** Replicates the record of an entry from another site within this one. This node's own replica must store it. */
+  relay(entry: KeyEntry, handler: Handler, token: number): void {
+    const { running, budget } = this.#relays
+    if (running.length >= Limits.siteWritesPendingMax || !budget!.admits(entry.bytes)) {
+      const message = 'Cannot relay the write: too many writes of other sites are in progress'
+      return handler.onResult(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), token)
+    }
+    const replication = this.#relays.take()
+    const own = replication.entry.copy(entry)
+    own.flags &= EntryFlag.repair | EntryFlag.handoff
+    own.level = preferQuorumLevel
+    own.term = 0
+    replication.scope = 'relay'
+    replication.start(handler, token)
+  }
+
   tick(nowMs: number): void {
     this.#replications.tick(nowMs)
+    this.#relays.tick(nowMs)
   }
 }

@@ -59,6 +59,8 @@ import {
   concernsOneReplica,
   countOf,
   isTransient,
+  mayDegrade,
+  preferQuorumLevel,
   quorumLevel,
   quorumNotMet,
   retryDelayMs,
@@ -67,7 +69,7 @@ import {
   verdict,
   withOutcome,
 } from '../quorum.ts'
-import type { PartitionRoute } from '../replica/routes.ts'
+import { type PartitionRoute, scopeOfLevelCode } from '../replica/routes.ts'
 import type { ResolvedBucket } from '../requests.ts'
 import type { Reads } from './reads.ts'
 import type { Replications } from './replications.ts'
@@ -134,23 +136,30 @@ class Write extends Operation {
     this.#summary.release()
   }
 
-  /** If too few replicas respond and others are only suspected, first waits for them until `untilMs`. */
+  get #currentRoute(): PartitionRoute {
+    return this.#parts.routes.of(this.entry.partition, scopeOfLevelCode(this.entry.level))
+  }
+
+  /**
+   * If too few replicas respond and others are only suspected, first waits for them until `untilMs`. A
+   * write that may degrade waits until they respond or are gone.
+   */
   #start(nowMs: number, untilMs: number, hasWaited: boolean): void {
     const { entry } = this
     const { routes, pauses, bucketOf, isCatchingUp } = this.#parts
-    const route = routes.of(entry.partition)
-    const isShort = verdict(route.groups, entry.level, routes.alive(route.nodes), 0) !== 'met'
-    const waits = (isShort && this.#waitsForSuspects(route)) || (hasWaited && isCatchingUp?.() === true)
+    const { level } = entry
+    const route = this.#currentRoute
+    const alive = routes.alive(route.nodes)
+    const lacksQuorum = verdict(route.groups, level, alive, 0) !== 'met'
+    const groups =
+      lacksQuorum && level === preferQuorumLevel ? routes.degraded(route.nodes, route.groups) : route.groups
+    const isShort = lacksQuorum && verdict(groups, level, alive, 0) !== 'met'
+    if (isShort && mayDegrade(groups, level, alive, ~alive) && this.#startLater(untilMs, this.#deadlineMs)) return
+    const waits = (isShort && routes.waitsForSuspects(route, groups, level)) || (hasWaited && isCatchingUp?.() === true)
     if (waits && this.#startLater(untilMs, Math.min(untilMs, this.#deadlineMs))) return
     // The mutation depends on the bucket's settings, which this node may learn while the write waits.
     if (hasWaited && bucketOf(entry.bucketId) !== this.#bucket) return this.#fail(bucketsChanged())
-    // Fallbacks can hold a write, but only a replica can assign its dot.
-    const isSloppy = entry.has(EntryFlag.sloppy)
-    const problem =
-      this.#whyTooLate(nowMs) ??
-      (isShort
-        ? routes.unreachable(route, isSloppy ? [route.writers] : route.groups, isSloppy ? 1 : entry.level)
-        : undefined)
+    const problem = this.#whyTooLate(nowMs) ?? (isShort ? routes.unreachable(route, groups, level) : undefined)
     if (problem !== undefined) return this.#fail(problem)
     // Its stamp may be newer than its client's signal.
     if (pauses.holdsBack(this.#beganMs))
@@ -158,14 +167,6 @@ class Write extends Operation {
     // A single replica recognizes an earlier attempt by itself.
     if (entry.has(EntryFlag.repeat) && countOf(route.writers) > 1) this.#findEarlierAttempt()
     else this.#assignDot(nowMs)
-  }
-
-  #waitsForSuspects(route: PartitionRoute): boolean {
-    const { entry } = this
-    const { routes, routing } = this.#parts
-    const mayFallBack = entry.has(EntryFlag.sloppy) && (routes.alive(route.nodes) & route.writers) !== 0
-    const fallbacks = mayFallBack ? routing().fallbacksOf(entry.partition, route.nodes[0]!) : []
-    return routes.waitsForSuspects(route, route.groups, entry.level, countOf(routes.alive(fallbacks.slice(0, 30))))
   }
 
   #startLater(untilMs: number, limitMs: number): boolean {
@@ -233,10 +234,10 @@ class Write extends Operation {
   /** Reads a quorum. A write that can do without a quorum reads one replica if none responds soon. */
   #read(deadlineMs: number, done: (set: VersionSet | SunwiseError) => void): void {
     const { entry } = this
-    const replicas = countOf(this.#parts.routes.of(entry.partition).readers)
-    const needsQuorum =
-      !entry.has(EntryFlag.sloppy) && acksOfLevel(entry.level, replicas) >= acksOfLevel(quorumLevel, replicas)
-    if (needsQuorum) return this.#readAt(quorumLevel, deadlineMs, done)
+    if (entry.level === preferQuorumLevel) return this.#readAt(preferQuorumLevel, deadlineMs, done)
+    const replicas = countOf(this.#parts.routes.of(entry.partition, 'site').readers)
+    if (acksOfLevel(entry.level, replicas) >= acksOfLevel(quorumLevel, replicas))
+      return this.#readAt(quorumLevel, deadlineMs, done)
     const nowMs = this.#parts.clock.monotonicMs()
     this.#readAt(quorumLevel, nowMs + Math.min(suspectWaitMs, (deadlineMs - nowMs) / 2), (set) =>
       set instanceof SunwiseError ? this.#readAt(1, deadlineMs, done) : done(set),
@@ -259,12 +260,13 @@ class Write extends Operation {
     const { entry } = this
     const { routes } = this.#parts
     const { valueBytesMax, replicationFactor } = this.#bucket
-    const route = routes.of(entry.partition)
+    const route = this.#currentRoute
     // After the factor was lowered, a partition keeps its replicas until it has moved.
-    entry.bytesMax = versionSetBytesMax(valueBytesMax, Math.max(replicationFactor, countOf(route.groups[0]!)))
+    const replicas = Math.max(replicationFactor, countOf(route.groups[0]!)) * (1 + route.otherSites.length)
+    entry.bytesMax = versionSetBytesMax(valueBytesMax, replicas)
     this.#phase = 'assigning'
     this.#route = route
-    this.#untried = routes.alive(route.nodes) & ~(route.self & ~route.writers)
+    this.#untried = routes.alive(route.nodes) & route.writers
     this.#waitingCount = 0
     this.#failure = undefined
     this.#askNext(nowMs, this.#primary === undefined ? -1 : route.nodes.indexOf(this.#primary))

@@ -107,8 +107,9 @@ const gapsPerRoutine = 4
 
 export class AntiEntropy {
   readonly #options: AntiEntropyOptions
-  /** Options of each exchange. */
+  /** Options of each exchange. Those with other sites have a window of their own. */
   readonly #common: ExchangeOptions
+  readonly #toOtherSites: ExchangeOptions
   /** Running exchanges by partition. */
   readonly #underWay = new Map<number, ReplicaExchange>()
   readonly #backoff = new ExchangeBackoff()
@@ -145,6 +146,7 @@ export class AntiEntropy {
       resyncing: (exchange) => this.#beginResync(exchange),
       ended: (exchange) => this.#ended(exchange),
     }
+    this.#toOtherSites = { ...this.#common, isToOtherSite: true, underWay: { keys: 0 }, window: new RepairWindow(true) }
     // Wait at first: a starting node has more urgent work, as do peers that start with it.
     this.#nextMs = options.clock.monotonicMs() + options.pauseMs
     this.#nextUrgentMs = options.clock.monotonicMs() + Math.min(options.pauseMs, failedPauseMs)
@@ -301,8 +303,9 @@ export class AntiEntropy {
   #peerFor({ partition, work, since, isHandingOver }: WantedPartition): string | undefined {
     const { tracker } = this.#options
     const isCompared = (peer: string): boolean => tracker.exchangedIn(partition, peer, isHandingOver) >= since
-    const left = work.others.filter((peer) => !isCompared(peer))
-    if (work.others.length - left.length >= work.needed) return undefined
+    const left = work
+      .filter(({ others, needed }) => others.filter(isCompared).length < needed)
+      .flatMap(({ others }) => others.filter((peer) => !isCompared(peer)))
     const alive = left.filter((peer) => this.#mayTry(partition, peer))
     // Vary the choice, because exchanges with the first peer may keep failing.
     return alive.length > 0 ? alive[this.#begun % alive.length] : undefined
@@ -316,7 +319,9 @@ export class AntiEntropy {
   #begin(partition: number, peer: string, isUrgent: boolean, wanted?: Direction): void {
     this.#begun++
     const begun = this.#options.tracker.begin(partition, peer, this.#options.partitions.epoch)
-    const exchange = new ReplicaExchange(begun, isUrgent, this.#common, wanted)
+    const routing = this.#options.routing()
+    const isNear = routing.siteOf(peer) === routing.siteOf(this.#options.self)
+    const exchange = new ReplicaExchange(begun, isUrgent, isNear ? this.#common : this.#toOtherSites, wanted)
     this.#underWay.set(partition, exchange)
     if (!isUrgent) {
       this.#group.running++

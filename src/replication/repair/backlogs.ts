@@ -4,6 +4,7 @@ import { blockedMovesOf, unsettledOf, waitsOf } from '../../cluster/topology/mov
 import { isSameSet } from '../../cluster/topology/replica-sets.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
 import type { Clock, Logger } from '../../env.ts'
+import { siteOfTarget } from '../replica/routing.ts'
 import type { TopologyRouting } from '../replica/topology-routing.ts'
 import type { HintStore } from './hint-store.ts'
 import type { RepairBudget } from './repair-budget.ts'
@@ -87,7 +88,10 @@ export class Backlogs {
   /** Logs the work that has begun or ended since the backlogs were `before`. */
   #log(before: readonly RepairBacklog[], nowMs: number): void {
     const { logger, routing } = this.#options
-    const memberOf = (target: string): string => memberLabel(routing().topology.members, target)
+    const memberOf = (target: string): string => {
+      const site = siteOfTarget(target)
+      return site === undefined ? memberLabel(routing().topology.members, target) : `the site "${site}"`
+    }
     for (const backlog of this.#tracked) {
       const { kind, target = '', left, sinceMs } = backlog
       if (kind === 'hints') {
@@ -131,8 +135,11 @@ export class Backlogs {
 
   #count(): readonly Count[] {
     const { self, routing, replicaManager, hints } = this.#options
-    const down = routing().topology.members.flatMap(({ nodeId }) => (routing().isAlive(nodeId) ? [] : [nodeId]))
-    const resyncing = replicaManager.held.filter(({ isResyncing }) => isResyncing).map(({ others }) => others)
+    const { members } = routing().topology
+    const down = members.flatMap(({ nodeId }) => (routing().isAlive(nodeId) ? [] : [nodeId]))
+    const resyncing = replicaManager.held
+      .filter(({ isResyncing }) => isResyncing)
+      .map((each) => each.others.filter((other) => !each.canResyncWithout(other)))
     return [
       this.#countMoves(),
       {
@@ -146,7 +153,11 @@ export class Backlogs {
       { kind: 'resync', target: self, ...countOf(resyncing, down) },
       { kind: 'leftOver', target: self, left: replicaManager.leftOver.length, blocked: 0, waitsFor: down },
       ...hints.counts().map(([target, left]) => {
-        return { kind: 'hints', target, left, blocked: down.includes(target) ? left : 0, waitsFor: [target] } as const
+        const site = siteOfTarget(target)
+        const waitsFor =
+          site === undefined ? [target] : members.flatMap((member) => (member.site === site ? member.nodeId : []))
+        const isBlocked = waitsFor.length > 0 && waitsFor.every((nodeId) => down.includes(nodeId))
+        return { kind: 'hints', target, left, blocked: isBlocked ? left : 0, waitsFor } as const
       }),
     ]
   }

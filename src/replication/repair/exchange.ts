@@ -44,6 +44,8 @@ export type ExchangeOptions = {
    * Limits `underWay.keys`. Each exchange may always repair one key, so that none waits for others.
    */
   readonly window: Pick<RepairWindow, 'size' | 'record'>
+  /** Whether the peer is in another site. It then passes what it gets on to the other replicas there. */
+  readonly isToOtherSite?: boolean
   /** Called when many keys differ. Returns true if a transfer brings them, which ends the exchange. */
   readonly leaveToTransfer: (partition: number, peer: string) => boolean
   /** Called when this node has lost data of the partition, before anything is compared. */
@@ -238,6 +240,16 @@ export class ReplicaExchange {
     return this.#failedKeys >= failedKeysMax && !mustFinish
   }
 
+  /** Whether a key crosses to the peer's site once for all its replicas. Moves and resyncs need the peer's own errors. */
+  get #isRelayed(): boolean {
+    return (
+      this.#options.isToOtherSite === true &&
+      this.#wanted === undefined &&
+      this.generation === 0 &&
+      !this.isPeerResyncing
+    )
+  }
+
   /** Sends the same request to this node's replica and to the peer. */
   #both(of: 'children' | 'leafKeys', numbers: Uint8Array, done: (own: Uint8Array, theirs: Uint8Array) => void): void {
     const { partition, peer } = this
@@ -329,7 +341,7 @@ export class ReplicaExchange {
           ? set.length === theirs.length && equalBytes(set, 0, theirs, 0, theirs.length)
           : this.#hasSeen(theirs, set)
         if (recordVersionCount(set, 0) === 0 || isThereToo) return done(isHere, true)
-        peer.merge({ ...merge, set }, this.#call, (error) => {
+        peer.merge({ ...merge, set, isRelayed: this.#isRelayed }, this.#call, (error) => {
           if (error !== undefined && lacksCapacity(error.code)) this.#isOneFull = true
           done(isHere, error === undefined)
         })

@@ -24,6 +24,8 @@
  * A hint older than `ageMsMax` is dropped once a replica has its data. A replica's own hint already
  * meets that condition. A fallback's hint first goes to another replica.
  *
+ * The target of a hint may be a whole site (../site-links.ts). One replica there then relays it.
+ *
  * Sending waits for the repair budget. Each target limits its hints in flight (hint-credit.ts): one
  * at first. This node limits their bytes (repair-window.ts). Each response starts the next hints.
  */
@@ -38,7 +40,8 @@ import { nodesOf } from '../quorum.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { HintSink, MergeRequest, ReplicaCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
-import type { Routing } from '../replica/routing.ts'
+import type { Routes, SiteReplicas } from '../replica/routes.ts'
+import { type Routing, siteOfTarget } from '../replica/routing.ts'
 import type { ResolvedBucket } from '../requests.ts'
 import { HintLoader } from './hint-loader.ts'
 import { HintedCounters } from './hinted-counters.ts'
@@ -53,6 +56,7 @@ export type HintStoreOptions = {
   readonly clock: Clock
   readonly localHints: LocalHints
   readonly routing: () => Routing
+  readonly routes: Pick<Routes, 'of' | 'relayOf' | 'avoidRelay'>
   /** Records what targets miss, and marks partitions dirty whose hints were dropped. */
   readonly tracker: Pick<RepairTracker, 'missed' | 'markDirty'>
   readonly budget: Pick<RepairBudget, 'throttle'>
@@ -76,6 +80,8 @@ const inFlightMax = Limits.repairWindowKeysMax
 const inFlightFirst = 1
 /** Lost responses do not reduce the limit below this, so that some hints get through. */
 const inFlightMin = 4
+/** A site gets this multiple of its limit, because most of the hints in flight are on the link. */
+const siteCreditFactor = Limits.siteWritesPendingMax / inFlightMax
 const responseTimeoutMs = 5000
 const ownCall: ReplicaCall = { purpose: 'handoff', timeoutMs: responseTimeoutMs }
 /** A hint without a response after this time counts as lost. */
@@ -104,12 +110,18 @@ type Hint = HintKey & {
   notBeforeMs: number
   /** Monotonic time of the latest write for this hint. May predate the start of the process. */
   leftMs: number
+  /** The same for the oldest write that was not delivered. */
+  sinceMs: number
+  /** Number of times that it was sent. A site's hint takes another relay each time. */
+  attempts: number
   /** The last epoch in which the target was known to own the key. */
   epoch: number
 }
 
 /** The hints of one target. */
 type Queue = {
+  /** The site that the target names, if it is no node. */
+  readonly site: string | undefined
   readonly waiting: Set<Hint>
   /** Position in `waiting`. A new iterator would pass the slots of all deleted hints again. */
   cursor: Iterator<Hint, undefined> | undefined
@@ -182,19 +194,39 @@ export class HintStore implements HintSink {
     return [...this.#queues].map(([target, { count }]): [string, number] => [target, count])
   }
 
+  /** Returns the monotonic time of the oldest write that waits for each target. */
+  oldestMs(): ReadonlyMap<string, number> {
+    const oldest = new Map<string, number>()
+    for (const { target, sinceMs } of this.#hints.values())
+      if (!(oldest.get(target)! <= sinceMs)) oldest.set(target, sinceMs)
+    return oldest
+  }
+
+  /** Returns the replicas of a partition in the site that a target names. Undefined if it has none. */
+  #siteOf(target: string, partition: number): SiteReplicas | undefined {
+    return this.#options.routes.of(partition, 'site').otherSites.find((site) => site.target === target)
+  }
+
+  /** Returns the nodes that get a target's hints for a partition. */
+  #nodesOf(target: string, partition: number): readonly string[] {
+    return siteOfTarget(target) === undefined ? [target] : (this.#siteOf(target, partition)?.nodes ?? [])
+  }
+
   missed(target: string, bucketId: number, key: Uint8Array): void {
+    const { tracker, clock } = this.#options
     const partition = partitionOfKey(key)
-    this.#options.tracker.missed(partition, target)
+    const nodes = this.#nodesOf(target, partition)
+    for (const node of nodes) tracker.missed(partition, node)
     const present = this.#find({ target, bucketId, key })
     // Delivery sends the key's state at that time, which includes this write.
     if (present?.isWaiting && present.isKept) {
-      present.leftMs = this.#options.clock.monotonicMs()
+      present.leftMs = clock.monotonicMs()
       return
     }
     const hint = this.#put(present, { target, bucketId, key }, 0)
     if (hint === undefined) {
       this.counters.droppedFull++
-      this.#options.tracker.markDirty(partition, target)
+      for (const node of nodes) tracker.markDirty(partition, node, clock.monotonicMs())
     } else if (!hint.isKeeping || !hint.isWaiting) this.#keep(hint)
   }
 
@@ -210,7 +242,12 @@ export class HintStore implements HintSink {
     durability: Durability,
     done: (error: SunwiseError | undefined, isDurable: boolean) => void,
   ): void {
-    this.#store({ target, bucketId, key }, set, durability, done)
+    // A hint for a site is left to a replica that has the write (../site-links.ts).
+    const isHeld = siteOfTarget(target) !== undefined && this.#options.routes.of(partitionOfKey(key), 'site').self !== 0
+    this.#store({ target, bucketId, key }, set, durability, (error, isDurable) => {
+      if (error !== undefined && isHeld) this.missed(target, bucketId, key)
+      done(isHeld ? undefined : error, isDurable)
+    })
   }
 
   /** Stores a hint that must not be lost. Passes an error to `done` if that fails. */
@@ -267,11 +304,19 @@ export class HintStore implements HintSink {
     if (credit === 0) queue.notBeforeMs = nowMs + retryMs
   }
 
-  #tooOld({ target, key }: Hint): void {
+  #tooOld(hint: Hint): void {
     this.counters.droppedOld++
-    // The tracker does not know the hints of earlier runs.
-    this.#options.tracker.missed(partitionOfKey(key), target)
-    this.#options.tracker.markDirty(partitionOfKey(key), target)
+    this.#markDirty(hint)
+  }
+
+  /** Leaves a hint's write to exchanges. */
+  #markDirty({ target, key, sinceMs }: Hint): void {
+    const partition = partitionOfKey(key)
+    for (const node of this.#nodesOf(target, partition)) {
+      // The tracker does not know the hints of earlier runs.
+      this.#options.tracker.missed(partition, node)
+      this.#options.tracker.markDirty(partition, node, sinceMs)
+    }
   }
 
   /** Loads hints of earlier runs without delivering any. */
@@ -291,7 +336,8 @@ export class HintStore implements HintSink {
   #deliverTo(target: string, nowMs: number): void {
     const queue = this.#queues.get(target)
     if (queue === undefined) return
-    if (!this.#options.routing().isAlive(target)) {
+    const routing = this.#options.routing()
+    if (!(queue.site === undefined ? routing.isAlive(target) : routing.isSiteAlive(queue.site))) {
       // The target announces its limit again when it returns.
       queue.credit = inFlightFirst
       queue.cursor = undefined
@@ -299,7 +345,8 @@ export class HintStore implements HintSink {
     }
     if (queue.notBeforeMs > nowMs) return
     let skipsLeft = Math.min(skipsMax, queue.waiting.size)
-    while (skipsLeft > 0 && queue.busy < Math.min(queue.credit, queue.window.size)) {
+    const factor = queue.site === undefined ? 1 : siteCreditFactor
+    while (skipsLeft > 0 && queue.busy < Math.min(factor * queue.credit, queue.window.size)) {
       const hint = nextWaiting(queue)
       if (hint === undefined) return
       if (hint.notBeforeMs <= nowMs) this.#deliver(hint, nowMs)
@@ -362,6 +409,12 @@ export class HintStore implements HintSink {
     const { revision } = hint
     const { epoch } = this.#options.routing()
     if (!this.#isReplica(hint, hint.target)) {
+      // The site was removed. The replicas in this site have the write, or hints of their own.
+      if (siteOfTarget(hint.target) !== undefined) {
+        return this.#drop(hint, () => {
+          this.counters.droppedMoved++
+        })
+      }
       return this.#readState(hint, (state) => {
         if (state === undefined) this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
         else this.#reassign(hint, revision, bucket, state)
@@ -373,16 +426,25 @@ export class HintStore implements HintSink {
 
   /** Sends the data of a hint that `#begin` has marked as in flight. */
   #send(hint: Hint, to: string, bucket: ResolvedBucket): void {
-    const { replicas, budget, clock } = this.#options
+    const { replicas, routes, budget, clock } = this.#options
     const { revision } = hint
+    const readMs = clock.monotonicMs()
     const retry = (): void => this.#wait(hint, clock.monotonicMs() + retryMs)
+    const isRelayed = siteOfTarget(to) !== undefined
+    const site = isRelayed ? this.#siteOf(to, partitionOfKey(hint.key)) : undefined
+    const node = isRelayed ? site && routes.relayOf(site, hint.attempts++) : to
+    if (node === undefined) return retry()
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
       this.#queues.get(hint.target)!.window.record(state.set.length)
       const call: ReplicaCall = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
-      replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, response) => {
+      replicas.of(node).merge({ ...this.#mergeOf(hint, bucket, state.set), isRelayed }, call, (error, response) => {
+        // The site's other replicas would lack the write if its relay failed now.
+        if (response?.isDegraded === true) this.#markDirty(hint)
+        if (response !== undefined && to === hint.target) hint.sinceMs = readMs
         if (response !== undefined) this.#responded(hint, revision, to, response.credit)
         else if (!(error instanceof CallError)) retry()
+        else if (error.reason === 'refused' && site !== undefined && routes.avoidRelay(site, node)) retry()
         else if (error.reason === 'refused') this.#responded(hint, revision, to, error.credit, error)
         else if (error.reason === 'timeout') this.#slowDown(hint)
         else retry()
@@ -469,13 +531,15 @@ export class HintStore implements HintSink {
     const bucket = this.#options.bucketOf(bucketId)
     if (bucket === undefined) return []
     const partition = partitionOfKey(key)
-    return nodesOf(this.#options.routing().writersOf(partition))
+    return nodesOf(this.#options.routing().writersOf(partition, 'everySite'))
   }
 
   #isReplica(hint: Hint, node: string): boolean {
     const { epoch } = this.#options.routing()
     if (hint.epoch === epoch) return true
-    if (!this.#replicasOf(hint).includes(node)) return false
+    const isSite = siteOfTarget(node) !== undefined
+    if (isSite ? this.#siteOf(node, partitionOfKey(hint.key)) === undefined : !this.#replicasOf(hint).includes(node))
+      return false
     hint.epoch = epoch
     return true
   }
@@ -522,10 +586,11 @@ export class HintStore implements HintSink {
     // A single hint of any size is accepted. Otherwise it could never be delivered.
     if (growth > 0 && this.#bytes > 0 && this.#bytes + growth > this.#bytesMax) return undefined
     this.#bytes += growth
+    const leftMs = this.#options.clock.monotonicMs() - ageMs
     if (present !== undefined) {
       present.setBytes = Math.max(present.setBytes, setBytes)
       present.revision++
-      present.leftMs = this.#options.clock.monotonicMs() - ageMs
+      present.leftMs = leftMs
       return present
     }
     const { target, bucketId } = about
@@ -539,17 +604,21 @@ export class HintStore implements HintSink {
       isKeeping: false,
       isWaiting: true,
       notBeforeMs: 0,
-      leftMs: this.#options.clock.monotonicMs() - ageMs,
+      leftMs,
+      sinceMs: leftMs,
+      attempts: 0,
       epoch: -1,
     }
     this.#hints.set(nameOf(hint), hint)
     this.counters.kept++
     let queue = this.#queues.get(target)
     if (queue === undefined) {
+      const site = siteOfTarget(target)
       queue = {
+        site,
         waiting: new Set(),
         cursor: undefined,
-        window: new RepairWindow(),
+        window: new RepairWindow(site !== undefined),
         busy: 0,
         count: 0,
         credit: inFlightFirst,

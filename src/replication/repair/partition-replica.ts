@@ -25,9 +25,10 @@
  * `maySalvage`. docs/design/partitions.md gives the reasons.
  */
 import { assert } from '../../base/assert.ts'
-import { type MoveWork, workOf } from '../../cluster/topology/moves.ts'
+import { handOverTo, type MoveWork, workOf } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
-import { readSet, replicasOf } from '../../cluster/topology/replica-sets.ts'
+import { type Group, readSet, replicasOf } from '../../cluster/topology/replica-sets.ts'
+import { everySite, groupsIn, siteLookupOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 
 export type ReplicaState = 'empty' | 'filling' | 'whole' | 'leaving' | 'gone'
@@ -77,7 +78,7 @@ export type InitialDotSet = 'all' | 'nothing' | 'resync'
 /** Exchanges that a move or hand-over waits for. Only those since epoch `since` count. */
 export type WantedPartition = {
   readonly partition: number
-  readonly work: MoveWork
+  readonly work: readonly MoveWork[]
   readonly since: number
   /** Whether the other nodes must get this node's data. Otherwise this node must get theirs. */
   readonly isHandingOver: boolean
@@ -165,9 +166,10 @@ export class PartitionReplica {
     this.others = holders.filter((other) => other !== self)
     this.#isNew = !assignment.old.includes(self) && !readSet(assignment).includes(self)
     if (!this.isAlone && !this.isTracked) this.initialDotSet = this.#chooseInitialDotSet()
-    const work = this.isAlone ? undefined : workOf(assignment, self)
+    const work = this.isAlone ? [] : workOf(assignment, self, siteLookupOf(topology))
     const isHandingOver = assignment.stage === 'cleanUp'
-    this.wanted = work && { partition: this.partition, work, since: assignment.since, isHandingOver }
+    this.wanted =
+      work.length === 0 ? undefined : { partition: this.partition, work, since: assignment.since, isHandingOver }
   }
 
   #chooseInitialDotSet(): InitialDotSet {
@@ -226,7 +228,9 @@ export class PartitionReplica {
    * they stay while the resync would wait for a dead node anyway.
    */
   get mayDiscard(): boolean {
-    return this.others.every((other) => this.#inputs.isAlive(other) || this.#isBeingRemoved(other))
+    return this.others.every(
+      (other) => this.#inputs.isAlive(other) || this.#isBeingRemoved(other) || this.canResyncWithout(other),
+    )
   }
 
   #isBeingRemoved(node: string): boolean {
@@ -282,23 +286,38 @@ export class PartitionReplica {
   }
 
   /**
-   * Whether the resync can skip a node. The node must be dead and being removed, and every majority
-   * that contains it must also contain a whole replica that this one resynced from. Without this
-   * rule the dead node could never be replaced: its replacement waits for whole replicas.
+   * Whether the resync can skip a node that is dead. It can if they share no quorum and a neighbour may
+   * be whole, so that a site that is cut off holds up no other. Otherwise the node must be being removed,
+   * and every majority that contains it must also contain a whole replica that this one resynced from.
+   * Without this rule the dead node could never be replaced: its replacement waits for whole replicas.
    */
   canResyncWithout(dead: string): boolean {
-    if (!this.#isBeingRemoved(dead) || this.#inputs.isAlive(dead)) return false
+    const { self, isAlive } = this.#inputs
+    if (isAlive(dead)) return false
     const isWhole = (peer: string): boolean => this.hasResyncedFrom(peer) && this.#resync!.sources.get(peer)!.isWhole
-    return [this.#assignment.old, this.#assignment.new]
+    const mayBeWhole = (peer: string): boolean => isWhole(peer) || (!this.hasResyncedFrom(peer) && isAlive(peer))
+    const neighbours = this.#groups.flatMap((group) => (group.includes(self) ? group : []))
+    if (!neighbours.includes(dead) && neighbours.some((peer) => peer !== self && mayBeWhole(peer))) return true
+    if (!this.#isBeingRemoved(dead)) return false
+    return this.#groups
       .filter((group) => group.includes(dead))
       .every((group) => group.filter(isWhole).length > group.length - majorityOf(group.length))
+  }
+
+  /** All groups of old and of new replicas in which requests count a majority. */
+  get #groups(): readonly Group[] {
+    const { old, new: added, oldSpans = false, newSpans = false } = this.#assignment
+    const siteOf = siteLookupOf(this.#topology)
+    return [everySite, strongScope].flatMap((scope) => [
+      ...groupsIn(old, oldSpans, scope, siteOf),
+      ...groupsIn(added, newSpans, scope, siteOf),
+    ])
   }
 
   // Moving and leaving.
 
   #handOverSince(since: number): void {
-    const others = replicasOf(this.#assignment, 'write')
-    const work = { others, needed: majorityOf(others.length) }
+    const work = [handOverTo(replicasOf(this.#assignment, 'write'), this.#inputs.self, siteLookupOf(this.#topology))]
     this.wanted = { partition: this.partition, work, since, isHandingOver: true }
   }
 
@@ -307,7 +326,7 @@ export class PartitionReplica {
     if (this.wanted === undefined) return true
     const { work, since, isHandingOver } = this.wanted
     const isDone = (peer: string): boolean => this.#inputs.exchangedIn(this.partition, peer, isHandingOver) >= since
-    return work.others.filter(isDone).length >= work.needed
+    return work.every(({ others, needed }) => others.filter(isDone).length >= needed)
   }
 
   /** Goes from `leaving` to `gone` if the data was handed over. Returns whether it did. */

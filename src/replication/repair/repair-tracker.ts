@@ -49,6 +49,8 @@ type Entry = {
    */
   missed: number
   dirtiedAt: number
+  /** Monotonic time of the oldest write that the peer may lack and that has no hint. Infinite: none is known. */
+  lacksSinceMs: number
 }
 
 /** An exchange that has begun. */
@@ -92,10 +94,13 @@ export class RepairTracker {
 
   /**
    * Marks a pair for comparison, for example because a peer missed a write and there is no hint.
+   * `sinceMs` is then the monotonic time of that write.
    */
-  markDirty(partition: number, peer: string): void {
+  markDirty(partition: number, peer: string, sinceMs = Number.POSITIVE_INFINITY): void {
     const name = nameOf(partition, peer)
-    this.#entryOf(name).dirtiedAt = ++this.#number
+    const entry = this.#entryOf(name)
+    entry.dirtiedAt = ++this.#number
+    entry.lacksSinceMs = Math.min(entry.lacksSinceMs, sinceMs)
     if (!this.#dirtyPairs.has(name)) this.#dirtyPairs.set(name, { partition, peer })
   }
 
@@ -166,6 +171,8 @@ export class RepairTracker {
     entry.receivedIn = epoch
     entry.sentIn = epoch
     if (entry.missed < number) entry.missed = 0
+    entry.lacksSinceMs =
+      entry.dirtiedAt >= number ? Math.max(entry.lacksSinceMs, monotonicMs) : Number.POSITIVE_INFINITY
     if (entry.dirtiedAt >= number) return
     entry.dirtiedAt = 0
     this.#dirtyPairs.delete(name)
@@ -177,6 +184,11 @@ export class RepairTracker {
    */
   hasReceivedSince(partition: number, peer: string, monotonicMs: number): boolean {
     return (this.#entries.get(nameOf(partition, peer))?.receivedMs ?? -1) >= monotonicMs
+  }
+
+  /** Returns since when a peer may lack writes that have no hint, in monotonic time. Infinite: none is known. */
+  lacksSinceMs(partition: number, peer: string): number {
+    return this.#entries.get(nameOf(partition, peer))?.lacksSinceMs ?? Number.POSITIVE_INFINITY
   }
 
   statusOf(partition: number, peer: string): RepairStatus {
@@ -199,6 +211,7 @@ export class RepairTracker {
         sentIn: 0,
         missed: 0,
         dirtiedAt: 0,
+        lacksSinceMs: Number.POSITIVE_INFINITY,
       }
       this.#entries.set(name, entry)
     }

@@ -12,11 +12,17 @@ const keysFirst = 16
 const decay = 15 / 16
 
 export class RepairWindow {
+  readonly #keysMax: number
   #bytesPerKey = Limits.repairWindowBytes / keysFirst
+
+  /** Far more keys are in flight to another site, because most of them are on the link. */
+  constructor(isToOtherSite = false) {
+    this.#keysMax = isToOtherSite ? Limits.siteWritesPendingMax : Limits.repairWindowKeysMax
+  }
 
   /** Maximum number of keys in flight. At least 1. */
   get size(): number {
-    return Math.min(Limits.repairWindowKeysMax, Math.ceil(Limits.repairWindowBytes / this.#bytesPerKey))
+    return Math.min(this.#keysMax, Math.ceil(Limits.repairWindowBytes / this.#bytesPerKey))
   }
 
   /** Updates the estimate with the size of a key's versions. */

@@ -8,12 +8,16 @@ import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { flag, hex64, type Infer, maybe, u32, uint } from '../../base/shape.ts'
 import { taskKinds } from '../../cluster/status.ts'
+import { Limits } from '../../config.ts'
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
+
+/** A node, or a site (../replica/routing.ts). */
+const target = v.pipe(v.string(), v.maxLength(Limits.hintTargetBytesMax))
 
 const backlogShape = v.object({
   kind: v.picklist(taskKinds),
-  /** The node that the work is about. Undefined: the whole cluster. */
-  target: maybe(hex64),
+  /** The node or the site that the work is about. Undefined: the whole cluster. */
+  target: maybe(target),
   total: uint,
   left: uint,
   /** How much of what is left needs a node that is down. */
@@ -48,7 +52,16 @@ const descriptionShape = v.object({
 })
 export type NodeDescription = Infer<typeof descriptionShape>
 
-const reportShape = v.object({ ...descriptionShape.entries, epoch: u32, backlogs: v.array(backlogShape) })
+/** See site-lags.ts. */
+const lagShape = v.object({ site: text, lagMs: uint })
+export type SiteLag = Infer<typeof lagShape>
+
+const reportShape = v.object({
+  ...descriptionShape.entries,
+  epoch: u32,
+  backlogs: v.array(backlogShape),
+  lags: v.array(lagShape),
+})
 export type NodeReport = Infer<typeof reportShape>
 
 const requestShape = v.object({
@@ -60,7 +73,7 @@ const requestShape = v.object({
 export type ReportRequest = Infer<typeof requestShape>
 
 export const reportCodec = new Codec(
-  7,
+  8,
   v.variant('type', [
     v.object({ type: v.literal('request'), requestId: u32, request: requestShape }),
     v.object({ type: v.literal('response'), requestId: u32, report: reportShape }),

@@ -27,14 +27,12 @@ import { responseTimeoutMs } from './exchange.ts'
 export type StabilityRoundsOptions = {
   readonly self: string
   readonly clock: Clock
-  readonly localShards: Pick<LocalShards, 'compare' | 'isTouched'>
+  readonly localShards: Pick<LocalShards, 'compare' | 'isTouched' | 'transientAdded'>
   readonly replicas: { of(node: string): Pick<Replica, 'attest'> }
   /** Returns all nodes that hold a partition. Empty if this node is not among them. */
   readonly holdersOf: (partition: number) => readonly string[]
   readonly isAlive: (node: string) => boolean
-  /** Whether this node has had no writes lately. */
-  readonly isIdle: () => boolean
-  /** Pause between two rounds, in milliseconds. */
+  /** Pause between two rounds, in milliseconds. A node is `busy` while it writes records that it must purge later. */
   readonly pauseMs: { readonly busy: number; readonly idle: number }
   /** Called when a peer has dots that this node's dot set has lacked since the previous round. */
   readonly onGap: (partition: number, peer: string) => void
@@ -52,6 +50,8 @@ export class StabilityRounds {
   /** By partition: a time that becomes its horizon once some dots are stable. */
   readonly #pending = new Map<number, Stable | undefined>()
   #nextPartition = 0
+  #transientSeen = 0
+  #pace: 'busy' | 'idle' = 'idle'
   /**
    * When the last round ended. Infinite during a round, because `stableOf` needs the rounds in
    * order.
@@ -64,8 +64,12 @@ export class StabilityRounds {
   }
 
   tick(nowMs: number): void {
-    const { pauseMs, isIdle } = this.#options
-    if (nowMs < this.#endedMs + (isIdle() ? pauseMs.idle : pauseMs.busy)) return
+    const { pauseMs, localShards } = this.#options
+    const { transientAdded } = localShards
+    const pace = transientAdded === this.#transientSeen ? 'idle' : 'busy'
+    if (nowMs < this.#endedMs + pauseMs[pace]) return
+    this.#pace = pace
+    this.#transientSeen = transientAdded
     const partitions = this.#nextPartitions()
     this.#endedMs = partitions.length === 0 ? nowMs : Number.POSITIVE_INFINITY
     this.#run(partitions)
@@ -106,13 +110,12 @@ export class StabilityRounds {
   }
 
   #conclude(partition: number, attestations: Attestations): void {
-    const { holdersOf, localShards, isIdle } = this.#options
+    const { holdersOf, localShards } = this.#options
     // Another node may have become a replica during the round.
     const holders = holdersOf(partition)
     if (holders.length === 0 || !holders.every((node) => attestations.has(node))) return
     const before = this.#pending.get(partition)
-    const stepMs = isIdle() ? horizonStepMs.idle : horizonStepMs.busy
-    const { stable, pending } = stableOf([...attestations.values()], stepMs, before)
+    const { stable, pending } = stableOf([...attestations.values()], horizonStepMs[this.#pace], before)
     this.#pending.set(partition, pending)
     const encoded = encodeStable(stable, this.#actors)
     localShards.compare(CompareVerb.joinStable, partition, encoded, responseTimeoutMs, () => {})

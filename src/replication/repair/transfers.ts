@@ -313,7 +313,7 @@ export class Transfers {
       if (from !== undefined) return this.#request(stream, from, { bucketId: bucket.id, after })
       // If no other node serves the partition, this counts as a failure. If the other replicas are
       // down, the transfer waits, since an exchange could not continue either.
-      const readers = routing().readersOf(partition)
+      const readers = routing().readersOf(partition, 'everySite')
       if (readers.every((node) => node === self)) failed.add(transfer)
       else transfer.notBeforeMs = clock.monotonicMs() + pauseMs
     }
@@ -361,12 +361,17 @@ export class Transfers {
     return undefined
   }
 
-  /** Returns the other live replicas that serve reads of a partition. They have all its data. */
+  /**
+   * Returns the other live replicas that serve reads of a partition. They have all its data. Those
+   * of other sites count only if this site has none.
+   */
   #sourcesOf(partition: number): readonly string[] {
     const { self, routing } = this.#options
-    return routing()
-      .readersOf(partition)
+    const alive = routing()
+      .readersOf(partition, 'everySite')
       .filter((node) => node !== self && routing().isAlive(node))
+    const near = alive.filter((node) => routing().siteOf(node) === routing().siteOf(self))
+    return near.length > 0 ? near : alive
   }
 
   #pick(sources: readonly string[], index: number): string | undefined {

@@ -29,6 +29,8 @@ export type EntryServerOptions = {
   readonly promises: Pick<Acceptor, 'admit'>
   /** Runs `apply` and `takeOver` entries (../strong/leader.ts). */
   readonly leader: Service
+  /** Runs entries with the flag `relay` (../coordinator/replications.ts). */
+  readonly relays: Service
   readonly server: Pick<ReplicaServer, 'bootIdOf'>
   /** Limits the hints that this node accepts from others. */
   readonly credit: HintCredit
@@ -66,7 +68,7 @@ class PeerEntry extends Operation {
 
   protected begin(): void {
     const { entry, peer } = this
-    const { replicas, leader, credit, clock } = this.#options
+    const { replicas, leader, relays, credit, clock } = this.#options
     const { kind } = entry
     const isRecord = kind === FrameKind.replicate
     this.#id = entry.id
@@ -78,7 +80,8 @@ class PeerEntry extends Operation {
     const refusal = this.refusal ?? (isRecord ? this.#whyNotMerged() : undefined)
     if (refusal !== undefined) return this.#send(refusal)
     if (kind === FrameKind.write) entry.flags |= EntryFlag.replicated
-    this.call(kind === FrameKind.apply || kind === FrameKind.takeOver ? leader : replicas.own, entry)
+    if (isRecord && entry.has(EntryFlag.relay)) this.call(relays, entry)
+    else this.call(kind === FrameKind.apply || kind === FrameKind.takeOver ? leader : replicas.own, entry)
   }
 
   #whyNotMerged(): Result | SunwiseError | undefined {
@@ -95,7 +98,7 @@ class PeerEntry extends Operation {
     // Ignore strong records from a former replica. The move has copied every record that a majority
     // accepted. Any other record may be older than a tombstone that was purged since.
     if (entry.bodyBytes < recordHeaderBytes || !recordHasMetadata(entry.u8, entry.bodyStart)) return undefined
-    const { nodes, writers } = routes.of(partition)
+    const { nodes, writers } = routes.of(partition, 'everySite')
     return nodes.includes(this.peer) && (writers >>> nodes.indexOf(this.peer)) & 1 ? undefined : ignored
   }
 

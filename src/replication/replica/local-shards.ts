@@ -98,8 +98,6 @@ export class LocalShards implements Service {
   readonly #read = new Result()
   readonly #received = new Result()
   readonly #touched = new Uint8Array(Limits.partitions)
-  /** Set by each `touch`, and so by each write. The owner may clear it. */
-  hasChanged = false
   /** Number of calls of `drop`, and for each partition the last call that named it. */
   #drops = 0
   readonly #lastDrops = new Uint32Array(Limits.partitions)
@@ -133,7 +131,6 @@ export class LocalShards implements Service {
   /** Records that a partition has data here. */
   touch(partition: number): void {
     this.#touched[partition] = 1
-    this.hasChanged = true
   }
 
   /** Returns the ids of the pending requests, so that the caller can check later which have ended. */
@@ -449,9 +446,18 @@ export class LocalShards implements Service {
 
   /** Sum of the log positions up to which the shards' records are on stable storage. */
   get syncedPosition(): number {
+    return this.#sumOf('syncedPosition')
+  }
+
+  /** Changes soon after a shard has written a tombstone or an expiring record. */
+  get transientAdded(): number {
+    return this.#sumOf('transientAdded')
+  }
+
+  #sumOf(name: 'syncedPosition' | 'transientAdded'): number {
     const { shards, readerOf } = this.#options
     let sum = 0
-    for (let shard = 0; shard < shards.count; shard++) sum += readerOf(shard).syncedPosition
+    for (let shard = 0; shard < shards.count; shard++) sum += readerOf(shard)[name] ?? 0
     return sum
   }
 

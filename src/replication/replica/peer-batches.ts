@@ -103,7 +103,7 @@ export class PeerBatches {
     copy.flags &= peerFlags
     copy.minEpoch = this.#options.routes.minEpochOf(entry.partition)
     copy.id = this.#calls.start(handler, token, peer.index, entry.deadline, entry.kind > FrameKind.prepare)
-    if (peer.timedId < 0 && !entry.has(EntryFlag.repair | EntryFlag.handoff)) peer.timedId = copy.id
+    if (peer.timedId < 0 && !entry.has(EntryFlag.repair | EntryFlag.handoff | EntryFlag.relay)) peer.timedId = copy.id
     peer.hasEntries = true
     if (peer.frames.length >= batchBytesMax) this.#send(peer)
   }

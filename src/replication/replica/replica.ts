@@ -63,17 +63,20 @@ export abstract class Replica implements Service {
    * the replica also removes the versions that were deleted there.
    */
   merge(
-    { bucketId, key, set, durability }: MergeRequest,
+    { bucketId, key, set, durability, isRelayed }: MergeRequest,
     call: ReplicaCall,
     done: Callback<MergeResponse>,
     dotSet: Uint8Array = noDotSet,
   ): void {
     const entry = new KeyEntry().create(FrameKind.replicate, bucketId, key, set.length + dotSet.length)
     entry.durability = DurabilityNumber[durability]
+    if (isRelayed === true) entry.flags = EntryFlag.relay
     entry.u8.set(set, entry.bodyStart)
     entry.u8.set(dotSet, entry.bodyStart + set.length)
     this.#call(entry, call, (result) =>
-      result instanceof Result ? done(undefined, { credit: result.credit }) : done(result, undefined),
+      result instanceof Result
+        ? done(undefined, { credit: result.credit, isDegraded: result.has(ResultFlag.degraded) })
+        : done(result, undefined),
     )
   }
 
@@ -84,7 +87,7 @@ export abstract class Replica implements Service {
       done(result)
     })
     const send = (): void => {
-      entry.flags = flagsByPurpose[call.purpose]
+      entry.flags |= flagsByPurpose[call.purpose]
       entry.deadline = Math.ceil(this.#clock.monotonicMs() + call.timeoutMs)
       this.submit(entry, handler, 0)
       entry.release()
@@ -92,6 +95,15 @@ export abstract class Replica implements Service {
     if (throttle === undefined) send()
     else throttle.admit(entry.bytes, send)
   }
+}
+
+/** Returns an entry that asks a node to keep the record of a `replicate` entry for `target`. The caller releases it. */
+export function hintEntryOf(entry: KeyEntry, target: string): KeyEntry {
+  const hint = new KeyEntry().derive(entry, FrameKind.replicate, EntryFlag.hint, entry.bodyBytes + target.length)
+  hint.term = 0
+  hint.u8.set(entry.body, hint.bodyStart)
+  for (let at = 0; at < target.length; at++) hint.u8[hint.bodyStart + entry.bodyBytes + at] = target.charCodeAt(at)
+  return hint
 }
 
 export type ReplicaCall = {
@@ -119,12 +131,17 @@ export type ReplicaReadResponse = {
   readonly bootId: number
 }
 
-export type MergeRequest = ReplicaKey & { readonly set: Uint8Array; readonly durability: Durability }
+export type MergeRequest = ReplicaKey & {
+  readonly set: Uint8Array
+  readonly durability: Durability
+  /** Whether the replica, which is in another site, passes the record on to the others there. */
+  readonly isRelayed?: boolean
+}
 
 /** See `Result`. */
-export type MergeResponse = { readonly credit: number }
+export type MergeResponse = { readonly credit: number; readonly isDegraded: boolean }
 
-/** Keeps hints for an unreachable replica and delivers them when it responds again. */
+/** Keeps hints for an unreachable replica or site (routing.ts), and delivers them when it responds again. */
 export type HintSink = {
   /**
    * For a key that this node also replicates: delivery sends the key's state at that time. Never

@@ -1,13 +1,33 @@
 /**
  * The replicas of a partition as positions, so that any set of them is a bit mask. The positions are
- * the same on every node, and terms use them too (../strong/term.ts).
+ * the same on every node and in every scope, and terms use them too (../strong/term.ts).
  */
-import type { SunwiseError } from '../../base/errors.ts'
+import type { Outcome, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
-import { acksOfLevel, countOf, nodesOf, quorumLevel, quorumNotMet, verdict } from '../quorum.ts'
+import {
+  acksOfLevel,
+  countOf,
+  degradedGroup,
+  eachLevel,
+  nodesOf,
+  quorumLevel,
+  quorumNotMet,
+  type ReplicaRefusal,
+  shortGroups,
+  verdict,
+} from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
-import type { Routing } from './routing.ts'
+import type { ReceiptNode } from '../requests.ts'
+import { type Routing, type ScopeKind, targetOfSite } from './routing.ts'
+
+/** `relay`: the record is from another site, and goes to this node and the other replicas of its site. */
+export type RouteScope = ScopeKind | 'relay'
+
+/** Returns the scope of an entry's level in an available bucket. */
+export function scopeOfLevelCode(level: number): ScopeKind {
+  return level >= eachLevel ? 'everySite' : 'site'
+}
 
 /** Returns the mask of `some` of `nodes`. */
 export function maskOf(nodes: readonly string[], some: readonly string[]): number {
@@ -19,37 +39,85 @@ export function nodesIn(nodes: readonly string[], mask: number): string[] {
   return nodes.filter((_, position) => (mask >>> position) & 1)
 }
 
-/** Partitions with the same replicas share a route. */
+/** The replicas of a partition in another site. */
+export type SiteReplicas = {
+  /** The site as the target of a hint. */
+  readonly target: string
+  /** In the order in which this node uses them as relays. Its neighbours begin with other ones. */
+  readonly nodes: readonly string[]
+}
+
+/** The replicas of a partition, as `Routing` returns them. */
+type Placed = {
+  /** Those of all sites, in the order of their positions. */
+  readonly nodes: readonly string[]
+  readonly writers: readonly (readonly string[])[]
+  readonly readers: readonly string[]
+}
+
+function placedIn(routing: Routing, self: string, partition: number, scope: RouteScope): Placed {
+  const everyGroup = routing.writersOf(partition, 'everySite')
+  // A term has few bits for the position of its leader, so the candidates come first.
+  const deciders = routing.readersOf(partition, 'strong')
+  const candidates = nodesOf(routing.writersOf(partition, 'strong')).filter((node) => deciders.includes(node))
+  const nodes = [...new Set([...candidates, ...nodesOf(everyGroup), ...routing.readersOf(partition, 'everySite')])]
+  if (scope !== 'relay')
+    return { nodes, writers: routing.writersOf(partition, scope), readers: routing.readersOf(partition, scope) }
+  const groups = everyGroup.filter(([node]) => routing.siteOf(node!) === routing.siteOf(self))
+  return { nodes, writers: nodes.includes(self) ? [...groups, [self]] : groups, readers: [] }
+}
+
+/** The replicas that the requests of a scope use. Partitions with the same replicas share a route. */
 export class PartitionRoute {
   readonly epoch: number
   readonly nodes: readonly string[]
-  /** A write must reach its level in each group. While a partition moves, there are two. */
+  /** A write must reach its level in each group. While a partition moves, the old and the new replicas are one each. */
   readonly groups: readonly number[]
+  /** The replicas that a write goes to: all in the sites of the groups. */
   readonly writers: number
-  /** The replicas that serve reads, as the only group. One that is still being filled does not. */
-  readonly readGroups: readonly [number]
-  /** This node's bit, or 0. */
+  /** The same for reads. A replica that is still being filled serves none. */
+  readonly readGroups: readonly number[]
+  readonly readers: number
+  /** This node's bit, or 0, and the replicas in its site. */
   readonly self: number
+  readonly near: number
+  /** The other sites, and those of them that get a write in the background (../site-links.ts). */
+  readonly otherSites: readonly SiteReplicas[]
+  readonly relayed: readonly SiteReplicas[]
   /** All positions in the order in which to ask them: this node, then the readers, the nearest first. */
   readonly order: readonly number[]
   readonly #receipts = new Map<number, Span>()
 
-  constructor(epoch: number, self: string, writers: readonly (readonly string[])[], readers: readonly string[]) {
-    const nodes = [...new Set([...nodesOf(writers), ...readers])]
-    this.epoch = epoch
+  constructor(routing: Routing, self: string, scope: RouteScope, { nodes, writers, readers }: Placed) {
+    const siteOf = (node: string): string => routing.siteOf(node)
+    const bySite = Map.groupBy(nodes, siteOf)
+    const near = bySite.get(siteOf(self)) ?? []
+    const asked = new Set(nodesOf(writers).map(siteOf))
+    this.epoch = routing.epoch
     this.nodes = nodes
     this.groups = writers.map((group) => maskOf(nodes, group))
-    this.writers = maskOf(nodes, nodesOf(writers))
-    this.readGroups = [maskOf(nodes, readers)]
+    this.writers = maskOf(
+      nodes,
+      nodes.filter((node) => asked.has(siteOf(node))),
+    )
+    this.readers = maskOf(nodes, readers)
+    this.readGroups =
+      scope === 'everySite'
+        ? [...Map.groupBy(readers, siteOf).values()].map((group) => maskOf(nodes, group))
+        : [this.readers]
     this.self = nodes.includes(self) ? maskOf(nodes, [self]) : 0
+    this.near = maskOf(nodes, near)
     this.order = [...new Set([...nodesIn(nodes, this.self), ...readers, ...nodes])].map((node) => nodes.indexOf(node))
+    bySite.delete(siteOf(self))
+    const rank = near.filter((node) => node < self).length
+    this.otherSites = [...bySite].map(([site, replicas]) => {
+      const sorted = replicas.toSorted()
+      return { target: targetOfSite(site), nodes: sorted.map((_, at) => sorted[(at + rank) % sorted.length]!) }
+    })
+    this.relayed = scope === 'relay' ? [] : this.otherSites.filter(({ nodes: [node] }) => !asked.has(siteOf(node!)))
   }
 
-  get readers(): number {
-    return this.readGroups[0]
-  }
-
-  /** The replicas that may lead. The lowest position is the preferred one. */
+  /** In the scope `strong`: the replicas that may lead. The lowest position is the preferred one. */
   get candidates(): number {
     return this.readers & this.writers
   }
@@ -62,22 +130,24 @@ export class PartitionRoute {
   }
 
   /** Returns the receipt for the acks of replicas, out of the replicas in `of`. */
-  receiptOf(of: number, acks: number, durable: number, repaired = 0): Span {
-    const key = (acks | ((durable & acks) << 10) | (countOf(of) << 20) | (repaired << 24)) >>> 0
-    return this.#receipts.get(key) ?? this.#newReceipt(key, of, acks, durable, repaired)
+  receiptOf(of: number, acks: number, durable: number, isDegraded: boolean, repaired = 0): Span {
+    // The key is a small integer if all acks are durable.
+    const key = ((acks & ~durable) * 2 ** 20 + acks) * 1024 + 32 * countOf(of) + 2 * repaired + Number(isDegraded)
+    const known = acks < 2 ** 20 ? this.#receipts.get(key) : undefined
+    if (known !== undefined) return known
+    const receipt = encodeReceipt(this.epoch, countOf(of), repaired, isDegraded, this.#receiptNodes(acks, durable))
+    if (this.#receipts.size < receiptsMax && acks < 2 ** 20) this.#receipts.set(key, receipt)
+    return receipt
   }
 
-  #newReceipt(key: number, of: number, acks: number, durable: number, repaired: number): Span {
-    const nodes = this.order
+  #receiptNodes(acks: number, durable: number): ReceiptNode[] {
+    return this.order
       .filter((position) => (acks >>> position) & 1)
       .map((position) => ({
         node: this.nodes[position]!,
         isFallback: false,
         isDurable: ((durable >>> position) & 1) === 1,
       }))
-    const receipt = encodeReceipt(this.epoch, countOf(of), repaired, nodes)
-    if (this.#receipts.size < receiptsMax) this.#receipts.set(key, receipt)
-    return receipt
   }
 }
 
@@ -88,10 +158,12 @@ export class Routes {
   readonly #self: string
   readonly #routing: () => Routing
   #epoch = -1
-  #byPartition: (PartitionRoute | undefined)[] = []
+  /** By scope and partition. */
+  #known: (PartitionRoute | undefined)[] = []
   readonly #byNodes = new Map<string, PartitionRoute>()
   readonly #minEpochs = new Uint32Array(Limits.partitions)
   readonly #isHeld = new Uint8Array(Limits.partitions)
+  readonly #refusingRelays = new Set<string>()
 
   constructor(self: string, routing: () => Routing) {
     this.#self = self
@@ -99,22 +171,25 @@ export class Routes {
   }
 
   /** Returns the route of a partition in the current epoch. */
-  of(partition: number): PartitionRoute {
+  of(partition: number, scope: RouteScope): PartitionRoute {
     const routing = this.#routing()
     if (routing.epoch !== this.#epoch) {
       this.#epoch = routing.epoch
-      this.#byPartition = new Array(Limits.partitions).fill(undefined)
+      this.#known = new Array(4 * Limits.partitions).fill(undefined)
       this.#byNodes.clear()
+      this.#refusingRelays.clear()
     }
-    return this.#byPartition[partition] ?? this.#add(routing, partition)
+    const at =
+      (scope === 'site' ? 0 : scope === 'strong' ? 1 : scope === 'relay' ? 2 : 3) * Limits.partitions + partition
+    this.#known[at] ??= this.#add(routing, partition, scope)
+    return this.#known[at]
   }
 
-  #add(routing: Routing, partition: number): PartitionRoute {
-    const [writers, readers] = [routing.writersOf(partition), routing.readersOf(partition)]
-    const name = JSON.stringify([writers, readers])
-    const route = this.#byNodes.get(name) ?? new PartitionRoute(routing.epoch, this.#self, writers, readers)
+  #add(routing: Routing, partition: number, scope: RouteScope): PartitionRoute {
+    const placed = placedIn(routing, this.#self, partition, scope)
+    const name = scope + JSON.stringify(placed)
+    const route = this.#byNodes.get(name) ?? new PartitionRoute(routing, this.#self, scope, placed)
     this.#byNodes.set(name, route)
-    this.#byPartition[partition] = route
     this.#minEpochs[partition] = routing.epochsAt(partition).minEpoch
     this.#isHeld[partition] = routing.holds(partition) ? 1 : 0
     return route
@@ -122,7 +197,7 @@ export class Routes {
 
   /** Like the methods of `Routing`, without allocating. */
   minEpochOf(partition: number): number {
-    this.of(partition)
+    this.of(partition, 'site')
     return this.#minEpochs[partition]!
   }
 
@@ -131,7 +206,7 @@ export class Routes {
   }
 
   holds(partition: number): boolean {
-    this.of(partition)
+    this.of(partition, 'site')
     return this.#isHeld[partition] === 1
   }
 
@@ -159,28 +234,88 @@ export class Routes {
     return stalled !== 0 && verdict(groups, level, this.alive(nodes) & ~stalled, 0) === 'met' ? stalled : 0
   }
 
+  /** Returns the mask of the nodes that have been silent for a while. */
+  gone(nodes: readonly string[]): number {
+    const routing = this.#routing()
+    let mask = 0
+    for (let position = 0; position < nodes.length; position++)
+      if (routing.isGone(nodes[position]!)) mask |= 1 << position
+    return mask
+  }
+
+  /** Returns the groups without the replicas that `prefer-quorum` leaves out, or the same array if there are none. */
+  degraded(nodes: readonly string[], groups: readonly number[], resyncing = 0, acks = 0): readonly number[] {
+    const gone = this.gone(nodes) & ~acks
+    for (let at = 0; at < groups.length; at++)
+      if (degradedGroup(groups[at]!, gone, resyncing) !== groups[at]) return degradedGroups(groups, gone, resyncing)
+    return groups
+  }
+
+  /** Returns the replica of another site that gets a write for all of them. Each `attempt` begins with another. */
+  relayOf({ nodes }: SiteReplicas, attempt = 0): string | undefined {
+    const routing = this.#routing()
+    let lastResort: string | undefined
+    for (let at = 0; at < nodes.length; at++) {
+      const node = nodes[(at + attempt) % nodes.length]!
+      if (!routing.isAlive(node)) continue
+      if (!routing.isStalled(node) && !this.#refusingRelays.has(node)) return node
+      lastResort = node
+    }
+    return lastResort
+  }
+
+  /** Avoids a relay that refused a record, until all others have refused too. Returns whether another is left. */
+  avoidRelay({ nodes }: SiteReplicas, relay: string): boolean {
+    this.#refusingRelays.add(relay)
+    if (nodes.some((node) => this.#routing().isAlive(node) && !this.#refusingRelays.has(node))) return true
+    for (const node of nodes) this.#refusingRelays.delete(node)
+    return false
+  }
+
   /** Returns why the reachable replicas cannot meet a level, or undefined if they can. */
   unreachable({ nodes }: PartitionRoute, groups: readonly number[], level = quorumLevel): SunwiseError | undefined {
     const alive = this.alive(nodes)
-    for (let at = 0; at < groups.length; at++) {
-      const [replicas, acks] = [countOf(groups[at]!), countOf(groups[at]! & alive)]
-      if (acks < acksOfLevel(level, replicas)) return quorumNotMet(acksOfLevel(level, replicas), acks, replicas, 'none')
-    }
-    return undefined
+    return shortGroups(groups, level, alive) === 0 ? undefined : this.notMet(nodes, groups, level, alive, 'none')
+  }
+
+  /** Returns the error for the first group in which `acks` do not meet a level. */
+  notMet(
+    nodes: readonly string[],
+    groups: readonly number[],
+    level: number,
+    acks: number,
+    outcome: Outcome,
+    refusals?: readonly ReplicaRefusal[],
+  ): SunwiseError {
+    const routing = this.#routing()
+    const group = groups.find((each) => shortGroups([each], level, acks) !== 0) ?? groups[0]!
+    const [site, ...others] = new Set(nodesIn(nodes, group).map((node) => routing.siteOf(node)))
+    const where = others.length === 0 && site !== routing.siteOf(this.#self) ? site : undefined
+    return quorumNotMet(
+      acksOfLevel(level, countOf(group)),
+      countOf(group & acks),
+      countOf(group),
+      outcome,
+      refusals,
+      where,
+    )
   }
 
   /**
    * Returns whether too few replicas are alive now, but enough if the suspected ones respond.
    * Without waiting, a briefly slow node would fail requests while another node restarts.
-   * `fallbacks` is the number of live nodes that may take a write instead of a replica.
    */
-  waitsForSuspects({ nodes }: PartitionRoute, groups: readonly number[], level: number, fallbacks = 0): boolean {
+  waitsForSuspects({ nodes }: PartitionRoute, groups: readonly number[], level: number): boolean {
     const alive = this.alive(nodes)
     const suspects = maskOf(
       nodes,
       nodes.filter((node) => this.#routing().isSuspect(node)),
     )
     const missingIn = (group: number): number => acksOfLevel(level, countOf(group)) - countOf(group & alive)
-    return groups.some((group) => missingIn(group) > fallbacks && missingIn(group) <= countOf(group & suspects))
+    return groups.some((group) => missingIn(group) > 0 && missingIn(group) <= countOf(group & suspects))
   }
+}
+
+function degradedGroups(groups: readonly number[], gone: number, resyncing: number): number[] {
+  return groups.map((group) => degradedGroup(group, gone, resyncing))
 }

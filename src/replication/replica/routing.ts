@@ -1,23 +1,44 @@
 /** The replicas of each partition as this node sees them now. topology-routing.ts implements it. */
 import type { Epochs } from '../../cluster/topology/replica-sets.ts'
+import type { Scope } from '../../cluster/topology/sites.ts'
+
+/** `site` means that of this node. */
+export type ScopeKind = Scope['kind']
+
+const sitePrefix = 'site:'
+
+/** Returns the target of a hint for all replicas of a site. Any other target is the id of a node. */
+export function targetOfSite(site: string): string {
+  return sitePrefix + site
+}
+
+/** Returns the site that a hint's target names, or undefined if it is a node. */
+export function siteOfTarget(target: string): string | undefined {
+  return target.startsWith(sitePrefix) ? target.slice(sitePrefix.length) : undefined
+}
 
 export type Routing = {
   /** Epoch of the topology. Every message carries it. */
   readonly epoch: number
-  /** Returns the replicas that serve reads of a partition. Those in this node's zone come first. */
-  readersOf(partition: number): readonly string[]
+  siteOf(node: string): string
+  /** Returns the replicas that serve reads of a partition. Those in this node's site and zone come first. */
+  readersOf(partition: number, scope: ScopeKind): readonly string[]
   /**
    * Returns groups of replicas. A write must reach its level in each group. While a partition
-   * moves, its old and its new replicas are separate groups. Otherwise there is one.
+   * moves, its old and its new replicas are separate groups.
    */
-  writersOf(partition: number): readonly (readonly string[])[]
+  writersOf(partition: number, scope: ScopeKind): readonly (readonly string[])[]
   /**
-   * Returns other nodes that may keep writes for the unreachable replica `missing`. Those in its
-   * zone come first. Otherwise they are in ring order.
+   * Returns other nodes of its site that may keep writes for the unreachable replica `missing`. Those in
+   * its zone come first. Otherwise they are in ring order.
    */
   fallbacksOf(partition: number, missing: string): readonly string[]
   /** Returns whether this node can reach a node now. It can always reach itself. */
   isAlive(node: string): boolean
+  /** Returns whether this node can reach any member of a site. */
+  isSiteAlive(site: string): boolean
+  /** Returns whether a node has been unresponsive long enough for requests to degrade. */
+  isGone(node: string): boolean
   /** Returns whether a node cannot be reached now, but is not known to be down. */
   isSuspect(node: string): boolean
   /** Returns whether the disk of a node hangs or is very slow. Requests use that node only if they must. */

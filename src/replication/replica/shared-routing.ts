@@ -5,9 +5,10 @@
  *
  *   0 u8[16] key of the cluster, for contexts: written before any partition is published
  *  16 u32 for each partition, 0: query the node thread
- *       bits 0-2   number of replicas that serve reads. This node is one of them
+ *       bits 0-2   number of replicas in this site that serve reads. This node is one of them
  *       bit 3      the cluster has no other member, and no other node ever held the partition
- *       bits 4-31  epoch of the topology
+ *       bit 4      other sites have replicas, too
+ *       bits 5-31  epoch of the topology
  *
  * One word describes a partition, so no reader sees half of an update. All words are cleared before
  * the node adopts another epoch. A reader checks the word before and after its read. If it is the
@@ -15,15 +16,18 @@
  * Shards record in their own memory whether they are running and which data they lack
  * (storage/tables/partition-flags.ts).
  */
-import { readSet } from '../../cluster/topology/replica-sets.ts'
+import { acksNeeded, readSet } from '../../cluster/topology/replica-sets.ts'
+import { siteLookupOf } from '../../cluster/topology/sites.ts'
 import type { Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
+import type { QuorumLevel } from '../requests.ts'
 
 const keyBytes = 16
 const countBits = 3
 const countMask = 2 ** countBits - 1
 const soleBit = 1 << countBits
-const epochShift = countBits + 1
+const otherSitesBit = soleBit << 1
+const epochShift = countBits + 2
 const epochBits = 32 - epochShift
 const firstEpoch = 1
 
@@ -46,7 +50,7 @@ export class SharedRouting {
   static ofOne(clusterKey: Uint8Array, epoch: number): SharedRouting {
     const sharedRouting = new SharedRouting()
     sharedRouting.clusterKey = clusterKey
-    sharedRouting.#fixed = wordOf(epoch, true, 1)
+    sharedRouting.#fixed = wordOf(epoch, soleBit, 1)
     return sharedRouting
   }
 
@@ -74,6 +78,7 @@ export class SharedRouting {
    * that the node holds, because they are not complete.
    */
   publish({ epoch, partitions, members }: Topology, self: string, isWhole: (partition: number) => boolean): boolean {
+    const siteOf = siteLookupOf({ members })
     let isAll = true
     for (const [partition, state] of partitions.entries()) {
       const readers = readSet(state)
@@ -81,15 +86,23 @@ export class SharedRouting {
       const isPublished = isReader && epoch < 2 ** epochBits && isWhole(partition)
       if (isReader && !isPublished) isAll = false
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
-      Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, isSole, readers.length) : 0)
+      const near = readers.filter((node) => siteOf(node) === siteOf(self)).length
+      const flags = (isSole ? soleBit : 0) | (near < readers.length ? otherSitesBit : 0)
+      Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, flags, near) : 0)
     }
     return isAll
   }
 }
 
-/** Returns how many replicas serve reads, or 0 if this node is not one of them. */
+/** Returns how many replicas of this site serve reads, or 0 if this node is not one of them. */
 export function replicasInRoute(word: number): number {
   return word & countMask
+}
+
+/** Whether this node's replica alone meets a level. */
+export function isOneEnough(word: number, level: QuorumLevel): boolean {
+  const needsOtherSites = (word & otherSitesBit) !== 0 && (level === 'each' || level === 'all')
+  return !needsOtherSites && acksNeeded(level, replicasInRoute(word)) === 1
 }
 
 export function epochInRoute(word: number): number {
@@ -100,6 +113,6 @@ export function isSoleHolder(word: number): boolean {
   return (word & soleBit) !== 0
 }
 
-function wordOf(epoch: number, isSole: boolean, readers: number): number {
-  return ((epoch << epochShift) | (isSole ? soleBit : 0) | readers) >>> 0
+function wordOf(epoch: number, flags: number, readers: number): number {
+  return ((epoch << epochShift) | flags | readers) >>> 0
 }

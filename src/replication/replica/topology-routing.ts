@@ -5,29 +5,36 @@ import {
   checkEpochs,
   type Epochs,
   epochsAt,
-  readSet,
+  readGroups,
   replicasOf,
 } from '../../cluster/topology/replica-sets.ts'
+import { type Scope, type SiteOf, siteLookupOf } from '../../cluster/topology/sites.ts'
 import type { Topology } from '../../cluster/topology/topology.ts'
-import type { Routing } from './routing.ts'
+import type { Routing, ScopeKind } from './routing.ts'
 
 /** Which nodes this one can reach (reachability.ts). */
-type PeersAlive = Pick<Routing, 'isAlive' | 'isSuspect'>
+type PeersAlive = Pick<Routing, 'isAlive' | 'isSuspect' | 'isGone'>
+
+function byScope<Value>(): Record<ScopeKind, Map<number, Value>> {
+  return { site: new Map(), everySite: new Map(), strong: new Map() }
+}
 
 export class TopologyRouting implements Routing {
   readonly topology: Topology
+  readonly siteOf: SiteOf
   readonly #self: string
   readonly #peers: PeersAlive
   readonly #stalledDisks: Pick<StalledDisks, 'has'>
   readonly #zones: ReadonlyMap<string, string>
   /** For each partition, all members in ring order starting at that partition. */
   readonly #clockwise = new Map<number, readonly string[]>()
-  /** Results by partition. They are cached because nearly every request needs them. */
-  readonly #readers = new Map<number, readonly string[]>()
-  readonly #writers = new Map<number, readonly (readonly string[])[]>()
+  /** Results by scope and partition. They are cached because lists and hints need them often. */
+  readonly #readers = byScope<readonly string[]>()
+  readonly #writers = byScope<readonly (readonly string[])[]>()
 
   constructor(topology: Topology, self: string, peers: PeersAlive, stalledDisks: Pick<StalledDisks, 'has'>) {
     this.topology = topology
+    this.siteOf = siteLookupOf(topology)
     this.#self = self
     this.#peers = peers
     this.#stalledDisks = stalledDisks
@@ -38,31 +45,37 @@ export class TopologyRouting implements Routing {
     return this.topology.epoch
   }
 
-  readersOf(partition: number): readonly string[] {
-    const known = this.#readers.get(partition)
-    if (known !== undefined) return known
-    const readers = readSet(this.topology.partitions[partition]!)
-    const near = readers.filter((node) => this.#isNear(node))
-    const order = [...near, ...readers.filter((node) => !near.includes(node))]
-    this.#readers.set(partition, order)
-    return order
+  #scopeOf(kind: ScopeKind): Scope {
+    return kind === 'site' ? { kind, site: this.siteOf(this.#self) } : { kind }
   }
 
-  #isNear(node: string): boolean {
-    return this.#zones.get(node) === this.#zones.get(this.#self)
+  readersOf(partition: number, scope: ScopeKind): readonly string[] {
+    const known = this.#readers[scope].get(partition)
+    if (known !== undefined) return known
+    const readers = readGroups(this.topology.partitions[partition]!, this.#scopeOf(scope), this.siteOf).flat()
+    readers.sort((a, b) => this.#distanceTo(a) - this.#distanceTo(b))
+    this.#readers[scope].set(partition, readers)
+    return readers
   }
 
-  writersOf(partition: number): readonly (readonly string[])[] {
-    const known = this.#writers.get(partition)
+  #distanceTo(node: string): number {
+    if (this.siteOf(node) !== this.siteOf(this.#self)) return 2
+    return this.#zones.get(node) === this.#zones.get(this.#self) ? 0 : 1
+  }
+
+  writersOf(partition: number, scope: ScopeKind): readonly (readonly string[])[] {
+    const known = this.#writers[scope].get(partition)
     if (known !== undefined) return known
-    const groups = ackGroups(this.topology.partitions[partition]!)
-    this.#writers.set(partition, groups)
+    const groups = ackGroups(this.topology.partitions[partition]!, this.#scopeOf(scope), this.siteOf)
+    this.#writers[scope].set(partition, groups)
     return groups
   }
 
   fallbacksOf(partition: number, missing: string): readonly string[] {
     const writers = replicasOf(this.topology.partitions[partition]!, 'write')
-    const others = this.#clockwiseFrom(partition).filter((nodeId) => !writers.includes(nodeId))
+    const others = this.#clockwiseFrom(partition).filter(
+      (nodeId) => !writers.includes(nodeId) && this.siteOf(nodeId) === this.siteOf(missing),
+    )
     const isNear = (nodeId: string): boolean => this.#zones.get(nodeId) === this.#zones.get(missing)
     return [...others.filter(isNear), ...others.filter((nodeId) => !isNear(nodeId))]
   }
@@ -88,6 +101,14 @@ export class TopologyRouting implements Routing {
 
   isAlive(node: string): boolean {
     return this.#peers.isAlive(node)
+  }
+
+  isSiteAlive(site: string): boolean {
+    return this.topology.members.some((member) => member.site === site && this.isAlive(member.nodeId))
+  }
+
+  isGone(node: string): boolean {
+    return this.#peers.isGone(node)
   }
 
   isSuspect(node: string): boolean {

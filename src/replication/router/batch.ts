@@ -152,12 +152,11 @@ class Batch {
 
   /** Returns the write's own options, with those of the batch as defaults. */
   #writeOptions(own: WriteRequestOptions, timeoutMs: number | undefined): WriteRequestOptions {
-    const { w, sloppy, durability, signal, user } = this.#options
-    if ((w ?? sloppy ?? durability ?? timeoutMs ?? signal ?? user) === undefined) return own
+    const { w, durability, signal, user } = this.#options
+    if ((w ?? durability ?? timeoutMs ?? signal ?? user) === undefined) return own
     return {
       ...own,
       w: own.w ?? w,
-      sloppy: own.sloppy ?? sloppy,
       durability: own.durability ?? durability,
       timeoutMs,
       signal,

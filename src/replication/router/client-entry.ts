@@ -1,6 +1,6 @@
 /** What the router's reads, writes and strong requests share. */
 import type { SunwiseError } from '../../base/errors.ts'
-import { KeyEntry, type Service } from '../../batch/entry.ts'
+import type { Service } from '../../batch/entry.ts'
 import { nobody, Operation } from '../../batch/operation.ts'
 import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
@@ -16,13 +16,11 @@ export type EntryOptions = ResponseBuilderOptions & {
   readonly service: Service
   /** Durability for buckets that set none. */
   readonly durability: Durability
+  /** Called for each degraded response. A page of a list is one read. */
+  readonly onDegraded?: (operation: 'read' | 'write') => void
 }
 
 export type RouterParts = EntryOptions & { readonly mutations: Mutations; readonly responses: ResponseBuilder }
-
-/** A waiting request keeps no larger entry. It needs only the key. */
-const keptBytesMax = 2 * Limits.keyBytesMax + 1024
-const head = new KeyEntry()
 
 /** A client's request, from the moment it becomes an entry until its callback has the response. */
 export abstract class ClientEntry<Response> extends Operation {
@@ -56,12 +54,7 @@ export abstract class ClientEntry<Response> extends Operation {
   }
 
   protected begin(): void {
-    const { entry } = this
-    this.call(this.parts.service, entry)
-    if (this.hasEnded || entry.capacity <= keptBytesMax) return
-    head.derive(entry, entry.kind, entry.flags, 0)
-    entry.release()
-    entry.copy(head)
+    this.call(this.parts.service, this.entry)
   }
 
   override isAborted(): boolean {
@@ -84,8 +77,8 @@ const settingsHashes = new WeakMap<ResolvedBucket, number>()
 export function settingsHashOf(bucket: ResolvedBucket): number {
   const known = settingsHashes.get(bucket)
   if (known !== undefined) return known
-  const { ttlMs, r, w, sloppy, durability, valueBytesMax } = bucket
-  const hash = hashOfText([ttlMs, r, w, sloppy, durability, valueBytesMax].join())
+  const { ttlMs, r, w, durability, valueBytesMax } = bucket
+  const hash = hashOfText([ttlMs, r, w, durability, valueBytesMax].join())
   settingsHashes.set(bucket, hash)
   return hash
 }

@@ -13,10 +13,10 @@ import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { DigestSum } from '../../versions/version-set.ts'
-import { acksNeeded, checkLevel, levelCodeOf, quorumLevel } from '../quorum.ts'
+import { checkLevel, levelCodeOf, quorumLevel } from '../quorum.ts'
 import { ReceiptUse } from '../receipts.ts'
 import type { Peeked } from '../replica/local-shards.ts'
-import { epochInRoute, isSoleHolder, replicasInRoute } from '../replica/shared-routing.ts'
+import { epochInRoute, isOneEnough, isSoleHolder } from '../replica/shared-routing.ts'
 import type { Callback, ReadOptions, ReadResponse, ResolvedBucket } from '../requests.ts'
 import { toStrongGet } from '../strong/strong-get.ts'
 import { ClientEntry, type RouterParts } from './client-entry.ts'
@@ -114,6 +114,7 @@ class KeyRead extends ClientEntry<ReadResponse> {
     }
     const { u8, keyStart, keyBytes, partition } = entry
     const use = useOf(bucket, this.#options)
+    if (confirmation.isDegraded) this.parts.onDegraded?.('read')
     this.deliver(
       undefined,
       responses.ofRecord(bucket, u8, keyStart, keyBytes, partition, record, confirmation, use, this.#options),
@@ -148,7 +149,7 @@ export class KeyReads {
     const level = options.r ?? bucket.r
     // A linearizable read needs a sole holder. Other holders may be taking over the partition, even
     // if they serve no reads yet.
-    const isEnough = isInTerm ? isSoleHolder(routeWord) : acksNeeded(level, replicasInRoute(routeWord)) === 1
+    const isEnough = isInTerm ? isSoleHolder(routeWord) : isOneEnough(routeWord, level)
     if (member === undefined && !isEnough) return done(checkLevel(level, bucket.replicationFactor, 1, 'r'), undefined)
     const mayPeek =
       routeWord !== 0 &&

@@ -1,17 +1,21 @@
 /** Writes a key of an available bucket for a client. */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag } from '../../batch/entry.ts'
+import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
-import { DurabilityNumber } from '../../config.ts'
+import { DurabilityNumber, Limits } from '../../config.ts'
 import { bareMutation, type Mutation } from '../../versions/mutation.ts'
 import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { checkLevel, levelCodeOf } from '../quorum.ts'
 import type { Callback, ResolvedBucket, WriteOperation, WriteRequestOptions, WriteResponse } from '../requests.ts'
 import { ClientEntry, type RouterParts } from './client-entry.ts'
 import type { Writable } from './mutations.ts'
+
+/** A waiting write keeps no larger entry. It needs only the key. */
+const keptBytesMax = 2 * Limits.keyBytesMax + 1024
+const head = new KeyEntry()
 
 class KeyWrite extends ClientEntry<WriteResponse> {
   #isDelete = false
@@ -32,25 +36,33 @@ class KeyWrite extends ClientEntry<WriteResponse> {
     entry.durability = DurabilityNumber[options.durability ?? bucket.durability ?? durability]
     // Even the only member of a cluster replicates: it may have been started from old files, and
     // wrongly believe that it is alone.
-    if (member !== undefined) {
-      const repeat = options.identity?.isRepeat === true ? EntryFlag.repeat : 0
-      entry.flags = EntryFlag.replicated | repeat | ((options.sloppy ?? bucket.sloppy) ? EntryFlag.sloppy : 0)
-    }
+    if (member !== undefined)
+      entry.flags = EntryFlag.replicated | (options.identity?.isRepeat === true ? EntryFlag.repeat : 0)
     this.#isDelete = mutation.kind === 'delete'
     this.#needsResponse = options.needsResponse !== false
     this.#borrows = options.borrows === true
     this.run(bucket, options, done)
   }
 
+  protected override begin(): void {
+    const { entry } = this
+    super.begin()
+    if (this.hasEnded || entry.capacity <= keptBytesMax) return
+    head.derive(entry, entry.kind, entry.flags, 0)
+    entry.release()
+    entry.copy(head)
+  }
+
   protected receive(result: Result | SunwiseError): void {
-    if (!(result instanceof Result)) this.deliver(result, undefined)
-    else
-      this.deliver(
-        undefined,
-        this.#needsResponse
-          ? this.parts.responses.ofSummary(this.entry, result, this.#isDelete, this.#borrows)
-          : undefined,
-      )
+    if (!(result instanceof Result)) return this.deliver(result, undefined)
+    const { responses, sharedRouting, onDegraded } = this.parts
+    const { entry } = this
+    if (result.receiptBytes > 0 && responses.confirmationOf(result, sharedRouting.at(entry.partition)).isDegraded)
+      onDegraded?.('write')
+    this.deliver(
+      undefined,
+      this.#needsResponse ? responses.ofSummary(entry, result, this.#isDelete, this.#borrows) : undefined,
+    )
   }
 }
 

@@ -111,7 +111,7 @@ export class ResponseBuilder {
     if (this.#own[at] !== undefined) return this.#own[at]
     const { member } = this.#options
     const nodes = member === undefined ? undefined : [{ node: member, isFallback: false, isDurable: durable }]
-    this.#own[at] = new Confirmation({ acks: 1, replicas, sloppy: false, durable, epoch, nodes })
+    this.#own[at] = new Confirmation({ acks: 1, replicas, degraded: false, durable, epoch, nodes })
     return this.#own[at]
   }
 

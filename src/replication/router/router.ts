@@ -131,7 +131,11 @@ export class Router implements DataRequests {
     else this.#strong.runCommandSequence(bucket, request, done)
   }
 
-  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>): void {
+  list(bucket: ResolvedBucket, options: ListRequestOptions, respond: Callback<ListPage>): void {
+    const done: Callback<ListPage> = (error, page) => {
+      if (page?.receipt?.degraded === true) this.#parts.onDegraded?.('read')
+      respond(error, page)
+    }
     const problem = checkList(bucket, options)
     if (problem !== undefined) return done(problem, undefined)
     const lists = this.#lists

@@ -1,6 +1,7 @@
 /**
  * A node that is in no cluster: a topology with one member, which holds every partition forever.
  */
+import { defaultSiteName } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 import { QuorumList } from '../coordinator/quorum-list.ts'
 import { OwnReplica } from '../replica/own-replica.ts'
@@ -14,10 +15,13 @@ const epoch = 1
 
 const routing: Routing = {
   epoch,
+  siteOf: () => defaultSiteName,
   readersOf: () => replicas,
   writersOf: () => [replicas],
   fallbacksOf: () => [],
   isAlive: () => true,
+  isSiteAlive: () => true,
+  isGone: () => false,
   isSuspect: () => false,
   isStalled: () => false,
   changedAt: () => epoch,

@@ -4,6 +4,7 @@
  * (../strong/leader-requests.ts).
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
@@ -14,10 +15,8 @@ import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
 import { bareMutation, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import {
   encodeRequestTail,
-  isWrite,
   requestBytes,
   type StepRequest,
-  type StrongOperation,
   type StrongOperationResult,
   writeRequest,
 } from '../../versions/strong/request-codec.ts'
@@ -43,13 +42,11 @@ import { resultsIn } from './strong-results.ts'
 /** Builds a response. The values of `results` are valid only during the call. */
 type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response
 
-const noBytes: Uint8Array = new Uint8Array(0)
+const none: readonly number[] = []
+const onlyFirst: readonly number[] = [0]
 /** The request of each single write, until it has become an entry. */
-const singleOperation = { key: noBytes, mutation: bareMutation('put') as Writable<Mutation> }
+const singleOperation = { key: noBytes as Uint8Array, mutation: bareMutation('put') as Writable<Mutation> }
 const single: Writable<StepRequest> = { writer: undefined, operations: [singleOperation] }
-
-const mayGrow = ({ mutation }: StrongOperation): boolean => MutationKinds[mutation.kind].mayGrow === true
-const setsExpiry = ({ mutation }: StrongOperation): boolean => mutation.expiresAtMs !== 0 && mutation.kind === 'put'
 
 class StrongRequest extends ClientEntry<unknown> {
   /** Undefined: the caller needs no response. */
@@ -57,14 +54,13 @@ class StrongRequest extends ClientEntry<unknown> {
   /** Whether the request is a single write, whose errors must not name an operation. */
   isSingle = false
   neverGrows = false
-  /** The operations refer to the caller's memory, so the request keeps only these facts of each. */
+  #partition = 0
   #count = 0
-  readonly #needsValue: boolean[] = []
-  /** 0 unless the operation puts a value that expires. */
-  readonly #expiresAtMs: number[] = []
+  /** The operations whose results must have a value. */
+  #withValue = none
+  /** For each operation that puts a value with an expiry: that time on the monotonic clock. */
+  #expiries = none
   #isRepeat = false
-  /** If the request sets an expiry: how far store time was ahead of the monotonic clock. */
-  #offsetMs = Number.NaN
 
   send(bucket: ResolvedBucket, request: StepRequest, options: TransactRequestOptions, done: Callback<never>): void {
     const { clock } = this.parts
@@ -72,19 +68,29 @@ class StrongRequest extends ClientEntry<unknown> {
     const tail = encodeRequestTail(request)
     const entry = this.entry.create(FrameKind.apply, bucket.id, operations[0]!.key, requestBytes(request, tail))
     writeRequest(entry.u8, entry.bodyStart, request, tail)
-    entry.flags =
-      (operations.some(isWrite) ? EntryFlag.changes : 0) |
-      (!this.neverGrows && operations.some(mayGrow) ? EntryFlag.mayGrow : 0)
-    this.#count = operations.length
+    let expiries: number[] | undefined
+    this.#withValue = none
     for (let index = 0; index < operations.length; index++) {
-      const operation = operations[index]!
-      const { isRead, returnsValue } = MutationKinds[operation.mutation.kind]
-      this.#needsValue[index] = returnsValue === true && isRead !== true
-      this.#expiresAtMs[index] = setsExpiry(operation) ? operation.mutation.expiresAtMs : 0
+      const { kind, expiresAtMs } = operations[index]!.mutation
+      const { isRead, returnsValue, mayGrow } = MutationKinds[kind]
+      if (isRead === true) continue
+      entry.flags |= EntryFlag.changes | (mayGrow === true && !this.neverGrows ? EntryFlag.mayGrow : 0)
+      if (returnsValue === true) this.#withValue = index === 0 ? onlyFirst : [...this.#withValue, index]
+      if (expiresAtMs === 0 || kind !== 'put') continue
+      expiries ??= new Array<number>(operations.length)
+      expiries[index] = expiresAtMs - clock.epochMs() + clock.monotonicMs()
     }
+    this.#expiries = expiries ?? none
+    this.#partition = entry.partition
+    this.#count = operations.length
     this.#isRepeat = options.identity?.isRepeat === true
-    this.#offsetMs = operations.some(setsExpiry) ? clock.epochMs() - clock.monotonicMs() : Number.NaN
     this.run(bucket, options, done as Callback<unknown>)
+  }
+
+  protected override begin(): void {
+    super.begin()
+    // The next request gets the same buffer, while it is still in the processor's cache.
+    this.entry.release()
   }
 
   protected override clear(): void {
@@ -95,36 +101,34 @@ class StrongRequest extends ClientEntry<unknown> {
 
   protected receive(result: Result | SunwiseError): void {
     if (!(result instanceof Result)) return this.deliver(result, undefined)
-    const { clock, responses, sharedRouting } = this.parts
-    const setsExpiry = !Number.isNaN(this.#offsetMs)
+    const { responses, sharedRouting } = this.parts
+    const setsExpiry = this.#expiries !== none
     // Only a failure starts with another byte.
     if (this.build === undefined && !setsExpiry && result.u8[result.bodyStart] === 0)
       return this.deliver(undefined, undefined)
     const results = resultsIn(result, this.#isRepeat, this.isSingle)
     if (results instanceof SunwiseError) this.deliver(results, undefined)
     else if (!this.#fits(results)) this.deliver(reusedId(), undefined)
-    else if (setsExpiry && this.#expiredEarly(results, clock.monotonicMs() + this.#offsetMs))
-      this.deliver(timeJumped(), undefined)
+    else if (setsExpiry && this.#expiredEarly(results)) this.deliver(timeJumped(), undefined)
     else
       this.deliver(
         undefined,
-        this.build?.(results, responses.confirmationOf(result, sharedRouting.at(this.entry.partition))),
+        this.build?.(results, responses.confirmationOf(result, sharedRouting.at(this.#partition))),
       )
   }
 
   /** Whether the results fit the operations. A cached response may be that of another request. */
   #fits(results: readonly StrongOperationResult[]): boolean {
     if (results.length !== this.#count) return false
-    for (let index = 0; index < results.length; index++)
-      if (this.#needsValue[index] && results[index]!.returned === undefined) return false
+    for (const index of this.#withValue) if (results[index]!.returned === undefined) return false
     return true
   }
 
-  /** Whether a value expired on arrival although it has time left at `nowMs`. Only a jump of the time does that. */
-  #expiredEarly(results: readonly StrongOperationResult[], nowMs: number): boolean {
+  /** Whether a value expired on arrival although it has time left. Only a jump of the time does that. */
+  #expiredEarly(results: readonly StrongOperationResult[]): boolean {
     return results.some(({ expiresAtMs, modifiedAtMs = 0 }, index) => {
-      const hasTimeLeft = this.#expiresAtMs[index]! > nowMs + 2 * Limits.clockOffsetMsMax
-      return hasTimeLeft && expiresAtMs !== 0 && expiresAtMs <= modifiedAtMs
+      if (expiresAtMs === 0 || expiresAtMs > modifiedAtMs) return false
+      return (this.#expiries[index] ?? 0) > this.parts.clock.monotonicMs() + 2 * Limits.clockOffsetMsMax
     })
   }
 }

@@ -2,7 +2,12 @@
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { type Result, ResultFlag } from '../../batch/result.ts'
 import { etagText } from '../../versions/strong/key-metadata.ts'
-import { decodeResponse, type Failure, type StrongOperationResult } from '../../versions/strong/request-codec.ts'
+import {
+  decodeResponse,
+  type Failure,
+  ResultCursor,
+  type StrongOperationResult,
+} from '../../versions/strong/request-codec.ts'
 
 const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
   REQUEST_TOO_LARGE:
@@ -13,16 +18,22 @@ const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
   OVERLOADED: 'Too many writes to the key wait for their responses; try again',
 }
 
+const single = [new ResultCursor()] as const
+
 /**
- * Returns the results of the operations, which are views of `result`. `isRepeat`: the client has sent
- * the request before. `isSingle`: the index of the failed operation would mislead, as within a batch.
+ * Returns the results of the operations. They are views of `result`, and valid until the next call.
+ * `isRepeat`: the client has sent the request before. `isSingle`: the index of the failed operation
+ * would mislead, as within a batch.
  */
 export function resultsIn(
   result: Result,
   isRepeat: boolean,
   isSingle: boolean,
 ): readonly StrongOperationResult[] | SunwiseError {
-  const response = decodeResponse(result.u8, result.bodyStart, result.bodyStart + result.bodyBytes)
+  const { u8, bodyStart } = result
+  const end = bodyStart + result.bodyBytes
+  if (u8[bodyStart] === 0 && single[0].load(u8, bodyStart + 1, end) === end) return single
+  const response = decodeResponse(u8, bodyStart, end)
   if (response === undefined)
     return new SunwiseError('INTERNAL', 'Cannot read the response of the leader', { outcome: 'unknown' })
   if (!('code' in response)) return response

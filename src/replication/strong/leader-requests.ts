@@ -91,11 +91,10 @@ class LeaderRequest extends Operation {
     const { entry } = this
     const nowMs = this.#parts.pauses.now()
     const isWrite = entry.has(EntryFlag.changes)
-    this.count()
     this.#startedMs = nowMs
     this.#deadlineMs = entry.deadlineMs(nowMs)
     this.#askedMs = isWrite ? entry.beganMs(nowMs) : Number.POSITIVE_INFINITY
-    this.#route = this.#parts.routes.of(entry.partition)
+    this.#route = this.#parts.routes.of(entry.partition, 'strong')
     this.#silent = this.#failing = this.#transients = this.#unknown = this.sequence = 0
     this.#failure = undefined
     if (isWrite && (entry.u8[entry.bodyStart]! & RequestFlag.writer) === 0) this.#requests.number(this)
@@ -104,7 +103,7 @@ class LeaderRequest extends Operation {
 
   /** Follows the topology. Positions of an earlier stage mean nothing in a later one. */
   #followRoute(): PartitionRoute {
-    const route = this.#parts.routes.of(this.entry.partition)
+    const route = this.#parts.routes.of(this.entry.partition, 'strong')
     if (route === this.#route) return route
     const { nodes } = this.#route
     const moved = (mask: number): number =>
@@ -167,11 +166,10 @@ class LeaderRequest extends Operation {
     this.#askedMs = Number.POSITIVE_INFINITY
     this.#retryAtMs = 2 * nowMs - this.#startedMs + resendMs
     this.#unknown++
-    this.call(
-      1 << position === route.self ? this.#requests.leader : replicas.of(route.nodes[position]!),
-      entry,
-      this.#attempt,
-    )
+    const isLocal = 1 << position === route.self
+    // This node's own leader counts the request in the same budget.
+    this.count(!isLocal)
+    this.call(isLocal ? this.#requests.leader : replicas.of(route.nodes[position]!), entry, this.#attempt)
   }
 
   /** Returns the replica to ask, or -1. Names those that it may displace in the entry. */
@@ -285,6 +283,7 @@ class LeaderRequest extends Operation {
   }
 
   #wait(failure: SunwiseError | undefined, nowMs: number): void {
+    this.count()
     this.#attempt = (this.#attempt + 1) & attemptsMask
     this.#position = -1
     this.#failure = failure

@@ -75,7 +75,7 @@ export class Leadership {
   #leads(partition: number): boolean {
     const { routes, promises } = this.#parts
     const leader = leaderOf(routes, partition, promises.of(partition))
-    return leader >= 0 && 1 << leader === routes.of(partition).self
+    return leader >= 0 && 1 << leader === routes.of(partition, 'strong').self
   }
 
   #startWaiting(node: string): void {
@@ -112,14 +112,14 @@ export class Leadership {
   #successorOf(partition: number): string | undefined {
     const { routes, promises } = this.#parts
     if (promises.highestOf(partition) === 0 || !this.#leads(partition)) return undefined
-    const { nodes, candidates, self, groups } = routes.of(partition)
+    const { nodes, candidates, self, groups } = routes.of(partition, 'strong')
     const bit = candidates & -candidates
     return bit === self || bit === 0 || groups.length > 1 ? undefined : nodes[31 - Math.clz32(bit)]
   }
 
   #reachesAll(partition: number): boolean {
-    const { nodes, writers } = this.#parts.routes.of(partition)
-    return this.#parts.routes.alive(nodes) === writers
+    const { nodes, writers } = this.#parts.routes.of(partition, 'strong')
+    return (this.#parts.routes.alive(nodes) & writers) === writers
   }
 
   #scan(nowMs: number): void {
@@ -146,7 +146,7 @@ export class Leadership {
     this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: true })
     const entry = new KeyEntry().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
     entry.term = promises.of(partition)
-    entry.positions = routes.of(partition).self
+    entry.positions = routes.of(partition, 'strong').self
     entry.deadline = nowMs + takeOverMsMax
     const handler = handlerOf((result) => {
       const preferred = this.#preferredOf(node, nowMs)

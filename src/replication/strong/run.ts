@@ -214,7 +214,7 @@ export class Run extends Operation {
     const entry = single ?? this.#stepEntry()
     // A sole replica has nobody to read. The keys of an intent need no read either: nothing else is
     // written to them until the intent is deleted.
-    if (isPrepared || kind > StepKind.claimIntent || countOf(routes.of(queue.partition).writers) === 1)
+    if (isPrepared || kind > StepKind.claimIntent || countOf(routes.of(queue.partition, 'strong').writers) === 1)
       entry.flags |= EntryFlag.prepared
     entry.bytesMax = this.bytesMax
     this.#phase = 'stepping'
@@ -261,7 +261,7 @@ export class Run extends Operation {
   #onStepped(result: Result): void {
     if (result.has(ResultFlag.needsPrepare)) {
       this.#keys = this.#single === undefined ? this.#keysOfStep() : undefined
-      this.#groups = this.#parts.routes.of(this.queue.partition).groups
+      this.#groups = this.#parts.routes.of(this.queue.partition, 'strong').groups
       return this.#beginRound('preparing', (this.#keys?.length ?? 1) * this.#groups.length)
     }
     this.hold(this.#stepped.copy(result).capacity)
@@ -410,7 +410,7 @@ export class Run extends Operation {
     if (this.#deadlineMs <= nowMs)
       return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
     const { routes } = this.#parts
-    const route = routes.of(this.queue.partition)
+    const route = routes.of(this.queue.partition, 'strong')
     if (this.#diskMs > diskMsMax && !this.term.skipsDiskTimeout && countOf(route.candidates) > 2) {
       this.term.hasHung = true
       return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')

@@ -44,8 +44,8 @@ export function positionOf(term: number): number {
  */
 export function leaderOf(routes: Routes, partition: number, term: number): number {
   if (epochOf(term) !== routes.changedAt(partition)) return -1
-  const { writers, candidates } = routes.of(partition)
-  const isNamed = hasLeader(term) && (writers >>> positionOf(term)) & 1
+  const { candidates } = routes.of(partition, 'strong')
+  const isNamed = hasLeader(term) && (candidates >>> positionOf(term)) & 1
   return isNamed ? positionOf(term) : 31 - Math.clz32(candidates & -candidates)
 }
 

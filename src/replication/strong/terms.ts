@@ -62,7 +62,7 @@ export class Terms {
       return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node and is being repaired`)
     }
     if (this.current(partition) !== undefined) return undefined
-    const { self, candidates, nodes } = routes.of(partition)
+    const { self, candidates, nodes } = routes.of(partition, 'strong')
     const promised = promises.of(partition)
     const leader = leaderOf(routes, partition, promised)
     if (leader < 0 || (candidates & self) === 0) return wrongEpoch()

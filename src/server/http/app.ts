@@ -14,6 +14,7 @@ import { assert } from '../../base/assert.ts'
 import { roles } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 import { authorize, refuse } from './access.ts'
+import { devLinkRoute } from './dev-link-route.ts'
 import { checkWriteFields } from './field-checks.ts'
 import { readJsonBody } from './json-body.ts'
 import type { NodeHttpRequest } from './node-request.ts'
@@ -163,8 +164,8 @@ export function createFastify(served: readonly Route[]): FastifyInstance {
   return fastify
 }
 
-export async function createApp(): Promise<App> {
-  const fastify = createFastify(routes)
+export async function createApp(hasDevLink: boolean): Promise<App> {
+  const fastify = createFastify(hasDevLink ? [...routes, devLinkRoute] : routes)
   await fastify.ready()
   return (request) => {
     const incoming: KnownMessage = request.incoming

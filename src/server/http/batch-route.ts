@@ -63,7 +63,8 @@ class ResultWriter {
     if (result.op !== 'get') {
       const { existed, value } = result.response
       if (existed === false && writeKinds[result.op].needsValue) return `{"status":404${receipt},${notFound}}`
-      return `{"status":${value === undefined ? 204 : 200}${receipt}${writeMembers(result.response)}}`
+      const status = result.response.receipt.degraded ? 202 : value === undefined ? 204 : 200
+      return `{"status":${status}${receipt}${writeMembers(result.response)}}`
     }
     const { response } = result
     if (response.values.length === 0) {
@@ -128,18 +129,15 @@ const receipt = object(
   {
     acks: integer,
     replicas: integer,
-    sloppy: { type: 'boolean' },
+    degraded: { type: 'boolean' },
     durable: { type: 'boolean' },
     epoch: integer,
     siblings: integer,
     repaired: integer,
     linearizable: { type: 'boolean' },
-    nodes: {
-      type: 'array',
-      items: object({ node: text, isFallback: { type: 'boolean' }, isDurable: { type: 'boolean' } }),
-    },
+    nodes: listOf(object({ node: text, isFallback: { type: 'boolean' }, isDurable: { type: 'boolean' } })),
   },
-  ['acks', 'replicas', 'sloppy', 'durable', 'epoch'],
+  ['acks', 'replicas', 'degraded', 'durable', 'epoch'],
 )
 export const resultSchema = named(
   'BatchResult',
@@ -147,7 +145,7 @@ export const resultSchema = named(
     {
       status: integer,
       acks: { ...text, description: responseHeaders['Sunwise-Acks'] },
-      sloppy: { const: true, description: 'Present if a fallback node counted toward the quorum' },
+      degraded: { const: true, description: 'Present if no majority of the replicas took part. A write then has 202' },
       linearizable: { type: 'boolean', description: 'Only in strong buckets: whether it reflects all earlier writes' },
       receipt,
       ...versionMembers,
@@ -177,6 +175,7 @@ export const batchRoute: Route = {
   responses: {
     200: {
       description: 'One result per operation, each with its own status',
+      headers: ['Sunwise-Degraded'],
       content: { 'application/json': listOf(resultSchema), [lineType]: resultSchema },
     },
   },
@@ -215,12 +214,11 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
       writeResults(request, outLines, query.receipt, plan.merge([]))
       return
     }
-    const { timeoutMs, r, w, sloppy, durability } = query
+    const { timeoutMs, r, w, durability } = query
     const options = {
       timeoutMs,
       r,
       w,
-      sloppy,
       durability,
       user: caller.name || undefined,
       signal: request.connection.signal,
@@ -293,6 +291,8 @@ function withinBudget(request: NodeHttpRequest, results: readonly Result[]): rea
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
 }
 
+export const isDegraded = (result: Result): boolean => 'response' in result && result.response.receipt.degraded
+
 export function writeResults(
   request: NodeHttpRequest,
   lines: boolean,
@@ -301,6 +301,7 @@ export function writeResults(
 ): void {
   const results = withinBudget(request, all)
   const headers = ['Content-Type', lines ? lineType : 'application/json']
+  if (results.some(isDegraded)) headers.push('Sunwise-Degraded', '1')
   const stream = new ResponseStream(request, 200, headers)
   const writer = new ResultWriter(withReceipts)
   let index = 0

@@ -10,7 +10,7 @@ import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
 import { parseTtlMs } from './query.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
-import { flag, listOf, named, object, positiveInteger, quorum, text } from './schemas.ts'
+import { flag, listOf, named, object, positiveInteger, quorum, text, whole } from './schemas.ts'
 
 const path = '/v1/buckets/{bucket}'
 
@@ -19,7 +19,6 @@ const properties = {
   consistency: { enum: ['available', 'strong'], description: 'available or strong' },
   r: quorum,
   w: quorum,
-  sloppy: flag,
   conflict: { enum: ['siblings', 'lww'], description: 'siblings or lww' },
   durability: { enum: ['sync', 'interval', 'os', null], description: 'sync, interval, os or null' },
   ttl: {
@@ -39,7 +38,6 @@ function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
     consistency: bucket.consistency,
     r: bucket.r,
     w: bucket.w,
-    sloppy: bucket.sloppy,
     conflict: bucket.conflict,
     durability: bucket.durability ?? null,
     ttl: bucket.ttlMs === undefined ? null : formatDurationMs(bucket.ttlMs),
@@ -55,10 +53,7 @@ const listBuckets: Route = {
   access: 'monitor',
   summary: 'Lists buckets and their properties',
   responses: {
-    200: jsonResponse(
-      'The buckets that the user has a role in',
-      object({ buckets: listOf(bucketSchema) }, ['buckets']),
-    ),
+    200: jsonResponse('The buckets that the user has a role in', whole({ buckets: listOf(bucketSchema) })),
   },
   handle: (request) =>
     withCaller(request, (caller) => {

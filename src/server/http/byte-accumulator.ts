@@ -21,7 +21,7 @@ export class ByteAccumulator {
   readonly #expectedBytes: number
   readonly #ownsChunks: boolean
   #whole: Buffer | undefined = undefined
-  #length = 0
+  length = 0
   #owned = false
 
   /** With `ownsChunks` the caller must not use a chunk after adding it. */
@@ -30,36 +30,32 @@ export class ByteAccumulator {
     this.#ownsChunks = ownsChunks
   }
 
-  get length(): number {
-    return this.#length
-  }
-
   /** Appends a chunk. Its bytes must not change until `take`. */
   add(chunk: Buffer): void {
-    const length = this.#length + chunk.length
+    const length = this.length + chunk.length
     if (this.#whole === undefined) {
       this.#whole = chunk
     } else {
       if (!this.#owned || length > this.#whole.length) {
         const expected = this.#expectedBytes
-        const capacity = expected === 0 ? 2 * this.#length : capacityFor(length, expected)
+        const capacity = expected === 0 ? 2 * this.length : capacityFor(length, expected)
         const grown = Buffer.allocUnsafeSlow(Math.max(length, capacity))
-        this.#whole.copy(grown, 0, 0, this.#length)
+        this.#whole.copy(grown, 0, 0, this.length)
         if (this.#owned || this.#ownsChunks) freeBuffer(this.#whole)
         this.#whole = grown
         this.#owned = true
       }
-      chunk.copy(this.#whole, this.#length)
+      chunk.copy(this.#whole, this.length)
       if (this.#ownsChunks) freeBuffer(chunk)
     }
-    this.#length = length
+    this.length = length
   }
 
   /** Returns the joined bytes and resets this object. */
   take(): Buffer {
-    const bytes = this.#whole === undefined ? Buffer.alloc(0) : this.#whole.subarray(0, this.#length)
+    const bytes = this.#whole === undefined ? Buffer.alloc(0) : this.#whole.subarray(0, this.length)
     this.#whole = undefined
-    this.#length = 0
+    this.length = 0
     this.#owned = false
     return bytes
   }

@@ -9,12 +9,15 @@ import type { DataOperation, ListPage, ResolvedBucket } from '../../replication/
 import { Operation } from '../client-counters.ts'
 import { authorize, refuse } from './access.ts'
 import { encodeBase64Url } from './base64.ts'
+import { isDegraded } from './batch-route.ts'
 import { findBucket } from './key-routes.ts'
 import { listOptionsOf, requestPage } from './list-route.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { parametersOf, type Query } from './query.ts'
 import { jsonResponse, type Route, respondWith, writeErrors } from './route.ts'
 import { base64url, flag, integer, object } from './schemas.ts'
+
+const cleared = object({ deleted: integer, cursor: base64url, complete: flag, degraded: flag }, ['deleted', 'complete'])
 
 export const clearRoute: Route = {
   operationId: 'clearKeys',
@@ -24,10 +27,11 @@ export const clearRoute: Route = {
   summary: 'Deletes all keys with a prefix. Not atomic',
   query: parametersOf('clear'),
   responses: {
-    200: jsonResponse(
-      'The number of deleted keys. Unless it is complete, repeat the request with the cursor',
-      object({ deleted: integer, cursor: base64url, complete: flag }, ['deleted', 'complete']),
-    ),
+    200: jsonResponse('The number of deleted keys. Unless it is complete, repeat the request with the cursor', cleared),
+    202: {
+      ...jsonResponse('The same, but the list or a delete was degraded, so keys may remain or return', cleared),
+      headers: ['Sunwise-Degraded'],
+    },
   },
   errors: [...writeErrors, 'BAD_CURSOR'],
   handle(request, { params, query }) {
@@ -46,11 +50,12 @@ export const clearRoute: Route = {
 
 function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
   const { router, counters } = request.httpContext
-  const { w, sloppy, durability, timeoutMs = Limits.timeoutMsDefault } = query
+  const { w, durability, timeoutMs = Limits.timeoutMsDefault } = query
   const deadlineMs = performance.now() + timeoutMs
   const leftMs = (): number => Math.max(1, Math.floor(deadlineMs - performance.now()))
   let deleted = 0
   let hasDeleted = false
+  let degraded = false
   const fail = (thrown: unknown): void =>
     refuse(request, hasDeleted && thrown instanceof SunwiseError ? withOutcome(thrown, 'partial') : thrown)
 
@@ -61,14 +66,15 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
     )
   }
 
-  const deleteKeys = ({ keys, cursor }: ListPage): void => {
+  const deleteKeys = ({ keys, cursor, receipt }: ListPage): void => {
+    degraded ||= receipt?.degraded === true
     const operations = keys.map(({ key }) => ({ op: 'delete', key }) as const)
     request.whenCapacityIsFree(0, operations.length, leftMs(), (ended) => runBatch(operations, cursor, ended), fail)
   }
 
   const runBatch = (operations: readonly DataOperation[], cursor: Uint8Array | undefined, ended: () => void): void => {
     const user = request.requester.name || undefined
-    const options = { w, sloppy, durability, user, timeoutMs: leftMs(), signal: request.connection.signal }
+    const options = { w, durability, user, timeoutMs: leftMs(), signal: request.connection.signal }
     router.batch(bucket, operations, options, (failure, results) => {
       ended()
       if (results === undefined) return fail(failure)
@@ -77,10 +83,17 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
       for (const result of results)
         if (result.op === 'delete' && 'response' in result && result.response.existed) deleted++
       hasDeleted ||= errors.length < results.length
+      degraded ||= results.some(isDegraded)
       if (errors.length > 0) fail(errors.find(({ outcome }) => outcome !== 'none') ?? errors[0])
       else if (cursor !== undefined && leftMs() > timeoutMs / 2) nextPage(cursor)
-      else respondWith(request, { deleted, cursor: cursor && encodeBase64Url(cursor), complete: cursor === undefined })
+      else respond(cursor)
     })
+  }
+
+  const respond = (cursor: Uint8Array | undefined): void => {
+    const progress = { deleted, cursor: cursor && encodeBase64Url(cursor), complete: cursor === undefined }
+    if (degraded) request.respondJson(202, ['Sunwise-Degraded', '1'], JSON.stringify({ ...progress, degraded }))
+    else respondWith(request, progress)
   }
 
   nextPage(query.cursor)

@@ -13,6 +13,7 @@ import {
   changeModes,
   type MemberIntent,
 } from '../../cluster/admin-requests.ts'
+import { siteNameRule } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 import { documents } from './cluster-schemas.ts'
 import { bodySchema } from './json-body.ts'
@@ -75,6 +76,8 @@ type Fields = {
   readonly force?: boolean
   readonly weight?: number
   readonly zone?: string
+  readonly site: string
+  readonly spans?: boolean
   readonly replicationFactor: number
   readonly mode?: ChangeMode
 }
@@ -101,6 +104,8 @@ const fieldSchemas: Readonly<Record<keyof Fields, Schema>> = {
     pattern: `^[A-Za-z0-9._-]{0,${Limits.zoneBytesMax}}$`,
     description: `up to ${Limits.zoneBytesMax} of A-Z a-z 0-9 . _ -`,
   },
+  site: { type: 'string', pattern: `^[A-Za-z0-9._-]{1,${Limits.siteNameBytesMax}}$`, description: siteNameRule },
+  spans: flag,
   replicationFactor: {
     type: 'integer',
     minimum: 1,
@@ -138,7 +143,10 @@ function changeRoute(route: {
 /** @throws SunwiseError `UNPROCESSABLE` if several nodes are removed by force */
 function memberChange(intent: MemberIntent, mode: ChangeMode = 'now'): ClusterChange {
   if (intent.type === 'remove' && intent.force && intent.nodeIds.length > 1)
-    throw new SunwiseError('UNPROCESSABLE', 'Cannot remove several nodes by force: remove one at a time')
+    throw new SunwiseError(
+      'UNPROCESSABLE',
+      'Cannot remove several nodes by force: remove one at a time, or their whole site',
+    )
   return { type: 'member', intent, mode }
 }
 
@@ -198,6 +206,30 @@ export const clusterRoutes: readonly Route[] = [
     required: ['nodeIds'],
     optional: ['force', 'mode'],
     changeOf: ({ nodeIds, force = false, mode }) => memberChange({ type: 'remove', nodeIds, force }, mode),
+  }),
+  changeRoute({
+    operationId: 'addSite',
+    name: 'add-site',
+    summary: 'Adds all waiting nodes of a site',
+    required: ['site'],
+    optional: ['mode'],
+    changeOf: ({ site, mode }) => memberChange({ type: 'addSite', site }, mode),
+  }),
+  changeRoute({
+    operationId: 'removeSite',
+    name: 'remove-site',
+    summary: 'Lets all nodes of a site leave. With `force` it removes a lost site, and the writes that only it has',
+    required: ['site'],
+    optional: ['force', 'mode'],
+    changeOf: ({ site, force = false, mode }) => memberChange({ type: 'removeSite', site, force }, mode),
+  }),
+  changeRoute({
+    operationId: 'setHomeSite',
+    name: 'home',
+    summary: 'Moves the home of strong buckets to a site. With `spans` their quorums span all sites',
+    required: ['site'],
+    optional: ['spans', 'mode'],
+    changeOf: ({ site, spans = false, mode = 'now' }) => ({ type: 'home', site, spans, mode }),
   }),
   changeRoute({
     operationId: 'setReplicationFactor',

@@ -1,11 +1,12 @@
 /** The schemas of the documents about the cluster. */
-import { healthLevels, impactOperations, taskKinds } from '../../cluster/status.ts'
-import { integer, listOf, named, type ObjectSchema, object, type Schema, text } from './schemas.ts'
+import { healthLevels, impactEffects, impactOperations, taskKinds } from '../../cluster/status.ts'
+import { integer, listOf, named, type ObjectSchema, object, type Schema, text, whole } from './schemas.ts'
 
 const node = object({
   nodeId: text,
   name: text,
   address: text,
+  site: text,
   zone: text,
   weight: { type: 'number' },
   state: { enum: ['joining', 'normal', 'leaving'] },
@@ -19,7 +20,7 @@ const node = object({
 const integerOrNull = { type: ['integer', 'null'] }
 const objects = { type: 'array', items: { type: 'object' } }
 const nodeIds = { type: 'array', items: text }
-const blocked = object({ partitions: integer, nodes: nodeIds, why: text }, ['partitions', 'nodes', 'why'])
+const blocked = whole({ partitions: integer, nodes: nodeIds, why: text })
 
 const cluster = named(
   'Cluster',
@@ -28,6 +29,10 @@ const cluster = named(
       clusterId: text,
       epoch: integer,
       nodeId: text,
+      site: text,
+      home: text,
+      spans: { type: 'boolean' },
+      isHomeMoving: { type: 'boolean' },
       isAtRest: { type: 'boolean' },
       stage: text,
       movesLeft: integer,
@@ -45,7 +50,10 @@ const cluster = named(
 
 const ring = named(
   'Ring',
-  object({ epoch: integer, partitions: { type: 'array', items: { type: 'object' } } }, ['epoch', 'partitions']),
+  object({ epoch: integer, sites: listOf(whole({ name: text, nodeIds })), partitions: objects }, [
+    'epoch',
+    'partitions',
+  ]),
 )
 
 const explanation = named(
@@ -56,39 +64,42 @@ const explanation = named(
     slot: integer,
     partition: integer,
     stage: text,
-    read: { type: 'object' },
-    write: { type: 'array', items: { type: 'object' } },
-    versions: {
-      type: 'array',
-      items: object({ nodeId: text, etag: text, values: integer, isDurable: { type: 'boolean' }, error: text }, [
+    site: text,
+    read: objects,
+    write: objects,
+    versions: listOf(
+      object({ nodeId: text, site: text, etag: text, values: integer, isDurable: { type: 'boolean' }, error: text }, [
         'nodeId',
       ]),
-    },
+    ),
   }),
 )
+
+const risks = listOf(whole({ risk: text, why: text }))
 
 const plan = named(
   'ClusterPlan',
   object(
     {
       epoch: integer,
-      changes: { type: 'array', items: { type: 'object' } },
+      changes: objects,
       isPossible: { type: 'boolean' },
       isSafe: { type: 'boolean' },
-      risks: { type: 'array', items: object({ risk: text, why: text }, ['risk', 'why']) },
+      risks,
+      afterHomeMove: whole({ home: text, risks }),
       replicasToMove: integer,
       bytesToMove: integerOrNull,
       etaMs: integerOrNull,
-      nodes: { type: 'array', items: { type: 'object' } },
+      nodes: objects,
     },
     ['epoch', 'isPossible'],
   ),
 )
 
-const repair = object({ epoch: integer, silent: nodeIds }, ['epoch', 'silent'])
+const repair = whole({ epoch: integer, silent: nodeIds })
 
 /** Returns the schema of a list of objects. `required` are all fields but the `optional` ones. */
-function rows(required: ObjectSchema['properties'], optional: ObjectSchema['properties']): Schema {
+function rows(required: ObjectSchema['properties'], optional: ObjectSchema['properties'] = {}): Schema {
   return listOf(object({ ...required, ...optional }, Object.keys(required)))
 }
 
@@ -100,24 +111,35 @@ const statusFields = {
   replicationFactor: integer,
   health: { enum: healthLevels },
   summary: text,
-  impacts: rows(
-    {
-      operations: listOf({ enum: impactOperations }),
-      buckets: listOf(text),
-      partitions: listOf(integer),
-      share: { type: 'number' },
-      message: text,
-    },
-    {},
+  impacts: rows({
+    effect: { enum: impactEffects },
+    sites: listOf(text),
+    operations: listOf({ enum: impactOperations }),
+    buckets: listOf(text),
+    partitions: listOf(integer),
+    share: { type: 'number' },
+    message: text,
+  }),
+  buckets: rows({ name: text, keys: integer, bytes: integer, expiringKeys: integer, meanTtlMs: integer }),
+  problems: rows(
+    { kind: text, severity: text, sinceMs: integer, message: text, advice: text },
+    { node: text, site: text },
   ),
-  buckets: rows({ name: text, keys: integer, bytes: integer, expiringKeys: integer, meanTtlMs: integer }, {}),
-  problems: rows({ kind: text, severity: text, sinceMs: integer, message: text, advice: text }, { node: text }),
   tasks: rows(
     { kind: { enum: taskKinds }, about: text, done: integer, total: integer, unit: text, waitsOn: listOf(text) },
-    { node: text, sinceMs: integer, etaMs: integer },
+    { node: text, site: text, sinceMs: integer, etaMs: integer },
   ),
+  sites: rows({ name: text, isHome: { type: 'boolean' }, nodes: integer, nodesUp: integer }, { lagMs: integer }),
   nodes: rows(
-    { name: text, nodeId: text, state: text, liveness: { enum: ['up', 'down'] }, sinceMs: integer, zone: text },
+    {
+      name: text,
+      nodeId: text,
+      state: text,
+      liveness: { enum: ['up', 'down'] },
+      sinceMs: integer,
+      site: text,
+      zone: text,
+    },
     {
       problems: listOf(text),
       condition: object({ text, severity: text }),
@@ -128,7 +150,7 @@ const statusFields = {
     },
   ),
 }
-const status = named('Status', object(statusFields, Object.keys(statusFields)))
+const status = named('Status', whole(statusFields))
 
 const changed = { anyOf: [object({ epoch: integer, clusterId: text, blocked }, ['epoch']), plan] }
 

@@ -26,7 +26,6 @@ const emptyLine = Buffer.from('\r\n\r\n')
 const lineFeed = 0x0a
 const carriageReturn = 0x0d
 
-type ParserError = NodeJS.ErrnoException & { rawPacket?: Buffer }
 type WriteDone = (error?: Error | null) => void
 
 /** Creates Node's HTTP server. It never listens: its connections are `Handover`s. */
@@ -64,7 +63,7 @@ export function createNodeServer(keepAliveMs: number, serve: (request: NodeHttpR
 }
 
 /** Returns the code and detail for an error of Node's parser. */
-function faultOf({ code }: ParserError, firstLineBytes: number): [ErrorCode, string] {
+function faultOf({ code }: NodeJS.ErrnoException, firstLineBytes: number): [ErrorCode, string] {
   switch (code) {
     case 'HPE_HEADER_OVERFLOW':
       // The limit applies to the target and the headers together.

@@ -4,7 +4,6 @@ import type { Output } from '../output.ts'
 import { pushContentType, pushReceipt } from './stored-value.ts'
 
 export const lineEnd = 0x0a0d
-const base64UrlDigits = Buffer.from('ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_')
 const etagName = Buffer.from('ETag: "')
 const contextName = Buffer.from('Sunwise-Context: ')
 
@@ -38,13 +37,7 @@ export function writeVersion(lines: Output, { etag, context }: Pick<ReadResponse
   }
   if (context === undefined) return
   lines.raw(contextName)
-  let bits = 0
-  let count = 0
-  for (let at = 0; at < context.length; at++) {
-    bits = (bits << 8) | context[at]!
-    for (count += 8; count >= 6; count -= 6) lines.u8(base64UrlDigits[(bits >> (count - 6)) & 63]!)
-  }
-  if (count > 0) lines.u8(base64UrlDigits[(bits << (6 - count)) & 63]!)
+  lines.base64Url(context)
   lines.u16(lineEnd)
 }
 
@@ -68,7 +61,7 @@ export function writeContentType(lines: Output, contentType: string): void {
 }
 
 const hasSameAcks = (a: Receipt, b: Receipt): boolean =>
-  a.acks === b.acks && a.replicas === b.replicas && a.sloppy === b.sloppy && a.linearizable === b.linearizable
+  a.acks === b.acks && a.replicas === b.replicas && a.degraded === b.degraded && a.linearizable === b.linearizable
 
 /** Writes the lines of `pushReceipt`. */
 export function writeReceipt(lines: Output, receipt: Receipt, isWhole: boolean): void {

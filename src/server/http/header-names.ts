@@ -25,10 +25,10 @@ export const responseHeaders = {
   'Sunwise-Modified': 'When the value was written, in milliseconds since 1970',
   'Sunwise-Existed': '1 if the key had a value before the write, else 0. Missing after a put in an available bucket',
   'Sunwise-Acks': 'Replicas that responded in time, of those that hold the key',
-  'Sunwise-Sloppy': '1 if a fallback node counted toward the quorum',
+  'Sunwise-Degraded': '1 if the level prefer-quorum went on without a majority of the replicas',
   'Sunwise-Linearizable': 'Only in strong buckets: 1 if the response reflects all earlier writes, else 0',
   'Sunwise-Receipt':
-    'With receipt=1: JSON with acks, replicas, sloppy, durable, epoch, siblings and linearizable. ' +
+    'With receipt=1: JSON with acks, replicas, degraded, durable, epoch, siblings and linearizable. ' +
     'Also lists the nodes if there are several replicas',
   'Preference-Applied': 'The preference that was honoured',
   Location: 'The new bucket, relative to the URL of the request',

@@ -46,6 +46,7 @@ export class HttpContext {
   readonly health: HealthSource
   readonly status: RequestServices['status']
   readonly metrics: () => Promise<string>
+  readonly setDevLink: RequestServices['setDevLink']
   readonly version: string
   readonly nodeId: string
   readonly hosts: HostList
@@ -80,6 +81,7 @@ export class HttpContext {
     this.health = options.health
     this.status = options.status
     this.metrics = options.metrics
+    this.setDevLink = options.setDevLink
     this.version = options.version
     this.nodeId = options.nodeId
     this.hosts = new HostList(options.allowedHosts)

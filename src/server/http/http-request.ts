@@ -68,8 +68,10 @@ export abstract class HttpRequest {
   #user: string | undefined
   #bodyBytes = 0
   #responseBytes = 0
-  #begun = false
-  #settled = false
+  /** Whether a response was started. */
+  begun = false
+  /** Whether the request was completed or abandoned. Nothing more may be done for it. */
+  over = false
 
   constructor(httpContext: HttpContext, connection: RequestConnection) {
     this.httpContext = httpContext
@@ -86,7 +88,7 @@ export abstract class HttpRequest {
     this.startedAtMs = nowMs
     this.operation = Operation.other
     this.#user = undefined
-    this.#begun = this.#settled = false
+    this.begun = this.over = false
   }
 
   get requestId(): string {
@@ -106,19 +108,9 @@ export abstract class HttpRequest {
   /** Like `respond`, but takes the encoded header lines out of `lines`. */
   abstract respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void
 
-  /** Whether a response was started. */
-  get begun(): boolean {
-    return this.#begun
-  }
-
   /** Whether the client has disconnected. */
   get gone(): boolean {
     return this.connection.socket.destroyed
-  }
-
-  /** Whether the request was completed or abandoned. Nothing more may be done for it. */
-  get over(): boolean {
-    return this.#settled
   }
 
   /** The user whose shares of the budgets the request uses. Unlike `requester`, it is set only once. */
@@ -148,7 +140,7 @@ export abstract class HttpRequest {
     const more = bytes - this.#bodyBytes
     if (more <= 0) return true
     // `hasBodyCapacity` may refuse this very body for arriving too slowly.
-    if (!this.httpContext.hasBodyCapacity(this.user, more, this.#bodyBytes) || this.#settled) return false
+    if (!this.httpContext.hasBodyCapacity(this.user, more, this.#bodyBytes) || this.over) return false
     this.httpContext.admission.bodies.reserve(this.user, more)
     this.#bodyBytes = bytes
     return true
@@ -160,7 +152,7 @@ export abstract class HttpRequest {
    * OVERLOADED.
    */
   reserveResponse(bytes: number): boolean {
-    if (bytes <= smallResponseBytesMax || this.method === 'HEAD' || this.gone || this.#settled) return true
+    if (bytes <= smallResponseBytesMax || this.method === 'HEAD' || this.gone || this.over) return true
     const { responses } = this.httpContext.admission
     if (!responses.admits(this.user, bytes)) {
       countDropped(bytes)
@@ -231,8 +223,8 @@ export abstract class HttpRequest {
         error: stackOf(error.cause ?? error),
       })
     }
-    if (!this.#begun) this.fail(error)
-    else if (!this.#settled) {
+    if (!this.begun) this.fail(error)
+    else if (!this.over) {
       this.connection.socket.destroy()
       this.settle(500, 0)
     }
@@ -240,9 +232,9 @@ export abstract class HttpRequest {
 
   /** Ends the request without a response, because the client has disconnected. */
   abandon(): void {
-    if (this.#settled) return
+    if (this.over) return
     this.httpContext.counters.add(Counter.abandoned)
-    this.#begun = true
+    this.begun = true
     this.#end()
   }
 
@@ -255,7 +247,7 @@ export abstract class HttpRequest {
   unlessAbandoned(proceed: () => void): void {
     const { connection } = this
     const decide = (pausedMs: number): void => {
-      if (this.#settled) return
+      if (this.over) return
       if (this.gone || connection.hasEnded) {
         connection.socket.destroy()
         return this.abandon()
@@ -280,22 +272,22 @@ export abstract class HttpRequest {
       this.abandon()
       return false
     }
-    assert(!this.#begun || this.#settled, 'A request must get one response')
-    if (this.#settled) return false
-    this.#begun = true
+    assert(!this.begun || this.over, 'A request must get one response')
+    if (this.over) return false
+    this.begun = true
     return true
   }
 
   /** Counts the response and releases the memory of the request's body. */
   settle(status: number, bytesOut: number, nowMs: number = this.httpContext.clock.monotonicMs()): void {
-    if (this.#settled) return
+    if (this.over) return
     const durationMs = nowMs - this.startedAtMs
     this.httpContext.counters.request(this.operation, status, durationMs, this.bytesIn, bytesOut)
     this.#end()
   }
 
   #end(): void {
-    this.#settled = true
+    this.over = true
     if (this.#bodyBytes > 0) this.httpContext.admission.bodies.release(this.user, this.#bodyBytes)
     this.#bodyBytes = 0
   }

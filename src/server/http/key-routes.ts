@@ -8,6 +8,7 @@
 
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { incrementOperand, writeKinds } from '../../api/write-kinds.ts'
+import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { freeBuffer } from '../../os/free-memory.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
@@ -39,7 +40,6 @@ export const keyPathStart = '/v1/kv/'
 const notForKey = new SunwiseError('ROUTE_NOT_FOUND', 'There is no such route')
 
 const plainRead: ReadOptions = Object.freeze({ borrows: true })
-const noKey = new Uint8Array(0)
 
 /** The header lines of the response that is being built. */
 const lines = new Output()
@@ -81,7 +81,6 @@ function writeOptionsOf(request: HttpRequest, query: Readonly<Query>): WriteRequ
   const identity = identityOf(query, query.isRepeat)
   return {
     w: query.w,
-    sloppy: query.sloppy,
     timeoutMs: query.timeoutMs,
     context: fields.context === undefined ? undefined : parseContext(fields.context),
     ifMatch: fields.ifMatch === undefined ? undefined : parseEntityTags('If-Match', fields.ifMatch),
@@ -112,7 +111,7 @@ export class KeyOperation {
   op: 'get' | WriteMutationKind = 'get'
   bucket!: ResolvedBucket
   /** Valid only until the next operation is parsed, unless `keepKey` was called. */
-  key: Uint8Array = noKey
+  key: Uint8Array = noBytes
   query = noQuery
   options: ReadOptions & WriteRequestOptions = plainRead
   /** The operand of an increment. The caller sets the value of a put. */
@@ -270,10 +269,12 @@ function respondToWrite({ request, op, query, options, value }: KeyOperation, re
   // The repeat of a numbered write may have changed nothing, so the key may have another value than the body.
   const isStored = response.siblings === 1 && !query.isRepeat
   const returnsValue = op === 'put' && isStored && prefersRepresentation(request.fields.prefer)
-  if (!returnsValue || !request.reserveResponse(value!.length)) return request.respondWithLines(204, lines, undefined)
+  const { degraded } = response.receipt
+  if (!returnsValue || !request.reserveResponse(value!.length))
+    return request.respondWithLines(degraded ? 202 : 204, lines, undefined)
   lines.rawText('Preference-Applied: return=representation\r\n')
   writeContentType(lines, options.contentType ?? octetStream)
-  request.respondWithLines(200, lines, value)
+  request.respondWithLines(degraded ? 202 : 200, lines, value)
 }
 
 /** Evaluates `If-Match` and `If-None-Match` of a read (RFC 9110 section 13.2.2). */
@@ -305,7 +306,8 @@ function respondToRead(
   const condition = (fields.ifMatch ?? fields.ifNoneMatch) === undefined ? 'proceed' : conditionOf(request, response)
   if (condition === 'failed') {
     const detail = 'The ETag of the key does not match If-Match'
-    return request.failWith('PRECONDITION_FAILED', detail, 'none', { etag: response.etag })
+    writeReceipt(lines, response.receipt, isWhole)
+    return request.failWith('PRECONDITION_FAILED', detail, 'none', { etag: response.etag }, takeFields(lines))
   }
   const count = response.values.length
   const hasBody = condition === 'proceed' && values !== false

@@ -3,7 +3,8 @@
  * with one key per line. A stream requests the next page only when the client has received the one
  * before. It stops when the client disconnects, or loses its role or its credentials. A stream that fails ends with a line
  * `{"problem":...}` and closes the connection in the middle of the response, so that it does not
- * look complete.
+ * look complete. A stream may degrade after its headers were sent. So it has one line
+ * `{"degraded":true}`, before the keys of its first degraded page.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -95,14 +96,16 @@ export const listRoute: Route = {
   headers: ['Accept'],
   responses: {
     200: {
-      description: 'A page of keys, or one line per key; a stream that fails ends with a line {"problem":...}',
-      headers: ['Sunwise-Acks'],
+      description:
+        'A page of keys, or one line per key. A stream has a line {"degraded":true} where it degrades, and ' +
+        'ends with a line {"problem":...} if it fails',
+      headers: ['Sunwise-Acks', 'Sunwise-Degraded'],
       content: {
-        'application/json': object({ keys: listOf(listedKey), cursor: base64url, complete: flag }, [
+        'application/json': object({ keys: listOf(listedKey), cursor: base64url, complete: flag, degraded: flag }, [
           'keys',
           'complete',
         ]),
-        'application/x-ndjson': listedKey,
+        'application/x-ndjson': { anyOf: [listedKey, object({ degraded: { const: true } }, ['degraded'])] },
       },
     },
   },
@@ -164,7 +167,8 @@ function respondWithPage(request: NodeHttpRequest, bucket: ResolvedBucket, query
           }
         }
         const cursor = page.cursor === undefined ? '' : `,"cursor":"${encodeBase64Url(page.cursor)}"`
-        stream.write(`]${cursor},"complete":${page.cursor === undefined}}`)
+        const degraded = page.receipt?.degraded === true ? ',"degraded":true' : ''
+        stream.write(`]${cursor},"complete":${page.cursor === undefined}${degraded}}`)
         stream.end()
       }
       go()
@@ -176,6 +180,7 @@ function respondWithPage(request: NodeHttpRequest, bucket: ResolvedBucket, query
 
 function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
   const stream = new ResponseStream(request, 200, ['Content-Type', 'application/x-ndjson'])
+  let isDegraded = false
   const pageKeys = query.values ? streamPageValues : streamPageKeys
   let left = query.limit ?? Number.POSITIVE_INFINITY
   const fail = (thrown: unknown): void => {
@@ -191,6 +196,11 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
         request.releaseResponse()
         if (page === undefined || !request.reserveResponse(bytesOf(page))) {
           return fail(page === undefined ? error : new SunwiseError('OVERLOADED', slowClientsDetail))
+        }
+        if (page.receipt?.degraded === true && !isDegraded) {
+          isDegraded = true
+          stream.addHeaderIfUnsent('Sunwise-Degraded', '1')
+          stream.write('{"degraded":true}\n')
         }
         let index = 0
         const go = (): void => {

@@ -7,7 +7,7 @@ import { documents } from './cluster-schemas.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { parametersOf } from './query.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
-import { flag, integer, listOf, named, object, text } from './schemas.ts'
+import { flag, integer, listOf, named, object, text, whole } from './schemas.ts'
 
 const health = named('Health', object({ ok: flag, reasons: listOf(text), warnings: listOf(text) }, ['ok', 'reasons']))
 const healthCheck = {
@@ -93,10 +93,7 @@ export const nodeRoutes: readonly Route[] = [
     access: 'monitor',
     summary: 'Returns the version and the id of the node',
     responses: {
-      200: jsonResponse(
-        'The version',
-        object({ name: text, version: text, api: text, nodeId: text }, ['name', 'version', 'api', 'nodeId']),
-      ),
+      200: jsonResponse('The version', whole({ name: text, version: text, api: text, nodeId: text })),
     },
     handle(request) {
       const { version, nodeId } = request.httpContext

@@ -10,6 +10,7 @@
 import { durationExpected, formatDurationMs, parseDurationMs, parseTimeoutMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
+import { levelNames } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 import { type CallName, type OptionNameIn, type OptionTable, optionsIn } from '../../replication/request-options.ts'
 import type { QuorumLevel, WriteIdentity } from '../../replication/requests.ts'
@@ -37,11 +38,12 @@ function refuse(code: ErrorCode, name: string, text: string, expected: string): 
  * @throws SunwiseError `BAD_QUORUM`
  */
 export function parseQuorum(name: string, text: string): QuorumLevel {
-  if (text === 'one' || text === 'quorum' || text === 'all') return text
+  const named = levelNames.find((level) => level === text)
+  if (named !== undefined) return named
   const level = naturalOf(text)
   return level !== undefined && level >= 1
     ? level
-    : refuse('BAD_QUORUM', name, text, 'one, quorum, all or a number of replicas')
+    : refuse('BAD_QUORUM', name, text, `${levelNames.join(', ')} or a number of replicas`)
 }
 
 /** Parses up to nine decimal digits. Returns undefined for other text. */

@@ -18,7 +18,8 @@ export class ResponseStream {
   readonly #status: number
   readonly #headers: string[]
   #pending = ''
-  #started = false
+  /** Whether the client may have received a part of the response. */
+  started = false
   #over = false
   #bytesOut = 0
 
@@ -36,9 +37,8 @@ export class ResponseStream {
     return this.#over || this.#request.gone
   }
 
-  /** Whether the client may have received a part of the response. */
-  get started(): boolean {
-    return this.#started
+  addHeaderIfUnsent(name: string, value: string): void {
+    if (!this.started) this.#headers.push(name, value)
   }
 
   /** Adds text. Returns false after sending a part. The caller then continues after `whenReady`. */
@@ -52,9 +52,9 @@ export class ResponseStream {
   /** Sends the collected text. */
   flush(): void {
     if (this.over || this.#pending.length === 0) return
-    if (!this.#started) {
+    if (!this.started) {
       if (!this.#request.begin(this.#headers)) return
-      this.#started = true
+      this.started = true
       this.#request.response.writeHead(this.#status, this.#headers)
     }
     const part = Buffer.from(this.#pending)
@@ -75,14 +75,14 @@ export class ResponseStream {
       }
     }
     const defer = (): void => httpContext.scheduler.defer(connection, guarded)
-    if (this.#started && response.writableNeedDrain) response.once('drain', defer)
+    if (this.started && response.writableNeedDrain) response.once('drain', defer)
     else defer()
   }
 
   /** Ends a complete response. */
   end(): void {
     if (this.#over) return
-    if (!this.#started) {
+    if (!this.started) {
       this.#over = true
       this.#request.respond(this.#status, this.#headers, Buffer.from(this.#pending))
       return
@@ -109,7 +109,7 @@ export class ResponseStream {
   #finish(): void {
     if (this.#over) return
     this.#over = true
-    if (this.#started) this.#request.settle(this.#status, this.#bytesOut)
+    if (this.started) this.#request.settle(this.#status, this.#bytesOut)
     else this.#request.abandon()
   }
 }

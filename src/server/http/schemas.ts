@@ -1,4 +1,5 @@
 /** JSON Schema fragments that several routes share. The fast path loads this file, but no validator. */
+import { levelNames } from '../../cluster/names.ts'
 
 /** A JSON Schema. In a request body, a field's `description` completes "The field x is not ...". */
 export type Schema = Readonly<Record<string, unknown>>
@@ -22,14 +23,17 @@ export const positiveInteger = {
   description: 'a positive integer',
 }
 export const quorum = {
-  anyOf: [{ enum: ['one', 'quorum', 'all'] }, positiveInteger],
-  description: 'one, quorum, all or a positive integer',
+  anyOf: [{ enum: levelNames }, positiveInteger],
+  description: `${levelNames.join(', ')} or a positive integer`,
 }
 
 /** Returns the schema of an object that may gain further fields. */
 export function object(properties: ObjectSchema['properties'], required: readonly string[] = []): ObjectSchema {
   return { type: 'object', properties, required }
 }
+
+/** Returns the schema of an object that has all these members. */
+export const whole = (members: ObjectSchema['properties']): ObjectSchema => object(members, Object.keys(members))
 
 export function listOf(items: Schema): Schema {
   return { type: 'array', items }

@@ -90,7 +90,7 @@ export class HttpServer {
   }
 
   async #loadApp(): Promise<App> {
-    this.#loading ??= import('./app.ts').then(({ createApp }) => createApp())
+    this.#loading ??= import('./app.ts').then(({ createApp }) => createApp(this.#httpContext.setDevLink !== undefined))
     this.#app = await this.#loading
     return this.#app
   }

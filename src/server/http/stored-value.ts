@@ -52,7 +52,7 @@ const acksMembers = acksTexts.map((texts) => texts.map((text) => `,"acks":"${tex
  */
 export function pushReceipt(headers: string[], receipt: Receipt, isWhole = false): void {
   headers.push('Sunwise-Acks', acksTexts[receipt.acks]?.[receipt.replicas] ?? `${receipt.acks}/${receipt.replicas}`)
-  if (receipt.sloppy) headers.push('Sunwise-Sloppy', '1')
+  if (receipt.degraded) headers.push('Sunwise-Degraded', '1')
   if (receipt.linearizable !== undefined) headers.push('Sunwise-Linearizable', receipt.linearizable ? '1' : '0')
   // Node ids are hexadecimal, so the JSON is valid in a header.
   if (isWhole) headers.push('Sunwise-Receipt', JSON.stringify(receipt))
@@ -63,11 +63,11 @@ export function pushReceipt(headers: string[], receipt: Receipt, isWhole = false
  * `isWhole` adds the full receipt, which names the replicas.
  */
 export function receiptMembers(receipt: Receipt, isWhole: boolean): string {
-  const { acks, replicas, sloppy, linearizable } = receipt
+  const { acks, replicas, degraded, linearizable } = receipt
   let text = acksMembers[acks]?.[replicas] ?? `,"acks":"${acks}/${replicas}"`
   if (linearizable !== undefined) text += `,"linearizable":${linearizable}`
-  if (!sloppy && !isWhole) return text
-  return `${text}${sloppy ? ',"sloppy":true' : ''}${isWhole ? `,"receipt":${JSON.stringify(receipt)}` : ''}`
+  if (!degraded && !isWhole) return text
+  return `${text}${degraded ? ',"degraded":true' : ''}${isWhole ? `,"receipt":${JSON.stringify(receipt)}` : ''}`
 }
 
 /** Returns a value as JSON member: `"value":"text"` or `"value64":"..."`. */

@@ -20,7 +20,7 @@ import { authorize, forbidden, withCaller } from './access.ts'
 import { bodySchema } from './json-body.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
-import { flag, integer, listOf, named, object, text } from './schemas.ts'
+import { flag, integer, listOf, named, text, whole } from './schemas.ts'
 
 const errors: readonly ErrorCode[] = ['BAD_USER', 'CONFLICT', 'NOT_READY', 'OVERLOADED', 'QUORUM_NOT_MET', 'TIMEOUT']
 
@@ -45,7 +45,6 @@ const unconfirmed = {
   ...listOf(text),
   description: 'Names of the members that have not applied the change yet. They apply it when they return',
 }
-const whole = (members: Parameters<typeof object>[0]) => object(members, Object.keys(members))
 const changed = named('UsersChanged', whole({ unconfirmed }))
 const changedUser = named('ChangedUser', whole({ ...userMembers, unconfirmed }))
 

@@ -20,7 +20,7 @@ const versionHeaders = [
   'Sunwise-Context',
   'Sunwise-Siblings',
   'Sunwise-Acks',
-  'Sunwise-Sloppy',
+  'Sunwise-Degraded',
   'Sunwise-Linearizable',
   'Sunwise-Receipt',
 ] as const
@@ -67,6 +67,12 @@ export const valueRoutes: readonly Route[] = [
         headers: [...valueHeaders, 'Sunwise-Existed', 'Preference-Applied'],
         content: anyBytes,
       },
+      202: {
+        description:
+          'Written, but degraded: fewer than a majority of the replicas have it. The body is as with 200 or 204',
+        headers: [...valueHeaders, 'Preference-Applied'],
+        content: anyBytes,
+      },
       204: { description: 'Written', headers: [...valueHeaders, 'Sunwise-Existed'] },
     },
     errors: [...writeErrors, 'BAD_TTL', 'VALUE_TOO_LARGE', 'UNSUPPORTED_MEDIA_TYPE'],
@@ -100,6 +106,10 @@ export const valueRoutes: readonly Route[] = [
     query: keyParameters.delete,
     headers: writeHeaders,
     responses: {
+      202: {
+        description: 'Deleted, but degraded: fewer than a majority of the replicas have the delete',
+        headers: [...versionHeaders, 'Sunwise-Existed'],
+      },
       204: { description: 'Deleted, or the key did not exist', headers: [...versionHeaders, 'Sunwise-Existed'] },
     },
     errors: writeErrors,

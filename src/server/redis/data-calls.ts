@@ -7,21 +7,17 @@
  *   in available buckets  become puts and deletes, if they do not depend on a value
  *   heavy ones            change nothing at first, and run again when it is their turn (heavy-work.ts)
  */
+
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import { settled } from '../../os/settled.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { DataCommand } from '../../redis/command.ts'
 import { encodeCommandSequence, repliesIn, runCommands, unitsMaxOf } from '../../redis/command-sequence.ts'
 import { Keyspace, type KeyspaceOptions, replyTooLarge } from '../../redis/keyspace.ts'
 import { isError, ok, Refusal, type Reply } from '../../redis/reply.ts'
 import { tooMuchWork } from '../../redis/work.ts'
-import type {
-  Callback,
-  CheckOperation,
-  ReadResponse,
-  ResolvedBucket,
-  TransactionResponse,
-} from '../../replication/requests.ts'
+import type { CheckOperation, ReadResponse, ResolvedBucket, TransactionResponse } from '../../replication/requests.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { checkStillAllowed, permissionRefusal } from './calls.ts'
 import type { CommandCall, RedisClient, Watched } from './client.ts'
@@ -365,11 +361,4 @@ export async function inTurn<Result>(client: RedisClient, work: () => Result | P
   const { scheduler } = client.server.services
   if (scheduler.mayWork(client)) return work()
   return new Promise((resolve) => scheduler.defer(client, () => resolve((async () => work())())))
-}
-
-/** Returns a promise of what a request gives its callback. */
-export function settled<Response>(request: (done: Callback<Response>) => void): Promise<Response> {
-  return new Promise((resolve, reject) =>
-    request((error, response) => (error === undefined ? resolve(response!) : reject(error))),
-  )
 }

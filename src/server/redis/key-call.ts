@@ -9,6 +9,7 @@ import { Limits } from '../../config.ts'
 import { ok, type Reply } from '../../redis/reply.ts'
 import { stringTypeOf, typeOf, wrongType } from '../../redis/values.ts'
 import type { Callback, ClientSignal, ReadResponse, ResolvedBucket, WriteResponse } from '../../replication/requests.ts'
+import { DefaultType } from '../../versions/content-types.ts'
 import { smallCounterAt } from '../../versions/counter.ts'
 import { permissionRefusal } from './calls.ts'
 import type { RedisClient } from './client.ts'
@@ -16,6 +17,8 @@ import type { DataCall } from './data-calls.ts'
 import { bucketNameOf } from './databases.ts'
 import { refusalOf } from './errors.ts'
 
+const { latin1Write } = Buffer.prototype
+const nonAscii = /[\x80-\xff]/
 const readOptions = { borrows: true, isStoredForm: true }
 const keyBytes = new ScratchBytes()
 const valueBytes = new ScratchBytes()
@@ -36,7 +39,7 @@ const write = {
 /** Like `bytesOf` of redis/binary-text.ts, in memory that the next command reuses. */
 function bytesIn(scratch: ScratchBytes, text: string): Uint8Array {
   const bytes = scratch.of(text.length)
-  if (text.length > 48) Buffer.prototype.latin1Write.call(bytes, text, 0, text.length)
+  if (text.length > 48) latin1Write.call(bytes, text, 0, text.length)
   else for (let index = 0; index < text.length; index++) bytes[index] = text.charCodeAt(index)
   return bytes
 }
@@ -53,89 +56,69 @@ function ttlMsOf(args: readonly string[]): number {
   return unit === 'ex' ? 1000 * smallIntegerOf(args[4]!) : unit === 'px' ? smallIntegerOf(args[4]!) : Number.NaN
 }
 
-/** Runs one command at a time. */
-export class KeyCall {
-  readonly #client: RedisClient
-  readonly #finish: (reply: Reply) => void
-  readonly #runInFull: () => void
+export type KeyCallResponse = ReadResponse | WriteResponse
 
-  /** A reply is valid only until `finish` starts another command. */
-  constructor(client: RedisClient, finish: (reply: Reply) => void, runInFull: () => void) {
-    this.#client = client
-    this.#finish = finish
-    this.#runInFull = runInFull
-  }
+/** Starts a command, and later calls `done`. Returns false instead for other commands and forms, and for their errors. */
+export function startKeyCall(
+  client: RedisClient,
+  { command, args }: DataCall,
+  done: Callback<KeyCallResponse>,
+): boolean {
+  const { buckets, router } = client.server.services
+  const bucket = buckets.find(bucketNameOf(client.database))
+  if (bucket === undefined || permissionRefusal(client, command) !== undefined) return false
+  if (command.name === 'get') router.get(bucket, bytesIn(keyBytes, args[1]!), readOptions, done)
+  else if (prepareWrite(bucket, command.name, args)) {
+    write.key = bytesIn(keyBytes, args[1]!)
+    write.options.signal = client.signal
+    write.options.user = client.caller?.name
+    router.mutate(bucket, write, done)
+    write.value = write.key
+  } else return false
+  return true
+}
 
-  /** Calls `finish` with the reply. Calls `runInFull` instead for other commands and forms, and for their errors. */
-  run({ command, args }: DataCall): void {
-    const client = this.#client
-    const { buckets, router } = client.server.services
-    const bucket =
-      permissionRefusal(client, command) === undefined ? buckets.find(bucketNameOf(client.database)) : undefined
-    if (bucket === undefined) return this.#runInFull()
-    switch (command.name) {
-      case 'get':
-        return router.get(bucket, bytesIn(keyBytes, args[1]!), readOptions, this.#onRead)
-      case 'set':
-        return this.#put(bucket, args[1]!, args[2]!, ttlMsOf(args))
-      case 'setex':
-        return this.#put(bucket, args[1]!, args[3]!, 1000 * smallIntegerOf(args[2]!))
-      case 'incr':
-        return this.#increment(bucket, args[1]!, '1')
-      case 'decr':
-        return this.#increment(bucket, args[1]!, '-1')
-      case 'incrby':
-        return Number.isNaN(smallIntegerOf(args[2]!)) ? this.#runInFull() : this.#increment(bucket, args[1]!, args[2]!)
-      default:
-        this.#runInFull()
-    }
-  }
+const isPut = (name: string): boolean => name === 'set' || name === 'setex'
 
-  #put(bucket: ResolvedBucket, key: string, value: string, ttlMs: number): void {
+function prepareWrite(bucket: ResolvedBucket, name: string, args: readonly string[]): boolean {
+  const { options } = write
+  if (isPut(name)) {
+    const ttlMs = name === 'set' ? ttlMsOf(args) : 1000 * smallIntegerOf(args[2]!)
+    const value = args[name === 'set' ? 2 : 3]!
     const isTtl = ttlMs === Number.POSITIVE_INFINITY || (ttlMs > 0 && ttlMs <= Limits.ttlMsMax)
-    if (isTtl && value.length <= bucket.valueBytesMax) this.#write(bucket, 'put', key, value, ttlMs, this.#onPut)
-    else this.#runInFull()
-  }
-
-  #increment(bucket: ResolvedBucket, key: string, amount: string): void {
-    if (bucket.consistency !== 'strong') this.#runInFull()
-    else this.#write(bucket, 'increment', key, amount, Number.POSITIVE_INFINITY, this.#onIncremented)
-  }
-
-  #write(
-    bucket: ResolvedBucket,
-    op: typeof write.op,
-    key: string,
-    value: string,
-    ttlMs: number,
-    done: Callback<WriteResponse>,
-  ): void {
-    const { signal, caller, server } = this.#client
-    const { options } = write
-    write.op = op
-    write.key = bytesIn(keyBytes, key)
+    if (!isTtl || value.length > bucket.valueBytesMax) return false
+    write.op = 'put'
     write.value = bytesIn(valueBytes, value)
     options.ttlMs = ttlMs
-    options.contentType = op === 'put' ? stringTypeOf(write.value) : undefined
-    options.needsResponse = op !== 'put'
-    options.signal = signal
-    options.user = caller?.name
-    server.services.router.mutate(bucket, write, done)
-    write.value = write.key
+    options.contentType = nonAscii.test(value) ? stringTypeOf(write.value) : DefaultType.text
+  } else {
+    const amount = name === 'incr' ? '1' : name === 'decr' ? '-1' : name === 'incrby' ? args[2]! : ''
+    if (bucket.consistency !== 'strong' || Number.isNaN(smallIntegerOf(amount))) return false
+    write.op = 'increment'
+    write.value = bytesIn(valueBytes, amount)
+    options.ttlMs = Number.POSITIVE_INFINITY
+    options.contentType = undefined
   }
+  options.needsResponse = write.op !== 'put'
+  return true
+}
 
-  readonly #onRead: Callback<ReadResponse> = (error, response) => {
-    if (response === undefined) return this.#finish(refusalOf(error))
+/**
+ * Returns the reply for what `done` has got. It is valid until another command starts. Undefined: the
+ * command has changed nothing, and must run in full for its exact error.
+ */
+export function keyReplyOf(
+  name: string,
+  error: SunwiseError | undefined,
+  response: KeyCallResponse | undefined,
+): Reply | undefined {
+  if (error?.code === 'NOT_AN_INTEGER' || error?.code === 'INTEGER_OVERFLOW') return undefined
+  if (error !== undefined) return refusalOf(error)
+  if (response === undefined || isPut(name)) return ok
+  if ('values' in response) {
     const stored = response.values[0]
-    this.#finish(stored === undefined ? null : typeOf(stored) === 'string' ? stored.value : wrongType)
+    return stored === undefined ? null : typeOf(stored) === 'string' ? stored.value : wrongType
   }
-
-  readonly #onPut = (error: SunwiseError | undefined): void => this.#finish(error === undefined ? ok : refusalOf(error))
-
-  readonly #onIncremented: Callback<WriteResponse> = (error, response) => {
-    if (error?.code === 'NOT_AN_INTEGER' || error?.code === 'INTEGER_OVERFLOW') return this.#runInFull()
-    if (response === undefined) return this.#finish(refusalOf(error))
-    const total = smallCounterAt(response.value!, 0, response.value!.length, false)
-    this.#finish(Number.isNaN(total) ? BigInt(String.fromCharCode(...response.value!)) : total)
-  }
+  const total = smallCounterAt(response.value!, 0, response.value!.length, false)
+  return Number.isNaN(total) ? BigInt(String.fromCharCode(...response.value!)) : total
 }

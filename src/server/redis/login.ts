@@ -1,8 +1,9 @@
 /** The user of a connection. A client logs in once, so its rights must follow later changes of the users. */
+
 import { isDeepStrictEqual } from 'node:util'
+import { settled } from '../../os/settled.ts'
 import type { Authenticator, Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
-import { settled } from './data-calls.ts'
 
 export class RedisLogin {
   readonly #authenticator: Authenticator

@@ -25,7 +25,7 @@ import {
   runInSlot,
 } from './data-calls.ts'
 import { refusalOf, StoreRefusal } from './errors.ts'
-import { KeyCall } from './key-call.ts'
+import { type KeyCallResponse, keyReplyOf, startKeyCall } from './key-call.ts'
 import { commonSlotOf } from './slots.ts'
 
 /** Size of the commands that run as one request. */
@@ -44,9 +44,6 @@ const dropped = new SunwiseError(
 
 type CommandConnection = RedisClient & Connection<PipelinedRequest> & { encode(output: Output, reply: Reply): void }
 
-/** Replaces a finished call, so that its arguments are freed. */
-const noCall = {} as DataCall
-
 export class PipelinedCommand extends PipelinedRequest {
   readonly #client: CommandConnection
   /** Undefined for a command that needs no work. It has its reply in `#known`. */
@@ -55,15 +52,12 @@ export class PipelinedCommand extends PipelinedRequest {
   #startedAtMs = 0
   /** What it has reserved in `Admission.bodies`. */
   #bodyBytes = 0
-  /** The later commands that run in the same request. */
-  readonly #joined: PipelinedCommand[] = []
-  readonly #keyCall: KeyCall
-  readonly #run = { calls: [noCall], watched: nothingWatched, mayStop: true }
+  /** The command of `#call`. The reply needs nothing else, and the call has left the processor's cache by then. */
+  #command: Command | undefined = undefined
 
   constructor(client: CommandConnection) {
     super()
     this.#client = client
-    this.#keyCall = new KeyCall(client, this.#finish, this.#runInSlot)
     this.mayHaveLargeReply = true
   }
 
@@ -96,6 +90,7 @@ export class PipelinedCommand extends PipelinedRequest {
       if (isLarge) bodies.reserve(user, bytes)
     }
     this.#call = call
+    this.#command = command
     this.orderKey = slot ?? alone
     // Most reads on a single node end at once.
     this.awaitsNeighbours = slot !== undefined && (command.role === 'write' || keepsOrder(call))
@@ -109,49 +104,51 @@ export class PipelinedCommand extends PipelinedRequest {
     if (call === undefined) return this.#finish(this.#known)
     // Nothing may start after the client has given up: it may have written the key elsewhere since.
     if (client.socket.destroyed) return this.#finish(abandoned)
-    if (this.orderKey === alone) return serve(client, call, this.#finish)
-    const { calls } = this.#run
-    calls[0] = call as DataCall
+    const { successor } = this
+    const isSingle = keyOf(call) !== undefined && (successor === undefined || !joins(call, successor.#call!))
+    if (!isSingle || !startKeyCall(client, call as DataCall, this.#onResponse)) this.#runInFull(call)
+  }
+
+  readonly #onResponse = (error: SunwiseError | undefined, response: KeyCallResponse | undefined): void => {
+    const reply = keyReplyOf(this.#command!.name, error, response)
+    if (reply !== undefined) this.#finish(reply)
+    else if (this.#client.socket.destroyed) this.#finish(abandoned)
+    else this.#runInFull(this.#call!)
+  }
+
+  /** Runs the command together with the later ones that may join it. */
+  #runInFull(call: CommandCall): void {
+    if (this.orderKey === alone) return serve(this.#client, call, (reply) => this.#finish(reply))
+    const commands = [this]
     let bytes = this.bytes
     for (let next = this.successor; next !== undefined && joins(call, next.#call!); next = next.successor) {
       bytes += next.bytes
       if (bytes > joinedBytesMax) break
       next.state = 'running'
-      this.#joined.push(next)
-      calls.push(next.#call as DataCall)
+      commands.push(next)
     }
-    if (keyOf(call) === undefined) serveAll(client, calls, this.#replied)
-    else if (calls.length === 1) this.#keyCall.run(calls[0]!)
-    else this.#runInSlot()
+    const calls = commands.map((command) => command.#call as DataCall)
+    const replied: Replied = (replies) => {
+      const isRefused = replies instanceof Refusal
+      // The commands without a reply have not run.
+      if (!isRefused) for (const command of commands.splice(replies.length)) command.state = 'waiting'
+      for (let at = 0; at < commands.length; at++) commands[at]!.#finish(isRefused ? replies : replies[at]!)
+    }
+    if (keyOf(call) === undefined) serveAll(this.#client, calls, replied)
+    else runInSlot(this.#client, { calls, watched: nothingWatched, mayStop: true }, replied)
   }
 
-  readonly #runInSlot = (): void => {
-    if (this.#client.socket.destroyed) this.#replied(abandoned)
-    else runInSlot(this.#client, this.#run, this.#replied)
-  }
-
-  readonly #replied: Replied = (replies) => {
-    const isRefused = replies instanceof Refusal
-    if (this.#joined.length === 0) return this.#finish(isRefused ? replies : replies[0]!)
-    this.#run.calls = [noCall]
-    const commands = [this, ...this.#joined.splice(0)]
-    // The commands without a reply have not run.
-    if (!isRefused) for (const command of commands.splice(replies.length)) command.state = 'waiting'
-    for (let at = 0; at < commands.length; at++) commands[at]!.#finish(isRefused ? replies : replies[at]!)
-  }
-
-  readonly #finish = (given: Reply): void => {
+  #finish(given: Reply): void {
     const client = this.#client
     const { admission, counters, logger } = client.server.services
-    const command = this.#call?.command
+    const command = this.#command
     const bytes = replyBytes(given)
     const isRefused = bytes > smallReplyBytesMax && !this.#hasSpace(command, bytes)
     const reply = isRefused ? refusalOf(mayWrite(command) ? dropped : overloaded) : given
     if (isRefused) countDropped(bytes)
     if (this.#bodyBytes > 0) admission.bodies.release(this.user, this.#bodyBytes)
     this.#bodyBytes = 0
-    this.#call = undefined
-    this.#run.calls[0] = noCall
+    this.#call = this.#command = undefined
     this.#known = null
     const error = reply instanceof StoreRefusal ? reply.error : isError(reply) ? clientError : undefined
     if (error?.code === 'INTERNAL' && error.cause !== undefined)

@@ -19,6 +19,7 @@ const inlineBytesMax = 64 * 1024
 const lengthDigitsMax = 10
 /** The parser keeps no longer name, and the bounds of no more arguments, for the next command. */
 const keptLengthMax = 32
+const { latin1Slice } = Buffer.prototype
 const incomplete = -1
 const invalid = -2
 
@@ -96,7 +97,7 @@ export class RespRequestParser {
       const at = start + bounds[2 * index]!
       const end = start + bounds[2 * index + 1]!
       const isKnown = index === 0 && end - at === this.#name.length && hasTextAt(input, at, this.#name)
-      args[index] = isKnown ? this.#name : input.toString('latin1', at, end)
+      args[index] = isKnown ? this.#name : latin1Slice.call(input, at, end)
     }
     if (args.length > 0 && args[0]!.length <= keptLengthMax) this.#name = args[0]!
     if (args.length > keptLengthMax) this.bounds = []

@@ -23,7 +23,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { Disk, DiskFile } from '../../env.ts'
+import type { Disk, DiskFile, Done } from '../../env.ts'
 import type { Arena } from '../memory/arena.ts'
 import {
   groupHeaderBytes,
@@ -35,21 +35,28 @@ import {
   secondMarkerOffset,
 } from './log-group.ts'
 
-export type CommitLogOptions = {
+/** What recovery found in the directory. */
+export type LogState = {
+  /** Live segments, oldest first. Torn groups may follow the `bytes` of each. */
+  readonly segments: readonly LogSegment[]
+  /** Sequence and length of the last segment. Both are 0 for a new log. */
+  readonly endSequence: number
+  readonly endBytes: number
+  /** The highest sequence in any group or marker, torn ones included. New segments get higher ones. */
+  readonly sequenceMax: number
+  /** The newest segment with a retirement marker. */
+  readonly retired: RetiredSegment | undefined
+}
+
+/** `segment` is the number in the arena, and `bytes` is the length of the log in that segment. */
+type LogSegment = { readonly segment: number; readonly sequence: number; readonly bytes: number }
+
+export type CommitLogOptions = LogState & {
   readonly disk: Disk
   /** Existing directory of this shard's segments. */
   readonly directory: string
   readonly arena: Arena
   readonly seal: LogSeal
-  /** Segments with live log data, oldest first. `segment` is the number in the arena. */
-  readonly segments: readonly { readonly segment: number; readonly sequence: number; readonly bytes: number }[]
-  /** Sequence and length of the last segment that recovery found. Both are 0 for a new log. */
-  readonly endSequence: number
-  readonly endBytes: number
-  /** Highest sequence ever used in the directory. */
-  readonly sequenceMax: number
-  /** The newest segment with a retirement marker that recovery found. */
-  readonly retired: RetiredSegment | undefined
   /**
    * Whether segment files are filled with zeros before use, so that syncs update no metadata. The
    * files of a small log are filled only in part, and grow with it.
@@ -63,9 +70,7 @@ export type CommitLogOptions = {
 
 export type RetiredSegment = { readonly segment: number; readonly sequence: number }
 
-type LiveSegment = {
-  readonly segment: number
-  readonly sequence: number
+type LiveSegment = Omit<LogSegment, 'bytes'> & {
   /**
    * End of the segment's last group, set when the segment is full. Later bytes may look like groups
    * but are stale.
@@ -93,7 +98,7 @@ export class CommitLog {
    * stays untouched.
    */
   readonly #free: number[] = []
-  #freedWhilePinned: number[] = []
+  readonly #freedWhilePinned: number[] = []
   /**
    * The last segment that was retired. Until a later segment is synced, only its markers prove that
    * it was retired, so its file must not be overwritten.
@@ -101,13 +106,18 @@ export class CommitLog {
   #retired: RetiredSegment | undefined
   #spare: { readonly segment: number; readonly file: DiskFile; readonly bytes: number } | undefined
   #preparing = false
-  #spaceError: SunwiseError | undefined
-  #isLowOnSpace = false
+  /** Why no further segment is available: DISK_FULL or OVERLOADED. Undefined if waiting helps. */
+  spaceError: SunwiseError | undefined
+  /**
+   * True from a DISK_FULL until a new file can be created. Meanwhile files of retired segments are
+   * reused.
+   */
+  isLowOnSpace = false
   /** Free segments whose files already occupy disk space, in the order of their retirement. */
   readonly #allocated = new Set<number>()
   #failure: SunwiseError | undefined
-  #retiring = false
-  #isRemoving = false
+  retiring = false
+  isRemoving = false
   /** While pinned, no segment is retired. `#deferredRetirement` is the retirement that waits. */
   #isPinned = false
   #deferredRetirement: (() => void) | undefined
@@ -130,7 +140,7 @@ export class CommitLog {
   readonly #unsynced: LiveSegment[] = []
   #syncedSequence: number
   #syncedBytes: number
-  #syncing = false
+  syncing = false
 
   /** Totals since the start. */
   groups = 0
@@ -159,19 +169,6 @@ export class CommitLog {
     return this.#failure
   }
 
-  /** Why no further segment is available: DISK_FULL or OVERLOADED. Undefined if waiting helps. */
-  get spaceError(): SunwiseError | undefined {
-    return this.#spaceError
-  }
-
-  /**
-   * True from a DISK_FULL until a new file can be created. Meanwhile files of retired segments are
-   * reused.
-   */
-  get isLowOnSpace(): boolean {
-    return this.#isLowOnSpace
-  }
-
   /** Segments that hold data, the active one included. */
   get segmentsUsed(): number {
     return this.#live.length
@@ -187,14 +184,14 @@ export class CommitLog {
   }
 
   /** The oldest segment, or undefined if that is the active one or there is none. */
-  get oldest(): { readonly segment: number; readonly sequence: number; readonly bytes: number } | undefined {
+  get oldest(): LogSegment | undefined {
     const first = this.#live[0]
     return first === this.#active ? undefined : first
   }
 
   /** Full segments, oldest first, without the one being retired: it may be reused at any moment. */
-  get full(): readonly { readonly segment: number; readonly sequence: number; readonly bytes: number }[] {
-    return this.#live.slice(this.#retiring ? 1 : 0, this.#active === undefined ? undefined : -1)
+  get full(): readonly LogSegment[] {
+    return this.#live.slice(this.retiring ? 1 : 0, this.#active === undefined ? undefined : -1)
   }
 
   /**
@@ -244,13 +241,9 @@ export class CommitLog {
     return true
   }
 
-  get syncing(): boolean {
-    return this.#syncing
-  }
-
   /** Whether any written data is not on stable storage yet. */
   get hasUnsynced(): boolean {
-    return this.#syncing || this.#unsynced.length > 0
+    return this.syncing || this.#unsynced.length > 0
   }
 
   /** Number of segments with unsynced data. */
@@ -380,11 +373,11 @@ export class CommitLog {
   }
 
   /** Syncs everything written so far. Only one sync may run at a time: wait for `done`. */
-  sync(done: (error: SunwiseError | undefined) => void): void {
-    assert(!this.#syncing, 'Only one sync may run at a time')
+  sync(done: Done): void {
+    assert(!this.syncing, 'Only one sync may run at a time')
     if (this.#failure !== undefined) return done(this.#failure)
     if (this.#unsynced.length === 0) return done(undefined)
-    this.#syncing = true
+    this.syncing = true
     const files = this.#unsynced.splice(0)
     const last = files.at(-1)!
     const bytes = last === this.#active ? this.#groupStart : this.#previousBytes
@@ -394,7 +387,7 @@ export class CommitLog {
       segment.file!.sync((error) => {
         if (error !== undefined) failed = this.#fail(error)
         if (--left > 0) return
-        this.#syncing = false
+        this.syncing = false
         this.syncs++
         if (failed === undefined) {
           this.#syncedSequence = last.sequence
@@ -422,22 +415,22 @@ export class CommitLog {
     if (this.#preparing || this.#spare !== undefined || this.#failure !== undefined) return
     // The first segment ignores the memory budget: nothing can be retired before there is one.
     if (this.#free.length === 0 || (this.#active !== undefined && !this.#options.mayTakeSegment())) return
-    if (this.#spaceError !== undefined) return
+    if (this.spaceError !== undefined) return
     const segment = this.#takeFree()
     this.#preparing = true
     this.#options.disk.create(`${this.#options.directory}/${segmentFileName(segment)}`, bytes, (error, file) => {
       this.#preparing = false
       if (file !== undefined) {
         this.#spare = { segment, file, bytes }
-        if (!this.#allocated.delete(segment)) this.#isLowOnSpace = false
+        if (!this.#allocated.delete(segment)) this.isLowOnSpace = false
         return
       }
       this.#free.unshift(segment)
       if (error!.code === 'DISK_FULL') {
-        this.#spaceError = error
+        this.spaceError = error
         this.spaceErrors++
-        this.#isLowOnSpace = true
-      } else if (error!.code === 'OVERLOADED') this.#spaceError = error
+        this.isLowOnSpace = true
+      } else if (error!.code === 'OVERLOADED') this.spaceError = error
       else this.#fail(error!)
     })
   }
@@ -450,14 +443,14 @@ export class CommitLog {
     const retired = this.#retired
     const isNeeded = retired !== undefined && this.#syncedSequence <= retired.sequence
     // On a full disk, only segments whose files exist can be used.
-    const isThere = (segment: number): boolean => !this.#isLowOnSpace || this.#allocated.has(segment)
+    const isThere = (segment: number): boolean => !this.isLowOnSpace || this.#allocated.has(segment)
     const position = this.#free.findIndex((segment) => isThere(segment) && !(isNeeded && segment === retired.segment))
     return this.#free.splice(Math.max(0, position), 1)[0]!
   }
 
   /** Clears `spaceError`, so that `prepare` tries again. */
   retrySpace(): void {
-    this.#spaceError = undefined
+    this.spaceError = undefined
   }
 
   /**
@@ -466,24 +459,24 @@ export class CommitLog {
    * frees it. Segments are retired one at a time, in order, so that no old data outlives newer
    * data. DISK_FULL and OVERLOADED leave everything unchanged.
    */
-  retireOldest(done: (error: SunwiseError | undefined) => void): void {
+  retireOldest(done: Done): void {
     const oldest = this.oldest
     assert(
-      oldest !== undefined && !this.#retiring,
+      oldest !== undefined && !this.retiring,
       'Retirement requires a full segment and no other retirement in progress',
     )
     if (this.#failure !== undefined) return done(this.#failure)
-    this.#retiring = true
+    this.retiring = true
     if (this.#isPinned) {
       this.#deferredRetirement = () => {
-        this.#retiring = false
+        this.retiring = false
         this.retireOldest(done)
       }
       return
     }
     const live = this.#live[0]!
     const end = (error: SunwiseError | undefined): void => {
-      this.#retiring = false
+      this.retiring = false
       done(error)
     }
     const marker = retirementMarker(live.sequence, this.syncedEnd, this.#options.seal)
@@ -509,33 +502,24 @@ export class CommitLog {
    * markers, and the next segments reuse them. A removed file that reappears after a crash is harmless.
    */
   removeFreeFile(): void {
-    if (this.#isRemoving || this.#isPinned || this.#isLowOnSpace || this.#allocated.size <= freeFilesKept) return
+    if (this.isRemoving || this.#isPinned || this.isLowOnSpace || this.#allocated.size <= freeFilesKept) return
     const segment = this.#allocated.values().next().value!
     const position = this.#free.indexOf(segment)
     // The segment is not in the free list while its file is being prepared as the spare.
     if (position < 0) return
     this.#free.splice(position, 1)
     this.#allocated.delete(segment)
-    this.#isRemoving = true
+    this.isRemoving = true
     // After an error the file may stay, and is reused later.
     this.#options.disk.remove(`${this.#options.directory}/${segmentFileName(segment)}`, () => {
-      this.#isRemoving = false
+      this.isRemoving = false
       // Insert the segment after the free segments that have files, and before the never used ones.
       this.#free.splice(this.#free.findLastIndex((each) => this.#allocated.has(each)) + 1, 0, segment)
     })
   }
 
-  get isRemoving(): boolean {
-    return this.#isRemoving
-  }
-
   /** Writes a retirement marker and syncs it. */
-  #writeMarker(
-    live: LiveSegment,
-    marker: Uint8Array,
-    offset: number,
-    done: (error: SunwiseError | undefined) => void,
-  ): void {
+  #writeMarker(live: LiveSegment, marker: Uint8Array, offset: number, done: Done): void {
     try {
       live.file ??= this.#options.disk.openNow(`${this.#options.directory}/${segmentFileName(live.segment)}`)
       live.file.writeNow(marker, 0, retirementMarkerBytes, offset)
@@ -555,8 +539,7 @@ export class CommitLog {
 
   release(): void {
     this.#isPinned = false
-    this.#free.unshift(...this.#freedWhilePinned)
-    this.#freedWhilePinned = []
+    this.#free.unshift(...this.#freedWhilePinned.splice(0))
     const retire = this.#deferredRetirement
     this.#deferredRetirement = undefined
     retire?.()
@@ -580,10 +563,6 @@ export class CommitLog {
       segment: live.segment,
       bytes: live === this.#active ? this.#groupStart : live.bytes,
     }))
-  }
-
-  get retiring(): boolean {
-    return this.#retiring
   }
 
   /** Closes all files. No operation may be pending. */
@@ -635,9 +614,9 @@ export class CommitLog {
 
   #onWriteError(error: unknown): SunwiseError {
     if (error instanceof SunwiseError && error.code === 'DISK_FULL') {
-      this.#spaceError = new SunwiseError('DISK_FULL', error.message, { outcome: 'none', cause: error })
+      this.spaceError = new SunwiseError('DISK_FULL', error.message, { outcome: 'none', cause: error })
       this.spaceErrors++
-      return this.#spaceError
+      return this.spaceError
     }
     // Only opening a file fails with OVERLOADED, so nothing was written.
     if (error instanceof SunwiseError && error.code === 'OVERLOADED') return error

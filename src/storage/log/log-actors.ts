@@ -14,17 +14,17 @@ const ownActorsMin = 4096
 
 export class LogActors implements ActorTable {
   readonly #words: Int32Array
-  #count = 0
-  /** Number of actors that the log defines: `#defined` with the open group, `#safe` without it. */
-  #defined = 0
+  count = 0
+  /**
+   * Index of the first actor that the log does not define yet, if the open group is written. Equal
+   * to `count` if it defines all.
+   */
+  defined = 0
+  /** Like `defined`, but without the open group. */
   #safe = 0
 
   constructor(memory: SharedArrayBuffer) {
     this.#words = new Int32Array(memory)
-  }
-
-  get count(): number {
-    return this.#count
   }
 
   lowOf(index: number): number {
@@ -37,7 +37,7 @@ export class LogActors implements ActorTable {
 
   /** Returns the actors from index `first` on. */
   ids(first = 0): ActorId[] {
-    return Array.from({ length: this.#count - first }, (_, offset) => ({
+    return Array.from({ length: this.count - first }, (_, offset) => ({
       low: this.lowOf(first + offset),
       high: this.highOf(first + offset),
     }))
@@ -45,7 +45,7 @@ export class LogActors implements ActorTable {
 
   /** Returns the index of an actor, or -1. The halves may be signed, which avoids heap numbers. */
   find(low: number, high: number): number {
-    for (let index = 0; index < this.#count; index++) {
+    for (let index = 0; index < this.count; index++) {
       if (this.#words[index * 2] === (low | 0) && this.#words[index * 2 + 1] === (high | 0)) return index
     }
     return -1
@@ -54,7 +54,7 @@ export class LogActors implements ActorTable {
   /** Returns the index of an actor, and adds it if it is new. Returns -1 if there is no space. */
   indexOf(low: number, high: number): number {
     const index = this.find(low, high)
-    return index >= 0 || this.#count >= actorsMax - ownActorsMin ? index : this.#add(low, high)
+    return index >= 0 || this.count >= actorsMax - ownActorsMin ? index : this.#add(low, high)
   }
 
   /** Like `indexOf`, for this node's own actors. They may use the reserved indices. */
@@ -70,44 +70,36 @@ export class LogActors implements ActorTable {
   replay(first: number, ids: readonly ActorId[]): boolean {
     for (const [offset, { low, high }] of ids.entries()) {
       const index = first + offset
-      if (index > this.#count) return false
-      if (index === this.#count) this.#add(low, high)
+      if (index > this.count) return false
+      if (index === this.count) this.#add(low, high)
       else if (this.lowOf(index) !== low || this.highOf(index) !== high) return false
     }
     return true
   }
 
-  /**
-   * Index of the first actor that the log does not define yet, if the open group is written. Equal
-   * to `count` if it defines all.
-   */
-  get defined(): number {
-    return this.#defined
-  }
-
   /** Call when the definitions of all actors have been appended to the open group. */
   define(): void {
-    this.#defined = this.#count
+    this.defined = this.count
   }
 
   /** Marks all actors as defined in the log, even if the open group is dropped later. */
   definePermanently(): void {
-    this.#defined = this.#count
-    this.#safe = this.#count
+    this.defined = this.count
+    this.#safe = this.count
   }
 
   /** Call when the open group was written. Its actor definitions can no longer be dropped. */
   onWritten(): void {
-    this.#safe = this.#defined
+    this.#safe = this.defined
   }
 
   /** Call when the open group was dropped. Its actors must be defined again. */
   dropUnwritten(): void {
-    this.#defined = this.#safe
+    this.defined = this.#safe
   }
 
   #add(low: number, high: number): number {
-    const index = this.#count++
+    const index = this.count++
     Atomics.store(this.#words, index * 2, low | 0)
     Atomics.store(this.#words, index * 2 + 1, high | 0)
     return index

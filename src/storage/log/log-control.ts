@@ -178,18 +178,16 @@ export function isControl(u8: Uint8Array, at: number): boolean {
   return (u8[at + 12]! & RecordFlag.control) !== 0
 }
 
-/** Returns the kind of the control record at `at`. */
-export function controlKind(u8: Uint8Array, at: number): number {
-  return recordKeyBytes(u8, at)
-}
+/** Returns the kind of the control record at `at`. It is stored in place of the key's length. */
+export const controlKind = recordKeyBytes
 
-function payloadReader(u8: Uint8Array, i32: Int32Array, at: number): ByteReader {
+/** Returns a reader of the control record at `at`, for one of the functions below. */
+export function payloadReader(u8: Uint8Array, i32: Int32Array, at: number): ByteReader {
   return new ByteReader(u8, at + recordHeaderBytes, at + recordBytesAt(i32, at))
 }
 
-/** Returns the segment head at `at`, or undefined if the record is too short. */
-export function decodeSegmentHead(u8: Uint8Array, i32: Int32Array, at: number): SegmentHead | undefined {
-  const reader = payloadReader(u8, i32, at)
+/** Returns the segment head, or undefined if the record is too short. */
+export function decodeSegmentHead(reader: ByteReader): SegmentHead | undefined {
   const head: SegmentHead = {
     formatVersion: reader.u32(),
     segmentBytes: reader.u32(),
@@ -204,11 +202,8 @@ export function decodeSegmentHead(u8: Uint8Array, i32: Int32Array, at: number): 
 }
 
 export function decodeActors(
-  u8: Uint8Array,
-  i32: Int32Array,
-  at: number,
+  reader: ByteReader,
 ): { readonly first: number; readonly ids: readonly ActorId[] } | undefined {
-  const reader = payloadReader(u8, i32, at)
   const first = reader.u32()
   const count = reader.u32()
   if (reader.failed || count * 8 > reader.remaining) return undefined
@@ -217,8 +212,7 @@ export function decodeActors(
   return { first, ids }
 }
 
-export function decodeCounters(u8: Uint8Array, i32: Int32Array, at: number): readonly CounterEntry[] | undefined {
-  const reader = payloadReader(u8, i32, at)
+export function decodeCounters(reader: ByteReader): readonly CounterEntry[] | undefined {
   const count = reader.u32()
   if (count * 12 > reader.remaining) return undefined
   const entries: CounterEntry[] = []
@@ -229,12 +223,7 @@ export function decodeCounters(u8: Uint8Array, i32: Int32Array, at: number): rea
 }
 
 /** Returns undefined if the record is malformed. Does not check the dot sets themselves. */
-export function decodeTrackedDotSets(
-  u8: Uint8Array,
-  i32: Int32Array,
-  at: number,
-): readonly TrackedDotSet[] | undefined {
-  const reader = payloadReader(u8, i32, at)
+export function decodeTrackedDotSets(reader: ByteReader): readonly TrackedDotSet[] | undefined {
   const count = reader.u32()
   if (count * trackedDotSetHeadBytes > reader.remaining) return undefined
   const dotSets: TrackedDotSet[] = []
@@ -250,15 +239,13 @@ export function decodeTrackedDotSets(
 }
 
 /** Returns undefined if the record is malformed. */
-export function decodeTimes(u8: Uint8Array, i32: Int32Array, at: number): Times | undefined {
-  const reader = payloadReader(u8, i32, at)
+export function decodeTimes(reader: ByteReader): Times | undefined {
   const times = { horizonMs: reader.u64(), etagsUntilMs: reader.u64() }
   return reader.failed ? undefined : times
 }
 
 /** Returns undefined if the record is too short for all partitions. */
-export function decodeDropped(u8: Uint8Array, i32: Int32Array, at: number): readonly number[] | undefined {
-  const reader = payloadReader(u8, i32, at)
+export function decodeDropped(reader: ByteReader): readonly number[] | undefined {
   const bits = reader.raw(Limits.partitions / 8)
   if (reader.failed) return undefined
   const partitions: number[] = []

@@ -12,11 +12,18 @@
 
 import { otherFormat, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { Disk, DiskFile } from '../../env.ts'
-import type { Arena } from '../memory/arena.ts'
+import type { Disk, DiskFile, Done } from '../../env.ts'
+import { Arena, createArenaMemory } from '../memory/arena.ts'
 import { recordBytesAt, recordHeaderBytes } from '../record.ts'
-import { type RetiredSegment, segmentFileName } from './commit-log.ts'
-import { ControlKind, controlKind, decodeSegmentHead, isControl, type SegmentHead } from './log-control.ts'
+import { type LogState, type RetiredSegment, segmentFileName } from './commit-log.ts'
+import {
+  ControlKind,
+  controlKind,
+  decodeSegmentHead,
+  isControl,
+  payloadReader,
+  type SegmentHead,
+} from './log-control.ts'
 import {
   cancelGroup,
   claimedSequence,
@@ -45,23 +52,11 @@ import {
 /** A damaged range that salvage skipped. */
 export type LogDamage = { readonly path: string; readonly from: number; readonly to: number }
 
-export type RecoveredLog = {
-  /**
-   * Live segments, oldest first. `bytes` is the length of the log in each. Torn groups may follow.
-   */
-  readonly segments: readonly { readonly segment: number; readonly sequence: number; readonly bytes: number }[]
-  readonly endSequence: number
-  readonly endBytes: number
-  /**
-   * The highest sequence in any group or marker, torn ones included. New segments get higher ones.
-   */
-  readonly sequenceMax: number
+export type RecoveredLog = LogState & {
   readonly records: number
   readonly bytes: number
   /** Bytes dropped as a torn tail, including later segments. */
   readonly droppedBytes: number
-  /** The newest segment with a retirement marker. */
-  readonly retired: RetiredSegment | undefined
   /** Empty without `salvage`. */
   readonly damages: readonly LogDamage[]
 }
@@ -86,10 +81,16 @@ export type RecoveryOptions = {
   readonly visit: (address: number, u8: Uint8Array, i32: Int32Array, at: number, sequence: number) => void
 }
 
+export type Recovered = (error: SunwiseError | undefined, log: RecoveredLog | undefined) => void
+
 type LoadedFile = {
   readonly segment: number
   readonly path: string
   readonly file: DiskFile
+  /** The file's content is in these views of the arena, from byte `start` on. */
+  readonly u8: Uint8Array
+  readonly i32: Int32Array
+  readonly start: number
   readonly bytes: number
   /** Sequence of the first group if it is valid, otherwise -1. */
   sequence: number
@@ -130,11 +131,19 @@ export function segmentsOnDisk(disk: Disk, directory: string, segmentBytes: numb
   return last === undefined ? 0 : Math.min(last + 1, Math.floor(Limits.arenaBytesMax / segmentBytes))
 }
 
-/** Recovers the log of one shard. Calls `done` when all surviving data is on stable storage. */
-export function recoverLog(
-  options: RecoveryOptions,
-  done: (error: SunwiseError | undefined, log: RecoveredLog | undefined) => void,
+/** Reads a log into an arena of its own, and changes no file. */
+export function readLog(
+  options: Omit<RecoveryOptions, 'arena' | 'readOnly' | 'alive'>,
+  segmentBytes: number,
+  done: Recovered,
 ): void {
+  const segments = segmentsOnDisk(options.disk, options.directory, segmentBytes)
+  const arena = new Arena(createArenaMemory(segmentBytes, Math.max(1, segments)))
+  recoverLog({ ...options, arena, readOnly: true, alive: () => {} }, done)
+}
+
+/** Recovers the log of one shard. Calls `done` when all surviving data is on stable storage. */
+export function recoverLog(options: RecoveryOptions, done: Recovered): void {
   const recovery = new Recovery(options)
   let log: RecoveredLog
   try {
@@ -219,13 +228,12 @@ class Recovery {
    * complete the torn group.
    */
   #findSequenceMax(): number {
-    const { arena, seal } = this.#options
+    const { seal } = this.#options
     const proved = Math.max(0, ...this.#files.flatMap(({ sequence, sequenceSeen }) => [sequence, sequenceSeen]))
     let highest = proved
     for (const loaded of this.#files) {
       if (this.#kept.includes(loaded)) continue
-      const word = arena.startOfSegment(loaded.segment) >>> 2
-      const words = arena.i32[arena.slabOfSegment(loaded.segment)]!.subarray(word, word + (loaded.bytes >>> 2))
+      const words = loaded.i32.subarray(loaded.start >>> 2, (loaded.start + loaded.bytes) >>> 2)
       for (const sequence of [loaded.retired, loaded.claimed, ...headerSequences(words, seal)]) {
         if (sequence <= proved + sequenceLeadMax) highest = Math.max(highest, sequence)
       }
@@ -237,7 +245,7 @@ class Recovery {
    * Makes the result of recovery durable, so that a later power cut cannot change it, and closes
    * the files.
    */
-  settle(done: (error: SunwiseError | undefined) => void): void {
+  settle(done: Done): void {
     const finish = (error: SunwiseError | undefined): void => {
       this.close()
       done(error)
@@ -267,10 +275,8 @@ class Recovery {
    * disk, and a later sync would succeed without writing it.
    */
   #settleFile(loaded: LoadedFile): boolean {
-    const { arena, seal } = this.#options
-    const slab = arena.slabOfSegment(loaded.segment)
-    const u8 = arena.u8[slab]!
-    const start = arena.startOfSegment(loaded.segment)
+    const { seal } = this.#options
+    const { u8, i32, start } = loaded
     let from = 0
     let to = retirementMarkerBytes
     const marker = (sequence: number): void =>
@@ -285,7 +291,7 @@ class Recovery {
       // A sequence beyond the highest is damage. The groups after the marker have the right one.
       marker(loaded.retired <= this.#sequenceMax ? loaded.retired : loaded.sequenceSeen)
     } else if (loaded.isTorn) {
-      cancelGroup(arena.i32[slab]!, start)
+      cancelGroup(i32, start)
     } else {
       // Only the second marker proves that the first was synced. The file must not be reused before
       // that.
@@ -330,6 +336,9 @@ class Recovery {
         segment,
         path,
         file,
+        u8,
+        i32,
+        start,
         bytes,
         sequence: -1,
         head: undefined,
@@ -364,18 +373,19 @@ class Recovery {
       if (i32[start >>> 2] === groupMagic) {
         loaded.claimed = endsInMarker(i32, start) ? Number.POSITIVE_INFINITY : claimedSequence(i32, start)
       }
-      this.#readHead(loaded, u8, i32, start)
+      this.#readHead(loaded)
       loaded.isTorn = loaded.claimed >= 0 && loaded.head === undefined
     }
   }
 
-  #readHead(loaded: LoadedFile, u8: Uint8Array, i32: Int32Array, start: number): void {
+  #readHead(loaded: LoadedFile): void {
+    const { u8, i32, start } = loaded
     const { seal, arena } = this.#options
     const end = start + loaded.bytes
     if (isGroup(u8, i32, start, end, seal) && groupNumber(i32, start) === 0) {
       const at = start + groupHeaderBytes
       if (at + recordHeaderBytes <= end && isControl(u8, at) && controlKind(u8, at) === ControlKind.segmentHead) {
-        const head = decodeSegmentHead(u8, i32, at)
+        const head = decodeSegmentHead(payloadReader(u8, i32, at))
         if (head !== undefined && head.formatVersion !== logFormatVersion) {
           throw otherFormat(`the log file "${loaded.path}"`, head.formatVersion, logFormatVersion)
         }
@@ -533,18 +543,14 @@ class Recovery {
    * Whether the first group is intact except for its sequence or number. If so, that field is
    * damaged, and no newer segment began here.
    */
-  #isFirstGroupOf(loaded: LoadedFile, sequence: number): boolean {
-    const { arena, seal } = this.#options
-    const slab = arena.slabOfSegment(loaded.segment)
-    const i32 = arena.i32[slab]!
-    const start = arena.startOfSegment(loaded.segment)
+  #isFirstGroupOf({ u8, i32, start, bytes }: LoadedFile, sequence: number): boolean {
     const word = start >>> 2
     const claimed = i32[word + 2]!
     const number = i32[word + 3]!
     const isWholeWith = (assumedSequence: number, assumedNumber: number): boolean => {
       i32[word + 2] = assumedSequence
       i32[word + 3] = assumedNumber
-      return isGroup(arena.u8[slab]!, i32, start, start + loaded.bytes, seal)
+      return isGroup(u8, i32, start, start + bytes, this.#options.seal)
     }
     const isWhole = isWholeWith(sequence, number) || isWholeWith(claimed, 0)
     i32[word + 2] = claimed
@@ -579,11 +585,8 @@ class Recovery {
   }
 
   #walkFrom(loaded: LoadedFile, from: number, limit: number): number {
-    const { arena, seal } = this.#options
-    const slab = arena.slabOfSegment(loaded.segment)
-    const u8 = arena.u8[slab]!
-    const i32 = arena.i32[slab]!
-    const start = arena.startOfSegment(loaded.segment)
+    const { seal } = this.#options
+    const { u8, i32, start } = loaded
     const end = start + Math.min(limit, loaded.bytes)
     let at = start + from
     let expected = -1
@@ -634,9 +637,7 @@ class Recovery {
    * `sequence` -1 accepts groups of any segment.
    */
   #scan(loaded: LoadedFile, from: number, sequence: number): void {
-    const { arena } = this.#options
-    const i32 = arena.i32[arena.slabOfSegment(loaded.segment)]!
-    const start = arena.startOfSegment(loaded.segment)
+    const { i32, start } = loaded
     for (let at = from; ; ) {
       at = this.#nextGroup(loaded, at, sequence)
       if (at < 0) return
@@ -647,13 +648,9 @@ class Recovery {
   }
 
   /** Returns the offset of the first valid group at or after `from`, or -1. */
-  #nextGroup(loaded: LoadedFile, from: number, sequence: number): number {
-    const { arena, seal } = this.#options
-    const slab = arena.slabOfSegment(loaded.segment)
-    const u8 = arena.u8[slab]!
-    const i32 = arena.i32[slab]!
-    const start = arena.startOfSegment(loaded.segment)
-    const end = start + loaded.bytes
+  #nextGroup({ u8, i32, start, bytes }: LoadedFile, from: number, sequence: number): number {
+    const { seal } = this.#options
+    const end = start + bytes
     for (let at = start + from; at + groupHeaderBytes <= end; at += 4) {
       if (i32[at >>> 2] !== groupMagic || !isGroup(u8, i32, at, end, seal)) continue
       if (sequence < 0 || groupSequence(i32, at) === sequence) return at - start
@@ -666,9 +663,7 @@ class Recovery {
    * counts with the length in its header.
    */
   #usedBehind(loaded: LoadedFile, from: number): number {
-    const { arena } = this.#options
-    const i32 = arena.i32[arena.slabOfSegment(loaded.segment)]!
-    const start = arena.startOfSegment(loaded.segment)
+    const { i32, start } = loaded
     const isOwn = (at: number): boolean => i32[at >>> 2] === groupMagic && groupSequence(i32, at) === loaded.sequence
     let end = from
     if (from + groupHeaderBytes <= loaded.bytes && isOwn(start + from)) {

@@ -9,12 +9,12 @@
  * The new logs take effect only when the caller commits the new generation in its catalog. Then the
  * caller removes the old files. A crash before the commit leaves the old generation unchanged.
  */
+import { putU16 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { Disk, DiskFile } from '../../env.ts'
+import type { Disk, DiskFile, Done } from '../../env.ts'
 import { DotSet } from '../../versions/dot-set.ts'
-import type { ActorTable } from '../../versions/version-set.ts'
-import { Arena, createArenaMemory } from '../memory/arena.ts'
+import { type ActorTable, renameActors } from '../../versions/version-set.ts'
 import {
   decodeRecord,
   encodeRecord,
@@ -47,14 +47,15 @@ import {
   encodeTimes,
   encodeTrackedDotSets,
   isControl,
+  payloadReader,
   recordBytesMaxOf,
   type TrackedDotSet,
   trackedDotSetsBytesMax,
 } from './log-control.ts'
 import { groupHeaderBytes, type LogPosition, type LogSeal, sealGroup } from './log-group.ts'
-import { type LogDamage, recoverLog, segmentsOnDisk } from './log-recovery.ts'
+import { type LogDamage, type RecoveryOptions, readLog } from './log-recovery.ts'
 import { joinTimes, noTimes } from './logged-times.ts'
-import { fittingDotSets } from './partition-dot-sets.ts'
+import { fittingDotSets, type HighestCounters, raiseCounter } from './partition-dot-sets.ts'
 
 /** Records are collected into groups of about this size. */
 const groupBytesWanted = 64 * 1024
@@ -115,8 +116,7 @@ class LogResharder {
   readonly #writers: SegmentWriter[]
   readonly #actors: ActorId[] = []
   readonly #actorOfId = new Map<string, number>()
-  /** Highest counters: partition -> actor -> counter. */
-  readonly #counters = new Map<number, Map<number, number>>()
+  readonly #counters: HighestCounters = new Map()
   /** Dot sets of partitions with replicas on other nodes. */
   readonly #tracked = new Map<number, DotSet>()
   /** Partitions that this node dropped and has not been assigned again. */
@@ -133,40 +133,26 @@ class LogResharder {
     )
   }
 
-  addLog(directory: string, syncedEnd: LogPosition | undefined, done: (error: SunwiseError | undefined) => void): void {
-    const { disk, seal, oldSegmentBytes } = this.#options
-    const segments = segmentsOnDisk(disk, directory, oldSegmentBytes)
-    const arena = new Arena(createArenaMemory(oldSegmentBytes, Math.max(1, segments)))
+  addLog(directory: string, syncedEnd: LogPosition | undefined, done: Done): void {
+    const { disk, seal, salvage, oldSegmentBytes } = this.#options
     /** Maps actor indices of this log to indices of the merged table. */
     const actorMap: number[] = []
     let failure: SunwiseError | undefined
-    recoverLog(
-      {
-        disk,
-        directory,
-        arena,
-        seal,
-        salvage: this.#options.salvage,
-        syncedEnd,
-        readOnly: true,
-        alive: () => {},
-        visit: (_address, u8, i32, at) => {
-          if (failure !== undefined) return
-          try {
-            if (isControl(u8, at)) this.#takeControl(u8, i32, at, actorMap)
-            else this.#takeRecord(u8, i32, at, actorMap)
-          } catch (error) {
-            if (!(error instanceof SunwiseError)) throw error
-            failure = error
-          }
-        },
-      },
-      (error, log) => {
-        for (const damage of log?.damages ?? []) this.#options.skipped(damage)
-        if (log !== undefined) this.#oldPosition += log.endSequence * oldSegmentBytes + log.endBytes
-        done(error ?? failure)
-      },
-    )
+    const visit: RecoveryOptions['visit'] = (_address, u8, i32, at) => {
+      if (failure !== undefined) return
+      try {
+        if (isControl(u8, at)) this.#takeControl(u8, i32, at, actorMap)
+        else this.#takeRecord(u8, i32, at, actorMap)
+      } catch (error) {
+        if (!(error instanceof SunwiseError)) throw error
+        failure = error
+      }
+    }
+    readLog({ disk, directory, seal, salvage, syncedEnd, visit }, oldSegmentBytes, (error, log) => {
+      for (const damage of log?.damages ?? []) this.#options.skipped(damage)
+      if (log !== undefined) this.#oldPosition += log.endSequence * oldSegmentBytes + log.endBytes
+      done(error ?? failure)
+    })
   }
 
   finish(done: ReshardDone): void {
@@ -188,31 +174,32 @@ class LogResharder {
 
   #takeControl(u8: Uint8Array, i32: Int32Array, at: number, actorMap: number[]): void {
     const kind = controlKind(u8, at)
+    const payload = payloadReader(u8, i32, at)
     if (kind === ControlKind.actors) {
-      const table = decodeActors(u8, i32, at)
+      const table = decodeActors(payload)
       for (const [offset, id] of (table?.ids ?? []).entries()) actorMap[table!.first + offset] = this.#actorIndex(id)
     } else if (kind === ControlKind.counters) {
-      for (const { partition, actor, counter } of decodeCounters(u8, i32, at) ?? []) {
-        this.#recordDot(partition, this.#mapped(actorMap, actor), counter)
+      for (const { partition, actor, counter } of decodeCounters(payload) ?? []) {
+        raiseCounter(this.#counters, partition, this.#mapped(actorMap, actor), counter)
       }
     } else if (kind === ControlKind.trackedDotSets) {
-      for (const tracked of decodeTrackedDotSets(u8, i32, at) ?? []) {
+      for (const tracked of decodeTrackedDotSets(payload) ?? []) {
         this.#track(tracked.partition, tracked.dotSet)
         // The partition is no longer dropped, so its later records are valid.
         if (this.#dropped.delete(tracked.partition))
           this.#writerOf(tracked.partition).append(encodeTrackedDotSets([tracked]))
       }
     } else if (kind === ControlKind.times) {
-      this.#times = joinTimes(this.#times, decodeTimes(u8, i32, at) ?? noTimes)
+      this.#times = joinTimes(this.#times, decodeTimes(payload) ?? noTimes)
     } else if (kind === ControlKind.replacedDotSets) {
-      for (const tracked of decodeTrackedDotSets(u8, i32, at) ?? []) {
+      for (const tracked of decodeTrackedDotSets(payload) ?? []) {
         this.#tracked.delete(tracked.partition)
         this.#track(tracked.partition, tracked.dotSet)
         // Heads written earlier contain the old dot set, which no longer counts.
         this.#writerOf(tracked.partition).append(encodeTrackedDotSets([tracked], true))
       }
     } else if (kind === ControlKind.dropped) {
-      for (const partition of decodeDropped(u8, i32, at) ?? []) {
+      for (const partition of decodeDropped(payload) ?? []) {
         if (this.#dropped.has(partition)) continue
         this.#dropped.add(partition)
         this.#tracked.delete(partition)
@@ -228,23 +215,15 @@ class LogResharder {
     this.#records++
     if (u8[at + 12]! & RecordFlag.simple) {
       const actor = this.#mapped(actorMap, simpleActor(u8, at))
-      this.#recordDot(partition, actor, simpleCounter(u8, i32, at))
+      raiseCounter(this.#counters, partition, actor, simpleCounter(u8, i32, at))
       const bytes = recordBytesAt(i32, at)
       const to = writer.allocate(bytes)
       writer.u8.set(u8.subarray(at, at + bytes), to)
-      writer.u8[to + 14] = actor & 0xff
-      writer.u8[to + 15] = actor >>> 8
+      putU16(writer.u8, to + 14, actor)
       return
     }
-    const set = decodeRecord(u8, i32, at)
-    const mapped = {
-      ...set,
-      versions: set.versions.map((version) => ({ ...version, actor: this.#mapped(actorMap, version.actor) })),
-      vector: set.vector.map(({ actor, counter }) => ({ actor: this.#mapped(actorMap, actor), counter })),
-    }
-    mapped.versions.sort((a, b) => a.actor - b.actor || a.counter - b.counter)
-    mapped.vector.sort((a, b) => a.actor - b.actor)
-    for (const entry of mapped.vector) this.#recordDot(partition, entry.actor, entry.counter)
+    const mapped = renameActors(decodeRecord(u8, i32, at), (actor) => this.#mapped(actorMap, actor))
+    for (const entry of mapped.vector) raiseCounter(this.#counters, partition, entry.actor, entry.counter)
     const keyBytes = recordKeyBytes(u8, at)
     const to = writer.allocate(recordBytesOf(mapped, keyBytes))
     encodeRecord(writer.u8, writer.i32, to, slot, recordBucket(i32, at), u8, at + recordHeaderBytes, keyBytes, mapped)
@@ -270,15 +249,6 @@ class LogResharder {
     // Segments opened earlier do not define this actor.
     for (const writer of this.#writers) writer.append(encodeActors(index, [id]))
     return index
-  }
-
-  #recordDot(partition: number, actor: number, counter: number): void {
-    let counters = this.#counters.get(partition)
-    if (counters === undefined) {
-      counters = new Map()
-      this.#counters.set(partition, counters)
-    }
-    if (counter > (counters.get(actor) ?? 0)) counters.set(actor, counter)
   }
 
   #track(partition: number, bytes: Uint8Array): void {
@@ -410,7 +380,7 @@ class SegmentWriter {
   }
 
   /** Ends the log. If `isNeeded`, it gets a segment even without records. */
-  finish(isNeeded: boolean, done: (error: SunwiseError | undefined) => void): void {
+  finish(isNeeded: boolean, done: Done): void {
     const { disk } = this.#options
     try {
       if (this.#segment < 0 && isNeeded) this.#open()

@@ -30,40 +30,36 @@ export function joinTimes(a: Times, b: Times): Times {
 }
 
 export class LoggedTimes {
-  #current = noTimes
+  current = noTimes
   /** `#logged` includes the open group, `#written` only written groups. */
   #logged = noTimes
   #written = noTimes
 
-  get current(): Times {
-    return this.#current
-  }
-
   /** Whether the log has the current times, at least in its open group. */
   get areLogged(): boolean {
-    return this.#logged === this.#current
+    return this.#logged === this.current
   }
 
   recordHorizon(horizonMs: number): void {
-    this.#current = joinTimes(this.#current, { ...noTimes, horizonMs })
+    this.current = joinTimes(this.current, { ...noTimes, horizonMs })
   }
 
   /** Keeps `etagsUntilMs` above `timeMs`. Call before logging a record whose ETag has that time. */
   recordETag(timeMs: number): void {
-    if (timeMs < this.#current.etagsUntilMs) return
-    this.#current = { ...this.#current, etagsUntilMs: (Math.floor(timeMs / stepMs) + 1) * stepMs }
+    if (timeMs < this.current.etagsUntilMs) return
+    this.current = { ...this.current, etagsUntilMs: (Math.floor(timeMs / stepMs) + 1) * stepMs }
   }
 
   /** Restores the times of an earlier run, read from the log. */
   replay(times: Times): void {
-    this.#current = joinTimes(this.#current, times)
+    this.current = joinTimes(this.current, times)
     this.onLogged()
     this.onWritten()
   }
 
   /** Call when the current times have been appended to the open group. */
   onLogged(): void {
-    this.#logged = this.#current
+    this.#logged = this.current
   }
 
   /** Call when the open group was written. */

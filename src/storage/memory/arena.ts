@@ -32,12 +32,14 @@ export function createArenaMemory(segmentBytes: number, segments: number): Arena
   assert(segmentBytes >= 4096 && segmentBytes <= Limits.slabBytesMax, 'A segment must have 4 KiB to 1 GiB')
   assert((segmentBytes & (segmentBytes - 1)) === 0, 'The size of a segment must be a power of two')
   assert(segments * segmentBytes <= Limits.arenaBytesMax, 'An arena must have at most 16 GiB')
-  const segmentsPerSlab = Limits.slabBytesMax / segmentBytes
-  const slabs: SharedArrayBuffer[] = []
-  for (let first = 0; first < segments; first += segmentsPerSlab) {
-    slabs.push(new SharedArrayBuffer(Math.min(segmentsPerSlab, segments - first) * segmentBytes))
-  }
+  const slabs = createSlabs(segments * segmentBytes)
   return { segmentBytes, segments, slabs, generations: new SharedArrayBuffer(4 * segments) }
+}
+
+/** Reserves `bytes` of shared memory, in buffers of at most `Limits.slabBytesMax`. */
+export function createSlabs(bytes: number): SharedArrayBuffer[] {
+  const slab = (first: number) => new SharedArrayBuffer(Math.min(Limits.slabBytesMax, bytes - first))
+  return Array.from({ length: Math.ceil(bytes / Limits.slabBytesMax) }, (_, index) => slab(index * Limits.slabBytesMax))
 }
 
 /** Views of an arena for one thread. */

@@ -23,8 +23,10 @@
  * `admitOneIn` may evict another. Pieces that are read often still get in, and the others cost no
  * copy.
  */
+
 import { copyWords } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
+import { createSlabs } from './arena.ts'
 
 const waysMax = 8
 const setWords = 32
@@ -56,11 +58,7 @@ export type SharedCacheMemory = {
  */
 export function createSharedCacheMemory(bytes: number, frameBytes: number): SharedCacheMemory {
   const sets = Math.max(1, Math.floor(bytes / (waysMax * frameBytes)))
-  const whole = sets * waysMax * frameBytes
-  const frames: SharedArrayBuffer[] = []
-  for (let first = 0; first < whole; first += Limits.slabBytesMax) {
-    frames.push(new SharedArrayBuffer(Math.min(Limits.slabBytesMax, whole - first)))
-  }
+  const frames = createSlabs(sets * waysMax * frameBytes)
   return {
     control: new SharedArrayBuffer(128),
     sets: new SharedArrayBuffer(sets * setWords * 4),
@@ -77,7 +75,7 @@ export class SharedCache {
   readonly #framesU8: readonly Uint8Array[]
   readonly #framesI32: readonly Int32Array[]
   readonly #framesPerSlab: number
-  readonly #frameBytes: number
+  readonly frameBytes: number
   #refused = 0
   #stampWord = 0
   #stamp = 0
@@ -93,24 +91,20 @@ export class SharedCache {
     this.#setCount = this.#sets.length / setWords
     this.#framesU8 = memory.frames.map((slab) => new Uint8Array(slab))
     this.#framesI32 = memory.frames.map((slab) => new Int32Array(slab))
-    this.#frameBytes = memory.frameBytes
+    this.frameBytes = memory.frameBytes
     this.#framesPerSlab = Limits.slabBytesMax / memory.frameBytes
     this.u8 = this.#framesU8[0]!
     this.i32 = this.#framesI32[0]!
   }
 
-  get frameBytes(): number {
-    return this.#frameBytes
-  }
-
   /** Bytes of memory that the enabled ways may take. */
   get bytes(): number {
-    return this.ways * this.#setCount * (this.#frameBytes + (setWords * 4) / waysMax)
+    return this.ways * this.bytesPerWay
   }
 
   /** Bytes that one more way would take. */
   get bytesPerWay(): number {
-    return this.#setCount * (this.#frameBytes + (setWords * 4) / waysMax)
+    return this.#setCount * (this.frameBytes + (setWords * 4) / waysMax)
   }
 
   get ways(): number {
@@ -143,20 +137,12 @@ export class SharedCache {
     const set = this.#setOf(namespace, piece)
     const base = set * setWords
     for (let way = 0; way < waysMax; way++) {
-      if (
-        sets[base + SetWord.pieces + way] !== (piece | 0) ||
-        sets[base + SetWord.namespaces + way] !== (namespace | 0)
-      )
-        continue
+      if (!this.#isAt(base + way, namespace, piece)) continue
       const stampWord = base + SetWord.stamps + way
       const stamp = Atomics.load(sets, stampWord)
       if (stamp === 0 || (stamp & 1) === 1) return false
       // The stamp may belong to another piece that took the frame meanwhile.
-      if (
-        sets[base + SetWord.pieces + way] !== (piece | 0) ||
-        sets[base + SetWord.namespaces + way] !== (namespace | 0)
-      )
-        return false
+      if (!this.#isAt(base + way, namespace, piece)) return false
       // If two threads set a bit at once, one bit may be lost. Its piece is then evicted a little
       // early.
       const bit = 1 << way
@@ -179,7 +165,7 @@ export class SharedCache {
    * if part of it is missing. The content of `target` is then undefined.
    */
   copyLarge(namespace: number, piece: number, words: number, target: Int32Array): boolean {
-    const frameWords = this.#frameBytes >>> 2
+    const frameWords = this.frameBytes >>> 2
     for (let from = 0, frame = 0; from < words; from += frameWords, frame++) {
       const isThere =
         frame === 0 ? this.find(namespace, piece) : this.find(namespace | restNamespace, piece | (frame << pieceBits))
@@ -193,6 +179,8 @@ export class SharedCache {
   /**
    * Stores a piece if there is a free frame for it: `headWords` words of `head`, then `words` words
    * of `source`. Ignores a piece larger than a frame. `namespace` must be above 0 and below 2^31.
+   * If `mayDisplace` is undefined, it calls `#mayDisplace` when the set is full. Returns whether
+   * the cache has the piece now. It does not if another thread has locked the set.
    */
   insert(
     namespace: number,
@@ -202,55 +190,9 @@ export class SharedCache {
     source: Int32Array,
     from: number,
     words: number,
-  ): void {
-    if ((headWords + words) * 4 > this.#frameBytes) return
-    this.#keep(namespace, piece, head, headWords, source, from, words, undefined)
-  }
-
-  /** Like `insert`, for a piece larger than a frame. Ignores pieces too large for the cache. */
-  insertLarge(
-    namespace: number,
-    piece: number,
-    head: Int32Array,
-    headWords: number,
-    source: Int32Array,
-    from: number,
-    words: number,
-  ): void {
-    const frameWords = this.#frameBytes >>> 2
-    const frames = Math.ceil((headWords + words) / frameWords)
-    const isTooLarge = frames * this.#frameBytes > this.bytes * pieceShareMax || frames > 1 << (32 - pieceBits)
-    if (isTooLarge || piece >>> pieceBits !== 0) return
-    const mayDisplace = this.#mayDisplace()
-    // The first frame is stored last. A reader that finds it will most likely find the others.
-    for (let frame = frames - 1; frame > 0; frame--) {
-      const first = frame * frameWords - headWords
-      const length = Math.min(frameWords, words - first)
-      const name = piece | (frame << pieceBits)
-      if (!this.#keep(namespace | restNamespace, name, head, 0, source, from + first, length, mayDisplace)) return
-    }
-    this.#keep(namespace, piece, head, headWords, source, from, frameWords - headWords, mayDisplace)
-  }
-
-  /** Whether the next piece may evict another. */
-  #mayDisplace(): boolean {
-    return (++this.#refused & (admitOneIn - 1)) === 0
-  }
-
-  /**
-   * Fills a frame. If `mayDisplace` is undefined, it calls `#mayDisplace` when the set is full.
-   * Returns false if there is no free frame, or another thread has locked the set.
-   */
-  #keep(
-    namespace: number,
-    piece: number,
-    head: Int32Array,
-    headWords: number,
-    source: Int32Array,
-    from: number,
-    words: number,
-    mayDisplace: boolean | undefined,
+    mayDisplace?: boolean,
   ): boolean {
+    if ((headWords + words) * 4 > this.frameBytes) return false
     const ways = this.#control[ControlWord.ways]!
     const sets = this.#sets
     const set = this.#setOf(namespace, piece)
@@ -277,6 +219,36 @@ export class SharedCache {
     return true
   }
 
+  /** Like `insert`, for a piece larger than a frame. Ignores pieces too large for the cache. */
+  insertLarge(
+    namespace: number,
+    piece: number,
+    head: Int32Array,
+    headWords: number,
+    source: Int32Array,
+    from: number,
+    words: number,
+  ): void {
+    const frameWords = this.frameBytes >>> 2
+    const frames = Math.ceil((headWords + words) / frameWords)
+    const isTooLarge = frames * this.frameBytes > this.bytes * pieceShareMax || frames > 1 << (32 - pieceBits)
+    if (isTooLarge || piece >>> pieceBits !== 0) return
+    const mayDisplace = this.#mayDisplace()
+    // The first frame is stored last. A reader that finds it will most likely find the others.
+    for (let frame = frames - 1; frame > 0; frame--) {
+      const first = frame * frameWords - headWords
+      const length = Math.min(frameWords, words - first)
+      const name = piece | (frame << pieceBits)
+      if (!this.insert(namespace | restNamespace, name, head, 0, source, from + first, length, mayDisplace)) return
+    }
+    this.insert(namespace, piece, head, headWords, source, from, frameWords - headWords, mayDisplace)
+  }
+
+  /** Whether the next piece may evict another. */
+  #mayDisplace(): boolean {
+    return (++this.#refused & (admitOneIn - 1)) === 0
+  }
+
   #setOf(namespace: number, piece: number): number {
     let hash = Math.imul(namespace, 0x9e3779b1) ^ Math.imul(piece, 0x85ebca6b)
     hash = Math.imul(hash ^ (hash >>> 15), 0xc2b2ae35)
@@ -288,15 +260,14 @@ export class SharedCache {
     return -1
   }
 
+  /** Whether a way is labelled with a piece. `at` is the first word of its set, plus the way. */
+  #isAt(at: number, namespace: number, piece: number): boolean {
+    return this.#sets[at + SetWord.pieces] === (piece | 0) && this.#sets[at + SetWord.namespaces] === (namespace | 0)
+  }
+
   #holds(base: number, namespace: number, piece: number): boolean {
-    const sets = this.#sets
     for (let way = 0; way < waysMax; way++) {
-      if (
-        sets[base + SetWord.pieces + way] !== (piece | 0) ||
-        sets[base + SetWord.namespaces + way] !== (namespace | 0)
-      )
-        continue
-      if (sets[base + SetWord.stamps + way] !== 0) return true
+      if (this.#isAt(base + way, namespace, piece) && this.#sets[base + SetWord.stamps + way] !== 0) return true
     }
     return false
   }
@@ -320,6 +291,6 @@ export class SharedCache {
     const slab = Math.floor(frame / this.#framesPerSlab)
     this.u8 = this.#framesU8[slab]!
     this.i32 = this.#framesI32[slab]!
-    this.start = (frame - slab * this.#framesPerSlab) * this.#frameBytes
+    this.start = (frame - slab * this.#framesPerSlab) * this.frameBytes
   }
 }

@@ -19,7 +19,7 @@
  * not follow the order of keys, so the first slices are a fair sample. So leaves are split early,
  * while they are small, into about as many as the full order needs.
  */
-import { compareBytes } from '../../base/bytes.ts'
+import { compareBytes, noBytes } from '../../base/bytes.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 import type { HashIndex } from './hash-index.ts'
@@ -68,7 +68,6 @@ const headBytes = 6
 const keptShare = 3 / 4
 /** Number of hashes in a leaf of `fillAtOnce`. The remaining space is for new keys. */
 const leafHashesFilled = leafHashesMax * keptShare
-const noKey = new Uint8Array(0)
 
 /** Returns the expected memory of a `SortedKeys` in bytes, if leaves are two thirds full. */
 export const orderBytesOf = (keys: number): number =>
@@ -226,7 +225,7 @@ export class SortedKeys {
   recordsOf(position: number, bucketId: number, low: Uint8Array, high: Uint8Array | undefined): number[] {
     const leaf = this.#leaves[position]!
     const endBucket = high === undefined ? bucketId + 1 : bucketId
-    const end = high ?? noKey
+    const end = high ?? noBytes
     if (!this.#placeNewHashes(position)) {
       const entries = this.#entriesOf(position)
       this.#assign(leaf, entries)
@@ -442,7 +441,7 @@ export class SortedKeys {
 
 function leafUpTo(last: KeyPosition | undefined, capacity: number): Leaf {
   const [hashes, heads] = [new Int32Array(capacity), new Uint32Array(capacity)]
-  return { last, hashes, heads, prefix: { bucketId: 0, key: noKey }, shared: 0, count: 0, sorted: 0 }
+  return { last, hashes, heads, prefix: { bucketId: 0, key: noBytes }, shared: 0, count: 0, sorted: 0 }
 }
 
 /** Makes space for `count` hashes in a leaf, plus some spare capacity. */

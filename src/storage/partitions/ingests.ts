@@ -30,35 +30,24 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Done } from '../../env.ts'
 import type { DotSet } from '../../versions/dot-set.ts'
-import type { CommitLog } from '../log/commit-log.ts'
-import type { LogActors } from '../log/log-actors.ts'
 import { encodeTimes } from '../log/log-control.ts'
 import type { LoggedTimes } from '../log/logged-times.ts'
-import type { StagedRecords } from '../memory/staged-records.ts'
 import { EntryReader } from '../page-entries.ts'
 import type { Chunk, SeenWrites } from '../tables/ingest.ts'
-import type { PreparedFlush, Tables } from '../tables/tables.ts'
-import type { ShardPartitions } from './shard-partitions.ts'
+import type { PreparedFlush } from '../tables/tables.ts'
+import type { PartitionedStore, ShardPartitions } from './shard-partitions.ts'
 
 /** The part of the store that this class uses. */
-export type IngestingStore = {
-  readonly options: {
-    readonly budgetBytes: number
-    readonly tables: { readonly report: (error: SunwiseError) => void }
-  }
-  readonly actors: LogActors
+export type IngestingStore = PartitionedStore & {
+  readonly options: { readonly budgetBytes: number }
   readonly actor: number
   readonly recordBytesMax: number
   readonly times: LoggedTimes
-  readonly staged: StagedRecords
-  readonly log: CommitLog
-  readonly tables: Tables
   readonly partitions: ShardPartitions
   readonly purger: { isInLog(partition: number): boolean }
   readonly budget: { refusalOfTable(): SunwiseError | undefined }
   /** Whether a flush is in progress or about to begin. */
   readonly wantsFlush: boolean
-  logControl(encode: () => Uint8Array): boolean
   commit(): void
   sync(): void
   announcePosition(): void

@@ -16,6 +16,7 @@
  * Tables never change, but compaction replaces them. The pass then continues in the new tables,
  * after the same key.
  */
+import { noBytes } from '../../base/bytes.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import type { FoundRecord } from '../found-record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
@@ -43,7 +44,6 @@ export type PassSource = {
 }
 
 const hashes = 2 ** 32
-const noKey = new Uint8Array(0)
 const neverDrops = { nowMs: 0, graceMs: 0, dropsTombstones: false, isRetiredBucket: () => false } as const
 /** Cost of visiting a chunk of the hash table, in records. */
 const chunkCost = 4
@@ -60,7 +60,8 @@ export class PartitionPass {
   /** The last key visited in tables. Undefined: none yet. */
   #key: Uint8Array | undefined
   #bucketId = 0
-  #isDone = false
+  /** Whether everything has been visited. */
+  isDone = false
   #iterator: MergingIterator | undefined
   #tablesVersion = -1
   #left = 0
@@ -72,15 +73,10 @@ export class PartitionPass {
     this.collector = collector
   }
 
-  /** Whether everything has been visited. */
-  get isDone(): boolean {
-    return this.#isDone
-  }
-
   /** Where the next slice starts in tables. Undefined while the pass is in memory or has ended. */
   get nextInTables(): { readonly bucketId: number; readonly key: Uint8Array } | undefined {
-    if (this.#isDone || this.#hashEnd < hashes) return undefined
-    return { bucketId: this.#bucketId, key: this.#key ?? noKey }
+    if (this.isDone || this.#hashEnd < hashes) return undefined
+    return { bucketId: this.#bucketId, key: this.#key ?? noBytes }
   }
 
   /** Starts the pass again. */
@@ -89,7 +85,7 @@ export class PartitionPass {
     this.#hashEnd = 0
     this.#key = undefined
     this.#bucketId = 0
-    this.#isDone = false
+    this.isDone = false
     this.#iterator = undefined
   }
 
@@ -102,7 +98,7 @@ export class PartitionPass {
   advance(records: number): number {
     this.#left = records
     if (this.#hashEnd < hashes) this.#advanceInMemory()
-    else if (!this.#isDone) this.#advanceInTables()
+    else if (!this.isDone) this.#advanceInTables()
     return this.#left
   }
 
@@ -143,7 +139,7 @@ export class PartitionPass {
       this.#key = u8.slice(keyStart, keyStart + keyBytes)
       return
     }
-    this.#isDone = true
+    this.isDone = true
     this.#iterator = undefined
   }
 
@@ -153,7 +149,7 @@ export class PartitionPass {
     const { version } = tables
     if (this.#iterator !== undefined && this.#tablesVersion === version) return this.#iterator
     this.#tablesVersion = version
-    const inputs = tables.reads.sourcesOf(this.partition, this.#bucketId, this.#key ?? noKey)
+    const inputs = tables.reads.sourcesOf(this.partition, this.#bucketId, this.#key ?? noBytes)
     this.#iterator = new MergingIterator({ ...neverDrops, inputs })
     return this.#iterator
   }
@@ -165,7 +161,7 @@ export class PartitionPass {
   published(hash: number, address: number, gone: number, hidden: FoundRecord | undefined): void {
     const isBehind = hash >>> 0 < this.#hashEnd
     if (gone !== 0 && isBehind) this.#remove(gone)
-    if (hidden !== undefined && (this.#isDone || this.#isVisited(hidden.u8, hidden.i32, hidden.at))) {
+    if (hidden !== undefined && (this.isDone || this.#isVisited(hidden.u8, hidden.i32, hidden.at))) {
       this.collector.remove(hidden.u8, hidden.i32, hidden.at)
     }
     if (isBehind) this.#add(address)
@@ -173,7 +169,7 @@ export class PartitionPass {
 
   /** Updates the pass before a record leaves memory because a table has it now. */
   flushed(hash: number, address: number): void {
-    if (this.#isDone) return
+    if (this.isDone) return
     if (hash >>> 0 < this.#hashEnd) this.#remove(address)
     if (this.#isVisitedInTables(address)) this.#add(address)
   }

@@ -61,7 +61,7 @@ export class PartitionTrees {
   plannedBytes(shards: number): number {
     if (this.#trees.size === 0 && this.#stable.size === 0) return 0
     let bytes = Math.ceil(Limits.partitions / shards) * 4 * treeWords
-    for (const { tree } of this.#trees.values()) bytes += tree.purgeListBytes
+    for (const { tree } of this.#trees.values()) bytes += tree.purgeList.bytes
     return bytes
   }
 

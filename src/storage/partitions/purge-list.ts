@@ -13,12 +13,14 @@
  * Memory is limited. A full list keeps the entries that leave first, and records the expiry time up
  * to which it is complete. The tree is rebuilt only if an entry that was not kept may have left it.
  */
+
 import { assert } from '../../base/assert.ts'
 import { noWords } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { counterOf } from '../../versions/version-set.ts'
 import type { PurgeCondition } from '../purgeable.ts'
+import { putTwoWords, twoWordsAt } from '../record.ts'
 
 const headWords = 5
 const writeWords = 3
@@ -55,11 +57,11 @@ export class PurgeList {
     words[at] = length | (leaf << 16)
     words[at + 1] = low
     words[at + 2] = high
-    setNumber(words, at + 3, expiresAtMs)
+    putTwoWords(words, at + 3, expiresAtMs)
     at += headWords
     for (let index = 0; index < vector.length; index++, at += writeWords) {
       words[at] = vector[index]!.actor
-      setNumber(words, at + 1, vector[index]!.counter)
+      putTwoWords(words, at + 1, vector[index]!.counter)
     }
     this.#end = at
   }
@@ -81,10 +83,10 @@ export class PurgeList {
 
   #isStable(at: number, { vector, horizonMs }: Stable): boolean {
     const words = this.#words
-    if (numberAt(words, at + 3) >= horizonMs && numberAt(words, at + 3) !== 0) return false
+    if (twoWordsAt(words, at + 3) >= horizonMs && twoWordsAt(words, at + 3) !== 0) return false
     const end = at + (words[at]! & 0xffff)
     for (let write = at + headWords; write < end; write += writeWords) {
-      if (counterOf(vector, words[write]!) < numberAt(words, write + 1)) return false
+      if (counterOf(vector, words[write]!) < twoWordsAt(words, write + 1)) return false
     }
     return true
   }
@@ -125,11 +127,11 @@ export class PurgeList {
   /** Drops the half of the entries that expires last. */
   #dropLatest(): void {
     const expiries: number[] = []
-    for (let at = 0; at < this.#end; at += this.#words[at]! & 0xffff) expiries.push(numberAt(this.#words, at + 3))
+    for (let at = 0; at < this.#end; at += this.#words[at]! & 0xffff) expiries.push(twoWordsAt(this.#words, at + 3))
     expiries.sort((a, b) => a - b)
     const wholeBeforeMs = expiries[expiries.length >>> 1] ?? 0
     this.#wholeBeforeMs = wholeBeforeMs
-    this.#keep((at) => numberAt(this.#words, at + 3) < wholeBeforeMs)
+    this.#keep((at) => twoWordsAt(this.#words, at + 3) < wholeBeforeMs)
     if (wholeBeforeMs === 0) this.#words = noWords
   }
 
@@ -150,13 +152,4 @@ export class PurgeList {
     }
     this.#end = end
   }
-}
-
-function numberAt(words: Int32Array, at: number): number {
-  return (words[at]! >>> 0) + (words[at + 1]! >>> 0) * 0x1_0000_0000
-}
-
-function setNumber(words: Int32Array, at: number, value: number): void {
-  words[at] = value
-  words[at + 1] = Math.floor(value / 0x1_0000_0000)
 }

@@ -14,7 +14,7 @@ import type { RecordHasher } from './record-hasher.ts'
 export class RecordTree implements RecordCollector {
   readonly #recordHasher: RecordHasher
   #stable: Stable
-  #purgeList = new PurgeList()
+  purgeList = new PurgeList()
   hashes = new HashTree()
 
   constructor(recordHasher: RecordHasher, stable: Stable) {
@@ -22,13 +22,9 @@ export class RecordTree implements RecordCollector {
     this.#stable = stable
   }
 
-  get purgeListBytes(): number {
-    return this.#purgeList.bytes
-  }
-
   clear(): void {
     this.hashes = new HashTree()
-    this.#purgeList = new PurgeList()
+    this.purgeList = new PurgeList()
   }
 
   add(u8: Uint8Array, i32: Int32Array, at: number): void {
@@ -45,7 +41,7 @@ export class RecordTree implements RecordCollector {
    */
   growStable(stable: Stable): boolean {
     this.#stable = stable
-    return this.#purgeList.purge(stable, (leaf, low, high) => this.hashes.remove(leaf, low, high))
+    return this.purgeList.purge(stable, (leaf, low, high) => this.hashes.remove(leaf, low, high))
   }
 
   #count(u8: Uint8Array, i32: Int32Array, at: number, sign: 1 | -1): void {
@@ -55,6 +51,6 @@ export class RecordTree implements RecordCollector {
     const high = Math.imul(sign, recordHasher.high)
     this.hashes.add(recordHasher.leaf, low, high)
     const condition = purgeConditionOf(u8, i32, at)
-    if (condition !== undefined) this.#purgeList.add(recordHasher.leaf, low, high, condition)
+    if (condition !== undefined) this.purgeList.add(recordHasher.leaf, low, high, condition)
   }
 }

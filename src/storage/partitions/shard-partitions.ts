@@ -240,7 +240,7 @@ export class ShardPartitions {
     if (tables.damageVersion === this.#damageVersionSeen) return
     this.#damageVersionSeen = tables.damageVersion
     const before = this.#damaged
-    this.#damaged = new Set(tables.damagedPartitions())
+    this.#damaged = new Set(tables.rewrites.damagedPartitions())
     for (const partition of this.#damaged) {
       if (!before.has(partition)) this.startResync(partition)
       this.#flags.setDamaged(partition, true)

@@ -13,9 +13,11 @@
  *
  * On a file system that compresses, removing zeros frees nothing. There, only the free bytes count.
  */
+
 import type { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Disk } from '../../env.ts'
+import { fileSizeOf } from '../files.ts'
 import { ControlWord } from '../shard-memory.ts'
 import { DiskSpace } from './disk-space.ts'
 
@@ -51,9 +53,11 @@ export class DiskReserve {
   #isBusy = false
   #isClosed = false
   readonly #whenIdle: (() => void)[] = []
-  #version = 0
+  /** Increases whenever there may be new space. */
+  version = 0
   #versionFreeBytes = 0
-  #freeBytes = Number.POSITIVE_INFINITY
+  /** Free bytes at the last check. Infinite if the disk does not report them. */
+  freeBytes = Number.POSITIVE_INFINITY
   #nowMs = 0
   #hasReported = false
 
@@ -64,9 +68,9 @@ export class DiskReserve {
   constructor(options: DiskReserveOptions, nowMs: number) {
     this.#options = options
     const { disk } = options
-    const totalBytes = this.#totalBytes()
+    const totalBytes = this.#measure('totalBytes')
     const reserveBytes = fitting(options.reserveBytes, totalBytes)
-    const allocatedBytes = disk.listNow('').includes(reservePath) ? sizeOf(disk) : 0
+    const allocatedBytes = disk.listNow('').includes(reservePath) ? fileSizeOf(disk, reservePath) : 0
     const isTooLarge = allocatedBytes > reserveBytes
     if (isTooLarge) disk.removeNow(reservePath)
     this.#space = new DiskSpace(reserveBytes, slackOf(totalBytes), isTooLarge ? 0 : allocatedBytes)
@@ -80,22 +84,12 @@ export class DiskReserve {
 
   /** Whether compactions must fit into the free space. */
   get isLowOnSpace(): boolean {
-    return this.#space.isLowOnSpace(this.#freeBytes)
-  }
-
-  /** Free bytes at the last check. Infinite if the disk does not report them. */
-  get freeBytes(): number {
-    return this.#freeBytes
+    return this.#space.isLowOnSpace(this.freeBytes)
   }
 
   /** Size of the reserve, or 0 if there is none. */
   get reserveBytes(): number {
     return this.#space.allocatedBytes
-  }
-
-  /** Increases whenever there may be new space. */
-  get version(): number {
-    return this.#version
   }
 
   /** Call when something failed with DISK_FULL. */
@@ -111,13 +105,13 @@ export class DiskReserve {
     const before = this.#space.isFull
     // While the reserve is created or removed, the free bytes mean nothing.
     if (!this.#isBusy) {
-      this.#freeBytes = this.#freeBytesNow()
-      const action = this.#space.update(this.#freeBytes, nowMs, this.#options.dataBytes())
+      this.freeBytes = this.#measure('freeBytes')
+      const action = this.#space.update(this.freeBytes, nowMs, this.#options.dataBytes())
       if (action === 'release') this.#release()
       if (action === 'allocate') this.#allocate()
-      const risenBytes = this.#freeBytes - this.#versionFreeBytes
+      const risenBytes = this.freeBytes - this.#versionFreeBytes
       if (this.#space.isFull && risenBytes >= this.#space.reserveBytes * versionShare) this.#notify()
-      this.#versionFreeBytes = Math.min(this.#versionFreeBytes, this.#freeBytes)
+      this.#versionFreeBytes = Math.min(this.#versionFreeBytes, this.freeBytes)
     }
     if (before !== this.#space.isFull) this.#notify()
     else this.#options.changed(this)
@@ -171,26 +165,17 @@ export class DiskReserve {
   }
 
   #notify(): void {
-    this.#version++
-    this.#versionFreeBytes = this.#freeBytes
+    this.version++
+    this.#versionFreeBytes = this.freeBytes
     this.#options.changed(this)
   }
 
-  #freeBytesNow(): number {
+  #measure(what: 'freeBytes' | 'totalBytes'): number {
     try {
-      return this.#options.disk.spaceNow().freeBytes
+      return this.#options.disk.spaceNow()[what]
     } catch (error) {
       // Failed writes still show when the disk is full, and creating the reserve shows when it is
       // not.
-      this.#report(error as SunwiseError)
-      return Number.POSITIVE_INFINITY
-    }
-  }
-
-  #totalBytes(): number {
-    try {
-      return this.#options.disk.spaceNow().totalBytes
-    } catch (error) {
       this.#report(error as SunwiseError)
       return Number.POSITIVE_INFINITY
     }
@@ -207,7 +192,8 @@ export class DiskReserve {
 /** Writes the state of the disk into the control block of a shard. */
 export function writeDiskState(control: Int32Array, reserve: DiskReserve): void {
   const { isFull, isLowOnSpace, version, freeBytes } = reserve
-  Atomics.store(control, ControlWord.diskFreeKiB, kibibytes(freeBytes))
+  // Capped at 2 TiB, to fit into an i32.
+  Atomics.store(control, ControlWord.diskFreeKiB, Math.min(0x7fff_ffff, Math.floor(freeBytes / 1024)))
   Atomics.store(control, ControlWord.diskLow, isLowOnSpace ? 1 : 0)
   Atomics.store(control, ControlWord.diskFull, isFull ? 1 : 0)
   Atomics.store(control, ControlWord.diskVersion, version | 0)
@@ -229,18 +215,4 @@ function fitting(reserveBytes: number, totalBytes: number): number {
 
 function slackOf(totalBytes: number): number {
   return Number.isFinite(totalBytes) ? Math.floor(totalBytes * Limits.diskSlackShare) : 0
-}
-
-/** Capped at 2 TiB, to fit into an i32. */
-function kibibytes(bytes: number): number {
-  return Math.min(0x7fff_ffff, Math.floor(bytes / 1024))
-}
-
-function sizeOf(disk: Disk): number {
-  const file = disk.openNow(reservePath)
-  try {
-    return file.sizeNow()
-  } finally {
-    file.close()
-  }
 }

@@ -45,9 +45,12 @@ export class DiskSpace {
   /** Growth is refused below `lowBytes`, and resumes at `highBytes`. */
   readonly lowBytes: number
   readonly highBytes: number
-  #isFull = false
-  #allocatedBytes: number
-  #wantedBytes = 0
+  /** Whether growth is refused. */
+  isFull = false
+  /** Size of the reserve on the disk. */
+  allocatedBytes: number
+  /** Size that the reserve must have after the action `allocate`. */
+  wantedBytes = 0
   #isWithoutReserve = false
   #backoffUntilMs = Number.NEGATIVE_INFINITY
   #backoffMs: number = backoffMs.first
@@ -60,12 +63,7 @@ export class DiskSpace {
     this.reserveBytes = reserveBytes
     this.lowBytes = reserveBytes + slackBytes
     this.highBytes = Math.ceil(this.lowBytes * highShare)
-    this.#allocatedBytes = allocatedBytes
-  }
-
-  /** Whether growth is refused. */
-  get isFull(): boolean {
-    return this.#isFull
+    this.allocatedBytes = allocatedBytes
   }
 
   /**
@@ -73,28 +71,18 @@ export class DiskSpace {
    * compaction would take the space that deletes and other work need.
    */
   isLowOnSpace(freeBytes: number): boolean {
-    return this.#isFull || freeBytes < lowSpaceFactor * this.lowBytes
-  }
-
-  /** Size of the reserve on the disk. */
-  get allocatedBytes(): number {
-    return this.#allocatedBytes
-  }
-
-  /** Size that the reserve must have after the action `allocate`. */
-  get wantedBytes(): number {
-    return this.#wantedBytes
+    return this.isFull || freeBytes < lowSpaceFactor * this.lowBytes
   }
 
   /** Handles a DISK_FULL error. Growth is refused, even if some space remains. */
   onDiskFull(nowMs: number): void {
-    if (!this.#isFull) {
+    if (!this.isFull) {
       const isSoon = nowMs - this.#normalSinceMs < calmMs
       this.#backoffMs = isSoon ? Math.min(backoffMs.max, this.#backoffMs * 2) : backoffMs.first
-      this.#isFull = true
+      this.isFull = true
     }
     this.#backoffUntilMs = nowMs + this.#backoffMs
-    this.#mustRelease = this.#allocatedBytes > 0
+    this.#mustRelease = this.allocatedBytes > 0
   }
 
   /**
@@ -103,15 +91,15 @@ export class DiskSpace {
    * `disableReserve`.
    */
   update(freeBytes: number, nowMs: number, dataBytes = Number.POSITIVE_INFINITY): ReserveAction {
-    const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.#allocatedBytes
+    const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.allocatedBytes
     const availableBytes = freeBytes - missingBytes
-    if (availableBytes < this.lowBytes) this.#isFull = true
-    this.#wantedBytes = this.#isFull ? this.reserveBytes : Math.min(this.reserveBytes, reserveBytesFor(dataBytes))
+    if (availableBytes < this.lowBytes) this.isFull = true
+    this.wantedBytes = this.isFull ? this.reserveBytes : Math.min(this.reserveBytes, reserveBytesFor(dataBytes))
     if (this.#mustRelease) return 'release'
     if (availableBytes < this.highBytes || nowMs < this.#backoffUntilMs) return undefined
-    if (missingBytes > 0 && this.#allocatedBytes < this.#wantedBytes) return 'allocate'
-    if (this.#isFull) {
-      this.#isFull = false
+    if (missingBytes > 0 && this.allocatedBytes < this.wantedBytes) return 'allocate'
+    if (this.isFull) {
+      this.isFull = false
       this.#normalSinceMs = nowMs
     }
     return undefined
@@ -120,17 +108,17 @@ export class DiskSpace {
   /** Call when the reserve file was removed. */
   onReleased(): void {
     this.#mustRelease = false
-    this.#allocatedBytes = 0
+    this.allocatedBytes = 0
   }
 
   /** Call when the reserve file has `wantedBytes`, and is durable. */
   onAllocated(): void {
-    this.#allocatedBytes = this.#wantedBytes
+    this.allocatedBytes = this.wantedBytes
   }
 
   /** Call when there was no space for the reserve. */
   onAllocationFailed(nowMs: number): void {
-    this.#isFull = true
+    this.isFull = true
     this.#backoffMs = Math.min(backoffMs.max, this.#backoffMs * 2)
     this.#backoffUntilMs = nowMs + this.#backoffMs
   }

@@ -264,7 +264,7 @@ export class Flusher {
     // One more run would make reads too slow. Writers wait until some runs are compacted.
     if (tables.runs >= runsMax) return
     // Leave the last free disk space to compactions that free more.
-    if (tables.isFreeingSpace) return
+    if (tables.schedule.isFreeingSpace) return
     const segments = this.#oldest()
     this.#isGone.fill(0)
     for (const segment of segments) this.#isGone[segment] = 1

@@ -11,7 +11,7 @@ import type { LiveRecords } from '../memory/live-records.ts'
 import { ControlWord, type ShardMemory } from '../shard-memory.ts'
 import { indexBytesMax, memoryMiBFor } from '../tables/table-memory.ts'
 import type { Tables } from '../tables/tables.ts'
-import { type Flusher, growthReserve } from './flusher.ts'
+import { type FlushedStore, type Flusher, growthReserve } from './flusher.ts'
 import type { Recycler } from './recycler.ts'
 import { WriteThrottle } from './write-throttle.ts'
 
@@ -29,11 +29,8 @@ export type MemoryBudgetOptions = {
 }
 
 /** The part of the store that `MemoryBudget` uses. */
-export type StoreParts = {
+export type StoreParts = Pick<FlushedStore, 'arena' | 'index' | 'live'> & {
   readonly options: MemoryBudgetOptions
-  readonly arena: Arena
-  readonly index: HashIndex
-  readonly live: LiveRecords
   readonly recycler: Recycler
 }
 
@@ -265,7 +262,7 @@ export class MemoryBudget {
       this.#budgetBytes * spareShareMin,
       Math.min(this.#budgetBytes * spareShare, spareBytesMax),
       // Caches never shrink. If the data doubles, filters and indexes double too.
-      this.#tables.bytesUsed - this.#tables.cacheBytes,
+      this.#tables.bytesUsed - this.#tables.view.cacheBytes,
     )
     this.#tables.growCaches(this.#budgetBytes - spareBytes - takenBytes - trees.plannedBytes(this.#options.shards))
   }

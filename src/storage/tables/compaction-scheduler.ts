@@ -36,20 +36,23 @@ export type DiskState = {
   readonly isFull: boolean
 }
 
-export type CompactionSchedulerOptions = {
-  /** The shard's control block. It shows how many compactions are running. */
-  readonly control: Int32Array
+export type CompactionSettings = {
   /**
    * Number of threads free to start another compaction. If undefined, a shard runs one compaction
    * at a time.
    */
-  readonly idleThreads: (() => number) | undefined
+  readonly idleThreads?: (() => number) | undefined
   /**
    * Input size below which neighbouring partitions are compacted together: see
    * compaction-policy.ts. Undefined: the default.
    */
-  readonly sliceBytesMin: number | undefined
+  readonly sliceBytesMin?: number | undefined
   readonly buckets: () => KnownBuckets
+}
+
+export type CompactionSchedulerOptions = CompactionSettings & {
+  /** The shard's control block. It shows how many compactions are running. */
+  readonly control: Int32Array
   /** Finds keys that have a tombstone in memory and are still in tables. */
   readonly deletions: MemoryDeletions
   /**
@@ -120,7 +123,11 @@ export class CompactionScheduler {
   /** Whether partitions were dropped since compaction last had nothing to do. */
   #hasDropped = false
   #isDiskFull = false
-  #readsMemory = false
+  /**
+   * Whether compactions also drop records that are deleted in memory. They do on a full disk, and
+   * while the shard is idle and no flush writes the tombstones to tables.
+   */
+  readsMemory = false
   #isLowOnSpace = false
   #failedForSpace = false
   /**
@@ -153,14 +160,6 @@ export class CompactionScheduler {
 
   get isIdle(): boolean {
     return this.#inFlight.size === 0
-  }
-
-  /**
-   * Whether compactions also drop records that are deleted in memory. They do on a full disk, and
-   * while the shard is idle and no flush writes the tombstones to tables.
-   */
-  get readsMemory(): boolean {
-    return this.#readsMemory
   }
 
   /**
@@ -198,7 +197,7 @@ export class CompactionScheduler {
   update(monotonicMs: number, { isLowOnSpace, isFull }: DiskState): boolean {
     const readsMemory = isFull || this.#hasNoRecentFlush(monotonicMs)
     if (readsMemory) this.#handleDeletions(monotonicMs, isFull)
-    this.#readsMemory = readsMemory
+    this.readsMemory = readsMemory
     if (this.#isLowOnSpace && !isLowOnSpace) this.retrySpace()
     this.#isDiskFull = isFull
     this.#isLowOnSpace = isLowOnSpace
@@ -220,7 +219,7 @@ export class CompactionScheduler {
    */
   #handleDeletions(monotonicMs: number, isFull: boolean): void {
     const { deletions } = this.#options
-    if (!this.#readsMemory || (isFull && !this.#isDiskFull)) {
+    if (!this.readsMemory || (isFull && !this.#isDiskFull)) {
       deletions.restart()
       this.#mayHaveWork = true
     }
@@ -296,7 +295,7 @@ export class CompactionScheduler {
   #state(monotonicMs: number, removalMs: number): Omit<CompactionState, 'busy'> {
     const { deletions, buckets } = this.#options
     const isIdle = this.#isDiskFull || this.#hasNoRecentFlush(monotonicMs)
-    const hiddenRecords = this.#readsMemory ? (partition: number): number => deletions.of(partition) : undefined
+    const hiddenRecords = this.readsMemory ? (partition: number): number => deletions.of(partition) : undefined
     const horizonMsOf = (partition: number): number => this.#horizonMsOf(partition, removalMs)
     return { isIdle, horizonMsOf, buckets: buckets(), hiddenRecords }
   }
@@ -350,8 +349,7 @@ export class CompactionScheduler {
 
   /** Call when a compaction has failed. */
   failed(compaction: Compaction, { code }: SunwiseError, monotonicMs: number): void {
-    this.#inFlight.delete(compaction)
-    this.#show()
+    this.ended(compaction)
     this.#mayHaveWork = true
     if (code === 'CLOSED') return
     if (code === 'DISK_FULL' && compaction.reason !== 'salvage' && compaction.reason !== 'drop')

@@ -9,7 +9,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Compaction } from './compaction-policy.ts'
-import { rangeBytes, type StatsById, type TableManifest, type TableStats } from './table-manifest.ts'
+import { clip, rangeBytes, type StatsById, type TableManifest, type TableStats } from './table-manifest.ts'
 
 const hitShare = 0.5
 
@@ -42,12 +42,7 @@ export function compactionSpaceBytes(compaction: Compaction, rows: TableManifest
 
 /** Returns the bytes of a table that its rows cover between two partitions. */
 function rowBytes(rows: TableManifest, table: TableStats, firstPartition: number, endPartition: number): number {
-  let bytes = 0
-  for (const row of rows.rows) {
-    if (row.tableId !== table.tableId) continue
-    const from = Math.max(row.firstPartition, firstPartition)
-    const end = Math.min(row.endPartition, endPartition)
-    if (end > from) bytes += rangeBytes(table, from, end)
-  }
-  return bytes
+  const own = rows.rows.filter(({ tableId }) => tableId === table.tableId)
+  const parts = clip(own, { firstPartition, endPartition })
+  return parts.reduce((sum, part) => sum + rangeBytes(table, part.firstPartition, part.endPartition), 0)
 }

@@ -24,7 +24,7 @@ import {
 } from './merging-iterator.ts'
 import { SalvageReader } from './salvage-reader.ts'
 import type { TableId } from './sstable.ts'
-import { TableIterator } from './sstable-iterator.ts'
+import { TableIterator, type TableIteratorOptions } from './sstable-iterator.ts'
 import { readTableIndex } from './sstable-meta.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
 import { BucketSource } from './table-sources.ts'
@@ -111,9 +111,9 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
           throttle(0)
           const range = { firstPartition, endPartition, portionBytes, throttle }
           const { onlyBucket, skipsDamageIn } = input
-          source = new TableIterator({ file, meta, crc32, codec, memory, ...range, skipsDamageIn })
-          if (onlyBucket === undefined) return { source, actorIndices }
-          return { source: new BucketSource(source, firstPartition, onlyBucket), actorIndices }
+          const options = { file, meta, crc32, codec, memory, ...range, skipsDamageIn }
+          source = onlyBucket === undefined ? new TableIterator(options) : new BucketSource(options, onlyBucket)
+          return { source, actorIndices }
         },
         close: () => {
           source?.close()
@@ -217,10 +217,7 @@ class InputTables {
   }
 
   /** @throws TABLE_CORRUPT, DISK_FAILED */
-  open({ path, tableId, opened }: InputRun): {
-    readonly file: Pick<DiskFile, 'path' | 'readNow'>
-    readonly meta: Int32Array
-  } {
+  open({ path, tableId, opened }: InputRun): Pick<TableIteratorOptions, 'file' | 'meta'> {
     const known = this.#open.get(path)
     if (known !== undefined) return known
     const { disk, memory } = this.#world

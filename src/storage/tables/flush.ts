@@ -36,17 +36,16 @@ import { ControlWord, type ShardMemory } from '../shard-memory.ts'
 import { type BlockCodec, compareRecordKey, type TableId } from './sstable.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
 import { TableFinder } from './table-finder.ts'
+import type { PartitionRange } from './table-manifest.ts'
 import { flushReader } from './table-view.ts'
 
-export type FlushInput = {
+export type FlushInput = PartitionRange & {
   readonly memory: ShardMemory
   /** Full segments whose records are all published, failed or superseded. */
   readonly segments: readonly number[]
   readonly path: string
   readonly directory: string
   readonly tableId: TableId
-  readonly firstPartition: number
-  readonly endPartition: number
   readonly bitsPerKey: number
   readonly actors: readonly ActorId[]
   readonly buckets: KnownBuckets
@@ -80,7 +79,8 @@ const sampleEvery = 16
  * @throws DISK_FULL, DISK_FAILED, or CLOSED if the job was cancelled
  */
 export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): FlushOutput {
-  const { disk } = world
+  const { disk, memory } = world
+  const { tableId, bitsPerKey, actors } = input
   const scanner = new SegmentScanner(input)
   const { crc32, codec } = tools
   const finder = new TableFinder({ disk, memory: input.memory.tables, crc32, codec, reader: flushReader })
@@ -100,15 +100,7 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
       throttle(0)
       for (let position = 0; position < count; position++) {
         scanner.moveTo(position)
-        writer ??= new TableWriter({
-          file,
-          tableId: input.tableId,
-          crc32,
-          bitsPerKey: input.bitsPerKey,
-          actors: input.actors,
-          throttle,
-          memory: world.memory,
-        })
+        writer ??= new TableWriter({ file, tableId, crc32, bitsPerKey, actors, throttle, memory })
         const { u8, i32, at } = scanner
         writer.add(partition, u8, i32, at)
         if (writer.records % sampleEvery !== 1) continue

@@ -1,16 +1,13 @@
 /** Runs the jobs that check a shard's tables for damage, in the order of table-health.ts. */
+
 import type { Jobs } from '../../env.ts'
 import { checkWithin, type TableCheck } from './table-check.ts'
-import type { Damage, TableHealth } from './table-health.ts'
-import type { TableManifest, TableRow, TableStats } from './table-manifest.ts'
-import type { OpenTable, TableView } from './table-view.ts'
+import type { Damage } from './table-health.ts'
+import type { StatsById, TableRow } from './table-manifest.ts'
+import type { ReadTables } from './table-reads.ts'
 
-export type ScrubbedTables = {
-  readonly rows: () => TableManifest
-  readonly open: ReadonlyMap<string, OpenTable>
-  readonly stats: ReadonlyMap<string, TableStats>
-  readonly view: TableView
-  readonly health: TableHealth
+export type ScrubbedTables = Pick<ReadTables, 'rows' | 'open' | 'view' | 'health'> & {
+  readonly stats: StatsById
   readonly jobs: Jobs
   readonly pathOf: (tableId: string) => string
   readonly isClosed: () => boolean
@@ -50,7 +47,7 @@ export class Scrubber {
       this.#checking = undefined
       // Ignore the result if the table was removed meanwhile: its missing file is not damage.
       if (isClosed() || open.get(text) !== table) return
-      if (!table.isReadable) return health.stays(text)
+      if (table.file === undefined) return health.stays(text)
       if (error !== undefined && error.code !== 'DISK_FAILED') return health.postpone(text, nowMs)
       this.bytesChecked += fileBytes
       const damage =

@@ -3,6 +3,7 @@
  * at a time, and checks each block before it returns a record of it. It blocks on the disk, so use
  * it only on threads that may wait.
  */
+
 import { assert } from '../../base/assert.ts'
 import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -20,15 +21,14 @@ import {
   seekInBlock,
 } from './sstable.ts'
 import { blockOffset, findBlock, firstBlockOf, partitionOfBlock, tableCorrupt } from './sstable-meta.ts'
+import type { PartitionRange } from './table-manifest.ts'
 
-export type TableIteratorOptions = {
+export type TableIteratorOptions = PartitionRange & {
   readonly file: Pick<DiskFile, 'path' | 'readNow'>
   /** The table's meta, with or without its filter. */
   readonly meta: Int32Array
   readonly crc32: Crc32
   readonly codec?: BlockCodec | undefined
-  readonly firstPartition: number
-  readonly endPartition: number
   /** Ends the iteration before this block. Default: the first one of `endPartition`. */
   readonly endBlock?: number
   /** Bytes to read at a time. A larger block is read whole. */

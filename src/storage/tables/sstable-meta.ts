@@ -5,7 +5,7 @@
  */
 
 import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
-import { compareBytes } from '../../base/bytes.ts'
+import { compareBytes, isSameBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Crc32, DiskFile } from '../../env.ts'
@@ -20,13 +20,14 @@ import {
   MetaWord,
   metaHeaderWords,
   metaMagic,
+  sortByte,
   type TableId,
   tableBytesMax,
   tableFootBytes,
   tableFormatVersion,
   tableHeadBytes,
+  tableHeadOf,
   tableIdText,
-  tableMagic,
 } from './sstable.ts'
 
 /**
@@ -41,14 +42,12 @@ export function tableCorrupt(path: string, what: string): SunwiseError {
   return new SunwiseError('TABLE_CORRUPT', message, { extra: { path, damage: what } })
 }
 
+type TableFoot = { readonly tableId: TableId; readonly metaOffset: number; readonly metaBytes: number }
+
 /**
  * Reads the head and foot of a file. Returns where its meta is. @throws TABLE_CORRUPT, DISK_FAILED
  */
-export function readTableFoot(
-  file: DiskFile,
-  tableId: TableId | undefined,
-  crc32: Crc32,
-): { readonly tableId: TableId; readonly metaOffset: number; readonly metaBytes: number } {
+export function readTableFoot(file: DiskFile, tableId: TableId | undefined, crc32: Crc32): TableFoot {
   const size = file.sizeNow()
   if (size < tableHeadBytes + tableFootBytes) throw tableCorrupt(file.path, `it has only ${size} bytes`)
   const foot = new Uint8Array(tableFootBytes)
@@ -65,20 +64,8 @@ export function readTableFoot(
     throw tableCorrupt(file.path, `it is table ${tableIdText(found)} and not ${tableIdText(tableId)}`)
   }
   const head = new Uint8Array(tableHeadBytes)
-  const headWords = new Int32Array(head.buffer)
   file.readNow(head, 0, tableHeadBytes, 0)
-  if (
-    headWords[0] !== tableMagic ||
-    headWords[1] !== tableFormatVersion ||
-    headWords[2]! >>> 0 !== found.low ||
-    headWords[3]! >>> 0 !== found.high ||
-    headWords[4] !== 0 ||
-    headWords[5] !== 0 ||
-    headWords[6] !== 0 ||
-    headWords[7] !== 0
-  ) {
-    throw tableCorrupt(file.path, 'its header is damaged')
-  }
+  if (!isSameBytes(head, tableHeadOf(found))) throw tableCorrupt(file.path, 'its header is damaged')
   const metaOffset = (words[2]! >>> 0) + (words[3]! >>> 0) * 0x1_0000_0000
   const metaBytes = words[4]! >>> 0
   if (metaOffset + metaBytes + tableFootBytes !== size || metaBytes > metaBytesMax || metaBytes % 64 !== 0) {
@@ -95,7 +82,7 @@ export function readTableFoot(
  */
 export function loadMeta(
   file: DiskFile,
-  foot: { readonly tableId: TableId; readonly metaOffset: number; readonly metaBytes: number },
+  foot: TableFoot,
   u8: Uint8Array,
   i32: Int32Array,
   at: number,
@@ -122,10 +109,7 @@ export function loadMeta(
  *
  * @throws TABLE_CORRUPT, DISK_FAILED
  */
-export function readActorCount(
-  file: DiskFile,
-  { metaOffset, metaBytes }: { readonly metaOffset: number; readonly metaBytes: number },
-): number {
+export function readActorCount(file: DiskFile, { metaOffset, metaBytes }: TableFoot): number {
   const word = new Uint32Array(1)
   const bytes = file.readNow(new Uint8Array(word.buffer), 0, 4, metaOffset + 4 * MetaWord.actors)
   const actors = word[0]!
@@ -300,8 +284,12 @@ export function findBlock(
   if (high <= first) return high < first ? -1 : first
   const heap = (base + i32[base + MetaWord.heap]!) << 2
   const prefixBytes = i32[directory + 2]!
-  const order = comparePrefix(u8, heap + i32[directory + 1]!, prefixBytes, bucketId, key, keyStart, keyBytes)
-  if (order !== 0) return order < 0 ? first : high
+  const prefix = heap + i32[directory + 1]!
+  // A key that lacks the prefix of all separators sorts before or after all of them.
+  for (let at = 0; at < prefixBytes; at++) {
+    const order = at < 4 + keyBytes ? sortByte(bucketId, key, keyStart, at) - u8[prefix + at]! : -1
+    if (order !== 0) return order < 0 ? first : high
+  }
   const wantedHigh = sortKeyWord(bucketId, key, keyStart, keyBytes, prefixBytes)
   const wantedLow = sortKeyWord(bucketId, key, keyStart, keyBytes, prefixBytes + 4)
   const wantedBytes = 4 + keyBytes - prefixBytes
@@ -347,25 +335,6 @@ function isLongerAfter(
   return compareBytes(u8, at + 2, at + 2 + bytes - 8, key, from, keyStart + keyBytes) > 0
 }
 
-/** Compares a sort key with a prefix. Returns 0 if the key starts with the prefix. */
-function comparePrefix(
-  u8: Uint8Array,
-  prefix: number,
-  prefixBytes: number,
-  bucketId: number,
-  key: Uint8Array,
-  keyStart: number,
-  keyBytes: number,
-): number {
-  for (let index = 0; index < prefixBytes; index++) {
-    if (index >= 4 + keyBytes) return -1
-    const own = index < 4 ? (bucketId >>> (24 - 8 * index)) & 0xff : key[keyStart + index - 4]!
-    const difference = own - u8[prefix + index]!
-    if (difference !== 0) return difference
-  }
-  return 0
-}
-
 /** Returns four bytes of a sort key as a big-endian number, with zeros after its end. */
 function sortKeyWord(bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number, at: number): number {
   if (at >= 4) {
@@ -377,10 +346,7 @@ function sortKeyWord(bucketId: number, key: Uint8Array, keyStart: number, keyByt
   }
   let word = 0
   for (let index = at; index < at + 4; index++) {
-    let byte = 0
-    if (index < 4) byte = (bucketId >>> (24 - 8 * index)) & 0xff
-    else if (index - 4 < keyBytes) byte = key[keyStart + index - 4]!
-    word = (word << 8) | byte
+    word = (word << 8) | (index < 4 + keyBytes ? sortByte(bucketId, key, keyStart, index) : 0)
   }
   return word >>> 0
 }

@@ -8,7 +8,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
-import { ByteWriter, copyBytes, copyWords, pad4 } from '../../base/bytes.ts'
+import { ByteWriter, copyBytes, copyWords, noBytes, pad4 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { Limits } from '../../config.ts'
@@ -34,12 +34,13 @@ import {
   metaHeaderWords,
   metaMagic,
   sharedBlockBytesMax,
+  sortByte,
   type TableId,
   tableBytesMax,
   tableFootBytes,
   tableFormatVersion,
   tableHeadBytes,
-  tableMagic,
+  tableHeadOf,
 } from './sstable.ts'
 import { bandCountOf, bucketsCountedMax, emptyBitmapOf, type TableStats } from './table-manifest.ts'
 
@@ -86,7 +87,7 @@ export class TableWriter {
   #written = 0
 
   // The open block.
-  #records = 0
+  #blockRecords = 0
   #payload = 0
   #offsets = new Uint16Array(blockBytesWanted / recordHeaderBytes)
   /** Offset in the portion of the last added record. */
@@ -117,7 +118,7 @@ export class TableWriter {
   #hashCount = 0
   readonly #partitionBytes: number[] = []
   readonly #sampler = new KeySampler()
-  #totalRecords = 0
+  records = 0
   readonly #buckets = new Map<number, number>()
   /** Bucket of the last record, and its records that `#buckets` does not include yet. */
   #bucketId = -1
@@ -133,21 +134,17 @@ export class TableWriter {
     this.#separators = this.#memory.allocate(1 << 16)
     this.#blockOffsets = new Uint32Array(this.#memory.allocate(1 << 14).buffer)
     this.#index = new Int32Array(this.#memory.allocate(1 << 16).buffer)
-    const head = this.#i32.fill(0, 0, tableHeadBytes / 4)
-    head[0] = tableMagic
-    head[1] = tableFormatVersion
-    head[2] = options.tableId.low
-    head[3] = options.tableId.high
+    this.#u8.set(tableHeadOf(options.tableId))
     this.#portion = tableHeadBytes
   }
 
   /** Size of the file so far, in bytes, including the open block. */
   get bytes(): number {
-    return this.#written + this.#portion + (this.#records === 0 ? 0 : this.#blockBytes(this.#payload, this.#records))
-  }
-
-  get records(): number {
-    return this.#totalRecords
+    return (
+      this.#written +
+      this.#portion +
+      (this.#blockRecords === 0 ? 0 : this.#blockBytes(this.#payload, this.#blockRecords))
+    )
   }
 
   /**
@@ -159,22 +156,22 @@ export class TableWriter {
     if (partition !== this.#partition) this.#beginPartition(partition)
     const bytes = recordBytesAt(i32, at)
     if (
-      this.#records > 0 &&
-      !fitsBlock(this.#blockBytes(this.#payload + bytes, this.#records + 1), this.#records + 1)
+      this.#blockRecords > 0 &&
+      !fitsBlock(this.#blockBytes(this.#payload + bytes, this.#blockRecords + 1), this.#blockRecords + 1)
     ) {
       this.#closeBlock()
     }
     const keyStart = at + recordHeaderBytes
     const keyBytes = recordKeyBytes(u8, at)
     const bucketId = recordBucket(i32, at)
-    if (this.#records === 0) this.#beginBlock(bytes, bucketId, u8, keyStart, keyBytes)
+    if (this.#blockRecords === 0) this.#beginBlock(bytes, bucketId, u8, keyStart, keyBytes)
     else {
       const order = compareRecordKey(this.#u8, this.#i32, this.#last, bucketId, u8, keyStart, keyBytes)
       assert(order < 0, 'Records of a table must come in order')
     }
     const to = this.#portion + blockHeaderBytes + this.#payload
     copyWords(i32, at >>> 2, this.#i32, to >>> 2, bytes >>> 2)
-    this.#offsets[this.#records++] = this.#payload >>> 2
+    this.#offsets[this.#blockRecords++] = this.#payload >>> 2
     this.#payload += bytes
     this.#purgeTimes.add(bytes, purgeTimeMs(u8, i32, at))
     this.#last = to
@@ -184,7 +181,7 @@ export class TableWriter {
     this.#rangeFilter.add(partition, bucketId, u8, keyStart, keyBytes)
     if (bucketId !== this.#bucketId) this.#countBucket(bucketId)
     this.#bucketRecords++
-    this.#totalRecords++
+    this.records++
     if (u8[at + 12]! & RecordFlag.tombstone) this.#tombstones++
   }
 
@@ -195,7 +192,7 @@ export class TableWriter {
    * @throws TABLE_TOO_LARGE, and the file's errors
    */
   finish(): WrittenTable {
-    assert(this.#totalRecords > 0, 'A table must hold a record')
+    assert(this.records > 0, 'A table must hold a record')
     this.#endPartition()
     this.#countBucket(-1)
     const { file } = this.#options
@@ -213,7 +210,7 @@ export class TableWriter {
       firstPartition: this.#firstPartition,
       endPartition: this.#partition + 1,
       fileBytes: blocksEnd + metaBytes + foot.length,
-      records: this.#totalRecords,
+      records: this.records,
       tombstones: this.#tombstones,
       buckets: [...this.#buckets].map(([bucketId, records]) => ({ bucketId, records })),
       bandBytes,
@@ -298,10 +295,10 @@ export class TableWriter {
   #closeBlock(): void {
     const start = this.#portion
     const partition = this.#partition
-    const rawPayload = this.#payload + blockOffsetBytes(this.#records)
+    const rawPayload = this.#payload + blockOffsetBytes(this.#blockRecords)
     let at = start + blockHeaderBytes + this.#payload
     this.#i32[(start + blockHeaderBytes + rawPayload - 4) >>> 2] = 0
-    for (let index = 0; index < this.#records; index++) {
+    for (let index = 0; index < this.#blockRecords; index++) {
       this.#u8[at++] = this.#offsets[index]!
       this.#u8[at++] = this.#offsets[index]! >>> 8
     }
@@ -321,7 +318,7 @@ export class TableWriter {
     const word = start >>> 2
     this.#i32[word + 1] = bytes
     this.#i32[word + 2] = rawBytes
-    this.#i32[word + 3] = this.#records | (partition << 16)
+    this.#i32[word + 3] = this.#blockRecords | (partition << 16)
     this.#i32[word + 4] = this.#options.tableId.low
     this.#i32[word + 5] = this.#blocks
     this.#i32[word] = this.#options.crc32(this.#u8, start + 4, start + bytes)
@@ -337,7 +334,7 @@ export class TableWriter {
     this.#blockOffsets[++this.#blocks] = (this.#written + start + bytes) / 4
     this.#partitionBytes[partition - this.#firstPartition]! += bytes
     this.#portion += bytes
-    this.#records = 0
+    this.#blockRecords = 0
     this.#payload = 0
     if (this.#portion >= portionBytes) this.#flushPortion()
     this.#options.throttle(bytes)
@@ -346,10 +343,7 @@ export class TableWriter {
   #rememberLastKey(): void {
     const keyBytes = recordKeyBytes(this.#u8, this.#last)
     const bucketId = recordBucket(this.#i32, this.#last)
-    this.#lastKey[0] = bucketId >>> 24
-    this.#lastKey[1] = bucketId >>> 16
-    this.#lastKey[2] = bucketId >>> 8
-    this.#lastKey[3] = bucketId
+    for (let index = 0; index < 4; index++) this.#lastKey[index] = sortByte(bucketId, noBytes, 0, index)
     copyBytes(this.#u8, this.#last + recordHeaderBytes, this.#lastKey, 4, keyBytes)
     this.#lastKeyBytes = 4 + keyBytes
   }
@@ -380,7 +374,7 @@ export class TableWriter {
   }
 
   #endPartition(): void {
-    if (this.#records > 0) this.#closeBlock()
+    if (this.#blockRecords > 0) this.#closeBlock()
     const separators = this.#separators
     const prefixBytes = this.#commonPrefix()
     const prefixAt = prefixBytes === 0 ? 0 : this.#heap.length
@@ -472,7 +466,7 @@ export class TableWriter {
     words[MetaWord.actorTable] = actorTable
     words[MetaWord.bands] = bands
     words[MetaWord.bandCount] = bandBytes.length
-    words[MetaWord.records] = this.#totalRecords
+    words[MetaWord.records] = this.records
     words[MetaWord.tombstones] = this.#tombstones
     words[MetaWord.blocksEndLow] = blocksEnd
     words[MetaWord.blocksEndHigh] = Math.floor(blocksEnd / 0x1_0000_0000)
@@ -510,14 +504,6 @@ export class TableWriter {
     words[1] = crc32(foot, 8, tableFootBytes)
     return foot
   }
-}
-
-/**
- * Returns a byte of the sort key of (bucketId, key): the bucket id in big-endian order, then the
- * key.
- */
-function sortByte(bucketId: number, u8: Uint8Array, keyStart: number, index: number): number {
-  return index < 4 ? (bucketId >>> (24 - 8 * index)) & 0xff : u8[keyStart + index - 4]!
 }
 
 /** Returns four bytes as a big-endian word, with zeros from `end` on. */

@@ -117,6 +117,19 @@ export const indexEntryWords = 4
 /** Unique id of a table, two u32. It is never reused. */
 export type TableId = { readonly low: number; readonly high: number }
 
+/** Returns the first `tableHeadBytes` of a table's file. */
+export function tableHeadOf({ low, high }: TableId): Uint8Array {
+  return new Uint8Array(Int32Array.of(tableMagic, tableFormatVersion, low, high, 0, 0, 0, 0).buffer)
+}
+
+/**
+ * Returns a byte of the sort key of (bucketId, key): the bucket id in big-endian order, then the
+ * key.
+ */
+export function sortByte(bucketId: number, u8: Uint8Array, keyStart: number, index: number): number {
+  return index < 4 ? (bucketId >>> (24 - 8 * index)) & 0xff : u8[keyStart + index - 4]!
+}
+
 /** Formats a table id as 16 lower-case hexadecimal characters. */
 export function tableIdText(id: TableId): string {
   return (id.high >>> 0).toString(16).padStart(8, '0') + (id.low >>> 0).toString(16).padStart(8, '0')

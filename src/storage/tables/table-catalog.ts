@@ -6,10 +6,12 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk } from '../../env.ts'
 import { badRow, type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
 import {
+  clip,
   decodeRow,
   decodeStats,
   type PartitionRange,
   rowEdits,
+  rowKey,
   rowKeyPrefix,
   statsKey,
   TableManifest,
@@ -22,6 +24,7 @@ import { indexBytesOf } from './table-memory.ts'
 export type CatalogTables = {
   readonly rows: TableManifest
   readonly stats: ReadonlyMap<string, TableStats>
+  /** Tables hold the content of log segments up to this sequence. */
   readonly flushedThrough: number
   readonly damaged: DamageById
 }
@@ -31,13 +34,10 @@ export type CatalogTables = {
  * DISK_FAILED
  */
 export function loadTables(catalog: Catalog, shard: number, range: PartitionRange): CatalogTables {
-  const found: TableRow[] = []
+  const found = rowsOf(catalog, shard)
   const stats = new Map<string, TableStats>()
   const damaged = new Map<string, readonly Damage[]>()
-  for (const [key, value] of catalog.scan(rowKeyPrefix(shard))) {
-    const row = decodeRow(key, value)?.row
-    if (row === undefined) throw badRow(key)
-    found.push(row)
+  for (const row of found) {
     if (stats.has(row.tableId)) continue
     stats.set(row.tableId, statsOf(catalog, row.tableId))
     const damage = catalog.get(damageKey(shard, row.tableId))
@@ -59,19 +59,19 @@ export function loadTables(catalog: Catalog, shard: number, range: PartitionRang
  * @throws CATALOG_CORRUPT, DISK_FAILED
  */
 export function indexBytesByRange(catalog: Catalog, before: number, ranges: readonly PartitionRange[]): number[] {
-  const tables = ranges.map(() => new Set<string>())
-  for (let shard = 0; shard < before; shard++) {
-    for (const [key, value] of catalog.scan(rowKeyPrefix(shard))) {
-      const row = decodeRow(key, value)?.row
-      if (row === undefined) throw badRow(key)
-      for (const [index, { firstPartition, endPartition }] of ranges.entries()) {
-        if (row.firstPartition < endPartition && firstPartition < row.endPartition) tables[index]!.add(row.tableId)
-      }
-    }
-  }
-  return tables.map((tableIds) =>
-    [...tableIds].reduce((sum, tableId) => sum + indexBytesOf(statsOf(catalog, tableId)), 0),
-  )
+  const rows = Array.from({ length: before }, (_, shard) => rowsOf(catalog, shard)).flat()
+  return ranges.map((range) => {
+    const tableIds = new Set(clip(rows, range).map(({ tableId }) => tableId))
+    return [...tableIds].reduce((sum, tableId) => sum + indexBytesOf(statsOf(catalog, tableId)), 0)
+  })
+}
+
+function rowsOf(catalog: Catalog, shard: number): TableRow[] {
+  return catalog.scan(rowKeyPrefix(shard)).map(([key, value]) => {
+    const row = decodeRow(key, value)?.row
+    if (row === undefined) throw badRow(key)
+    return row
+  })
 }
 
 function statsOf(catalog: Catalog, tableId: string): TableStats {
@@ -125,11 +125,9 @@ export function reshardTables(catalog: Catalog, before: number, after: readonly 
       damaged.set(tableId, [...(damaged.get(tableId) ?? []), ...damageOf(key, value)])
       edits.push({ op: 'delete', key })
     }
-    for (const [key, value] of catalog.scan(rowKeyPrefix(shard))) {
-      const row = decodeRow(key, value)?.row
-      if (row === undefined) throw badRow(key)
+    for (const row of rowsOf(catalog, shard)) {
       rows.push(row)
-      edits.push({ op: 'delete', key })
+      edits.push({ op: 'delete', key: rowKey(shard, row) })
     }
   }
   for (const [shard, range] of after.entries()) {

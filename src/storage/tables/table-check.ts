@@ -9,21 +9,20 @@ import { compareBytes, copyBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { Limits } from '../../config.ts'
-import type { Crc32, DiskFile, JobWorld } from '../../env.ts'
+import type { DiskFile, JobWorld } from '../../env.ts'
+import { withFile } from '../files.ts'
 import { RecordFlag, recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { filterSeed } from './bloom-filter.ts'
 import type { StorageTools } from './flush.ts'
-import { type BlockCodec, MetaWord, type TableId } from './sstable.ts'
+import { MetaWord, type TableId } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { metaMayContain, readTableMeta } from './sstable-meta.ts'
-import type { PartitionRange } from './table-manifest.ts'
+import { clip, type PartitionRange } from './table-manifest.ts'
 
-export type TableCheckOptions = {
+export type TableCheckOptions = StorageTools & {
   readonly file: DiskFile
   /** The id that the table must have. Undefined: accept any id. */
   readonly tableId: TableId | undefined
-  readonly crc32: Crc32
-  readonly codec: BlockCodec | undefined
   /**
    * Called with the number of bytes read. It may wait, to slow the check down, or throw, to end it.
    */
@@ -36,18 +35,12 @@ export type TableCheck = {
   /** Number of records in readable blocks. */
   readonly records: number
   /** Each problem, and the partitions whose data is unreliable because of it. */
-  readonly findings: readonly {
-    readonly detail: string
-    readonly firstPartition: number
-    readonly endPartition: number
-  }[]
+  readonly findings: readonly (PartitionRange & { readonly detail: string })[]
 }
 
 /** Drops findings outside the given ranges. No shard reads those parts of the table any more. */
 export function checkWithin(check: TableCheck, ranges: readonly PartitionRange[]): TableCheck {
-  const isWithin = ({ firstPartition, endPartition }: PartitionRange): boolean =>
-    ranges.some((range) => firstPartition < range.endPartition && range.firstPartition < endPartition)
-  return { ...check, findings: check.findings.filter(isWithin) }
+  return { ...check, findings: check.findings.filter((finding) => clip(ranges, finding).length > 0) }
 }
 
 const portionBytes = 256 * 1024
@@ -60,16 +53,11 @@ export type TableCheckInput = { readonly path: string; readonly tableId: TableId
  * Runs the check as a job. The result lists the damage. @throws DISK_FAILED, or CLOSED if cancelled
  */
 export function checkTableFile({ path, tableId }: TableCheckInput, world: JobWorld, tools: StorageTools): TableCheck {
-  const file = world.disk.openNow(path)
-  try {
-    const throttle = (bytes: number): void => {
-      world.throttle(bytes)
-      if (world.isCancelled) throw new SunwiseError('CLOSED', `The check of "${path}" was cancelled`)
-    }
-    return checkTable({ file, tableId, ...tools, throttle, memory: world.memory })
-  } finally {
-    file.close()
+  const throttle = (bytes: number): void => {
+    world.throttle(bytes)
+    if (world.isCancelled) throw new SunwiseError('CLOSED', `The check of "${path}" was cancelled`)
   }
+  return withFile(world.disk, path, (file) => checkTable({ file, tableId, ...tools, throttle, memory: world.memory }))
 }
 
 /**
@@ -100,17 +88,8 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
     from = partition + 1
   }
   while (from < endPartition && findings.length < findingsMax) {
-    const iterator = new TableIterator({
-      file,
-      meta,
-      crc32,
-      codec,
-      firstPartition: from,
-      endPartition,
-      portionBytes,
-      throttle,
-      ...(memory === undefined ? {} : { memory }),
-    })
+    const range = { firstPartition: from, endPartition }
+    const iterator = new TableIterator({ file, meta, crc32, codec, ...range, portionBytes, throttle, memory })
     try {
       from = endPartition
       while (iterator.next()) {

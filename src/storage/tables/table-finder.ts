@@ -103,7 +103,6 @@ export class TableFinder {
 
   /** Counters for statistics and tests. */
   filterProbes = 0
-  blockReads = 0
   blockHits = 0
   recordHits = 0
 
@@ -326,9 +325,16 @@ export class TableFinder {
     const payload = start + blockHeaderBytes
     const blockBytes = i32[(start >>> 2) + 1]!
     if (blockBytes > blocks.frameBytes) {
-      return blocks.isUnchanged()
-        ? this.#findInLarge(opening, block, blockBytes, bucketId, key, keyStart, keyBytes)
-        : undefined
+      if (!blocks.isUnchanged()) return undefined
+      // The block spans several frames, so copy all of it.
+      this.#ensureCapacity(blockBytes)
+      if (!blocks.copyLarge(opening, block, blockBytes >>> 2, this.#words)) return undefined
+      this.blockHits++
+      this.u8 = this.#buffer
+      this.i32 = this.#words
+      const records = blockRecords(this.#words, 0)
+      this.at = findInBlock(this.u8, this.i32, blockHeaderBytes, blockBytes, records, bucketId, key, keyStart, keyBytes)
+      return this.at >= 0
     }
     const end = start + blockBytes
     const at = findInBlock(u8, i32, payload, end, blockRecords(i32, start), bucketId, key, keyStart, keyBytes)
@@ -341,36 +347,6 @@ export class TableFinder {
     if (bytes > blocks.frameBytes || !this.#copyOut(blocks, at, bytes)) return undefined
     this.blockHits++
     return true
-  }
-
-  /** Like `#findInCache`, for a block that spans several frames. Copies the whole block. */
-  #findInLarge(
-    opening: number,
-    block: number,
-    blockBytes: number,
-    bucketId: number,
-    key: Uint8Array,
-    keyStart: number,
-    keyBytes: number,
-  ): boolean | undefined {
-    this.#ensureCapacity(blockBytes)
-    if (!this.#blocks.copyLarge(opening, block, blockBytes >>> 2, this.#words)) return undefined
-    this.blockHits++
-    this.u8 = this.#buffer
-    this.i32 = this.#words
-    const records = blockRecords(this.#words, 0)
-    this.at = findInBlock(
-      this.#buffer,
-      this.#words,
-      blockHeaderBytes,
-      blockBytes,
-      records,
-      bucketId,
-      key,
-      keyStart,
-      keyBytes,
-    )
-    return this.at >= 0
   }
 
   #loadedBlock(opening: number, block: number): LoadedBlock | undefined {
@@ -402,7 +378,6 @@ export class TableFinder {
       return -1
     }
     this.#ensureCapacity(bytes)
-    this.blockReads++
     const startMs = readPolicy === undefined ? 0 : readPolicy.begin()
     let read: number
     try {

@@ -267,12 +267,7 @@ export class TableManifest {
 
   /** Returns the rows of a shard without tables. */
   static empty(range: PartitionRange): TableManifest {
-    assert(isRange(range), 'A shard must own partitions')
-    return new TableManifest(
-      range,
-      [],
-      new Array<readonly TableRow[]>(range.endPartition - range.firstPartition).fill([]),
-    )
+    return TableManifest.from(range, [])
   }
 
   /**

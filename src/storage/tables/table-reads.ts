@@ -2,17 +2,18 @@
  * Reads of a shard's tables on the shard thread, other than key lookups (table-finder.ts): ordered
  * sources for lists and passes, and their prefetching on a slow disk.
  */
+
 import type { BufferAllocator } from '../../base/buffer-allocator.ts'
 import type { KeyHash } from '../../base/key-hash.ts'
-import type { Crc32 } from '../../env.ts'
 import type { LogActors } from '../log/log-actors.ts'
 import type { ActorId } from '../log/log-control.ts'
+import type { StorageTools } from './flush.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 import type { MergeInput } from './merging-iterator.ts'
 import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
 import { type KeyBounds, mayHaveKeysIn } from './range-filter.ts'
-import { type BlockCodec, blockBytesWanted } from './sstable.ts'
-import { TableIterator } from './sstable-iterator.ts'
+import { blockBytesWanted } from './sstable.ts'
+import type { TableIteratorOptions } from './sstable-iterator.ts'
 import { blockOffset, findBlock, firstBlockOf, metaMayContain } from './sstable-meta.ts'
 import { damagedTable, type TableFinder } from './table-finder.ts'
 import type { TableHealth } from './table-health.ts'
@@ -20,15 +21,13 @@ import type { TableManifest } from './table-manifest.ts'
 import { SeekingSource } from './table-sources.ts'
 import type { OpenTable, TableView } from './table-view.ts'
 
-export type ReadTables = {
+export type ReadTables = StorageTools & {
   readonly rows: () => TableManifest
   readonly open: ReadonlyMap<string, OpenTable>
   readonly view: TableView
   readonly finder: TableFinder
   readonly health: TableHealth
   readonly actors: LogActors
-  readonly crc32: Crc32
-  readonly codec: BlockCodec | undefined
   readonly readPolicy: ReadPolicy | undefined
 }
 
@@ -64,11 +63,6 @@ export class TableReads {
     this.#tables = tables
   }
 
-  /** Blocks that any thread has read asynchronously because the disk was slow. */
-  get loads(): number {
-    return this.#tables.view.loads
-  }
-
   /** Whether the shard thread may block on table reads now. */
   get mayWait(): boolean {
     return this.#tables.finder.isEmpty || (this.#tables.readPolicy?.mayWait() ?? true)
@@ -98,7 +92,7 @@ export class TableReads {
     }
     for (const { tableId } of this.#tables.rows().rowsOf(partition)) {
       const table = this.#tables.open.get(tableId)!
-      if (!table.isReadable) continue
+      if (table.file === undefined) continue
       const meta = this.#tables.view.metaOf(table)
       if (!isNeeded(meta, partition, bucketId, extent)) continue
       const block = findBlockIn(meta, partition, bucketId, key)
@@ -131,10 +125,10 @@ export class TableReads {
     const inputs: MergeInput[] = []
     for (const { tableId } of rows().rowsOf(partition)) {
       const table = open.get(tableId)!
-      if (!table.isReadable) throw damagedTable(table.tableId.low)
+      if (table.file === undefined) throw damagedTable(table.tableId.low)
       const meta = view.metaOf(table)
       if (!isNeeded(meta, partition, bucketId, options)) continue
-      const iterator = new TableIterator({
+      const range: TableIteratorOptions = {
         file: reads === undefined ? table.file : reads.fileOf(tableId, table.file),
         meta,
         crc32,
@@ -147,8 +141,8 @@ export class TableReads {
         throttle: () => {},
         reach: reads && ((block, end) => reads.reach(tableId, block, end)),
         memory,
-      })
-      const source = new SeekingSource(iterator, partition, bucketId, key, isReverse, () => health.suspect(tableId))
+      }
+      const source = new SeekingSource(range, bucketId, key, isReverse, () => health.suspect(tableId))
       inputs.push({ source, actorIndices: indicesOf(table.actors, actors) })
     }
     return inputs
@@ -157,7 +151,7 @@ export class TableReads {
   /** Yields the id and the meta of each readable table. Use them within this iteration. */
   *metas(): Generator<[string, Int32Array]> {
     const { open, view } = this.#tables
-    for (const [tableId, table] of open) if (table.isReadable) yield [tableId, view.metaOf(table)]
+    for (const [tableId, table] of open) if (table.file !== undefined) yield [tableId, view.metaOf(table)]
   }
 
   /** Returns the id of a partition's newest table whose filter has a key. `hash` uses `filterSeed`. */
@@ -166,7 +160,7 @@ export class TableReads {
     if (partition < rows().firstPartition || partition >= rows().endPartition) return undefined
     for (const { tableId } of rows().rowsOf(partition)) {
       const table = open.get(tableId)!
-      if (table.isReadable && metaMayContain(view.metaOf(table), 0, hash.low, hash.high)) return tableId
+      if (table.file !== undefined && metaMayContain(view.metaOf(table), 0, hash.low, hash.high)) return tableId
     }
     return undefined
   }
@@ -176,28 +170,28 @@ export class TableReads {
     const { rows, open } = this.#tables
     const isUnknown = rows()
       .rowsOf(partition)
-      .some(({ tableId }) => !open.get(tableId)!.isReadable)
+      .some(({ tableId }) => open.get(tableId)!.file === undefined)
     return isUnknown || this.hasBlocksOf(partition)
   }
 
   /** Whether the index of a table lists records of a partition. */
   hasBlocksOf(partition: number): boolean {
-    return this.#tables
-      .rows()
-      .rowsOf(partition)
-      .some(({ tableId }) => {
-        const table = this.#tables.open.get(tableId)!
-        if (!table.isReadable) return false
-        const meta = this.#tables.view.metaOf(table)
-        return firstBlockOf(meta, 0, partition) < firstBlockOf(meta, 0, partition + 1)
-      })
+    const { rows, open, view } = this.#tables
+    const stack = rows().rowsOf(partition)
+    return stack.some(({ tableId }) => {
+      const table = open.get(tableId)!
+      return table.file !== undefined && hasBlocks(view.metaOf(table), partition)
+    })
   }
 }
+
+const hasBlocks = (meta: Int32Array, partition: number): boolean =>
+  firstBlockOf(meta, 0, partition) < firstBlockOf(meta, 0, partition + 1)
 
 /** Whether a table may have records that a read needs. */
 function isNeeded(meta: Int32Array, partition: number, bucketId: number, { bounds }: ReadExtent): boolean {
   // A small table has no records of most partitions.
-  if (firstBlockOf(meta, 0, partition) === firstBlockOf(meta, 0, partition + 1)) return false
+  if (!hasBlocks(meta, partition)) return false
   return bounds === undefined || mayHaveKeysIn(meta, partition, bucketId, bounds)
 }
 

@@ -3,17 +3,12 @@
  * compaction removes partitions that have moved to other nodes. A `salvage` compaction removes
  * damaged blocks and keeps everything that is readable. No other compaction runs meanwhile.
  */
+
 import { type Compaction, compactionDefaults, fullCompaction } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
-import type { Damage, TableHealth } from './table-health.ts'
-import {
-  type PartitionRange,
-  partitionsOf,
-  rangeBytes,
-  type StatsById,
-  type TableManifest,
-  type TableRow,
-} from './table-manifest.ts'
+import type { Damage } from './table-health.ts'
+import { clip, type PartitionRange, partitionsOf, rangeBytes, type StatsById, type TableRow } from './table-manifest.ts'
+import type { ReadTables } from './table-reads.ts'
 
 /** What the shard knows about partitions that have moved away, or are damaged. */
 export type RewrittenPartitions = {
@@ -31,9 +26,7 @@ export type RewrittenPartitions = {
   }
 }
 
-export type TableRewritesOptions = {
-  readonly health: TableHealth
-  readonly rows: () => TableManifest
+export type TableRewritesOptions = Pick<ReadTables, 'rows' | 'health'> & {
   readonly stats: StatsById
   readonly partitions: RewrittenPartitions
   /** Whether a table may have records of a partition. */
@@ -95,9 +88,7 @@ export class TableRewrites {
       const isLeft = rest.some((part) => part.firstPartition < part.endPartition)
       const damage = health.damageOf(tableId)
       if (!isLeft || damage.length === 0) return []
-      const isIn = (part: PartitionRange, of: PartitionRange): boolean =>
-        Math.max(part.firstPartition, of.firstPartition) < Math.min(part.endPartition, of.endPartition)
-      return [{ tableId, left: damage.filter((one) => rest.some((part) => isIn(one, part))) }]
+      return [{ tableId, left: damage.filter((one) => clip(rest, one).length > 0) }]
     })
   }
 

@@ -20,11 +20,14 @@
  * file is closed and its memory reused only when no older pin exists. So a table never disappears
  * during a search, and its handle never refers to another file.
  */
+
 import { assert } from '../../base/assert.ts'
+import { putU16 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { Crc32, Disk, DiskFile, Done, ReadDone } from '../../env.ts'
+import type { Crc32, Disk, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
+import { createSlabs } from '../memory/arena.ts'
 import { createSharedCacheMemory, SharedCache, type SharedCacheMemory } from '../memory/shared-cache.ts'
 import { blockBytesWanted, MetaWord, type TableId } from './sstable.ts'
 import { loadMeta, metaActors, readActorCount, readTableFoot, tableCorrupt } from './sstable-meta.ts'
@@ -84,11 +87,7 @@ export type TableMemory = {
 
 /** Reserves address space for metas and caches. Memory that is not touched costs nothing. */
 export function createTableMemory(metaBytes: number, cacheBytes: number): TableMemory {
-  const metas: SharedArrayBuffer[] = []
-  const whole = Math.ceil(metaBytes / granuleBytes) * granuleBytes
-  for (let first = 0; first < whole; first += Limits.slabBytesMax) {
-    metas.push(new SharedArrayBuffer(Math.min(Limits.slabBytesMax, whole - first)))
-  }
+  const metas = createSlabs(Math.ceil(metaBytes / granuleBytes) * granuleBytes)
   const control = new SharedArrayBuffer(256 + (3 * Limits.partitions) / 8)
   new Int32Array(control)[ViewWord.version] = 2
   return {
@@ -102,18 +101,16 @@ export function createTableMemory(metaBytes: number, cacheBytes: number): TableM
   }
 }
 
-/** An open table: in the view, about to be added, or about to be closed. */
-export type OpenTable = {
+/** A part of a slab of metas. `start` is an offset in bytes. */
+type SlabArea = { slab: number; start: number; bytes: number }
+
+/** An open table with its memory: in the view, about to be added, or about to be closed. */
+export type OpenTable = Readonly<SlabArea> & {
   readonly tableId: TableId
-  readonly file: DiskFile
+  /** Undefined: the table keeps its place in the runs, and every read of it throws TABLE_CORRUPT. */
+  readonly file: DiskFile | undefined
   readonly slot: number
-  readonly slab: number
-  /** Offset and size of the table's memory in the slab, in bytes. */
-  readonly start: number
-  readonly bytes: number
   readonly actors: readonly ActorId[]
-  /** False: the table keeps its place in the runs, and every read of it throws TABLE_CORRUPT. */
-  readonly isReadable: boolean
   /** Number of reads in progress for pages of lists. The file stays open until they end. */
   reads: number
 }
@@ -141,8 +138,9 @@ export class TableView {
   #slotsUsed = 0
   #openings = 0
   /** Free memory in the slabs, sorted by position. */
-  readonly #free: { slab: number; start: number; bytes: number }[]
-  #bytesUsed = 0
+  readonly #free: SlabArea[]
+  /** Memory used by metas, in bytes. */
+  bytesUsed = 0
   readonly #blocks: SharedCache
   readonly #records: SharedCache
   /** Tables removed from the runs, with the first version that does not name them. */
@@ -160,11 +158,6 @@ export class TableView {
     this.#free = metas.map((slab, index) => ({ slab: index, start: 0, bytes: slab.byteLength }))
     this.#blocks = new SharedCache(options.memory.blocks)
     this.#records = new SharedCache(options.memory.records)
-  }
-
-  /** Memory used by metas, in bytes. */
-  get bytesUsed(): number {
-    return this.#bytesUsed
   }
 
   /** Current size of the caches, in bytes. */
@@ -206,7 +199,7 @@ export class TableView {
   open(tableId: TableId, path: string): OpenTable {
     const { disk, crc32 } = this.#options
     const file = disk.openNow(path)
-    let memory: { slab: number; start: number; bytes: number } | undefined
+    let memory: SlabArea | undefined
     try {
       const foot = readTableFoot(file, tableId, crc32)
       const actorCount = readActorCount(file, foot)
@@ -227,7 +220,7 @@ export class TableView {
       this.#slots[at + SlotWord.tableIdLow] = tableId.low
       this.#slots[at + SlotWord.actorIndices] = indicesWord
       this.#slots[at + SlotWord.opening] = ++this.#openings
-      return { tableId, file, slot, slab, start, bytes: memory.bytes, actors, isReadable: true, reads: 0 }
+      return { tableId, file, slot, ...memory, actors, reads: 0 }
     } catch (error) {
       file.close()
       if (memory !== undefined) this.#give(memory)
@@ -248,18 +241,7 @@ export class TableView {
     this.#slots[at + SlotWord.handle] = noHandle
     this.#slots[at + SlotWord.tableIdLow] = tableId.low
     this.#slots[at + SlotWord.opening] = ++this.#openings
-    const file = new UnreadableFile(path)
-    return {
-      tableId,
-      file,
-      slot,
-      slab: 0,
-      start: 0,
-      bytes: 0,
-      actors: [],
-      isReadable: false,
-      reads: 0,
-    }
+    return { tableId, file: undefined, slot, slab: 0, start: 0, bytes: 0, actors: [], reads: 0 }
   }
 
   #takeSlot(path: string): number {
@@ -328,13 +310,13 @@ export class TableView {
 
   /** Closes all files. No thread may be reading. */
   closeAll(open: Iterable<OpenTable>): void {
-    for (const table of open) table.file.close()
-    for (const { table } of this.#obsolete) table.file.close()
+    for (const table of open) table.file?.close()
+    for (const { table } of this.#obsolete) table.file?.close()
     this.#obsolete = []
   }
 
   #close(table: OpenTable): void {
-    table.file.close()
+    table.file?.close()
     this.#freeSlots.push(table.slot)
     this.#give({ slab: table.slab, start: table.start, bytes: table.bytes })
   }
@@ -359,15 +341,12 @@ export class TableView {
       throw new SunwiseError('OVERLOADED', 'Cannot open a table: the actor table of the shard is full')
     }
     if (indices.every((index, position) => index === position)) return 0
-    for (const [position, index] of indices.entries()) {
-      u8[at + 2 * position] = index
-      u8[at + 2 * position + 1] = index >>> 8
-    }
+    for (const [position, index] of indices.entries()) putU16(u8, at + 2 * position, index)
     return at >>> 2
   }
 
   /** Allocates from the first free area that is large enough. */
-  #take(bytes: number): { slab: number; start: number; bytes: number } {
+  #take(bytes: number): SlabArea {
     const wanted = Math.ceil(bytes / granuleBytes) * granuleBytes
     const index = this.#free.findIndex((run) => run.bytes >= wanted)
     const run = this.#free[index]
@@ -379,13 +358,13 @@ export class TableView {
     run.start += wanted
     run.bytes -= wanted
     if (run.bytes === 0) this.#free.splice(index, 1)
-    this.#bytesUsed += wanted
+    this.bytesUsed += wanted
     return taken
   }
 
-  #give(memory: { slab: number; start: number; bytes: number }): void {
+  #give(memory: SlabArea): void {
     if (memory.bytes === 0) return
-    this.#bytesUsed -= memory.bytes
+    this.bytesUsed -= memory.bytes
     const free = this.#free
     let index = free.findIndex(
       (run) => run.slab > memory.slab || (run.slab === memory.slab && run.start > memory.start),
@@ -399,49 +378,5 @@ export class TableView {
         free.splice(left + 1, 1)
       } else left++
     }
-  }
-}
-
-/** Replaces the file of a table that cannot be read. */
-class UnreadableFile implements DiskFile {
-  readonly path: string
-  readonly handle = noHandle
-
-  constructor(path: string) {
-    this.path = path
-  }
-
-  sizeNow(): number {
-    throw this.#error()
-  }
-
-  readNow(): number {
-    throw this.#error()
-  }
-
-  read(_buffer: Uint8Array, _start: number, _end: number, _at: number, done: ReadDone): void {
-    done(this.#error(), 0)
-  }
-
-  writeNow(): void {
-    throw this.#error()
-  }
-
-  write(_buffer: Uint8Array, _start: number, _end: number, _at: number, done: Done): void {
-    done(this.#error())
-  }
-
-  sync(done: Done): void {
-    done(this.#error())
-  }
-
-  syncNow(): void {
-    throw this.#error()
-  }
-
-  close(): void {}
-
-  #error(): SunwiseError {
-    return tableCorrupt(this.path, 'it could not be opened')
   }
 }

@@ -20,15 +20,13 @@ import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HashSeed } from '../../base/key-hash.ts'
 import { hintBucketId, Limits } from '../../config.ts'
-import type { CatalogEdit, Crc32, Disk, Jobs, Random } from '../../env.ts'
-import type { KnownBuckets } from '../known-buckets.ts'
+import type { CatalogEdit, Crc32, Disk, Done, Jobs, Random } from '../../env.ts'
 import type { LogActors } from '../log/log-actors.ts'
-import type { LoggedTimes } from '../log/logged-times.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import type { CompactionInput, CompactionOutput } from './compaction.ts'
 import { type Compaction, deadBytesAfter, deadBytesOfFlush, debt } from './compaction-policy.ts'
-import { CompactionScheduler, type DiskState } from './compaction-scheduler.ts'
+import { CompactionScheduler, type CompactionSettings, type DiskState } from './compaction-scheduler.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
 import type { IngestInput, IngestOutput, Received } from './ingest.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
@@ -36,9 +34,9 @@ import { type DeletionsSource, MemoryDeletions } from './memory-deletions.ts'
 import { Scrubber } from './scrubber.ts'
 import { type BlockCodec, tableIdOf, tableIdText } from './sstable.ts'
 import type { WrittenTable } from './sstable-writer.ts'
-import { flushedEdit, tableFileName } from './table-catalog.ts'
+import { type CatalogTables, flushedEdit, tableFileName } from './table-catalog.ts'
 import { TableFinder } from './table-finder.ts'
-import { type Damage, type DamageById, damageEdit, TableHealth } from './table-health.ts'
+import { type Damage, damageEdit, TableHealth } from './table-health.ts'
 import {
   encodeStats,
   partitionsOf,
@@ -54,50 +52,33 @@ import { indicesOf, TableReads } from './table-reads.ts'
 import { type RewrittenPartitions, TableRewrites } from './table-rewrites.ts'
 import { flushReader, type OpenTable, TableView } from './table-view.ts'
 
-export type TablesOptions = {
-  /** Existing directory that holds the tables of all shards. */
-  readonly directory: string
-  readonly jobs: Jobs
-  /**
-   * Number of threads free to start another compaction. If undefined, a shard runs one compaction
-   * at a time.
-   */
-  readonly idleThreads?: (() => number) | undefined
-  readonly random: Random
-  readonly codec: BlockCodec | undefined
-  /** Whether compacted tables are compressed. */
-  readonly compresses: boolean
-  /**
-   * Input size below which neighbouring partitions are compacted together: see
-   * compaction-policy.ts.
-   */
-  readonly sliceBytesMin?: number | undefined
-  /** This shard's rows and stats in the catalog. */
-  readonly rows: TableManifest
-  readonly stats: ReadonlyMap<string, TableStats>
-  /** Tables hold the content of log segments up to this sequence. */
-  readonly flushedThrough: number
-  /** Damage of tables that the catalog knows. */
-  readonly damaged: DamageById
-  /** Rate at which idle shards check tables for damage. 0 disables these checks. */
-  readonly scrubBytesPerSecond: number
-  /**
-   * Commits rows of this shard. `unnamed` lists the tables that it no longer names. `done` receives
-   * those that no shard names any more; the commit has deleted their stats.
-   */
-  readonly commit: (
-    edits: readonly CatalogEdit[],
-    unnamed: readonly string[],
-    done: (error: SunwiseError | undefined, orphans: readonly string[]) => void,
-  ) => void
-  /** Number of the shard thread in the table of readers. */
-  readonly reader: number
-  /** Decides when the shard thread may block on table reads. */
-  readonly readPolicy: ReadPolicy | undefined
-  readonly buckets: () => KnownBuckets
-  /** Reports an error that belongs to no request, for the node's log. */
-  readonly report: (error: SunwiseError) => void
-}
+export type TablesOptions = CatalogTables &
+  CompactionSettings & {
+    /** Existing directory that holds the tables of all shards. */
+    readonly directory: string
+    readonly jobs: Jobs
+    readonly random: Random
+    readonly codec: BlockCodec | undefined
+    /** Whether compacted tables are compressed. */
+    readonly compresses: boolean
+    /** Rate at which idle shards check tables for damage. 0 disables these checks. */
+    readonly scrubBytesPerSecond: number
+    /**
+     * Commits rows of this shard. `unnamed` lists the tables that it no longer names. `done` receives
+     * those that no shard names any more; the commit has deleted their stats.
+     */
+    readonly commit: (
+      edits: readonly CatalogEdit[],
+      unnamed: readonly string[],
+      done: (error: SunwiseError | undefined, orphans: readonly string[]) => void,
+    ) => void
+    /** Number of the shard thread in the table of readers. */
+    readonly reader: number
+    /** Decides when the shard thread may block on table reads. */
+    readonly readPolicy: ReadPolicy | undefined
+    /** Reports an error that belongs to no request, for the node's log. */
+    readonly report: (error: SunwiseError) => void
+  }
 
 /** The part of the store that its tables use. */
 export type TabledStore = DeletionsSource & {
@@ -109,13 +90,12 @@ export type TabledStore = DeletionsSource & {
     readonly hashSeed: HashSeed
   }
   readonly actors: LogActors
-  readonly times: LoggedTimes
   readonly partitions: RewrittenPartitions & {
     replicated(): ReplicatedPartitions
     stableMsOf(partition: number): number | undefined
   }
   readonly hasFlushedRecords: boolean
-  whenSynced(done: (error: SunwiseError | undefined) => void): void
+  whenSynced(done: Done): void
 }
 
 /** The output of a flush job that is not in the catalog yet. */
@@ -136,27 +116,35 @@ export class Tables {
   readonly #options: TablesOptions
   readonly #store: TabledStore
   readonly #shard: number
-  readonly #deletions: MemoryDeletions
-  readonly #view: TableView
+  readonly deletions: MemoryDeletions
+  readonly view: TableView
   readonly #open = new Map<string, OpenTable>()
   readonly #stats = new Map<string, TableStats>()
   readonly finder: TableFinder
   readonly reads: TableReads
   readonly scrubber: Scrubber
   #rows: TableManifest
-  #flushedThrough: number
+  /**
+   * Tables hold the content of log segments up to this sequence. Recovery does not need those
+   * segments.
+   */
+  flushedThrough: number
   /** Row changes that wait for the current one. */
   readonly #commits: (() => void)[] = []
-  #isCommitting = false
+  /**
+   * Whether a row change is in progress. The store must not close until it has ended, or it would
+   * not know what the catalog holds.
+   */
+  isCommitting = false
   #isClosed = false
-  readonly #health: TableHealth
-  readonly #schedule: CompactionScheduler
-  readonly #rewrites: TableRewrites
+  readonly health: TableHealth
+  readonly schedule: CompactionScheduler
+  readonly rewrites: TableRewrites
   #debt = 0
   #displacedBefore = 0
   /** While true, files are not removed but added to `#deferredRemovals`. */
   #isPinned = false
-  #deferredRemovals: string[] = []
+  readonly #deferredRemovals: string[] = []
   /** Tables whose files are removed once no reader uses them. */
   readonly #orphans = new Set<string>()
 
@@ -182,26 +170,19 @@ export class Tables {
     this.#options = options
     this.#store = store
     this.#rows = options.rows
-    this.#flushedThrough = options.flushedThrough
+    this.flushedThrough = options.flushedThrough
     for (const [tableId, stats] of options.stats) this.#stats.set(tableId, stats)
-    const { codec, reader, readPolicy, damaged, scrubBytesPerSecond, random, idleThreads, sliceBytesMin, buckets } =
-      options
+    const { codec, reader, readPolicy, damaged, scrubBytesPerSecond, random } = options
     const { disk, memory, crc32, shard } = store.options
     const { actors, partitions } = store
     const deletions = new MemoryDeletions(store)
     this.#shard = shard
-    this.#deletions = deletions
-    this.#health = new TableHealth(damaged, scrubBytesPerSecond, random)
+    this.deletions = deletions
+    this.health = new TableHealth(damaged, scrubBytesPerSecond, random)
     const control = new Int32Array(memory.control)
-    this.#schedule = new CompactionScheduler({
-      control,
-      idleThreads,
-      sliceBytesMin,
-      buckets,
-      deletions,
-      stableMsOf: (partition) => partitions.stableMsOf(partition),
-    })
-    this.#view = new TableView({
+    const stableMsOf = (partition: number): number | undefined => partitions.stableMsOf(partition)
+    this.schedule = new CompactionScheduler({ ...options, control, deletions, stableMsOf })
+    this.view = new TableView({
       disk,
       memory: memory.tables,
       crc32,
@@ -212,11 +193,11 @@ export class Tables {
       rows: () => this.#rows,
       open: this.#open,
       stats: this.#stats,
-      view: this.#view,
-      health: this.#health,
+      view: this.view,
+      health: this.health,
     }
     this.reads = new TableReads({ ...tables, finder: this.finder, actors, crc32, codec, readPolicy })
-    this.#rewrites = new TableRewrites({ ...tables, partitions, hasAnyOf: (each) => this.reads.hasAnyOf(each) })
+    this.rewrites = new TableRewrites({ ...tables, partitions, hasAnyOf: (each) => this.reads.hasAnyOf(each) })
     this.scrubber = new Scrubber({
       ...tables,
       jobs: options.jobs,
@@ -226,21 +207,9 @@ export class Tables {
     })
   }
 
-  /**
-   * Tables hold the content of log segments up to this sequence. Recovery does not need those
-   * segments.
-   */
-  get flushedThrough(): number {
-    return this.#flushedThrough
-  }
-
   /** Shared memory that tables use, including their caches, in bytes. */
   get bytesUsed(): number {
-    return this.#view.bytesUsed + this.#view.cacheBytes
-  }
-
-  get cacheBytes(): number {
-    return this.#view.cacheBytes
+    return this.view.bytesUsed + this.view.cacheBytes
   }
 
   /**
@@ -249,11 +218,11 @@ export class Tables {
    * the memory anyway.
    */
   growCaches(spareBytes: number): void {
-    const displaced = this.#view.cacheDisplaced
-    const isWanted = this.#view.cacheBytes === 0 || displaced - this.#displacedBefore > displacedMin
+    const displaced = this.view.cacheDisplaced
+    const isWanted = this.view.cacheBytes === 0 || displaced - this.#displacedBefore > displacedMin
     this.#displacedBefore = displaced
-    const growth = this.#view.cacheGrowthBytes
-    if (this.#open.size > 0 && isWanted && growth > 0 && growth <= spareBytes) this.#view.growCaches()
+    const growth = this.view.cacheGrowthBytes
+    if (this.#open.size > 0 && isWanted && growth > 0 && growth <= spareBytes) this.view.growCaches()
   }
 
   get tableCount(): number {
@@ -262,9 +231,7 @@ export class Tables {
 
   /** Records in all table files, also tombstones and those that wait for a compaction to drop them. */
   get storedRecords(): number {
-    let count = 0
-    for (const id of new Set(this.#rows.rows.map(({ tableId }) => tableId))) count += this.#stats.get(id)!.records
-    return count
+    return this.snapshot.stats.reduce((sum, { records }) => sum + records, 0)
   }
 
   get fileBytes(): number {
@@ -283,42 +250,6 @@ export class Tables {
     return this.#debt
   }
 
-  /** Whether the records that were deleted in memory are being counted. */
-  get isCounting(): boolean {
-    return this.#deletions.isCounting
-  }
-
-  /**
-   * Whether a row change is in progress. The store must not close until it has ended, or it would
-   * not know what the catalog holds.
-   */
-  get isCommitting(): boolean {
-    return this.#isCommitting
-  }
-
-  /** Number of tables that have damage or cannot be read at all. */
-  get damagedTables(): number {
-    return this.#health.damagedTables
-  }
-
-  /**
-   * Number of compactions that are postponed because their output would exceed the maximum table
-   * size.
-   */
-  get compactionsOverLimit(): number {
-    return this.#schedule.overLimit
-  }
-
-  /** Number of times that a needed compaction did not fit on the disk. */
-  get spaceShortages(): number {
-    return this.#schedule.spaceShortages
-  }
-
-  /** How often all tables have been checked for damage. */
-  get scrubPasses(): number {
-    return this.#health.passes
-  }
-
   /**
    * Opens all tables that the catalog names. Marks a table that cannot be read as damaged.
    *
@@ -328,7 +259,7 @@ export class Tables {
     try {
       for (const tableId of this.#rows.tableIds()) this.#openOrMark(tableId)
     } catch (error) {
-      this.#view.closeAll(this.#open.values())
+      this.view.closeAll(this.#open.values())
       this.#open.clear()
       throw error
     }
@@ -343,14 +274,13 @@ export class Tables {
     segments: readonly number[],
     done: (error: SunwiseError | undefined, prepared: PreparedFlush | undefined) => void,
   ): void {
-    const { directory, random, jobs, buckets } = this.#options
+    const { directory, jobs, buckets } = this.#options
     const { actors, partitions, options } = this.#store
-    const tableId = { low: random.u32(), high: random.u32() }
-    const text = tableIdText(tableId)
+    const { tableId, path } = this.#newTable()
     const input: FlushInput = {
       memory: options.memory,
       segments,
-      path: this.#pathOf(text),
+      path,
       directory,
       tableId,
       firstPartition: this.#rows.firstPartition,
@@ -364,10 +294,10 @@ export class Tables {
     jobs.run('flush', input, (error, output) => {
       if (this.#isClosed) return
       // A failed job may have left its pin.
-      this.#view.unpin(flushReader)
+      this.view.unpin(flushReader)
       if (error !== undefined) return done(error, undefined)
       const { table, deadShare } = output as FlushOutput
-      done(undefined, { tableId: text, table, deadShare })
+      done(undefined, { tableId: tableIdText(tableId), table, deadShare })
     })
   }
 
@@ -376,24 +306,26 @@ export class Tables {
     received: Received,
     done: (error: SunwiseError | undefined, written: (IngestOutput & { readonly tableId: string }) | undefined) => void,
   ): void {
-    const { directory, random, jobs } = this.#options
+    const { directory, jobs } = this.#options
     const { memory, hashSeed } = this.#store.options
-    const tableId = { low: random.u32(), high: random.u32() }
-    const text = tableIdText(tableId)
+    const named = this.#newTable()
+    const actors = this.#store.actors.ids()
     const input: IngestInput = {
       ...received,
+      ...named,
       memory,
       hashSeed,
-      actors: this.#store.actors.ids(),
-      path: this.#pathOf(text),
+      actors,
       directory,
-      tableId,
       bitsPerKey: bitsPerKeyLast,
     }
     jobs.run('ingest', input, (error, output) => {
       if (this.#isClosed) return
-      this.#view.unpin(flushReader)
-      done(error, error === undefined ? { ...(output as IngestOutput), tableId: text } : undefined)
+      this.view.unpin(flushReader)
+      done(
+        error,
+        error === undefined ? { ...(output as IngestOutput), tableId: tableIdText(named.tableId) } : undefined,
+      )
     })
   }
 
@@ -402,21 +334,16 @@ export class Tables {
    * table, and log segments up to `through` are no longer needed. After an error nothing has
    * changed here. Whether the catalog has the table is then unknown until the next start.
    */
-  commitFlush(
-    prepared: PreparedFlush,
-    through: number,
-    nowMs: number,
-    done: (error: SunwiseError | undefined) => void,
-  ): void {
-    this.#schedule.flushBegan(nowMs)
+  commitFlush(prepared: PreparedFlush, through: number, nowMs: number, done: Done): void {
+    this.schedule.flushBegan(nowMs)
     this.#exclusively((release) => {
       const { tableId, table, deadShare } = prepared
       const add = table === undefined ? [] : [this.#flushed(tableId, table, deadShare)]
       const finish = (error: SunwiseError | undefined): void => {
         if (error === undefined) {
-          this.#flushedThrough = through
+          this.flushedThrough = through
           this.flushes++
-          this.#schedule.flushEnded()
+          this.schedule.flushEnded()
           this.bytesFlushed += table?.fileBytes ?? 0
         }
         release()
@@ -426,41 +353,29 @@ export class Tables {
     })
   }
 
-  /** Retries what failed for lack of disk space at the next tick. */
-  retrySpace(): void {
-    this.#schedule.retrySpace()
-  }
-
-  /**
-   * Whether compactions may still free space on a full disk. Writes that need space wait for them.
-   */
-  get isFreeingSpace(): boolean {
-    return this.#schedule.isFreeingSpace
-  }
-
   /**
    * Removes old tables, checks for damage and starts compactions, in small slices. Call it every 20
    * to 100 ms.
    */
   tick(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
-    this.#view.reclaim((table) => this.#closed(table))
+    this.view.reclaim((table) => this.#closed(table))
     this.scrubber.tick(monotonicMs)
-    const mayCompact = this.#schedule.update(monotonicMs, diskState)
-    if (this.#health.hasSuspects || !mayCompact) return
+    const mayCompact = this.schedule.update(monotonicMs, diskState)
+    if (this.health.hasSuspects || !mayCompact) return
     // Wait until the flushed records have left the index. Otherwise a compaction would find a
     // flushed tombstone in memory and drop its copy from the table. The sweep would then remove the
     // tombstone from memory too, and the delete would be lost.
-    if (this.#schedule.readsMemory && this.#store.hasFlushedRecords) return
-    const whole = this.#rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined)
+    if (this.schedule.readsMemory && this.#store.hasFlushedRecords) return
+    const whole = this.rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined)
     if (whole !== undefined) {
       // This compaction covers all tables of its partitions, so compactions in progress must end
       // first.
-      if (this.#schedule.isIdle) this.#compact(whole, monotonicMs, epochMs, removalMs)
+      if (this.schedule.isIdle) this.#compact(whole, monotonicMs, epochMs, removalMs)
       return
     }
-    const damagedRanges = this.#health.damagedRanges(this.#rows)
+    const damagedRanges = this.health.damagedRanges(this.#rows)
     const candidates = { rows: this.#rows, stats: this.#stats, damagedRanges, debt: this.#debt }
-    const picked = this.#schedule.pick(candidates, monotonicMs, removalMs, diskState)
+    const picked = this.schedule.pick(candidates, monotonicMs, removalMs, diskState)
     if (picked !== undefined) this.#compact(picked, monotonicMs, epochMs, removalMs)
   }
 
@@ -468,39 +383,35 @@ export class Tables {
    * Stops all changes. The results of running jobs are ignored. No row change may be in progress.
    */
   freeze(): void {
-    assert(!this.#isCommitting, 'No commit may be running when the tables are frozen')
+    assert(!this.isCommitting, 'No commit may be running when the tables are frozen')
     this.#isClosed = true
   }
 
   /** Closes all files. Call `freeze` first. */
   close(): void {
     assert(this.#isClosed, 'The tables must be frozen before they are closed')
-    this.#view.closeAll(this.#open.values())
+    this.view.closeAll(this.#open.values())
     this.#open.clear()
   }
 
   #compact(compaction: Compaction, monotonicMs: number, epochMs: number, removalMs: number): void {
-    this.#schedule.begin(compaction, epochMs, removalMs)
-    const { directory, random, jobs, buckets } = this.#options
+    this.schedule.begin(compaction, epochMs, removalMs)
+    const { directory, jobs, buckets } = this.#options
     const { actors, partitions, options } = this.#store
     const outputsMax = Math.ceil(compaction.inputBytes / tableBytesWanted) + 2
-    const newTable = (): CompactionInput['outputs'][number] => {
-      const tableId = { low: random.u32(), high: random.u32() }
-      return { tableId, path: this.#pathOf(tableIdText(tableId)) }
-    }
-    const outputs = Array.from({ length: outputsMax }, newTable)
+    const outputs = Array.from({ length: outputsMax }, () => this.#newTable())
     const isDrop = compaction.reason === 'drop'
     const isSalvage = compaction.reason === 'salvage'
-    const readsMemory = this.#schedule.readsMemory && !isDrop && !isSalvage
+    const readsMemory = this.schedule.readsMemory && !isDrop && !isSalvage
     const losing =
       isDrop || isSalvage ? partitionsOf(compaction).filter((each) => isDrop || partitions.salvageable.has(each)) : []
     if (isSalvage) this.salvaging = losing
     const input: CompactionInput = {
       runs: compaction.inputs.flatMap(({ tableId: text, firstPartition, endPartition }) => {
         const table = this.#open.get(text)!
-        const { tableId, actors: own, isReadable } = table
-        if (isDrop && this.#health.isWholly(text)) return []
-        if (!isReadable) {
+        const { tableId, actors: own, file } = table
+        if (isDrop && this.health.isWholly(text)) return []
+        if (file === undefined) {
           assert(isSalvage, 'Only a salvage may include an unreadable table')
           return []
         }
@@ -510,8 +421,8 @@ export class Tables {
           firstPartition,
           endPartition,
           actorIndices: indicesOf(own, actors),
-          opened: this.#health.isWholly(text)
-            ? { handle: table.file.handle, meta: this.#view.metaOf(table).slice(), probePath: newTable().path }
+          opened: this.health.isWholly(text)
+            ? { handle: file.handle, meta: this.view.metaOf(table).slice(), probePath: this.#newTable().path }
             : undefined,
         }
       }),
@@ -532,25 +443,22 @@ export class Tables {
     }
     const commit = ({ tables }: CompactionOutput): void =>
       this.#exclusively((release) => {
-        const { inputs } = compaction
-        const sizes = tables.map(({ table }) => table.fileBytes)
+        const { inputs, outputSequence: sequence, outputLevel: level, isLast } = compaction
+        const written = tables.map(({ table }) => table)
+        const sizes = written.map(({ fileBytes }) => fileBytes)
         const deadBytes = deadBytesAfter(compaction, this.#stats, sizes)
-        const purgeTimes = this.#schedule.purgeTimesAfter(
-          compaction,
-          tables.map(({ table }) => table),
-        )
-        const add = tables.map(({ output, table }, index) =>
-          this.#compacted(
-            tableIdText(outputs[output]!.tableId),
-            { ...table, purgeTimes: purgeTimes[index]! },
-            compaction,
-            deadBytes[index]!,
-          ),
-        )
-        const narrowed = isDrop || isSalvage ? this.#rewrites.leftBehind(compaction) : []
+        const purgeTimes = this.schedule.purgeTimesAfter(compaction, written)
+        const add = tables.map(({ output, table }, index) => {
+          const tableId = tableIdText(outputs[output]!.tableId)
+          const { firstPartition, endPartition, tombstones } = table
+          const estimates = { purgeTimes: purgeTimes[index]!, deadBytes: deadBytes[index]! }
+          const stats = { ...table, ...estimates, tableId, retainedTombstones: isLast ? tombstones : 0 }
+          return { row: { tableId, sequence, level, firstPartition, endPartition }, stats }
+        })
+        const narrowed = isDrop || isSalvage ? this.rewrites.leftBehind(compaction) : []
         const edits = narrowed.map(({ tableId, left }) => damageEdit(this.#shard, tableId, left))
         this.#change({ remove: inputs, add }, edits, (failure) => {
-          if (failure === undefined) for (const { tableId, left } of narrowed) this.#health.narrow(tableId, left)
+          if (failure === undefined) for (const { tableId, left } of narrowed) this.health.narrow(tableId, left)
           release()
           if (failure !== undefined) return this.#compactionFailed(compaction, failure, monotonicMs)
           if (isDrop || isSalvage) this.damageVersion++
@@ -561,14 +469,14 @@ export class Tables {
           if (isDrop) for (const partition of partitionsOf(compaction)) partitions.dropped.cut(partition)
           this.compactions++
           for (const bytes of sizes) this.bytesCompacted += bytes
-          if (readsMemory && compaction.isLast) this.#deletions.forget(compaction)
-          this.#schedule.ended(compaction)
+          if (readsMemory && compaction.isLast) this.deletions.forget(compaction)
+          this.schedule.ended(compaction)
         })
       })
     jobs.run('compact', input, (error, output) => {
       if (this.#isClosed) return
       if (error !== undefined) return this.#compactionFailed(compaction, error, monotonicMs)
-      this.#schedule.wrote()
+      this.schedule.wrote()
       const compacted = output as CompactionOutput
       if (compacted.counts.hidden === 0) return commit(compacted)
       // The compaction dropped records because memory has their tombstones. Those tombstones must
@@ -583,15 +491,15 @@ export class Tables {
   }
 
   #compactionFailed(compaction: Compaction, error: SunwiseError, monotonicMs: number): void {
-    this.#schedule.failed(compaction, error, monotonicMs)
+    this.schedule.failed(compaction, error, monotonicMs)
     const { code } = error
     if (code === 'CLOSED') return
     // Check which input is damaged, and where, before the next compaction starts.
     if (code === 'TABLE_CORRUPT' || code === 'DISK_FAILED') {
-      for (const { tableId } of compaction.inputs) this.#health.recordNewDamage(tableId)
+      for (const { tableId } of compaction.inputs) this.health.recordNewDamage(tableId)
     }
     const { reason } = compaction
-    if (reason === 'salvage' || reason === 'drop') this.#rewrites.failed(compaction, monotonicMs)
+    if (reason === 'salvage' || reason === 'drop') this.rewrites.failed(compaction, monotonicMs)
     if (reason === 'salvage') this.salvaging = []
     this.#options.report(error)
   }
@@ -603,24 +511,17 @@ export class Tables {
     return { row, stats: { ...table, tableId, retainedTombstones: 0, deadBytes } }
   }
 
-  #compacted(
-    tableId: string,
-    table: WrittenTable,
-    compaction: Compaction,
-    deadBytes: number,
-  ): { row: TableRow; stats: TableStats } {
-    const { outputSequence, outputLevel, isLast } = compaction
-    const { firstPartition, endPartition, tombstones } = table
-    const retainedTombstones = isLast ? tombstones : 0
-    const row = { tableId, sequence: outputSequence, level: outputLevel, firstPartition, endPartition }
-    return { row, stats: { ...table, tableId, retainedTombstones, deadBytes } }
+  #newTable(): CompactionInput['outputs'][number] {
+    const { random } = this.#options
+    const tableId = { low: random.u32(), high: random.u32() }
+    return { tableId, path: this.#pathOf(tableIdText(tableId)) }
   }
 
   /**
    * Opens the added tables, commits the edit, and publishes it to readers. Undoes everything on an
    * error.
    */
-  #change(edit: TableEdit, others: readonly CatalogEdit[], done: (error: SunwiseError | undefined) => void): void {
+  #change(edit: TableEdit, others: readonly CatalogEdit[], done: Done): void {
     const before = this.#rows
     const after = before.apply(edit)
     const added = edit.add.map(({ stats }) => stats)
@@ -629,7 +530,7 @@ export class Tables {
         const table = this.#open.get(tableId)
         this.#open.delete(tableId)
         this.#stats.delete(tableId)
-        if (table !== undefined) this.#view.leave(table)
+        if (table !== undefined) this.view.leave(table)
       }
     }
     try {
@@ -660,15 +561,15 @@ export class Tables {
         return done(error)
       }
       this.#rows = after
-      this.#schedule.changed()
+      this.schedule.changed()
       for (const tableId of orphans) this.#orphans.add(tableId)
       this.#publish()
       for (const tableId of unnamed) {
         const table = this.#open.get(tableId)!
         this.#open.delete(tableId)
         this.#stats.delete(tableId)
-        this.#health.forget(tableId)
-        this.#view.leave(table)
+        this.health.forget(tableId)
+        this.view.leave(table)
       }
       done(undefined)
     })
@@ -677,37 +578,32 @@ export class Tables {
   /** Runs row changes one at a time. */
   #exclusively(change: (release: () => void) => void): void {
     const start = (): void => {
-      this.#isCommitting = true
+      this.isCommitting = true
       change(() => {
-        this.#isCommitting = false
+        this.isCommitting = false
         this.#commits.shift()?.()
       })
     }
-    if (this.#isCommitting) this.#commits.push(start)
+    if (this.isCommitting) this.#commits.push(start)
     else start()
   }
 
   /** Whether a table of this partition could not be opened, or has lasting read errors. */
   hasUnreadable(partition: number): boolean {
-    return this.#rows.rowsOf(partition).some(({ tableId }) => this.#health.isWholly(tableId))
-  }
-
-  /** Partitions with known damage in one of their tables. */
-  damagedPartitions(): number[] {
-    return this.#rewrites.damagedPartitions()
+    return this.#rows.rowsOf(partition).some(({ tableId }) => this.health.isWholly(tableId))
   }
 
   /**
    * Records the damage of a table in the catalog and reports it. Empty `damage` clears the record.
    */
   #quarantine(text: string, damage: readonly Damage[]): void {
-    this.#schedule.changed()
+    this.schedule.changed()
     this.damageVersion++
     if (damage.length > 0) this.#reportDamage(text, damage)
-    if (this.#health.isWholly(text)) this.#store.partitions.recordUnreadable()
+    if (this.health.isWholly(text)) this.#store.partitions.recordUnreadable()
     this.#exclusively((release) => {
       // The table may have been removed or salvaged while another row change was in progress.
-      const edits = this.#open.has(text) ? [damageEdit(this.#shard, text, this.#health.damageOf(text))] : []
+      const edits = this.#open.has(text) ? [damageEdit(this.#shard, text, this.health.damageOf(text))] : []
       this.#options.commit(edits, [], (error) => {
         release()
         if (error !== undefined) this.#options.report(error)
@@ -733,8 +629,8 @@ export class Tables {
         throw error
       if (error.code === 'DISK_FAILED' && mayTryAgain) return this.#openOrMark(text, false)
       const tableId = tableIdOf(text)!
-      this.#open.set(text, this.#view.openUnreadable(tableId, this.#pathOf(text)))
-      this.#health.unreadable(text, error.message)
+      this.#open.set(text, this.view.openUnreadable(tableId, this.#pathOf(text)))
+      this.health.unreadable(text, error.message)
       this.#options.report(error)
     }
   }
@@ -742,18 +638,18 @@ export class Tables {
   #openTable(text: string): void {
     const tableId = tableIdOf(text)
     assert(tableId !== undefined, 'A row must have a valid table id')
-    this.#open.set(text, this.#view.open(tableId, this.#pathOf(text)))
+    this.#open.set(text, this.view.open(tableId, this.#pathOf(text)))
   }
 
   #publish(): void {
     this.version++
     this.#debt = debt(this.#rows, this.#stats)
-    const { bytes, bytesOfRecord } = liveIndex([...this.#rows.tableIds()].map((tableId) => this.#stats.get(tableId)!))
+    const { bytes, bytesOfRecord } = liveIndex(this.snapshot.stats)
     this.indexBytes = bytes
     this.indexBytesOfRecord = bytesOfRecord
     const open = (row: TableRow): OpenTable => this.#open.get(row.tableId)!
     const { firstPartition, endPartition } = this.#rows
-    this.#view.publish(
+    this.view.publish(
       (partition) =>
         partition < firstPartition || partition >= endPartition ? [] : this.#rows.rowsOf(partition).map(open),
       this.#open.size,
@@ -772,9 +668,7 @@ export class Tables {
 
   release(): void {
     this.#isPinned = false
-    const paths = this.#deferredRemovals
-    this.#deferredRemovals = []
-    for (const path of paths) this.#remove(path)
+    for (const path of this.#deferredRemovals.splice(0)) this.#remove(path)
   }
 
   /** Number of files whose removal waits for the end of a pin. */
@@ -785,7 +679,7 @@ export class Tables {
   /** This shard's rows and stats in the catalog, as of the last finished commit. */
   get snapshot(): { rows: readonly TableRow[]; stats: readonly TableStats[]; flushedThrough: number } {
     const stats = [...this.#rows.tableIds()].map((tableId) => this.#stats.get(tableId)!)
-    return { rows: this.#rows.rows, stats, flushedThrough: this.#flushedThrough }
+    return { rows: this.#rows.rows, stats, flushedThrough: this.flushedThrough }
   }
 
   /** Removes a file that nothing names. If that fails, the next start removes it. */

@@ -21,7 +21,7 @@ import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, noBytes, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
+import { type Ballot, ballotBytes, readBallot, writeBallot } from '../ballot.ts'
 import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
 import { decodeMutation, encodeMutation, mutationBytes, writeMutation } from '../mutation-codec.ts'
 import { metadataHeadBytes } from '../version-set.ts'
@@ -227,25 +227,62 @@ export function encodeResponse(response: StepResponse): Uint8Array {
   return finish()
 }
 
-export function decodeResponse(bytes: Uint8Array, start = 0, end: number = bytes.length): StepResponse | undefined {
-  const reader = new ByteReader(bytes, start, end)
-  const codeBytes = reader.u8()
-  const response = codeBytes === 0 ? readResults(reader) : readFailure(reader, codeBytes)
-  return reader.failed || reader.remaining !== 0 ? undefined : response
+/** Reads one result of a response in place. */
+export class ResultCursor implements StrongOperationResult {
+  expiresAtMs = 0
+  returned: StrongOperationResult['returned'] = undefined
+  #flags = 0
+  #modifiedAtMs = 0
+  readonly #etag = { term: 0, sequence: 0 }
+
+  /** Loads the result at `start`. Returns its end, or -1 if it is malformed or goes beyond `end`. */
+  load(u8: Uint8Array, start: number, end: number): number {
+    const flags = u8[start]!
+    const modifiedAt = start + (flags & ResultBit.etag ? 1 + ballotBytes : 1)
+    const expiryAt = flags & ResultBit.live ? modifiedAt + 8 : modifiedAt
+    const valueAt = flags & ResultBit.expiry ? expiryAt + 8 : expiryAt
+    if (valueAt > end) return -1
+    for (let at = start + 1; at < valueAt; at += 8) if (u32At(u8, at + 4) > 0x1f_ffff) return -1
+    this.#flags = flags
+    if (flags & ResultBit.etag) {
+      this.#etag.term = u64At(u8, start + 1)
+      this.#etag.sequence = u64At(u8, start + 9)
+    }
+    if (flags & ResultBit.live) this.#modifiedAtMs = u64At(u8, modifiedAt)
+    this.expiresAtMs = flags & ResultBit.expiry ? u64At(u8, expiryAt) : 0
+    this.returned = undefined
+    if ((flags & ResultBit.value) === 0) return valueAt
+    const reader = new ByteReader(u8, valueAt, end)
+    this.returned = { contentType: readType(reader), value: reader.view() }
+    return reader.failed ? -1 : end - reader.remaining
+  }
+
+  get existed(): boolean {
+    return (this.#flags & ResultBit.existed) !== 0
+  }
+
+  get etag(): Ballot | undefined {
+    return this.#flags & ResultBit.etag ? this.#etag : undefined
+  }
+
+  get modifiedAtMs(): number | undefined {
+    return this.#flags & ResultBit.live ? this.#modifiedAtMs : undefined
+  }
 }
 
-function readResults(reader: ByteReader): readonly StrongOperationResult[] {
-  // Most responses have one result, and `push` would allocate space for 17.
-  const results = new Array<StrongOperationResult>(Math.min(1, reader.remaining))
-  for (let count = 0; reader.remaining > 0 && !reader.failed && count < Limits.transactionOperationsMax; count++) {
-    const flags = reader.u8()
-    results[count] = {
-      existed: (flags & ResultBit.existed) !== 0,
-      etag: flags & ResultBit.etag ? readBallot(reader) : undefined,
-      modifiedAtMs: flags & ResultBit.live ? reader.u64() : undefined,
-      expiresAtMs: flags & ResultBit.expiry ? reader.u64() : 0,
-      returned: flags & ResultBit.value ? { contentType: readType(reader), value: reader.view() } : undefined,
-    }
+export function decodeResponse(bytes: Uint8Array, start = 0, end: number = bytes.length): StepResponse | undefined {
+  if (start === end || bytes[start] !== 0) {
+    const reader = new ByteReader(bytes, start, end)
+    const failure = readFailure(reader, reader.u8())
+    return reader.failed || reader.remaining !== 0 ? undefined : failure
+  }
+  const results: StrongOperationResult[] = []
+  const cursor = new ResultCursor()
+  for (let at = start + 1; at !== end; ) {
+    at = cursor.load(bytes, at, end)
+    if (at < 0 || results.length === Limits.transactionOperationsMax) return undefined
+    const { existed, etag, modifiedAtMs, expiresAtMs, returned } = cursor
+    results.push({ existed, etag: etag && { ...etag }, modifiedAtMs, expiresAtMs, returned })
   }
   return results
 }

@@ -25,7 +25,6 @@ const settings = {
   name: 'default',
   r: 'quorum',
   w: 'one',
-  sloppy: false,
   consistency: 'available',
   conflict: 'siblings',
   durability: null,
@@ -42,13 +41,18 @@ async function startMember(keys: number, clusterId = 'c1') {
   const member = Object.assign(server, {
     env: { SUNWISE_ENDPOINT: server.origin },
     urls: [] as string[],
+    /** The site of each of `urls`. The first is this server. */
+    sites: [] as string[],
     onData: undefined as FakeServer['intercept'],
     lists: () => server.requests.filter(({ path }) => path === '/v1/kv/default').map(({ query }) => query),
   })
   server.clusterDocument = { clusterId, replicationFactor: 3, members: Array(3).fill({ isAlive: true }) }
   server.intercept = (request, response) => {
     const documents: Record<string, object> = {
-      '/v1/status': { nodes: member.urls.map((url) => ({ url })) },
+      '/v1/status': {
+        node: 'n0',
+        nodes: member.urls.map((url, at) => ({ name: `n${at}`, url, site: member.sites[at] })),
+      },
       '/v1/buckets': { buckets: [settings] },
       '/v1/buckets/default': settings,
       '/v1/limits': { valueBytesMax: 1024 },
@@ -79,7 +83,7 @@ test('A backup has a fixed format, and only its owner can read it', async (t) =>
         `"buckets":[{"settings":${JSON.stringify(settings)},` +
         '"read":"all","records":1,"largestValueBytes":1,"bytes":45,' +
         '"sha256":"35ed4bcaac608a421d212dbbb245b5d6d34a484083a2e70e85962693967c01b8"}],"users":[],"tokens":[]}\n' +
-        'dccc3fc04b11a2df3f0cf78042a1a6246cb0fecf61a34cc7c693b8971c782f6c\n',
+        'df4cf9b794430a17a45664b71863aafa866d6cd681a0401f5d41ec730a7018a7\n',
     ],
   )
   const paths = [directory, backup, ...files.map((name) => join(backup, name))]
@@ -152,14 +156,48 @@ test('A backup continues its list at another node of the same cluster, and says 
   first.onData = failIf((query) => query.has('cursor'))
   second.onData = failIf((query) => query.get('r') === 'all')
   const { output, errors } = await succeed(`backup create ${temporaryDirectory(t)} -o json`, '', first.env)
-  assert.deepEqual([JSON.parse(output).keys, JSON.parse(output).read], [1001, 'quorum'])
+  assert.deepEqual([JSON.parse(output).keys, JSON.parse(output).read], [1001, 'each'])
   assert.match(errors, /a majority was read.*These buckets write that way: default/)
   assert.equal(first.lists()[0]!.get('r'), 'all')
   assert.deepEqual(
     second.lists().map((query) => `${query.get('r')} ${query.has('cursor')}`),
-    ['all true', 'quorum true'],
+    ['all true', 'each true'],
   )
   assert.deepEqual(stranger.lists(), [])
+})
+
+test('A backup or an export names a missing site and fails, unless --one-site accepts that', async (t) => {
+  await using member = await startMember(1)
+  const directory = temporaryDirectory(t)
+  member.onData = ({ query }, response) => {
+    if (query.get('r') === 'quorum') return false
+    FakeServer.problem(response, 'QUORUM_NOT_MET', { detail: 'The site "west" does not respond', site: 'west' })
+    return true
+  }
+  for (const command of [`backup create ${directory}`, 'export -']) {
+    const { code, errors } = await sunwise(`${command} --timeout 100ms`, '', member.env)
+    assert.notEqual(code, 0)
+    assert.match(errors, /"west".*--one-site/)
+    assert.equal(member.lists().at(-1)!.get('r'), 'each')
+  }
+  assert.deepEqual(readdirSync(directory), [])
+  assert.match((await succeed('export - --one-site', '', member.env)).output, /"k0"/)
+  const { errors } = await succeed(`backup create ${directory} --one-site`, '', member.env)
+  assert.match(errors, /may lack recent writes of other sites/)
+  assert.match((await succeed(`backup list ${directory}`)).output, /read from a majority of one site/)
+})
+
+test('A backup of one site continues only at nodes of that site', async (t) => {
+  await using first = await startMember(1)
+  await using remote = await startMember(1)
+  await using near = await startMember(1)
+  Object.assign(first, { urls: [first.origin, remote.origin, near.origin], sites: ['east', 'west', 'east'] })
+  first.onData = (_, response) => {
+    FakeServer.problem(response, 'RESPONSE_LIMIT')
+    return true
+  }
+  await succeed(`backup create ${temporaryDirectory(t)} --one-site`, '', first.env)
+  assert.deepEqual([remote.lists().length, near.lists().length], [0, 1])
 })
 
 test('spareEndpoints() sends credentials neither without TLS nor to this machine instead of the cluster', () => {

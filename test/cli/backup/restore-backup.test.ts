@@ -55,7 +55,7 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   await store.put('large', randomBytes(3_000_000), { ttlMs: 3_600_000 })
   await store.put('deleted', 'x')
   await store.delete('deleted')
-  await store.putBucket('carts', { w: 'all', sloppy: true, durability: 'os', ttlMs: 7_200_000 })
+  await store.putBucket('carts', { r: 'each', w: 'all', durability: 'os', ttlMs: 7_200_000 })
   const carts = store.bucket('carts')
   await carts.put('forever', 'x'.repeat(500), { ttlMs: Number.POSITIVE_INFINITY })
   await carts.put('expiring', { a: 1 })
@@ -64,9 +64,9 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
     await carts.put('cart', value, { context, ttlMs: index === 0 ? Number.POSITIVE_INFINITY : index * 3_600_000 })
   await store.putBucket('carts', { valueBytesMax: 100 })
   await store.putBucket('Carts', { conflict: 'lww', nonAtomicMulti: true })
-  await old.http.users('PUT', 'users/shop', { role: 'write', buckets: ['carts'], password: 'the shop password' })
-  await old.http.users('PUT', 'users/guest', { role: 'read', password: 'the guest password' })
-  const tokenOf = async (user: string) => String((await old.http.users('POST', 'tokens', { user })).document['token'])
+  await old.http.admin('PUT', 'users/shop', { role: 'write', buckets: ['carts'], password: 'the shop password' })
+  await old.http.admin('PUT', 'users/guest', { role: 'read', password: 'the guest password' })
+  const tokenOf = async (user: string) => String((await old.http.admin('POST', 'tokens', { user })).document['token'])
   const tokens = { shop: await tokenOf('shop'), guest: await tokenOf('guest'), admin: await tokenOf('admin') }
   const expected = await contentOf(store)
   assert.equal((await carts.get('cart'))?.values.length, 3)
@@ -90,7 +90,7 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   assert.match((await sunwise(restore, '', fresh.env)).errors, /not with --conflict lww/)
   await fresh.store.deleteBucket('Carts')
 
-  await fresh.http.users('PUT', 'users/guest', { role: 'admin', password: 'another password' })
+  await fresh.http.admin('PUT', 'users/guest', { role: 'admin', password: 'another password' })
   const { errors } = await succeed(restore, '', fresh.env)
   assert.match(errors, /user admin exists, and keeps.*guest exists with other.*even those that were removed/s)
   const idOf = (token: string): string => token.slice('sunwise_'.length).slice(0, 16)
@@ -119,5 +119,5 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   assert.deepEqual(await contentOf(fresh.store), expected)
 
   const costly = { role: 'read', passwordHash: `$scrypt$ln=30,r=8,p=1$${'A'.repeat(22)}$${'A'.repeat(43)}` }
-  await assert.rejects(fresh.http.users('PUT', 'backup/users/slow', costly), { code: 'BAD_USER' })
+  await assert.rejects(fresh.http.admin('PUT', 'backup/users/slow', costly), { code: 'BAD_USER' })
 })

@@ -42,7 +42,7 @@ const plan = {
 const replicas = [member, other].map(({ nodeId, isAlive }) => ({ nodeId, isAlive }))
 const explained = {
   partition: 9,
-  read: { level: 'quorum', needed: 2, replicas },
+  read: [{ level: 'quorum', needed: 2, replicas }],
   write: [{ level: 'quorum', needed: 2, replicas }],
   versions: [
     { nodeId: member.nodeId, etag: 'ca361c2e897b4bb4', values: 1, isDurable: true },
@@ -188,4 +188,45 @@ test('cluster requires --yes or a typed yes before it makes a risky change', asy
   assert.equal((await stand.run(leave, typing('yes\n'))).code, 0)
   assert.equal((await stand.run([...leave, '--yes'])).code, 0)
   assert.equal(stand.bodies.length, 2)
+})
+
+test('cluster adds and removes a site, and shows and moves the home', async () => {
+  const members = [
+    { ...member, site: 'east' },
+    { ...other, site: 'west' },
+  ]
+  await using stand = serving({ 'GET /v1/cluster': { members, waiting: [], home: 'east', spans: true } })
+  assert.match(await stand.print('cluster', 'members'), /address +site +zone.*\n.* east .*\ndb2 .* west /)
+  assert.equal(await stand.print('cluster', 'home'), 'east (spanning all sites)\n')
+  await stand.print('cluster', 'add', '--site', 'north')
+  await stand.print('cluster', 'home', 'west', '--span')
+  await stand.print('cluster', 'remove', '--site', 'west')
+  for (const words of [['remove'], ['remove', 'db2', '--site', 'west'], ['home', '--span']])
+    assert.equal((await stand.run(['cluster', ...words])).code, 2, words.join(' '))
+  const inSite = new FakeTerminal()
+  inSite.environment['SUNWISE_SITE'] = 'east'
+  assert.equal((await stand.run(['cluster', 'remove', '--force'], inSite)).code, 2, 'Only the flag names a site')
+  assert.deepEqual(stand.bodies, [
+    '/v1/cluster/add-site {"site":"north","mode":"now"}',
+    '/v1/cluster/home {"site":"west","spans":true,"mode":"now"}',
+    '/v1/cluster/remove-site {"site":"west","force":false,"mode":"now"}',
+  ])
+})
+
+test('cluster removes a lost site only after the move of the home that saves strong buckets', async () => {
+  const preview = { isPossible: true, risks, afterHomeMove: { home: 'east', risks: [{ why: 'Unsent writes' }] } }
+  const spanning = { epoch: 7, home: 'west', spans: true, isHomeMoving: false }
+  const moving = { epoch: 8, home: 'east', spans: false, isHomeMoving: true }
+  const blocked = { ...moving, blocked: { why: 'db3 is down' } }
+  const [home, removal] = ['/v1/cluster/home', '/v1/cluster/remove-site']
+  for (const [states, code, paths] of [
+    [[spanning, moving, { ...moving, isHomeMoving: false }], 0, [home, removal]],
+    [[moving, { ...moving, isHomeMoving: false }], 0, [removal]],
+    [[spanning, spanning, moving, blocked], 4, [home]],
+  ] as const) {
+    await using stand = serving({ preview, 'GET /v1/cluster': [...states] })
+    const ran = await stand.run(['cluster', 'remove', '--site', 'west', '--force', '--yes'])
+    assert.deepEqual([ran.code, stand.bodies.map((body) => body.split(' ')[0])], [code, paths])
+    assert.match(ran.terminal.errorText, /^risk: Unsent writes\nmoving the home of strong buckets to east first\n/)
+  }
 })

@@ -14,6 +14,7 @@ const bare = {
   state: 'normal',
   liveness: 'up',
   sinceMs: atMs - 65_000,
+  site: 'east',
   partitions: 9,
   problems: [],
 } as const
@@ -38,6 +39,7 @@ const well: ClusterStatus = {
   buckets: [],
   problems: [],
   tasks: [],
+  sites: [{ name: 'east', isHome: true, nodes: 1, nodesUp: 1 }],
   nodes: [db1],
 }
 const join: Task = {
@@ -93,6 +95,12 @@ test('status begins with one sentence, then lists nodes, problems and why work i
     '  no progress: db2 is down',
     '',
   ])
+})
+
+test('status counts the degraded operations of each node that has any', async () => {
+  await using server = serving({ ...well, nodes: [{ ...db1, degradedReads: 1200, degradedWrites: 0 }, db2] })
+  const { terminal } = await server.run(['status'])
+  assert.deepEqual(terminal.output.match(/^degraded.*/gm), ['degraded on db1 since its start: 1,200 reads, 0 writes'])
 })
 
 test('status succeeds while work makes progress, and prints the document with -o json', async () => {
@@ -166,4 +174,14 @@ test('repair fails if a node stays down, whose part nobody reports (slow)', asyn
   await using server = serving({ ...unwell, tasks: [] })
   const { code, terminal } = await server.run(['repair'])
   assert.deepEqual([code, terminal.errorText.includes('db2 is down')], [5, true])
+})
+
+test('status has a line for each site, and the site of each node, if there are several', async () => {
+  const sites = [...well.sites, { name: 'north', isHome: false, nodes: 3, nodesUp: 0, lagMs: 12_000 }]
+  await using server = serving({ ...well, sites })
+  const output = await server.print('status')
+  assert.match(
+    output,
+    /^site +nodes up +lag\neast \(home\) +1 of 1 +unknown\nnorth +0 of 3 +12s\n\nname +site .*\ndb1 +east /m,
+  )
 })

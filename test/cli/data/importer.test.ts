@@ -167,7 +167,7 @@ test('Importer repeats a batch without a response in a restore, and asks for a s
   const importer = new Importer(client, { ...options, isRestore: true })
   await addAll(importer, numbered(3))
   assert.deepEqual([importer.counts.stored, importer.counts.unknown, server.values.size], [3, 0, 3])
-  assert.match(String(server.requests[1]!.query), /w=quorum&sloppy=0&durability=sync/)
+  assert.match(String(server.requests[1]!.query), /w=quorum&durability=sync/)
 })
 
 test('Importer does not retry a record after a later one of the same key was stored', async () => {

@@ -18,7 +18,7 @@ const random = { fill: (into: Uint8Array): void => into.set(nonce), u32: () => 0
 const clusterOf = (founder: string): string => Buffer.from(founder).toString('hex').padStart(16, 'c')
 /** The node named "manual" waits to be admitted, so it has no placement. */
 const placementOf = (name: string): FounderPlacement | undefined =>
-  name === 'manual' ? undefined : { name, weight: 2, zone: `zone ${name}` }
+  name === 'manual' ? undefined : { name, weight: 2, site: 'east', zone: `zone ${name}` }
 
 /** Nodes that list each other as seeds. Messages arrive at once, unless the receiver is down. */
 class Waiting {
@@ -105,7 +105,10 @@ test('MemberAdmission gives the founder the other initial members with their nam
   const waiting = new Waiting('a', 'b', 'manual')
   const found: unknown[] = []
   waiting.nodes.get('a:1')!.claim(0, (error, others) => found.push(error, others))
-  assert.deepEqual(found, [undefined, [{ nodeId: 'b', address: 'b:1', name: 'b', weight: 2, zone: 'zone b' }]])
+  assert.deepEqual(found, [
+    undefined,
+    [{ nodeId: 'b', address: 'b:1', name: 'b', weight: 2, site: 'east', zone: 'zone b' }],
+  ])
 })
 
 test('Admission: a node knows whether it has voted for the cluster that welcomes it', () => {

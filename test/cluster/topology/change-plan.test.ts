@@ -107,7 +107,7 @@ test('planOfReplicationFactor() counts the new replicas, and reports the risks',
 
 test('forceRisks() reports which data may be lost with a node', () => {
   assert.match(forceRisks(created(), idOf(0))[0]!.why, /16 of 16 partitions have their only replica on/)
-  assert.match(forceRisks(clusterOf(2), idOf(1))[0]!.why, /16 of 16 partitions have one other replica/)
+  assert.match(forceRisks(clusterOf(2), idOf(1))[0]!.why, /16 of 16 partitions have too few other replicas/)
   assert.match(forceRisks(clusterOf(3), idOf(1))[0]!.why, /Writes that only .* has are lost/)
   const few = withFactor(clusterOf(3), 1)
   const first = few.partitions.filter(({ old }) => old[0] === idOf(1)).length

@@ -121,3 +121,27 @@ test('EpochSync: a member that gets no response stops catching up, and ignores m
   pass(tickMs)
   assert.ok(!c.sync.isCatchingUp(state.nowMs))
 })
+
+test('Requests wait for a member that returns alone, but not for one whose whole site was cut off', () => {
+  const nodes = ['east1', 'east2', 'east3', 'west1', 'west2', 'west3']
+  const inSites = nodes.map((nodeId) => ({ nodeId, site: nodeId.slice(0, 4) }) as TopologyMember)
+  const waitsAfter = (lost: RegExp): boolean => {
+    let isCut = false
+    const sync = new EpochSync({
+      nodeId: 'west1',
+      topology: () => ({ epoch: 1, members: inSites, voters: nodes.slice(0, 5) }),
+      appliedEpoch: () => 1,
+      isAlive: (nodeId) => !(isCut && lost.test(nodeId)),
+      isSuspect: () => false,
+      send: () => {},
+      recordEpoch: () => {},
+    })
+    for (let nowMs = 0; nowMs <= 4000; nowMs += 100) {
+      isCut = nowMs >= 2000 && nowMs < 4000
+      sync.tick(nowMs)
+    }
+    assert.equal(sync.currentUntilMs, 0, 'It catches up in both cases')
+    return sync.isCatchingUp(4000)
+  }
+  assert.deepEqual([/east|west/, /east/].map(waitsAfter), [true, false])
+})

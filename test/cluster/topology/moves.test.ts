@@ -77,18 +77,20 @@ const moving = (stage: PartitionState['stage']): PartitionState => ({
   minEpoch: 2,
 })
 
+const oneSite = (): string => 'default'
+
 test('workOf(): a new replica compares its data with a majority of the old replicas', () => {
-  assert.deepEqual(workOf(moving('streaming'), 'd'), { others: ['a', 'b', 'c'], needed: 2 })
-  for (const nodeId of ['a', 'b', 'c']) assert.equal(workOf(moving('streaming'), nodeId), undefined)
+  assert.deepEqual(workOf(moving('streaming'), 'd', oneSite), [{ others: ['a', 'b', 'c'], needed: 2 }])
+  for (const nodeId of ['a', 'b', 'c']) assert.deepEqual(workOf(moving('streaming'), nodeId, oneSite), [])
 })
 
 test('workOf(): if a list gets shorter, the remaining replicas catch up with a majority', () => {
-  assert.deepEqual(workOf({ ...moving('streaming'), new: ['a'] }, 'a'), { others: ['b', 'c'], needed: 1 })
+  assert.deepEqual(workOf({ ...moving('streaming'), new: ['a'] }, 'a', oneSite), [{ others: ['b', 'c'], needed: 1 }])
 })
 
 test('workOf(): a removed replica hands its data to a majority of the new replicas', () => {
-  assert.deepEqual(workOf(moving('cleanUp'), 'c'), { others: ['a', 'b', 'd'], needed: 2 })
-  for (const nodeId of ['a', 'b', 'd']) assert.equal(workOf(moving('cleanUp'), nodeId), undefined)
+  assert.deepEqual(workOf(moving('cleanUp'), 'c', oneSite), [{ others: ['a', 'b', 'd'], needed: 2 }])
+  for (const nodeId of ['a', 'b', 'd']) assert.deepEqual(workOf(moving('cleanUp'), nodeId, oneSite), [])
 })
 
 test('missingOf() lists an unreachable node only if a moving partition has no majority without it', () => {
@@ -97,13 +99,17 @@ test('missingOf() lists an unreachable node only if a moving partition has no ma
     (nodeId: string): boolean =>
       !silent.includes(nodeId)
   const planned = moving('stable')
-  assert.deepEqual(missingOf(planned, without('c')), [])
-  assert.deepEqual(missingOf(planned, without('b', 'c')), ['b', 'c'])
-  assert.deepEqual(missingOf(planned, without('d')), ['d'], 'The move needs the new replica')
+  assert.deepEqual(missingOf(planned, without('c'), oneSite), [])
+  assert.deepEqual(missingOf(planned, without('b', 'c'), oneSite), ['b', 'c'])
+  assert.deepEqual(missingOf(planned, without('d'), oneSite), ['d'], 'The move needs the new replica')
   const swapped: PartitionState = { ...planned, new: ['b', 'a', 'c'] }
-  assert.deepEqual(missingOf(swapped, without('a', 'b')), [], 'Reordering replicas moves no data')
+  assert.deepEqual(missingOf(swapped, without('a', 'b'), oneSite), [], 'Reordering replicas moves no data')
   const single: PartitionState = { ...planned, old: ['a'], new: ['b'] }
-  assert.deepEqual(missingOf(single, without('a')), ['a'])
-  assert.deepEqual(missingOf({ ...single, stage: 'writeBothReadNew' }, without('a')), ['a'])
-  assert.deepEqual(missingOf({ ...single, stage: 'cleanUp' }, without('a')), [], 'The old replica is no longer read')
+  assert.deepEqual(missingOf(single, without('a'), oneSite), ['a'])
+  assert.deepEqual(missingOf({ ...single, stage: 'writeBothReadNew' }, without('a'), oneSite), ['a'])
+  assert.deepEqual(
+    missingOf({ ...single, stage: 'cleanUp' }, without('a'), oneSite),
+    [],
+    'The old replica is no longer read',
+  )
 })

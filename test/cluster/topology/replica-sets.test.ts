@@ -7,6 +7,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { beginMoves } from '../../../src/cluster/topology/moves.ts'
 import { ackGroups, checkEpochs, epochsAt, readSet, replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
+import { everySite } from '../../../src/cluster/topology/sites.ts'
 import { type PartitionState, type Stage, stages, type Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { afterTransition, clusterOf, joinOf, nextMove, walk } from './topology-fixture.ts'
@@ -19,10 +20,12 @@ const at = (stage: Stage, old: string, added: string): PartitionState => ({
   minEpoch: 4,
 })
 
+const groupsOf = (partition: PartitionState) => ackGroups(partition, everySite, () => 'default')
+
 test('Replica sets: each stage of a move has its own read, write and ack sets', () => {
   const rows = stages.map((stage) => {
     const partition = at(stage, 'abc', 'bcd')
-    const groups = ackGroups(partition).map((group) => group.join(''))
+    const groups = groupsOf(partition).map((group) => group.join(''))
     const [read, write, stability] = (['read', 'write', 'stability'] as const).map((purpose) =>
       replicasOf(partition, purpose).join(''),
     )
@@ -38,9 +41,9 @@ test('Replica sets: each stage of a move has its own read, write and ack sets', 
 })
 
 test('Replica sets: a move has one ack group only if both lists have the same nodes', () => {
-  assert.deepEqual(ackGroups(at('streaming', 'ab', 'ba')), [['a', 'b']])
-  assert.deepEqual(ackGroups(at('streaming', 'a', 'abc')), [['a'], ['a', 'b', 'c']])
-  assert.deepEqual(ackGroups(at('streaming', 'abc', 'a')), [['a', 'b', 'c'], ['a']])
+  assert.deepEqual(groupsOf(at('streaming', 'ab', 'ba')), [['a', 'b']])
+  assert.deepEqual(groupsOf(at('streaming', 'a', 'abc')), [['a'], ['a', 'b', 'c']])
+  assert.deepEqual(groupsOf(at('streaming', 'abc', 'a')), [['a', 'b', 'c'], ['a']])
 })
 
 test('checkEpochs(): a replica accepts requests only from its own and adjacent stages', () => {
@@ -81,8 +84,8 @@ test('checkEpochs(): if a request is accepted, read and write majorities overlap
           for (const [reader, writer] of [sides, sides.toReversed() as [PartitionState, PartitionState]]) {
             const read = readSet(reader)
             // Data written only to the old replicas is copied before the new replicas are read.
-            const isCovered = ackGroups(writer).some((group) => doMeet(read, group))
-            assert.ok(isCovered, `${reader.stage} reads ${read}, ${writer.stage} writes ${ackGroups(writer)}`)
+            const isCovered = groupsOf(writer).some((group) => doMeet(read, group))
+            assert.ok(isCovered, `${reader.stage} reads ${read}, ${writer.stage} writes ${groupsOf(writer)}`)
           }
         }
       }

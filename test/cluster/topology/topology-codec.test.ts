@@ -95,6 +95,7 @@ test('Topology codec: the longest lists and texts fit the limits of the codec', 
   const longest = {
     name: 'n'.repeat(Limits.memberNameBytesMax),
     address: 'a'.repeat(Limits.memberAddressBytesMax),
+    site: 's'.repeat(Limits.siteNameBytesMax),
     zone: 'z'.repeat(Limits.zoneBytesMax),
   }
   const nodeOf = (node: number) => ({ ...longest, nodeId: idOf(node), weight: 0.01, acceptor: idOf(node) })
@@ -126,10 +127,20 @@ test('Topology codec: the longest lists and texts fit the limits of the codec', 
     createdAtMs: Number.MAX_SAFE_INTEGER,
     hash: 'h'.repeat(64),
   }))
-  const topology = { ...base, members, buckets, users, tokens, waiting, changes, nextBucketId: buckets.length + 1 }
+  const topology = {
+    ...base,
+    home: members[0]!.site,
+    members,
+    buckets,
+    users,
+    tokens,
+    waiting,
+    changes,
+    nextBucketId: buckets.length + 1,
+  }
   const bytes = encodeTopology(topology)
   assert.deepEqual(decodeTopology(bytes), topology)
-  const largest = bytes.length + Limits.partitionsMax * 32
+  const largest = bytes.length + Limits.partitionsMax * (12 + 4 * Limits.replicasInAllSitesMax)
   assert.ok(largest < Limits.topologyBytesMax, `The largest topology takes ${largest} bytes`)
 })
 

@@ -91,7 +91,7 @@ export function goldenTopology(): Topology {
     changeMembers(before, [{ type: 'join', ...memberOf(1, 'b'), acceptor: '000000eff0f1f2f3' }]),
   )
   const moving = afterTransition(signed(joined, '1122334455667788'), (before) => beginMoves(before, 1))
-  const waiting = [{ ...memberOf(2), weight: 1, zone: '', acceptor: undefined, replaces: idOf(0) }]
+  const waiting = [{ ...memberOf(2), weight: 1, site: 'default', zone: '', acceptor: undefined, replaces: idOf(0) }]
   const members = moving.members.with(0, { ...moving.members[0]!, name: 'db1' })
   const users = [
     { name: 'app', role: 'read', buckets: ['x'], passwordHash: 'p' },
@@ -143,9 +143,8 @@ export function drawnChange(topology: Topology, random: SeededRandom, nodes = 7)
     }
     case 6: {
       const factor = random.between(1, 5)
-      const sloppy = random.chance(1, 2)
-      return (before) =>
-        sloppy ? putBucket(before, bucket, { w: factor, sloppy }) : changeReplicationFactor(before, factor)
+      const isBucket = random.chance(1, 2)
+      return (before) => (isBucket ? putBucket(before, bucket, { w: factor }) : changeReplicationFactor(before, factor))
     }
     case 7:
       return (before) => deleteBucket(before, bucket)

@@ -99,7 +99,7 @@ test('Topology: a cluster stays fully replicated while it grows to three nodes a
     assert.ok(isAtRest(topology))
     assert.equal(topology.members.length, members)
     assert.ok(topology.partitions.every(({ old }) => old.length === members))
-    assert.deepEqual(topology.voters, votersOf(topology.members))
+    assert.deepEqual(topology.voters, votersOf(topology.members, topology.home))
   }
   assert.deepEqual(idsOf(topology), [idOf(2)])
   assert.deepEqual([...stagesSeen].sort(), [...stages].sort())
@@ -280,7 +280,7 @@ test('Topology: invalid changes are refused and change nothing', () => {
     ['BAD_BUCKET', (before) => putBucket(before, 'x', { w: 6 })],
     ['BAD_BUCKET', (before) => putBucket(before, 'x', { r: 4 })],
     ['BAD_BUCKET', (before) => putBucket(before, 'x', { ttlMs: 0 })],
-    ['NO_CHANGE', (before) => putBucket(before, 'default', { r: 'quorum' })],
+    ['NO_CHANGE', (before) => putBucket(before, 'default', { r: 'prefer-quorum' })],
   ]
   const before = JSON.stringify(three)
   for (const [code, change] of refusals) assert.equal(codeOf(change(three)), code)
@@ -292,7 +292,7 @@ test('Topology: a strong bucket refuses properties that contradict it, and alway
     { r: 'all' },
     { w: 'one' },
     { w: 3 },
-    { sloppy: true },
+    { w: 'prefer-quorum' },
     { conflict: 'lww' },
     { durability: 'os' },
   ] as const
@@ -363,12 +363,14 @@ test('votersOf() takes the first 1, 3 or 5 by join order, one of each zone first
         nodeId: idOf(index),
         address: 'a',
         weight: 1,
+        site: 'east',
         zone,
         joinedAt: index + 1,
         state: zone === '-' ? 'joining' : 'normal',
         replaces: undefined,
         acceptor: undefined,
       })),
+      'east',
     )
       .map((voter) => Number.parseInt(voter, 16) - 0xa0)
       .join(' ')
@@ -392,7 +394,7 @@ test('Topology: random changes keep every epoch valid, and all planned moves fin
     }
     const end = settled(last)
     assert.ok(isAtRest(end), `run ${run}`)
-    assert.deepEqual(end.voters, votersOf(end.members))
+    assert.deepEqual(end.voters, votersOf(end.members, end.home))
   }
   t.diagnostic(`${epochs} epochs`)
 })

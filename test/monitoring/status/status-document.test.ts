@@ -12,11 +12,22 @@ const sinceMs = nowMs - 90_000
 type Case = Partial<NodeReport> & Partial<Pick<NodeView, 'state'>>
 
 /** Returns the status of db1 to db3. Their ids are `id of db1` and so on. `db3` receives moves. */
-function statusOf(cases: Readonly<Record<string, Case | 'down'>> = {}, view: Partial<ClusterView> = {}): ClusterStatus {
+function statusOf(
+  cases: Readonly<Record<string, Case | 'down'>> = {},
+  view: Partial<ClusterView> = {},
+  siteOf = (_name: string) => 'east',
+): ClusterStatus {
   const names = ['db1', 'db3', 'db2']
   const nodes = names.map((name): NodeView => {
     const given = cases[name] ?? {}
-    const node = { name, nodeId: `id of ${name}`, state: 'normal', zone: '', partitions: 1024 } as const
+    const node = {
+      name,
+      nodeId: `id of ${name}`,
+      state: 'normal',
+      site: siteOf(name),
+      zone: '',
+      partitions: 1024,
+    } as const
     if (given === 'down') return { ...node, report: undefined, lastReport: reportWith({ url: `http://${name}:7070` }) }
     return { ...node, state: given.state ?? 'normal', report: reportWith(given) }
   })
@@ -26,6 +37,7 @@ function statusOf(cases: Readonly<Record<string, Case | 'down'>> = {}, view: Par
     partitions: partitionsOn(nodes.map(({ nodeId }) => nodeId)),
     buckets: builtInLevels,
     replicationFactor: 3,
+    home: 'east',
   }
   return statusDocument({ ...data, node: 'db1', epoch: 1, nodes, findings, receivers, waiting: 0, ...view }, nowMs)
 }
@@ -199,4 +211,64 @@ test('Problems of one kind are sorted by the name of their node', () => {
       .join(),
     'db2,db3',
   )
+})
+
+const twoSites = (name: string): string => (name === 'db3' ? 'west' : 'east')
+const behind = (site: string, lagMs: number): Case => ({ lags: [{ site, lagMs }] })
+
+test('The lag of a site is the highest that a node reports, and a problem after a minute', () => {
+  const lagging = (lagMs: number): ClusterStatus =>
+    statusOf({ db1: behind('west', 80), db2: behind('west', lagMs), db3: behind('east', 0) }, {}, twoSites)
+  assert.deepEqual(lagging(900).sites, [
+    { name: 'east', isHome: true, nodes: 2, nodesUp: 2, lagMs: 0 },
+    { name: 'west', isHome: false, nodes: 1, nodesUp: 1, lagMs: 900 },
+  ])
+  assert.deepEqual([lagging(900).health, lagging(61_000).health], ['ok', 'warning'])
+  assert.match(lagging(61_000).summary, /Since 11:58:59 UTC, the site west is behind/)
+})
+
+test('An unreachable site is one problem, which also explains its nodes and its hints', () => {
+  const db1 = { ...behind('west', 90_000), ...working({ kind: 'hints', target: 'site:west', blocked: 60 }) }
+  const findings = [{ kind: 'siteDown', site: 'west', sinceMs }] as const
+  const { problems, sites, nodes, tasks } = statusOf({ db1, db3: 'down' }, { findings }, twoSites)
+  assert.deepEqual(
+    problems.map(({ site, message }) => [site, message]),
+    [['west', 'the site west is unreachable']],
+  )
+  assert.match(problems[0]!.advice, /sunwise cluster remove --site west$/)
+  assert.deepEqual(
+    sites.map(({ nodesUp, lagMs }) => [nodesUp, lagMs]),
+    [
+      [2, undefined],
+      [0, 90_000],
+    ],
+  )
+  assert.deepEqual([nodes[2]!.sinceMs, nodes[2]!.problems], [sinceMs, ['siteDown']])
+  assert.deepEqual(
+    [tasks[0]!.about, tasks[0]!.waitsOn],
+    ['other nodes keep writes that the site west missed', ['the site west is unreachable']],
+  )
+  const healed = statusOf({ db1: working({ kind: 'hints', target: 'site:west' }) }, {}, twoSites)
+  assert.match(healed.summary, /the site west is catching up/)
+})
+
+test('A key counts once in its bucket, however many sites have it', () => {
+  const holding = (keys: number): Case => ({ usage: [{ bucketId: 1, keys, bytes: 0, expiring: 0, ttlSumMs: 0 }] })
+  const partitions = partitionsOn(['id of db1', 'id of db3'], ['id of db2', 'id of db3'])
+  for (const db3 of [holding(90), 'down'] as const)
+    assert.equal(statusOf({ db1: holding(45), db2: holding(45), db3 }, { partitions }, twoSites).buckets[0]!.keys, 90)
+})
+
+test('Degraded requests are a warning, and the summary does not say that they fail', () => {
+  const { health, summary } = statusOf({ db2: 'down', db3: 'down' }, { buckets: [builtInLevels[0]] })
+  assert.equal(health, 'warning')
+  assert.match(summary, /^Reads, writes and deletes are degraded for all keys in the bucket "default"\. Since /)
+  assert.doesNotMatch(summary, /fail/)
+})
+
+test('The summary says nothing about the requests in a site that cannot be reached', () => {
+  const findings = [{ kind: 'siteDown', site: 'west', sinceMs }] as const
+  const { health, impacts, summary } = statusOf({ db3: 'down' }, { findings }, twoSites)
+  assert.deepEqual([health, impacts], ['warning', []])
+  assert.match(summary, /^All keys have enough replicas for reads and writes in the site "east"\. Since /)
 })

@@ -27,7 +27,15 @@ function monitored() {
     buckets: () => builtInLevels,
     metrics: {
       recentFailure: () => undefined,
-      figures: () => ({ keys: 7, diskBytes: 1, diskFreeBytes: 2, memoryBytes: 3, memoryBytesMax: 4 }),
+      figures: () => ({
+        keys: 7,
+        diskBytes: 1,
+        diskFreeBytes: 2,
+        memoryBytes: 3,
+        degradedReads: 0,
+        degradedWrites: 0,
+        memoryBytesMax: 4,
+      }),
       samples: () => [],
       certificateExpiryMs: () => expiryMs,
     },

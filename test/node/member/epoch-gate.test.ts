@@ -5,6 +5,7 @@ import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result } from '../../../src/batch/result.ts'
 import { catchUpMs } from '../../../src/cluster/topology/epoch-sync.ts'
+import { Limits } from '../../../src/config.ts'
 import type { Clock } from '../../../src/env.ts'
 import { EpochGate } from '../../../src/node/member/epoch-gate.ts'
 import type { ClusterMember } from '../../../src/replication/member.ts'
@@ -15,9 +16,8 @@ import { entryOf } from '../../support/entries.ts'
 
 type Learned = { usersVersion: number; bucket: object | undefined }
 
-/** Holds back an entry, a list and a change at a member that has just started. Returns how they end. */
-async function outcomesOf(learned: Partial<Learned>, ttlMsOfThread = 1): Promise<readonly unknown[]> {
-  const state: Learned = { usersVersion: 1, bucket: { ttlMs: 1 } }
+/** Returns the gate of a member that has just started. */
+function gateOf(state: Learned): EpochGate {
   const member = {
     topology: created(2),
     membership: { isAlive: () => true },
@@ -31,7 +31,7 @@ async function outcomesOf(learned: Partial<Learned>, ttlMsOfThread = 1): Promise
     router: { list: (_bucket: unknown, _options: unknown, done: () => void) => done() },
     requestChange: (_apply: unknown, done: (outcome: object) => void) => done({ type: 'failed' }),
   }
-  const gate = new EpochGate({
+  return new EpochGate({
     nodeId: idOf(0),
     member: member as unknown as ClusterMember,
     clock: { monotonicMs: () => 0 } as Clock,
@@ -39,6 +39,12 @@ async function outcomesOf(learned: Partial<Learned>, ttlMsOfThread = 1): Promise
     usersVersion: () => state.usersVersion,
     send: () => {},
   })
+}
+
+/** Holds back an entry, a list and a change. Returns how they end. */
+async function outcomesOf(learned: Partial<Learned>, ttlMsOfThread = 1): Promise<readonly unknown[]> {
+  const state: Learned = { usersVersion: 1, bucket: { ttlMs: 1 } }
+  const gate = gateOf(state)
   const outcomeOf = (result: unknown): string => (result instanceof SunwiseError ? result.code : 'ran')
   const entry = entryOf(FrameKind.write, Uint8Array.of(1), new Uint8Array(0), { deadline: 5000 })
   entry.hash = settingsHashOf({ ttlMs: ttlMsOfThread } as ResolvedBucket)
@@ -62,4 +68,18 @@ test('EpochGate refuses an entry that it held back if its bucket changed meanwhi
   assert.deepEqual(await outcomesOf({ bucket: { ttlMs: 2 } }), ['NOT_READY', 'ran', 'ran'])
   assert.deepEqual(await outcomesOf({}, 0), ['NOT_READY', 'ran', 'ran'], 'Its thread was behind the member')
   assert.deepEqual(await outcomesOf({ bucket: undefined }), ['NOT_READY', 'NOT_READY', 'ran'])
+})
+
+test('EpochGate releases the bytes of a request while others still wait', (t) => {
+  const gate = gateOf({ usersVersion: 1, bucket: undefined })
+  t.mock.method(gate.sync, 'isCatchingUp', () => true)
+  const value = new Uint8Array(Limits.pendingBytesMax / 16)
+  const submit = (deadline: number): void =>
+    gate.submit(entryOf(FrameKind.write, Uint8Array.of(1), value, { deadline }), { onResult: () => {} }, 0)
+  submit(5000)
+  for (let round = 0; round < 16; round++) {
+    submit(2)
+    assert.equal(gate.deferredCount, 2)
+    gate.tick(1)
+  }
 })

@@ -8,6 +8,7 @@ import { addWaiting, dropWaiting, type JoinChange } from '../../../src/cluster/t
 import { Limits } from '../../../src/config.ts'
 import { memberChangesOf } from '../../../src/node/member/member-change.ts'
 import { clusterOf, given, idOf, memberOf, settled } from '../../cluster/topology/topology-fixture.ts'
+import { clusterIn } from './site-fixture.ts'
 
 const join = (node: number): JoinChange => ({ type: 'join', ...memberOf(node) })
 const idsOf = (nodes: readonly { readonly nodeId: string }[]) => nodes.map(({ nodeId }) => nodeId)
@@ -47,4 +48,27 @@ test('The list of waiting nodes is bounded, has no members, and can drop nodes',
   assert.equal(codeOf(addWaiting(full, join(3))), 'TOO_MANY_WAITING')
   assert.equal(codeOf(dropWaiting(full, [10, 1].map(idOf))), 'MEMBER_UNKNOWN')
   assert.deepEqual(given(dropWaiting(full, [idOf(10)])).waiting, full.waiting.slice(1))
+})
+
+test('A new site joins only by its name, with all its waiting nodes and no others', () => {
+  const before = threeWith(
+    ['west', 'wset', 'west'].map((site, index) => ({ type: 'join', ...memberOf(3 + index), site })),
+  )
+  assert.match(JSON.stringify(request(before, { type: 'join', nodeIds: [idOf(4)] })), /cluster add --site wset/)
+  assert.equal(codeOf(request(before, { type: 'addSite', site: 'north' })), 'BAD_SITE')
+  const added = given(request(before, { type: 'addSite', site: 'west' }))
+  assert.deepEqual([added.epoch, added.members.length, idsOf(added.waiting)], [before.epoch + 1, 5, [idOf(4)]])
+})
+
+test('A site leaves with all its nodes, unless it is unknown, unreachable or the only one', () => {
+  const before = clusterIn('east', 'west', 'west')
+  const removal = (site: string): MemberIntent => ({ type: 'removeSite', site, force: false })
+  const after = settled(given(request(before, removal('west'))))
+  assert.deepEqual(idsOf(after.members), [idOf(0)])
+  assert.deepEqual(
+    ['east', 'west'].map((site) => codeOf(request(after, removal(site)))),
+    ['BAD_SITE', 'BAD_SITE'],
+  )
+  const cutOff = memberChangesOf(before, removal('west'), { own: memberOf(0), isAlive: (nodeId) => nodeId === idOf(0) })
+  assert.match(JSON.stringify(cutOff), /FORCE_NEEDED.*--force/)
 })

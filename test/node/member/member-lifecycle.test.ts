@@ -2,19 +2,21 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology, TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
-import { create, type NewMember } from '../../../src/cluster/topology/transitions.ts'
+import { create } from '../../../src/cluster/topology/transitions.ts'
 import {
   MemberLifecycle,
   type MemberLifecycleOptions,
   type MemberSettings,
+  type OwnEntry,
 } from '../../../src/node/member/member-lifecycle.ts'
 import type { ClusterMember } from '../../../src/replication/member.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { plainLogger } from '../../support/event-log.ts'
 
-const memberOf = (nodeId: string, address: string): NewMember => ({
+const memberOf = (nodeId: string, address: string, site = 'default'): OwnEntry => ({
   nodeId,
   address,
+  site,
   zone: '',
   weight: 1,
   acceptor: '0000000000000007',
@@ -34,7 +36,7 @@ function epochsAt(
   const clock = new SimClock()
   return new MemberLifecycle({
     wanted: { join: ['10.0.0.1:7071'], zone: '', ...settings },
-    self: () => memberOf('000000000000000c', address),
+    self: () => memberOf('000000000000000c', address, settings.site),
     clock,
     wasMember: false,
     recordMember: () => Promise.resolve(),
@@ -161,4 +163,30 @@ test('A replacement node that loses its disk can itself be replaced', () => {
   }
   assert.match(joining('10.0.0.2:7071', {}, again).said.join('\n'), /--replaces 000000000000000d/)
   assert.equal(joining('10.0.0.2:7071', { replaces: '000000000000000d' }, again).changes, 1)
+})
+
+test('A node of a new site waits and says what to run, and joins once its --site is corrected', () => {
+  const said: string[] = []
+  const member = {
+    topology: founded,
+    topologyLog: { acceptor: '0000000000000007' },
+    isAlive: () => true,
+    reports: { gather: () => {} },
+    change: (apply: TopologyChange, done: (outcome: object) => void) => {
+      member.topology = apply(member.topology) as Topology
+      done({ type: 'decided' })
+    },
+  }
+  const startIn = (site: string | undefined): string[][] => {
+    const lifecycle = epochsAt('10.0.0.3:7071', { site }, said)
+    for (let nowMs = 0; nowMs <= 20_000; nowMs += 1000) lifecycle.tick(member as unknown as ClusterMember, nowMs)
+    return [member.topology.members, member.topology.waiting].map((nodes) => nodes.map((node) => node.site))
+  }
+  assert.deepEqual(startIn('wset'), [['default'], ['wset']])
+  assert.match(said.join('\n'), /"sunwise cluster add --site wset".*existing --site: default$/)
+  assert.deepEqual(startIn('west'), [['default'], ['west']])
+  assert.deepEqual(startIn(undefined), [['default', 'default'], []])
+  said.length = 0
+  assert.deepEqual(startIn('west'), [['default', 'default'], []])
+  assert.match(said.join('\n'), /stays in the site "default".*To move it to "west"/)
 })

@@ -5,6 +5,7 @@ import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { problemOf } from '../../../src/monitoring/status/problems.ts'
 import { downFindings } from '../../../src/node/member/member-observer.ts'
 import { clusterOf, idOf, memberOf } from '../../cluster/topology/topology-fixture.ts'
+import { clusterIn } from './site-fixture.ts'
 
 test('The status stops suggesting the removal of a lost node once its replacement has begun', () => {
   const adviceIn = (topology: Topology): string => {
@@ -15,4 +16,11 @@ test('The status stops suggesting the removal of a lost node once its replacemen
   assert.match(adviceIn(before), /sunwise cluster remove/)
   const after = changeMembers(before, [{ type: 'replace', leaver: idOf(1), isDown: true, joiner: memberOf(5) }])
   assert.match(adviceIn(after as Topology), /^The replacement has begun/)
+})
+
+test('A site whose nodes are all down is one finding', () => {
+  const topology = clusterIn('east', 'west', 'west')
+  const findingsWith = (...up: number[]) => downFindings(topology, (nodeId) => up.map(idOf).includes(nodeId))
+  assert.deepEqual(findingsWith(0), [{ kind: 'siteDown', site: 'west' }])
+  assert.deepEqual(findingsWith(0, 1), [{ kind: 'down', node: idOf(2), detail: '' }])
 })

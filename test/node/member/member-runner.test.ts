@@ -312,7 +312,7 @@ test('A member cut off from the others stays ready and warns that some keys are 
   await until('both are connected', async () => (await warnings()) === undefined)
   peers.cut.add('beyond:1')
   await until('it is reported', async () =>
-    /cannot reach .*, so reads and writes at a quorum fail/.test((await warnings())?.[0] ?? ''),
+    /cannot reach .*, so a quorum is missing/.test((await warnings())?.[0] ?? ''),
   )
   peers.cut.clear()
   await until('all is well again', async () => (await warnings()) === undefined)
@@ -362,7 +362,12 @@ test('Each batch result reports its acks and whether fallbacks were used (slow)'
   assert.equal((await request(first!, 'PUT', '/v1/buckets/pairs', '{}', json)).status, 201)
   await until('the bucket is known', async () => (await request(others[0]!, 'GET', '/v1/buckets/pairs')).status === 200)
   const keys = Array.from({ length: 20 }, (_, index) => `key${index}`)
-  type Result = { readonly status: number; readonly acks?: string; readonly sloppy?: true; readonly receipt?: Receipt }
+  type Result = {
+    readonly status: number
+    readonly acks?: string
+    readonly degraded?: true
+    readonly receipt?: Receipt
+  }
   const batch = async (server: RunningServer, op: string, query: string): Promise<Result[]> => {
     const rows = keys.map((key) => ({ op, key, ...(op === 'put' ? { value: 'v' } : {}) }))
     const response = await request(server, 'POST', `/v1/batch/pairs?${query}`, JSON.stringify(rows), json)
@@ -372,21 +377,22 @@ test('Each batch result reports its acks and whether fallbacks were used (slow)'
   for (const server of servers) {
     for (const op of ['put', 'get', 'delete']) {
       await until(`both replicas respond to each ${op}`, async () =>
-        (await batch(server, op, 'r=2&w=2')).every(({ acks, sloppy }) => acks === '2/2' && sloppy === undefined),
+        (await batch(server, op, 'r=2&w=2')).every(({ acks, degraded }) => acks === '2/2' && degraded === undefined),
       )
     }
   }
   peers.cut.add('acks-c:1')
   for (const server of servers) {
     let written: Result[] = []
-    await until('others stand in for the third', async () => {
-      written = (await batch(server, 'put', 'w=2&sloppy=1&receipt=1')).filter(({ status }) => status === 204)
-      return written.some(({ sloppy }) => sloppy)
+    await until('others are fallbacks for the third', async () => {
+      written = (await batch(server, 'put', 'receipt=1')).filter(({ status }) => status < 300)
+      return written.some(({ degraded }) => degraded)
     })
-    for (const { acks, sloppy, receipt } of written) {
+    for (const { status, acks, degraded, receipt } of written) {
+      assert.equal(status, degraded ? 202 : 204)
       assert.equal(acks, `${receipt!.acks}/${receipt!.replicas}`)
       assert.equal(
-        sloppy ?? false,
+        degraded ?? false,
         receipt!.nodes!.some(({ isFallback }) => isFallback),
       )
     }
@@ -605,7 +611,7 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
   assert.equal((await reported('/v1/status')).nodes.length, 3)
   assert.equal((await reported('/v1/ring')).partitions.length, 1024)
   const explained = await reported('/v1/explain/shared/key')
-  assert.deepEqual([explained.read.needed, explained.read.replicas.length], [2, 3])
+  assert.deepEqual([explained.read[0].needed, explained.read[0].replicas.length], [2, 3])
   assert.equal((await request(first, 'PUT', '/v1/kv/shared/everywhere?w=all', 'x')).status, 204)
   assert.equal((await request(first, 'DELETE', '/v1/kv/shared/gone?w=all')).status, 204)
   const versionsOf = async (key: string): Promise<readonly InspectedReplica[]> =>

@@ -66,13 +66,13 @@ class UsersFixture extends MemberFixture {
   /** Revokes a token at member `a`, and returns the members that did not confirm. */
   async revoke(id: string): Promise<unknown> {
     await using client = this.owner('a')
-    return (await client.users('DELETE', `tokens/${id}`)).document['unconfirmed']
+    return (await client.admin('DELETE', `tokens/${id}`)).document['unconfirmed']
   }
 
   /** Creates a token of `root` at member `a`. */
   async token(): Promise<{ readonly id: string; readonly bearer: string }> {
     await using client = this.owner('a')
-    const { id, token } = (await client.users('POST', 'tokens', { user: 'root' })).document
+    const { id, token } = (await client.admin('POST', 'tokens', { user: 'root' })).document
     return { id: String(id), bearer: `Bearer ${token}` }
   }
 }
@@ -201,7 +201,7 @@ test('Changes that are requested at a member without a majority (slow)', async (
     // The reason must arrive within the default time limit of a command.
     const endpoint = `http://127.0.0.1:${fixture.server('c').address.port}`
     await using client = new HttpClient({ endpoint, credentials: { user: 'root', password: 'open sesame' } })
-    await assert.rejects(client.users('POST', 'tokens', {}), /needs 2 of 3 voters/)
+    await assert.rejects(client.admin('POST', 'tokens', {}), /needs 2 of 3 voters/)
   })
 
   await context.test('only the data directory can force a removal, so a revoked token cannot', async () => {

@@ -74,18 +74,21 @@ export class CoordinatorFixture {
   readonly down = new Set<string>()
   readonly suspects = new Set<string>()
   readonly hinted: string[] = []
-  bucket = bucketOf({ replicationFactor: 3 })
+  bucket = bucketOf({ replicationFactor: 3, r: 'quorum', w: 'quorum' })
   readonly key = Buffer.from('key')
   /** For each request that has ended: the nodes in its receipt, or its error. */
   readonly results: string[] = []
 
   readonly routing = (): Routing => ({
     epoch: this.epoch,
+    siteOf: () => 'default',
     readersOf: () => this.groups[0]!,
     writersOf: () => this.groups,
     fallbacksOf: () => this.fallbacks,
     isSuspect: (node) => this.suspects.has(node),
     isStalled: () => false,
+    isSiteAlive: () => true,
+    isGone: (node) => this.down.has(node),
     isAlive: (node) => !this.down.has(node) && !this.suspects.has(node),
     changedAt: () => 1,
     epochsAt: () => ({ epoch: this.epoch, minEpoch: 0 }),

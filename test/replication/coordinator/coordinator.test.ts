@@ -115,12 +115,12 @@ test('Coordinator: requests for a leader count as pending until they end', () =>
 test('Coordinator waits for a suspected node only if the request needs it, and only briefly', () => {
   for (const op of ['get', 'put'] as const) {
     /** Returns how long a quorum request waits while c is suspected. */
-    const waitedMs = ({ down = 'b', returnsAtMs = -1, timeoutMs = 5000, sloppy = false }): number => {
+    const waitedMs = ({ down = 'b', returnsAtMs = -1, timeoutMs = 5000 }): number => {
       const fixture = new CoordinatorFixture()
       const { reads, writes, results, coordinator } = fixture
       fixture.down.add(down)
       fixture.suspects.add('c')
-      fixture[op]({ timeoutMs, sloppy })
+      fixture[op]({ timeoutMs })
       let passedMs = 0
       for (; reads.nodes.length + writes.nodes.length + results.length === 0 && passedMs < 5000; passedMs += 10) {
         assert.ok(coordinator.pendingBytes > 0, 'A waiting request counts against the budget')
@@ -131,7 +131,6 @@ test('Coordinator waits for a suspected node only if the request needs it, and o
       return passedMs
     }
     assert.equal(waitedMs({ down: 'elsewhere' }), 0)
-    if (op === 'put') assert.equal(waitedMs({ sloppy: true }), 0)
     assert.equal(waitedMs({ returnsAtMs: 2 * retryDelayMs }), 3 * retryDelayMs)
     assert.equal(waitedMs({}), suspectWaitMs - retryDelayMs)
     assert.equal(waitedMs({ timeoutMs: 300 }), 300 - retryDelayMs)

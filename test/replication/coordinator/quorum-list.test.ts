@@ -32,7 +32,12 @@ function listFrom(holder: string, limit: number, keyOf = keyOfPartition, options
     }
     done(undefined, { entries: writer.toBytes(), covered: partitions.length, end: undefined, isDurable: true })
   }
-  const routing: Partial<Routing> = { epoch: 1, readersOf: () => [holder], isAlive: () => true }
+  const routing: Partial<Routing> = {
+    epoch: 1,
+    siteOf: () => 'default',
+    readersOf: () => [holder],
+    isAlive: () => true,
+  }
   const result: { error?: SunwiseError | undefined; found?: FoundPage | undefined } = {}
   new QuorumList({
     self: 'self',
@@ -71,7 +76,7 @@ test('QuorumList: the first page of a prefix reads all partitions in one round, 
 })
 
 test('leastReceipt(): a page is only as durable as its least durable partition', () => {
-  const of = (acks: number, durable: boolean): Receipt => ({ acks, replicas: 3, sloppy: false, durable, epoch: 1 })
+  const of = (acks: number, durable: boolean): Receipt => ({ acks, replicas: 3, degraded: false, durable, epoch: 1 })
   assert.deepEqual(leastReceipt(of(2, true), of(2, false)), of(2, false))
   assert.deepEqual(leastReceipt(of(3, false), of(2, true)), of(2, false))
   assert.deepEqual(leastReceipt(of(2, true), of(3, true)), of(2, true))

@@ -7,7 +7,7 @@ import { handlerOf } from '../../../src/batch/operation.ts'
 import { Result, ResultFlag } from '../../../src/batch/result.ts'
 import { Replications } from '../../../src/replication/coordinator/replications.ts'
 import { PauseGuard } from '../../../src/replication/pause-guard.ts'
-import { allLevel, quorumLevel, retryDelayMs } from '../../../src/replication/quorum.ts'
+import { allLevel, preferQuorumLevel, quorumLevel, retryDelayMs } from '../../../src/replication/quorum.ts'
 import { ReceiptCache, ReceiptUse } from '../../../src/replication/receipts.ts'
 import { emptyRecord } from '../../../src/storage/portable-record.ts'
 import { Span } from '../../../src/storage/record-cursor.ts'
@@ -19,7 +19,7 @@ const receipts = new ReceiptCache()
 
 function describe(result: Result): string {
   const receipt = receipts.of(result.receiptIn(new Span())).receiptFor(ReceiptUse.write, 1)
-  return `${nodesIn(receipt)}${receipt.durable ? '' : ' unsynced'}${result.has(ResultFlag.conflict) ? ' in conflict' : ''}`
+  return `${nodesIn(receipt)}${receipt.degraded ? ' degraded' : ''}${receipt.durable ? '' : ' unsynced'}${result.has(ResultFlag.conflict) ? ' in conflict' : ''}`
 }
 
 class Fixture extends CoordinatorFixture {
@@ -29,23 +29,23 @@ class Fixture extends CoordinatorFixture {
     actors: this.actors,
     budget: this.budget,
     pauses: new PauseGuard(this.clock),
+    siteLinks: { send: () => assert.fail('There is no other site') },
     refusal: () => undefined,
   })
 
   /** Sends a record whose dot replica a has assigned. It may take 5 s. */
-  start({ level = quorumLevel, sloppy = false, term = 0, isChecked = false } = {}): this {
+  start({ level = quorumLevel, term = 0, isChecked = false, holderFlags = ack.flags } = {}): this {
     const entry = new KeyEntry().create(FrameKind.write, 1, this.key, 0)
     Object.assign(entry, {
       level,
       term,
-      flags: sloppy ? EntryFlag.sloppy : 0,
       deadline: this.clock.monotonicMs() + 5000,
     })
     const handler = handlerOf((result) =>
       this.results.push(result instanceof Result ? describe(result) : `${result.code} ${result.outcome}`),
     )
     const record = resultOf(0, emptyRecord).bodyIn(new Span())
-    this.#replications.replicate(entry, record, 'a', ResultFlag.durable, isChecked ? 1_000_000 : 0, handler, 0)
+    this.#replications.replicate(entry, record, 'a', holderFlags, isChecked ? 1_000_000 : 0, handler, 0)
     return this
   }
 
@@ -135,20 +135,74 @@ test('Replications ignores the ack of a replica that has lost the key meanwhile'
   fixture.assertReleased()
 })
 
-test('Replications counts a fallback only for a sloppy write, and tries the next if one refuses', () => {
+test('Replications asks fallbacks only for a degraded write, and tries the next if one refuses', () => {
   const fixture = new Fixture()
   const { results, merges } = fixture
+  fixture.fallbacks = ['f', 'g', 'h']
   fixture.down.add('c')
   fixture.start({ level: allLevel }).ackAll()
   assert.deepEqual([results.splice(0), fixture.hinted.splice(0)], [['QUORUM_NOT_MET partial'], ['key for c']])
-  fixture.start({ level: allLevel, sloppy: true })
-  merges.respond('b', ack)
+  fixture.start({ level: preferQuorumLevel }).ackAll()
+  assert.deepEqual([results.splice(0), fixture.hinted.splice(0)], [['ab'], ['key for c']])
+  fixture.down.add('b')
+  fixture.start({ level: preferQuorumLevel })
   merges.respond('f', failure('OVERLOADED'))
-  const { entry } = merges.waiting[0]!
-  assert.deepEqual([entry.flags, textOf(entry.body.subarray(emptyRecord.length))], [EntryFlag.hint, 'c'])
-  merges.respond('g', ack)
-  assert.deepEqual([results, fixture.hinted], [['abg'], []])
+  const asked = merges.waiting.map(({ node, entry }) => [
+    node,
+    entry.flags,
+    textOf(entry.body.subarray(emptyRecord.length)),
+  ])
+  assert.deepEqual(asked, [
+    ['g', EntryFlag.hint, 'c'],
+    ['h', EntryFlag.hint, 'b'],
+  ])
+  fixture.ackAll()
+  assert.deepEqual([results, fixture.hinted], [['agh degraded'], []])
   fixture.assertReleased()
+})
+
+test('Replications waits a second for a silent fallback, and then responds without it', () => {
+  const fixture = new Fixture()
+  fixture.down.add('b').add('c')
+  fixture.start({ level: preferQuorumLevel }).merges.respond('f', ack)
+  fixture.pass(990)
+  assert.deepEqual(fixture.results, [])
+  fixture.pass(10)
+  assert.deepEqual([fixture.results, fixture.hinted], [['af degraded'], ['key for c']])
+})
+
+test('Replications degrades only when the silent replicas are gone, and not if one returns before', () => {
+  for (const returns of [false, true]) {
+    const fixture = new Fixture().start({ level: preferQuorumLevel })
+    const { results, merges } = fixture
+    fixture.fallbacks = []
+    fixture.suspects.add('b').add('c')
+    for (const node of ['b', 'c']) merges.respond(node, failure('TIMEOUT'))
+    fixture.pass(2000)
+    assert.deepEqual(results, [])
+    if (returns) fixture.suspects.delete('b')
+    else fixture.down.add('b').add('c')
+    fixture.pass(10)
+    fixture.ackAll()
+    assert.deepEqual(results, [returns ? 'ab' : 'a degraded'])
+  }
+})
+
+test('Replications does not leave out a replica that responds and refuses', () => {
+  const fixture = new Fixture()
+  fixture.down.add('c')
+  fixture.start({ level: preferQuorumLevel }).merges.respond('b', failure('DISK_FULL'))
+  assert.deepEqual(fixture.results, ['QUORUM_NOT_MET partial'])
+})
+
+test('Replications: a resyncing replica never acknowledges a degraded write alone', () => {
+  const fixture = new Fixture()
+  fixture.fallbacks = []
+  fixture.down.add('c')
+  fixture.start({ level: preferQuorumLevel, isChecked: true, holderFlags: resyncing.flags }).ackAll()
+  fixture.down.add('b')
+  fixture.start({ level: preferQuorumLevel, isChecked: true, holderFlags: resyncing.flags })
+  assert.deepEqual(fixture.results, ['ab degraded', 'QUORUM_NOT_MET partial'])
 })
 
 test('Replications: each record has its own acks, conflict, durability and resync', () => {
@@ -186,7 +240,7 @@ test('Replications sends the term of a leader, and counts no replica that refuse
 
 test('Replications: a check that need not keep the order waits up to a second if a replica has lost data', () => {
   for (const isSilent of [false, true]) {
-    const fixture = new Fixture().start({ sloppy: true, isChecked: true })
+    const fixture = new Fixture().start({ level: 1, isChecked: true, holderFlags: resyncing.flags })
     const { results, merges } = fixture
     merges.respond('b', resyncing)
     fixture.pass(990)

@@ -147,7 +147,7 @@ test('Writes heeds the conflict of a replica that has just lost the key in a mov
 })
 
 test('Writes: a repeat that needs no majority does not wait long for one', () => {
-  for (const options of [{ w: 'one' }, { sloppy: true }, {}] as const) {
+  for (const options of [{ w: 'one' }, {}] as const) {
     const fixture = new Fixture().put({ ...options, ...repeat })
     const { level, deadline } = fixture.reads.waiting[0]!.entry
     const waitMs = deadline - fixture.clock.monotonicMs()

@@ -86,6 +86,9 @@ class Fixture {
     },
     routing: () => ({
       epoch: this.epoch,
+      siteOf: () => 'default',
+      isSiteAlive: () => true,
+      isGone: () => false,
       readersOf: () => [],
       writersOf: () => [],
       fallbacksOf: () => [],
@@ -209,7 +212,7 @@ test('AntiEntropy: pairs for moves, dirty pairs and all others take turns', () =
   const partitions = (first: number): number[] => Array.from({ length: many }, (_, index) => first + index)
   fixture.wanted = partitions(100).map((partition) => ({
     partition,
-    work: { others: ['n1'], needed: 1 },
+    work: [{ others: ['n1'], needed: 1 }],
     since: 5,
     isHandingOver: false,
   }))
@@ -233,7 +236,7 @@ test('AntiEntropy: runs several exchanges for moves at a time, but only one per 
   const partitions = Array.from({ length: 100 }, (_, index) => 100 + index)
   fixture.wanted = partitions.map((partition) => ({
     partition,
-    work: { others: ['n1', 'n2'], needed: 2 },
+    work: [{ others: ['n1', 'n2'], needed: 2 }],
     since: 5,
     isHandingOver: false,
   }))
@@ -289,7 +292,7 @@ test('AntiEntropy: a group has each pair once, and skips a partition that has le
 test('AntiEntropy: compares for a move only after this node has adopted its epoch', () => {
   const fixture = new Fixture()
   fixture.held = []
-  fixture.wanted = [{ partition: 7, work: { others: ['n1'], needed: 1 }, since: 2, isHandingOver: false }]
+  fixture.wanted = [{ partition: 7, work: [{ others: ['n1'], needed: 1 }], since: 2, isHandingOver: false }]
   assert.deepEqual(fixture.pass(5000), [])
   fixture.epoch = 2
   assert.deepEqual(fixture.pass(5000), ['7 n1'])
@@ -342,7 +345,7 @@ test('AntiEntropy: compares for a move with as many peers as needed, and skips f
   fixture.held = []
   fixture.epoch = 2
   fixture.alive.add('n3')
-  const work = { others: ['n1', 'n2', 'n3'], needed: 2 }
+  const work = [{ others: ['n1', 'n2', 'n3'], needed: 2 }]
   fixture.wanted = [7, 8, 9].map((partition) => ({ partition, work, since: 2, isHandingOver: false }))
   const begun = fixture.pass(5000)
   assert.equal(begun.length, 6)
@@ -365,7 +368,7 @@ function moving(): Fixture {
   const fixture = new Fixture()
   fixture.held = []
   fixture.pass(500)
-  const work = { others: ['n1'], needed: 1 }
+  const work = [{ others: ['n1'], needed: 1 }]
   fixture.wanted = Array.from({ length: 400 }, (_, partition) => ({ partition, work, since: 1, isHandingOver: false }))
   return fixture
 }

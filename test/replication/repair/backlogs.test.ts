@@ -10,11 +10,18 @@ import { SimClock } from '../../sim/sim-clock.ts'
 
 const [b, c] = [idOf(1), idOf(2)]
 
+const heldWith = (partition: number, others: readonly string[], isResyncing = false) => ({
+  partition,
+  others,
+  isResyncing,
+  canResyncWithout: () => false,
+})
+
 class Fixture {
   readonly clock = new SimClock()
   topology = clusterOf(3, 64)
   readonly down = new Set<string>()
-  held = [{ partition: 1, others: [b], isResyncing: false }]
+  held = [heldWith(1, [b])]
   hints = 0
   status = { state: 'unknown', equalAsOfMs: undefined as number | undefined }
   readonly used = { moves: 0 }
@@ -86,7 +93,7 @@ test('A join counts the partitions that the node gets, without those that only r
 
 test('A resync is blocked only for the partitions that have a replica on a node that is down', () => {
   const fixture = new Fixture()
-  fixture.held = [b, c].map((other, partition) => ({ partition, others: [other], isResyncing: true }))
+  fixture.held = [b, c].map((other, partition) => heldWith(partition, [other], true))
   fixture.down.add(c)
   assert.partialDeepStrictEqual(fixture.after(0), { kind: 'resync', left: 2, blocked: 1, waitsFor: [c] })
 })
@@ -96,7 +103,7 @@ test('A finished repair stays finished when a node joins or a replica misses a w
   fixture.status = { state: 'equal', equalAsOfMs: fixture.clock.epochMs() }
   fixture.clock.advance(1)
   fixture.backlogs.repairAll()
-  fixture.held = [{ partition: 1, others: [b, c], isResyncing: false }]
+  fixture.held = [heldWith(1, [b, c])]
   assert.partialDeepStrictEqual(fixture.after(0), { kind: 'repair', left: 1 })
   fixture.status = { state: 'dirty', equalAsOfMs: fixture.clock.epochMs() }
   assert.equal(fixture.after(0)!.left, 1)

@@ -116,8 +116,12 @@ class HintFixture {
       clock: this.clock,
       replicas: replicasOf('n0', fixture.replica, { clock: this.clock, batches: this.batches }),
       localHints: fixture.hints,
+      routes: { of: () => assert.fail('There is no other site'), avoidRelay: () => false, relayOf: () => undefined },
       routing: () => ({
         epoch: this.epoch,
+        siteOf: () => 'default',
+        isSiteAlive: () => true,
+        isGone: () => false,
         readersOf: () => this.writers,
         writersOf: () => [this.writers],
         fallbacksOf: () => [],

@@ -16,14 +16,16 @@ class Fixture {
   onRequest = (): void => {}
   readonly stable = new Map<number, Stable>()
   readonly gaps = new Set<string>()
+  readonly localShards = {
+    transientAdded: 0,
+    isTouched: () => true,
+    compare: (_verb: number, partition: number, bytes: Uint8Array) =>
+      this.stable.set(partition, decodeStable(bytes, this.#actors.indexOf) as Stable),
+  }
   readonly #rounds = new StabilityRounds({
     self: 'self',
     clock: this.#clock,
-    localShards: {
-      isTouched: () => true,
-      compare: (_verb, partition, bytes) =>
-        this.stable.set(partition, decodeStable(bytes, this.#actors.indexOf) as Stable),
-    },
+    localShards: this.localShards,
     replicas: {
       of: (node) => ({
         attest: (partitions, _call, done) => {
@@ -34,8 +36,7 @@ class Fixture {
     },
     holdersOf: () => this.holders,
     isAlive: () => true,
-    isIdle: () => false,
-    pauseMs: { busy: 200, idle: 200 },
+    pauseMs: { busy: 200, idle: 2000 },
     onGap: (_partition, peer) => this.gaps.add(peer),
   })
 
@@ -46,8 +47,9 @@ class Fixture {
     return encodeAttested({ vector, nowMs: this.#clock.epochMs() }, this.#actors)
   }
 
-  run(rounds: number): void {
+  run(rounds: number, deletesPerRound = 1): void {
     for (let left = rounds; left > 0; left--) {
+      this.localShards.transientAdded += deletesPerRound
       this.#clock.advance(200)
       this.#rounds.tick(this.#clock.monotonicMs())
     }
@@ -61,6 +63,14 @@ test('StabilityRounds: sixteen requests to each node cover all partitions', () =
   fixture.run(16)
   assert.deepEqual([requests, fixture.stable.size], [3 * 16, Limits.partitions])
   assert.ok(fixture.stable.values().every(({ vector, horizonMs }) => vector[0]!.counter === 5 && horizonMs > 0))
+})
+
+test('StabilityRounds: runs seldom while the node writes nothing that it must purge', () => {
+  const fixture = new Fixture()
+  fixture.run(20, 0)
+  assert.equal(fixture.stable.size, 2 * 64)
+  fixture.run(2)
+  assert.equal(fixture.stable.size, 4 * 64)
 })
 
 test('StabilityRounds: nothing becomes stable without every replica, including one that is new', () => {

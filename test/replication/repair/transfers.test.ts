@@ -98,6 +98,9 @@ class Fixture {
       bucketOf: (id) => bucketOf({ id: id as never }),
       routing: () => ({
         epoch: 5,
+        siteOf: () => 'default',
+        isSiteAlive: () => true,
+        isGone: () => false,
         readersOf: () => replicaNodes,
         writersOf: () => [replicaNodes, [self, 'n1']],
         fallbacksOf: () => [],

@@ -111,7 +111,7 @@ class ColdShard {
 test('A cold read loads one block on the calling thread, and does not ask the shard', () => {
   const shard = new ColdShard()
   const { store } = shard.fixture
-  const { loads } = store.tables.reads
+  const { loads } = store.tables.view
   for (let index = 0; index < 50; index++) {
     const result = shard.get(index)
     const stored = shard.read(50 + index)
@@ -121,7 +121,7 @@ test('A cold read loads one block on the calling thread, and does not ask the sh
     assert.ok(Buffer.from(stored.response!.set).includes(valueText(50 + index)))
   }
   assert.equal(shard.shardReads, 0)
-  assert.ok(store.tables.reads.loads - loads <= 105, `${store.tables.reads.loads - loads} blocks for 100 reads`)
+  assert.ok(store.tables.view.loads - loads <= 105, `${store.tables.view.loads - loads} blocks for 100 reads`)
 })
 
 test('A cold read does not see a write that was sent after it', () => {
@@ -173,7 +173,7 @@ test('A cold read of a damaged block fails, and starts a check of the table', ()
   }
   assert.equal(shard.finish(shard.get(3)).error?.code, 'TABLE_CORRUPT')
   assert.equal(textIn(shard.finish(shard.get(4)).response), valueText(4))
-  shard.runUntil(() => shard.fixture.store.tables.damagedTables > 0)
+  shard.runUntil(() => shard.fixture.store.tables.health.damagedTables > 0)
 })
 
 test('Cold reads of a hung disk time out, and their memory stays bounded', () => {

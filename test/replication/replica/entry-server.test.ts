@@ -54,6 +54,7 @@ class Fixture {
     ({
       epoch: this.epoch,
       writersOf: () => [['self', 'peer']],
+      siteOf: () => 'default',
       readersOf: () => ['self', 'peer'],
       epochsAt: () => ({ epoch: this.epoch, minEpoch: 1 }),
       accepts: ({ epoch }) => epoch >= this.epoch - 1,
@@ -63,6 +64,7 @@ class Fixture {
     clock: this.clock,
     routing: this.#routing,
     routes: new Routes('self', this.#routing),
+    relays: { submit: () => assert.fail('No entry is from another site') },
     replicas: replicasOf('self', this.#shards, {
       promises: this.#promises,
       hints: { keep: (target, ...rest) => this.results.push(`hint for ${target}`) && rest[4](undefined, true) },

@@ -77,7 +77,7 @@ test('PeerBatches sends one message for each peer and turn, whatever the buckets
   const fixture = new Fixture()
   for (let index = 0; index < 100; index++) {
     const kind = index % 3 === 0 ? FrameKind.read : FrameKind.replicate
-    fixture.submit(index % 2 === 0 ? 'b' : 'c', kind, { bucketId: 1 + (index % 7), flags: EntryFlag.sloppy })
+    fixture.submit(index % 2 === 0 ? 'b' : 'c', kind, { bucketId: 1 + (index % 7), flags: EntryFlag.repeat })
   }
   fixture.batches.respond('b', 1, ack)
   assert.deepEqual(fixture.sizes, [])

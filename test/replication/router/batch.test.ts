@@ -15,7 +15,7 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
 
-const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
+const receipt = { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 1 }
 const written: WriteResponse = { etag: undefined, context: undefined, siblings: 1, expiresAtMs: undefined, receipt }
 
 /** A store over a map. The test decides in which order operations complete. */
@@ -188,9 +188,9 @@ test('runBatch() applies the options of the batch unless an operation sets its o
     { op: 'delete', key: bytesOf('c') },
   ]
   const signal = { aborted: false }
-  const levels = { r: 'all', w: 2, sloppy: true, durability: 'os', timeoutMs: 50, signal, user: 'ada' } as const
+  const levels = { r: 'all', w: 2, durability: 'os', timeoutMs: 50, signal, user: 'ada' } as const
   runBatch(coordinator, new SimClock(), operations, levels, (error) => assert.equal(error, undefined))
-  const common = { sloppy: true, durability: 'os', timeoutMs: 50, signal, user: 'ada', beganMs: 0 }
+  const common = { durability: 'os', timeoutMs: 50, signal, user: 'ada', beganMs: 0 }
   assert.deepEqual(seen, [
     { key: 'a', r: 'all', timeoutMs: 50 },
     { key: 'b', w: 'one', contentType: 'text/plain', ...common },

@@ -73,7 +73,10 @@ class Fixture {
     return this.sharedRouting.publish(topologyOf(epoch, replicas), self, () => true)
   }
 
-  read(options: ReadOptions = { r: 1 }, bucket = bucketOf({ replicationFactor: 3 })): ReadResponse | undefined {
+  read(
+    options: ReadOptions = { r: 1 },
+    bucket = bucketOf({ replicationFactor: 3, r: 'quorum' }),
+  ): ReadResponse | undefined {
     let found: ReadResponse | undefined
     this.router.get(bucket, key, options, (_, response) => {
       found = response
@@ -87,7 +90,7 @@ test('A worker responds r=one reads with a receipt of epoch, replicas and durabi
   const receipt = {
     acks: 1,
     replicas: 3,
-    sloppy: false,
+    degraded: false,
     durable: false,
     epoch: 7,
     nodes: [{ node: self, isFallback: false, isDurable: false }],
@@ -165,7 +168,7 @@ test('A worker sends only those operations of a batch to the node thread that it
 
 test('SharedRouting publishes epochs up to the largest that fits, and nothing beyond', () => {
   const { sharedRouting } = new Fixture()
-  const last = 2 ** 28 - 1
+  const last = 2 ** 27 - 1
   sharedRouting.publish(topologyOf(last, [second, third, self]), self, () => true)
   assert.deepEqual([epochInRoute(sharedRouting.at(0)), replicasInRoute(sharedRouting.at(0))], [last, 3])
   sharedRouting.publish(topologyOf(last + 1, [self]), self, () => true)

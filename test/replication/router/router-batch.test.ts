@@ -17,7 +17,6 @@ const bucket: ResolvedBucket = {
   replicationFactor: 1,
   r: 'one',
   w: 'one',
-  sloppy: false,
   conflict: 'siblings',
   nonAtomicMulti: false,
   durability: undefined,

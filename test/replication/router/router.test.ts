@@ -183,7 +183,7 @@ test('Router: the receipt of a write says whether it is on stable storage', () =
     const result = put(fixture)
     fixture.respondToWrite(fixture.sent.at(-1)!, isDurable)
     const { siblings } = result.response!
-    const receipt = { acks: 1, replicas: 1, sloppy: false, durable: isDurable, epoch: 1, siblings }
+    const receipt = { acks: 1, replicas: 1, degraded: false, durable: isDurable, epoch: 1, siblings }
     assert.deepEqual(result.response!.receipt, receipt)
   }
 })

@@ -38,6 +38,7 @@ function leaderFixture() {
   const routing = {
     epoch: 0,
     changedAt: () => 0,
+    siteOf: () => 'default',
     readersOf: () => ['self'],
     writersOf: () => [['self']],
     epochsAt: () => ({ epoch: 0, minEpoch: 0 }),

@@ -68,7 +68,7 @@ test('An NDJSON batch gets an NDJSON response', async () => {
   assert.equal(JSON.parse(accepted.body.toString()).status, 200)
 })
 
-test('Each batch result reports acks and sloppy, and with receipt=1 the full receipt', async () => {
+test('Each batch result reports acks and degraded, and with receipt=1 the full receipt', async () => {
   await using harness = await Harness.start()
   const operations = [
     { op: 'put', key: 'a', value: '1' },
@@ -78,17 +78,18 @@ test('Each batch result reports acks and sloppy, and with receipt=1 the full rec
     { op: 'put', key: 'a' },
   ]
   const nodes = [{ node: 'f0', isFallback: true, isDurable: true }]
-  const receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7, nodes }
+  const receipt = { acks: 2, replicas: 3, degraded: false, durable: true, epoch: 7, nodes }
   const responded = (members: object): object[] => [members, members, members, members, {}]
-  const partsOf = ({ acks, sloppy, receipt }: Result): object => JSON.parse(JSON.stringify({ acks, sloppy, receipt }))
+  const partsOf = ({ acks, degraded, receipt }: Result): object =>
+    JSON.parse(JSON.stringify({ acks, degraded, receipt }))
   harness.router.receipt = receipt
   assert.deepEqual((await batch(harness, operations)).map(partsOf), responded({ acks: '2/3' }))
-  const sloppy = { ...receipt, sloppy: true }
-  harness.router.receipt = sloppy
+  const degraded = { ...receipt, degraded: true }
+  harness.router.receipt = degraded
   const body = operations.map((operation) => JSON.stringify(operation)).join('\n')
   for (const [query, members] of [
-    ['', { acks: '2/3', sloppy: true }],
-    ['?receipt=1', { acks: '2/3', sloppy: true, receipt: sloppy }],
+    ['', { acks: '2/3', degraded: true }],
+    ['?receipt=1', { acks: '2/3', degraded: true, receipt: degraded }],
   ] as const) {
     const response = await harness.call('POST', path + query, { body, headers: lines })
     const results = response.body.toString().trimEnd().split('\n')
@@ -264,11 +265,11 @@ test('A batch that fails as a whole returns a single problem document', async ()
   await using harness = await Harness.start()
   harness.router.nextError = new SunwiseError('TIMEOUT', 'The deadline passed', { outcome: 'partial' })
   const body = '[{"op":"put","key":"a","value":"v"}]'
-  const query = 'timeout=2s&r=one&w=all&sloppy=1&durability=os'
+  const query = 'timeout=2s&r=one&w=all&durability=os'
   const response = await harness.json('POST', `${path}?${query}`, { body, headers: json })
   assert.equal(response['httpStatus'], 504)
   assert.equal(response['outcome'], 'partial')
-  const levels = { r: 'one', w: 'all', sloppy: true, durability: 'os' }
+  const levels = { r: 'one', w: 'all', durability: 'os' }
   assert.deepEqual(harness.router.lastOptions, {
     timeoutMs: 2000,
     ...levels,

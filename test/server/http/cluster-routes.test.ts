@@ -70,6 +70,9 @@ test('Cluster changes are validated before the node is queried', async () => {
     ['replace', { nodeId }, /needs by/],
     ['adjust', { nodeId, weight: 0 }, /from 0.01 to 100/],
     ['adjust', { nodeId, zone: 'a b' }, /up to 64/],
+    ['add-site', {}, /needs site/],
+    ['remove-site', { site: 'a b' }, /site/],
+    ['home', { site: 'west', spans: 1 }, /true or false/],
     ['replicas', { replicationFactor: 6 }, /from 1 to 5/],
   ] as const) {
     const response = await harness.call('POST', `/v1/cluster/${path}`, post(body))
@@ -98,20 +101,20 @@ test('Cluster changes are validated before the node is queried', async () => {
   assert.equal(JSON.parse(refused.body.toString())['refused'], 'MEMBER_UNKNOWN')
 })
 
-test('receipt=1 returns the receipt, and sloppy reaches the router', async () => {
+test('receipt=1 returns the receipt, and the level reaches the router', async () => {
   await using harness = await Harness.start()
-  const put = await harness.call('PUT', '/v1/kv/default/key?receipt=1&sloppy=1', { body: 'x' })
+  const put = await harness.call('PUT', '/v1/kv/default/key?receipt=1&w=each', { body: 'x' })
   assert.equal(put.status, 204)
   assert.deepEqual(JSON.parse(put.headers['sunwise-receipt'] as string), {
     acks: 1,
     replicas: 1,
-    sloppy: false,
+    degraded: false,
     durable: true,
     epoch: 1,
     siblings: 1,
   })
-  assert.equal((harness.router.lastOptions as { sloppy?: boolean }).sloppy, true)
+  assert.equal((harness.router.lastOptions as { w?: string }).w, 'each')
   assert.ok((await harness.call('GET', '/v1/kv/default/key?receipt=1')).headers['sunwise-receipt'] !== undefined)
   assert.equal((await harness.call('GET', '/v1/kv/default/key')).headers['sunwise-receipt'], undefined)
-  assert.equal((await harness.call('PUT', '/v1/kv/default/key?sloppy=yes', { body: 'x' })).status, 400)
+  assert.equal((await harness.call('PUT', '/v1/kv/default/key?w=most', { body: 'x' })).status, 400)
 })

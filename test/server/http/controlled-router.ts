@@ -20,7 +20,7 @@ export class ControlledRouter implements DataRequests {
   writes = 0
   /** Number of calls of `list`. */
   lists = 0
-  /** Replaces the receipts of batches and lists, which name only one replica here. */
+  /** Replaces the receipts of gets, writes, batches and lists, which name only one replica here. */
   receipt: Receipt | undefined
   /** The options of the last call. */
   lastOptions: object | undefined
@@ -46,12 +46,12 @@ export class ControlledRouter implements DataRequests {
   }
 
   get(...[bucket, key, options, done]: ArgumentsOf<'get'>): void {
-    this.#run(options, done, (node, respond) => node.get(bucket, key, options, respond))
+    this.#run(options, done, (node, respond) => node.get(bucket, key, options, this.#replacingReceipt(respond)))
   }
 
   mutate(...[bucket, write, done]: ArgumentsOf<'mutate'>): void {
     this.writes++
-    this.#run(write.options, done, (node, respond) => node.mutate(bucket, write, respond))
+    this.#run(write.options, done, (node, respond) => node.mutate(bucket, write, this.#replacingReceipt(respond)))
   }
 
   batch(...[bucket, operations, options, done]: ArgumentsOf<'batch'>): void {
@@ -72,16 +72,18 @@ export class ControlledRouter implements DataRequests {
 
   list(...[bucket, options, done]: ArgumentsOf<'list'>): void {
     this.lists++
-    this.#run(options, done, (node, respond) =>
-      node.list(bucket, options, (error, page) => {
-        if (page !== undefined) this.#replaceReceipt(page)
-        respond(error, page)
-      }),
-    )
+    this.#run(options, done, (node, respond) => node.list(bucket, options, this.#replacingReceipt(respond)))
   }
 
   runCommandSequence(): void {
     throw new Error('HTTP runs no command sequences')
+  }
+
+  #replacingReceipt<Response extends object>(respond: Callback<Response>): Callback<Response> {
+    return (error, response) => {
+      if (response !== undefined) this.#replaceReceipt(response)
+      respond(error, response)
+    }
   }
 
   #replaceReceipt(response: object): void {

@@ -9,7 +9,7 @@ import { Harness } from './http-harness.ts'
 const depth = 64
 const rounds = 400
 const value = Buffer.alloc(100, 'x')
-const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
+const receipt = { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 1 }
 const version = { etag: '0123456789abcdef', context: new Uint8Array(20), receipt, expiresAtMs: undefined }
 const read: ReadResponse = { ...version, values: [{ value, contentType: 'text/plain', expiresAtMs: undefined }] }
 const written: WriteResponse = { ...version, siblings: 1 }

@@ -25,7 +25,7 @@ test('The headers of a response fit into 4 KiB when each has its largest size', 
     values: Array(siblings).fill({ value: new Uint8Array(1_000_000), contentType, expiresAtMs: 9e12 }),
     etag: 'f'.repeat(16),
     context: new Uint8Array(Limits.contextBytesMax),
-    receipt: { acks: 10, replicas: 10, sloppy: true, durable: false, epoch: 2 ** 32, nodes, siblings, repaired: 10 },
+    receipt: { acks: 10, replicas: 10, degraded: true, durable: false, epoch: 2 ** 32, nodes, siblings, repaired: 10 },
   }
   const get: typeof harness.router.get = (_bucket, _key, _options, done) => done(undefined, response)
   context.mock.method(harness.router, 'get', get)

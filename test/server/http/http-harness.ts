@@ -63,6 +63,7 @@ const emptyStatus = {
   impacts: [],
   buckets: [],
   problems: [],
+  sites: [],
   tasks: [],
   nodes: [],
 } as const

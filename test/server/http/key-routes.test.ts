@@ -255,7 +255,6 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the router u
     idempotencyKey: undefined,
     user: undefined,
     signal: { aborted: false },
-    sloppy: undefined,
   })
   const read = await harness.call('GET', '/v1/kv/default/k?r=1&timeout=1500ms')
   assert.equal(read.headers['sunwise-expires'], String(harness.router.clock.epochMs() + 30_000))

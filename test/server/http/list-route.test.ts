@@ -36,7 +36,7 @@ test('Pages chained by cursor return every key once', async () => {
 
 test('A list passes r to the router and reports acks', async () => {
   await using harness = await Harness.start()
-  harness.router.receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7 }
+  harness.router.receipt = { acks: 2, replicas: 3, degraded: false, durable: true, epoch: 7 }
   const response = await harness.call('GET', '/v1/kv/default?r=all')
   assert.equal(response.headers['sunwise-acks'], '2/3')
   assert.equal((harness.router.lastOptions as ListRequestOptions).r, 'all')

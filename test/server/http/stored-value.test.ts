@@ -10,17 +10,17 @@ import {
 } from '../../../src/server/http/stored-value.ts'
 import { fc } from '../../support/property.ts'
 
-const receipt: Receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 1 }
+const receipt: Receipt = { acks: 2, replicas: 3, degraded: false, durable: true, epoch: 1 }
 
-test('A receipt reports acks, replicas and whether fallbacks were used', () => {
+test('A receipt reports acks, replicas and whether it is degraded', () => {
   const headers: string[] = []
   pushReceipt(headers, receipt)
-  pushReceipt(headers, { ...receipt, acks: 9, replicas: 12, sloppy: true })
-  assert.deepEqual(headers, ['Sunwise-Acks', '2/3', 'Sunwise-Acks', '9/12', 'Sunwise-Sloppy', '1'])
+  pushReceipt(headers, { ...receipt, acks: 9, replicas: 12, degraded: true })
+  assert.deepEqual(headers, ['Sunwise-Acks', '2/3', 'Sunwise-Acks', '9/12', 'Sunwise-Degraded', '1'])
   assert.equal(receiptMembers(receipt, false), ',"acks":"2/3"')
-  const sloppy = { ...receipt, acks: 9, replicas: 12, sloppy: true }
-  assert.equal(receiptMembers(sloppy, false), ',"acks":"9/12","sloppy":true')
-  assert.deepEqual(JSON.parse(`{"x":1${receiptMembers(sloppy, true)}}`).receipt, sloppy)
+  const degraded = { ...receipt, acks: 9, replicas: 12, degraded: true }
+  assert.equal(receiptMembers(degraded, false), ',"acks":"9/12","degraded":true')
+  assert.deepEqual(JSON.parse(`{"x":1${receiptMembers(degraded, true)}}`).receipt, degraded)
 })
 
 test('A value is returned as JSON text only if it is UTF-8, and round-trips either way', () => {

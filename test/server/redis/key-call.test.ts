@@ -13,6 +13,7 @@ const states = [
   ['SETEX', '500', '-3'],
   ['SET', 'x'],
   ['SADD', '1'],
+  ['HSET', '1', '1'],
 ]
 const commands = [
   ['GET'],

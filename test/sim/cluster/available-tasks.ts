@@ -106,7 +106,7 @@ export function drawWriteTask(
     context: known?.context,
     ttlMs,
     ...(hasId ? { identity: { id: write.id }, user: random.chance(1, 2) ? 'ada' : undefined } : {}),
-    ...(hasFeature('levels') && random.chance(1, 8) ? { sloppy: true } : {}),
+    ...(hasFeature('levels') && random.chance(1, 8) ? { w: 'prefer-quorum' } : {}),
   }
   return { key, write, options, isRepeated: hasId && random.chance(3, 4) }
 }

@@ -36,7 +36,7 @@ test('Blind writes: overlapping writes show one value, through faults and wrong 
 test('Blind writes: no read shows siblings, at any level and while partitions move (slow)', () => {
   for (let index = 0; index < 4 * scale; index++) {
     const seed = `blind ${firstSeed} ${index}`
-    checkRun({ seed, w: 'one', sloppy: true })
+    checkRun({ seed, w: 'one', degrades: true })
     checkRun({ seed, nodes: 5, faults: [...faultKinds, ...timeKinds, ...moveKinds] })
   }
 })

@@ -76,12 +76,12 @@ test('ClusterSim: clusters with one or two replicas break no promise under all f
     run({ seed: `few replicas ${seed}`, replicationFactor: 1 + (seed % 2), operations: sweepOperations })
 })
 
-test('ClusterSim: sloppy quorums lose no acknowledged writes, also if one disk is lost (slow)', () => {
+test('ClusterSim: requests that degrade lose no acknowledged writes, also if one disk is lost (slow)', () => {
   const faults = [...faultKinds.filter((kind) => kind !== 'skew'), 'lostDisk'] as const
   for (let seed = 0; seed < 8 * scale; seed++) {
-    const sloppy = { nodes: 4 + (seed % 4), sloppy: true }
-    run({ seed: `sloppy ${seed}`, ...sloppy })
-    run({ seed: `sloppy losing ${seed}`, ...sloppy, faults })
+    const degrading = { nodes: 4 + (seed % 4), degrades: true }
+    run({ seed: `degrading ${seed}`, ...degrading })
+    run({ seed: `degrading losing ${seed}`, ...degrading, faults })
   }
 })
 
@@ -126,9 +126,9 @@ test('ClusterSim: with far more data than memory, no write is lost and no delete
 test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a lost replica disk (slow)', () => {
   const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 10}}key${index}`)
   for (let seed = 0; seed < 3 * scale; seed++) {
-    const sim = new ClusterSim({ seed: `fallbacks ${seed}`, nodes: 5, operations: 0, faults: [], keys, sloppy: true })
+    const sim = new ClusterSim({ seed: `fallbacks ${seed}`, nodes: 5, operations: 0, faults: [], keys, degrades: true })
     sim.start()
-    sim.pass(500)
+    sim.pass(2500)
     const nodeOf = (index: number): SimNode => sim.nodes[(seed + index) % 5]!
     const [loser, writer] = [nodeOf(0), nodeOf(3)]
     const sleepers = [nodeOf(1), nodeOf(2)]
@@ -143,7 +143,7 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
           assert.equal(error, undefined)
           assert.ok(response!.receipt.durable)
           acked++
-          if (response!.receipt.sloppy) stoodIn++
+          if (response!.receipt.nodes!.some(({ isFallback }) => isFallback)) stoodIn++
         }),
       )
     }

@@ -10,15 +10,17 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
+import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { readSet } from '../../../src/cluster/topology/replica-sets.ts'
+import { canSpan } from '../../../src/cluster/topology/sites.ts'
 import {
-  isSameList,
   nextOf,
   type PartitionState,
   refusal,
   type Topology,
   type TopologyBucket,
   votersOf,
+  withSpans,
 } from '../../../src/cluster/topology/topology.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import {
@@ -44,6 +46,7 @@ import { Listers } from './listers.ts'
 import { cutsOf, partitionShapes } from './partition-shapes.ts'
 import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
 import { SimNode } from './sim-node.ts'
+import { SimSites, type siteKinds } from './sim-sites.ts'
 import { StrongWorkload, strongKeysOf } from './strong-workload.ts'
 import { TraceHash } from './trace-hash.ts'
 import { type Feature, Workload } from './workload.ts'
@@ -114,6 +117,11 @@ export const timeKinds = ['offset', 'leap', 'late', 'lag'] as const
  * request at another node may fail.
  */
 export const oneNodeKinds = ['oneNode'] as const
+/**
+ * All nodes of a site but one, always the same, are killed or cut off from it for seconds. Without other
+ * faults but `offset`, no request at that node may fail if it may degrade.
+ */
+export const lastNodeKinds = ['lastNode'] as const
 /** Not a fault: a key is overwritten with large values, so that replicas reclaim space. */
 export const churnKinds = ['churn'] as const
 export type FaultKind = (
@@ -122,6 +130,8 @@ export type FaultKind = (
   | typeof timeKinds
   | typeof wrongClockKinds
   | typeof oneNodeKinds
+  | typeof lastNodeKinds
+  | typeof siteKinds
   | typeof faultKinds
   | typeof losingKinds
   | typeof imageKinds
@@ -152,7 +162,14 @@ export type ClusterSimOptions = {
   /** Number of initial members, starting with the first node. Others may join. Default: all. */
   readonly members?: number
   readonly durability?: Durability
-  readonly sloppy?: boolean
+  /** The number of nodes in each site, which add up to `nodes`. Default: all are in one site. */
+  readonly sites?: readonly number[]
+  /** Time of a message between sites. Default: 40 ms. */
+  readonly linkMs?: number
+  /** Whether strong buckets span the sites at the start. */
+  readonly spans?: boolean
+  /** Whether the default bucket has the level `prefer-quorum`. Otherwise it has `quorum`. */
+  readonly degrades?: boolean
   /** Level of writes in the default bucket. Default: a quorum. */
   readonly w?: 'one' | 'quorum'
   /** Default: siblings. */
@@ -281,6 +298,7 @@ export class ClusterSim {
   readonly workload: Workload
   readonly strong: StrongWorkload | undefined
   readonly listers: Listers
+  readonly sites: SimSites
   #ambushes: Ambushes | undefined
   #wrongClocks: WrongClocks | undefined
   readonly #dots = new DotLedger()
@@ -292,6 +310,8 @@ export class ClusterSim {
   #changesRequested = 0
   /** No fault strikes while a node starts from an old image. */
   #isRollingBack = false
+  /** The fault `lastNode` strikes again only after the nodes have returned. */
+  #nextDesertionMs = 0
   readonly leaps: { readonly atMs: number; readonly byMs: number }[] = []
   readonly #actors = new ActorRegistry()
   readonly #victim: number
@@ -303,15 +323,16 @@ export class ClusterSim {
     this.options = options
     this.random = new SeededRandom(options.seed)
     this.network = new SimNetwork(this.events, this.random.fork('network'))
+    this.sites = new SimSites(this)
     const isStrong = options.consistency === 'strong'
+    const level = options.degrades === true ? 'prefer-quorum' : 'quorum'
     this.bucket = {
       id: bucketId,
       name: 'default',
       consistency: options.consistency ?? 'available',
       replicationFactor: Math.min(options.replicationFactor ?? 3, options.nodes),
-      r: 'quorum',
-      w: options.w ?? 'quorum',
-      sloppy: options.sloppy ?? false,
+      r: level,
+      w: options.w ?? level,
       conflict: options.conflict ?? 'siblings',
       nonAtomicMulti: false,
       durability: isStrong ? 'sync' : undefined,
@@ -332,7 +353,10 @@ export class ClusterSim {
     const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
     const members = names.slice(0, options.members ?? names.length)
     const others = options.hasOtherBucket !== true ? [] : [{ ...this.bucket, id: otherBucketId, name: 'other' }]
-    this.#founds = topologyOf(members, [this.bucket, ...others], (name) => this.#zoneOf(name))
+    this.#founds = topologyOf(members, [this.bucket, ...others], options.spans === true, (name) => ({
+      site: this.sites.of(name),
+      zone: this.#zoneOf(name),
+    }))
     for (const name of names) {
       this.nodes.push(
         new SimNode({
@@ -412,7 +436,7 @@ export class ClusterSim {
 
   #checkAvailable(): void {
     const hinted = this.#isLeftToHints ? this.#ownObservations() : []
-    const early = this.#isLossNoticed ? this.#earlyObservations() : []
+    const early = this.isStrict ? this.#earlyObservations() : []
     this.#compareOften()
     this.#settle()
     const final = this.#finalObservations()
@@ -490,6 +514,18 @@ export class ClusterSim {
     )
   }
 
+  /** Requests a change at any running node, unless partitions move or the run has had all its changes. */
+  changeAtRest(change: TopologyChange): void {
+    if (!isAtRest(this.topology) || this.#changesRequested >= (this.options.changesMax ?? Infinity)) return
+    this.#changesRequested++
+    this.anyServing()?.act((node) =>
+      node.change(
+        (before) => (isAtRest(before) ? change(before) : refusal('NO_CHANGE', 'Partitions move already')),
+        () => {},
+      ),
+    )
+  }
+
   /** Returns a running node that is in a cluster, or undefined. */
   anyServing(): SimNode | undefined {
     const serving = this.nodes.filter((node) => node.isUp && node.node.topology !== undefined)
@@ -508,10 +544,6 @@ export class ClusterSim {
 
   /** Whether quorums surely see the writes that quorums acknowledged. */
   get isStrict(): boolean {
-    return !this.bucket.sloppy && this.#isLossNoticed
-  }
-
-  get #isLossNoticed(): boolean {
     return !unnoticedKinds.some((kind) => this.options.faults.includes(kind))
   }
 
@@ -520,11 +552,16 @@ export class ClusterSim {
     return this.nodes.reduce((sum, { shardStops }) => sum + shardStops, 0)
   }
 
-  /** Whether requests at a node must succeed, because only one other node is ever faulty. */
+  /** Whether requests at a node must succeed, because the only fault of the run leaves it enough replicas. */
   mustServe(at: SimNode): boolean {
-    const { faults } = this.options
-    const hasOneFault = faults.includes('oneNode') && faults.every((kind) => kind === 'oneNode' || kind === 'offset')
-    return hasOneFault && this.topology.replicationFactor >= 3 && at !== this.nodes[this.#victim]
+    const { faults, degrades = false } = this.options
+    const isOnly = (fault: FaultKind): boolean =>
+      faults.includes(fault) && faults.every((kind) => kind === fault || kind === 'offset')
+    const isVictim = at === this.nodes[this.#victim]
+    if (isOnly('lastNode'))
+      return degrades && isVictim && this.sites.nodesIn(this.sites.of(at.name)).length <= this.bucket.replicationFactor
+    if (isOnly('siteCut')) return this.strong === undefined || this.sites.of(at.name) === this.topology.home
+    return isOnly('oneNode') && this.topology.replicationFactor >= 3 && !isVictim
   }
 
   /** Records that a request for a majority failed. That is a violation at a node that must serve. */
@@ -542,14 +579,14 @@ export class ClusterSim {
   }
 
   join(name: string): void {
-    this.changeMembers([{ type: 'join', ...this.#joiner(name) }])
+    this.changeMembers([{ type: 'join', ...this.joiner(name) }])
   }
 
   /** Describes a joining node like its own request would, including the id under which it votes. */
-  #joiner(name: string): NewMember {
+  joiner(name: string): NewMember {
     const joiner = this.#byName.get(name)!
     const acceptor = joiner.isUp ? joiner.node.topologyLog.acceptor : undefined
-    return { nodeId: idOf(name), address: name, zone: this.#zoneOf(name), acceptor }
+    return { nodeId: idOf(name), address: name, site: this.sites.of(name), zone: this.#zoneOf(name), acceptor }
   }
 
   #zoneOf(name: string): string {
@@ -632,10 +669,10 @@ export class ClusterSim {
     const beganMs = events.nowMs
     const sets = new Map<string, VersionSet>()
     const recorded = new Set<string>()
-    const record = (set: VersionSet, replicas: string, nowMs: number): void => {
+    const record = (set: VersionSet, replicas: string, site: string, nowMs: number): void => {
       const live = shownOf(set, space, nowMs, this.#actors)
-      if (recorded.has(String(live))) return
-      recorded.add(String(live))
+      if (recorded.has(`${site} ${live}`)) return
+      recorded.add(`${site} ${live}`)
       const times = { beganMs, endedMs: events.nowMs }
       this.history.observations.push({
         space,
@@ -643,12 +680,14 @@ export class ClusterSim {
         shown: live,
         ...times,
         acks: 2,
+        site,
         isRead: false,
         replicas,
       })
     }
     // The history would take two replicas for a majority.
-    if (this.replicasOf(key).length > Math.max(3, space.replicationFactor)) return
+    const bySite = Map.groupBy(this.replicasOf(key), ({ name }) => this.sites.of(name))
+    if (bySite.values().some(({ length }) => length > Math.max(3, space.replicationFactor))) return
     const isStable = (node: SimNode): boolean =>
       node.node.topology?.epoch === topology.epoch && topology.partitions[partitionOf(key)]!.stage === 'stable'
     // After a rollback, a node has old data until it serves.
@@ -658,7 +697,10 @@ export class ClusterSim {
         if (sets.size === 0) this.#recordDots(ofBucket, key, bytes)
         const set = decodeSet(bytes, 0, bytes.length, this.#actors.indexOf)
         if (typeof set === 'string' || !node.isUp || !isStable(node) || mayBeOld(node)) return
-        for (const [name, other] of sets) record(join(set, other), `${name} and ${node.name}`, node.clock.epochMs())
+        const site = this.sites.of(node.name)
+        for (const [name, other] of sets)
+          if (this.sites.of(name) === site)
+            record(join(set, other), `${name} and ${node.name}`, site, node.clock.epochMs())
         sets.set(node.name, set)
       })
     }
@@ -835,6 +877,15 @@ export class ClusterSim {
       case 'oneNode':
         this.#disturb(this.nodes[this.#victim]!)
         break
+      case 'lastNode':
+        this.#desert(this.nodes[this.#victim]!)
+        break
+      case 'siteCut':
+      case 'siteLoss':
+      case 'home':
+      case 'lastSite':
+        this.sites.strike(kind)
+        break
       default:
         this.#ambushes ??= new Ambushes(this)
         this.#ambushes.strike(kind)
@@ -896,6 +947,24 @@ export class ClusterSim {
     }
   }
 
+  /** Leaves a node alone in its site: each other node there is killed or cut off from it. */
+  #desert(survivor: SimNode): void {
+    const { random, network, events } = this
+    if (events.nowMs < this.#nextDesertionMs) return
+    const awayMs = random.between(2000, 6000)
+    this.#nextDesertionMs = events.nowMs + awayMs + 2000
+    for (const node of this.sites.nodesIn(this.sites.of(survivor.name)).filter((other) => other !== survivor)) {
+      // Some nodes go a little later, when requests already do without the first.
+      events.after(random.chance(1, 2) ? 0 : random.fraction() * 1000, () => {
+        if (this.isHealed) return
+        if (random.chance(1, 2)) return this.stop(node, () => node.kill(), awayMs)
+        network.cut(node.name, survivor.name)
+        network.cut(survivor.name, node.name)
+      })
+    }
+    events.after(awayMs + 1000, () => network.mend())
+  }
+
   /**
    * Lets a member join, leave, be replaced or change its weight, or two of these at once. Enough
    * members stay that no quorum depends on a node without a vote.
@@ -913,12 +982,12 @@ export class ClusterSim {
       const other = others.at(-1)
       const member = present.at(-1)
       if (kind === 'join' && other !== undefined) {
-        changes.push({ type: 'join', ...this.#joiner(others.pop()!) })
+        changes.push({ type: 'join', ...this.joiner(others.pop()!) })
       } else if (kind === 'leave' && member !== undefined && stay > this.topology.replicationFactor) {
         changes.push({ type: 'leave', nodeId: idOf(present.pop()!) })
         stay--
       } else if (kind === 'replace' && other !== undefined && member !== undefined) {
-        const joiner = this.#joiner(others.pop()!)
+        const joiner = this.joiner(others.pop()!)
         changes.push({ type: 'replace', leaver: idOf(present.pop()!), joiner })
       } else if (member !== undefined) {
         changes.push({ type: 'adjust', nodeId: idOf(present.pop()!), weight: random.pick([1, 1, 2, 3]) })
@@ -947,12 +1016,19 @@ export class ClusterSim {
   #moveSome(): void {
     const { random, topology } = this
     const members = topology.members.map(({ nodeId }) => nodeId)
+    const bySite = [...Map.groupBy(topology.members, ({ site }) => site).values()]
     const lists = new Map(
       [...new Set(this.keys.map(partitionOf))].map((partition) => {
-        const { length } = topology.partitions[partition]!.old
-        return [partition, random.shuffle(members).slice(0, length)]
+        const { old } = topology.partitions[partition]!
+        // With several sites, the order of the sites changes too, and so does the home.
+        const list = random.shuffle([...bySite]).flatMap((inSite) => {
+          const nodeIds = inSite.map(({ nodeId }) => nodeId)
+          return random.shuffle(nodeIds).slice(0, old.filter((nodeId) => nodeIds.includes(nodeId)).length)
+        })
+        return [partition, list]
       }),
     )
+    const spans = canSpan(topology.members, topology.replicationFactor) && random.chance(1, 2)
     this.anyServing()?.act((node) =>
       node.change(
         (before) => {
@@ -960,8 +1036,9 @@ export class ClusterSim {
           if (!isAtRest(before) || !members.every(isMember)) return refusal('NO_CHANGE', 'Partitions move already')
           const partitions = before.partitions.map((partition, index) => {
             const list = lists.get(index)
-            const canMove = list?.length === partition.old.length && !isSameList(list, partition.old)
-            return canMove ? { ...partition, new: list } : partition
+            return list?.length === partition.old.length
+              ? withSpans({ ...partition, new: list }, partition.oldSpans, spans)
+              : partition
           })
           return nextOf(before, { partitions })
         },
@@ -1224,7 +1301,8 @@ export class ClusterSim {
     for (const { bucket, key } of locations) {
       const space = this.workload.spaceOf(bucket)
       const beganMs = this.events.nowMs
-      this.random.pick(this.nodes).act((node) =>
+      const at = this.random.pick(this.nodes)
+      at.act((node) =>
         node.router.get(node.bucket(bucket.id)!, bytesOf(key), { r: 'quorum', timeoutMs: 5000 }, (error, response) => {
           if (error !== undefined) throw new Error(`A read of a quorum failed when all was healed: ${error.message}`)
           const shown = this.valuesOf(response!)
@@ -1237,6 +1315,7 @@ export class ClusterSim {
             beganMs,
             endedMs,
             acks,
+            site: this.sites.countedAt(at),
             isAfterHints,
             isRead: true,
           })
@@ -1331,6 +1410,7 @@ export class ClusterSim {
       assert.equal(node.pendingCount, 0, `${name} has operations left`)
       assert.equal(node.coordinator.pendingBytes, 0, `${name} counts bytes of operations that ended`)
       assert.equal(node.hints.count, 0, `${name} has hints left`)
+      for (const { site, lagMs } of node.siteLags()) assert.equal(lagMs, 0, `${name} still reports a lag of ${site}`)
       const isIdle = (): boolean => node.exchanges.isIdle && node.localShards.pendingCount === 0
       assert.ok(this.passUntil(isIdle, 20_000), `${name} never becomes idle`)
       assert.equal(node.hints.isLoading, false, `${name} has hints left that were not read back`)
@@ -1360,6 +1440,7 @@ export class ClusterSim {
   /** Checks that each partition is in as many zones as possible after a change of members. */
   #checkZones({ members, partitions }: Topology): void {
     if (this.options.faults.includes('moves') || partitions.every(({ since }) => since === this.#founds.epoch)) return
+    if (this.options.sites !== undefined) return
     const zoneOf = new Map(members.map(({ nodeId, zone }) => [nodeId, zone]))
     const count = new Set(zoneOf.values()).size
     for (const [partition, { old }] of partitions.entries()) {
@@ -1478,28 +1559,34 @@ export function nameOf(nodeId: string): string {
   return `n${Number.parseInt(nodeId, 16) - 1}`
 }
 
-/** Returns a stable topology of these nodes. Each partition is on consecutive nodes. */
+/** Returns a stable topology of these nodes. In each site, a partition is on consecutive nodes. */
 function topologyOf(
   names: readonly string[],
   buckets: readonly ResolvedBucket[],
-  zoneOf: (name: string) => string,
+  spans: boolean,
+  locationOf: (name: string) => { readonly site: string; readonly zone: string },
 ): Topology {
   const members = names.map((name) => ({
     nodeId: idOf(name),
     address: name,
     weight: 1,
-    zone: zoneOf(name),
+    ...locationOf(name),
     joinedAt: 1,
     state: 'normal' as const,
     replaces: undefined,
     acceptor: acceptorOf(name),
   }))
+  const { replicationFactor } = buckets[0]!
+  const bySite = [...Map.groupBy(members, ({ site }) => site).values()]
+  const home = members[0]!.site
   return {
     clusterId: '00000000000000c1',
     epoch: 1,
     members,
-    voters: votersOf(members),
-    replicationFactor: buckets[0]!.replicationFactor,
+    voters: votersOf(members, home),
+    replicationFactor,
+    home,
+    spans,
     buckets: buckets.map(({ replicationFactor: _, ...bucket }) => ({ ...bucket, valueBytesMax: undefined })),
     nextBucketId: bucketId + buckets.length,
     users: [],
@@ -1508,12 +1595,13 @@ function topologyOf(
     batch: 0,
     isPlanDue: false,
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {
-      const replicaCount = Math.min(buckets[0]!.replicationFactor, members.length)
-      const list = Array.from(
-        { length: replicaCount },
-        (_, location) => members[(partition + location) % names.length]!.nodeId,
+      const list = bySite.flatMap((nodes) =>
+        Array.from(
+          { length: Math.min(replicationFactor, nodes.length) },
+          (_, location) => nodes[(partition + location) % nodes.length]!.nodeId,
+        ),
       )
-      return { stage: 'stable', old: list, new: list, since: 1, minEpoch: 1 }
+      return withSpans({ stage: 'stable', old: list, new: list, since: 1, minEpoch: 1 }, spans, spans)
     }),
     changes: [],
   }

@@ -234,7 +234,15 @@ test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings
   const nodesOf = (nodes: readonly SimNode[], isDurable = true): readonly ReceiptNode[] =>
     nodes.map(({ name }) => ({ node: name, isFallback: false, isDurable })).sort((a, b) => (a.node < b.node ? -1 : 1))
   const written = client.put(first!, 'key', 'one', { w: 'all' })
-  const whole = { acks: 3, replicas: 3, sloppy: false, durable: true, epoch: 1, siblings: 1, nodes: nodesOf(replicas) }
+  const whole = {
+    acks: 3,
+    replicas: 3,
+    degraded: false,
+    durable: true,
+    epoch: 1,
+    siblings: 1,
+    nodes: nodesOf(replicas),
+  }
   assert.deepEqual(receiptOf(sim, written), whole)
   client.put(first!, 'key', 'newer', { w: 'all' })
   const sibling = client.put(first!, 'key', 'sibling', { w: 'all', context: written.context })
@@ -253,13 +261,16 @@ test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings
   report()
   const read = client.get(second!, 'key', { r: 'all' })
   assert.deepEqual(receiptOf(sim, read), { ...whole, epoch: 2, repaired: 1 })
-  third!.kill()
+  for (const node of [second!, third!]) node.kill()
   sim.passUntilNoticed()
-  const stoodIn = receiptOf(sim, client.put(first!, 'key', 'three', { w: 'all', sloppy: true }))
-  assert.deepEqual([stoodIn.acks, stoodIn.replicas, stoodIn.sloppy, stoodIn.durable], [2, 3, true, true])
+  const stoodIn = receiptOf(sim, client.put(first!, 'key', 'three', { w: 'prefer-quorum' }))
+  assert.deepEqual([stoodIn.acks, stoodIn.replicas, stoodIn.degraded, stoodIn.durable], [1, 3, true, true])
   const fallbacks = stoodIn.nodes!.filter(({ isFallback }) => isFallback)
-  assert.equal(fallbacks.length, 1)
-  assert.ok(!replicas.some(({ name }) => name === fallbacks[0]!.node))
+  assert.equal(fallbacks.length, 2)
+  assert.ok(!replicas.some(({ name }) => fallbacks.some(({ node }) => node === name)))
+  second!.start()
+  sim.passUntilNoticed()
+  sim.pass(5000)
   // A node syncs its first `os` write, because it must record first that there are unsynced writes.
   client.put(first!, 'key', 'noted', { durability: 'os' })
   const unsynced = receiptOf(sim, client.put(first!, 'key', 'unsynced', { durability: 'os' }))

@@ -254,12 +254,12 @@ test("History: the context of a write's response does not cover a value that out
   assert.equal(verdictOf(false), undefined)
 })
 
-test('History: a sloppy write must be readable once all hints are delivered', () => {
-  const sloppy = new Story()
-  sloppy.put(0, 10, { acks: 0, acksAfterHints: 2 })
-  assert.equal(sloppy.showsEarly([1], true), undefined)
-  assert.equal(sloppy.showsEarly([], false), undefined)
-  assert.equal(sloppy.showsEarly([], true), 'stale read')
+test('History: a write with fallbacks must be readable once all hints are delivered', () => {
+  const degraded = new Story()
+  degraded.put(0, 10, { acks: 0, acksAfterHints: 2 })
+  assert.equal(degraded.showsEarly([1], true), undefined)
+  assert.equal(degraded.showsEarly([], false), undefined)
+  assert.equal(degraded.showsEarly([], true), 'stale read')
 })
 
 test('History: a value that was never written to the key, or whose write failed, is reported', () => {

@@ -23,7 +23,8 @@
  *   siblings       values of two blind writes, or two values with `lww`
  *   twice          one value is shown twice
  *
- * The number of replicas of a write or read comes from its receipt, so receipts are checked, too.
+ * The number of replicas of a write or read comes from its receipt, so receipts are checked, too. With
+ * several sites, the numbers are per site, and two requests have a replica in common only within one.
  *
  * One write can have several versions: two passes, duplicates from two replicas, or two attempts.
  * A client that saw only one of them does not replace the others. So a value counts as replaced
@@ -44,8 +45,14 @@ export type Space = {
   deletionMs: number
 }
 
+/** Where the replicas of a request are. */
+type Located = {
+  /** Undefined: it had as many in every site. */
+  site?: string | undefined
+}
+
 /** What decides which writes a request must reflect. */
-type Viewpoint = {
+type Viewpoint = Located & {
   readonly beganMs: number
   /** Number of replicas that responded and had no other values. */
   readonly acks: number
@@ -65,7 +72,7 @@ export type Context = Viewpoint & {
   readonly isPartial?: boolean
 }
 
-export type WriteRecord = {
+export type WriteRecord = Located & {
   readonly id: number
   readonly space: Space
   /** With the prefix of its bucket. */
@@ -198,8 +205,8 @@ class KeyChecker {
   readonly #sightings = new Map<number, ValueObservation[]>()
   /** By value, the writes whose context showed it. */
   readonly #successors = new Map<number, WriteRecord[]>()
-  /** By value, when a majority last showed it after its write had ended. */
-  readonly #shownUntilMs = new Map<number, number>()
+  /** By value, the observations of a majority that showed it after its write had ended. */
+  readonly #lateSightings = new Map<number, ValueObservation[]>()
   readonly #replacements = new Map<WriteRecord, readonly Replacement[]>()
   readonly #absences = new Map<WriteRecord, readonly ValueObservation[]>()
 
@@ -219,7 +226,7 @@ class KeyChecker {
       for (const id of shown) {
         append(this.#sightings, id, observation)
         if (2 * acks <= space.replicationFactor || beganMs <= (this.#byId.get(id)?.endedMs ?? Infinity)) continue
-        this.#shownUntilMs.set(id, Math.max(beganMs, this.#shownUntilMs.get(id) ?? 0))
+        append(this.#lateSightings, id, observation)
       }
     }
   }
@@ -302,7 +309,7 @@ class KeyChecker {
     for (const { id } of byContext)
       for (const next of this.#successors.get(id)?.filter(isWhole) ?? []) byContext.add(next)
     const undisturbed = successors.filter(
-      (by) => !isWhole(by) && by.hasOneVersion && 2 * by.witnesses > by.space.replicationFactor,
+      (by) => !isWhole(by) && by.hasOneVersion && 2 * by.witnesses > by.space.replicationFactor && shareSite(by, value),
     )
     const blind = this.#writes.filter(
       (by) => by.outcome === 'acked' && isBlind(by) && (this.#follows(by, value) || this.#replacesUnseen(by, value)),
@@ -318,13 +325,15 @@ class KeyChecker {
   /** Whether a blind write is ordered after a complete write, whatever the clocks say. */
   #follows(later: WriteRecord, earlier: WriteRecord): boolean {
     if (!isComplete(earlier) || !precedes(earlier, later)) return false
-    return this.#isStrict && earlier.acks + later.witnesses > earlier.space.replicationFactor
+    return (
+      this.#isStrict && shareSite(earlier, later) && earlier.acks + later.witnesses > earlier.space.replicationFactor
+    )
   }
 
   /** Whether a blind write replaces a value that need not have been acknowledged to a quorum. */
   #replacesUnseen(by: WriteRecord, value: WriteRecord): boolean {
     if (isBlind(value)) return !this.#mayOutrank(value, by)
-    const viewpoint = { beganMs: by.beganMs, acks: by.witnesses }
+    const viewpoint = { beganMs: by.beganMs, acks: by.witnesses, site: by.site }
     const sightings = value.hasOneVersion === true ? this.#sightings.get(value.id) : undefined
     return sightings?.some((read) => repairsFor(read, viewpoint)) === true
   }
@@ -384,7 +393,8 @@ class KeyChecker {
 
   /** Whether a majority showed a value after a blind write had ended, which thus did not cover it. */
   #hasOutlived(value: WriteRecord, blind: WriteRecord, observation: Observation): boolean {
-    if (blind.endedMs >= (this.#shownUntilMs.get(value.id) ?? 0) || 2 * blind.acks <= blind.space.replicationFactor)
+    const isAfter = (sighting: Viewpoint): boolean => blind.endedMs < sighting.beganMs && shareSite(blind, sighting)
+    if (2 * blind.acks <= blind.space.replicationFactor || !this.#lateSightings.get(value.id)?.some(isAfter))
       return false
     // If one duplicate of a write was replaced, the others go only when replicas learn that.
     if (!isBlind(value) && value.hasOneVersion !== true) return false
@@ -432,12 +442,21 @@ function precedes({ id, outcome, endedMs }: WriteRecord, later: Pick<Viewpoint, 
 /** Whether a write was acknowledged before a request, and by a replica that the request queried. */
 function isOnAReplicaOf(write: WriteRecord, viewpoint: Viewpoint): boolean {
   const holders = viewpoint.isAfterHints === true ? write.acksAfterHints : write.acks
-  return precedes(write, viewpoint) && holders + viewpoint.acks > write.space.replicationFactor
+  return (
+    precedes(write, viewpoint) &&
+    shareSite(write, viewpoint) &&
+    holders + viewpoint.acks > write.space.replicationFactor
+  )
 }
 
 /** Whether a read left its result on a replica that a later request queried. */
-function repairsFor({ isRead, endedMs, acks, space }: Observation, later: Viewpoint): boolean {
-  return isRead && endedMs < later.beganMs && acks + later.acks > space.replicationFactor
+function repairsFor(read: Observation, later: Viewpoint): boolean {
+  const { isRead, endedMs, acks, space } = read
+  return isRead && endedMs < later.beganMs && shareSite(read, later) && acks + later.acks > space.replicationFactor
+}
+
+function shareSite(a: Located, b: Located): boolean {
+  return a.site === undefined || b.site === undefined || a.site === b.site
 }
 
 function append<Item>(lists: Map<number, Item[]>, id: number, item: Item): void {

@@ -13,6 +13,7 @@ import { HistoryViolation, type Observation } from './history.ts'
 import { graceMs } from './workload.ts'
 
 type Shown = Map<string, Observation['shown']>
+type PageReceipt = { readonly site: string | undefined; readonly isDegraded: boolean }
 type ListRequest = {
   readonly bucket: Pick<TopologyBucket, 'id'>
   readonly prefix: string
@@ -28,7 +29,9 @@ const pagesMax = 32
 /** Maximum pause between two lists of a client once all faults are healed and only moves remain. */
 const quietPauseMsMax = 10_000
 const triesMax = 10
-const timeoutMs = 1000
+const usualTimeoutMs = 1000
+/** A list degrades only once the other replicas have been silent for a while. */
+const degradingTimeoutMs = 3000
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
@@ -57,12 +60,16 @@ export class Listers {
     const request = { bucket, prefix, values: random.chance(3, 4), limitMax: random.pick([1, 3, 10, 100]) }
     const beganMs = events.nowMs
     this.underWay++
-    this.#listAll(random, request, (shown) => {
+    this.#listAll(random, request, (shown, receipts) => {
       this.underWay--
       if (shown !== undefined) {
         this.ended++
         const space = workload.spaceOf(bucket)
-        const observation = { space, beganMs, endedMs: events.nowMs, acks: acksAt(bucket.r, space), isRead: false }
+        // A list whose pages come from several sites must show only what every site has.
+        const sites = new Set(receipts.map(({ site }) => site))
+        const site = bucket.r === 'all' ? undefined : sites.size === 1 ? receipts[0]!.site : 'several'
+        const acks = receipts.some(({ isDegraded }) => isDegraded) ? 1 : acksAt(bucket.r, space)
+        const observation = { space, beganMs, endedMs: events.nowMs, acks, site, isRead: false }
         for (const key of this.#sim.keysOf(bucket)) {
           if (key.startsWith(prefix))
             history.observations.push({ ...observation, key: space.prefix + key, shown: shown.get(key) ?? [] })
@@ -80,13 +87,16 @@ export class Listers {
   #listAll(
     random: SeededRandom,
     { bucket, prefix, values, limitMax }: ListRequest,
-    done: (shown: Shown | undefined) => void,
+    done: (shown: Shown | undefined, receipts: readonly PageReceipt[]) => void,
   ): void {
-    const { events } = this.#sim
+    const { events, sites } = this.#sim
     const shown: Shown = new Map()
+    const receipts: PageReceipt[] = []
     let triesLeft = triesMax
+    const timeoutMs = this.#sim.options.degrades ? degradingTimeoutMs : usualTimeoutMs
     const page = (cursor: Uint8Array | undefined): void => {
       const at = this.#sim.anyServing()
+      const site = at && sites.countedAt(at)
       let hasResponse = false
       const responded = (error: SunwiseError | undefined, response: ListPage | undefined): void => {
         if (hasResponse) return
@@ -96,7 +106,7 @@ export class Listers {
           if (error !== undefined) assert.equal(error.outcome, 'none')
           if (at !== undefined && bucket.id === this.#sim.bucket.id)
             this.#sim.recordFailure(at, 'list', error?.code ?? 'no response')
-          if (triesLeft-- === 0) return done(undefined)
+          if (triesLeft-- === 0) return done(undefined, [])
           events.after(random.fraction() * 500, () => page(cursor))
           return
         }
@@ -106,7 +116,8 @@ export class Listers {
           if (!text.startsWith(prefix)) throw new HistoryViolation(`list: ${text} with prefix ${prefix}`)
           shown.set(text, read === undefined ? 'present' : this.#sim.valuesOf(read))
         }
-        if (response.cursor === undefined) done(shown)
+        receipts.push({ site: sites.countedAt(at!, site), isDegraded: response.receipt?.degraded === true })
+        if (response.cursor === undefined) done(shown, receipts)
         else page(response.cursor)
       }
       events.after(timeoutMs + graceMs, () => responded(undefined, undefined))

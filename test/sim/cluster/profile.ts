@@ -4,6 +4,7 @@
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ClusterSimOptions, type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './cluster-sim.ts'
+import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
 
@@ -132,6 +133,7 @@ const themes: readonly Theme[] = [
 
 /** Draws the run of a seed. */
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
+  if (seed.startsWith(sitesPrefix)) return sitesProfileOf(seed, operations)
   if (seed.startsWith(strongPrefix)) return strongProfileOf(seed, operations)
   const random = new SeededRandom(`theme ${seed}`)
   const theme = themes[Number(seed) % themes.length] ?? random.pick(themes)
@@ -240,7 +242,7 @@ function mixedProfileOf(seed: string, operations: number): ClusterSimOptions {
     ...(hasMoves || isLeftToHints || random.chance(1, 4) ? { exchangePauseMs: seldomMs } : {}),
     ...(isLeftToHints ? { hintBytesMax: fewHintBytes } : {}),
     ...(random.chance(1, 12) ? { absenceMsMax: random.chance(1, 30) ? 600_000 : 15_000 } : {}),
-    sloppy: random.chance(1, 6),
+    degrades: random.chance(1, 6),
     ...keysOf(random),
     listers: random.chance(1, 8) ? 1 : 0,
     ...clients,

@@ -140,12 +140,15 @@ test('Regression: damaged data that is still cached is repaired and counted once
   for (let times = 0; times < 3; times++) readAll()
   damage(bad, 2000)
   assert.ok(
-    sim.passUntil(() => store.tables.damagedTables > 0, 120_000),
+    sim.passUntil(() => store.tables.health.damagedTables > 0, 120_000),
     'The damage is found',
   )
   sim.passUntilNoticed()
   passUntilWhole(client, bad)
-  assert.ok(bad.shard.store === store && store.tables.damagedTables === 0, 'The table is repaired without a restart')
+  assert.ok(
+    bad.shard.store === store && store.tables.health.damagedTables === 0,
+    'The table is repaired without a restart',
+  )
   for (const key of keys) assert.equal(client.held(bad, key), contentOf(key))
   readAll()
   const checks = store.partitions.trees.checks + 2 * new Set(keys.map(partitionOf)).size
@@ -174,7 +177,10 @@ function damageWhileAlone(share: number): void {
     for (const key of keys) if (tagOf(key) === tag) assert.ok(refused.includes(key), `${key} is refused, too`)
     assert.equal(attestedBytes(client, bad, tag), 0, 'A damaged replica attests nothing')
   }
-  assert.ok(bad.shard.store.tables.damagedTables > 0, 'The damaged table stays while no other replica is reachable')
+  assert.ok(
+    bad.shard.store.tables.health.damagedTables > 0,
+    'The damaged table stays while no other replica is reachable',
+  )
   first.start()
   sim.passUntilNoticed()
   sim.pass(60_000)
@@ -338,8 +344,8 @@ test('Regression: damage is repaired in tables that also span partitions of othe
   sim.passUntilNoticed()
   sim.pass(10_000)
   const { tables } = bad.shard.store
-  const isMended = (): boolean => bad.damageRecorded === 0 && tables!.damagedTables === 0
-  assert.ok(sim.passUntil(isMended, 300_000), `${tables!.damagedPartitions().length} partitions stay damaged`)
+  const isMended = (): boolean => bad.damageRecorded === 0 && tables!.health.damagedTables === 0
+  assert.ok(sim.passUntil(isMended, 300_000), `${tables!.rewrites.damagedPartitions().length} partitions stay damaged`)
   for (const key of keys) {
     for (const node of sim.replicasOf(key)) assert.equal(client.held(node, key), contentOf(key), node.name)
   }
@@ -356,7 +362,7 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
   for (const key of rewritten) client.put(first, key, contentOf(key, 1))
   bad.start()
   sim.passUntilNoticed()
-  const isMended = (): boolean => bad.damageRecorded === 0 && bad.shard.store.tables.damagedTables === 0
+  const isMended = (): boolean => bad.damageRecorded === 0 && bad.shard.store.tables.health.damagedTables === 0
   sim.pass(10_000)
   assert.ok(sim.passUntil(isMended, 300_000), 'The catalog knows of no damage any more')
   client.settle()
@@ -378,7 +384,7 @@ test('Regression: damaged tables are replaced by clean ones, and the node works 
   bad.start()
   sim.pass(20_000)
   holds()
-  assert.equal(bad.shard.store.tables.damagedTables, 0)
+  assert.equal(bad.shard.store.tables.health.damagedTables, 0)
 })
 
 for (const met of ['by the compaction', 'by reads']) {
@@ -399,7 +405,7 @@ for (const met of ['by the compaction', 'by reads']) {
         for (const key of keys) replicas.own.read({ bucketId: 1, key: Buffer.from(key) }, forClient, () => {})
     })
     sim.pass(60_000)
-    const isMended = (): boolean => bad.damageRecorded === 0 && bad.shard.store.tables.damagedTables === 0
+    const isMended = (): boolean => bad.damageRecorded === 0 && bad.shard.store.tables.health.damagedTables === 0
     assert.ok(sim.passUntil(isMended, 600_000), 'All damage is repaired')
     for (const key of keys) {
       for (const node of [first, second, bad]) assert.equal(client.held(node, key), contentOf(key), node.name)

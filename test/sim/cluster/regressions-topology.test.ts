@@ -351,7 +351,7 @@ test('Regression: split brain with both sides writing. Acknowledged writes becom
   const keys = keysOf('halves', 40)
   // Three replicas on four nodes: each side has a replica of each key, and a fallback if it has
   // only one.
-  const client = simCluster('halves', { nodes: 4, keys, sloppy: true })
+  const client = simCluster('halves', { nodes: 4, keys, degrades: true })
   const { sim } = client
   const [left, right] = [sim.nodes.slice(0, 2), sim.nodes.slice(2)]
   for (const key of keys) client.put(left[0]!, key, 'common', { w: 'all' })

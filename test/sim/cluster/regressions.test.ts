@@ -22,6 +22,9 @@ function simCluster(seed: string, options: Partial<ClusterSimOptions> = {}): Sim
   return new SimClient(sim).start()
 }
 
+/** A node that has just started waits this long for the others before it degrades. */
+const afterStartMs = 10_000
+
 function kill(client: SimClient, ...nodes: readonly SimNode[]): void {
   for (const node of nodes) node.kill()
   client.sim.passUntilNoticed()
@@ -87,7 +90,7 @@ test('Regression: kv679 lost clock. A coordinator that lost unsynced writes take
 })
 
 test('Regression: kv679 fallbacks. An old clock from a fallback does not undo later writes (slow)', () => {
-  const client = simCluster('fallback clocks', { nodes: 6, sloppy: true, exchangePauseMs: neverMs })
+  const client = simCluster('fallback clocks', { nodes: 6, degrades: true, exchangePauseMs: neverMs })
   const { sim } = client
   const [first, ...others] = sim.replicasOf(key)
   const fallbacks = sim.nodes.filter((node) => !sim.replicasOf(key).includes(node))
@@ -107,7 +110,8 @@ test('Regression: kv679 fallbacks. An old clock from a fallback does not undo la
   first!.loseDisk()
   start(client, first!, ...fallbacks)
   sim.pass(5000)
-  client.put(first!, key, 'anne')
+  // At the default level, a resyncing replica never responds alone.
+  client.put(first!, key, 'anne', { w: 'one' })
   start(client, ...others)
   sim.pass(60_000)
   const shown = client.values(first!, key, 'all')
@@ -119,7 +123,7 @@ test('Regression: kv679 fallbacks, the other order. A primary that lost its disk
   const client = simCluster('fallback order', {
     nodes: 5,
     replicationFactor: 2,
-    sloppy: true,
+    degrades: true,
     exchangePauseMs: neverMs,
   })
   const { sim } = client
@@ -137,6 +141,7 @@ test('Regression: kv679 fallbacks, the other order. A primary that lost its disk
   write(first!, 'charlie')
   kill(client, two!, first!)
   start(client, second!, three!)
+  sim.pass(afterStartMs)
   write(second!, 'dave')
   // The first primary loses its disk, and receives the hint of the third fallback.
   first!.loseDisk()
@@ -153,16 +158,16 @@ test('Regression: kv679 fallbacks, the other order. A primary that lost its disk
 })
 
 test('Regression: doomstone. An old tombstone from a fallback does not delete a new value', () => {
-  const client = simCluster('doomstone', { nodes: 4, sloppy: true })
+  const client = simCluster('doomstone', { nodes: 4, degrades: true })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
   const fallback = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
   for (const value of ['bob', 'phil', 'pete']) client.put(first!, key, value, { w: 'all' })
-  kill(client, third!)
-  client.delete(first!, key, { w: 'all' })
-  assert.deepEqual(fallback.node.hints.counts(), [[third!.nodeId, 1]], 'The fallback has it')
+  kill(client, second!, third!)
+  client.delete(first!, key)
+  assert.deepEqual(fallback.node.hints.counts(), [[second!.nodeId, 1]], 'The fallback has it')
   kill(client, fallback)
-  start(client, third!)
+  start(client, second!, third!)
   client.passHorizon()
   const isForgotten = (): boolean => [first!, second!, third!].every((node) => client.held(node, key) === undefined)
   assert.ok(client.recycleUntil(isForgotten), 'All primaries purge the tombstone')
@@ -195,15 +200,16 @@ test('Regression: doomstone. An old tombstone from a crashed replica does not de
 })
 
 test('Regression: a very late hint to a replica that lost its disk does not undo a delete (slow)', () => {
-  const client = simCluster('late hint', { nodes: 4, sloppy: true })
+  const client = simCluster('late hint', { nodes: 4, degrades: true })
   const { sim } = client
-  const [first, second, third] = sim.replicasOf(key)
+  // The only fallback keeps the write for the first replica that is gone.
+  const [first, third, second] = sim.replicasOf(key)
   const fallback = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
-  kill(client, third!)
-  client.put(first!, key, 'old', { w: 'all' })
+  kill(client, second!, third!)
+  client.put(first!, key, 'old')
   assert.deepEqual(fallback.node.hints.counts(), [[third!.nodeId, 1]])
   kill(client, fallback)
-  start(client, third!)
+  start(client, second!, third!)
   client.settle()
   assert.equal(client.held(third!, key), 'old')
   client.delete(first!, key, { w: 'all' })
@@ -445,11 +451,11 @@ test('Regression: hint storm. Hints are handed over slowly, and exchanges repair
 })
 
 test('Regression: hints of a holder that was restarted reach their target', () => {
-  const client = simCluster('holder', { nodes: 5, sloppy: true, exchangePauseMs: neverMs })
+  const client = simCluster('holder', { nodes: 5, degrades: true, exchangePauseMs: neverMs })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
   kill(client, second!, third!)
-  client.put(first!, key, 'value', { w: 'all' })
+  client.put(first!, key, 'value')
   const holders = sim.nodes.filter((node) => node.isUp && node.node.hints.count > 0)
   assert.ok(holders.length >= 2)
   for (const holder of holders) holder.cutPower()
@@ -565,17 +571,18 @@ test('Regression: the last remaining replica discards tombstones and expired val
 })
 
 test('Regression: clock set back. The last write wins over an older one that arrives late (slow)', () => {
-  const client = simCluster('clock set back', { nodes: 4, sloppy: true, conflict: 'lww' })
+  const client = simCluster('clock set back', { nodes: 4, degrades: true, conflict: 'lww' })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
   const fallback = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
   kill(client, first!, second!)
-  client.put(third!, key, 'late', { w: 2 })
+  client.put(third!, key, 'late')
   assert.notEqual(fallback.node.hints.count, 0)
   // Now only the fallback has the value.
   kill(client, fallback, third!)
   third!.loseDisk()
   start(client, first!, second!, third!)
+  sim.pass(afterStartMs)
   client.put(first!, key, 'old', { w: 'all' })
   client.delete(first!, key, { w: 'all' })
   client.passHorizon()

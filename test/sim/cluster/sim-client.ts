@@ -42,7 +42,8 @@ export class SimClient {
   /** Starts all nodes, and waits until they know each other. */
   start(): this {
     this.sim.start()
-    this.sim.pass(500)
+    // A node that has never responded gets longer before requests degrade without it.
+    this.sim.pass(this.sim.options.degrades ? 2500 : 500)
     return this
   }
 

@@ -54,6 +54,8 @@ export class SimNetwork {
    * It is late more often than others, since that is when it can do harm.
    */
   asksForDot: (bytes: Uint8Array) => boolean = () => false
+  /** Returns the time that a message takes because its nodes are in different sites. */
+  distanceMs: (from: string, to: string) => number = () => 0
   /** Whether a slow link delays a message. */
   canLag: (bytes: Uint8Array) => boolean = () => true
   /** Returns the messages that carry the content of one. Each has its own fate. */
@@ -102,7 +104,13 @@ export class SimNetwork {
     if (lateMs > 0) this.#lateUntilMs = Math.max(this.#lateUntilMs, this.#events.nowMs + lateMs)
     const isLagging = this.#lagsMs.size > 0 && (bytes === undefined || this.canLag(bytes))
     const lagMs = isLagging ? (this.#lagsMs.get(linkOf(from, to)) ?? 0) : 0
-    const delayMs = clogMs + lateMs + lagMs + usualDelayMs + this.#random.fraction() ** 4 * this.faults.delayMsMax
+    const delayMs =
+      clogMs +
+      lateMs +
+      lagMs +
+      usualDelayMs +
+      this.distanceMs(from, to) +
+      this.#random.fraction() ** 4 * this.faults.delayMsMax
     const size = bytes?.length ?? 0
     this.bytesUnderWay += size
     this.#events.after(delayMs, () => {

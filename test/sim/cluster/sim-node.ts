@@ -28,7 +28,6 @@ import { Shard } from '../../../src/shard/shard.ts'
 import { DiskHealth } from '../../../src/storage/disk-health.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../../../src/storage/known-buckets.ts'
 import { type ActorId, recordBytesMaxOf } from '../../../src/storage/log/log-control.ts'
-import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
 import { ShardReader } from '../../../src/storage/shard-reader.ts'
 import type { ShardStoreOptions } from '../../../src/storage/store.ts'
@@ -402,7 +401,7 @@ export class SimNode {
       reader: 0,
       readPolicy: undefined,
     })
-    return new ShardReader(new MemtableReader(memory, false), finder)
+    return new ShardReader(memory, false, finder)
   }
 
   /** Opens a shard from the disk. Returns the error if that fails. */

@@ -6,8 +6,8 @@
  *   buckets         buckets of all kinds are created and deleted, and their names are reused
  *   ttl             some values expire
  *   batches         some operations are sent as a batch
- *   levels          some operations request one replica, all, or a number of them, or allow
- *                   fallbacks
+ *   levels          some operations request one replica, all, a number of them or every site, or
+ *                   may degrade
  *   zones           nodes are in different zones
  *   weakReads       clients read one replica. Not drawn with the others, since such reads prove little
  *   ownResponses    clients continue from the responses of their own writes, without a read in
@@ -84,6 +84,8 @@ type Attempt = {
   readonly at: SimNode
   /** Number of earlier attempts. */
   readonly repeats: number
+  /** The site whose replicas its node counts. */
+  readonly site: string | undefined
   readonly beganMs: number
   /** `ClusterSim.shardStops` when it began. */
   readonly shardStops: number
@@ -134,6 +136,8 @@ export class Workload {
   #started = 0
   finished = 0
   acked = 0
+  /** Number of responses that have degraded. */
+  degraded = 0
 
   constructor(sim: ClusterSim) {
     this.#sim = sim
@@ -214,7 +218,17 @@ export class Workload {
   #newAttempt(client: Client, bucket: TopologyBucket, drawn: readonly Drawn[], at: SimNode, repeats: number): Attempt {
     const { events, shardStops } = this.#sim
     const state = { signal: { aborted: false }, isWaiting: true, isClosed: false }
-    return { client, bucket, drawn, at, repeats, beganMs: events.nowMs, shardStops, ...state }
+    return {
+      client,
+      bucket,
+      drawn,
+      at,
+      repeats,
+      site: this.#sim.sites.countedAt(at),
+      beganMs: events.nowMs,
+      shardStops,
+      ...state,
+    }
   }
 
   /** Sends a request, and continues when the client has its response or has given up. */
@@ -360,9 +374,14 @@ export class Workload {
   }
 
   /** Reports a failure of a request that needs only a majority of three replicas. */
-  #recordFailure({ at, bucket, signal }: Attempt, drawn: Drawn, reason: string): void {
-    const level = drawn.write === undefined ? drawn.r : drawn.options.w
-    const isPlain = level === undefined && !this.#features.has('weakReads') && bucket.id === this.#sim.bucket.id
+  #recordFailure({ at, bucket, signal, drawn: batch }: Attempt, drawn: Drawn, reason: string): void {
+    const levelOf = (each: Drawn) => (each.write === undefined ? each.r : each.options.w)
+    // An operation in a batch waits for those before it, and their levels may need nodes that are cut off.
+    const { sites, degrades } = this.#sim.options
+    const before = sites !== undefined || degrades === true ? batch.slice(0, batch.indexOf(drawn)) : []
+    if (before.some((each) => levelOf(each) !== undefined)) return
+    const isPlain =
+      levelOf(drawn) === undefined && !this.#features.has('weakReads') && bucket.id === this.#sim.bucket.id
     if (isPlain && !signal.aborted) this.#sim.recordFailure(at, `${drawn.write?.kind ?? 'get'} of ${drawn.key}`, reason)
   }
 
@@ -404,11 +423,19 @@ export class Workload {
     const shown = this.#sim.valuesOf(result.response)
     this.#sim.note('r', name, '', shown.length)
     // Reads in a batch use the bucket's level.
-    const acks = acksOf(receipt, (drawn.length === 1 ? r : undefined) ?? bucket.r, space)
+    const level = (drawn.length === 1 ? r : undefined) ?? bucket.r
+    const acks = acksOf(receipt, level, space)
+    const site = this.#siteOf(attempt, level, receipt)
     const isRead = this.#staysWith(acks, space) && !this.#isOfVictimAlone(receipt)
-    const response = { space, key: name, shown, beganMs, endedMs: events.nowMs, acks, isRead, after }
+    const response = { space, key: name, shown, beganMs, endedMs: events.nowMs, acks, site, isRead, after }
     history.observations.push(response)
     client.seen.set(name, { context, response })
+  }
+
+  /** Returns the site of the replicas that have responded. Undefined: there are some in every site. */
+  #siteOf({ at, site }: Attempt, level: QuorumLevel, { degraded }: Receipt): string | undefined {
+    if (degraded) this.degraded++
+    return level === 'each' || level === 'all' ? undefined : this.#sim.sites.countedAt(at, site)
   }
 
   /** Returns a value that ends with the write id. Leading spaces make it large. */
@@ -439,7 +466,14 @@ export class Workload {
     // Expired values are left out, too, but not counted.
     const isPartial = hasUnseenSiblings || this.#features.has('ttl')
     const shown = [write.id]
-    const own = { shown, isPartial, beganMs: events.nowMs, acks: write.space.replicationFactor, after: new Set(shown) }
+    const own = {
+      shown,
+      isPartial,
+      beganMs: events.nowMs,
+      acks: write.space.replicationFactor,
+      site: write.site,
+      after: new Set(shown),
+    }
     client.seen.set(write.key, { context: response.context, response: own, hasUnseenSiblings })
   }
 
@@ -457,11 +491,14 @@ export class Workload {
     write.outcome = 'acked'
     write.endedMs = events.nowMs
     write.acks = lasting(acks)
+    write.site = this.#siteOf(attempt, level, receipt)
     // Each fallback hands the write over to its replica, unless it loses the write.
-    write.acksAfterHints = lasting(victimId === undefined ? Math.max(acks, acksAt(level, space)) : acks)
+    const fallbacks = receipt.nodes!.filter(({ isFallback }) => isFallback).length
+    write.acksAfterHints = lasting(victimId === undefined ? acks + fallbacks : acks)
     const readsFirst = attempt.repeats > 0
-    const isSloppy = options.sloppy ?? attempt.bucket.sloppy
-    write.witnesses = isSloppy ? 0 : lasting(Math.min(acksAt(level, space), readsFirst ? majority : acks))
+    // The read before a repeat may have degraded, even if the write has not. It stays within the site.
+    const readAcks = level === 'prefer-quorum' || write.site !== attempt.site ? 0 : majority
+    write.witnesses = receipt.degraded ? 0 : lasting(Math.min(acksAt(level, space), readsFirst ? readAcks : acks))
     const isQuick = events.nowMs - write.beganMs < hedgeMsLeast && shardStops === attempt.shardStops
     write.hasOneVersion = write.context !== undefined && isQuick && attempt.repeats === 0
   }
@@ -483,6 +520,7 @@ export class Workload {
   #drawLevel({ replicationFactor }: Space): QuorumLevel | undefined {
     const { random } = this.#sim
     if (!this.#features.has('levels') || random.chance(1, 2)) return undefined
+    if (this.#sim.options.sites !== undefined && random.chance(1, 4)) return 'each'
     return random.pick(['one', 'quorum', 'all', random.between(1, replicationFactor)] as const)
   }
 

@@ -174,8 +174,8 @@ test('Coordinator: a sequential blind writer creates no siblings while nodes cra
 
 test('Coordinator: a blind write creates no siblings after the first replica was paused or cut off (slow)', () => {
   for (const how of ['paused', 'cut off'] as const) {
-    for (const sloppy of [false, true]) {
-      const { sim, client } = simCluster(`${how} ${sloppy}`, 5)
+    for (const w of ['quorum', 'prefer-quorum'] as const) {
+      const { sim, client } = simCluster(`${how} ${w}`, 5)
       const [first, second, third] = sim.replicasOf('key')
       client.put(first!, 'key', 'before', { w: 'all' })
       client.settle()
@@ -184,13 +184,13 @@ test('Coordinator: a blind write creates no siblings after the first replica was
       else for (const other of others) sim.network.cut(first!.name, other.name)
       const knows = ({ node }: SimNode): boolean => node.isAlive(first!.nodeId)
       assert.ok(sim.passUntil(() => !others.some(knows), 39_000))
-      client.put(third!, 'key', 'after', { sloppy })
+      client.put(third!, 'key', 'after', { w })
       sim.pass(200)
       if (how === 'cut off') sim.network.mend()
       assert.ok(sim.passUntil(() => [second!, third!].some(knows), 100_000))
       const said = put(sim, first!, 'later')
       assert.equal(said.error, undefined)
-      assert.deepEqual(client.values(third!, 'key'), ['later'], `${how}, sloppy: ${sloppy}`)
+      assert.deepEqual(client.values(third!, 'key'), ['later'], `${how}, w: ${w}`)
     }
   }
 })
@@ -237,7 +237,7 @@ test('Coordinator: an acked write leaves a hint for a silent replica long before
   assert.equal(second!.node.hints.count, 0)
 })
 
-test('Coordinator: fallbacks keep a sloppy write while one replica is up, then hand it over', () => {
+test('Coordinator: fallbacks keep a degraded write while one replica is up, then hand it over', () => {
   const { sim, client } = simCluster('one replica up', 6)
   const [first, second, third] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
   const at = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
@@ -246,8 +246,8 @@ test('Coordinator: fallbacks keep a sloppy write while one replica is up, then h
   sim.passUntilNoticed()
   const strict = put(sim, at, 'strict')
   assert.deepEqual([strict.error?.code, strict.error?.outcome], ['QUORUM_NOT_MET', 'none'])
-  const { receipt } = client.put(at, 'key', 'kept', { sloppy: true })
-  assert.deepEqual([receipt.sloppy, receipt.acks], [true, 1])
+  const { receipt } = client.put(at, 'key', 'kept', { w: 'prefer-quorum' })
+  assert.deepEqual([receipt.degraded, receipt.acks], [true, 1])
   assert.ok(receipt.nodes!.length >= 2)
   // Now only the fallbacks have it.
   third.kill()
@@ -257,7 +257,7 @@ test('Coordinator: fallbacks keep a sloppy write while one replica is up, then h
   assert.equal(client.put(at, 'key', 'later').siblings, 1)
 })
 
-test('Coordinator: a sloppy write is refused while all replicas are down, and never appears', () => {
+test('Coordinator: a write that may degrade is refused while all replicas are down, and never appears', () => {
   const { sim, client } = simCluster('all replicas down', 5)
   const replicas = sim.replicasOf('key')
   const at = sim.nodes.find((node) => !replicas.includes(node))!
@@ -266,7 +266,7 @@ test('Coordinator: a sloppy write is refused while all replicas are down, and ne
   sim.passUntilNoticed()
   for (const options of [{}, { context }]) {
     for (const value of ['refused', undefined]) {
-      const { error } = put(sim, at, value, { sloppy: true, w: 1, ...options })
+      const { error } = put(sim, at, value, { w: 'prefer-quorum', ...options })
       assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
     }
   }

@@ -16,6 +16,7 @@ import {
   encodeTimes,
   encodeTrackedDotSets,
   isControl,
+  payloadReader,
 } from '../../../src/storage/log/log-control.ts'
 import { encodeRecord, recordBytesAt } from '../../../src/storage/record.ts'
 import { hex, toHex } from '../../support/bytes.ts'
@@ -87,9 +88,13 @@ test('LogControl: logged times have exactly these bytes, and decode', () => {
   const bytes = encodeTimes(times)
   const head = '28000000 0000 0500 00000000 40 000000 00000000 00000000'
   assert.equal(toHex(bytes), hex(head, 'debc9a78 56341200', '04000000 03000000'))
-  assert.deepEqual(decodeTimes(bytes, words(bytes), 0), times)
+  assert.deepEqual(decodeTimes(payloadReader(bytes, words(bytes), 0)), times)
   bytes[31] = 1
-  assert.equal(decodeTimes(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
+  assert.equal(
+    decodeTimes(payloadReader(bytes, words(bytes), 0)),
+    undefined,
+    'A time beyond the safe integers is refused',
+  )
 })
 
 test('LogControl: replacedDotSets records have their own kind and the format of trackedDotSets', () => {
@@ -99,16 +104,16 @@ test('LogControl: replacedDotSets records have their own kind and the format of 
     toHex(bytes),
     hex('28000000 0000 0600 00000000 40 000000 00000000 00000000', '01000000 0500 0100 03000000 010203 00'),
   )
-  assert.deepEqual(decodeTrackedDotSets(bytes, words(bytes), 0), [{ partition: 5, dotSet }])
+  assert.deepEqual(decodeTrackedDotSets(payloadReader(bytes, words(bytes), 0)), [{ partition: 5, dotSet }])
 })
 
 test('LogControl: dropped partitions are encoded as a bitmap and decode again', () => {
   const bytes = encodeDropped([1023, 0, 9])
   const head = '98000000 0000 0700 00000000 40 000000 00000000 00000000'
   assert.equal(toHex(bytes), hex(head, '0102', '00'.repeat(125), '80'))
-  assert.deepEqual(decodeDropped(bytes, words(bytes), 0), [0, 9, 1023])
+  assert.deepEqual(decodeDropped(payloadReader(bytes, words(bytes), 0)), [0, 9, 1023])
   words(bytes)[0] = 148
-  assert.equal(decodeDropped(bytes, words(bytes), 0), undefined)
+  assert.equal(decodeDropped(payloadReader(bytes, words(bytes), 0)), undefined)
 })
 
 test('LogControl: encoded records decode to the same values', () => {
@@ -124,15 +129,15 @@ test('LogControl: encoded records decode to the same values', () => {
       assert.ok(isControl(actorBytes, 0))
       assert.equal(controlKind(actorBytes, 0), ControlKind.actors)
       assert.equal(recordBytesAt(words(actorBytes), 0), actorBytes.length)
-      assert.deepEqual(decodeActors(actorBytes, words(actorBytes), 0), { first, ids })
+      assert.deepEqual(decodeActors(payloadReader(actorBytes, words(actorBytes), 0)), { first, ids })
       const counterBytes = encodeCounters(entries)
       assert.equal(controlKind(counterBytes, 0), ControlKind.counters)
-      assert.deepEqual(decodeCounters(counterBytes, words(counterBytes), 0), entries)
+      assert.deepEqual(decodeCounters(payloadReader(counterBytes, words(counterBytes), 0)), entries)
     }),
     { numRuns: 200 * scale },
   )
   const bytes = encodeSegmentHead(head)
-  assert.deepEqual(decodeSegmentHead(bytes, words(bytes), 0), { ...head, formatVersion: 6 })
+  assert.deepEqual(decodeSegmentHead(payloadReader(bytes, words(bytes), 0)), { ...head, formatVersion: 6 })
 })
 
 test('LogControl: truncated records and records with a wrong entry count do not decode', () => {
@@ -146,18 +151,18 @@ test('LogControl: truncated records and records with a wrong entry count do not 
     [encodeTimes({ horizonMs: 2, etagsUntilMs: 3 }), decodeTimes],
   ]
   for (const [bytes, decode] of records) {
-    assert.notEqual(decode(bytes, words(bytes), 0), undefined)
+    assert.notEqual(decode(payloadReader(bytes, words(bytes), 0)), undefined)
     for (let shorter = 24; shorter < bytes.length; shorter += 4) {
       words(bytes)[0] = shorter
-      assert.equal(decode(bytes, words(bytes), 0), undefined, `cut to ${shorter} bytes`)
+      assert.equal(decode(payloadReader(bytes, words(bytes), 0)), undefined, `cut to ${shorter} bytes`)
     }
   }
   const counters = encodeCounters([{ partition: 1, actor: 1, counter: 1 }])
   words(counters)[6] = 0xffff_ffff
-  assert.equal(decodeCounters(counters, words(counters), 0), undefined)
+  assert.equal(decodeCounters(payloadReader(counters, words(counters), 0)), undefined)
   const actors = encodeActors(0, [{ low: 1, high: 2 }])
   words(actors)[7] = 0x2000_0001
-  assert.equal(decodeActors(actors, words(actors), 0), undefined)
+  assert.equal(decodeActors(payloadReader(actors, words(actors), 0)), undefined)
 })
 
 test('LogControl: isControl() is false for the record of a key', () => {

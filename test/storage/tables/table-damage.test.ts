@@ -87,7 +87,7 @@ class DamageRun {
   /** Returns per shard whether it knows of a damaged table: in memory, and in the catalog. */
   known(): (readonly [boolean, boolean])[] {
     return this.fixture.shards.map(({ store }, shard) => [
-      store.tables.damagedTables > 0,
+      store.tables.health.damagedTables > 0,
       this.catalog.scan(`damaged/${shard}/`).length > 0,
     ])
   }
@@ -195,7 +195,7 @@ test('Tables: after a bit flip, each key returns its value or TABLE_CORRUPT, als
       run.restart()
       run.rest(2)
       assert.deepEqual(run.readAll(), [], 'Repaired keys are read correctly')
-      assert.equal(run.tables.damagedTables, 0)
+      assert.equal(run.tables.health.damagedTables, 0)
       run.reports()
     }
   }
@@ -210,7 +210,7 @@ test('Tables: a damaged block does not stop flushes, compactions of newer runs, 
   const damaged = run.readAll()
   assert.ok(damaged.length > 0 && damaged.length < 300)
   run.rest(5)
-  assert.equal(run.tables.damagedTables, 1, 'Damage that a read hits is checked')
+  assert.equal(run.tables.health.damagedTables, 1, 'Damage that a read hits is checked')
   assert.equal(run.reports().filter((line) => line.startsWith('TABLE_CORRUPT')).length, 1)
   const lost = new Set(damaged)
   const before = run.tables.flushes
@@ -226,7 +226,7 @@ test('Tables: a damaged block does not stop flushes, compactions of newer runs, 
   // New keys of the same partitions can be written and read.
   for (let index = 1000; index < 1100; index++) assert.ok(run.write(index) || lost.size > 0)
   run.restart()
-  assert.equal(run.tables.damagedTables, 1, 'The damage is remembered after a restart')
+  assert.equal(run.tables.health.damagedTables, 1, 'The damage is remembered after a restart')
   assert.deepEqual(new Set(run.readAll()), lost)
   assert.deepEqual(run.reports(), [], 'The damage is reported once')
 })
@@ -241,7 +241,7 @@ test('Tables: damage found by a list request triggers a table check', () => {
   })
   assert.equal(listed.error?.code, 'TABLE_CORRUPT')
   run.rest(5)
-  assert.equal(run.tables.damagedTables, 1)
+  assert.equal(run.tables.health.damagedTables, 1)
 })
 
 test('Tables: compactions continue after a second part of the same table is damaged', () => {
@@ -251,7 +251,7 @@ test('Tables: compactions continue after a second part of the same table is dama
   run.restart()
   run.readAll()
   run.rest(5)
-  assert.equal(run.tables.damagedTables, 1)
+  assert.equal(run.tables.health.damagedTables, 1)
   run.damage(2 / 3)
   const lost = new Set(run.readAll())
   const { compactions, flushes } = run.tables
@@ -289,7 +289,7 @@ test('Tables: a table that was missing at start is not used or compacted before 
   file.syncNow()
   file.close()
   run.rest(20)
-  assert.equal(run.tables.damagedTables, 1)
+  assert.equal(run.tables.health.damagedTables, 1)
   for (let index = 1000; index < 1300; index++) run.write(index)
   run.rest(20)
   assert.ok(run.paths.includes(path), 'No compaction has used the damaged table')
@@ -300,7 +300,7 @@ test('Tables: a table that was missing at start is not used or compacted before 
   run.restart()
   run.rest(20)
   assert.deepEqual(run.readAll(), [], 'The file is intact')
-  assert.equal(run.tables.damagedTables, 0)
+  assert.equal(run.tables.health.damagedTables, 0)
 })
 
 test('Tables: a store with a missing or truncated table starts, reports it and serves other keys', () => {
@@ -314,7 +314,7 @@ test('Tables: a store with a missing or truncated table starts, reports it and s
     if (harm === 'missing') run.disk.removeNow(path)
     else run.disk.truncate(path, harm === 'cut' ? 2000 : 0)
     run.start()
-    assert.equal(run.tables.damagedTables, 1)
+    assert.equal(run.tables.health.damagedTables, 1)
     const reports = run.reports()
     assert.equal(reports.length, 1)
     assert.ok(reports[0]!.includes(path), reports[0]!)
@@ -350,7 +350,7 @@ test('Tables: a table with read errors is retried, and marked as damaged only if
     }
     run.rest(60)
     const present = run.tables.snapshot.stats.some((stats) => stats.tableId === tableId)
-    assert.equal(run.tables.damagedTables, isLasting ? 1 : 0)
+    assert.equal(run.tables.health.damagedTables, isLasting ? 1 : 0)
     if (isLasting) assert.ok(present, 'The damaged table stays in the list')
     run.disk.heal()
     // A successful read proves that nothing was overwritten or lost.
@@ -358,7 +358,7 @@ test('Tables: a table with read errors is retried, and marked as damaged only if
     run.reports()
     run.restart()
     run.rest(2)
-    assert.equal(run.tables.damagedTables, 0, 'A table that is readable again is no longer damaged')
+    assert.equal(run.tables.health.damagedTables, 0, 'A table that is readable again is no longer damaged')
   }
 })
 
@@ -370,19 +370,19 @@ test('Tables: the scrub checks every table once a day within its rate limit and 
   const bytes = run.tables.fileBytes
   assert.ok(run.tables.scrubber.bytesChecked > 0 && run.tables.scrubber.bytesChecked <= 70 * 20_000 + bytes)
   run.rest((2 * bytes) / 20_000)
-  assert.equal(run.tables.scrubPasses, 1)
+  assert.equal(run.tables.health.passes, 1)
   const { bytesChecked } = run.tables.scrubber
   run.rest(100)
   assert.equal(run.tables.scrubber.bytesChecked, bytesChecked, 'The scrubber runs once a day')
   run.clock.advance(24 * 3_600_000)
   run.rest((2 * bytes) / 20_000)
   assert.equal(run.tables.scrubber.bytesChecked - bytesChecked, run.tables.fileBytes)
-  assert.equal(run.tables.scrubPasses, 2)
+  assert.equal(run.tables.health.passes, 2)
   run.clock.advance(24 * 3_600_000)
   const path = run.paths.at(-1)!
   run.disk.flipBit(path, 777, 1)
   run.rest((3 * bytes) / 20_000 + 70)
-  assert.equal(run.tables.damagedTables, 1)
+  assert.equal(run.tables.health.damagedTables, 1)
   const reports = run.reports()
   assert.equal(reports.length, 1)
   assert.ok(reports[0]!.includes(path) && reports[0]!.includes('salvage'), reports[0]!)

@@ -89,7 +89,7 @@ test('Tables: a compaction over the table size limit is reported once and retrie
   run.rest()
   assert.ok(run.refused.length >= 1, 'The limit was reached')
   assert.equal(new Set(run.refused).size, run.refused.length, 'No compaction was tried twice')
-  assert.equal(run.tables.compactionsOverLimit, run.refused.length)
+  assert.equal(run.tables.schedule.overLimit, run.refused.length)
   const reports = run.fixture.reports.splice(0)
   assert.deepEqual(
     reports.map(({ code }) => code),
@@ -113,7 +113,7 @@ test('Tables: a compaction over the table size limit is reported once and retrie
   run.clock.advance(dayMs)
   run.tableBytesMax = 10_000_000
   run.rest()
-  assert.equal(run.tables.compactionsOverLimit, 0)
+  assert.equal(run.tables.schedule.overLimit, 0)
   assert.equal(run.tables.runs, 1)
   run.check()
 })

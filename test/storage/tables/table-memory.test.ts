@@ -146,12 +146,13 @@ test('Store: table caches leave enough space for filters and indexes to double',
     run.start({ budgetBytes })
     for (let index = 0; index < 50; index++) run.fixture.get(bytesOf(nameOf(index)))
     run.pass(600)
-    const { bytesUsed, cacheBytes } = run.tables
+    const { bytesUsed } = run.tables
+    const { cacheBytes } = run.tables.view
     const wanted = run.store.budget.bytesUsed + bytesUsed - cacheBytes
     if (cacheBytes > 0) assert.ok(wanted <= budgetBytes, `${wanted} bytes of ${budgetBytes}`)
     run.fixture.close()
   }
-  assert.ok(run.tables.cacheBytes > 0, 'The caches grow when memory is free')
+  assert.ok(run.tables.view.cacheBytes > 0, 'The caches grow when memory is free')
 })
 
 test('Store: table caches leave space for the hash trees of all partitions once one is in use', () => {
@@ -164,7 +165,7 @@ test('Store: table caches leave space for the hash trees of all partitions once 
     if (hasTree) run.store.partitions.trees.query(0, () => {})
     for (let index = 0; index < 50; index++) run.fixture.get(bytesOf(`{one}${index}`))
     run.pass(600)
-    return run.tables.cacheBytes > 0
+    return run.tables.view.cacheBytes > 0
   }
   assert.deepEqual([hasCaches(30, false), hasCaches(30, true), hasCaches(50, true)], [true, false, true])
 })

@@ -93,7 +93,7 @@ test('TableView: a table that a reader may still use stays open and keeps its me
   pins[3 * pinWords] = 0
   reclaim()
   assert.deepEqual(closed, [first], 'The table is closed when only readers of later versions remain')
-  assert.throws(() => disk.readHandleNow(first.file.handle, new Uint8Array(4), 0, 4, 0), SunwiseError)
+  assert.throws(() => disk.readHandleNow(first.file!.handle, new Uint8Array(4), 0, 4, 0), SunwiseError)
   assert.equal(openTable(view, 3).start, first.start, 'The memory of the closed table is reused')
 })
 
@@ -281,7 +281,7 @@ test('TableFinder: large values from a slow disk are served intact from the cach
       if (writer.seek(partitionOfTables, 1, key, 0, key.length) === Seek.waits) {
         const { opening, block, offset, bytes } = writer.wanted
         const u8 = new Uint8Array(bytes)
-        assert.equal(table.file.readNow(u8, 0, bytes, offset), bytes)
+        assert.equal(table.file!.readNow(u8, 0, bytes, offset), bytes)
         given++
         assert.equal(
           writer.seek(partitionOfTables, 1, key, 0, key.length, [{ version: writer.version, opening, block, u8 }]),

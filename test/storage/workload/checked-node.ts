@@ -383,7 +383,7 @@ export class CheckedNode {
       this.count('recycled', store.recycler.segments)
       this.count('flushes', store.tables.flushes)
       this.count('compactions', store.tables.compactions)
-      this.count('loads', store.tables.reads.loads)
+      this.count('loads', store.tables.view.loads)
     }
     this.devices.endProcess(end)
     this.#lastEnd = end

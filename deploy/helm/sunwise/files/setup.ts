@@ -3,14 +3,14 @@
  *
  * It may run at any time, and any number of times. It founds a cluster only while EVERY pod says
  * that it has none. A majority would not do: two pods may have lost their volumes while the third,
- * which has the data, is down.
+ * which has the data, is down. A release that joins another site never founds one.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { request } from 'node:https'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-const { PODS = '', SERVER_NAME = '', SECRETS = '' } = process.env
+const { PODS = '', JOIN = '', SERVER_NAME = '', SECRETS = '' } = process.env
 const pods = PODS.split(',')
 const secret = (name: string): string =>
   readFileSync(`${SECRETS}/${name}`, 'utf8')
@@ -55,6 +55,10 @@ async function ensureCluster(): Promise<string> {
     const responses = await Promise.all(pods.map((pod) => send(pod, 'GET', '/readyz')))
     const ready = responses.find(({ status }) => status === 200)
     if (ready !== undefined) return ready.pod
+    if (JOIN !== '') {
+      log(`Waiting until the pods have joined the cluster of ${JOIN}. See "sunwise cluster members" there`)
+      continue
+    }
     const unsure = responses.filter(({ body }) => !body.includes('waiting for a cluster'))
     if (unsure.length > 0) {
       log(`Waiting for ${unsure.map(({ pod, body }) => `${pod} (${body})`).join(', ')}`)

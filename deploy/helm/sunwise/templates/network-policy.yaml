@@ -15,6 +15,9 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "sunwise.nodes" . | nindent 14 }}
+        {{- with .Values.networkPolicy.peers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     - ports:
         - port: 7070
         {{- if .Values.redis.enabled }}

@@ -23,6 +23,10 @@ spec:
           value: {{ include "sunwise.serverName" . | quote }}
         - name: SECRETS
           value: /etc/sunwise
+        {{- with .Values.join }}
+        - name: JOIN
+          value: {{ join "," . | quote }}
+        {{- end }}
       resources:
         requests: { cpu: 100m, memory: 192Mi }
         limits: { memory: 192Mi }

@@ -1,5 +1,11 @@
 {{- $name := include "sunwise.name" . }}
-{{- $domain := include "sunwise.domain" . -}}
+{{- $peerDomain := .Values.peerDomain | default (include "sunwise.domain" .) }}
+{{- if and .Values.join (not .Values.site) }}
+{{- fail "join is for a release in another site. Set site, too" }}
+{{- end }}
+{{- if gt (add (len .Values.site) (len $name)) 59 }}
+{{- fail (printf "The site %s and the name %s have more than 59 characters together. Choose shorter ones" .Values.site $name) }}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -51,10 +57,17 @@ spec:
         - name: sunwise
           {{- include "sunwise.container" . | nindent 10 }}
           env:
-            - name: SUNWISE_NAME
+            - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Pods of two sites may have the same name. Their nodes must not, or one would replace the other.
+            - name: SUNWISE_NAME
+              value: {{ with .Values.site }}{{ . }}-{{ end }}$(POD_NAME)
+            {{- with .Values.site }}
+            - name: SUNWISE_SITE
+              value: {{ quote . }}
+            {{- end }}
             {{- if .Values.zones.enabled }}
             # Kubernetes 1.35 and later copies this label from the machine to the pod, by default.
             # Without it the zone is empty.
@@ -70,10 +83,10 @@ spec:
             - name: SUNWISE_PEER
               value: 0.0.0.0:7071
             - name: SUNWISE_ADVERTISE
-              value: $(SUNWISE_NAME).{{ $domain }}:7071
+              value: $(POD_NAME).{{ $peerDomain }}:7071
             # Always the first three pods, so that a change of `replicas` restarts no pod.
             - name: SUNWISE_JOIN
-              value: {{ $name }}-0.{{ $domain }}:7071,{{ $name }}-1.{{ $domain }}:7071,{{ $name }}-2.{{ $domain }}:7071
+              value: {{ $name }}-0.{{ $peerDomain }}:7071,{{ $name }}-1.{{ $peerDomain }}:7071,{{ $name }}-2.{{ $peerDomain }}:7071{{ range .Values.join }},{{ . }}{{ end }}
             - name: SUNWISE_TLS_CERT
               value: /etc/sunwise/tls/tls.crt
             - name: SUNWISE_TLS_KEY

@@ -1,7 +1,7 @@
 /** Creates or changes a bucket, and shows what it will guarantee while the user chooses. */
 
 import { useState } from 'preact/hooks'
-import { bucketNameRule, isBucketName } from '../../../cluster/names.ts'
+import { bucketNameRule, isBucketName, levelNames } from '../../../cluster/names.ts'
 import { Limits } from '../../../config.ts'
 import { request, sendJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
@@ -13,9 +13,8 @@ import type { BucketJson } from './guarantees.ts'
 const defaults: BucketJson = {
   name: '',
   consistency: 'available',
-  r: 'quorum',
-  w: 'quorum',
-  sloppy: false,
+  r: 'prefer-quorum',
+  w: 'prefer-quorum',
   conflict: 'siblings',
   durability: null,
   ttl: null,
@@ -24,7 +23,7 @@ const defaults: BucketJson = {
 }
 
 /** A strong bucket allows no other values of these properties, except `r: 'one'`. */
-const strong = { r: 'quorum', w: 'quorum', sloppy: false, conflict: 'siblings', durability: 'sync' } as const
+const strong = { r: 'quorum', w: 'quorum', conflict: 'siblings', durability: 'sync' } as const
 const immutable: readonly (keyof BucketJson)[] = ['consistency', 'conflict']
 
 type Props = { before: BucketJson | undefined; onDone(text: string): void; onClose(): void }
@@ -66,7 +65,7 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
     </select>
   )
   const replicationFactor = useStatus()?.replicationFactor ?? Limits.replicationFactorDefault
-  const levels = ['one', 'quorum', 'all', ...countsUpTo(replicationFactor)] as const
+  const levels = [...levelNames, ...countsUpTo(replicationFactor)] as const
   return (
     <Dialog
       isWide
@@ -89,14 +88,13 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
         <Field label="Consistency" hint="Cannot change later.">
           {choice('consistency', ['available', 'strong'], ['Available', 'Strong'])}
         </Field>
-        <Field label="Read quorum (r)">{choice('r', isStrong ? ['one', 'quorum'] : levels)}</Field>
+        <Field label="Read level (r)">{choice('r', isStrong ? ['one', 'quorum'] : levels)}</Field>
         {!isStrong && (
           <>
-            <Field label="Write quorum (w)">{choice('w', levels)}</Field>
+            <Field label="Write level (w)">{choice('w', levels)}</Field>
             <Field label="Concurrent writes" hint="Cannot change later.">
               {choice('conflict', ['siblings', 'lww'], ['Keep siblings', 'Last write wins'])}
             </Field>
-            <Field label="Sloppy writes">{choice('sloppy', [false, true], ['No', 'Yes'])}</Field>
             <Field label="Durability">
               {choice('durability', [null, 'sync', 'interval', 'os'], ['As the server'])}
             </Field>

@@ -55,8 +55,8 @@ export function BucketsPage() {
 }
 
 function BucketCard({ bucket, open }: { bucket: BucketJson; open(opened: Opened): void }) {
-  const { name, consistency, r, w, sloppy, conflict, valueBytesMax, nonAtomicMulti } = bucket
-  const writes = consistency === 'strong' ? [] : [`w = ${w}`, ...(sloppy ? ['sloppy'] : []), conflict]
+  const { name, consistency, r, w, conflict, valueBytesMax, nonAtomicMulti } = bucket
+  const writes = consistency === 'strong' ? [] : [`w = ${w}`, conflict]
   const properties = [consistency, `r = ${r}`, ...writes, ...(nonAtomicMulti ? ['non-atomic MULTI'] : [])]
   return (
     <section class="card" aria-label={name}>

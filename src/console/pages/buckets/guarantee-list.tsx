@@ -9,12 +9,16 @@ import { type BucketJson, guaranteesOf } from './guarantees.ts'
 export function GuaranteeList({ bucket, before }: { bucket: BucketJson; before?: BucketJson | undefined }) {
   const status = useStatus()
   const replicationFactor = status?.replicationFactor ?? Limits.replicationFactorDefault
-  const nodes =
-    status?.nodes.filter(({ state }) => state === 'standalone' || state === 'normal').length || replicationFactor
-  const earlier = guaranteesOf(before ?? bucket, nodes, replicationFactor)
+  const ownSite = status?.nodes.find(({ name }) => name === status.node)?.site
+  const holders = status?.nodes.filter(
+    ({ site, state }) => site === ownSite && (state === 'standalone' || state === 'normal'),
+  )
+  const nodes = holders?.length || replicationFactor
+  const sites = status?.sites.length || 1
+  const earlier = guaranteesOf(before ?? bucket, nodes, replicationFactor, sites)
   return (
     <dl class="guarantees">
-      {guaranteesOf(bucket, nodes, replicationFactor).map(({ topic, text, isRisk }, at) => (
+      {guaranteesOf(bucket, nodes, replicationFactor, sites).map(({ topic, text, isRisk }, at) => (
         <div key={topic} class={isRisk ? 'warning' : 'ok'}>
           <dt>
             <Icon name={isRisk ? 'warning' : 'check'} />

@@ -1,6 +1,7 @@
 /** Says in words what the properties of a bucket guarantee. docs/consistency.md is the reference. */
+import type { levelNames } from '../../../cluster/names.ts'
 
-export type Level = 'one' | 'quorum' | 'all' | number
+export type Level = (typeof levelNames)[number] | number
 
 /** A bucket as `/v1/buckets` returns it. */
 export type BucketJson = {
@@ -8,7 +9,6 @@ export type BucketJson = {
   readonly consistency: 'available' | 'strong'
   readonly r: Level
   readonly w: Level
-  readonly sloppy: boolean
   readonly conflict: 'siblings' | 'lww'
   readonly durability: 'sync' | 'interval' | 'os' | null
   readonly ttl: string | null
@@ -25,42 +25,55 @@ export type Guarantee = {
 
 type Statement = readonly [text: string, isRisk: boolean]
 
+/** Returns the replicas of one site that a level needs while none is down. */
 function countOf(level: Level, replicas: number): number {
-  return typeof level === 'number' ? level : { one: 1, quorum: Math.floor(replicas / 2) + 1, all: replicas }[level]
+  if (typeof level === 'number') return level
+  return level === 'one' ? 1 : level === 'all' ? replicas : Math.floor(replicas / 2) + 1
 }
 
-function reads({ consistency, sloppy }: BucketJson, replicas: number, r: number, w: number): Statement {
-  if (consistency === 'strong') {
+const mayDegrade = (level: Level, replicas: number): boolean => level === 'prefer-quorum' && replicas > 1
+const spansSites = (level: Level): boolean => level === 'each' || level === 'all'
+
+function reads(bucket: BucketJson, replicas: number, r: number, w: number, sites: number): Statement {
+  if (bucket.consistency === 'strong') {
     if (r + w <= replicas) return ['A read may return an old value, unless it asks for a quorum.', true]
     return ['Reads and writes of a key are linearizable: all nodes show them in one order.', false]
   }
   if (r + w <= replicas) return ['A read may miss an acknowledged write.', true]
-  if (sloppy) return ['A read may miss a write that another node accepted while a replica was down.', true]
-  return ['A read sees every write that was acknowledged before it.', false]
+  const isLocal = sites > 1 && !spansSites(bucket.r) && !spansSites(bucket.w)
+  const degrades = mayDegrade(bucket.r, replicas) || mayDegrade(bucket.w, replicas)
+  const exception = degrades ? ', unless one of the two says that it is degraded' : ''
+  return [`A read sees every write that was acknowledged before it${isLocal ? ' in its site' : ''}${exception}.`, false]
 }
 
-function failures(sloppy: boolean, replicas: number, r: number, w: number): Statement {
+function failures(bucket: BucketJson, replicas: number, r: number, w: number, sites: number): Statement {
   if (Math.max(r, w) > replicas)
     return [`${r > replicas ? 'Reads' : 'Writes'} fail: they need more replicas than there are nodes.`, true]
   if (replicas === 1) return ['A key is unavailable while its one node is down.', true]
-  const survive = (needed: number): string =>
-    needed === replicas ? 'need every replica' : `work with ${replicas - needed} of ${replicas} replicas down`
-  if (sloppy) return [`Reads ${survive(r)}. Other nodes accept writes while one replica is up.`, r === replicas]
-  const text = r === w ? `Reads and writes ${survive(r)}.` : `Reads ${survive(r)}. Writes ${survive(w)}.`
-  return [text, Math.max(r, w) === replicas]
+  const [reading, writing] = [bucket.r, bucket.w].map((level): Statement => {
+    if (mayDegrade(level, replicas)) return ['work while one replica is up, and are degraded without a majority', false]
+    if (sites > 1 && spansSites(level)) return ['fail while any site is cut off', true]
+    const spare = replicas - countOf(level, replicas)
+    return spare === 0 ? ['need every replica', true] : [`work with ${spare} of ${replicas} replicas down`, false]
+  }) as [Statement, Statement]
+  const text =
+    reading[0] === writing[0] ? `Reads and writes ${reading[0]}.` : `Reads ${reading[0]}. Writes ${writing[0]}.`
+  return [text, reading[1] || writing[1]]
 }
 
-function conflicts({ consistency, conflict }: BucketJson, isOrdered: boolean): Statement {
+function conflicts({ consistency, conflict }: BucketJson, isOrdered: boolean, degrades: boolean): Statement {
   if (consistency === 'strong')
     return ['There are no siblings. Conditions, increments and transactions are exact.', false]
   if (conflict === 'lww')
     return ['Contexts are ignored. Of concurrent writes, only the last by the clock is kept.', true]
   const kept = 'Concurrent writes with a context are all kept, as siblings.'
-  return isOrdered ? [kept, false] : [`${kept} Clocks order other writes, so a wrong clock can lose one.`, true]
+  if (!isOrdered) return [`${kept} Clocks order other writes, so a wrong clock can lose one.`, true]
+  return [degrades ? `${kept} Clocks order degraded writes without one.` : kept, false]
 }
 
-function durability(bucket: BucketJson, w: number): Statement {
-  const written = `An acknowledged write is on ${w === 1 ? 'one node' : `${w} nodes`}`
+function durability(bucket: BucketJson, replicas: number, w: number): Statement {
+  const exception = mayDegrade(bucket.w, replicas) ? ' unless it is degraded' : ''
+  const written = `An acknowledged write is on ${w === 1 ? 'one node' : `${w} nodes`}${exception}`
   switch (bucket.durability) {
     case 'sync':
       return [`${written}, and survives a power cut.`, w === 1]
@@ -73,18 +86,22 @@ function durability(bucket: BucketJson, w: number): Statement {
   }
 }
 
-/** `nodes`: the number of nodes that hold data. A key cannot have more replicas than that. */
-export function guaranteesOf(bucket: BucketJson, nodes: number, replicationFactor: number): readonly Guarantee[] {
+/** `nodes`: the number of nodes that hold data in this site. A key cannot have more replicas there. */
+export function guaranteesOf(
+  bucket: BucketJson,
+  nodes: number,
+  replicationFactor: number,
+  sites = 1,
+): readonly Guarantee[] {
   const replicas = Math.min(replicationFactor, nodes)
   const [r, w] = [countOf(bucket.r, replicas), countOf(bucket.w, replicas)]
   const expiry = bucket.ttl === null ? 'Values do not expire' : `Values expire after ${bucket.ttl}`
-  // A sloppy write needs a node that is no replica of the key.
-  const isSloppy = bucket.sloppy && nodes > replicas
+  const isOrdered = 2 * w > replicas && (sites === 1 || spansSites(bucket.w))
   const statements: readonly [Guarantee['topic'], Statement][] = [
-    ['Reads', reads(bucket, replicas, r, w)],
-    ['Failures', failures(isSloppy, replicas, r, w)],
-    ['Conflicts', conflicts(bucket, replicas === 1 || (2 * w > replicas && !isSloppy))],
-    ['Durability', durability(bucket, w)],
+    ['Reads', reads(bucket, replicas, r, w, sites)],
+    ['Failures', failures(bucket, replicas, r, w, sites)],
+    ['Conflicts', conflicts(bucket, isOrdered, mayDegrade(bucket.w, replicas))],
+    ['Durability', durability(bucket, replicas, w)],
     ['Expiry', [`${expiry}, unless their write sets a time.`, false]],
   ]
   return statements.map(([topic, [text, isRisk]]) => ({ topic, text, isRisk }))

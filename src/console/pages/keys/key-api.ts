@@ -126,7 +126,7 @@ export type ReplicaJson = {
 
 export type Explanation = {
   readonly partition: number
-  readonly read: { readonly needed: number }
+  readonly read: readonly { readonly needed: number }[]
   readonly write: readonly { readonly needed: number }[]
   readonly versions: readonly ReplicaJson[]
 }

@@ -50,12 +50,12 @@ function ReplicaCard({ target, round }: Props) {
     const timer = setTimeout(load.reload, followMs)
     return () => clearTimeout(timer)
   }, [value])
-  const writes = value?.write.map(({ needed }) => needed).join(' and ')
+  const [reads, writes] = [value?.read, value?.write].map((groups) => groups?.map(({ needed }) => needed).join(' and '))
   return (
     <Card
       isFlush
       title="Replicas"
-      description={value && `Partition ${value.partition}. A read needs ${value.read.needed}, a write ${writes}.`}
+      description={value && `Partition ${value.partition}. A read needs ${reads}, a write ${writes}.`}
       actions={value && <Verdict replicas={value.versions} />}
     >
       <Loaded load={load}>

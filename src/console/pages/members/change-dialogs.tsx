@@ -23,6 +23,14 @@ export function JoinDialog({ joiners, ...props }: DialogProps & { joiners: reado
   )
 }
 
+export function AddSiteDialog({ site, ...props }: DialogProps & { site: string }) {
+  return (
+    <PlanDialog {...props} title={`Add the site ${site}?`} submitLabel="Add site" name="add-site" body={{ site }}>
+      <p>All its waiting nodes join, and receive their own replicas of every key.</p>
+    </PlanDialog>
+  )
+}
+
 export function AdjustDialog({ member, ...props }: MemberProps) {
   const [weight, setWeight] = useState(String(member.weight))
   const [zone, setZone] = useState(member.zone)

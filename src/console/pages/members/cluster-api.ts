@@ -7,6 +7,7 @@ export type Joiner = {
   readonly name?: string
   readonly address: string
   readonly weight: number
+  readonly site: string
   readonly zone: string
   readonly replaces?: string
 }

@@ -17,6 +17,7 @@ import { may } from '../../state/session.ts'
 import { useStatus } from '../../state/status.ts'
 import {
   AddDialog,
+  AddSiteDialog,
   AdjustDialog,
   ConfirmDialog,
   JoinDialog,
@@ -25,7 +26,7 @@ import {
   ReplicasDialog,
   StayDialog,
 } from './change-dialogs.tsx'
-import { byName, type Cluster, changeCluster, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
+import { byName, type Cluster, changeCluster, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
 import type { DialogProps } from './plan-dialog.tsx'
 
 type OpenDialog = (props: DialogProps) => ComponentChildren
@@ -131,6 +132,7 @@ function Members(props: Props) {
       ),
     },
     { title: 'State', cell: (member) => <NodeState node={statusOf(member)!} /> },
+    ...(status.sites.length > 1 ? [{ title: 'Site', cell: ({ site }: MemberJson) => site }] : []),
     { title: 'Zone', cell: ({ zone }) => zone || <span class="muted">none</span> },
     { title: 'Weight', cell: ({ weight }) => weight },
     { title: 'Votes', cell: ({ isVoter }) => (isVoter ? 'yes' : 'no') },
@@ -194,10 +196,12 @@ function MemberActions({ member, cluster, status, open }: Props & { member: Memb
   )
 }
 
-function WaitingNodes({ cluster: { waiting }, open }: Props) {
+function WaitingNodes({ cluster: { members, waiting }, open }: Props) {
   const remove = useAction((nodeId: string) => changeCluster('remove', { nodeIds: [nodeId] }))
   const add = (joiners: Cluster['waiting']): void => open((props) => <JoinDialog {...props} joiners={joiners} />)
-  const actions = may('admin') && waiting.length > 1 && (
+  const addSite = (site: string): void => open((props) => <AddSiteDialog {...props} site={site} />)
+  const isOfNewSite = ({ site }: Joiner): boolean => !members.some((member) => member.site === site)
+  const actions = may('admin') && waiting.length > 1 && !waiting.some(isOfNewSite) && (
     <Button isSmall kind="primary" onClick={() => add(waiting)}>
       Add all
     </Button>
@@ -209,14 +213,21 @@ function WaitingNodes({ cluster: { waiting }, open }: Props) {
           <li key={node.nodeId} class="row">
             <span>
               {labelOf(node)}, with weight {node.weight}
+              {isOfNewSite(node) && ` in the new site ${node.site}`}
               {node.zone && ` in zone ${node.zone}`}
               {node.replaces && `, replaces ${nameOf(node.replaces)}`}
             </span>
             {may('admin') && (
               <>
-                <Button isSmall label={`Add ${labelOf(node)}`} onClick={() => add([node])}>
-                  Add
-                </Button>
+                {isOfNewSite(node) ? (
+                  <Button isSmall onClick={() => addSite(node.site)}>
+                    Add site
+                  </Button>
+                ) : (
+                  <Button isSmall label={`Add ${labelOf(node)}`} onClick={() => add([node])}>
+                    Add
+                  </Button>
+                )}
                 <Button
                   isSmall
                   kind="quiet"

@@ -7,7 +7,7 @@ import { formatBytes, formatCount, formatDuration } from '../../format.ts'
 
 const unknown = <span class="muted">–</span>
 
-export function NodeTable({ status: { nodes, atMs } }: { status: ClusterStatus }) {
+export function NodeTable({ status: { sites, nodes, atMs } }: { status: ClusterStatus }) {
   const columns: Column<NodeStatus>[] = [
     {
       title: 'Node',
@@ -25,6 +25,7 @@ export function NodeTable({ status: { nodes, atMs } }: { status: ClusterStatus }
         </>
       ),
     },
+    ...(sites.length > 1 ? [{ title: 'Site', cell: ({ site }: NodeStatus) => site }] : []),
     { title: 'Zone', cell: ({ zone }) => zone || unknown },
     { title: 'Version', cell: ({ version }) => version ?? unknown },
     { title: 'Partitions', isRight: true, cell: ({ partitions }) => formatCount(partitions) },

@@ -4,8 +4,10 @@ import { WithStatus } from '../../components/with-status.tsx'
 import { formatTime } from '../../format.ts'
 import { useStatus } from '../../state/status.ts'
 import { Charts } from './charts.tsx'
+import { DevLinkPanel } from './dev-link.tsx'
 import { EventList } from './event-list.tsx'
 import { NodeTable } from './node-table.tsx'
+import { SiteTable } from './site-table.tsx'
 import { Verdict } from './verdict.tsx'
 
 export function OverviewPage() {
@@ -20,8 +22,10 @@ export function OverviewPage() {
       <WithStatus>
         {(status, history) => (
           <>
+            {status.devLink && <DevLinkPanel link={status.devLink} />}
             <Verdict status={status} />
             <TaskList tasks={status.tasks} />
+            <SiteTable status={status} />
             <Charts status={status} history={history} />
             <NodeTable status={status} />
             <EventList history={history} nowMs={status.atMs} />

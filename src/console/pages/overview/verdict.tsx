@@ -3,6 +3,8 @@ import { Icon } from '../../components/icon.tsx'
 import { toneIcons } from '../../components/notice.tsx'
 import { capitalized, formatDuration, formatTime, sentence } from '../../format.ts'
 
+const severityOf = { fail: 'critical', degrade: 'warning' } as const
+
 /** The summary of the status, and then the impacts and problems that it leaves out. */
 export function Verdict({ status: { health, summary, impacts, problems, nodes, atMs } }: { status: ClusterStatus }) {
   const sentences = summary.split(/(?<=\.) /)
@@ -29,9 +31,9 @@ export function Verdict({ status: { health, summary, impacts, problems, nodes, a
         </p>
       </div>
       <ul class="list">
-        {otherImpacts.map(({ message }, index) => (
-          <li key={index} class="problem critical">
-            <Icon name={toneIcons.critical} />
+        {otherImpacts.map(({ effect, message }, index) => (
+          <li key={index} class={`problem ${severityOf[effect]}`}>
+            <Icon name={toneIcons[severityOf[effect]]} />
             <strong>{capitalized(message, [])}</strong>
           </li>
         ))}

@@ -10,14 +10,16 @@ export function useRing({ atMs, epoch, nodes, tasks, impacts }: ClusterStatus): 
   useEffect(() => {
     if (!ring.isLoading && (ring.value?.epoch ?? -1) < epoch) ring.reload()
   }, [atMs])
-  const ringNodes = nodes.map(({ nodeId, name, liveness, condition }) => ({
+  const ringNodes = nodes.map(({ nodeId, name, site, liveness, condition }) => ({
     nodeId,
     name,
     liveness,
     condition,
-    isBehind: tasks.some(({ kind, node }) => node === name && (kind === 'hints' || kind === 'resync')),
+    isBehind: tasks.some(
+      (task) => (task.node === name || task.site === site) && (task.kind === 'hints' || task.kind === 'resync'),
+    ),
   }))
-  const failing = impacts.flatMap(({ partitions }) => partitions)
+  const failing = impacts.flatMap(({ effect, partitions }) => (effect === 'fail' ? partitions : []))
   const value = useMemo(
     () => ring.value && partitionsOf(ring.value, ringNodes, new Set(failing)),
     [ring.value, JSON.stringify(ringNodes), failing.join()],

@@ -2,13 +2,14 @@
  * What clients in cluster mode read. Any node serves any key, so no reply is ever MOVED. The slots
  * point at the leaders only to save a hop. Every node is a master without replicas.
  */
+
 import type { ClusterLeaders, RedisAddress } from '../../../cluster/admin-requests.ts'
 import { slotOfKey } from '../../../cluster/slots.ts'
 import { Limits } from '../../../config.ts'
+import { settled } from '../../../os/settled.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import { mapOf, ok, type Reply } from '../../../redis/reply.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
-import { settled } from '../data-calls.ts'
 import { linesOf } from './info.ts'
 
 const slotsPerPartition = Limits.slots / Limits.partitions

@@ -1,13 +1,13 @@
 /** `INFO`. It has only the fields that clients and tools read, and that have a true value here. */
 
 import type { ClusterStatus } from '../../../cluster/status.ts'
+import { settled } from '../../../os/settled.ts'
 import { distinctNamesOf } from '../../../redis/arguments.ts'
 import type { Args } from '../../../redis/command.ts'
 import type { Reply } from '../../../redis/reply.ts'
 import { Counter, operationNames, results } from '../../client-counters.ts'
 import { reasonsNotReady } from '../../services.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
-import { settled } from '../data-calls.ts'
 import { bucketNameOf, databaseCount } from '../databases.ts'
 
 /** The version of Redis whose commands are served. Clients choose their commands by it. */

@@ -5,11 +5,13 @@
  * That call starts the partition again and finishes it, so the scan advances all the same. To make
  * this rare, a call ends between two partitions if it can.
  */
+
 import { randomInt } from 'node:crypto'
 import { SunwiseError } from '../../../base/errors.ts'
 import type { Role } from '../../../cluster/names.ts'
 import { partitionOfKey } from '../../../cluster/slots.ts'
 import { Limits } from '../../../config.ts'
+import { settled } from '../../../os/settled.ts'
 import { cursorOf, patternOf, type ScanOptions, scanOptionsOf } from '../../../redis/arguments.ts'
 import { bytesOf, textOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
@@ -23,7 +25,6 @@ import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } fr
 import { Reservation } from '../../shared-budget.ts'
 import { checkStillAllowed } from '../calls.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
-import { settled } from '../data-calls.ts'
 import { findBucket } from '../databases.ts'
 
 export const pageKeys = 1000

@@ -1,6 +1,8 @@
 /** Commands about the server and its databases as a whole. */
+
 import { SunwiseError, withOutcome } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
+import { settled } from '../../../os/settled.ts'
 import { integerOf, patternOf, syntaxError } from '../../../redis/arguments.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
@@ -9,7 +11,6 @@ import { mapOf, ok, Refusal, type Reply } from '../../../redis/reply.ts'
 import { WorkCost, WorkMeter } from '../../../redis/work.ts'
 import type { DataOperationResult, ReadResponse } from '../../../replication/requests.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
-import { settled } from '../data-calls.ts'
 import { databaseCount, findBucket } from '../databases.ts'
 import { checkStoreAdmin } from './clients.ts'
 import { leadersOf } from './cluster.ts'

@@ -6,8 +6,10 @@
  * A transaction that cannot be atomic is refused. If its bucket has `nonAtomicMulti` and it watches no
  * key, its commands run one after another instead.
  */
+
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
+import { settled } from '../../../os/settled.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import { allKeys } from '../../../redis/command.ts'
 import { replyTooLarge } from '../../../redis/keyspace.ts'
@@ -15,7 +17,7 @@ import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../..
 import type { ReadResponse } from '../../../replication/requests.ts'
 import { Reservation } from '../../shared-budget.ts'
 import type { CommandCall, RedisClient, ServerCommand, Transaction, Watched } from '../client.ts'
-import { inTurn, isDataCall, runInSlot, settled } from '../data-calls.ts'
+import { inTurn, isDataCall, runInSlot } from '../data-calls.ts'
 import { bucketNameOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
 import { serve } from '../pipelined-command.ts'

@@ -1,0 +1,110 @@
+/** Two sites with a slow link: what the link costs, and what happens without it. */
+import { type Case, type Settings, scaled } from '../harness/case.ts'
+import { inChild } from '../systems/child-process.ts'
+import { roundTripMs, type SitesOptions } from '../systems/sunwise-sites.ts'
+
+/** The nodes of both sites share this machine, so the rate is far below its peak. */
+const perSecond = 500
+
+const optionsOf = (settings: Settings): SitesOptions => ({
+  directory: settings.directory,
+  // Most of a smoke run is the start of the nodes.
+  nodesPerSite: settings.isSmoke ? 1 : 3,
+  keys: scaled(10_000, settings),
+  perSecond,
+  phaseMs: 10 * settings.roundMs,
+})
+
+const sites = `Two sites of three nodes, ${roundTripMs} ms round trips.`
+const load = `${perSecond} requests per second, half gets and half puts, at the default levels.`
+
+const sitesLatency: Case = {
+  name: 'sites-latency',
+  title: 'Two sites: latency of get and put',
+  setup:
+    `${sites} One site gets ${perSecond} gets per second, and then as many puts. The result is the worse of the two, ` +
+    'compared with three nodes in one site behind the same proxy.',
+  unit: 'x normal p99',
+  estimatedSeconds: 190,
+  limit: 1.5,
+  sunwise: (settings) => inChild('sunwise-sites', 'latency', optionsOf(settings)),
+  baselines: [],
+}
+
+const sitesCut: Case = {
+  name: 'sites-cut',
+  title: 'Two sites: the link is cut, and then a site is lost',
+  setup: `${sites} ${load} The link is cut for 15 s and healed. Then the home is killed, and the other site goes on for 15 s.`,
+  unit: 'failed requests',
+  estimatedSeconds: 70,
+  startsEmpty: true,
+  runsOnce: true,
+  limit: 0,
+  sunwise: (settings) => inChild('sunwise-sites', 'cutAndLoss', optionsOf(settings)),
+  baselines: [],
+}
+
+const sitesLastNode: Case = {
+  name: 'sites-last-node',
+  title: 'Two sites: the last node of a site',
+  setup: `${sites} Two nodes of a site are killed. From 2 s later, the third gets ${load}`,
+  unit: 'failed requests',
+  estimatedSeconds: 40,
+  startsEmpty: true,
+  runsOnce: true,
+  limit: 0,
+  sunwise: (settings) => inChild('sunwise-sites', 'lastNode', optionsOf(settings)),
+  baselines: [],
+}
+
+const sitesBytes: Case = {
+  name: 'sites-bytes',
+  title: 'Two sites: traffic on the link for a put of 1,000 bytes',
+  setup: `${sites} ${perSecond} puts per second. Counts both directions, less the traffic of the idle cluster.`,
+  unit: 'bytes/op',
+  estimatedSeconds: 80,
+  limit: 1250,
+  sunwise: (settings) => inChild('sunwise-sites', 'linkBytes', optionsOf(settings)),
+  baselines: [],
+}
+
+const sitesCatchUp: Case = {
+  name: 'sites-catch-up',
+  title: 'Two sites: catching up after a cut',
+  setup:
+    `${sites} During a cut of five minutes, one site gets 2,000 new keys per second. The time counts from the end ` +
+    'of the cut until the lag is 0. The peak rate is that of pipelined puts of new keys before the cut.',
+  unit: 'x the peak rate',
+  estimatedSeconds: 420,
+  startsEmpty: true,
+  runsOnce: true,
+  limit: 0.5,
+  sunwise: (settings) =>
+    inChild('sunwise-sites', 'catchUp', {
+      ...optionsOf(settings),
+      perSecond: 2000,
+      cutMs: settings.durationMs ?? (settings.isSmoke ? 100 : 300_000),
+    }),
+  baselines: [],
+}
+
+const sitesStrong: Case = {
+  name: 'sites-strong',
+  title: 'Two sites: a strong increment at home',
+  setup: `${sites} 100 increments per second, half of them of new keys. Counts the whole round trips within the p99.`,
+  unit: 'round trips',
+  estimatedSeconds: 80,
+  limit: 0,
+  metricLimits: { 'round trips from the other site': 1 },
+  sunwise: (settings) => inChild('sunwise-sites', 'strongIncrements', { ...optionsOf(settings), perSecond: 100 }),
+  baselines: [],
+}
+
+export const sitesCases: readonly Case[] = [
+  sitesLatency,
+  sitesCut,
+  sitesLastNode,
+  sitesBytes,
+  sitesCatchUp,
+  sitesStrong,
+]

@@ -1,0 +1,242 @@
+/** Sunwise servers in two sites. All traffic between nodes passes the proxy of `dev --sites`. */
+import { setTimeout as delay } from 'node:timers/promises'
+import { PeerLinks } from '../../src/cli/node/peer-links.ts'
+import { connect } from '../../src/client/connect.ts'
+import type { ClusterStatus } from '../../src/cluster/status.ts'
+import { unusedPort } from '../../test/support/unused-port.ts'
+import type { Measurement, System } from '../harness/case.ts'
+import { Dataset, keyText } from '../load/dataset.ts'
+import { httpGets, httpNewPuts, httpPuts, httpRequest } from '../load/http-requests.ts'
+import { type LoadOptions, type LoadResult, type RequestSource, sendLoad } from '../load/socket-load.ts'
+import { waitUntil } from './processes.ts'
+import { pipelined, sendChecked, unpipelined } from './server-under-load.ts'
+import { Cluster, type SunwiseNode } from './sunwise-servers.ts'
+
+export const roundTripMs = 80
+/** A slow cluster should miss its target, and not fail the case. */
+const catchUpMsMax = 1_200_000
+const connectedMsMax = 20_000
+
+export type SitesOptions = {
+  readonly directory: string
+  readonly nodesPerSite: number
+  readonly keys: number
+  readonly perSecond: number
+  /** Duration of each phase of a round. */
+  readonly phaseMs: number
+}
+
+type Sites = {
+  readonly links: PeerLinks
+  /** The nodes of the home. */
+  readonly east: readonly SunwiseNode[]
+  readonly west: readonly SunwiseNode[]
+  /** Resolves when no site lags, and all nodes reach each other. */
+  caughtUp(): Promise<void>
+  close(): Promise<void>
+}
+
+/** Founds a cluster with these numbers of nodes in its sites, and loads `data` into both. */
+async function startSites(directory: string, east: number, west: number, data?: Dataset): Promise<Sites> {
+  const links = new PeerLinks(roundTripMs)
+  const seeds: string[] = []
+  for (let node = 0; node < east + west; node++)
+    seeds.push(await links.add({ name: `${node}`, port: await unusedPort(), site: node < east ? 'east' : 'west' }))
+  const cluster = await Cluster.found(directory, { seeds, flagsOf: (node) => links.flagsOf(`${node}`) })
+  const caughtUp = (): Promise<void> =>
+    waitUntil(
+      'the sites have caught up',
+      async () => {
+        const { sites, nodes } = (await (await fetch(`${cluster.nodes[0]!.origin}/v1/status`)).json()) as ClusterStatus
+        return nodes.every(({ liveness }) => liveness === 'up') && sites.every(({ lagMs }) => lagMs === 0 || west === 0)
+      },
+      catchUpMsMax,
+    )
+  if (data !== undefined) await cluster.load(data, 'default')
+  await caughtUp()
+  const close = async (): Promise<void> => {
+    await cluster.processes.close()
+    links[Symbol.dispose]()
+  }
+  return { links, east: cluster.nodes.slice(0, east), west: cluster.nodes.slice(east), caughtUp, close }
+}
+
+const startBoth = ({ directory, nodesPerSite }: SitesOptions, data?: Dataset): Promise<Sites> =>
+  startSites(directory, nodesPerSite, nodesPerSite, data)
+
+function loadAt(
+  nodes: readonly SunwiseNode[],
+  requests: LoadOptions['requests'],
+  concurrency = unpipelined,
+): LoadOptions {
+  return { ports: nodes.map(({ port }) => port), requests, ...concurrency }
+}
+
+function getsAndPuts(data: Dataset): Uint8Array[] {
+  const puts = httpPuts(data)
+  return httpGets(data).flatMap((get, index) => [get, puts.at(-1 - index)!])
+}
+
+const p99MsOf = ({ latency }: LoadResult): number => latency.percentile(99) / 1e6
+
+/** Compares the p99 of gets and of puts with that of a cluster in one site. */
+export async function latency(options: SitesOptions): Promise<System> {
+  const { directory, nodesPerSite, keys, perSecond, phaseMs } = options
+  const data = new Dataset(keys)
+  const [one, two] = await Promise.all([startSites(directory, nodesPerSite, 0, data), startBoth(options, data)])
+  // At the moderate rate, V8 would still be compiling the servers in the measured rounds.
+  for (const sites of [one, two]) {
+    await sendLoad(loadAt(sites.east, getsAndPuts(data)), 3 * phaseMs)
+    await sites.caughtUp()
+  }
+  const run = async (): Promise<Measurement> => {
+    const metrics: Record<string, number> = {}
+    let value = 0
+    for (const [name, requests] of Object.entries({ get: httpGets(data), put: httpPuts(data) })) {
+      const measure = async ({ east }: Sites) => p99MsOf(await sendChecked(loadAt(east, requests), phaseMs, perSecond))
+      const [inOne, inTwo] = [await measure(one), await measure(two)]
+      metrics[`${name} p99 ms`] = inTwo
+      metrics[`${name} p99 ms in one site`] = inOne
+      value = Math.max(value, inTwo / inOne)
+    }
+    return { value, metrics }
+  }
+  return { run, close: async () => void (await Promise.all([one.close(), two.close()])) }
+}
+
+/** Counts the failed requests in both sites around a cut, and in the west around the loss of the east. */
+export async function cutAndLoss(options: SitesOptions): Promise<System> {
+  const { keys, perSecond, phaseMs } = options
+  const data = new Dataset(keys)
+  const { links, east, west, caughtUp, close } = await startBoth(options, data)
+  /** Starts the fault while requests are in flight. */
+  const loadDuring = async (nodes: readonly SunwiseNode[], phases: number, fault: () => Promise<unknown>) => {
+    const load = sendLoad(loadAt(nodes, getsAndPuts(data)), phases * phaseMs, perSecond)
+    return (await Promise.all([load, delay(phaseMs).then(fault)]))[0]
+  }
+  const run = async (): Promise<Measurement> => {
+    const cut = await loadDuring([...east, ...west], 5, async () => {
+      links.cutOff('east')
+      await delay(3 * phaseMs)
+      links.heal()
+    })
+    await caughtUp()
+    const loss = await loadDuring(west, 4, () => Promise.all(east.map((node) => node.kill())))
+    return {
+      value: cut.failures + loss.failures,
+      metrics: {
+        requests: cut.responses + loss.responses,
+        'failed around the cut': cut.failures,
+        'p99 ms around the cut': p99MsOf(cut),
+        'p99 ms around the loss': p99MsOf(loss),
+      },
+    }
+  }
+  return { run, close }
+}
+
+/** Counts the failed requests on the last of three nodes, from 2 s after the others were killed. */
+export async function lastNode({ directory, nodesPerSite, keys, perSecond, phaseMs }: SitesOptions): Promise<System> {
+  const data = new Dataset(keys)
+  const { east, close } = await startSites(directory, 3, nodesPerSite, data)
+  const run = async (): Promise<Measurement> => {
+    // The first node received all writes of the data, so no get finds its key missing.
+    await Promise.all(east.slice(1).map((node) => node.kill()))
+    await delay(2000)
+    const result = await sendLoad(loadAt(east.slice(0, 1), getsAndPuts(data)), 3 * phaseMs, perSecond)
+    return { value: result.failures, metrics: { requests: result.responses, 'p99 ms': p99MsOf(result) } }
+  }
+  return { run, close }
+}
+
+/** Measures the bytes that cross the link for each put of 1,000 bytes. */
+export async function linkBytes(options: SitesOptions): Promise<System> {
+  const { links, east, caughtUp, close } = await startBoth(options)
+  const puts = loadAt(east, httpPuts(new Dataset(options.keys, 1000)))
+  /** Both phases end alike, because the status causes traffic too. */
+  const trafficOf = async (work: () => Promise<unknown>) => {
+    const [before, startMs] = [links.bytesBetweenSites, performance.now()]
+    await work()
+    await delay(3 * roundTripMs)
+    await caughtUp()
+    return { bytes: links.bytesBetweenSites - before, seconds: (performance.now() - startMs) / 1000 }
+  }
+  const run = async (): Promise<Measurement> => {
+    const idle = await trafficOf(() => delay(options.phaseMs))
+    const idlePerSecond = idle.bytes / idle.seconds
+    let count = 0
+    const { bytes, seconds } = await trafficOf(async () => {
+      count = (await sendChecked(puts, options.phaseMs, options.perSecond)).responses
+    })
+    return { value: (bytes - seconds * idlePerSecond) / count, metrics: { 'idle bytes/s': idlePerSecond } }
+  }
+  return { run, close }
+}
+
+/** Compares the rate at which the west gets the writes of a cut with the peak rate of writes. */
+export async function catchUp(options: SitesOptions & { readonly cutMs: number }): Promise<System> {
+  const { links, east, west, caughtUp, close } = await startBoth(options)
+  const data = new Dataset(0)
+  const puts = loadAt(east, httpNewPuts(data), pipelined)
+  const run = async (): Promise<Measurement> => {
+    const warmUp = await sendLoad(puts, 3 * options.phaseMs)
+    await caughtUp()
+    const peak = await sendLoad(puts, options.phaseMs)
+    const peakRate = peak.perSecond * (1 - peak.failures / peak.responses)
+    await caughtUp()
+    links.cutOff('east')
+    let missed = 0
+    // This rate leaves some connections idle, and a server closes those in the end.
+    for (let leftMs = options.cutMs; leftMs > 0; leftMs -= connectedMsMax)
+      missed += (await sendChecked(puts, Math.min(leftMs, connectedMsMax), options.perSecond)).responses
+    const [bytesBefore, healedMs] = [links.bytesBetweenSites, performance.now()]
+    links.heal()
+    await caughtUp()
+    const seconds = (performance.now() - healedMs) / 1000
+    const bytes = links.bytesBetweenSites - bytesBefore
+    // The lag is the cluster's own claim. A read in the west asks no replica of the east.
+    await using client = connect({ endpoints: [west[0]!.origin] })
+    const first = warmUp.responses + peak.responses
+    for (let index = first + missed - 1; index >= first; index -= Math.ceil(missed / 500))
+      if ((await client.get(keyText(index))) === undefined)
+        throw new Error(`The lag is 0, but the west lacks key ${index}`)
+    return {
+      value: missed / seconds / peakRate,
+      metrics: {
+        'keys/s': missed / seconds,
+        'peak op/s': peakRate,
+        keys: missed,
+        's to catch up': seconds,
+        'link bytes/key': bytes / missed,
+      },
+    }
+  }
+  return { run, close }
+}
+
+/** Counts the round trips between the sites that a strong increment waits for. */
+export async function strongIncrements(options: SitesOptions): Promise<System> {
+  const { east, west, close } = await startBoth(options)
+  let calls = 0
+  const increments: RequestSource = {
+    // Odd keys are new, and even keys repeat.
+    request: () => httpRequest('POST', `/v1/kv/strong/${++calls % 2 === 1 ? calls : calls % 100}?increment=1`),
+    onResponse() {},
+  }
+  // The first request of a partition starts its term, which is not the usual cost.
+  await sendLoad(loadAt(east, increments), 2 * options.phaseMs)
+  const measure = async (nodes: readonly SunwiseNode[]): Promise<number> =>
+    p99MsOf(await sendChecked(loadAt(nodes, increments), options.phaseMs, options.perSecond))
+  const run = async (): Promise<Measurement> => {
+    const [homeMs, awayMs] = [await measure(east), await measure(west)]
+    return {
+      value: Math.floor(homeMs / roundTripMs),
+      metrics: {
+        'round trips from the other site': Math.floor(awayMs / roundTripMs),
+        'p99 ms at home': homeMs,
+        'p99 ms from the other site': awayMs,
+      },
+    }
+  }
+  return { run, close }
+}

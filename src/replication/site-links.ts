@@ -1,0 +1,138 @@
+/**
+ * Sends records to the other sites, in the background. A record crosses each link once: it goes to one
+ * replica there, the **relay**, which replicates it within its site and keeps the hints for its
+ * neighbours (coordinator/replications.ts).
+ *
+ * No request waits for this, and it uses none of their memory. If a link is cut, or too slow for the
+ * writes in flight, a record becomes one hint for the whole site (repair/hint-store.ts).
+ */
+import { ByteBudget } from '../base/byte-budget.ts'
+import type { SunwiseError } from '../base/errors.ts'
+import { EntryFlag, type KeyEntry, type Service } from '../batch/entry.ts'
+import { handlerOf, nobody, Operation, OperationPool } from '../batch/operation.ts'
+import { Result, ResultFlag } from '../batch/result.ts'
+import { Limits } from '../config.ts'
+import type { Clock } from '../env.ts'
+import { preferQuorumLevel } from './quorum.ts'
+import { CallError } from './replica/peer-calls.ts'
+import { type HintSink, hintEntryOf } from './replica/replica.ts'
+import type { Routes, SiteReplicas } from './replica/routes.ts'
+import type { Routing } from './replica/routing.ts'
+
+export type SiteLinksOptions = {
+  readonly self: string
+  readonly clock: Clock
+  readonly routing: () => Pick<Routing, 'isAlive'>
+  readonly routes: Pick<Routes, 'relayOf' | 'avoidRelay'>
+  readonly replicas: { of(node: string): Service }
+  readonly hints: Pick<HintSink, 'missed' | 'keep'>
+}
+
+const responseTimeoutMs = 5000
+
+/** One record on its way to one site. */
+class Crossing extends Operation {
+  readonly #options: SiteLinksOptions
+  site!: SiteReplicas
+  relay = ''
+  holder: string | undefined = undefined
+  beganMs = 0
+
+  constructor(options: SiteLinksOptions) {
+    super()
+    this.#options = options
+  }
+
+  protected begin(): void {
+    const { entry } = this
+    this.beganMs = this.#options.clock.monotonicMs()
+    entry.flags = EntryFlag.relay
+    entry.level = preferQuorumLevel
+    // The replicas there decide nothing for a strong bucket. They merge its records like repairs.
+    entry.term = 0
+    entry.deadline = this.beganMs + responseTimeoutMs
+    this.call(this.#options.replicas.of(this.relay), entry)
+  }
+
+  protected receive(result: Result | SunwiseError): void {
+    if (result instanceof Result && !result.has(ResultFlag.degraded)) return this.end()
+    if (result instanceof CallError && result.reason === 'refused')
+      this.#options.routes.avoidRelay(this.site, this.relay)
+    this.#giveUp()
+  }
+
+  protected override tick(): void {
+    if (!this.#options.routing().isAlive(this.relay)) this.#giveUp()
+  }
+
+  #giveUp(): void {
+    this.end()
+    storeHint(this.#options, this.entry, this.site.target, this.holder)
+  }
+}
+
+/** Leaves the hint to the replica that has the record, because only a replica can compare instead if hints overflow. */
+function storeHint(options: SiteLinksOptions, entry: KeyEntry, target: string, holder: string | undefined): void {
+  const { self, clock, hints, replicas } = options
+  const { bucketId } = entry
+  if (holder === self) return hints.missed(target, bucketId, entry.key)
+  const [key, record] = [entry.key.slice(), entry.body.slice()]
+  const keepHere = (): void => hints.keep(target, bucketId, key, record, 'os', () => {})
+  if (holder === undefined) return keepHere()
+  const hint = hintEntryOf(entry, target)
+  hint.deadline = clock.monotonicMs() + responseTimeoutMs
+  replicas.of(holder).submit(
+    hint,
+    handlerOf((result) => (result instanceof Result ? undefined : keepHere())),
+    0,
+  )
+  hint.release()
+}
+
+export class SiteLinks {
+  readonly #options: SiteLinksOptions
+  /** The records in flight, by the target that names their site. */
+  readonly #links = new Map<string, OperationPool<Crossing>>()
+
+  constructor(options: SiteLinksOptions) {
+    this.#options = options
+  }
+
+  /** Number of records in flight. */
+  get pendingCount(): number {
+    let count = 0
+    for (const { running } of this.#links.values()) count += running.length
+    return count
+  }
+
+  /** Sends a `replicate` entry to a site. `holder` is a replica that has its record, if one is known. */
+  send(entry: KeyEntry, site: SiteReplicas, holder: string | undefined): void {
+    const { target } = site
+    const link = this.#links.get(target) ?? this.#open(target)
+    const hasCapacity = link.running.length < Limits.siteWritesPendingMax && link.budget!.admits(entry.bytes)
+    const relay = hasCapacity ? this.#options.routes.relayOf(site) : undefined
+    if (relay === undefined) return storeHint(this.#options, entry, target, holder)
+    const crossing = link.take()
+    crossing.site = site
+    crossing.relay = relay
+    crossing.holder = holder
+    crossing.entry.copy(entry)
+    crossing.start(nobody, 0)
+  }
+
+  #open(target: string): OperationPool<Crossing> {
+    const link = new OperationPool(() => new Crossing(this.#options), new ByteBudget(Limits.siteBytesPendingMax))
+    this.#links.set(target, link)
+    return link
+  }
+
+  /** Returns the monotonic time of the oldest record in flight to a site. Infinite if there is none. */
+  oldestMsOf(target: string): number {
+    const running = this.#links.get(target)?.running ?? []
+    return running.reduce((oldestMs, { beganMs }) => Math.min(oldestMs, beganMs), Number.POSITIVE_INFINITY)
+  }
+
+  tick(nowMs: number): void {
+    for (const link of this.#links.values()) link.tick(nowMs)
+  }
+}

@@ -1,0 +1,17 @@
+/** The route behind the console's button. Only the nodes of `dev --sites` have it. */
+import { bodySchema } from './json-body.ts'
+import { jsonResponse, type Route, responding } from './route.ts'
+import { flag, integer, text, whole } from './schemas.ts'
+
+export const devLinkRoute: Route<{ readonly isCut: boolean }> = {
+  operationId: 'setDevLink',
+  method: 'PUT',
+  path: '/dev/link',
+  access: 'admin',
+  summary: 'Cuts or heals the link between the sites',
+  body: bodySchema({ isCut: flag }, ['isCut']),
+  responses: {
+    200: jsonResponse('The new state of the link', whole({ site: text, isCut: flag, roundTripMs: integer })),
+  },
+  handle: (request, { body }) => request.httpContext.setDevLink!(body.isCut, responding(request)),
+}

@@ -1,0 +1,65 @@
+/** Deliberate bugs in sites, and in requests that degrade. */
+import { Reachability } from '../../src/cluster/membership/reachability.ts'
+import { groupChangesOf } from '../../src/cluster/topology/replica-sets.ts'
+import { degradedGroup } from '../../src/replication/quorum.ts'
+import { HintStore } from '../../src/replication/repair/hint-store.ts'
+import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
+import { SiteLags } from '../../src/replication/repair/site-lags.ts'
+import { siteOfTarget } from '../../src/replication/replica/routing.ts'
+import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
+import type { Bug } from './bug.ts'
+import { wrap, wrapFunction } from './inject.ts'
+
+const sitesTest = (name: string) => ({ file: 'test/sim/cluster/sites-sim.test.ts', name })
+const degradedTest = (name: string) => ({ file: 'test/sim/cluster/degraded.test.ts', name })
+const catchesUp = (how: string) => sitesTest(`Both sites go on during a cut, report its lag, and catch up by ${how}`)
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'degrades as soon as a replica is late',
+    plant: () =>
+      wrap(Reachability, 'isGone', function (_original, nodeId) {
+        return this.isOverdue(nodeId)
+      }),
+    test: degradedTest('One replica that is down, or a slow moment of two, degrades nothing'),
+  },
+  {
+    name: 'lets a resyncing replica acknowledge a degraded write alone',
+    plant: () => wrapFunction(degradedGroup, (original, group, silent) => original(group, silent, 0)),
+    test: degradedTest('A resyncing replica never responds alone, and does not keep a whole one from responding'),
+  },
+  {
+    name: 'keeps no hint for a site',
+    plant: () =>
+      wrap(HintStore, 'missed', (original, target, ...rest) =>
+        siteOfTarget(target) === undefined ? original(target, ...rest) : undefined,
+      ),
+    test: catchesUp('hints'),
+  },
+  {
+    name: 'leaves writes without a hint out of the lag',
+    plant: () => wrap(RepairTracker, 'lacksSinceMs', () => Number.POSITIVE_INFINITY),
+    test: catchesUp('exchanges if the hints overflow'),
+  },
+  {
+    name: 'forgets the writes that were crossing when a node stopped',
+    plant: () => wrap(SiteLags, 'tick', () => {}),
+    test: sitesTest('Writes that a crash of a whole site kept from crossing count as lag, and arrive'),
+  },
+  {
+    name: 'counts strong writes in the site of their receiver',
+    plant: () => {
+      const local = <Scope>(scope: Scope) => (scope === 'strong' ? 'site' : scope)
+      wrap(TopologyRouting, 'readersOf', (original, partition, scope) => original(partition, local(scope)))
+      wrap(TopologyRouting, 'writersOf', (original, partition, scope) => original(partition, local(scope)))
+    },
+    test: sitesTest(
+      'A strong write takes no round trip at home and one from elsewhere, and only the home goes on during a cut',
+    ),
+  },
+  {
+    name: 'moves the home before the new one has caught up',
+    plant: () => wrapFunction(groupChangesOf, () => []),
+    test: sitesTest('The home moves without a failed request, also with writes that have not crossed yet'),
+  },
+]

@@ -1,0 +1,14 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { key, simCluster } from '../../sim/cluster/strong-cluster.ts'
+
+test('a strong request counts as one pending request, also at its own leader', () => {
+  const { sim, client, leader, second } = simCluster('pending')
+  for (const at of [leader, second]) {
+    const attempts = Array.from({ length: 10 }, () => client.begin(at, key, 'value'))
+    assert.equal(at.node.coordinator.pendingCount, attempts.length)
+    sim.pass(1000)
+    assert.ok(attempts.every(({ response }) => response !== undefined))
+    assert.equal(at.node.coordinator.pendingCount, 0)
+  }
+})
