@@ -120,7 +120,8 @@ export const heavyCommands: readonly Attack[] = [
       const keys = times(32, (index) => `{tag}${index}`)
       for (const key of keys) assert.equal(await client.call('SETRANGE', key, 999_999, 'a'), 1_000_000)
       const checks = JSON.stringify(keys.map((key) => ({ op: 'check', key, ifMatch: '*' })))
-      const send = () => request(attacker, 'POST', '/v1/transaction/strong', checks)
+      // Together they read 9.6 GB, so the last ones wait longer than the default timeout.
+      const send = () => request(attacker, 'POST', '/v1/transaction/strong?timeout=60s', checks)
       for (const { status } of await Promise.all(times(300, send))) assert.equal(status, 200)
     },
   },

@@ -27,7 +27,7 @@ const attacks: readonly Attack[] = [
 const skip = process.platform !== 'linux' && 'The peak of resident memory comes from /proc'
 
 for (const attack of attacks) {
-  test(`A node withstands ${attack.name} (slow)`, { skip, timeout: 60_000 }, async (context) => {
+  test(`A node withstands ${attack.name} (slow)`, { skip, timeout: 120_000 }, async (context) => {
     context.diagnostic(await withstand(attack))
   })
 }

@@ -51,7 +51,8 @@ test('The last node of three serves degraded requests, and the others catch up w
   // The status may be a moment old.
   await until('the status counts three degraded reads and writes', async () => {
     const { nodes }: ClusterStatus = JSON.parse((await server.request('GET', '/v1/status')).body.toString())
-    return nodes[0]!.degradedReads === 3 && nodes[0]!.degradedWrites === 3
+    const { degradedReads, degradedWrites } = nodes.find(({ nodeId }) => nodeId === last.nodeId)!
+    return degradedReads === 3 && degradedWrites === 3
   })
   const metrics = (await server.request('GET', '/metrics')).body.toString()
   assert.equal(metrics.match(/^sunwise_degraded_operations_total\{operation="(read|write)"\} 3$/gm)?.length, 2)

@@ -84,6 +84,14 @@ describe('Two sites (slow)', () => {
       })
   }
 
+  /** Until then, a request that needs the other site waits a second for it. */
+  async function untilDeclaredDead(site: Site): Promise<void> {
+    for (const node of nodesIn(site))
+      await until(`${node.name} takes the other site for dead`, async () =>
+        (await node.server!.request('GET', '/metrics')).body.includes('sunwise_cluster_members{state="dead"} 3'),
+      )
+  }
+
   before(async () => {
     cluster = new TorturedCluster({ random: new SeededRandom('sites'), hasHook: false, roundTripMs, log: () => {} })
     await cluster.begin(siteOfNode.length, [], siteOfNode)
@@ -118,11 +126,13 @@ describe('Two sites (slow)', () => {
     assert.ok((await lagOf('west', 'east'))! > 0)
 
     assertRoundTrips(await timesOf(increment('east', 'cut-', 1)), 0, 'An increment at home')
-    const refusals = await timesOf(async (key) => {
+    const refuse = async (key: string): Promise<void> => {
       const { code, outcome } = problemOf(await send('west', 'POST', `/v1/kv/strong/cut-${key}?increment=1`))
       assert.deepEqual([code, outcome], ['QUORUM_NOT_MET', 'none'])
-    })
-    assertRoundTrips(refusals, 0, 'The refusal of an increment')
+    }
+    await Promise.all(keys.map(refuse))
+    await untilDeclaredDead('west')
+    assertRoundTrips(await timesOf(refuse), 0, 'The refusal of an increment')
     assert.equal(problemOf(await send('east', 'GET', '/v1/kv/default/both-key0?r=each')).code, 'QUORUM_NOT_MET')
 
     cluster.links.heal()
