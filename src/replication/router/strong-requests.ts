@@ -124,7 +124,7 @@ class StrongRequest extends ClientEntry<unknown> {
     return true
   }
 
-  /** Whether a value expired on arrival although it has time left. Only a jump of the time does that. */
+  /** Whether a value expired on arrival although it has time left. A jump of the time does that, or a slow first attempt. */
   #expiredEarly(results: readonly StrongOperationResult[]): boolean {
     return results.some(({ expiresAtMs, modifiedAtMs = 0 }, index) => {
       if (expiresAtMs === 0 || expiresAtMs > modifiedAtMs) return false
@@ -228,7 +228,8 @@ export class StrongRequests {
 const outputOf: Build<Uint8Array> = (results) => pooledCopyOf(results.at(-1)!.returned!.value)
 
 function timeJumped(): SunwiseError {
-  const message = 'The value expired at once, because the time was set forward during the write; write it again'
+  const message =
+    'The value expired at once: the time was set forward, or an earlier attempt took too long. Write it again'
   return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })
 }
 

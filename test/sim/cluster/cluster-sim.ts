@@ -1099,8 +1099,19 @@ export class ClusterSim {
     const victim = this.nodes[this.#victim]!
     if (node !== victim && this.options.faults.includes('rollback')) victim.discardSnapshot()
     this.events.after(downMs ?? 50 + this.random.fraction() * 4000, () => {
-      if (!node.isUp) node.start()
+      if (node.isUp) return
+      if (this.options.faults.includes('oneNode')) this.#resetConnectionsTo(node)
+      node.start()
     })
+  }
+
+  /**
+   * TCP tells the peers of a restarted node that their requests are lost. Other faults leave that out,
+   * so that the requests must time out.
+   */
+  #resetConnectionsTo({ name }: SimNode): void {
+    for (const peer of this.nodes)
+      if (peer.isUp && !this.network.isCut(name, peer.name)) peer.act((member) => member.lost(name))
   }
 
   #drawAbsenceMs(usualMax: number): number {

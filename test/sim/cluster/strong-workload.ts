@@ -248,7 +248,10 @@ export class StrongWorkload {
           if (response.outcome === 'none') request.unsettled--
           request.label += `:${response.code}`
           // A client that has given up lets its later writes close the earlier ones.
-          if (isWaiting) fail(`${response.code} (${response.message})`)
+          // The repeat of a put reports it if the value expired before the first attempt arrived.
+          const hasOutlived = request.operations.some(({ ttlMs = Infinity }) => beganMs - request.startedAt > ttlMs / 2)
+          if (isWaiting && !(hasOutlived && response.message.startsWith('The value expired at once')))
+            fail(`${response.code} (${response.message})`)
           return end(false)
         }
         if (events.nowMs - beganMs > latencyMsMax && !isHealed) fail(`took ${Math.round(events.nowMs - beganMs)} ms`)
