@@ -183,6 +183,17 @@ export const Limits = {
   stampAgeMsMax: 60_000,
   /** Dedup ids of one key. Beyond this number, the key drops the ids that expire first. */
   dedupIdsMax: 256,
+  /**
+   * Size up to which edits may grow a value of a merging bucket. Each write sends the whole value. A
+   * merge of concurrent writes can exceed it.
+   */
+  mergingValueBytesMax: 128 * 1024,
+  /** Size of a value that a put may store there. It is higher, so that merged values can be restored. */
+  mergingPutBytesMax: 512 * 1024,
+  /** Unconfirmed writes that a key of a merging bucket remembers, to count their repeats once. */
+  recentWritesMax: 256,
+  /** Waiting writes to such a key that a node sends together. */
+  editsPerRoundMax: 255,
   /** Buckets of a cluster. Creating one more is 409 TOO_MANY_BUCKETS. */
   bucketsMax: 1000,
   /** Users of a cluster, and tokens of all users together. One more is 409 CONFLICT. */

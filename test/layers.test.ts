@@ -24,7 +24,7 @@ const coreMayImport: Record<string, readonly string[]> = {
   batch: [...basics, 'versions', 'cluster', 'storage'],
   redis: ['base', 'config.ts', 'versions', 'cluster'],
   shard: [...basics, 'versions', 'cluster', 'storage', 'batch'],
-  replication: [...basics, 'versions', 'cluster', 'storage', 'batch', 'shard'],
+  replication: [...basics, 'versions', 'cluster', 'storage', 'batch', 'redis', 'shard'],
 }
 const core = Object.keys(coreMayImport)
 /** All layers from low to high. Every file and folder directly in src/ needs a row. */

@@ -6,9 +6,11 @@ import { copyOf } from '../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../base/errors.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
+import { DefaultType } from '../versions/content-types.ts'
 import { safeSuffix } from '../versions/counter.ts'
 import { type BatchSource, LongBatch } from './batches.ts'
 import { checkIdempotencyKey } from './idempotency-key.ts'
+import { textOfBytes } from './key-bytes.ts'
 import type { OperationLimit } from './operation-limit.ts'
 import {
   checkFunction,
@@ -21,6 +23,7 @@ import {
   optionsOfBatch,
   optionsOfClear,
   optionsOfDelete,
+  optionsOfEdit,
   optionsOfGet,
   optionsOfIncrement,
   optionsOfList,
@@ -46,10 +49,13 @@ import type {
   BatchResult,
   Bucket,
   CallOptions,
+  Changes,
   Check,
   ClearOptions,
   Deleted,
   DeleteOptions,
+  EditOptions,
+  EditResult,
   Entry,
   GetOptions,
   Incremented,
@@ -191,6 +197,15 @@ export class StoreBucket implements Bucket {
     } catch (error) {
       return Promise.reject(error)
     }
+  }
+
+  async edit(key: Key, changes: Changes, options: EditOptions = noOptions): Promise<EditResult> {
+    optionsOfEdit.check(options)
+    this.#store.limit?.check(1)
+    return await this.#tracked(
+      1,
+      this.#transport.write('edit', key, jsonOf(changes), writeRequestOf(options), editedOf),
+    )
   }
 
   async update<Content>(
@@ -415,6 +430,10 @@ function operationOf(operation: BatchOperation, isDelayed: boolean): StoreOperat
   checkOperation(operation)
   const key = ownKeyOf(operation.key)
   if (operation.op === 'get') return new StoreOperation('get', key, undefined, noOptions)
+  if (operation.op === 'edit') {
+    const { add, remove, set, increment } = operation
+    return new StoreOperation('edit', key, jsonOf({ add, remove, set, increment }), writeRequestOf(operation))
+  }
   if (operation.op !== 'put') {
     const operand = operation.op === 'increment' ? operandOf(operation.by, operation) : undefined
     return new StoreOperation(operation.op, key, operand, writeRequestOf(operation))
@@ -432,6 +451,12 @@ function operandOf(by: number | undefined, { min, max }: IncrementOptions): Uint
   return incrementOperand(`${by ?? 1}${safeSuffix}`, { min, max })
 }
 
+/** Returns the operand of an edit, which the server checks. @throws BAD_REQUEST */
+function jsonOf(changes: Changes): Uint8Array {
+  if (contentTypeOf(changes) === DefaultType.json) return encodeValue(changes)
+  throw new SunwiseError('BAD_REQUEST', "The changes of an edit are no object; expected one such as { add: ['red'] }")
+}
+
 function checkInteger(name: string, value: number | undefined): void {
   if (value === undefined || Number.isSafeInteger(value)) return
   const given = typeof value === 'number' ? value : `of type ${typeof value}`
@@ -443,6 +468,12 @@ const totalOf = ({ value }: TransportWriteResponse): number => Number(String.fro
 const incrementedOf = (response: TransportWriteResponse): Incremented =>
   Object.assign(writtenOf(response), { total: totalOf(response) })
 
+const totalsOf = ({ value }: TransportWriteResponse): EditResult['totals'] =>
+  value === undefined ? {} : JSON.parse(textOfBytes(value)!)
+
+const editedOf = (response: TransportWriteResponse): EditResult =>
+  Object.assign(writtenOf(response), { totals: totalsOf(response) })
+
 const writtenIfExisted = (response: TransportWriteResponse): Written | undefined =>
   response.existed === false ? undefined : writtenOf(response)
 
@@ -450,6 +481,7 @@ function resultOfOperation(result: OperationResult, key: Key): BatchResult {
   if ('error' in result) return { error: result.error }
   if (result.op === 'get') return { entry: entryOf(result.response, key) }
   if (result.op === 'increment') return { written: writtenOf(result.response), total: totalOf(result.response) }
+  if (result.op === 'edit') return { written: writtenOf(result.response), totals: totalsOf(result.response) }
   return new WrittenOperation((writeKinds[result.op].needsValue ? writtenIfExisted : writtenOf)(result.response))
 }
 

@@ -16,6 +16,7 @@ import type {
   Check,
   ClearOptions,
   DeleteOptions,
+  EditOptions,
   GetOptions,
   IncrementOptions,
   ListOptions,
@@ -26,7 +27,7 @@ import type {
   UpdateOptions,
 } from './store.ts'
 import type { Page } from './transport.ts'
-import { writeKindNames } from './write-kinds.ts'
+import { editParts, writeKindNames } from './write-kinds.ts'
 
 /** Maps option names from HTTP, the command line and other stores to ours, for suggestions. */
 const elsewhere = { deadline: 'timeoutMs', timeout: 'timeoutMs', ttl: 'ttlMs' }
@@ -45,6 +46,7 @@ export const optionsOfMerge = new OptionValidator<MergeOptions>(namesOf('merge')
 export const optionsOfBatch = new OptionValidator<BatchOptions>(namesOf('batch'), elsewhere)
 export const optionsOfTouch = new OptionValidator<TouchOptions>(namesOf('touch'), elsewhere)
 export const optionsOfIncrement = new OptionValidator<IncrementOptions>(namesOf('increment'), elsewhere)
+export const optionsOfEdit = new OptionValidator<EditOptions>(namesOf('edit'), elsewhere)
 export const optionsOfTransaction = new OptionValidator<TransactionOptions>(namesOf('transaction'), elsewhere)
 export const optionsOfClear = new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere)
 export const optionsOfList = new OptionValidator<ListOptions>(namesOf('list'), elsewhere)
@@ -77,7 +79,7 @@ const checkValidator = validatorOf('check', ['key'])
 const operationValidators: ReadonlyMap<string, OptionValidator<object>> = new Map(
   (['get', ...writeKindNames] as const).map((op) => [
     op,
-    validatorOf(op, op === 'put' ? ['op', 'key', 'value'] : ['op', 'key']),
+    validatorOf(op, ['op', 'key', ...(op === 'put' ? ['value'] : op === 'edit' ? editParts : [])]),
   ]),
 )
 
@@ -141,7 +143,7 @@ export function checkTransaction(checks: readonly Check[], operations: readonly 
     if ((check.ifMatch === undefined) !== (check.ifNoneMatch === undefined)) continue
     throw new SunwiseError('BAD_REQUEST', `Check ${index} needs either ifMatch with an etag, or ifNoneMatch: '*'`)
   }
-  if (operations.some((operation) => operation.idempotencyKey !== undefined)) {
+  if (operations.some((operation) => 'idempotencyKey' in operation && operation.idempotencyKey !== undefined)) {
     throw new SunwiseError('BAD_REQUEST', 'Pass idempotencyKey in the options of a transaction, not in an operation')
   }
 }

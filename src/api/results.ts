@@ -30,6 +30,8 @@ export type TransportWriteResponse = Omit<Written, 'context' | 'existed' | 'modi
     readonly modifiedAtMs?: number | undefined
     /** The key's new value, if the write computed it. */
     readonly value?: Uint8Array | undefined
+    /** See `WriteResponse` in replication/requests.ts. */
+    readonly isHedged?: boolean | undefined
   }
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true })

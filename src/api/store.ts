@@ -92,7 +92,7 @@ export type Preconditions = {
    * The context of an earlier result about the key. The write replaces exactly the values of that
    * result, and leaves concurrent ones as siblings. A write without a context replaces all earlier
    * values, and of concurrent ones only one stays. Buckets with `conflict: 'lww'` ignore contexts.
-   * Strong buckets have none.
+   * Strong and merging buckets have none.
    */
   readonly context?: string | undefined
   /**
@@ -120,7 +120,7 @@ export type PutOptions = DeleteOptions &
     readonly ifNoneMatch?: '*'
   }
 
-export type TouchOptions = CallOptions & Pick<Preconditions, 'ifMatch' | 'idempotencyKey'>
+export type TouchOptions = WriteOptions & Pick<Preconditions, 'ifMatch' | 'idempotencyKey'>
 
 /** The expiry applies only if the increment creates the key. Later increments keep it. */
 export type IncrementOptions = TouchOptions &
@@ -130,6 +130,24 @@ export type IncrementOptions = TouchOptions &
     /** A safe integer. An increment that would raise the total above it fails with OUT_OF_BOUNDS. */
     readonly max?: number
   }
+
+/**
+ * The changes of an `edit`. A set takes `add` and `remove`, and a map takes `set`, `increment` and
+ * `remove`. A name may be in only one part.
+ */
+export type Changes = {
+  /** Members to add. Each stays if it is removed concurrently, even if the set had it already. */
+  readonly add?: readonly string[] | undefined
+  /** Members or fields to remove. */
+  readonly remove?: readonly string[] | undefined
+  /** The new values of fields. Of concurrent values, the later one stays. */
+  readonly set?: Readonly<Record<string, string>> | undefined
+  /** Safe integers to add to fields. A missing field counts as 0. */
+  readonly increment?: Readonly<Record<string, number>> | undefined
+}
+
+/** An expiry applies to the whole key. Without one, the key keeps its own. */
+export type EditOptions = WriteOptions & Omit<ValueOptions, 'contentType'>
 
 export type UpdateOptions = CallOptions & ValueOptions
 
@@ -203,8 +221,8 @@ export type ListedEntry = ListedKey &
      */
     readonly etag: string
     /**
-     * Opaque. Pass it to the next write of the key. Undefined in a strong bucket, and if more
-     * actors wrote the key than a context can name.
+     * Opaque. Pass it to the next write of the key. Undefined in a strong or merging bucket, and if
+     * more actors wrote the key than a context can name.
      */
     readonly context: string | undefined
   }
@@ -247,6 +265,9 @@ export type Deleted = Written & {
 /** The result of `increment`. */
 export type Incremented = Written & { readonly total: number }
 
+/** The result of `edit`. `totals` has the new values of the fields that it has incremented. */
+export type EditResult = Written & { readonly totals: Readonly<Record<string, number>> }
+
 export type BatchOperation =
   | { readonly op: 'get'; readonly key: Key }
   | ({ readonly op: 'put'; readonly key: Key; readonly value: Value } & Pick<
@@ -254,8 +275,9 @@ export type BatchOperation =
       'context' | 'ifMatch' | 'ifNoneMatch' | 'idempotencyKey' | 'ttlMs' | 'expiresAtMs' | 'contentType'
     >)
   | ({ readonly op: 'delete'; readonly key: Key } & Preconditions)
-  | ({ readonly op: 'touch'; readonly key: Key; readonly ttlMs: number } & Omit<TouchOptions, keyof CallOptions>)
-  | ({ readonly op: 'increment'; readonly key: Key; readonly by?: number } & Omit<IncrementOptions, keyof CallOptions>)
+  | ({ readonly op: 'touch'; readonly key: Key; readonly ttlMs: number } & Omit<TouchOptions, keyof WriteOptions>)
+  | ({ readonly op: 'increment'; readonly key: Key; readonly by?: number } & Omit<IncrementOptions, keyof WriteOptions>)
+  | ({ readonly op: 'edit'; readonly key: Key } & Changes & Omit<EditOptions, keyof WriteOptions>)
 
 /**
  * A condition of a transaction. With `ifMatch`, the key must have this etag, one of these, or (`*`)
@@ -266,7 +288,10 @@ export type Check =
   | { readonly key: Key; readonly ifNoneMatch: '*' }
 
 /** An operation of a transaction. The idempotency key belongs to the whole transaction. */
-export type TransactionOperation = BatchOperation & { readonly context?: never; readonly idempotencyKey?: never }
+export type TransactionOperation = Exclude<BatchOperation, { op: 'edit' }> & {
+  readonly context?: never
+  readonly idempotencyKey?: never
+}
 
 /**
  * The result of one operation. It has `error` if the operation failed. Otherwise it has `entry` for
@@ -279,6 +304,8 @@ export type BatchResult = {
   readonly written?: Written | undefined
   /** The new value after an increment. */
   readonly total?: number
+  /** The new values of the fields that an edit has incremented. */
+  readonly totals?: EditResult['totals']
 }
 
 /** The result of one operation of a transaction, as in a batch. */
@@ -310,8 +337,11 @@ export type BucketProperties = {
   /** The default levels of requests: `prefer-quorum` in an available bucket, else `quorum`. */
   readonly r?: QuorumLevel
   readonly w?: QuorumLevel
-  /** `siblings` keeps all concurrent values. `lww` ignores contexts, and keeps the last one. */
-  readonly conflict?: 'siblings' | 'lww'
+  /**
+   * `siblings` keeps all concurrent values. `lww` ignores contexts, and keeps the last one. `merge` has
+   * counters, sets and maps, whose concurrent changes add up.
+   */
+  readonly conflict?: 'siblings' | 'lww' | 'merge'
   /** Null uses the server's default. */
   readonly durability?: Durability | null
   /** Default time to live of values in milliseconds, or null for none. */
@@ -356,14 +386,16 @@ export interface Bucket {
 
   /**
    * Gives a key a new time to live and keeps its value. With Infinity it never expires. Returns
-   * undefined if the key has no value, and else its new etag and expiry. It needs a strong bucket.
+   * undefined if the key has no value, and else its new etag and expiry. It needs a strong or a
+   * merging bucket.
    */
   touch(key: Key, ttlMs: number, options?: TouchOptions): Promise<Written | undefined>
 
   /**
    * Adds the integer `by` (default 1, may be negative) to a key, and returns the total. A key without
    * a value counts as 0. The value is decimal text, as `put(key, 5)` stores it. It needs a strong
-   * bucket.
+   * or a merging bucket. A merging one has no `min` and `max`, and its total lacks the increments that
+   * have not reached this site yet.
    *
    * Any other value fails with NOT_AN_INTEGER, and a total beyond `Number.MAX_SAFE_INTEGER` in
    * either direction with INTEGER_OVERFLOW. With `min` or `max`, an increment that would pass that
@@ -371,6 +403,20 @@ export interface Bucket {
    * them. A failed increment changes nothing, and does not create the key.
    */
   increment(key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
+
+  /**
+   * Changes members of a set or fields of a map, atomically. It needs a merging bucket. `get` returns a
+   * set as a JSON array and a map as a JSON object, both of strings. A key that becomes empty is deleted.
+   *
+   * A key of another type fails with WRONG_TYPE, a field that is no integer with NOT_AN_INTEGER, and a
+   * value that would grow beyond 128 KiB with VALUE_TOO_LARGE. A failed edit changes nothing.
+   *
+   * ```ts
+   * await posts.edit('tags:7', { add: ['red'], remove: ['blue'] })
+   * await carts.edit('cart:ada', { set: { note: 'gift' }, increment: { pear: 2 } })
+   * ```
+   */
+  edit(key: Key, changes: Changes, options?: EditOptions): Promise<EditResult>
 
   /**
    * Changes a value exactly: reads it, calls `next`, and writes the result unless the key has changed
@@ -399,7 +445,8 @@ export interface Bucket {
    *
    * In an available bucket it is not exact. Merges of different processes leave siblings, which the
    * next merge gets, and one that overlaps a delete keeps its value. With `conflict: 'lww'` they
-   * overwrite each other instead. `next` should not depend on the order of the values.
+   * overwrite each other instead. `next` should not depend on the order of the values. A merging
+   * bucket refuses it: use `edit` there.
    *
    * ```ts
    * await store.merge<string[]>('cart', (carts) => [...new Set([...carts.flat(), 'pear'])])

@@ -95,7 +95,9 @@ class UpdateQueue {
     const found = await read(first)
     const readMs = performance.now() - beganMs
     const isStrong = found.receipt.linearizable !== undefined
-    if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request)
+    // Only a merging bucket has neither an order nor contexts. A put there would drop concurrent changes.
+    if (!isStrong && found.context === undefined) throw notStrong(first.request, 'increment or edit')
+    if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request, 'merge(key, (values) => next)')
     const decisions = await decide(isStrong ? calls : [first], found, readMs)
     // A write that cannot finish in time would turn a known failure into an unknown outcome.
     const lateMs = performance.now() + 2 * Math.min(readMs, this.#writeMs)
@@ -209,11 +211,11 @@ function pause({ conflicts, deadlineMs }: PendingUpdate, attemptMs: number): Pro
   return new Promise((resolve) => setTimeout(resolve, Math.random() * pauseMsMax))
 }
 
-function notStrong({ bucket, key }: UpdateRequest): SunwiseError {
+function notStrong({ bucket, key }: UpdateRequest, otherCall: string): SunwiseError {
   return new SunwiseError(
     'NEEDS_STRONG_BUCKET',
     `Cannot update ${quotedKey(key)}: the bucket "${bucket.name}" is available, so concurrent updates would not ` +
-      "see each other. Use a strong bucket, such as store.bucket('strong'), or merge(key, (values) => next)",
+      `see each other. Use a strong bucket, such as store.bucket('strong'), or ${otherCall}`,
   )
 }
 

@@ -8,7 +8,7 @@ import { amountOf, amountRule, encodeIncrement, integerRule, parseCounter } from
 import type { WriteMutationKind } from '../versions/mutation.ts'
 
 export type WriteKindRow = {
-  readonly method: 'PUT' | 'DELETE' | 'POST'
+  readonly method: 'PUT' | 'DELETE' | 'POST' | 'PATCH'
   /** Whether a key without a value is left as it is, which HTTP reports as 404. */
   readonly needsValue?: true
   /** The errors with which the key's value can refuse the write, besides a failed condition. */
@@ -23,7 +23,11 @@ export const writeKinds: Readonly<Record<WriteMutationKind, WriteKindRow>> = {
     method: 'POST',
     refusals: ['NOT_AN_INTEGER', 'INTEGER_OVERFLOW', 'OUT_OF_BOUNDS'],
   },
+  edit: { method: 'PATCH' },
 }
+
+/** The parts of an edit. In a batch, they are fields of its operation. */
+export const editParts = ['add', 'remove', 'set', 'increment'] as const
 
 export const writeKindNames = Object.keys(writeKinds) as readonly WriteMutationKind[]
 

@@ -24,6 +24,7 @@
  *     keepHint   store a hint                 its value (hint-record.ts)    empty
  *     dropHint   remove a hint                empty                         empty
  *
+ * The result of a `write` in a merging bucket is in versions/merging/edit-codec.ts.
  * A record is a portable record (storage/portable-record.ts). A digest is u32 low, u32 high, and
  * the u32 epoch in which it was read.
  */

@@ -47,7 +47,11 @@ export class BatchRun {
   }
 
   [Symbol.dispose](): void {
-    for (const { number } of this.#all) if (number !== undefined) this.#numbers.close(number)
+    for (const { number, result } of this.#all) {
+      if (number === undefined) continue
+      number.mayHaveDuplicate ||= result === undefined || mayHaveDuplicate(result)
+      this.#numbers.close(number)
+    }
   }
 
   /** One result for each operation. Valid after the call has succeeded, or after `fail`. */
@@ -77,6 +81,7 @@ export class BatchRun {
    * @throws `error` if they have none, or if the caller has ended the batch
    */
   fail(error: SunwiseError): void {
+    for (const { number } of this.#open) if (number !== undefined) number.mayHaveDuplicate ||= error.outcome !== 'none'
     if (this.#open[0]?.result === undefined) throw error
     if (error.code === 'ABORTED' || error.code === 'CLOSED') throw this.#all.some(isWrite) ? unsure(error) : error
     if (error.outcome === 'none') return
@@ -91,7 +96,10 @@ export class BatchRun {
       const outcome = open.some(isWrite) ? 'unknown' : 'none'
       throw new SunwiseError('INTERNAL', 'The server returned an unreadable batch', { outcome })
     }
-    for (const [index, part] of open.entries()) part.result = resultOf(part.operation.op, rows[index], isUnsure)
+    for (const [index, part] of open.entries()) {
+      part.result = resultOf(part.operation.op, rows[index], isUnsure)
+      if (part.number !== undefined) part.number.mayHaveDuplicate ||= isUnsure || mayHaveDuplicate(part.result)
+    }
     const again = partsToRepeat(open)
     if (again.length === 0) return undefined
     this.#open = again
@@ -103,6 +111,9 @@ export class BatchRun {
 const isWrite = ({ operation }: Part): boolean => operation.op !== 'get'
 
 const errorOf = ({ result }: Part): SunwiseError | undefined => (result && 'error' in result ? result.error : undefined)
+
+const mayHaveDuplicate = (result: OperationResult): boolean =>
+  'error' in result ? result.error.outcome !== 'none' : result.op !== 'get' && result.response.isHedged === true
 
 function mayRepeat(part: Part): boolean {
   const error = errorOf(part)
@@ -136,9 +147,14 @@ export function rowOf({ op, key, value, write }: OperationOrCheck): object {
   const row = {
     op,
     ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfKey(key)),
-    ...(value === undefined ? {} : op === 'increment' ? decodeIncrement(value) : valueMember(value)),
+    ...(value && membersOfOperand(op, value)),
   }
   return withOptions(row, write)
+}
+
+function membersOfOperand(op: OperationOrCheck['op'], operand: Uint8Array): object {
+  if (op === 'edit') return parseJson(operand) as object
+  return op === 'increment' ? decodeIncrement(operand) : valueMember(operand)
 }
 
 /** Reads the response to a transaction. @throws SunwiseError if it is unreadable or incomplete */

@@ -16,7 +16,7 @@ export type CallHeaders = Record<string, string | undefined>
 
 /** A request. */
 export type HttpCall = {
-  readonly method: 'GET' | 'PUT' | 'DELETE' | 'POST'
+  readonly method: 'GET' | 'PUT' | 'DELETE' | 'POST' | 'PATCH'
   readonly path: string
   readonly headers?: Readonly<CallHeaders> | undefined
   readonly body?: Uint8Array | undefined
@@ -41,6 +41,8 @@ export type HttpCall = {
   /** Statuses that count as success. */
   readonly accepted: readonly number[]
   readonly options: HttpCallOptions
+  /** The number of a write. The sender marks it if an attempt other than the last may have been applied. */
+  readonly number?: { mayHaveDuplicate: boolean }
   /**
    * Reads an accepted response, and returns what has to be sent again. `isUnsure` says that an
    * earlier attempt may have been applied. @throws SunwiseError if the response is unreadable
@@ -95,7 +97,7 @@ export function headerLinesOf({ method, path, headers, body }: HttpCall): string
     lines += `${name}: ${value}\r\n`
   }
   if (body !== undefined && body.length !== body.byteLength) throw unsendable('its body is not bytes')
-  return method === 'PUT' || method === 'POST' ? `${lines}content-length: ${body?.length ?? 0}\r\n` : lines
+  return method === 'GET' || method === 'DELETE' ? lines : `${lines}content-length: ${body?.length ?? 0}\r\n`
 }
 
 const unsendable = (reason: string): SunwiseError =>

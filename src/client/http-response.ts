@@ -74,6 +74,7 @@ export function entryIn(json: Json, siblingsDefault?: number): FoundValues & Tra
     modifiedAtMs: timeIn(json, 'modifiedAtMs'),
     values,
     value: single?.value,
+    isHedged: json['hedged'] === true,
     siblings: typeof json['siblings'] === 'number' ? json['siblings'] : (siblingsDefault ?? values.length),
     etag: etagOf(stringIn(json, 'etag')),
     context: stringIn(json, 'context'),

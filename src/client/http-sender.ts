@@ -498,6 +498,7 @@ export class HttpSender {
       this.#pendingBytes -= request.bytes
       if (--this.#pending === 0) this.#timer?.unref()
     }
+    if (request.isUnsure && call.number !== undefined) call.number.mayHaveDuplicate = true
     if (result instanceof SunwiseError) request.reject(result)
     else request.resolve(result)
     // Drops the links to writes that have settled, so that no chain of them is walked again.

@@ -96,8 +96,9 @@ export class HttpTransport implements Transport {
     const bytes = bytesOfKey(key)
     const { contentType } = request
     const { method, needsValue } = writeKinds[op]
-    const body = op === 'put' ? value : undefined
-    const bodyHeaders = contentType === undefined ? bytesHeaders : { 'content-type': contentType }
+    const body = op === 'increment' ? undefined : value
+    const bodyHeaders =
+      op === 'edit' ? jsonHeaders : contentType === undefined ? bytesHeaders : { 'content-type': contentType }
     const query = queryOf(op, request)
     const path = this.#pathOf(key, op === 'increment' ? query + queryOfIncrement(value!) : query)
     const headers = headersOf(request, body === undefined ? noHeaders : bodyHeaders)
@@ -116,13 +117,16 @@ export class HttpTransport implements Transport {
       accepted: needsValue ? accepted.writeIfPresent : accepted.write,
       sendsTimeout: true,
       options: request,
+      number,
     })
     return response.then(
       (response) => {
+        number.mayHaveDuplicate ||= response.header('sunwise-hedged') !== undefined
         writeNumbers.close(number)
         return resultOf(writtenIn(this.#withEpochRecorded(response), op))
       },
       (error) => {
+        number.mayHaveDuplicate ||= error?.outcome !== 'none'
         writeNumbers.close(number)
         throw error
       },

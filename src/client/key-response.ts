@@ -41,7 +41,7 @@ export class KeyResponse implements FoundValues, TransportWriteResponse {
 
   /** The value that a write computed. */
   get value(): Uint8Array | undefined {
-    return this.#response.status === 200 ? plainBytes(this.#response.body) : undefined
+    return this.#response.status < 300 && this.#response.body.length > 0 ? plainBytes(this.#response.body) : undefined
   }
 
   get etag(): string | undefined {

@@ -3,6 +3,9 @@
  * bucket keeps the response to each numbered write in its reply cache. Each write also carries the
  * lowest number that the client still waits for, and the key drops the responses below it. So a hot
  * key stores only the responses that are still needed.
+ *
+ * A key in a merging bucket forgets those writes, too. It could then not recognize a duplicate that
+ * another replica has made. So after a write that may have one, its slot goes on with a new id.
  */
 import { slotOfKey } from '../cluster/slots.ts'
 import { LinkedList } from './linked-list.ts'
@@ -17,6 +20,8 @@ export class WriteNumber {
   readonly openFrom: number
   readonly issuedAtMs = Date.now()
   readonly slot: number
+  /** The write may have been applied more than once, or may still be applied. */
+  mayHaveDuplicate = false
 
   constructor(writeId: number, sequence: number, openFrom: number, slot: number) {
     this.writeId = writeId
@@ -31,25 +36,32 @@ export class WriteNumber {
   }
 }
 
+const newWriteId = (): number => 1 + Math.floor(Math.random() * (Number.MAX_SAFE_INTEGER - 1))
+
+class OpenWrites extends LinkedList<WriteNumber> {
+  writeId = 0
+}
+
 export class WriteNumbers {
-  readonly #writeId = 1 + Math.floor(Math.random() * (Number.MAX_SAFE_INTEGER - 1))
+  readonly #firstWriteId = newWriteId()
   #sequence = 0
   /**
    * The open writes of each slot, oldest first. With one list per slot, a slow write does not keep
    * the keys of other slots from dropping their cached responses.
    */
-  readonly #open = new Map<number, LinkedList<WriteNumber>>()
+  readonly #open = new Map<number, OpenWrites>()
 
   /** Numbers a write of `key`. The caller must close it when it sends no further attempt. */
   open(key: Uint8Array): WriteNumber {
     const slot = slotOfKey(key, 0, key.length)
     let open = this.#open.get(slot)
     if (open === undefined) {
-      open = new LinkedList()
+      open = new OpenWrites()
+      open.writeId = this.#firstWriteId
       this.#open.set(slot, open)
     }
     const sequence = ++this.#sequence
-    const number = new WriteNumber(this.#writeId, sequence, open.first?.sequence ?? sequence, slot)
+    const number = new WriteNumber(open.writeId, sequence, open.first?.sequence ?? sequence, slot)
     open.push(number)
     return number
   }
@@ -59,6 +71,8 @@ export class WriteNumbers {
    * There are at most 16,384 lists.
    */
   close(number: WriteNumber): void {
-    this.#open.get(number.slot)!.remove(number)
+    const open = this.#open.get(number.slot)!
+    open.remove(number)
+    if (number.mayHaveDuplicate && number.writeId === open.writeId) open.writeId = newWriteId()
   }
 }

@@ -9,7 +9,7 @@ import { Limits, transactionBytesMax } from '../config.ts'
 import { isReservedKey } from '../shard/strong/reserved-keys.ts'
 import type { Ballot } from '../versions/ballot.ts'
 import { withoutIndex } from '../versions/collection-format.ts'
-import { contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
+import { contentTypeCodeOf, contentTypeSpelledOut, mergingContentType } from '../versions/content-types.ts'
 import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
 import { etagOfText } from '../versions/strong/key-metadata.ts'
 import { acksNeeded, checkLevel } from './quorum.ts'
@@ -54,6 +54,7 @@ export function checkWrite(
     checkContentType(options.contentType ?? '') ??
     checkTtl(options) ??
     checkIfMatch(options.ifMatch) ??
+    (op === 'edit' && bucket.conflict !== 'merge' ? needsMergingBucket(bucket) : undefined) ??
     (bucket.consistency === 'strong' ? checkStrongWrite(bucket, key, options) : checkAvailable(bucket, op, options))
   )
 }
@@ -125,15 +126,25 @@ function crossSlot(): SunwiseError {
 function checkAvailable(
   bucket: ResolvedBucket,
   op: MutationKind,
-  { ifMatch, ifNoneMatch, idempotencyKey }: WriteRequestOptions,
+  { ifMatch, ifNoneMatch, idempotencyKey, context }: WriteRequestOptions,
 ): SunwiseError | undefined {
-  if (MutationKinds[op].isAvailable !== true) return needsStrongBucket(bucket, op)
+  if (bucket.conflict !== 'merge') {
+    if (MutationKinds[op].isAvailable !== true) return needsStrongBucket(bucket, op, ', or one with conflict "merge"')
+  } else if (context !== undefined) {
+    const message = `Cannot use a context in the merging bucket "${bucket.name}": its values merge by themselves`
+    return new SunwiseError('BAD_CONTEXT', message)
+  }
   if (idempotencyKey !== undefined) return needsStrongBucket(bucket, 'an idempotency key')
   return ifMatch === undefined && ifNoneMatch === undefined ? undefined : needsStrongBucket(bucket, 'a condition')
 }
 
-function needsStrongBucket({ name }: ResolvedBucket, what: string): SunwiseError {
-  const advice = `use the bucket "strong", or create a bucket with consistency "strong"`
+function needsMergingBucket({ name }: ResolvedBucket): SunwiseError {
+  const message = `Cannot edit a key of the bucket "${name}": create a bucket with conflict "merge"`
+  return new SunwiseError('NEEDS_MERGING_BUCKET', message)
+}
+
+function needsStrongBucket({ name }: ResolvedBucket, what: string, otherwise = ''): SunwiseError {
+  const advice = `use the bucket "strong", or create a bucket with consistency "strong"${otherwise}`
   return new SunwiseError('NEEDS_STRONG_BUCKET', `Cannot use ${what} in the available bucket "${name}": ${advice}`)
 }
 
@@ -257,6 +268,8 @@ function checkListPrefix(prefix: Uint8Array): SunwiseError | undefined {
  * Allows visible ASCII and spaces, as in an HTTP header, so that the type can be sent back in one.
  */
 function checkContentType(contentType: string): SunwiseError | undefined {
+  if (contentType === mergingContentType)
+    return new SunwiseError('BAD_REQUEST', `Cannot store the content type "${contentType}": it is reserved`)
   if (contentTypeCodeOf(contentType) !== contentTypeSpelledOut) return undefined
   let isPlain = contentType.length <= Limits.contentTypeBytesMax && contentType.trim() === contentType
   for (let index = 0; index < contentType.length && isPlain; index++) {

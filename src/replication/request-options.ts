@@ -29,16 +29,18 @@ type OptionRow = {
   readonly description?: string
 }
 
-const writes = ['put', 'delete', 'touch', 'increment'] as const
+const writes = ['put', 'delete', 'touch', 'increment', 'edit'] as const
+/** An edit needs a merging bucket, which has neither conditions nor idempotency keys. */
+const strongWrites = ['put', 'delete', 'touch', 'increment'] as const
 const dataCalls = ['get', ...writes, 'update', 'merge', 'batch', 'transaction', 'list', 'clear'] as const
 
 const callsAndRoutes = <const Calls extends readonly CallName[]>(...calls: Calls) => ({ calls, routes: calls })
 
-const ofQuorumWrites = callsAndRoutes('put', 'delete', 'merge', 'batch', 'clear')
+const ofQuorumWrites = callsAndRoutes(...writes, 'merge', 'batch', 'clear')
 const ofExpiry = {
-  calls: ['put', 'increment', 'update', 'merge'],
-  routes: ['put', 'touch', 'increment'],
-  operations: ['put', 'touch', 'increment'],
+  calls: ['put', 'increment', 'edit', 'update', 'merge'],
+  routes: ['put', 'touch', 'increment', 'edit'],
+  operations: ['put', 'touch', 'increment', 'edit'],
 } as const
 const ofIncrement = { type: 'counter', ...callsAndRoutes('increment'), operations: ['increment'] } as const
 const ofRange = { type: 'key', ...callsAndRoutes('list', 'clear') } as const
@@ -73,8 +75,8 @@ const table = {
 
   // Contexts and conditions.
   context: { type: 'context', calls: ['put', 'delete'], operations: ['put', 'delete'] },
-  ifMatch: { type: 'etags', calls: writes, operations: [...writes, 'check'] },
-  ifNoneMatch: { type: 'star', calls: ['put'], operations: [...writes, 'check'] },
+  ifMatch: { type: 'etags', calls: strongWrites, operations: [...strongWrites, 'check'] },
+  ifNoneMatch: { type: 'star', calls: ['put'], operations: [...strongWrites, 'check'] },
 
   // Values.
   ttlMs: {
@@ -102,7 +104,7 @@ const table = {
   },
 
   // Repeated writes.
-  idempotencyKey: { type: 'idempotencyKey', calls: [...writes, 'transaction'], operations: writes },
+  idempotencyKey: { type: 'idempotencyKey', calls: [...strongWrites, 'transaction'], operations: strongWrites },
   writeId: {
     ...ofIdentity,
     description: 'A random id of this write, or with sequence of its client. The same in all attempts',
@@ -110,7 +112,9 @@ const table = {
   sequence: { ...ofIdentity, description: 'The number of this write among those with the same writeId' },
   openFrom: {
     ...ofIdentity,
-    description: 'The client no longer waits for its writes to this key with lower sequences',
+    description:
+      'The client no longer waits for its writes to this key with lower sequences. In a merging bucket, each of ' +
+      'them must have been sent once, and have had a response without Sunwise-Hedged',
   },
   issuedAtMs: { ...ofIdentity, description: "The time of the first attempt by the client's clock, in ms since 1970" },
   isRepeat: {

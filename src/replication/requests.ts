@@ -12,6 +12,7 @@ import type { SunwiseError } from '../base/errors.ts'
 import type { BucketInForce, RequestedBucketProperties } from '../cluster/topology/buckets.ts'
 import type { Requester } from '../cluster/topology/requester.ts'
 import type { Durability } from '../config.ts'
+import type { Edit } from '../versions/merging/edit.ts'
 import type { WriteMutationKind } from '../versions/mutation.ts'
 import type { SlotLock } from '../versions/strong/slot-locks.ts'
 
@@ -61,7 +62,9 @@ export type WriteIdentity = {
   readonly sequence?: number | undefined
   /**
    * The client no longer waits for its writes to this key with lower sequences. A strong bucket
-   * forgets their responses, and refuses them if they still arrive. Default: 0.
+   * forgets their responses, and refuses them if they still arrive. A merging bucket forgets the
+   * writes. So a client must take a new id after a write that it has repeated, that was hedged, or
+   * whose outcome it does not know. Default: 0.
    */
   readonly openFrom?: number | undefined
   /**
@@ -181,7 +184,7 @@ export type ReadResponse = {
   readonly etag: ETag | undefined
   /**
    * The context for the next write, present even if the key has no value. Undefined in a strong
-   * bucket.
+   * or merging bucket.
    */
   readonly context: Uint8Array | undefined
   readonly receipt: Receipt
@@ -201,14 +204,20 @@ export type WriteResponse = {
   readonly value?: Uint8Array | undefined
   readonly expiresAtMs: number | undefined
   readonly receipt: Receipt
+  /** In a merging bucket: the new totals of the counters that the write has incremented, in its order. */
+  readonly totals?: readonly bigint[] | undefined
+  /** In a merging bucket: several replicas may have applied the write. See `WriteIdentity.openFrom`. */
+  readonly isHedged?: boolean | undefined
 }
 
 /** A change of one key. */
 export type WriteOperation = {
   readonly op: WriteMutationKind
   readonly key: Uint8Array
-  /** The operand, such as the value of a put. */
+  /** The operand, such as the value of a put or the JSON of an edit. */
   readonly value?: Uint8Array | undefined
+  /** An edit that needs no parsing, instead of `value`. Its expiry comes from the options. Not in a batch. */
+  readonly edit?: Edit | undefined
   readonly options?: WriteRequestOptions | undefined
 }
 

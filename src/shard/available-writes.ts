@@ -1,6 +1,6 @@
 /**
- * Applies the `write` and `replicate` entries of a shard. Dots are assigned only here and in
- * strong/strong-writes.ts.
+ * Applies the `write` and `replicate` entries of a shard. Dots are assigned only here, in
+ * merging-writes.ts and in strong/strong-writes.ts.
  *
  * Each kind has two ways with the same result. If the key has a common record and the entry simply
  * replaces its version, a cursor rewrites the record in place. Otherwise the record and the entry are
@@ -17,6 +17,7 @@ import { asViews, recordBytesOf, recordHeaderBytes, twoWordsAt } from '../storag
 import { RecordCursor } from '../storage/record-cursor.ts'
 import type { ContextEntry } from '../versions/context.ts'
 import { DotSet } from '../versions/dot-set.ts'
+import { isEmptyState } from '../versions/merging/state-codec.ts'
 import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } from '../versions/mutation.ts'
 import { blindFlags, decodeMutation, MutationAt, plainMutationBytes } from '../versions/mutation-codec.ts'
 import { compareStamps, noId, stampBytes } from '../versions/stamp.ts'
@@ -49,14 +50,6 @@ export class AvailableWrites {
   constructor(writer: EntryWriter, counts: { siblingWarnings: number }) {
     this.#counts = counts
     this.#writer = writer
-  }
-
-  /**
-   * No write with a stamp before this time gets a dot, in milliseconds since 1970. A tombstone that
-   * would defeat such a write may be gone (versions/stability.ts).
-   */
-  #closedMs(nowMs: number): number {
-    return Math.max(this.#writer.store.times.current.horizonMs, Math.floor(nowMs) - Limits.stampAgeMsMax)
   }
 
   get #resyncingFlag(): number {
@@ -105,7 +98,7 @@ export class AvailableWrites {
     if (exists ? record.isBlind !== isReplicated : isDelete && !isReplicated && !isDamaged) return uncommon
     if (isDelete && !isReplicated && exists && record.isTombstone) return uncommon
     const hadValue = isDelete && (isDamaged || (exists && record.isLive(nowMs)))
-    const closedMs = this.#closedMs(nowMs)
+    const closedMs = writer.closedMs(nowMs)
     const { stamp } = record
     if (isReplicated) {
       const timeUs = twoWordsAt(i32, (at + plainBytes) >>> 2)
@@ -153,7 +146,7 @@ export class AvailableWrites {
     if (this.#isCounterKnown(dot.counter, set, mutation)) return 'actor'
     // A write with a stamp before `closedMs` is not applied. The result has that time, so the
     // receiver can take a later stamp.
-    const isClosed = isReplicated && (mutation.stamp?.timeUs ?? 0) < 1000 * this.#closedMs(nowMs)
+    const isClosed = isReplicated && (mutation.stamp?.timeUs ?? 0) < 1000 * writer.closedMs(nowMs)
     const next = isClosed
       ? set
       : apply(set, mutation, dot, store.actors, { timeUs: 1000 * Math.floor(nowMs), id: noId })
@@ -195,7 +188,7 @@ export class AvailableWrites {
     const { store, entry, result } = this.#writer
     if (set === undefined) result.create(0, 0)
     else if (entry.has(EntryFlag.replicated))
-      result.createWith(0, encodeSet(set, store.actors)).closedMs = this.#closedMs(nowMs)
+      result.createWith(0, encodeSet(set, store.actors)).closedMs = this.#writer.closedMs(nowMs)
     else {
       const written = set.versions.findLast((version) => version.actor === actor)
       summarizeSet(
@@ -309,16 +302,19 @@ export class AvailableWrites {
       return new SunwiseError('VERSION_SET_TOO_LARGE', message)
     }
     const { metadata } = next
+    const isEmptied = next.versions.length > 0 && next.versions.every(isEmptyState)
     const isNeeded =
-      metadata !== undefined &&
-      theirs === undefined &&
-      (isInTransactionAt(metadata, 0) || !needsMoreSpace(entry.key, local, contentOf(next)))
-    return this.#storeMerged(next, bytes, isDeleted(next), isNeeded, metadata !== undefined, causalContext, flags)
+      metadata === undefined
+        ? isEmptied && store.found.bytes > 0
+        : theirs === undefined && (isInTransactionAt(metadata, 0) || !needsMoreSpace(entry.key, local, contentOf(next)))
+    const isDelete = isEmptied || isDeleted(next)
+    return this.#storeMerged(next, bytes, isDelete, isNeeded, metadata !== undefined, causalContext, flags)
   }
 
   /**
    * `isNeeded`: even a full disk must accept a strong record that belongs to a transaction, or whose
-   * value does not grow. Reads and deletes cannot finish until such records are replicated.
+   * value does not grow. Reads and deletes cannot finish until such records are replicated. It must also
+   * accept the delete of a merging value, which can be larger than that value.
    */
   #storeMerged(
     next: RecordCursor | VersionSet,

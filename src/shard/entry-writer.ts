@@ -2,7 +2,7 @@
 import { SunwiseError } from '../base/errors.ts'
 import { KeyEntry } from '../batch/entry.ts'
 import { Result, ResultFlag } from '../batch/result.ts'
-import { DurabilityNumber } from '../config.ts'
+import { DurabilityNumber, Limits } from '../config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import { encodeRecord } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
@@ -95,6 +95,14 @@ export class EntryWriter {
     else encodeRecord(u8, i32, at, slot, bucketId, entry.u8, keyStart, keyBytes, next)
     store.stage(address, entry.hash, sync)
     return true
+  }
+
+  /**
+   * No write with a stamp before this time gets a dot, in milliseconds since 1970. A tombstone that
+   * would defeat such a write may be gone (versions/stability.ts).
+   */
+  closedMs(nowMs: number): number {
+    return Math.max(this.store.times.current.horizonMs, Math.floor(nowMs) - Limits.stampAgeMsMax)
   }
 
   mustSync(): boolean {

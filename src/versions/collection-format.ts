@@ -13,19 +13,21 @@
  */
 import { pooledBytes } from '../base/byte-pool.ts'
 import { putU32, u32At } from '../base/bytes.ts'
-import { contentTypeCodeOf } from './content-types.ts'
+import { contentTypeCodeOf, mergingContentType } from './content-types.ts'
 
 export const hashContentType = 'application/vnd.sunwise.hash+json'
 export const setContentType = 'application/vnd.sunwise.set+json'
 const hashCode = contentTypeCodeOf(hashContentType)
 const setCode = contentTypeCodeOf(setContentType)
+const mergingCode = contentTypeCodeOf(mergingContentType)
 
 const version = 1
 const headerBytes = 5
 
 export const isCollectionType = (type: string | undefined): boolean =>
   type === hashContentType || type === setContentType
-export const isCollectionCode = (code: number): boolean => code === hashCode || code === setCode
+/** Whether the values of a content type are stored in another form than clients see. */
+export const hasStoredForm = (code: number): boolean => code === hashCode || code === setCode || code === mergingCode
 
 /** Returns the position of an offset in the stored form. The JSON starts after the last offset. */
 export const offsetPosition = (rank: number): number => headerBytes + 4 * rank

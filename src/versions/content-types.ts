@@ -1,3 +1,6 @@
+/** The stored values of a merging bucket (merging/state-codec.ts). Clients neither send nor see it. */
+export const mergingContentType = 'application/vnd.sunwise.merging-state'
+
 /**
  * Content types by code. The codes are stored on disk and sent to peers: only append.
  * Code 0 is the default. Code 1 means that the type is stored as text.
@@ -27,6 +30,7 @@ export const ContentTypes: readonly string[] = [
   'application/x-ndjson',
   'application/vnd.sunwise.hash+json',
   'application/vnd.sunwise.set+json',
+  mergingContentType,
 ]
 /** The types of values that were given as bytes, as a string, and as any other JSON value. */
 export const DefaultType = {

@@ -51,6 +51,8 @@ export function decodeIncrement(operand: Uint8Array): IncrementFields {
   return { by, min: min || undefined, max: max || undefined }
 }
 
+export const encodeCounter = (total: bigint): Uint8Array => bytesOf(String(total))
+
 function bytesOf(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length)
   for (let index = 0; index < text.length; index++) bytes[index] = text.charCodeAt(index)
@@ -86,7 +88,7 @@ export function incremented(value: Uint8Array | undefined, operand: Uint8Array):
     if (amount < 0n ? total < bound : total > bound) return 'OUT_OF_BOUNDS'
   }
   const fits = by.endsWith(safeSuffix) ? total >= -safeMax && total <= safeMax : isInRange(total)
-  return fits ? bytesOf(String(total)) : 'INTEGER_OVERFLOW'
+  return fits ? encodeCounter(total) : 'INTEGER_OVERFLOW'
 }
 
 /** A counter with at most this many digits is small. The sum of two is exact as a number. */

@@ -117,6 +117,8 @@ const kinds = {
    * request. The replies are returned as the value of the result.
    */
   commandSequence: { code: 7, mayGrow: true, returnsValue: true, next: (current) => current },
+  /** Writes to a key of a merging bucket (merging/edit-codec.ts). No step runs it. */
+  edit: { code: 8, mayGrow: true, next: () => 'BAD_REQUEST' },
   /**
    * A request to an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it.
    */

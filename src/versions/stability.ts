@@ -8,7 +8,8 @@
  * replica's clock. And no write with a stamp before it can still appear: the replicas refuse such
  * stamps (`Limits.stampAgeMsMax`), and the dots that they assigned earlier are stable. A tombstone
  * stays until the horizon has passed its last blind stamp and its dedup ids, because they defeat
- * late writes.
+ * late writes. The writes that were concurrent with those before the horizon are stable, too. A
+ * merging bucket needs that to forget what was removed (merging/editor.ts).
  *
  * The set of stable writes only grows, and is valid for all replicas. So two replicas merge their
  * stable sets before they compare their data. Then both count the same versions in their hash
@@ -54,19 +55,27 @@ export type Attested = {
   readonly nowMs: number
 }
 
+/** Times that wait to become the horizon, until the dots of `vector` are stable. */
+export type PendingHorizon = {
+  readonly vector: Vector
+  /** The replicas had these dots at `nextMs`, and already knew of all dots before `horizonMs`. */
+  readonly horizonMs: number
+  readonly nextMs: number
+}
+
 /**
  * Computes the stable writes. `replicas` must include every replica of the partition. The horizon is
  * rounded down to a multiple of `horizonStepMs`.
  *
- * A time becomes the horizon once all dots that the replicas had at that time are stable. Under
- * load some are always still on their way. The result's `pending` then has the time and these dots:
- * pass it to the next call.
+ * A time becomes the horizon in two steps. First all dots that the replicas had at that time become
+ * stable. Then the dots that they had by then do, which include all concurrent writes. Under load some
+ * dots are always on their way. The result then has a `pending`: pass it to the next call.
  */
 export function stableOf(
   replicas: readonly Attested[],
   horizonStepMs: number,
-  pending?: Stable,
-): { readonly stable: Stable; readonly pending: Stable | undefined } {
+  pending?: PendingHorizon,
+): { readonly stable: Stable; readonly pending: PendingHorizon | undefined } {
   if (replicas.length === 0) return { stable: nothingStable, pending: undefined }
   const bases = replicas.map(({ vector }) => vector)
   const anywhere = bases.reduce<Vector>(joinVectors, [])
@@ -81,7 +90,10 @@ export function stableOf(
     ({ actor, counter }) => counterOf(vector, actor) >= Math.min(counter, counterOf(anywhere, actor)),
   )
   if (isThrough === false) return { stable: { vector, horizonMs: 0 }, pending }
-  return { stable: { vector, horizonMs: pending?.horizonMs ?? 0 }, pending: { vector: anywhere, horizonMs } }
+  return {
+    stable: { vector, horizonMs: pending?.horizonMs ?? 0 },
+    pending: { vector: anywhere, horizonMs: pending?.nextMs ?? 0, nextMs: horizonMs },
+  }
 }
 
 /** Returns the union of both, or `a` itself if `b` adds nothing. */

@@ -457,7 +457,7 @@ export function isLive(version: Version, nowMs: number): boolean {
 }
 
 /** Returns when a version's value was written, in milliseconds since 1970. Not for strong buckets. */
-export function modifiedAtMsOf(version: Version | undefined): number | undefined {
+export function modifiedAtMsOf(version: Pick<Version, 'stamp' | 'tombstone'> | undefined): number | undefined {
   return version?.stamp === undefined || version.tombstone ? undefined : Math.floor(version.stamp.timeUs / 1000)
 }
 

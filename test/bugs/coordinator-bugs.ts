@@ -138,9 +138,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'reports a partial write as not applied',
     patch: {
-      file: 'src/replication/coordinator/writes.ts',
-      find: 'withOutcome(error, this.#outcome)',
-      replace: "withOutcome(error, this.#outcome === 'partial' ? 'none' : this.#outcome)",
+      file: 'src/replication/coordinator/replicated-write.ts',
+      find: 'withOutcome(error, this.outcome)',
+      replace: "withOutcome(error, this.outcome === 'partial' ? 'none' : this.outcome)",
     },
     test: allFaults,
   },
@@ -221,8 +221,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'reports a write that a silent replica may have named as not applied',
     patch: {
-      file: 'src/replication/coordinator/writes.ts',
-      find: "if (this.#outcome === 'none')",
+      file: 'src/replication/coordinator/replicated-write.ts',
+      find: "if (this.outcome === 'none')",
       replace: 'if (false)',
     },
     test: {

@@ -63,9 +63,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'forgets the silent replicas once another has assigned a dot',
     patch: {
-      file: 'src/replication/coordinator/writes.ts',
+      file: 'src/replication/coordinator/replicated-write.ts',
       find: 'this.#waitingCount-- this.#endAssigning()',
-      replace: "if (this.#outcome === 'unknown') this.#outcome = 'none'; this.nextRound()",
+      replace: "if (this.outcome === 'unknown') this.outcome = 'none'; this.nextRound()",
     },
     test: randomSweep,
     foundBySeed: 8,

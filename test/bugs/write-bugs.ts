@@ -181,6 +181,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     plant: () =>
       wrap(ResponseBuilder, 'ofRecord', (original, ...args) => {
         const response = original(...args)
+        if (response instanceof Error) return response
         const { values, etag, receipt } = response
         return etag === undefined ? { values, etag, context: undefined, receipt } : response
       }),
@@ -205,7 +206,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'waits for a silent replica to assign a dot',
     patch: {
-      file: 'src/replication/coordinator/writes.ts',
+      file: 'src/replication/coordinator/replicated-write.ts',
       find: "else if (this.#phase === 'assigning')",
       replace: 'else if (false)',
     },
@@ -245,8 +246,8 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'assigns a dot to a write whose stamp is before the closed time',
     patch: {
-      file: 'src/shard/available-writes.ts',
-      find: '#closedMs(nowMs: number): number {',
+      file: 'src/shard/entry-writer.ts',
+      find: 'closedMs(nowMs: number): number {',
       replace: '$& return 0;',
     },
     test: {

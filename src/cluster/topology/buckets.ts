@@ -141,7 +141,7 @@ function strongProblem({ r, w, conflict, durability = 'sync' }: TopologyBucket):
     `${property}: a strong bucket ${rule}. Leave it out, or use an available bucket`
   if (r !== 'quorum' && r !== 'one') return problem(`r=${r}`, 'reads with quorum or one')
   if (w !== 'quorum') return problem(`w=${w}`, 'always writes with quorum')
-  if (conflict === 'lww') return problem('conflict=lww', 'orders all writes, and has no conflicts')
+  if (conflict !== 'siblings') return problem(`conflict=${conflict}`, 'orders all writes, and has no conflicts')
   return durability === 'sync' ? undefined : problem(`durability=${durability}`, 'always syncs')
 }
 

@@ -72,7 +72,7 @@ export const bucketPropertiesShape = v.object({
   /** The levels of reads and writes (replication/requests.ts). In a strong bucket, the default is `quorum`. */
   r: v.optional(level, 'prefer-quorum'),
   w: v.optional(level, 'prefer-quorum'),
-  conflict: v.optional(oneOf(['siblings', 'lww']), 'siblings'),
+  conflict: v.optional(oneOf(['siblings', 'lww', 'merge']), 'siblings'),
   /** Undefined: the server's default. */
   durability: maybe(oneOf(['sync', 'interval', 'os'])),
   /** Default time to live of the bucket's values. Undefined: they do not expire. */

@@ -9,6 +9,7 @@ import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { digest, digestText, liveVersions } from '../../versions/version-set.ts'
+import { mergedVersions } from '../merging-values.ts'
 import type { ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -78,18 +79,24 @@ export class KeyInspector {
         replicas
           .of(node)
           .read(request, call, (error, response) =>
-            responded(response === undefined ? { nodeId: node, error: error!.code } : this.#describe(node, response)),
+            responded(
+              response === undefined ? { nodeId: node, error: error!.code } : this.#describe(bucket, node, response),
+            ),
           )
       }
     }
   }
 
-  #describe(nodeId: string, { set: bytes, isDurable }: ReplicaReadResponse): InspectedReplica {
+  #describe(bucket: ResolvedBucket, nodeId: string, { set: bytes, isDurable }: ReplicaReadResponse): InspectedReplica {
     const { actors } = this.#options
     const set = decodedSet(bytes, actors)
     if (set instanceof SunwiseError) return { nodeId, error: set.code }
     if (set.versions.length === 0) return { nodeId, values: 0, isDurable }
-    const values = liveVersions(set, this.#options.clock.epochMs()).length
+    const values = (bucket.conflict === 'merge' ? mergedVersions : liveVersions)(
+      set,
+      this.#options.clock.epochMs(),
+    )?.length
+    if (values === undefined) return { nodeId, error: 'INTERNAL' }
     return { nodeId, etag: digestText(digest(set, actors)), values, isDurable }
   }
 }

@@ -44,6 +44,7 @@ import { join, liveVersions, type VersionSet } from '../../versions/version-set.
 import { badCursor, isRangeList } from '../checks.ts'
 import { CursorCodec, type CursorScope } from '../cursor.ts'
 import type { Found, FoundPage } from '../found.ts'
+import { mergedVersions } from '../merging-values.ts'
 import {
   acksNeeded,
   degradedGroup,
@@ -168,6 +169,9 @@ const requestBytesMax = 1024 * 1024
  */
 const deadKeysMax = 4096
 const noNodes: readonly string[] = []
+
+/** Only the values tell whether a key of a merging bucket exists: its siblings may remove each other. */
+const needsValues = ({ withValues, bucket }: List): boolean => withValues || bucket.conflict === 'merge'
 
 export class QuorumList {
   /** Resolves the actors of the sets in a page. */
@@ -385,7 +389,7 @@ export class QuorumList {
     // Raise the limit by the dead keys seen so far, because more are likely to follow. With a small
     // limit, every few dead keys would cost a round.
     const limit = isAlone ? wanted : Math.min(keysPerRequest, wanted + list.dead)
-    const requested = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues: list.withValues }
+    const requested = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues: needsValues(list) }
     const request = isAlone
       ? {
           ...requested,
@@ -494,17 +498,17 @@ export class QuorumList {
     // are many. So an early end counts as many dead keys.
     if (read.replicas === 1 && reach !== undefined) list.dead += keysPerRequest
     const nowMs = this.#options.clock.epochMs()
-    const mayLackSets = read.replicas === 1 && read.nodes.includes(this.#options.self) && !list.withValues
+    const mayLackSets = read.replicas === 1 && read.nodes.includes(this.#options.self) && !needsValues(list)
     for (let index = 0; index < keys.length; index++) {
       const { key, sets } = keys[index]!
       // If this node is the only replica, it leaves out the set of a key that it knows to be live.
       if (!mayLackSets || sets[0]!.length > 0) {
         const set = this.#merged(sets)
-        if (set === undefined) {
+        const live = set && (list.bucket.conflict === 'merge' ? mergedVersions(set, nowMs) : liveVersions(set, nowMs))
+        if (set === undefined || live === undefined) {
           this.#fail(list, ofPartition(read.partition, unreadable('a replica')))
           return false
         }
-        const live = liveVersions(set, nowMs)
         if (live.length === 0) {
           list.dead++
           continue

@@ -63,11 +63,12 @@ import { toStrongGet } from '../strong/strong-get.ts'
 import { epochOf } from '../strong/term.ts'
 
 /**
- * `client`: as above. `forWrite`: the result has all dedup ids, which digests leave out. `prepare`: the
- * replicas promise the entry's term, and the result is `same` if this node's record is the latest.
- * If a replica is full, the result may also be `unanimous` (../strong/run.ts).
+ * `client`: as above. `forWrite`: the result has all dedup ids, which digests leave out. `forEdit`: it
+ * repairs nothing, because an edit replicates all that it has read. The result may be `degraded`.
+ * `prepare`: the replicas promise the entry's term, and the result is `same` if this node's record is
+ * the latest. If a replica is full, the result may also be `unanimous` (../strong/run.ts).
  */
-type Purpose = 'client' | 'forWrite' | 'prepare'
+export type ReadPurpose = 'client' | 'forWrite' | 'forEdit' | 'prepare'
 
 /** If repairs or the last replicas of a prepare take longer than this, the read goes another way. */
 const slowMs = 200
@@ -77,7 +78,7 @@ const noNodes: readonly string[] = []
 class Read extends Operation {
   readonly #reads: Reads
   readonly #parts: CoordinatorParts
-  purpose: Purpose = 'client'
+  purpose: ReadPurpose = 'client'
   /** Replicas to leave out, because an earlier repair of them failed. */
   without = noNodes
   /** Whether this read asks only replicas that are full. */
@@ -359,6 +360,7 @@ class Read extends Operation {
       result.setReceipt(
         route.receiptOf(route.readers, acks, this.#durable, this.#groups !== route.readGroups, repaired),
       )
+    if (this.purpose === 'forEdit' && this.#groups !== route.readGroups) result.flags |= ResultFlag.degraded
     const second = this.#repair?.second
     if (second === undefined) return this.finish(result)
     this.end()
@@ -438,6 +440,7 @@ class Read extends Operation {
     const stale = positions.filter(isStale)
     const record = encodeSet(merged, actors)
     this.hold(this.#result.createWith(0, record).capacity)
+    if (this.purpose === 'forEdit') return this.#finishWith(this.#result, this.#responded, 0)
     if (this.purpose === 'prepare') {
       const isOwn = (this.#responded & self) !== 0 && !isStale(31 - Math.clz32(self))
       return this.finish(isOwn ? this.#result.create(ResultFlag.same, 0) : this.#result)
@@ -598,7 +601,14 @@ export class Reads {
   }
 
   /** Reads the key of any entry, at its level. For `prepare`, the entry has the term and the replicas. */
-  read(entry: KeyEntry, purpose: Purpose, handler: Handler, token: number, without = noNodes, isOfFull = false): void {
+  read(
+    entry: KeyEntry,
+    purpose: ReadPurpose,
+    handler: Handler,
+    token: number,
+    without = noNodes,
+    isOfFull = false,
+  ): void {
     const read = this.#reads.take()
     if (entry.kind === FrameKind.read && without === noNodes) {
       assert(entry.bodyBytes === digestBytes, 'A read must have space for a digest')

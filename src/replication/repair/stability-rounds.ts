@@ -17,7 +17,7 @@ import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
-import { type Attested, decodeAttested, encodeStable, type Stable, stableOf } from '../../versions/stability.ts'
+import { type Attested, decodeAttested, encodeStable, type PendingHorizon, stableOf } from '../../versions/stability.ts'
 import { counterOf } from '../../versions/version-set.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { attestedPartitionsMax } from '../replica/partition-messages.ts'
@@ -47,8 +47,8 @@ type Attestations = Map<string, Attested>
 export class StabilityRounds {
   readonly #options: StabilityRoundsOptions
   readonly #actors = new ActorRegistry()
-  /** By partition: a time that becomes its horizon once some dots are stable. */
-  readonly #pending = new Map<number, Stable | undefined>()
+  /** By partition: the times that become its horizon once some dots are stable. */
+  readonly #pending = new Map<number, PendingHorizon | undefined>()
   #nextPartition = 0
   #transientSeen = 0
   #pace: 'busy' | 'idle' = 'idle'
@@ -122,7 +122,7 @@ export class StabilityRounds {
     if (pending !== undefined && pending === before) this.#reportGaps(partition, attestations, pending)
   }
 
-  #reportGaps(partition: number, attestations: Attestations, pending: Stable): void {
+  #reportGaps(partition: number, attestations: Attestations, pending: PendingHorizon): void {
     const { self, onGap } = this.#options
     const own = attestations.get(self)!.vector
     const missing = pending.vector.filter(({ actor, counter }) => counterOf(own, actor) < counter)

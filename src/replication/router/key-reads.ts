@@ -102,10 +102,8 @@ class KeyRead extends ClientEntry<ReadResponse> {
     }
     if (!(result instanceof Result)) return this.deliver(result, undefined)
     const confirmation = responses.confirmationOf(result, this.#routeWord)
-    if (result.has(ResultFlag.response)) {
-      const response = responses.ofStrongGet(result, confirmation, this.#options)
-      return response instanceof Error ? this.deliver(response, undefined) : this.deliver(undefined, response)
-    }
+    if (result.has(ResultFlag.response))
+      return this.#respond(responses.ofStrongGet(result, confirmation, this.#options))
     const malformed = record.loadBody(result.has(ResultFlag.same) ? this.#own : result)
     if (malformed !== undefined) return this.deliver(malformed, undefined)
     if (entry.has(EntryFlag.inTerm) && result.receiptBytes === 0 && !record.isSettled(clock)) {
@@ -115,10 +113,14 @@ class KeyRead extends ClientEntry<ReadResponse> {
     const { u8, keyStart, keyBytes, partition } = entry
     const use = useOf(bucket, this.#options)
     if (confirmation.isDegraded) this.parts.onDegraded?.('read')
-    this.deliver(
-      undefined,
+    this.#respond(
       responses.ofRecord(bucket, u8, keyStart, keyBytes, partition, record, confirmation, use, this.#options),
     )
+  }
+
+  #respond(response: ReadResponse | SunwiseError): void {
+    if (response instanceof Error) this.deliver(response, undefined)
+    else this.deliver(undefined, response)
   }
 }
 
@@ -165,20 +167,9 @@ export class KeyReads {
       peeked = 'needsShard'
     if (peeked === 'found' && isEnough) {
       const confirmation = responses.own(routeWord, isInTerm || !localShards.readerOf(partition).mayHoldUnsynced)
-      return done(
-        undefined,
-        responses.ofRecord(
-          bucket,
-          key,
-          0,
-          key.length,
-          partition,
-          record,
-          confirmation,
-          useOf(bucket, options),
-          options,
-        ),
-      )
+      const use = useOf(bucket, options)
+      const response = responses.ofRecord(bucket, key, 0, key.length, partition, record, confirmation, use, options)
+      return response instanceof Error ? done(response, undefined) : done(undefined, response)
     }
     // Load a block here only if one replica is enough. Otherwise the coordinator reads it.
     const way =

@@ -1,7 +1,8 @@
 /**
  * Synchronous reads on the calling thread, for R=1 when this node holds the key. They use no
  * promise, no frame and no other thread. The fast path copies the value of a plain record straight
- * to its destination. Siblings, expiry, tombstones and Redis collections go through the version set.
+ * to its destination. Siblings, expiry, tombstones, Redis collections and merging values go through
+ * the version set.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
@@ -10,7 +11,9 @@ import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { withoutIndex } from '../../versions/collection-format.ts'
+import { mergingContentType } from '../../versions/content-types.ts'
 import { liveVersions, winnerFirst } from '../../versions/version-set.ts'
+import { mergedVersions } from '../merging-values.ts'
 
 export type LocalReadsOptions = {
   readonly shards: number
@@ -169,6 +172,8 @@ export class LocalReads {
       const result = reader.readRecord(this.#partition, this.#hash.low, bucketId, key, keyStart, keyBytes, this.#record)
       if (result > 0) {
         const set = decodeRecord(this.#recordBytes, this.#record, 0)
+        if (set.versions.some(({ contentType }) => contentType === mergingContentType))
+          return mergedVersions(set, this.#options.epochMs())?.[0]?.value
         const live = liveVersions(set, this.#options.epochMs())
         const winner = live.length > 1 ? winnerFirst(live, reader.actors)[0] : live[0]
         return winner && withoutIndex(winner.contentType, winner.value)

@@ -5,14 +5,22 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { leadMsOf } from '../../cluster/time/store-clock.ts'
+import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { type Context, decodeContext } from '../../versions/context.ts'
+import type { Edit, EditWrite } from '../../versions/merging/edit.ts'
 import { bareMutation, type Condition, type Mutation } from '../../versions/mutation.ts'
 import { idOfHash, type Stamp } from '../../versions/stamp.ts'
 import { timeMsMax } from '../../versions/strong/key-metadata.ts'
 import { isWrite, type StrongOperation, type Writer } from '../../versions/strong/request-codec.ts'
 import { parseETags } from '../checks.ts'
-import type { ResolvedBucket, TransactOperation, WriteOperation, WriteRequestOptions } from '../requests.ts'
+import type {
+  ResolvedBucket,
+  TransactOperation,
+  WriteIdentity,
+  WriteOperation,
+  WriteRequestOptions,
+} from '../requests.ts'
 import { fingerprintOf, recordKeyOf } from './idempotency.ts'
 
 export type Writable<Type> = { -readonly [Name in keyof Type]: Type[Name] }
@@ -76,15 +84,36 @@ export class Mutations {
       const fingerprint = fingerprintOf(mac(), operations, requested)
       return { id: fingerprint, recordKey, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
     }
-    const { id, sequence = 0, openFrom = 0, issuedAtMs: clientMs } = identity!
+    const { id, sequence = 0, openFrom = 0 } = identity!
+    const timeMs = this.#timeMsOf(identity!, nowMs)
+    return { id: this.#scopedId(id, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
+  }
+
+  /** Returns an attempt of a write in a merging bucket. */
+  attemptOf(edit: Edit, { identity, user = '' }: WriteRequestOptions): EditWrite {
+    const nowMs = Math.floor(this.#options.clock.epochMs())
+    return {
+      edit,
+      writer: identity === undefined ? 0 : this.#scopedId(identity.id, user),
+      sequence: identity?.sequence ?? 0,
+      openFrom: identity?.openFrom ?? 0,
+      timeUs: this.#nextUs(),
+      // A client's clock that is far ahead must not make the key remember the write for ever.
+      firstMs: identity === undefined ? nowMs : Math.min(this.#timeMsOf(identity, nowMs), nowMs + Limits.stampAgeMsMax),
+      isRepeat: identity?.isRepeat === true,
+    }
+  }
+
+  /** Returns the time under which a key remembers an attempt of a numbered write. */
+  #timeMsOf({ isRepeat, issuedAtMs: clientMs }: WriteIdentity, nowMs: number): number {
+    const { clock } = this.#options
     // A retry must never get a later time than its first attempt, whatever the nodes' clocks show.
     // A key that has evicted the first attempt from its reply cache then refuses the retry. The
     // clock's lead may have grown since the first attempt, so a retry uses the earlier lead.
     const earlierLeadMs = isRepeat ? clock.leadMsAt?.(nowMs - earlierLeadAgeMs) : undefined
     const leadMs = Math.min(leadMsOf(clock), earlierLeadMs ?? Number.POSITIVE_INFINITY)
     const issuedAtMs = Math.min(clientMs === undefined ? nowMs : clientMs + leadMs, timeMsMax / 2)
-    const timeMs = isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
-    return { id: this.#scopedId(id, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
+    return isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
   }
 
   /**
@@ -117,11 +146,15 @@ export class Mutations {
   }
 
   #stampOf(options: WriteRequestOptions, context: Uint8Array | undefined): Stamp {
+    return { timeUs: this.#nextUs(), id: this.#idOf(options, context) }
+  }
+
+  #nextUs(): number {
     // The clock has whole milliseconds. The microseconds keep the order of this node's writes.
     const nowMs = Math.floor(this.#options.clock.epochMs())
     this.#lastUs = nowMs === this.#lastMs ? this.#lastUs + 1 : 1000 * nowMs
     this.#lastMs = nowMs
-    return { timeUs: this.#lastUs, id: this.#idOf(options, context) }
+    return this.#lastUs
   }
 
   #idOf({ identity, user = '' }: WriteRequestOptions, context: Uint8Array | undefined): number {

@@ -27,6 +27,7 @@ import {
   returnedVersions,
 } from '../../versions/version-set.ts'
 import type { FoundPage } from '../found.ts'
+import { mergedVersions } from '../merging-values.ts'
 import { Confirmation, ReceiptCache, ReceiptUse } from '../receipts.ts'
 import type { SharedRouting } from '../replica/shared-routing.ts'
 import { epochInRoute, replicasInRoute } from '../replica/shared-routing.ts'
@@ -126,7 +127,7 @@ export class ResponseBuilder {
     confirmation: Confirmation,
     use: number,
     form: Form,
-  ): ReadResponse {
+  ): ReadResponse | SunwiseError {
     const view = this.#view
     view.bucket = bucket
     view.key.set(key, view.key.i32, keyStart, keyBytes)
@@ -134,10 +135,14 @@ export class ResponseBuilder {
     view.record = record
     view.isBorrowed = form.borrows === true
     const checksExpiry = use !== ReceiptUse.linearizable
-    view.values =
-      record.set === undefined
-        ? this.#commonValues(record, checksExpiry, form)
-        : this.#decodedValues(bucket, record, checksExpiry, form)
+    const values =
+      bucket.conflict === 'merge'
+        ? this.#mergedValues(record)
+        : record.set === undefined
+          ? this.#commonValues(record, checksExpiry, form)
+          : this.#decodedValues(bucket, record, checksExpiry, form)
+    if (values === undefined) return new SunwiseError('INTERNAL', 'Cannot read the stored value of the key')
+    view.values = values
     view.receipt = confirmation.receiptFor(use, view.values.length)
     return view.isBorrowed
       ? view
@@ -164,6 +169,20 @@ export class ResponseBuilder {
     value.expiresAtMs = this.wallMs(expiresAtMs)
     value.modifiedAtMs = this.wallMs(storeMs)
     return this.#values
+  }
+
+  #mergedValues({ set, cursor }: KeyRecord): readonly ResponseValue[] | undefined {
+    const { u8, start, length } = cursor.value
+    const versions = set?.versions ?? [{ tombstone: cursor.isTombstone, value: u8.subarray(start, start + length) }]
+    return mergedVersions({ versions }, this.#options.clock.epochMs())?.map((version) =>
+      this.#valueOf(
+        this.#copyOf(version.value),
+        version.contentType,
+        version.expiresAtMs,
+        modifiedAtMsOf(version),
+        plain,
+      ),
+    )
   }
 
   /** Returns the values winner first. Reads the clock only if one can expire. */
@@ -265,6 +284,7 @@ export class ResponseBuilder {
         if (!confirmations.has(own))
           confirmations.set(own, new Confirmation(isMember ? own : { ...own, nodes: undefined }))
         record.set = set
+        // The list has read the same values already, so they are not malformed.
         response = this.ofRecord(
           bucket,
           key,
@@ -275,7 +295,7 @@ export class ResponseBuilder {
           confirmations.get(own)!,
           use,
           plain,
-        )
+        ) as ReadResponse
       }
       // A value may have expired while the page was collected.
       if (response?.values.length !== 0) listed.push({ key, response })
@@ -332,7 +352,7 @@ class RecordView implements ReadResponse {
   /** An absent key has a context, too. Otherwise two clients that create it would write blindly. */
   get context(): Uint8Array | undefined {
     const { bucket, key } = this
-    if (bucket.consistency === 'strong') return undefined
+    if (bucket.consistency === 'strong' || bucket.conflict === 'merge') return undefined
     const { set, cursor, actors } = this.record
     const seen = set === undefined ? cursor.seen : { ...set, vector: contextVectorOf(set) }
     const bytes = seenBytes(seen)

@@ -5,6 +5,7 @@
  *
  *   key-reads.ts         reads
  *   key-writes.ts        writes in available buckets
+ *   key-edits.ts         writes in merging buckets
  *   strong-requests.ts   what a strong bucket must order
  *
  * A single node gives the entries to its shards, whose ack meets every level. A member gives them to
@@ -46,6 +47,7 @@ import type {
 import { WholeTransactionList } from '../strong/whole-transaction-list.ts'
 import { type BatchTarget, runBatch } from './batch.ts'
 import type { EntryOptions, RouterParts } from './client-entry.ts'
+import { KeyEdits } from './key-edits.ts'
 import { KeyReads, type ReadOrder } from './key-reads.ts'
 import { KeyWrites } from './key-writes.ts'
 import { Mutations } from './mutations.ts'
@@ -64,6 +66,7 @@ export class Router implements DataRequests {
   readonly #lists: RouterOptions['lists']
   readonly #reads: KeyReads
   readonly #writes: KeyWrites
+  readonly #edits: KeyEdits
   readonly #strong: StrongRequests
 
   constructor(options: RouterOptions) {
@@ -72,6 +75,7 @@ export class Router implements DataRequests {
     this.#lists = options.lists
     this.#reads = new KeyReads(this.#parts)
     this.#writes = new KeyWrites(this.#parts)
+    this.#edits = new KeyEdits(this.#parts)
     this.#strong = new StrongRequests(this.#parts)
   }
 
@@ -92,6 +96,7 @@ export class Router implements DataRequests {
     const problem = checkWrite(bucket, op, key, value, options)
     if (problem !== undefined) done(problem, undefined)
     else if (bucket.consistency === 'strong') this.#strong.mutate(bucket, write, options, done)
+    else if (bucket.conflict === 'merge') this.#edits.mutate(bucket, write, options, done)
     else this.#writes.mutate(bucket, write, options, done)
   }
 

@@ -40,7 +40,7 @@ declare module 'fastify' {
 const requestKey: unique symbol = Symbol('request')
 type KnownMessage = IncomingMessage & { [requestKey]?: NodeHttpRequest }
 
-const methods = ['GET', 'HEAD', 'PUT', 'DELETE', 'POST', 'OPTIONS']
+const methods = ['GET', 'HEAD', 'PUT', 'DELETE', 'POST', 'PATCH', 'OPTIONS']
 
 function requestOf({ raw }: FastifyRequest): NodeHttpRequest {
   const request = (raw as KnownMessage)[requestKey]

@@ -6,6 +6,7 @@
  *     {"op":"get","key64":"_w"}
  *     {"op":"delete","key":"a","ifNoneMatch":"*"}
  *     {"op":"touch","key":"a","ttl":"1h"}
+ *     {"op":"edit","key":"a","add":["red"]}        only in a batch
  *     {"op":"check","key":"a","ifMatch":"..."}     only in a transaction
  *
  * `key64` and `context` are base64url, `value64` is padded base64. `key` and `value` stand for the
@@ -13,7 +14,7 @@
  */
 
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
-import { incrementOperand, writeKindNames } from '../../api/write-kinds.ts'
+import { editParts, incrementOperand, writeKindNames } from '../../api/write-kinds.ts'
 import { durationExpected, isExpiryMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
@@ -56,7 +57,7 @@ const allOptions = optionsIn('operations')
 /** An option that a whole transaction takes is not a field of its operations. */
 const transactionOptions = allOptions.filter(({ calls, routes }) => !(calls ?? routes)?.includes('transaction'))
 const batchOperations = ['get', ...writeKindNames] as const
-const transactionOperations = [...batchOperations, 'check'] as const
+const transactionOperations = [...batchOperations.filter((op) => op !== 'edit'), 'check'] as const
 
 /** Whether a field is a write option by itself, and not a part of the operand or the identity. */
 const isWriteOption = ({ type }: RequestOption): boolean => type !== 'counter' && type !== 'identity'
@@ -81,7 +82,7 @@ function fieldTableOf(names: readonly OperationName[], options: typeof allOption
     'op',
     'key',
     'key64',
-    ...(op === 'put' ? ['value', 'value64'] : []),
+    ...(op === 'put' ? ['value', 'value64'] : op === 'edit' ? editParts : []),
     ...options.filter(({ operations }) => operations!.includes(op)).map(({ http }) => http),
   ]
   return new Map(names.map((op) => [op, fieldsOf(op)]))
@@ -95,6 +96,7 @@ function schemaOf(id: string, names: readonly OperationName[], options: typeof a
     key64: base64url,
     value: text,
     value64: base64,
+    ...(names.includes('edit') && schemas.editParts),
   }
   for (const { http, type, description } of options)
     fields[http] = { ...fieldTypes[type].schema, ...(description && { description }) }
@@ -146,6 +148,11 @@ function putValueOf(object: Readonly<Record<string, unknown>>, valueBytesMax: nu
     })
   }
   return bytes
+}
+
+/** Returns the operand of an edit, which the router checks. */
+function editOf(object: Readonly<Record<string, unknown>>): Uint8Array {
+  return Buffer.from(JSON.stringify(Object.fromEntries(editParts.map((part) => [part, object[part]]))))
 }
 
 /**
@@ -208,6 +215,7 @@ function operationOf(element: unknown, table: FieldTable, valueBytesMax: number,
   if (op === 'get') return { op, key }
   const options = writeOptionsOf(object, isRepeat)
   if (op === 'put') return { op, key, value: putValueOf(object, valueBytesMax), options }
+  if (op === 'edit') return { op, key, value: editOf(object), options }
   if (op === 'touch' && (options.ttlMs ?? options.expiresAtMs) === undefined) {
     refuse('A touch needs ttl or expiresAtMs', 'BAD_TTL')
   }

@@ -62,7 +62,8 @@ class ResultWriter {
     const receipt = receiptMembers(result.response.receipt, this.#withReceipts)
     if (result.op !== 'get') {
       const { existed, value } = result.response
-      if (existed === false && writeKinds[result.op].needsValue) return `{"status":404${receipt},${notFound}}`
+      if (existed === false && writeKinds[result.op].needsValue)
+        return `{"status":404${receipt}${result.response.isHedged === true ? ',"hedged":true' : ''},${notFound}}`
       const status = result.response.receipt.degraded ? 202 : value === undefined ? 204 : 200
       return `{"status":${status}${receipt}${writeMembers(result.response)}}`
     }

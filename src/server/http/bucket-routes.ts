@@ -19,7 +19,7 @@ const properties = {
   consistency: { enum: ['available', 'strong'], description: 'available or strong' },
   r: quorum,
   w: quorum,
-  conflict: { enum: ['siblings', 'lww'], description: 'siblings or lww' },
+  conflict: { enum: ['siblings', 'lww', 'merge'], description: 'siblings, lww or merge' },
   durability: { enum: ['sync', 'interval', 'os', null], description: 'sync, interval, os or null' },
   ttl: {
     type: ['string', 'null'],

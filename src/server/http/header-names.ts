@@ -19,11 +19,15 @@ export const responseHeaders = {
   ETag:
     'Names the state of the key. In a strong bucket it has 32 hexadecimal digits and only grows. ' +
     'After a write that left siblings, it covers only the written version',
-  'Sunwise-Context': 'Causal context, opaque base64url; an absent key has one, too. Strong buckets have none',
+  'Sunwise-Context':
+    'Causal context, opaque base64url; an absent key has one, too. Strong and merging buckets have none',
   'Sunwise-Siblings': 'Number of values of the key, if there is more than one',
   'Sunwise-Expires': 'When the value expires, in milliseconds since 1970',
   'Sunwise-Modified': 'When the value was written, in milliseconds since 1970',
   'Sunwise-Existed': '1 if the key had a value before the write, else 0. Missing after a put in an available bucket',
+  'Sunwise-Hedged':
+    '1 if several replicas of a merging bucket may have applied the write. It counts once, unless the client later ' +
+    'sends the same writeId with a higher openFrom',
   'Sunwise-Acks': 'Replicas that responded in time, of those that hold the key',
   'Sunwise-Degraded': '1 if the level prefer-quorum went on without a majority of the replicas',
   'Sunwise-Linearizable': 'Only in strong buckets: 1 if the response reflects all earlier writes, else 0',

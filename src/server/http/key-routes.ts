@@ -1,5 +1,5 @@
 /**
- * `GET|HEAD|PUT|POST|DELETE /v1/kv/{bucket}/{key...}`: the routes with most of the load. The fast
+ * `GET|HEAD|PUT|POST|PATCH|DELETE /v1/kv/{bucket}/{key...}`: the routes with most of the load. The fast
  * path and fastify call the same functions, which create no promises.
  *
  * Contexts and preconditions are separate. `Sunwise-Context` names the versions that a write
@@ -46,6 +46,7 @@ const lines = new Output()
 const siblingsName = Buffer.from('Sunwise-Siblings: ')
 const expiresName = Buffer.from('Sunwise-Expires: ')
 const modifiedName = Buffer.from('Sunwise-Modified: ')
+const hedgedName = Buffer.from('Sunwise-Hedged: ')
 const existedName = Buffer.from('Sunwise-Existed: ')
 
 /**
@@ -114,7 +115,7 @@ export class KeyOperation {
   key: Uint8Array = noBytes
   query = noQuery
   options: ReadOptions & WriteRequestOptions = plainRead
-  /** The operand of an increment. The caller sets the value of a put. */
+  /** The operand of an increment. The caller sets the body of a put or an edit. */
   value: Uint8Array | undefined = undefined
   /** Maximum size of the value. */
   valueBytesMax = 0
@@ -136,7 +137,7 @@ export class KeyOperation {
     const end = questionMark === -1 ? target.length : questionMark
     const slash = target.indexOf('/', keyPathStart.length)
     if (slash === -1 || slash > end) throw notForKey
-    const route = safe ? 'get' : method === 'PUT' ? 'put' : method === 'DELETE' ? 'delete' : 'post'
+    const route = safe ? 'get' : method === 'PUT' ? 'put' : routeOfOther(method)
     if (route !== 'post') request.operation = Operation[route]
     const query = parseQuery(target, questionMark, keyParameters[route])
     this.query = query
@@ -178,6 +179,8 @@ export class KeyOperation {
     }
   }
 }
+
+const routeOfOther = (method: string) => (method === 'DELETE' ? 'delete' : method === 'PATCH' ? 'edit' : 'post')
 
 /** Returns the write that the query of a POST asks for. */
 function kindOfPost({ fields }: HttpRequest, query: Readonly<Query>): WriteMutationKind {
@@ -239,7 +242,8 @@ export function handleKey(request: NodeHttpRequest): void {
   const operation = new KeyOperation(request)
   operation.parse()
   request.httpContext.hasServedKeys = true
-  if (request.method !== 'PUT') return runKeyOperation(operation)
+  if (operation.op === 'edit') checkBodyEncoding(request)
+  else if (operation.op !== 'put') return runKeyOperation(operation)
   operation.keepKey()
   collectBody(request, operation.valueBytesMax, 'VALUE_TOO_LARGE', (value) => {
     operation.value = value
@@ -260,16 +264,17 @@ function respondToWrite({ request, op, query, options, value }: KeyOperation, re
   writeNumber(lines, expiresName, response.expiresAtMs)
   writeNumber(lines, modifiedName, response.modifiedAtMs)
   if (response.existed !== undefined) writeNumber(lines, existedName, response.existed ? 1 : 0)
+  if (response.isHedged === true) writeNumber(lines, hedgedName, 1)
   writeReceipt(lines, response.receipt, query.receipt)
+  const { degraded } = response.receipt
   if (response.existed === false && writeKinds[op as WriteMutationKind].needsValue) return failNotFound(request)
   if (response.value !== undefined) {
     writeContentType(lines, 'application/json')
-    return request.respondWithLines(200, lines, response.value)
+    return request.respondWithLines(degraded ? 202 : 200, lines, response.value)
   }
   // The repeat of a numbered write may have changed nothing, so the key may have another value than the body.
   const isStored = response.siblings === 1 && !query.isRepeat
   const returnsValue = op === 'put' && isStored && prefersRepresentation(request.fields.prefer)
-  const { degraded } = response.receipt
   if (!returnsValue || !request.reserveResponse(value!.length))
     return request.respondWithLines(degraded ? 202 : 204, lines, undefined)
   lines.rawText('Preference-Applied: return=representation\r\n')

@@ -211,6 +211,7 @@ export const keyParameters = {
   put: parametersOf('put'),
   delete: parametersOf('delete'),
   post: parametersOf('increment'),
+  edit: parametersOf('edit'),
 }
 
 /** The query of a request without parameters. It is not frozen, because that makes copies slow. */

@@ -36,7 +36,7 @@ export type RouteResponse = {
 export type Route<Body = unknown> = {
   readonly operationId: string
   /** A GET route also serves HEAD, unless the path has a HEAD route before it. */
-  readonly method: 'GET' | 'HEAD' | 'PUT' | 'DELETE' | 'POST'
+  readonly method: 'GET' | 'HEAD' | 'PUT' | 'DELETE' | 'POST' | 'PATCH'
   /** The path in OpenAPI form. `{key}` matches the rest of the path, slashes included. */
   readonly path: string
   readonly access: Access

@@ -60,3 +60,11 @@ export const versionMembers = {
   ...storedMembers,
   values: listOf(object(storedMembers)),
 }
+
+/** The parts of an edit. */
+export const editParts = {
+  add: { ...listOf(text), description: 'Members to add to a set' },
+  remove: { ...listOf(text), description: 'Members or fields to remove' },
+  set: { type: 'object', additionalProperties: text, description: 'The new values of fields of a map' },
+  increment: { type: 'object', additionalProperties: { type: 'integer' }, description: 'Integers by field of a map' },
+} as const

@@ -129,6 +129,7 @@ export function writeMembers(response: WriteResponse): string {
   if (response.siblings > 1) text += `,"siblings":${response.siblings}`
   if (response.expiresAtMs !== undefined) text += `,"expiresAtMs":${response.expiresAtMs}`
   if (response.modifiedAtMs !== undefined) text += `,"modifiedAtMs":${response.modifiedAtMs}`
+  if (response.isHedged === true) text += ',"hedged":true'
   return response.existed === undefined ? text : `${text},"existed":${response.existed}`
 }
 

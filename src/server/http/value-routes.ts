@@ -2,7 +2,7 @@
 import { handleKey } from './key-routes.ts'
 import { keyParameters } from './query.ts'
 import { type Route, readErrors, writeErrors } from './route.ts'
-import { base64, integer, listOf, named, object, text } from './schemas.ts'
+import { base64, editParts, integer, listOf, named, object, text } from './schemas.ts'
 
 const path = '/v1/kv/{bucket}/{key}'
 const anyBytes = { '*/*': { description: 'Any bytes' } }
@@ -25,6 +25,12 @@ const versionHeaders = [
   'Sunwise-Receipt',
 ] as const
 const valueHeaders = [...versionHeaders, 'Sunwise-Expires', 'Sunwise-Modified'] as const
+const changedHeaders = [...valueHeaders, 'Sunwise-Existed', 'Sunwise-Hedged'] as const
+const degradedChange = {
+  description: 'Changed, but degraded: fewer than a majority of the replicas took part. The body is as with 200 or 204',
+  headers: changedHeaders,
+  content: anyBytes,
+}
 const writeHeaders = ['Sunwise-Context', 'If-Match', 'If-None-Match', 'Idempotency-Key'] as const
 
 const getKey: Route = {
@@ -64,16 +70,16 @@ export const valueRoutes: readonly Route[] = [
     responses: {
       200: {
         description: 'Written; the body is the value, because of Prefer: return=representation',
-        headers: [...valueHeaders, 'Sunwise-Existed', 'Preference-Applied'],
+        headers: [...changedHeaders, 'Preference-Applied'],
         content: anyBytes,
       },
       202: {
         description:
           'Written, but degraded: fewer than a majority of the replicas have it. The body is as with 200 or 204',
-        headers: [...valueHeaders, 'Preference-Applied'],
+        headers: [...changedHeaders, 'Preference-Applied'],
         content: anyBytes,
       },
-      204: { description: 'Written', headers: [...valueHeaders, 'Sunwise-Existed'] },
+      204: { description: 'Written', headers: changedHeaders },
     },
     errors: [...writeErrors, 'BAD_TTL', 'VALUE_TOO_LARGE', 'UNSUPPORTED_MEDIA_TYPE'],
     handle: handleKey,
@@ -83,18 +89,39 @@ export const valueRoutes: readonly Route[] = [
     method: 'POST',
     path,
     access: 'write',
-    summary: 'Changes a key of a strong bucket in place, as the parameters say. With only ttl, sets a new expiry',
+    summary: 'Changes a key of a strong or merging bucket, as the parameters say. With only ttl, sets a new expiry',
     query: keyParameters.post,
     headers: writeHeaders.filter((name) => name !== 'Sunwise-Context'),
     responses: {
       200: {
         description: 'Changed; the body is the value that was computed',
-        headers: valueHeaders,
+        headers: changedHeaders,
         content: anyBytes,
       },
-      204: { description: 'Changed', headers: valueHeaders },
+      202: degradedChange,
+      204: { description: 'Changed', headers: changedHeaders },
     },
-    errors: [...writeErrors, 'BAD_TTL', 'NOT_FOUND'],
+    errors: [...writeErrors, 'BAD_TTL', 'NOT_FOUND', 'WRONG_TYPE'],
+    handle: handleKey,
+  },
+  {
+    operationId: 'editKey',
+    method: 'PATCH',
+    path,
+    access: 'write',
+    summary: 'Changes members of a set or fields of a map, in a merging bucket',
+    query: keyParameters.edit,
+    streamedBody: { 'application/json': named('Changes', object(editParts, [])) },
+    responses: {
+      200: {
+        description: 'Changed; the body has the totals of the fields that were incremented',
+        headers: changedHeaders,
+        content: { 'application/json': editParts.increment },
+      },
+      202: degradedChange,
+      204: { description: 'Changed', headers: changedHeaders },
+    },
+    errors: [...writeErrors, 'BAD_TTL', 'NEEDS_MERGING_BUCKET', 'WRONG_TYPE', 'VALUE_TOO_LARGE'],
     handle: handleKey,
   },
   {
@@ -108,9 +135,12 @@ export const valueRoutes: readonly Route[] = [
     responses: {
       202: {
         description: 'Deleted, but degraded: fewer than a majority of the replicas have the delete',
-        headers: [...versionHeaders, 'Sunwise-Existed'],
+        headers: [...versionHeaders, 'Sunwise-Existed', 'Sunwise-Hedged'],
       },
-      204: { description: 'Deleted, or the key did not exist', headers: [...versionHeaders, 'Sunwise-Existed'] },
+      204: {
+        description: 'Deleted, or the key did not exist',
+        headers: [...versionHeaders, 'Sunwise-Existed', 'Sunwise-Hedged'],
+      },
     },
     errors: writeErrors,
     handle: handleKey,

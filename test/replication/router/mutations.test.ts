@@ -40,8 +40,19 @@ function fixture(bucket = bucketOf({ replicationFactor: 3 }), seed = 'node') {
       record.set = { ...emptyVersionSet, vector: [{ actor: 0, counter }] }
       record.actors = { lowOf: () => 1, highOf: () => 2 }
       const confirmation = responses.own(0, true)
-      return responses.ofRecord(bucket, ofKey, 0, ofKey.length, partitionOfKey(ofKey), record, confirmation, 0, {})
-        .context!
+      const response = responses.ofRecord(
+        bucket,
+        ofKey,
+        0,
+        ofKey.length,
+        partitionOfKey(ofKey),
+        record,
+        confirmation,
+        0,
+        {},
+      )
+      assert.ok(!(response instanceof Error))
+      return response.context!
     },
   }
 }

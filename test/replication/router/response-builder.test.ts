@@ -32,7 +32,9 @@ test('A read of a key that 500 actors wrote returns a bounded context that cover
   record.set = { ...emptyVersionSet, versions: [version], vector }
   record.actors = { lowOf: (index: number) => index, highOf: () => 0 }
   const bucket = bucketOf({ name: 'some' })
-  const { context } = responses.ofRecord(bucket, key, 0, 1, partitionOfKey(key), record, responses.own(0, true), 0, {})
+  const response = responses.ofRecord(bucket, key, 0, 1, partitionOfKey(key), record, responses.own(0, true), 0, {})
+  assert.ok(!(response instanceof Error))
+  const { context } = response
   assert.ok(context !== undefined && context.length <= Limits.contextBytesMax)
   const decoded = decodeContext(responses.mac, context, 0, context.length, partitionOfKey(key), bucket.id, key, 0, 1)
   assert.ok(typeof decoded !== 'string' && decoded.vector.some(({ low, counter }) => low === 3 && counter === 9))

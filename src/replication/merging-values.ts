@@ -1,0 +1,177 @@
+/**
+ * The values and the writes of merging buckets as clients see them. Hashes and sets are JSON, in the
+ * forms that Redis commands use in other buckets (redis/collection-json.ts).
+ */
+import { noBytes } from '../base/bytes.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { quote, suggest } from '../base/suggestion.ts'
+import { Limits } from '../config.ts'
+import { bytesOf, textOf } from '../redis/binary-text.ts'
+import { brackets, type CollectionType, decodeItems, decodeString, encodeString } from '../redis/collection-json.ts'
+import { typeOf } from '../redis/values.ts'
+import { WorkMeter } from '../redis/work.ts'
+import { hashContentType, setContentType, withoutIndex } from '../versions/collection-format.ts'
+import { DefaultType } from '../versions/content-types.ts'
+import { amountOf, decodeIncrement, safeSuffix } from '../versions/counter.ts'
+import { type Edit, type FieldEdit, fieldIncrement, fieldPut, fieldRemoval, noEdit } from '../versions/merging/edit.ts'
+import { isExpired } from '../versions/merging/state.ts'
+import { type Siblings, stateOf } from '../versions/merging/state-codec.ts'
+import { bytesOfValue, type FieldValue, StateView } from '../versions/merging/view.ts'
+import type { Mutation } from '../versions/mutation.ts'
+import { noId } from '../versions/stamp.ts'
+import type { Version } from '../versions/version-set.ts'
+
+/** The limits on the size of a value bound the work. */
+const unlimited = (): WorkMeter => new WorkMeter(Number.POSITIVE_INFINITY)
+const encoder = new TextEncoder()
+const decoder = new TextDecoder('utf-8', { fatal: true })
+
+/**
+ * Like `liveVersions`, for a merging bucket: the join of the siblings as one version, or none. Its value
+ * may be a view of theirs. Returns undefined if a sibling is malformed.
+ */
+export function mergedVersions(
+  set: Siblings,
+  nowMs: number,
+): readonly Pick<Version, 'value' | 'contentType' | 'expiresAtMs' | 'stamp' | 'tombstone'>[] | undefined {
+  const state = stateOf(set, nowMs)
+  if (state === undefined) return undefined
+  const view = new StateView(state)
+  const type = isExpired(state, nowMs) ? undefined : view.type
+  if (type === undefined) return []
+  const fields = view.fieldsOf(type)
+  const [, first] = fields[0]!
+  const stringType = typeof first === 'bigint' ? DefaultType.json : first.contentType || DefaultType.bytes
+  return [
+    {
+      value: type === 'string' ? bytesOfValue(first) : jsonOf(type, fields),
+      contentType: type === 'string' ? stringType : type === 'hash' ? hashContentType : setContentType,
+      expiresAtMs: state.expiry.atMs,
+      stamp: { timeUs: state.stampUs, id: noId },
+      tombstone: false,
+    },
+  ]
+}
+
+function jsonOf(type: CollectionType, fields: readonly (readonly [string, FieldValue])[]): Uint8Array {
+  const work = unlimited()
+  const entries = fields.map(([name, value]) => {
+    const text = typeof value === 'bigint' ? String(value) : textOf(value.value)
+    return type === 'set' ? encodeString(name, work) : `${encodeString(name, work)}:${encodeString(text, work)}`
+  })
+  return bytesOf(`${brackets[type][0]}${entries.join(',')}${brackets[type][1]}`)
+}
+
+/** Returns the JSON of the totals of an edit's increments, by field. */
+export function totalsJsonOf(names: readonly string[], totals: readonly bigint[]): Uint8Array {
+  const work = unlimited()
+  return bytesOf(`{${names.map((name, at) => `${encodeString(name, work)}:${totals[at]}`).join(',')}}`)
+}
+
+/**
+ * Returns the edit that a client's write stands for. `hasExpiry`: the expiry is the client's, and not the
+ * bucket's default. The edit has views of the operand.
+ */
+export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseError {
+  const { kind, operand, contentType, expiresAtMs } = mutation
+  if (kind === 'delete') return { ...noEdit, clears: true }
+  if (kind === 'touch') return { ...noEdit, expiresAtMs, setsExpiry: true }
+  if (kind === 'increment') return incrementOf(operand, expiresAtMs)
+  if (withoutIndex(contentType, operand).length > Limits.mergingPutBytesMax) return tooLarge(operand.length)
+  if (kind === 'edit') {
+    const edit = parseEdit(operand)
+    return edit instanceof SunwiseError ? edit : { ...edit, expiresAtMs, setsExpiry: hasExpiry }
+  }
+  const type = typeOf({ contentType })
+  const put = { ...noEdit, type, clears: true, expiresAtMs, setsExpiry: true }
+  if (type === 'string') return { ...put, contentType, fields: new Map([['', fieldPut(operand)]]) }
+  const items = decodeItems(withoutIndex(contentType, operand), type, unlimited())
+  if (items === undefined) {
+    const form = type === 'hash' ? 'object' : 'array'
+    return badEdit(`Cannot put the value: with the content type of a ${type}, it must be a JSON ${form} of strings`)
+  }
+  const fields = new Map<string, FieldEdit>()
+  for (let at = 0; at < items.length; at++)
+    fields.set(items[at]!, fieldPut(type === 'hash' ? bytesOf(items[++at]!) : noBytes))
+  return { ...put, fields }
+}
+
+function incrementOf(operand: Uint8Array, expiresAtMs: number): Edit | SunwiseError {
+  const { by, min, max } = decodeIncrement(operand)
+  if ((min ?? max) !== undefined) {
+    const message = 'Cannot limit an increment in a merging bucket, where no node knows the total: use a strong bucket'
+    return new SunwiseError('NEEDS_STRONG_BUCKET', message)
+  }
+  const amount = amountOf(by)
+  if (amount === undefined) return badEdit(`Cannot increment by ${quote(by)}: it is no integer`)
+  const fields = new Map([['', fieldIncrement(amount)]])
+  return { ...noEdit, type: 'string', fields, expiresAtMs, needsSafeTotals: by.endsWith(safeSuffix) }
+}
+
+const badEdit = (message: string): SunwiseError => new SunwiseError('BAD_REQUEST', message)
+
+function tooLarge(bytes: number): SunwiseError {
+  const limit = Limits.mergingPutBytesMax
+  const message = `Cannot write ${bytes} bytes to a merging bucket: the limit is ${limit}`
+  return new SunwiseError('VALUE_TOO_LARGE', message, { extra: { limit } })
+}
+
+const isObject = (value: unknown): value is object =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)
+const isText = (value: unknown): value is string => typeof value === 'string'
+
+/** The parts of an edit's JSON: what each must be, and the edit of a field. An array has names without values. */
+const parts: Readonly<Record<string, { form: string; isList?: true; of(value: unknown): FieldEdit | undefined }>> = {
+  add: { form: 'an array of strings', isList: true, of: () => fieldPut(noBytes) },
+  remove: { form: 'an array of strings', isList: true, of: () => fieldRemoval },
+  set: {
+    form: 'an object of strings',
+    of: (value) => {
+      const text = isText(value) ? binaryTextOf(value) : undefined
+      return text === undefined ? undefined : fieldPut(bytesOf(text))
+    },
+  },
+  increment: {
+    form: 'an object of safe integers',
+    of: (value) => (Number.isSafeInteger(value) ? fieldIncrement(BigInt(value as number)) : undefined),
+  },
+}
+
+/** As in the JSON of a value, a lone surrogate from U+DC80 on stands for one byte. Returns undefined for others. */
+function binaryTextOf(text: string): string | undefined {
+  return decodeString(textOf(encoder.encode(JSON.stringify(text).slice(1, -1))), unlimited())
+}
+
+function parseEdit(json: Uint8Array): Edit | SunwiseError {
+  const example = 'such as {"add":["red"]} or {"increment":{"pear":2}}'
+  let given: unknown
+  try {
+    given = JSON.parse(decoder.decode(json))
+  } catch {
+    return badEdit(`The edit is not JSON; expected an object ${example}`)
+  }
+  if (!isObject(given)) return badEdit(`The edit is no object; expected one ${example}`)
+  const fields = new Map<string, FieldEdit>()
+  const used = new Set<string>()
+  for (const [name, content] of Object.entries(given)) {
+    if (!Object.hasOwn(parts, name))
+      return badEdit(`An edit has no part ${quote(name)}${suggest(name, Object.keys(parts))}`)
+    const { form, isList, of } = parts[name]!
+    const malformed = (): SunwiseError => badEdit(`The part "${name}" of the edit is not ${form}`)
+    if (isList ? !Array.isArray(content) : !isObject(content)) return malformed()
+    const entries: [unknown, unknown?][] = isList ? content.map((member: unknown) => [member]) : Object.entries(content)
+    const own = new Map<string, FieldEdit>()
+    for (const [field, value] of entries) {
+      const [text, edit] = [isText(field) ? binaryTextOf(field) : undefined, of(value)]
+      if (text === undefined || edit === undefined) return malformed()
+      if (fields.has(text)) return badEdit(`The edit has ${quote(String(field))} in two parts; send two edits`)
+      own.set(text, edit)
+    }
+    for (const [text, edit] of own) fields.set(text, edit)
+    if (own.size > 0) used.add(name)
+  }
+  const isOfHash = used.has('set') || used.has('increment')
+  if (isOfHash && used.has('add'))
+    return badEdit('An edit cannot have both "add", which is for a set, and "set" or "increment", which are for a map')
+  return { ...noEdit, type: isOfHash ? 'hash' : used.has('add') ? 'set' : undefined, fields, needsSafeTotals: true }
+}

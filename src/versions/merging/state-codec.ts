@@ -1,0 +1,199 @@
+/**
+ * The stored form of a state (state.ts): the value of a version with `mergingContentType`. varint.ts has
+ * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 1:
+ *
+ *     u8 version | u8 1: no field has a value | uint stampUs, expiry.atMs, expiry.stampUs, createdAtMs
+ *     list of actors   u64 id, uint counter
+ *     list of fields   text key | list of items | list of subtotals
+ *       item           dot, uint how much earlier its stamp is, text contentType, bytes value
+ *       subtotal       dot, uint count, int sum | uint how much lower `upTo` is, uint count, int sum, uint atMs
+ *     list of writes   uint writer, sequence, timeMs | list of { dot | list of { text key, int amount } }
+ *
+ *     dot              uint index of the actor, uint how much lower the counter is than the actor's
+ */
+import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { mergingContentType } from '../content-types.ts'
+import type { Version } from '../version-set.ts'
+import {
+  type Duplicate,
+  type EditDot,
+  type Item,
+  joinStates,
+  type MergingState,
+  mergingTypes,
+  type RecentWrite,
+  type Subtotal,
+} from './state.ts'
+import { VarintReader, VarintWriter } from './varint.ts'
+
+const version = 1
+const writerBytesKept = 64 * 1024
+const writer = new VarintWriter()
+
+/** Returns an actor's id as states name it. */
+export const actorNameOf = (low: number, high: number): string =>
+  String.fromCharCode(low & 0xffff, low >>> 16, high & 0xffff, high >>> 16)
+
+/** Returns pooled memory. */
+export function encodeState(state: MergingState, hasValue: boolean): Uint8Array {
+  const { vector, fields, recentWrites, expiry, stampUs } = state
+  const actors = [...vector.keys()]
+  const writeDot = ({ actor, counter }: EditDot): void => {
+    writer.uint(actors.indexOf(actor))
+    writer.uint(vector.get(actor)! - counter)
+  }
+  writer.clear(writerBytesKept)
+  writer.u8(version)
+  writer.u8(hasValue ? 0 : 1)
+  writer.uint(stampUs)
+  writer.uint(expiry.atMs)
+  writer.uint(expiry.stampUs)
+  writer.uint(state.createdAtMs)
+  writer.uint(vector.size)
+  for (const [actor, counter] of vector) {
+    for (let index = 0; index < 4; index++) writer.u16(actor.charCodeAt(index))
+    writer.uint(counter)
+  }
+  writer.uint(fields.size)
+  for (const [key, { items, subtotals }] of fields) {
+    writer.shortText(key)
+    writer.uint(items.length)
+    for (const item of items) {
+      writeDot(item)
+      writer.uint(stampUs - item.stampUs)
+      writer.shortText(item.contentType)
+      writer.shortBytes(item.value)
+    }
+    writer.uint(subtotals.length)
+    for (const subtotal of subtotals) {
+      const { counter, added, removed } = subtotal
+      writeDot(subtotal)
+      writer.uint(added.count)
+      writer.int(added.sum)
+      writer.uint(counter - removed.upTo)
+      writer.uint(removed.count)
+      writer.int(removed.sum)
+      writer.uint(removed.atMs)
+    }
+  }
+  writer.uint(recentWrites.length)
+  for (const write of recentWrites) {
+    writer.uint(write.writer)
+    writer.uint(write.sequence)
+    writer.uint(write.timeMs)
+    writer.uint(write.duplicates.length)
+    for (const duplicate of write.duplicates) {
+      writeDot(duplicate)
+      writer.uint(duplicate.amounts.length)
+      for (const [key, amount] of duplicate.amounts) {
+        writer.shortText(key)
+        writer.int(amount)
+      }
+    }
+  }
+  return pooledCopyOf(writer.written)
+}
+
+class StateReader extends VarintReader {
+  readonly #actors: EditDot[] = []
+  #stampUs = 0
+  /** The actor of the dot that was read last. */
+  #actor = ''
+
+  state(): MergingState {
+    const stampUs = this.uint()
+    const expiry = { atMs: this.uint(), stampUs: this.uint() }
+    const createdAtMs = this.uint()
+    const state: MergingState = { vector: new Map(), fields: new Map(), recentWrites: [], expiry, createdAtMs, stampUs }
+    this.#stampUs = stampUs
+    for (let left = this.uint(); left > 0 && !this.failed; left--) {
+      const dot = { actor: actorNameOf(this.u32(), this.u32()), counter: this.uint() }
+      if (state.vector.has(dot.actor)) this.fail()
+      this.#actors.push(dot)
+      state.vector.set(dot.actor, dot.counter)
+    }
+    for (let left = this.uint(); left > 0 && !this.failed; left--) {
+      const key = this.shortText()
+      if (!(key >= '0' && key < String(mergingTypes.length))) this.fail()
+      state.fields.set(key, { items: this.list(() => this.#item()), subtotals: this.list(() => this.#subtotal()) })
+    }
+    state.recentWrites = this.list(() => this.#recentWrite())
+    return state
+  }
+
+  /** Reads how much lower a number is than `limit`, and returns the number. */
+  #below(limit: number): number {
+    const number = limit - this.uint()
+    if (number < 0) this.fail()
+    return number
+  }
+
+  /** Reads a dot, and returns its counter. */
+  #dot(): number {
+    const known = this.#actors[this.uint()]
+    this.#actor = known?.actor ?? ''
+    return this.#below(known?.counter ?? -1)
+  }
+
+  #item(): Item {
+    const counter = this.#dot()
+    const stampUs = this.#below(this.#stampUs)
+    const contentType = this.shortText()
+    return { actor: this.#actor, counter, stampUs, value: this.shortBytes(), contentType }
+  }
+
+  #subtotal(): Subtotal {
+    const counter = this.#dot()
+    const added = { count: this.uint(), sum: this.int() }
+    const upTo = this.#below(counter)
+    return {
+      actor: this.#actor,
+      counter,
+      added,
+      removed: { count: this.uint(), sum: this.int(), upTo, atMs: this.uint() },
+    }
+  }
+
+  #recentWrite(): RecentWrite {
+    const write = {
+      writer: this.uint(),
+      sequence: this.uint(),
+      timeMs: this.uint(),
+      duplicates: this.list(() => this.#duplicate()),
+    }
+    if (write.duplicates.length === 0) this.fail()
+    return write
+  }
+
+  #duplicate(): Duplicate {
+    const counter = this.#dot()
+    return { actor: this.#actor, counter, amounts: this.list(() => [this.shortText(), this.int()] as const) }
+  }
+}
+
+/** Returns undefined if the bytes are malformed, and never throws. The values of items are views of `bytes`. */
+export function decodeState(bytes: Uint8Array): MergingState | undefined {
+  if (bytes[0] !== version) return undefined
+  const reader = new StateReader(bytes, 2)
+  const state = reader.state()
+  return reader.failed || reader.remaining !== 0 ? undefined : state
+}
+
+export type Siblings = { readonly versions: readonly Pick<Version, 'tombstone' | 'value'>[] }
+
+/** Returns the join of the states of a key's versions, or undefined if one is malformed. */
+export function stateOf({ versions }: Siblings, nowMs: number): MergingState | undefined {
+  const siblings: MergingState[] = []
+  for (const { tombstone, value } of versions) {
+    // A tombstone is what a purge has left of a state that nothing depends on any more.
+    if (tombstone) continue
+    const state = decodeState(value)
+    if (state === undefined) return undefined
+    siblings.push(state)
+  }
+  return joinStates(siblings, nowMs)
+}
+
+/** Whether a version is what a delete leaves in a merging bucket. It looks like a value that has expired. */
+export const isEmptyState = ({ contentType, value }: Version): boolean =>
+  contentType === mergingContentType && value[1] === 1

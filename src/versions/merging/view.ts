@@ -1,0 +1,85 @@
+/** What readers see of a state (state.ts). */
+import { counterOf, encodeCounter } from '../counter.ts'
+import {
+  addTo,
+  compareEditDots,
+  emptyField,
+  forEachSurplus,
+  type Item,
+  type MergingState,
+  type MergingType,
+  mergingTypes,
+  noIncrements,
+  type Tally,
+  typeOfField,
+} from './state.ts'
+
+/** The value of a field: an item as it was put, or the total of a counter. */
+export type FieldValue = Item | bigint
+
+export const bytesOfValue = (value: FieldValue): Uint8Array =>
+  typeof value === 'bigint' ? encodeCounter(value) : value.value
+
+/** Returns undefined if a value is no counter. A missing one counts as 0. */
+export const totalOf = (value: FieldValue | undefined): bigint | undefined =>
+  typeof value === 'bigint' ? value : counterOf(value?.value)
+
+const noSurplus: ReadonlyMap<string, Tally> = new Map()
+
+/** Ignores the expiry. It stays valid while increments and items are added, but not after a removal. */
+export class StateView {
+  readonly #state: MergingState
+  /** By field: the increments that are duplicates. */
+  readonly #surplus: ReadonlyMap<string, Tally>
+
+  constructor(state: MergingState) {
+    let surplus: Map<string, Tally> | undefined
+    const add = (key: string, _actor: string, amount: bigint): void => {
+      surplus ??= new Map()
+      surplus.set(key, addTo(surplus.get(key) ?? noIncrements, amount))
+    }
+    for (const write of state.recentWrites) forEachSurplus(state, write, add)
+    this.#state = state
+    this.#surplus = surplus ?? noSurplus
+  }
+
+  /** Returns the latest item of a field. If that is an integer or missing, the increments are added to it. */
+  valueOf(key: string): FieldValue | undefined {
+    const { items, subtotals } = this.#state.fields.get(key) ?? emptyField
+    const item = items.length <= 1 ? items[0] : items.reduce(laterItem)
+    if (subtotals.length === 0) return item
+    const surplus = this.#surplus.get(key) ?? noIncrements
+    let count = -surplus.count
+    let sum = -surplus.sum
+    for (const { added, removed } of subtotals) {
+      count += added.count - removed.count
+      sum += added.sum - removed.sum
+    }
+    const base = count > 0 ? totalOf(item) : undefined
+    return base === undefined ? item : base + BigInt.asIntN(64, sum)
+  }
+
+  /** The type that hides the others. Undefined if no field has a value. */
+  get type(): MergingType | undefined {
+    let rank = mergingTypes.length
+    for (const key of this.#state.fields.keys()) {
+      const own = mergingTypes.indexOf(typeOfField(key))
+      if (own < rank && this.valueOf(key) !== undefined) rank = own
+    }
+    return mergingTypes[rank]
+  }
+
+  /** Returns the names and values of the fields of a type, sorted by name. */
+  fieldsOf(type: MergingType): [name: string, value: FieldValue][] {
+    const fields: [string, FieldValue][] = []
+    for (const key of this.#state.fields.keys()) {
+      const value = typeOfField(key) === type ? this.valueOf(key) : undefined
+      if (value !== undefined) fields.push([key.slice(1), value])
+    }
+    return fields.length === 1 ? fields : fields.sort((a, b) => (a[0] < b[0] ? -1 : 1))
+  }
+}
+
+function laterItem(a: Item, b: Item): Item {
+  return (a.stampUs - b.stampUs || compareEditDots(a, b)) >= 0 ? a : b
+}
