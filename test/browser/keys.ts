@@ -121,6 +121,77 @@ browserTest(
 )
 
 browserTest(
+  'Console: creates a merging bucket, and its edits keep those of other clients (slow)',
+  async ({ page, open, node }) => {
+    const input = (name: string) => page.getByRole('textbox', { name, exact: true })
+    const cell = (name: string) => page.getByRole('cell', { name, exact: true })
+    const stored = (key: string) => node.json('GET', pathOf('merging', key))
+    const openKey = async (key: string): Promise<void> => {
+      await page.goto(`${node.origin}/#/keys?bucket=merging&key=${key}&new=1`)
+      await page.getByRole('heading', { name: key }).waitFor()
+    }
+    await open('/#/buckets')
+    await button(page, 'New bucket').click()
+    await page.getByLabel('Concurrent writes').selectOption({ label: 'Merge' })
+    await page.getByRole('dialog').getByText('Concurrent increments add up').waitFor()
+    await input('Name').fill('merging')
+    await button(page, 'Create bucket').click()
+    await button(page, 'Edit merging').waitFor()
+
+    await openKey('likes')
+    await input('Amount').fill('1.5')
+    await button(page, 'Increment').click()
+    await page.getByText('An increment needs a whole number').waitFor()
+    await node.json('POST', `${pathOf('merging', 'likes')}&increment=40`)
+    await input('Amount').fill('2')
+    await button(page, 'Increment').click()
+    await shownValue(page, '42').waitFor()
+    await input('Time to live').fill('2h')
+    await button(page, 'Set expiry').click()
+    await button(page, 'Never expire').click()
+    await button(page, 'Never expire').waitFor({ state: 'detached' })
+    assert.deepEqual(await valuesOf(node, pathOf('merging', 'likes')), [
+      { value: '42', contentType: 'application/json' },
+    ])
+
+    await openKey('tags')
+    await button(page, 'Set').click()
+    await input('Member').fill('<b>red</b>')
+    await button(page, 'Add member').click()
+    await cell('<b>red</b>').waitFor()
+    await node.json('PATCH', pathOf('merging', 'tags'), { add: ['blue'] })
+    await button(page, 'Remove <b>red</b>').click()
+    await cell('blue').waitFor()
+    assert.deepEqual(await stored('tags'), ['blue'])
+
+    await openKey('cart')
+    await button(page, 'Map').click()
+    const changeField = async (action: string, name: string, text: string): Promise<void> => {
+      await input('Field').fill(name)
+      await input('Value or amount').fill(text)
+      await button(page, action).click()
+      await cell(name).waitFor()
+    }
+    await changeField('Set field', 'note', 'gift')
+    await changeField('Increment field', 'pear', '2')
+    await node.json('PATCH', pathOf('merging', 'cart'), { increment: { pear: 4 } })
+    await button(page, 'Add 1 to pear').click()
+    await cell('7').waitFor()
+    assert.deepEqual(await stored('cart'), { note: 'gift', pear: '7' })
+
+    await button(page, 'Replace').click()
+    await editor(page).fill('{"plum":"1"}')
+    await button(page, 'Save').click()
+    await cell('plum').waitFor()
+    assert.deepEqual(await stored('cart'), { plum: '1' })
+    await button(page, 'Delete').click()
+    await button(page, 'Delete key').click()
+    await page.getByText('The key is deleted').waitFor()
+    assert.deepEqual(await valuesOf(node, pathOf('merging', 'cart')), [])
+  },
+)
+
+browserTest(
   'Console: shows the ETag of a strong key, and never replaces a newer value unasked (slow)',
   async ({ page, open, node }) => {
     const path = pathOf('strong', 'flag')

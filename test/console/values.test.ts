@@ -178,6 +178,7 @@ describe('buckets in the console', () => {
     assert.deepEqual(risks(preferring), [])
     assert.deepEqual(risks(preferring, 3, 1), ['Failures', 'Durability'])
     assert.deepEqual(risks({ r: 'one', w: 'all' }), ['Failures'])
+    assert.deepEqual(risks({ conflict: 'merge' }), [])
     assert.deepEqual(risks({ conflict: 'lww', durability: 'os' }), ['Conflicts', 'Durability'])
   })
 

@@ -93,7 +93,7 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
           <>
             <Field label="Write level (w)">{choice('w', levels)}</Field>
             <Field label="Concurrent writes" hint="Cannot change later.">
-              {choice('conflict', ['siblings', 'lww'], ['Keep siblings', 'Last write wins'])}
+              {choice('conflict', ['siblings', 'lww', 'merge'], ['Keep siblings', 'Last write wins', 'Merge'])}
             </Field>
             <Field label="Durability">
               {choice('durability', [null, 'sync', 'interval', 'os'], ['As the server'])}

@@ -9,7 +9,7 @@ export type BucketJson = {
   readonly consistency: 'available' | 'strong'
   readonly r: Level
   readonly w: Level
-  readonly conflict: 'siblings' | 'lww'
+  readonly conflict: 'siblings' | 'lww' | 'merge'
   readonly durability: 'sync' | 'interval' | 'os' | null
   readonly ttl: string | null
   readonly valueBytesMax: number
@@ -66,6 +66,12 @@ function conflicts({ consistency, conflict }: BucketJson, isOrdered: boolean, de
     return ['There are no siblings. Conditions, increments and transactions are exact.', false]
   if (conflict === 'lww')
     return ['Contexts are ignored. Of concurrent writes, only the last by the clock is kept.', true]
+  if (conflict === 'merge')
+    return [
+      'Concurrent increments add up, and sets and maps merge. Of two values for one key or field, the later stays. ' +
+        'A delete removes only what it has seen.',
+      false,
+    ]
   const kept = 'Concurrent writes with a context are all kept, as siblings.'
   if (!isOrdered) return [`${kept} Clocks order other writes, so a wrong clock can lose one.`, true]
   return [degrades ? `${kept} Clocks order degraded writes without one.` : kept, false]

@@ -78,7 +78,7 @@ export async function hasChanged(target: KeyTarget, { etag }: VersionJson): Prom
 export const keepsSiblings = ({ consistency, conflict }: BucketJson): boolean =>
   consistency === 'available' && conflict === 'siblings'
 
-/** Returns the headers with which a write replaces only what was read. An `lww` bucket has none. */
+/** Returns the headers with which a write replaces only what was read. `lww` and `merge` have none. */
 function conditionsOf({ bucket }: KeyTarget, { context, etag }: VersionJson): Record<string, string> {
   if (bucket.consistency === 'strong') return etag === null ? { 'If-None-Match': '*' } : { 'If-Match': `"${etag}"` }
   return context !== null && keepsSiblings(bucket) ? { 'Sunwise-Context': context } : {}
@@ -111,6 +111,28 @@ export async function writeKey(target: KeyTarget, read: VersionJson | undefined,
 export async function deleteKey(target: KeyTarget, read: VersionJson): Promise<boolean> {
   await request('DELETE', pathOf(target), { query: { key64: 1 }, headers: conditionsOf(target, read), allow: [412] })
   return hasChanged(target, { ...read, etag: null })
+}
+
+/** The changes of a set or a map in a merging bucket. */
+type ChangesJson = {
+  readonly add?: readonly string[]
+  readonly remove?: readonly string[]
+  readonly set?: Readonly<Record<string, string>>
+  readonly increment?: Readonly<Record<string, number>>
+}
+
+export function editKey(target: KeyTarget, changes: ChangesJson): Promise<unknown> {
+  const headers = { 'Content-Type': 'application/json' }
+  return request('PATCH', pathOf(target), { query: { key64: 1 }, headers, body: JSON.stringify(changes) })
+}
+
+export function incrementKey(target: KeyTarget, increment: number): Promise<unknown> {
+  return request('POST', pathOf(target), { query: { key64: 1, increment } })
+}
+
+/** `ttl` is a duration, or `none`. */
+export function touchKey(target: KeyTarget, ttl: string): Promise<unknown> {
+  return request('POST', pathOf(target), { query: { key64: 1, ttl } })
 }
 
 export const isPreconditionFailure = (error: unknown): boolean =>

@@ -11,10 +11,18 @@ import { useLoad } from '../../state/requests.ts'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
 import { may } from '../../state/session.ts'
 import { deleteKey, type KeyTarget, readKey, type VersionJson } from './key-api.ts'
+import { MergingValue } from './merging-value.tsx'
 import { Replicas } from './replicas.tsx'
 import { Siblings } from './siblings.tsx'
 import { ValueEditor } from './value-form.tsx'
 import { ValueView } from './value-view.tsx'
+
+/** What a delete does to writes that the page has not seen. */
+const laterWrites = {
+  siblings: 'A value that another client has written since then stays.',
+  lww: 'A value that another client has written since then is deleted too.',
+  merge: 'Later changes are deleted too, except those that have not reached this site yet.',
+}
 
 function StrongFacts({ version: { etag, receipt } }: { version: VersionJson }) {
   return (
@@ -44,6 +52,8 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
   // context of a later read.
   const [round, setRound] = useState(0)
   const read = useLoad((signal) => readKey(target, signal), [round])
+  /** Counts the edits in a merging bucket. They read the key again, but keep the forms. */
+  const [edits, setEdits] = useState(0)
   const [mode, setMode] = useState<'view' | 'edit' | 'delete'>('view')
   const [notice, setNotice] = useState<string>()
   const heading = useRef<HTMLHeadingElement>(null)
@@ -51,8 +61,9 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
   useLayoutEffect(() => void (matchMedia('(max-width: 1000px)').matches && heading.current!.focus()), [])
   const mayWrite = may('write', target.bucket.name)
   const isStrong = target.bucket.consistency === 'strong'
+  const isMerging = target.bucket.conflict === 'merge'
   const count = read.value?.values.length
-  const isEditing = mayWrite && (mode === 'edit' || (count === 0 && params.new !== undefined))
+  const isEditing = mayWrite && (mode === 'edit' || (count === 0 && !isMerging && params.new !== undefined))
 
   const close = (): void => {
     setMode('view')
@@ -69,6 +80,11 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
     if (!hasSiblings) toast('The value is saved.')
     reload(hasSiblings ? 'Your value is saved. Their write is kept beside it.' : undefined)
   }
+  const onEdited = (): void => {
+    read.reload()
+    setEdits((last) => last + 1)
+    onChange()
+  }
   const remove = async (): Promise<void> => {
     const hasSurvivor = await deleteKey(target, read.value!)
     if (!hasSurvivor) toast('The key is deleted.')
@@ -77,7 +93,9 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
   const content = (version: VersionJson) => {
     const props = { target, version, onSaved, onReload: () => reload() }
     if (version.values.length > 1) return <Siblings {...props} mayWrite={mayWrite} />
-    if (isEditing) return <ValueEditor {...props} onCancel={close} />
+    if (isEditing) return <ValueEditor key={version.etag} {...props} onCancel={close} />
+    if (isMerging && (mayWrite || count === 1))
+      return <MergingValue target={target} value={version.values[0]} mayWrite={mayWrite} onChanged={onEdited} />
     if (version.values.length === 1) return <ValueView value={version.values[0]!} name={target.key} />
     const action = mayWrite && <Button onClick={() => setMode('edit')}>Write a value</Button>
     return (
@@ -100,14 +118,15 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
             </h2>
             {count! > 1 && <Badge tone="warning">{count} siblings</Badge>}
             {isStrong && <Badge>strong</Badge>}
+            {isMerging && <Badge>merging</Badge>}
             {!mayWrite && <Badge>read only</Badge>}
           </div>
           {!isEditing && (
             <div class="row">
               <Button isSmall kind="quiet" icon="refresh" label="Reload" onClick={() => reload()} />
-              {mayWrite && count === 1 && (
+              {mayWrite && (count === 1 || (isMerging && count === 0)) && (
                 <Button isSmall icon="edit" onClick={() => setMode('edit')}>
-                  Edit
+                  {count === 0 ? 'Write a value' : isMerging ? 'Replace' : 'Edit'}
                 </Button>
               )}
               {mayWrite && count! > 0 && (
@@ -132,14 +151,13 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
           {isStrong && !isEditing && read.value && <StrongFacts version={read.value} />}
         </div>
       </section>
-      <Replicas target={target} round={round} />
+      <Replicas target={target} round={round + edits} />
       {mode === 'delete' && (
         <Dialog title="Delete this key?" submitLabel="Delete key" isDangerous onSubmit={remove} onClose={close}>
           <p class="value mono">{target.key}</p>
           <p>
-            This deletes {count === 1 ? 'the value' : `all ${count} siblings`} that you see, and cannot be undone. A
-            value that another client has written since then{' '}
-            {target.bucket.conflict === 'lww' ? 'is deleted too' : 'stays'}.
+            This deletes {count === 1 ? 'the value' : `all ${count} siblings`} that you see, and cannot be undone.{' '}
+            {laterWrites[target.bucket.conflict]}
           </p>
         </Dialog>
       )}

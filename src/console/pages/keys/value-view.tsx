@@ -54,8 +54,29 @@ function excerptOf(bytes: Bytes, format: Format): { text: string; isCut: boolean
   return { text: text.slice(0, shownCharactersMax), isCut: text.length > shownCharactersMax }
 }
 
+export function ValueFacts({ value: { bytes, contentType, expiresAtMs } }: { value: LoadedValue }) {
+  return (
+    <dl class="value-facts">
+      <div>
+        <dt>Content type</dt>
+        <dd>{contentType}</dd>
+      </div>
+      <div>
+        <dt>Size</dt>
+        <dd>{formatBytes(bytes.length)}</dd>
+      </div>
+      <div>
+        <dt>Expires</dt>
+        <dd>
+          {formatExpiry(expiresAtMs)} {expiresAtMs && <span class="muted">{formatDateTime(expiresAtMs)}</span>}
+        </dd>
+      </div>
+    </dl>
+  )
+}
+
 export function ValueView({ value, name }: { value: LoadedValue; name: string }) {
-  const { bytes, contentType, expiresAtMs } = value
+  const { bytes } = value
   const formats = useMemo(() => formatsOf([bytes]), [bytes])
   const [chosen, setChosen] = useState<Format>()
   const format = formats.find((each) => each === chosen) ?? formats[0]!
@@ -63,22 +84,7 @@ export function ValueView({ value, name }: { value: LoadedValue; name: string })
   return (
     <div class="stack">
       <div class="value-bar">
-        <dl class="value-facts">
-          <div>
-            <dt>Content type</dt>
-            <dd>{contentType}</dd>
-          </div>
-          <div>
-            <dt>Size</dt>
-            <dd>{formatBytes(bytes.length)}</dd>
-          </div>
-          <div>
-            <dt>Expires</dt>
-            <dd>
-              {formatExpiry(expiresAtMs)} {expiresAtMs && <span class="muted">{formatDateTime(expiresAtMs)}</span>}
-            </dd>
-          </div>
-        </dl>
+        <ValueFacts value={value} />
         <div class="row">
           <FormatChoice formats={formats} value={format} onChange={setChosen} />
           <DownloadButton bytes={bytes} name={name} />
