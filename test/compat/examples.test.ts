@@ -15,8 +15,8 @@ const examples = join(import.meta.dirname, '..', '..', 'examples')
 const read = (...path: string[]): string => readFileSync(join(examples, ...path), 'utf8')
 
 test('Examples: each is tested, with the versions of the packages that it names', () => {
-  // redis-app.test.ts runs redis-app.
-  assert.deepEqual(readdirSync(examples), ['cart', 'fastify', 'redis-app', 'transfers'])
+  // redis-app.test.ts runs redis-app, and test/browser/shop.test.ts runs shop.
+  assert.deepEqual(readdirSync(examples), ['fastify', 'redis-app', 'shop', 'transfers'])
   const tested = JSON.parse(readFileSync(join(import.meta.dirname, 'package.json'), 'utf8')).devDependencies
   for (const name of ['fastify', 'redis-app']) {
     const { sunwise: _, ...named } = JSON.parse(read(name, 'package.json')).dependencies
@@ -47,7 +47,7 @@ test('Examples: they work on three nodes, also when one is killed (slow)', async
     assert.deepEqual({ code, stdout, stderr }, { code: 0, stdout: shown, stderr: '' })
   }
 
-  for (const name of ['cart', 'transfers']) await t.test(name, () => printsItsReadme(name))
+  await t.test('transfers', () => printsItsReadme('transfers'))
 
   await t.test('fastify: no request fails and no count is lost while a node dies', { skip: compatSkip }, async () => {
     const [command, env] = [commandOf('fastify'), { SECRET: 's'.repeat(32), PORT: '0' }]
@@ -82,5 +82,5 @@ test('Examples: they work on three nodes, also when one is killed (slow)', async
   })
 
   await nodes[0]!.kill()
-  for (const name of ['cart', 'transfers']) await t.test(`${name}, on two nodes`, () => printsItsReadme(name))
+  await t.test('transfers, on two nodes', () => printsItsReadme('transfers'))
 })

@@ -59,9 +59,12 @@ const checks: Readonly<Record<string, (applications: readonly Application[]) => 
     assert.equal(loads, first)
   },
   'cart.md': async (applications) => {
-    await atOnce(applications, 30, (each, index) => each['setCount']!('bob', `item${index}`, 2))
-    await atOnce(applications, 29, (each, index) => each['setCount']!('bob', `item${index}`, index === 0 ? 5 : 0))
-    for (const each of applications) assert.deepEqual(await each['itemsOf']!('bob'), { item0: 5, item29: 2 })
+    await atOnce(applications, 30, (each, index) => each['add']!('bob', `item${index}`, 2))
+    await Promise.all([
+      atOnce(applications, 30, (each) => each['add']!('bob', 'item0', 1)),
+      atOnce(applications, 28, (each, index) => each['remove']!('bob', `item${index + 1}`)),
+    ])
+    for (const each of applications) assert.deepEqual(await each['itemsOf']!('bob'), { item0: 32, item29: 2 })
   },
   'from-keyv-or-level.md': async (applications) => {
     const values = ['Ada', '42', 42, '', null, false, { a: ['b'] }]
