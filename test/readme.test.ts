@@ -352,6 +352,21 @@ test('The README states the required Node version and the default HTTP address',
   assert.ok(pageOf('README.md').includes(`http://${SettingTable.http.fallback}`))
 })
 
+test('The README opens with lines of examples/shop', () => {
+  const shop = readFileSync(join(root, 'examples', 'shop', 'shop.ts'), 'utf8')
+  const lines = blocksOf(pageOf('README.md'), 'js')[0]!.split('\n')
+  for (const line of lines)
+    assert.ok(
+      shop.includes(
+        line
+          .replace(/^await /, '')
+          .split('//')[0]!
+          .trim(),
+      ),
+      line,
+    )
+})
+
 test('docs/evidence/bench.svg matches the data that it is drawn from', () => {
   assert.equal(readFileSync(join(root, 'docs', 'evidence', 'bench.svg'), 'utf8'), drawChart(readPublished()))
 })
