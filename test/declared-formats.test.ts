@@ -305,7 +305,7 @@ format(
     compare,
     { ...response, ...tree, type: 'compareResponse', bootId: 3, isResyncing: true, promised: 2 ** 40 },
     attest,
-    { ...response, type: 'attestResponse', attested: [value, none] },
+    { ...response, type: 'attestResponse', attested: [value, none], handedOverEpoch: 7 },
     list,
     { ...list, prefix: value, after: value, bounds },
     page,

@@ -159,7 +159,13 @@ function redisCommandTables(): string {
   const sections = Object.entries(groupTitles).map(([group, title]) => {
     const rows = sorted
       .filter((command) => command.group === group)
-      .map(({ name, syntax, role, summary }) => [`\`${`${typedName(name)} ${syntax}`.trim()}\``, role, summary])
+      .map((command) => {
+        const { name, syntax, role, summary } = command
+        const merging = 'merging' in command ? command.merging : undefined
+        const except = merging?.except === undefined ? '' : `, except with ${merging.except.options}`
+        const meaning = merging === undefined ? summary : `${summary} It merges${except}.`
+        return [`\`${`${typedName(name)} ${syntax}`.trim()}\``, role, meaning]
+      })
     return `## ${title}\n\n${table(['Command', 'Role', 'Meaning'], rows)}`
   })
   return sections.join('\n\n')

@@ -12,7 +12,14 @@ import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { suggestionFor } from '../base/suggestion.ts'
 import { SECRET_VARIABLES, withoutSecrets } from '../client/credentials.ts'
-import { bucketNameRule, isBucketName, isMemberName, isSiteName, siteNameRule } from '../cluster/names.ts'
+import {
+  bucketNameRule,
+  isBucketName,
+  isMemberName,
+  isSiteName,
+  siteNameRule,
+  strongBucketName,
+} from '../cluster/names.ts'
 import { ConfigDefaults, Limits } from '../config.ts'
 import { parsePeerAddress } from '../transport/peer-address.ts'
 import { parseAddress, parseBytes } from './quantity.ts'
@@ -128,6 +135,13 @@ const rows = {
     expected: 'host:port, with a port from 0 to 65535',
     fallback: undefined,
     parse: (text) => parseAddress(text, redisPortDefault),
+  },
+  redisBucket: {
+    argument: '<name>',
+    help: 'bucket of Redis database 0. With a bucket that merges, every site takes writes, also while it is cut off',
+    expected: bucketNameRule,
+    fallback: strongBucketName,
+    parse: (text) => (isBucketName(text) ? text : undefined),
   },
   tlsCert: {
     ...path,

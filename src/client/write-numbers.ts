@@ -36,20 +36,26 @@ export class WriteNumber {
   }
 }
 
-const newWriteId = (): number => 1 + Math.floor(Math.random() * (Number.MAX_SAFE_INTEGER - 1))
+const randomWriteId = (): number => 1 + Math.floor(Math.random() * (Number.MAX_SAFE_INTEGER - 1))
 
 class OpenWrites extends LinkedList<WriteNumber> {
   writeId = 0
 }
 
 export class WriteNumbers {
-  readonly #firstWriteId = newWriteId()
+  readonly #newWriteId: () => number
+  readonly #firstWriteId: number
   #sequence = 0
   /**
    * The open writes of each slot, oldest first. With one list per slot, a slow write does not keep
    * the keys of other slots from dropping their cached responses.
    */
   readonly #open = new Map<number, OpenWrites>()
+
+  constructor(newWriteId = randomWriteId) {
+    this.#newWriteId = newWriteId
+    this.#firstWriteId = newWriteId()
+  }
 
   /** Numbers a write of `key`. The caller must close it when it sends no further attempt. */
   open(key: Uint8Array): WriteNumber {
@@ -73,6 +79,6 @@ export class WriteNumbers {
   close(number: WriteNumber): void {
     const open = this.#open.get(number.slot)!
     open.remove(number)
-    if (number.mayHaveDuplicate && number.writeId === open.writeId) open.writeId = newWriteId()
+    if (number.mayHaveDuplicate && number.writeId === open.writeId) open.writeId = this.#newWriteId()
   }
 }

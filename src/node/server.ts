@@ -33,6 +33,8 @@ export type ServerOptions = ClientSecurity &
     readonly adminFile?: string | undefined
     /** Names that clients may send as Host, besides localhost and the server's address. */
     readonly allowedHosts?: readonly string[] | undefined
+    /** The bucket of Redis database 0. Default: `strong`. */
+    readonly redisBucket?: string | undefined
     /** Time for the warm-up (http/warm-up.ts), during which `/readyz` returns 503. Default: 0. */
     readonly warmUpMs?: number | undefined
     /** Makes the node a cluster member. If left out, the node serves alone. */
@@ -112,6 +114,7 @@ export async function startListeningNode(
     serving: servingOf(config, {
       listeners,
       allowedHosts: options.allowedHosts ?? [],
+      redisBucket: options.redisBucket,
       allowsOpenStore: allowsOpenStore(options),
       warmUpMs: options.warmUpMs ?? 0,
       hasDevLink: options.devLink !== undefined,

@@ -149,6 +149,7 @@ function servicesOf(
     version,
     nodeId: serving.nodeId,
     allowedHosts: serving.allowedHosts,
+    redisBucket: serving.redisBucket,
     descriptors,
     admission: new Admission({ clock: runtime.clock, limits: serving.limits, descriptorsMax }),
     scheduler: new Scheduler(runtime.clock, logger),

@@ -1,6 +1,8 @@
 /** How a Redis command is declared. server/redis/command-table.ts has all of them. */
 import type { Role } from '../cluster/names.ts'
+import type { Edit, FieldEdit } from '../versions/merging/edit.ts'
 import type { CommandHandler } from './keyspace.ts'
+import type { Reply } from './reply.ts'
 
 /** A command as the client sent it, in binary text. The first item is its name. */
 export type Args = readonly string[]
@@ -66,6 +68,24 @@ export type DataCommand = Declaration & {
   /** The command only reads, removes data or changes an expiry. */
   readonly neverGrows: boolean
   readonly run: CommandHandler
+  /** Undefined if the command reads, or needs one order of all writes. */
+  readonly merging?: Merging
+}
+
+/** What a command does to one key of a merging bucket (versions/merging/edit.ts). */
+export type CommandEdit = Pick<Edit, 'type' | 'clears'> & {
+  readonly key: string
+  readonly fields: readonly (readonly [name: string, edit: FieldEdit])[]
+  /** The key gets the expiry that `run` has left it with. */
+  readonly setsExpiry: boolean
+}
+
+/** How a write command works in a merging bucket. `run` still checks it and gives the reply. */
+export type Merging = {
+  /** The options with which the command needs one order. */
+  readonly except?: { readonly options: string; readonly isIn: (args: Args) => boolean }
+  /** Called after `run` has succeeded with `reply`. */
+  readonly edits: (args: Args, reply: Reply) => readonly CommandEdit[]
 }
 
 export function hasArity({ arity }: Declaration, args: Args): boolean {

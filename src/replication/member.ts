@@ -377,16 +377,27 @@ export class ClusterMember {
       ...common,
       localShards: this.localShards,
       holdersOf: (partition) => this.replicaManager.holdersOf(partition),
+      members: () => this.#peers.members.keys(),
+      changedAt: (partition) => routing().changedAt(partition),
       isAlive: (other) => this.isAlive(other),
       pauseMs: options.stabilityPauseMs,
       onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),
     })
     const repairFirst = (partition: number): void => this.exchanges.repairFirst(partition)
     const dropsOf = (partition: number): number => this.replicaManager.dropsOf(partition)
+    const handedOverEpoch = (): number => this.replicaManager.handedOverEpoch
     this.#bootId = random.u32()
     const bootId = (): number => this.#bootId
     const { congestion } = this.calls
-    const server = new ReplicaServer({ ...common, bootId, localShards, congestion, repairFirst, dropsOf })
+    const server = new ReplicaServer({
+      ...common,
+      bootId,
+      localShards,
+      congestion,
+      repairFirst,
+      dropsOf,
+      handedOverEpoch,
+    })
     this.#server = server
     this.#entryServer = new EntryServer({
       ...common,

@@ -78,6 +78,8 @@ export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger' | 'admiss
   readonly nodeId: string
   /** Names that requests may use for this node, in addition to localhost and the bound address. */
   readonly allowedHosts: readonly string[]
+  /** The bucket of Redis database 0. Default: `strong`. */
+  readonly redisBucket?: string | undefined
 }
 
 export type Services = RequestServices &

@@ -105,6 +105,7 @@ export type ServingInit = {
   readonly warnings: SharedArrayBuffer
   readonly limits: ServerLimits
   readonly allowedHosts: readonly string[]
+  readonly redisBucket?: string | undefined
   /** Shared memory of the authenticators. */
   readonly loginMemory: SharedArrayBuffer
   /** Whether a store without users serves everybody (client-security.ts). */

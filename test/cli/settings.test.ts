@@ -10,6 +10,7 @@ const samples: { readonly [Name in SettingName]: readonly [string, unknown] } = 
   dataDir: ['/data', '/data'],
   http: ['0.0.0.0:81', { host: '0.0.0.0', port: 81 }],
   redis: ['0.0.0.0', { host: '0.0.0.0', port: 6379 }],
+  redisBucket: ['likes', 'likes'],
   tlsCert: ['cert.pem', 'cert.pem'],
   tlsKey: ['key.pem', 'key.pem'],
   behindTlsProxy: ['true', true],

@@ -2,10 +2,10 @@
  * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
- *                          [--only strong|available|sites]
+ *                          [--only strong|available|sites|merging]
  *
- * Two seeds in seven have strong buckets, and are named like `strong-42`. Two have several sites or requests
- * that degrade, and are named like `sites-42`.
+ * Two seeds in eight have strong buckets, and are named like `strong-42`. Two have several sites or requests
+ * that degrade, and are named like `sites-42`. One has a merging bucket, and is named like `merging-42`.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -21,14 +21,15 @@ import { setFlagsFromString } from 'node:v8'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 import { sourceUnderTest } from '../source-under-test.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
-import { profileOf } from './cluster/profile.ts'
+import { mergingPrefix, profileOf } from './cluster/profile.ts'
 import { sitesPrefix } from './cluster/sites-profile.ts'
 import { strongPrefix } from './cluster/strong-profile.ts'
 
 const project = join(import.meta.dirname, '..', '..')
 const seedsPerPortion = 5
 const violationsMax = 20
-const kinds = ['available', 'available', 'strong', 'sites', 'available', 'strong', 'sites']
+const kinds = ['available', 'available', 'strong', 'sites', 'available', 'strong', 'sites', 'merging']
+const prefixes: Readonly<Record<string, string>> = { strong: strongPrefix, sites: sitesPrefix, merging: mergingPrefix }
 
 type Portion = { readonly first: number; readonly count: number }
 
@@ -41,7 +42,7 @@ type Plan = { readonly operations: number; readonly only: string | undefined }
 /** Ten numbers in a row are of the same kind, so that each kind has all its themes. */
 function seedOf(number: number, { only }: Plan): string {
   const kind = only ?? kinds[Math.floor(number / 10) % kinds.length]
-  return (kind === 'strong' ? strongPrefix : kind === 'sites' ? sitesPrefix : '') + number
+  return (prefixes[kind!] ?? '') + number
 }
 
 /** Runs portions of seeds on this thread until none are left. */

@@ -57,14 +57,16 @@ test('stableOf() takes the horizon from the slowest clock, minus the grace perio
 test('stableOf() holds a time back until the dots of that time are stable', () => {
   const first = stableOf(replicasAt(660_000, 9, 5), stepMs)
   assert.equal(first.stable.horizonMs, 0)
-  assert.deepEqual(first.pending, { vector: [{ actor: 0, counter: 9 }], horizonMs: 600_000 })
+  assert.deepEqual(first.pending, { vector: [{ actor: 0, counter: 9 }], horizonMs: 0, nextMs: 600_000 })
   const second = stableOf(replicasAt(1_260_000, 20, 8), stepMs, first.pending)
   assert.deepEqual([second.stable.horizonMs, second.pending], [0, first.pending])
   // The replicas still differ, as they always do under load.
   const third = stableOf(replicasAt(1_860_000, 30, 9), stepMs, second.pending)
-  assert.equal(third.stable.horizonMs, 600_000)
-  assert.deepEqual(third.pending, { vector: [{ actor: 0, counter: 30 }], horizonMs: 1_800_000 })
-  const idle = stableOf(replicasAt(2_460_000, 30, 30), stepMs, third.pending)
+  assert.equal(third.stable.horizonMs, 0, 'The writes that were concurrent with them must be stable, too')
+  assert.deepEqual(third.pending, { vector: [{ actor: 0, counter: 30 }], horizonMs: 600_000, nextMs: 1_800_000 })
+  const fourth = stableOf(replicasAt(1_920_000, 31, 30), stepMs, third.pending)
+  assert.equal(fourth.stable.horizonMs, 600_000)
+  const idle = stableOf(replicasAt(2_460_000, 31, 31), stepMs, fourth.pending)
   assert.deepEqual([idle.stable.horizonMs, idle.pending], [2_400_000, undefined])
 })
 
@@ -72,7 +74,7 @@ test('stableOf() does not wait for a dot that was lost with a disk', () => {
   const { pending } = stableOf(replicasAt(660_000, 9, 5), stepMs)
   const later = replicasAt(1_260_000, 5, 5)
   later[0] = { ...later[0]!, vector: [...later[0]!.vector, { actor: 1, counter: 1 }] }
-  assert.equal(stableOf(later, stepMs, pending).stable.horizonMs, 600_000)
+  assert.equal(stableOf(later, stepMs, { ...pending!, horizonMs: 600_000 }).stable.horizonMs, 600_000)
 })
 
 test('joinStable() is commutative and idempotent, and never goes back', () => {

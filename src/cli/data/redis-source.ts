@@ -12,7 +12,7 @@ import type { HttpClient } from '../../client/http-client.ts'
 import { Limits } from '../../config.ts'
 import { dataCommands } from '../../redis/data-commands.ts'
 import { Keyspace } from '../../redis/keyspace.ts'
-import { bucketNameOf, databaseCount } from '../../server/redis/databases.ts'
+import { bucketOfDatabase, databaseCount } from '../../server/redis/databases.ts'
 import { formatAddress } from '../../transport/peer-address.ts'
 import { withoutIndex } from '../../versions/collection-format.ts'
 import type { Content } from '../../versions/mutation.ts'
@@ -151,7 +151,7 @@ async function ensureBucketOf(client: HttpClient, database: number): Promise<str
     const message = `Sunwise has the databases 0 to ${databaseCount - 1}, and no ${database}: choose a bucket with --bucket`
     throw new SunwiseError('BAD_CONFIG', message)
   }
-  const bucket = bucketNameOf(database)
+  const bucket = bucketOfDatabase(database)
   await client.buckets(bucket).catch((error: SunwiseError) => {
     if (error.code !== 'BUCKET_NOT_FOUND') throw error
     return client.putBucket(bucket, { consistency: 'strong' })

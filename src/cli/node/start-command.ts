@@ -144,6 +144,7 @@ export async function startCommand(
     adminFile: isSet(settings.adminFile) ? settings.adminFile : undefined,
     insecure: settings.insecure,
     allowedHosts: settings.allowedHosts,
+    redisBucket: settings.redisBucket,
     salvage: settings.salvage,
     warmUpMs: isMember ? memberWarmUpMs : 0,
     cluster: !isMember

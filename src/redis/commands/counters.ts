@@ -8,6 +8,7 @@ import { decimalBytesMax, decimalOf, sumText, zero } from '../decimal.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal } from '../reply.ts'
 import { WorkCost } from '../work.ts'
+import { counterEdit } from './edits.ts'
 import { commandsOf } from './group.ts'
 
 /** Adds two signed 64-bit integers. */
@@ -53,6 +54,7 @@ export const counterCommands = commandsOf('string', [
     syntax: 'key',
     summary: 'Adds 1 to an integer.',
     run: (keyspace, args) => increment(keyspace, args[1]!, 1n),
+    merging: counterEdit(() => 1n),
   },
   {
     name: 'decr',
@@ -61,6 +63,7 @@ export const counterCommands = commandsOf('string', [
     syntax: 'key',
     summary: 'Subtracts 1 from an integer.',
     run: (keyspace, args) => increment(keyspace, args[1]!, -1n),
+    merging: counterEdit(() => -1n),
   },
   {
     name: 'incrby',
@@ -69,6 +72,7 @@ export const counterCommands = commandsOf('string', [
     syntax: 'key increment',
     summary: 'Adds to an integer.',
     run: (keyspace, args) => increment(keyspace, args[1]!, bigIntegerOf(args[2]!)),
+    merging: counterEdit((args) => BigInt(args[2]!)),
   },
   {
     name: 'decrby',
@@ -77,6 +81,7 @@ export const counterCommands = commandsOf('string', [
     syntax: 'key decrement',
     summary: 'Subtracts from an integer.',
     run: decrementBy,
+    merging: counterEdit((args) => -BigInt(args[2]!)),
   },
   {
     name: 'incrbyfloat',

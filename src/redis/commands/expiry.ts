@@ -4,6 +4,7 @@ import { integerOf } from '../arguments.ts'
 import type { Args } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal } from '../reply.ts'
+import { expiryEdit, persistEdit } from './edits.ts'
 import { type CommandEntry, commandsOf } from './group.ts'
 
 /** The ways to give an expiry, named like the options of SET. */
@@ -87,6 +88,7 @@ const setter = (name: string, form: TimeForm, time: string, summary: string): Co
   syntax: `key ${time} [NX | XX | GT | LT]`,
   summary: `${summary} A time after the year 2286 is refused.`,
   run: (keyspace, args) => expire(keyspace, args, form),
+  merging: expiryEdit,
 })
 
 const getter = (name: string, form: TimeForm, summary: string): CommandEntry => ({
@@ -115,5 +117,6 @@ export const expiryCommands = commandsOf('generic', [
     syntax: 'key',
     summary: 'Removes the expiry of a key.',
     run: persist,
+    merging: persistEdit,
   },
 ])

@@ -8,16 +8,19 @@ export type CommandEntry = Omit<DataCommand, 'group' | 'keys' | 'neverGrows'> & 
 
 /** Returns the commands of a group. Without `keys`, the first argument is the only key. */
 export function commandsOf(group: CommandGroup, entries: readonly CommandEntry[]): readonly DataCommand[] {
-  return entries.map(({ name, arity, role, keys = oneKey, syntax, summary, run, acrossSlots, neverGrows }) => ({
-    name,
-    group,
-    arity,
-    role,
-    keys,
-    syntax,
-    summary,
-    run,
-    neverGrows: neverGrows ?? role === 'read',
-    ...(acrossSlots && { acrossSlots }),
-  }))
+  return entries.map(
+    ({ name, arity, role, keys = oneKey, syntax, summary, run, acrossSlots, neverGrows, merging }) => ({
+      name,
+      group,
+      arity,
+      role,
+      keys,
+      syntax,
+      summary,
+      run,
+      neverGrows: neverGrows ?? role === 'read',
+      ...(acrossSlots && { acrossSlots }),
+      ...(merging && { merging }),
+    }),
+  )
 }

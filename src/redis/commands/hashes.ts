@@ -7,6 +7,7 @@ import type { Keyspace } from '../keyspace.ts'
 import { mapOf, ok, Refusal, type Reply } from '../reply.ts'
 import { editOf, readCommandsOf, remove, replied, sampleCountOf, sampleOf, scan } from './collections.ts'
 import { checkedSum } from './counters.ts'
+import { hashIncrementEdit, hashSetEdit, removalEdit } from './edits.ts'
 import { commandsOf } from './group.ts'
 
 const hashAt = (keyspace: Keyspace, key: string): Collection => keyspace.getCollection(key, 'hash')
@@ -78,7 +79,7 @@ function randomFields(keyspace: Keyspace, args: Args): Reply {
 
 const reader = readCommandsOf('hash')
 
-const onPairs = { arity: -4, role: 'write', syntax: 'key field value [field value ...]' } as const
+const onPairs = { arity: -4, role: 'write', syntax: 'key field value [field value ...]', merging: hashSetEdit } as const
 const onNumber = { arity: 4, role: 'write', syntax: 'key field increment' } as const
 
 export const hashCommands = commandsOf('hash', [
@@ -108,8 +109,15 @@ export const hashCommands = commandsOf('hash', [
     syntax: 'key field [field ...]',
     summary: 'Deletes fields, and the key with the last one.',
     run: (keyspace, args) => remove(keyspace, args[1]!, 'hash', args.slice(2)),
+    merging: removalEdit('hash'),
   },
-  { ...onNumber, name: 'hincrby', summary: 'Adds to the integer in a field.', run: increment },
+  {
+    ...onNumber,
+    name: 'hincrby',
+    summary: 'Adds to the integer in a field.',
+    run: increment,
+    merging: hashIncrementEdit,
+  },
   {
     ...onNumber,
     name: 'hincrbyfloat',

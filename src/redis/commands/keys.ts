@@ -4,6 +4,7 @@ import { type Args, allKeys, twoKeys } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { ok, Refusal, status } from '../reply.ts'
 import { typeOf } from '../values.ts'
+import { deleteEdit } from './edits.ts'
 import { commandsOf } from './group.ts'
 
 /**
@@ -52,7 +53,14 @@ function copy(keyspace: Keyspace, args: Args): number {
 }
 
 const onAllKeys = { arity: -2, keys: allKeys, syntax: 'key [key ...]' } as const
-const removal = { ...onAllKeys, role: 'write', neverGrows: true, acrossSlots: 'sum', run: remove } as const
+const removal = {
+  ...onAllKeys,
+  role: 'write',
+  neverGrows: true,
+  acrossSlots: 'sum',
+  run: remove,
+  merging: deleteEdit,
+} as const
 const counting = { ...onAllKeys, role: 'read', acrossSlots: 'read', run: countExisting } as const
 const renaming = { arity: 3, role: 'write', keys: twoKeys, syntax: 'key newkey' } as const
 

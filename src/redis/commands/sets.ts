@@ -5,6 +5,7 @@ import { type Args, allKeys, twoKeys } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal, type Reply, setOf } from '../reply.ts'
 import { editOf, readCommandsOf, remove, replied, sampleCountOf, sampleOf, scan } from './collections.ts'
+import { removalEdit, setAddEdit } from './edits.ts'
 import { type CommandEntry, commandsOf } from './group.ts'
 
 const setAt = (keyspace: Keyspace, key: string): Collection => keyspace.getCollection(key, 'set')
@@ -152,6 +153,7 @@ export const setCommands = commandsOf('set', [
     syntax: membersSyntax,
     summary: 'Adds members to a set.',
     run: (keyspace, args) => add(keyspace, args[1]!, args.slice(2)),
+    merging: setAddEdit,
   },
   {
     name: 'srem',
@@ -161,6 +163,7 @@ export const setCommands = commandsOf('set', [
     syntax: membersSyntax,
     summary: 'Removes members, and the key with the last one.',
     run: (keyspace, args) => remove(keyspace, args[1]!, 'set', args.slice(2)),
+    merging: removalEdit('set'),
   },
   {
     name: 'smove',

@@ -8,6 +8,7 @@ import type { Keyspace } from '../keyspace.ts'
 import { ok, Refusal, type Reply } from '../reply.ts'
 import { stringContent, typeOf } from '../values.ts'
 import { WorkCost } from '../work.ts'
+import { setEdit, setPairsEdit, setWithExpiryEdit } from './edits.ts'
 import { isTimeForm, positiveExpiryOf, type TimeForm } from './expiry.ts'
 import { commandsOf } from './group.ts'
 import { lcs } from './lcs.ts'
@@ -136,6 +137,7 @@ export const stringCommands = commandsOf('string', [
     syntax: `key value [NX | XX] [GET] [${expirySyntax} | KEEPTTL]`,
     summary: 'Sets the value of a key.',
     run: set,
+    merging: setEdit,
   },
   {
     name: 'setnx',
@@ -152,6 +154,7 @@ export const stringCommands = commandsOf('string', [
     syntax: 'key seconds value',
     summary: 'Sets a key with a time to live in seconds.',
     run: (keyspace, args) => put(keyspace, args[1]!, args[3]!, positiveExpiryOf(keyspace, args, 'ex', args[2]!)),
+    merging: setWithExpiryEdit,
   },
   {
     name: 'psetex',
@@ -160,6 +163,7 @@ export const stringCommands = commandsOf('string', [
     syntax: 'key milliseconds value',
     summary: 'Sets a key with a time to live in milliseconds.',
     run: (keyspace, args) => put(keyspace, args[1]!, args[3]!, positiveExpiryOf(keyspace, args, 'px', args[2]!)),
+    merging: setWithExpiryEdit,
   },
   {
     name: 'getset',
@@ -205,7 +209,7 @@ export const stringCommands = commandsOf('string', [
         return current !== undefined && typeOf(current) === 'string' ? keyspace.get(key)!.value : null
       }),
   },
-  { ...onPairs, name: 'mset', acrossSlots: 'ok', summary: 'Sets several keys.', run: putPairs },
+  { ...onPairs, name: 'mset', acrossSlots: 'ok', summary: 'Sets several keys.', run: putPairs, merging: setPairsEdit },
   { ...onPairs, name: 'msetnx', summary: 'Sets several keys if none of them exists.', run: putNewPairs },
   {
     name: 'append',

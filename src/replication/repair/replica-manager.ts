@@ -155,6 +155,11 @@ export class ReplicaManager implements ComparedPartitions {
     return numbersOf(this.#leftOver)
   }
 
+  /** An epoch by which this node has handed over all partitions that it had lost, or 0. */
+  get handedOverEpoch(): number {
+    return this.hasScanned && this.#leftOver.length === 0 ? this.epoch : 0
+  }
+
   /** Whether all partitions were checked for data since the start. */
   get hasScanned(): boolean {
     return !this.#isScanning && this.#nextToScan >= Limits.partitions

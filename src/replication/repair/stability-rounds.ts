@@ -8,6 +8,10 @@
  * A round reads no keys, so its cost does not grow with the data or the load. A partition with a
  * replica that is down, or that lost data, makes no progress.
  *
+ * A move goes on without an old replica that is away. That node may have writes that no other has, and
+ * hands them over when it returns. So after a partition has moved, its horizon waits until every other
+ * member has reported that it has nothing left to hand over.
+ *
  * A dot set has a gap if a write was replaced before it arrived, or if its message was lost. Nothing
  * behind the gap becomes stable, so the round requests an exchange (anti-entropy.ts), which closes it.
  *
@@ -31,6 +35,9 @@ export type StabilityRoundsOptions = {
   readonly replicas: { of(node: string): Pick<Replica, 'attest'> }
   /** Returns all nodes that hold a partition. Empty if this node is not among them. */
   readonly holdersOf: (partition: number) => readonly string[]
+  readonly members: () => Iterable<string>
+  /** Returns the epoch in which the replicas of a partition last changed. */
+  readonly changedAt: (partition: number) => number
   readonly isAlive: (node: string) => boolean
   /** Pause between two rounds, in milliseconds. A node is `busy` while it writes records that it must purge later. */
   readonly pauseMs: { readonly busy: number; readonly idle: number }
@@ -49,6 +56,8 @@ export class StabilityRounds {
   readonly #actors = new ActorRegistry()
   /** By partition: the times that become its horizon once some dots are stable. */
   readonly #pending = new Map<number, PendingHorizon | undefined>()
+  /** By member: the highest `handedOverEpoch` that it has reported. */
+  #handedOver = new Map<string, number>()
   #nextPartition = 0
   #transientSeen = 0
   #pace: 'busy' | 'idle' = 'idle'
@@ -90,32 +99,51 @@ export class StabilityRounds {
   }
 
   #run(partitions: readonly number[]): void {
-    const { replicas, holdersOf, clock } = this.#options
+    const { replicas, holdersOf, members, changedAt, isAlive, clock } = this.#options
+    // Nothing has moved before the first epoch.
+    this.#handedOver = new Map([...members()].map((node) => [node, this.#handedOver.get(node) ?? 1]))
+    const mayHandOver = (partition: number): string[] =>
+      [...this.#handedOver]
+        .filter(([node, epoch]) => epoch < changedAt(partition) && !holdersOf(partition).includes(node))
+        .map(([node]) => node)
+    // The attestations of this round may be older than its reports, so those count from the next.
+    const awaited = new Map(partitions.map((partition) => [partition, mayHandOver(partition)]))
+    const epochs = new Map(partitions.map((partition) => [partition, changedAt(partition)]))
     const collected = new Map(partitions.map((partition): [number, Attestations] => [partition, new Map()]))
     const pairs = partitions.flatMap((partition) => holdersOf(partition).map((node) => ({ partition, node })))
     const byNode = Map.groupBy(pairs, ({ node }) => node)
+    for (const [partition, nodes] of awaited)
+      for (const node of nodes) if (isAlive(node) && !byNode.has(node)) byNode.set(node, [{ partition, node }])
     let left = byNode.size
     for (const [node, own] of byNode) {
       const asked = own.map(({ partition }) => partition)
-      replicas.of(node).attest(asked, { purpose: 'repair', timeoutMs: responseTimeoutMs }, (_error, responses) => {
+      replicas.of(node).attest(asked, { purpose: 'repair', timeoutMs: responseTimeoutMs }, (_error, response) => {
+        this.#handedOver.set(node, Math.max(this.#handedOver.get(node) ?? 0, response?.handedOverEpoch ?? 0))
         for (const [index, partition] of asked.entries()) {
-          const attested = responses?.[index] && decodeAttested(responses[index], this.#actors.indexOf)
+          const bytes = response?.attested[index]
+          const attested = bytes && decodeAttested(bytes, this.#actors.indexOf)
           if (typeof attested === 'object') collected.get(partition)!.set(node, attested)
         }
         if (--left > 0) return
-        for (const [partition, attestations] of collected) this.#conclude(partition, attestations)
+        for (const [partition, attestations] of collected) {
+          const isComplete = awaited.get(partition)!.length === 0 && changedAt(partition) === epochs.get(partition)
+          this.#conclude(partition, attestations, isComplete)
+        }
         this.#endedMs = clock.monotonicMs()
       })
     }
   }
 
-  #conclude(partition: number, attestations: Attestations): void {
+  /** Without `isComplete`, a node that is no replica may have further writes. The horizon then stays. */
+  #conclude(partition: number, attestations: Attestations, isComplete: boolean): void {
     const { holdersOf, localShards } = this.#options
     // Another node may have become a replica during the round.
     const holders = holdersOf(partition)
     if (holders.length === 0 || !holders.every((node) => attestations.has(node))) return
-    const before = this.#pending.get(partition)
-    const { stable, pending } = stableOf([...attestations.values()], horizonStepMs[this.#pace], before)
+    const known = this.#pending.get(partition)
+    const before = isComplete ? known : known && { ...known, horizonMs: 0, nextMs: 0 }
+    const replicas = [...attestations.values()].map((each) => (isComplete ? each : { ...each, nowMs: 0 }))
+    const { stable, pending } = stableOf(replicas, horizonStepMs[this.#pace], before)
     this.#pending.set(partition, pending)
     const encoded = encodeStable(stable, this.#actors)
     localShards.compare(CompareVerb.joinStable, partition, encoded, responseTimeoutMs, () => {})

@@ -13,7 +13,7 @@ import { withOutcome } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
-import type { CompareRequest, CompareResponse } from './partition-messages.ts'
+import type { AttestResponse, CompareRequest, CompareResponse } from './partition-messages.ts'
 import { type HintSink, Replica, type ReplicaCall } from './replica.ts'
 
 export type OwnReplicaOptions = {
@@ -121,14 +121,14 @@ export class OwnReplica extends Replica {
     query(CompareVerb[request.of], request.numbers, (result) => end(undefined, { result, dotSet, stable, isResyncing }))
   }
 
-  attest(partitions: readonly number[], { timeoutMs }: ReplicaCall, done: Callback<readonly Uint8Array[]>): void {
+  attest(partitions: readonly number[], { timeoutMs }: ReplicaCall, done: Callback<AttestResponse>): void {
     const attested: Uint8Array[] = partitions.map(() => noBytes)
     let left = partitions.length
     for (const [index, partition] of partitions.entries()) {
       this.#shards.compare(CompareVerb.attest, partition, noBytes, timeoutMs, (_error, bytes) => {
         // This thread may know of a loss before the shard does.
         if (bytes !== undefined && !this.isResyncing(partition)) attested[index] = bytes
-        if (--left === 0) done(undefined, attested)
+        if (--left === 0) done(undefined, { attested, handedOverEpoch: 0 })
       })
     }
   }

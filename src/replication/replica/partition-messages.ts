@@ -16,7 +16,7 @@ import { bytes, flag, type Infer, integer, list, maybe, oneOf, text, u32, uint }
 import { hintBucketId, Limits } from '../../config.ts'
 
 /** The first byte. The other messages of the data channel are batches, whose first byte is below 128. */
-const version = 129
+const version = 130
 /** Maximum number of tree nodes or leaves in one request. Its response is many times larger. */
 export const comparedNodesMax = 1024
 /** Maximum number of partitions in one attest request. */
@@ -84,7 +84,12 @@ const messageShape = v.variant('type', [
   }),
   // See `Replica.attest`.
   v.object({ type: v.literal('attest'), ...request, partitions: partitions(attestedPartitionsMax) }),
-  v.object({ type: v.literal('attestResponse'), ...response, attested: list(encoded, attestedPartitionsMax) }),
+  v.object({
+    type: v.literal('attestResponse'),
+    ...response,
+    attested: list(encoded, attestedPartitionsMax),
+    handedOverEpoch: u32,
+  }),
   // See `ReplicaListRequest` and `StoredPage`.
   v.object({
     type: v.literal('list'),
@@ -118,6 +123,12 @@ export type Purpose = 'client' | NonNullable<PartitionRequest['purpose']>
 export type CompareRequest = Infer<typeof compareShape>
 /** `result` has the hashes or keys, in the shard's format. Only other nodes set `bootId`. */
 export type CompareResponse = Infer<typeof comparedShape> & { readonly result: Uint8Array; readonly bootId?: number }
+export type AttestResponse = {
+  /** For each partition the result of `encodeAttested`, or no bytes if the replica cannot say that now. */
+  readonly attested: readonly Uint8Array[]
+  /** The node has handed over all partitions that it had lost by this epoch. Only other nodes set it. */
+  readonly handedOverEpoch: number
+}
 export type PartitionRequest<Type = string> = Declared<Type & ('compare' | 'attest' | 'list')>
 export type PartitionResponse =
   | (Declared<'compareResponse'> & CompareResponse)

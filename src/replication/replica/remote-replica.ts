@@ -9,7 +9,7 @@ import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
-import type { CompareRequest, CompareResponse } from './partition-messages.ts'
+import type { AttestResponse, CompareRequest, CompareResponse } from './partition-messages.ts'
 import type { PeerBatches } from './peer-batches.ts'
 import type { PeerCalls } from './peer-calls.ts'
 import { Replica, type ReplicaCall } from './replica.ts'
@@ -64,9 +64,9 @@ export class RemoteReplica extends Replica {
     })
   }
 
-  attest(partitions: readonly number[], call: ReplicaCall, done: Callback<readonly Uint8Array[]>): void {
+  attest(partitions: readonly number[], call: ReplicaCall, done: Callback<AttestResponse>): void {
     const message = { ...this.#headOf(partitions, call), type: 'attest', partitions } as const
-    this.#options.calls.request(this.#node, message, call, (error, response) => done(error, response?.attested))
+    this.#options.calls.request(this.#node, message, call, done)
   }
 
   #headOf(partitions: readonly number[], { timeoutMs }: ReplicaCall) {

@@ -35,6 +35,8 @@ export type ReplicaServerOptions = {
   readonly repairFirst: (partition: number) => void
   /** Returns how many times this node dropped a partition in this run. */
   readonly dropsOf: (partition: number) => number
+  /** See `AttestResponse`. */
+  readonly handedOverEpoch: () => number
   /**
    * Returns whether a deleted bucket had this id. A bucket that this node has not learned of yet is
    * served like any other.
@@ -84,8 +86,11 @@ export class ReplicaServer {
   #attest(from: string, message: PartitionRequest<'attest'>, call: ReplicaCall): void {
     this.#options.replicas.own.attest(message.partitions, call, (error, all) => {
       if (all === undefined) return this.#fail(from, message, error!)
-      const attested = message.partitions.map((each, index) => (this.#refusal(message, each) ? noBytes : all[index]!))
-      this.#respond(from, { ...this.#headOf(message), type: 'attestResponse', attested })
+      const attested = message.partitions.map((each, index) =>
+        this.#refusal(message, each) ? noBytes : all.attested[index]!,
+      )
+      const handedOverEpoch = this.#options.handedOverEpoch()
+      this.#respond(from, { ...this.#headOf(message), type: 'attestResponse', attested, handedOverEpoch })
     })
   }
 

@@ -19,7 +19,7 @@ import type { Clock } from '../../env.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { StoredPage } from './local-shards.ts'
-import type { CompareRequest, CompareResponse, Purpose } from './partition-messages.ts'
+import type { AttestResponse, CompareRequest, CompareResponse, Purpose } from './partition-messages.ts'
 
 const flagsByPurpose = { client: 0, repair: EntryFlag.repair, handoff: EntryFlag.handoff } as const
 const noDotSet = new Uint8Array(0)
@@ -36,11 +36,8 @@ export abstract class Replica implements Service {
   abstract page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void
   /** Returns a part of a partition's hash tree. */
   abstract compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void
-  /**
-   * Returns for each partition which writes are on stable storage (`encodeAttested`), or no bytes if
-   * the replica cannot say that now. There is at least one partition, and they are in ascending order.
-   */
-  abstract attest(partitions: readonly number[], call: ReplicaCall, done: Callback<readonly Uint8Array[]>): void
+  /** Reports which writes are on stable storage. There is at least one partition, and they are in ascending order. */
+  abstract attest(partitions: readonly number[], call: ReplicaCall, done: Callback<AttestResponse>): void
   /** Whether a call's throttle applies. */
   protected abstract readonly isRemote: boolean
 

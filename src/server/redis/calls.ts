@@ -41,15 +41,16 @@ function longKeyRefusal(keys: readonly string[]): Refusal | undefined {
  * user may have lost its rights meanwhile.
  */
 export function permissionRefusal(
-  { caller, database }: RedisClient,
+  client: RedisClient,
   { name, role }: Pick<Command, 'name' | 'role'>,
 ): Refusal | undefined {
+  const { caller, database } = client
   if (role === 'anyone') return undefined
   if (caller === undefined) return noLogin
   if (role === 'monitor') return undefined
   if (database === noDatabase) return notSelected
-  if (caller.may(role, bucketNameOf(database))) return undefined
-  const needs = `it needs the role ${role} in the bucket "${bucketNameOf(database)}"`
+  if (caller.may(role, bucketNameOf(client))) return undefined
+  const needs = `it needs the role ${role} in the bucket "${bucketNameOf(client)}"`
   return new Refusal(`NOPERM User ${caller.name} has no permissions to run the '${name}' command: ${needs}`)
 }
 
@@ -57,13 +58,10 @@ export function permissionRefusal(
  * Called before each part of a long command.
  * @throws unless the client is still connected, and its user still has the role
  */
-export function checkStillAllowed(
-  { signal, caller, database: selected }: RedisClient,
-  role: Role,
-  database = selected,
-): void {
+export function checkStillAllowed(client: RedisClient, role: Role, database = client.database): void {
+  const { signal, caller } = client
   if (signal.aborted) throw new SunwiseError('ABORTED', 'The client has closed its connection', { outcome: 'none' })
-  const bucket = bucketNameOf(database)
+  const bucket = bucketNameOf(client, database)
   if (caller?.may(role, bucket) === true) return
   throw new SunwiseError('FORBIDDEN', `The user has lost the role ${role} in the bucket "${bucket}"`)
 }

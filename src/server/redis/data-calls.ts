@@ -5,6 +5,7 @@
  *   with a write          travel to the leader of their slot as a sequence (redis/command-sequence.ts)
  *   in several slots      are split, if the command allows that
  *   in available buckets  become puts and deletes, if they do not depend on a value
+ *   in merging buckets    become edits, if they need no order (merging-keyspace.ts)
  *   heavy ones            change nothing at first, and run again when it is their turn (heavy-work.ts)
  */
 
@@ -17,12 +18,19 @@ import { encodeCommandSequence, repliesIn, runCommands, unitsMaxOf } from '../..
 import { Keyspace, type KeyspaceOptions, replyTooLarge } from '../../redis/keyspace.ts'
 import { isError, ok, Refusal, type Reply } from '../../redis/reply.ts'
 import { tooMuchWork } from '../../redis/work.ts'
-import type { CheckOperation, ReadResponse, ResolvedBucket, TransactionResponse } from '../../replication/requests.ts'
+import type {
+  CheckOperation,
+  ReadResponse,
+  ResolvedBucket,
+  TransactionResponse,
+  WriteResponse,
+} from '../../replication/requests.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { checkStillAllowed, permissionRefusal } from './calls.ts'
 import type { CommandCall, RedisClient, Watched } from './client.ts'
 import { ensureBucket, findBucket } from './databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from './errors.ts'
+import { MergingKeyspace, needsOneOrder } from './merging-keyspace.ts'
 import { commonSlotOf, slotOf } from './slots.ts'
 
 export type DataCall = CommandCall<DataCommand>
@@ -189,7 +197,8 @@ async function fetch(
 function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeavy: boolean, done: Replied): void {
   const { calls, watched, mayStop } = run
   if (bucket.consistency !== 'strong') {
-    return void writeAvailable(client, bucket, run, isHeavy).then(done, (thrown) => done(refusalOf(thrown)))
+    const writing = (bucket.conflict === 'merge' ? writeMerging : writeAvailable)(client, bucket, run, isHeavy)
+    return void writing.then(done, (thrown) => done(refusalOf(thrown)))
   }
   const keys = distinctKeysOf(calls)
   const checks = checksOf(watched)
@@ -259,6 +268,42 @@ async function writeAvailable(
     const op = content === undefined ? 'delete' : 'put'
     return settled((done) => router.mutate(bucket, { op, key: bytesOf(key), value: content?.value, options }, done))
   })
+  return replies
+}
+
+async function writeMerging(
+  client: RedisClient,
+  bucket: ResolvedBucket,
+  run: DataRun,
+  isHeavy: boolean,
+): Promise<readonly Reply[]> {
+  if (run.watched.length > 0) throw needsOneOrder('WATCH', bucket.name)
+  const { router } = client.server.services
+  const contents = await fetch(client, bucket, distinctKeysOf(run.calls), nothingWatched)
+  const options = optionsOf(client, isHeavy, (key) => contents.get(key))
+  const keyspace = new MergingKeyspace({ ...options, valueBytesMax: Number.POSITIVE_INFINITY })
+  keyspace.bucketName = bucket.name
+  const replies = runCommands(keyspace, run)
+  if (replies.length === 0) return replies
+  try {
+    await writeInParts(client, keyspace.edits, async ([key, edit]) => {
+      const expiry = edit.expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs: edit.expiresAtMs }
+      const options = { signal: client.signal, user: client.caller?.name, ...expiry }
+      const write = { op: 'edit', key: bytesOf(key), edit, options } as const
+      keyspace.correct(
+        replies,
+        key,
+        (await settled<WriteResponse>((done) => router.mutate(bucket, write, done))).totals!,
+      )
+    })
+  } catch (thrown) {
+    const isRefused = thrown instanceof SunwiseError && thrown.outcome === 'none' && !thrown.retryable
+    // The commands of a pipeline fail alone, so the first one must run by itself.
+    if (!isRefused || !run.mayStop || run.calls.length === 1) throw thrown
+    return writeMerging(client, bucket, { ...run, calls: run.calls.slice(0, 1) }, isHeavy).catch((ofFirst) => [
+      refusalOf(ofFirst),
+    ])
+  }
   return replies
 }
 

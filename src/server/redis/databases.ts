@@ -1,4 +1,8 @@
-/** Redis databases are buckets: 0 is `strong`, and N is `dbN`, which the first write creates. */
+/**
+ * Redis databases are buckets. Database 0 is `strong`, unless `--redis-bucket` names another. N is `dbN`,
+ * which the first write creates.
+ */
+import { SunwiseError } from '../../base/errors.ts'
 import { strongBucketName } from '../../cluster/names.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
 import type { RedisClient } from './client.ts'
@@ -7,20 +11,25 @@ export const databaseCount = 16
 /** The database of a client whose SELECT has failed. */
 export const noDatabase = -1
 
-export function bucketNameOf(database: number): string {
-  return database === 0 ? strongBucketName : `db${database}`
+export function bucketOfDatabase(database: number, first = strongBucketName): string {
+  return database === 0 ? first : `db${database}`
 }
 
-/** Returns undefined if nothing was ever written to the database. @throws NOT_READY */
-export function findBucket(
-  { server, database: selected }: RedisClient,
-  database = selected,
-): ResolvedBucket | undefined {
-  const { buckets } = server.services
-  const name = bucketNameOf(database)
+export const bucketNameOf = (client: RedisClient, database = client.database): string =>
+  bucketOfDatabase(database, client.server.services.redisBucket)
+
+/** Returns undefined if nothing was ever written to the database. @throws NOT_READY, BUCKET_NOT_FOUND */
+export function findBucket(client: RedisClient, database = client.database): ResolvedBucket | undefined {
+  const { buckets } = client.server.services
+  const name = bucketNameOf(client, database)
   const bucket = buckets.find(name)
   const missing = bucket === undefined ? buckets.missing(name) : undefined
   if (missing !== undefined && missing.code !== 'BUCKET_NOT_FOUND') throw missing
+  // A write must not create it: the operator has a kind of bucket in mind.
+  if (missing !== undefined && database === 0) {
+    const advice = `create it, such as with: sunwise bucket create ${name} --conflict merge`
+    throw new SunwiseError('BUCKET_NOT_FOUND', `The bucket "${name}" of --redis-bucket does not exist; ${advice}`)
+  }
   return bucket
 }
 
@@ -29,11 +38,8 @@ export async function ensureBucket(client: RedisClient): Promise<ResolvedBucket>
   const { promise, resolve, reject } = Promise.withResolvers<ResolvedBucket>()
   const found = findBucket(client)
   if (found !== undefined) return found
-  client.server.services.buckets.put(
-    bucketNameOf(client.database),
-    { consistency: 'strong' },
-    undefined,
-    (error, put) => (put === undefined ? reject(error) : resolve(put.bucket)),
+  client.server.services.buckets.put(bucketNameOf(client), { consistency: 'strong' }, undefined, (error, put) =>
+    put === undefined ? reject(error) : resolve(put.bucket),
   )
   return promise
 }

@@ -20,6 +20,7 @@ const words: Readonly<Partial<Record<ErrorCode, string>>> = {
   UNAUTHENTICATED: 'WRONGPASS',
   STORE_FULL: 'OOM',
   DISK_FULL: 'OOM',
+  WRONG_TYPE: 'WRONGTYPE',
 }
 
 /**

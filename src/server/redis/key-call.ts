@@ -65,7 +65,7 @@ export function startKeyCall(
   done: Callback<KeyCallResponse>,
 ): boolean {
   const { buckets, router } = client.server.services
-  const bucket = buckets.find(bucketNameOf(client.database))
+  const bucket = buckets.find(bucketNameOf(client))
   if (bucket === undefined || permissionRefusal(client, command) !== undefined) return false
   if (command.name === 'get') router.get(bucket, bytesIn(keyBytes, args[1]!), readOptions, done)
   else if (prepareWrite(bucket, command.name, args)) {
@@ -93,7 +93,8 @@ function prepareWrite(bucket: ResolvedBucket, name: string, args: readonly strin
     options.contentType = nonAscii.test(value) ? stringTypeOf(write.value) : DefaultType.text
   } else {
     const amount = name === 'incr' ? '1' : name === 'decr' ? '-1' : name === 'incrby' ? args[2]! : ''
-    if (bucket.consistency !== 'strong' || Number.isNaN(smallIntegerOf(amount))) return false
+    if ((bucket.consistency !== 'strong' && bucket.conflict !== 'merge') || Number.isNaN(smallIntegerOf(amount)))
+      return false
     write.op = 'increment'
     write.value = bytesIn(valueBytes, amount)
     options.ttlMs = Number.POSITIVE_INFINITY
@@ -112,7 +113,9 @@ export function keyReplyOf(
   error: SunwiseError | undefined,
   response: KeyCallResponse | undefined,
 ): Reply | undefined {
-  if (error?.code === 'NOT_AN_INTEGER' || error?.code === 'INTEGER_OVERFLOW') return undefined
+  const isRefusal =
+    error?.code === 'NOT_AN_INTEGER' || error?.code === 'INTEGER_OVERFLOW' || error?.code === 'WRONG_TYPE'
+  if (isRefusal && error.outcome === 'none') return undefined
   if (error !== undefined) return refusalOf(error)
   if (response === undefined || isPut(name)) return ok
   if ('values' in response) {

@@ -13,6 +13,8 @@ class Fixture {
   /** How many writes each node attests. Undefined: it cannot say. */
   counters: Record<string, number | undefined> = { self: 5, a: 5, b: 5 }
   holders = ['self', 'a', 'b']
+  changedAt = 1
+  handedOver: Record<string, number> = {}
   onRequest = (): void => {}
   readonly stable = new Map<number, Stable>()
   readonly gaps = new Set<string>()
@@ -30,11 +32,14 @@ class Fixture {
       of: (node) => ({
         attest: (partitions, _call, done) => {
           this.onRequest()
-          done(undefined, new Array(partitions.length).fill(this.#attestationOf(node)))
+          const attested = new Array(partitions.length).fill(this.#attestationOf(node))
+          done(undefined, { attested, handedOverEpoch: this.handedOver[node] ?? 0 })
         },
       }),
     },
     holdersOf: () => this.holders,
+    members: () => [...this.holders, 'former'],
+    changedAt: () => this.changedAt,
     isAlive: () => true,
     pauseMs: { busy: 200, idle: 2000 },
     onGap: (_partition, peer) => this.gaps.add(peer),
@@ -92,4 +97,19 @@ test('StabilityRounds: requests an exchange for a lasting gap, but not for write
   assert.deepEqual([...fixture.gaps], [])
   fixture.run(16)
   assert.deepEqual([...fixture.gaps], ['a'])
+})
+
+test('StabilityRounds: after a move, the horizon waits until every other member has handed over its data', () => {
+  const fixture = new Fixture()
+  fixture.changedAt = 5
+  fixture.handedOver['former'] = 4
+  fixture.run(32)
+  assert.ok(fixture.stable.values().every(({ vector, horizonMs }) => vector[0]!.counter === 5 && horizonMs === 0))
+  fixture.handedOver['former'] = 5
+  fixture.run(17)
+  assert.ok(fixture.stable.values().every(({ horizonMs }) => horizonMs > 0))
+  let requests = 0
+  fixture.onRequest = () => requests++
+  fixture.run(1)
+  assert.equal(requests, 3, 'A member that has reported is not asked again')
 })

@@ -45,7 +45,13 @@ class Fixture {
   /** Handles the latest request as the node `from`, as if it had been an attest request. */
   respond(from: string): boolean {
     const { requestId } = this.sent.at(-1)!
-    return this.calls.receive(from, { type: 'attestResponse', requestId, epoch: 1, attested: [nothing] })
+    return this.calls.receive(from, {
+      type: 'attestResponse',
+      requestId,
+      epoch: 1,
+      attested: [nothing],
+      handedOverEpoch: 0,
+    })
   }
 }
 

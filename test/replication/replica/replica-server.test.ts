@@ -25,6 +25,7 @@ class Fixture {
     },
   }
   readonly #replica = new ReplicaServer({
+    handedOverEpoch: () => 0,
     bootId: () => this.bootId,
     dropsOf: () => this.drops,
     repairFirst: () => {},

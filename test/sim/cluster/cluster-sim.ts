@@ -43,6 +43,7 @@ import { DotLedger } from './dot-ledger.ts'
 import { EventQueue } from './event-queue.ts'
 import { type Clocks, History, HistoryViolation, type Observation, type Space } from './history.ts'
 import { Listers } from './listers.ts'
+import { MergingWorkload } from './merging-workload.ts'
 import { cutsOf, partitionShapes } from './partition-shapes.ts'
 import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
 import { SimNode } from './sim-node.ts'
@@ -172,8 +173,8 @@ export type ClusterSimOptions = {
   readonly degrades?: boolean
   /** Level of writes in the default bucket. Default: a quorum. */
   readonly w?: 'one' | 'quorum'
-  /** Default: siblings. */
-  readonly conflict?: 'siblings' | 'lww'
+  /** With `merge`, the clients are those of merging-workload.ts. Default: siblings. */
+  readonly conflict?: 'siblings' | 'lww' | 'merge'
   /** Clients use hundreds of keys, with many times more data than fits into memory. */
   readonly hasManyKeys?: boolean
   /** Lets small data be compacted like large data (TablesOptions). */
@@ -297,6 +298,7 @@ export class ClusterSim {
   readonly keys: readonly string[]
   readonly workload: Workload
   readonly strong: StrongWorkload | undefined
+  readonly merging: MergingWorkload | undefined
   readonly listers: Listers
   readonly sites: SimSites
   #ambushes: Ambushes | undefined
@@ -349,6 +351,7 @@ export class ClusterSim {
       )
     this.workload = new Workload(this)
     this.strong = isStrong ? new StrongWorkload(this) : undefined
+    this.merging = options.conflict === 'merge' ? new MergingWorkload(this) : undefined
     this.listers = new Listers(this)
     const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
     const members = names.slice(0, options.members ?? names.length)
@@ -411,8 +414,9 @@ export class ClusterSim {
       if (this.options.faults.length > 0) this.#planFault()
       this.#runUntil(() => this.#clients.finished >= this.options.operations, 3_600_000)
       this.#heal()
-      if (this.strong === undefined) this.#checkAvailable()
-      else this.#checkStrong(this.strong)
+      if (this.strong !== undefined) this.#checkStrong(this.strong)
+      else if (this.merging !== undefined) this.#checkMerging(this.merging)
+      else this.#checkAvailable()
     } catch (error) {
       if (!(error instanceof Error)) throw error
       this.violations.push(error instanceof HistoryViolation ? error.message : (error.stack ?? error.message))
@@ -430,8 +434,8 @@ export class ClusterSim {
     }
   }
 
-  get #clients(): Workload | StrongWorkload {
-    return this.strong ?? this.workload
+  get #clients(): Workload | StrongWorkload | MergingWorkload {
+    return this.strong ?? this.merging ?? this.workload
   }
 
   #checkAvailable(): void {
@@ -442,6 +446,13 @@ export class ClusterSim {
     const final = this.#finalObservations()
     if ((this.options.listers ?? 0) > 0) this.listers.checkFinal(final)
     this.history.check(final, this.isStrict, this.clocks, [...hinted, ...early])
+  }
+
+  #checkMerging(merging: MergingWorkload): void {
+    this.#compareOften()
+    this.#settle()
+    merging.readFinally()
+    merging.history.check(this.isStrict)
   }
 
   /** Strong buckets need no exchanges, so it does not wait for them. */

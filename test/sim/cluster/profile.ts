@@ -4,6 +4,7 @@
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ClusterSimOptions, type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './cluster-sim.ts'
+import { mergingKeys } from './merging-workload.ts'
 import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
@@ -131,8 +132,31 @@ const themes: readonly Theme[] = [
   'conflicts',
 ]
 
+export const mergingPrefix = 'merging-'
+
+/** Runs the clients of a merging bucket in the cluster of another seed. Half of these have sites, or degrade. */
+function mergingProfileOf(seed: string, operations: number): ClusterSimOptions {
+  const random = new SeededRandom(`merging ${seed}`)
+  const prefix = random.pick(['', sitesPrefix])
+  for (;;) {
+    const profile = profileOf(prefix + random.below(1e9), operations)
+    // A table needs more data than these clients write.
+    if (profile.consistency === 'strong' || profile.faults.includes('damage')) continue
+    const features = (['retries', 'retries', 'impatience', 'levels'] as const).filter(() => random.chance(1, 2))
+    // Leaps let the horizon pass earlier writes while clients are still active.
+    const mayLeap = profile.faults.some((kind) => kind !== 'offset' && !mustServeKinds.includes(kind))
+    const leaps = mayLeap && random.chance(1, 3) ? ({ exchangePauseMs: 100 } as const) : undefined
+    const faults: readonly FaultKind[] = leaps === undefined ? profile.faults : [...profile.faults, 'leap']
+    return { ...profile, ...leaps, seed, conflict: 'merge', keys: mergingKeys, listers: 0, features, faults }
+  }
+}
+
+/** With only one of these faults, requests must succeed. */
+const mustServeKinds: readonly FaultKind[] = ['oneNode', 'lastNode', 'siteCut']
+
 /** Draws the run of a seed. */
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
+  if (seed.startsWith(mergingPrefix)) return mergingProfileOf(seed, operations)
   if (seed.startsWith(sitesPrefix)) return sitesProfileOf(seed, operations)
   if (seed.startsWith(strongPrefix)) return strongProfileOf(seed, operations)
   const random = new SeededRandom(`theme ${seed}`)

@@ -61,7 +61,7 @@ async function keyspaceOf(client: RedisClient): Promise<Fields> {
   const { buckets } = await settled<ClusterStatus>((done) => client.server.services.status(undefined, requester, done))
   const fields: Record<string, string> = {}
   for (let database = 0; database < databaseCount; database++) {
-    const size = buckets.find(({ name }) => name === bucketNameOf(database))
+    const size = buckets.find(({ name }) => name === bucketNameOf(client, database))
     if (size === undefined || size.keys === 0 || client.caller?.may('read', size.name) !== true) continue
     fields[`db${database}`] = `keys=${size.keys},expires=${size.expiringKeys},avg_ttl=${size.meanTtlMs}`
   }

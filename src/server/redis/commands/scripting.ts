@@ -9,6 +9,7 @@ import type { CommandCall, RedisClient, ServerCommand, Watched } from '../client
 import { inTurn, isDataCall } from '../data-calls.ts'
 import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
 import { crossSlot } from '../errors.ts'
+import { needsOneOrder } from '../merging-keyspace.ts'
 import { serve } from '../pipelined-command.ts'
 import { isCompileError, quoted, scriptOf } from '../scripts/script.ts'
 import type { Job, ScriptCall } from '../scripts/task.ts'
@@ -24,7 +25,7 @@ function userOf(client: RedisClient): string {
 
 /** Returns what a command of the EVAL family runs. @throws Refusal */
 function scriptCallOf(client: RedisClient, [name, source, count, ...rest]: Args): ScriptCall {
-  const { server, caller, database } = client
+  const { server, caller } = client
   const user = userOf(client)
   const keyCount = integerOf(count!)
   if (keyCount < 0) throw new Refusal("ERR Number of keys can't be negative")
@@ -39,7 +40,7 @@ function scriptCallOf(client: RedisClient, [name, source, count, ...rest]: Args)
   if (!isBySha) server.scriptCache.add(user, script)
   const isReadOnly = /_ro$/i.test(name!)
   if (isReadOnly && script.writes) throw new Refusal('ERR Can not execute a script with write flag using *_ro command.')
-  const mayWrite = caller?.may('write', bucketNameOf(database))
+  const mayWrite = caller?.may('write', bucketNameOf(client))
   const access = isReadOnly || script.writes === false ? 'read' : mayWrite ? 'write' : 'forbidden'
   return { script, keys, args: rest.slice(keyCount), access, lacksChannels: caller?.may('write') !== true }
 }
@@ -59,6 +60,8 @@ async function runJob(
     throw new Refusal(`ERR a script may have at most ${Limits.transactionOperationsMax} keys`)
   }
   const hasKeys = keys.length > 0
+  const known = hasKeys ? server.services.buckets.find(bucketNameOf(client)) : undefined
+  if (known?.conflict === 'merge') throw needsOneOrder('A script with keys', known.name)
   const bucketOf = async (): Promise<ResolvedBucket | undefined> =>
     findBucket(client, database) ?? (mayWrite ? ensureBucket(client) : undefined)
   const queue = hasKeys ? `slot ${slotOf(keys[0]!)}` : `client ${client.id}`

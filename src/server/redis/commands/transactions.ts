@@ -20,6 +20,7 @@ import type { CommandCall, RedisClient, ServerCommand, Transaction, Watched } fr
 import { inTurn, isDataCall, runInSlot } from '../data-calls.ts'
 import { bucketNameOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
+import { needsOneOrder } from '../merging-keyspace.ts'
 import { serve } from '../pipelined-command.ts'
 import { commonSlotOf } from '../slots.ts'
 import { isScriptCall, runWithScripts } from './scripting.ts'
@@ -118,7 +119,10 @@ function whyNotAtomic(
   if (outside.length > 0 && parts > 1) {
     return `${start} it has the command '${outside[0]!.command.name}'. Send that by itself`
   }
-  if (findBucket(client)?.consistency === 'available' && (parts > 1 || keys.length > 1)) {
+  const bucket = findBucket(client)
+  if (bucket?.conflict === 'merge')
+    return keys.length > 1 ? `${start} its bucket merges, and it has several keys. Use a strong bucket` : undefined
+  if (bucket?.consistency === 'available' && (parts > 1 || keys.length > 1)) {
     return `${start} its bucket is available. Use a strong bucket`
   }
   return undefined
@@ -130,7 +134,7 @@ function checkNonAtomic(client: RedisClient, problem: string, watched: readonly 
   const bucket = findBucket(client)
   if (bucket?.nonAtomicMulti) return
   const creating = bucket === undefined ? ' --consistency strong' : ''
-  const command = `sunwise bucket create ${bucketNameOf(client.database)}${creating} --non-atomic-multi`
+  const command = `sunwise bucket create ${bucketNameOf(client)}${creating} --non-atomic-multi`
   throw new Refusal(`${problem}. If MULTI is only a batch for you, set nonAtomicMulti on the bucket: ${command}`)
 }
 
@@ -202,6 +206,7 @@ async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promi
   transaction.isSpoiled = true
   if (commonSlotOf([...keys, ...watched.map(({ key }) => key)]) === undefined) throw crossSlot
   const bucket = findBucket(client)
+  if (bucket?.conflict === 'merge') throw needsOneOrder('WATCH', bucket.name)
   if (bucket?.consistency === 'available')
     throw new Refusal('ERR WATCH needs a strong bucket, and this one is available')
   for (const key of new Set(keys)) {

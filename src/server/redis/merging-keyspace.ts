@@ -1,0 +1,95 @@
+/**
+ * Runs commands on a copy of keys of a merging bucket, and reduces their writes to one edit for each key.
+ * The replies come from that copy. Only the totals of counters come from the replica that applies the edit.
+ */
+import { strongBucketName } from '../../cluster/names.ts'
+import type { Args, CommandEdit, DataCommand } from '../../redis/command.ts'
+import { Keyspace } from '../../redis/keyspace.ts'
+import { isError, Refusal, type Reply } from '../../redis/reply.ts'
+import { stringTypeOf } from '../../redis/values.ts'
+import { type Edit, type FieldEdit, noEdit } from '../../versions/merging/edit.ts'
+
+/** The edits of one key so far. */
+type Reduced = Pick<CommandEdit, 'type' | 'clears'> & {
+  /** Undefined: the key keeps its expiry. */
+  readonly expiresAtMs: number | undefined
+  /** A command has removed the last field, and with it the expiry. */
+  readonly isEmptied: boolean
+  readonly fields: Map<string, FieldEdit>
+  /** By field: the indices of the commands that have incremented it since it was last replaced. */
+  readonly increments: Map<string, number[]>
+}
+
+/** Returns the error for something that cannot work while sites are cut off from each other. */
+export function needsOneOrder(what: string, bucket: string): Refusal {
+  return new Refusal(
+    `ERR ${what} needs one order of all writes, but the bucket "${bucket}" merges concurrent ones. ` +
+      `Use a database with a strong bucket, such as the bucket "${strongBucketName}"`,
+  )
+}
+
+export class MergingKeyspace extends Keyspace {
+  /** For errors. */
+  bucketName = ''
+  readonly #reduced = new Map<string, Reduced>()
+  #commands = 0
+
+  override run(command: DataCommand, args: Args, replyBytesMax?: number): Reply {
+    const { name, role, merging } = command
+    const index = this.#commands++
+    if (role === 'write' && merging === undefined) return needsOneOrder(name.toUpperCase(), this.bucketName)
+    if (merging?.except?.isIn(args) === true)
+      return needsOneOrder(`${name.toUpperCase()} with ${merging.except.options}`, this.bucketName)
+    const existed = role === 'write' && this.has(args[1]!)
+    const reply = super.run(command, args, replyBytesMax)
+    if (merging !== undefined && !isError(reply))
+      for (const edit of merging.edits(args, reply)) this.#add(edit, index, existed)
+    return reply
+  }
+
+  #add({ key, type, clears, fields, setsExpiry }: CommandEdit, index: number, existed: boolean): void {
+    const before = this.#reduced.get(key)
+    const head = this.headOf(key)
+    // An expiry in the past deletes the key. And the command has succeeded, so a value of another type is gone.
+    const startsOver =
+      clears || (setsExpiry && head === undefined) || (type !== undefined && (before?.type ?? type) !== type)
+    const earlier = startsOver ? undefined : before
+    const hasNewExpiry = setsExpiry || (before?.isEmptied === true && head !== undefined)
+    const reduced: Reduced = {
+      type: type ?? earlier?.type,
+      clears: startsOver || earlier?.clears === true,
+      expiresAtMs: hasNewExpiry ? (head?.expiresAtMs ?? 0) : before?.expiresAtMs,
+      isEmptied: head === undefined && (existed || before?.isEmptied === true),
+      fields: earlier?.fields ?? new Map(),
+      increments: earlier?.increments ?? new Map(),
+    }
+    for (const [name, field] of fields) {
+      const known = field.removes ? undefined : reduced.fields.get(name)
+      const indices = (known && reduced.increments.get(name)) ?? []
+      if (field.amount !== undefined) indices.push(index)
+      reduced.fields.set(name, known === undefined ? field : { ...known, amount: (known.amount ?? 0n) + field.amount! })
+      reduced.increments.set(name, indices)
+    }
+    this.#reduced.set(key, reduced)
+  }
+
+  /** Returns the edit of each key that a command has written. */
+  get edits(): [key: string, edit: Edit][] {
+    return [...this.#reduced].map(([key, { type, clears, fields, expiresAtMs }]) => {
+      const value = type === 'string' ? fields.get('')?.value : undefined
+      const contentType = value === undefined ? '' : stringTypeOf(value)
+      const expiry = { expiresAtMs: expiresAtMs ?? 0, setsExpiry: expiresAtMs !== undefined }
+      return [key, { ...noEdit, type, clears, fields, contentType, ...expiry }]
+    })
+  }
+
+  /** Corrects the replies of a key's increments, by the totals that its edit has had. */
+  correct(replies: Reply[], key: string, totals: readonly bigint[]): void {
+    const counters = [...this.#reduced.get(key)!.increments.values()].filter((indices) => indices.length > 0)
+    for (const [at, total] of totals.entries()) {
+      const indices = counters[at]!
+      const difference = total - (replies[indices.at(-1)!] as bigint)
+      for (const index of indices) replies[index] = (replies[index] as bigint) + difference
+    }
+  }
+}

@@ -1,0 +1,131 @@
+/** Redis commands in a database whose bucket merges, on a real server. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { type Resp, RespClient } from '../support/redis.ts'
+import { seed } from '../tier.ts'
+import { redisFlags, ServerProcess } from './server-process.ts'
+
+type Command = (string | number)[]
+
+function drawCommand(random: SeededRandom, key: string): Command {
+  const name = (): string => random.pick(['a', 'b', '\xff', ''])
+  const value = (): string => random.pick(['7', '-1', 'text', ''])
+  const draws: (() => Command)[] = [
+    () => [random.pick(['INCR', 'DECR', 'DEL', 'UNLINK', 'PERSIST']), key],
+    () => [random.pick(['INCRBY', 'DECRBY']), key, value()],
+    () => ['HINCRBY', key, name(), value()],
+    () => [random.pick(['HSET', 'HMSET']), key, name(), value(), name(), value()],
+    () => [random.pick(['SADD', 'SREM', 'HDEL']), key, name(), name()],
+    () => ['SET', key, value(), ...random.pick([[], ['EX', 1000], ['KEEPTTL']])],
+    () =>
+      random.pick([
+        ['SETEX', key, 1000, value()],
+        ['MSET', key, value()],
+      ]),
+    () => ['EXPIRE', key, random.pick([1000, 1000, -1]), ...random.pick([[], ['NX'], ['XX']])],
+    () => [random.pick(['GET', 'TYPE', 'EXISTS', 'SCARD', 'HLEN']), key],
+    () => [random.pick(['HGET', 'SISMEMBER']), key, name()],
+  ]
+  return random.pick(draws)()
+}
+
+describe('Redis with --redis-bucket', () => {
+  const directory = mkdtempSync(join(tmpdir(), 'sunwise-redis-merging-'))
+  let server: ServerProcess
+  let merging: RespClient
+  let strong: RespClient
+  let missing: Resp
+
+  before(async () => {
+    server = new ServerProcess(directory, { flags: [...redisFlags, '--redis-bucket', 'likes', '--shards', '1'] })
+    await server.isReady()
+    merging = await RespClient.connect(server.redisPort)
+    strong = await RespClient.connect(server.redisPort)
+    await strong.call('SELECT', 1)
+    missing = await merging.call('INCR', 'k')
+    const headers = { 'content-type': 'application/json' }
+    assert.equal((await server.request('PUT', '/v1/buckets/likes', '{"conflict":"merge"}', headers)).status, 201)
+  })
+
+  after(async () => {
+    for (const client of [merging, strong]) client[Symbol.dispose]()
+    await server.kill()
+    rmSync(directory, { recursive: true })
+  })
+
+  test('a write does not create that bucket', () => {
+    assert.match(JSON.stringify(missing), /of --redis-bucket does not exist; create it/)
+  })
+
+  test('commands, pipelines and transactions reply as in a strong bucket', async () => {
+    const random = new SeededRandom(`redis ${seed}`)
+    const sent: Command[][] = []
+    for (let round = 0; round < 400; round++) {
+      const key = `key${round >> 3}`
+      const commands = Array.from({ length: random.between(1, 4) }, () => drawCommand(random, key))
+      const all = random.chance(1, 2) ? commands : [['MULTI'], ...commands, ['EXEC']]
+      sent.push(all)
+      const [actual, expected] = await Promise.all(
+        [merging, strong].map(async (client) => {
+          const replies = await Promise.all(all.map((command) => client.call(...command)))
+          const [type, ttl, ...values] = await Promise.all(
+            ['TYPE', 'TTL', 'GET', 'HVALS', 'SMEMBERS'].map((name) => client.call(name, key)),
+          )
+          return [
+            replies,
+            type,
+            Math.min(Number(ttl), 1),
+            values.map((each) => (Array.isArray(each) ? each.toSorted() : each)),
+          ]
+        }),
+      )
+      assert.deepEqual(actual, expected, `With the seed ${seed}: ${JSON.stringify(sent.slice(round & ~7))}`)
+    }
+  })
+
+  test('concurrent increments get distinct totals, and HTTP reads them', async () => {
+    const clients = await Promise.all(Array.from({ length: 8 }, () => RespClient.connect(server.redisPort)))
+    const totals = await Promise.all(
+      clients.flatMap((client) => [1, 2].map(() => client.call('HINCRBY', 'cart', 'pear', 1))),
+    )
+    for (const client of clients) client[Symbol.dispose]()
+    assert.equal(new Set(totals).size, 16)
+    assert.equal((await server.request('GET', '/v1/kv/likes/cart')).body.toString(), '{"pear":"16"}')
+  })
+
+  test('a command that needs one order is refused, names the strong bucket, and changes nothing', async () => {
+    await merging.call('SET', 'k', 1)
+    const refused = [
+      'SET k 2 NX',
+      'SET k 2 GET',
+      'SETNX k 2',
+      'APPEND k 2',
+      'INCRBYFLOAT k 1',
+      'SPOP k',
+      'GETDEL k',
+      'EXPIRE k 1 GT',
+      'WATCH k',
+    ]
+    for (const command of [...refused.map((text) => text.split(' ')), ['EVAL', 'return 1', 1, 'k']])
+      assert.match(
+        JSON.stringify(await merging.call(...command)),
+        /needs one order.*the bucket \\"strong\\"/,
+        command.join(' '),
+      )
+    await merging.call('UNWATCH')
+    assert.deepEqual([await merging.call('GET', 'k'), await merging.call('TTL', 'k')], ['1', -1])
+  })
+
+  test('a command of a pipeline that exceeds a limit fails alone', async () => {
+    await merging.call('HSET', 'large', 'first', 'v'.repeat(120_000))
+    const replies = await Promise.all(
+      ['v', 'v'.repeat(20_000), 'v'].map((value, index) => merging.call('HSET', 'large', index, value)),
+    )
+    assert.deepEqual([replies[0], replies[2], await merging.call('HLEN', 'large')], [1, 1, 3])
+    assert.match(JSON.stringify(replies[1]), /VALUE_TOO_LARGE/)
+  })
+})

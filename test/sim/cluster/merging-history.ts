@@ -1,0 +1,119 @@
+/**
+ * Checks what the clients of a merging bucket have seen. Increment number i of a field adds 4^i, so the
+ * digits of a total show how often each one has counted. Each put has a value of its own.
+ *
+ *   once        no increment counts twice, and none that has not begun or was refused
+ *   kept        an acknowledged increment or put stays, unless a removal may have seen it
+ *   removed     what a removal must have seen does not come back
+ *
+ * "May have seen" follows the messages: a delete cannot remove what was written beyond a cut.
+ */
+import { HistoryViolation } from './history.ts'
+
+/** By node: the latest time there of which a node may know. */
+export type Knowledge = ReadonlyMap<string, number>
+
+export type MergingWrite = {
+  readonly label: string
+  readonly key: string
+  /** Undefined: the whole key. */
+  readonly field: string | undefined
+  /** The number of an increment, or the value of a put. */
+  readonly digit?: number
+  readonly value?: string
+  /** It removes what it has seen of the field or the key. A put does, too. */
+  readonly removes: boolean
+  /** It may give the key an expiry. */
+  readonly mayExpire: boolean
+  readonly beganMs: number
+  readonly attempts: { readonly node: string; readonly atMs: number }[]
+  /** Attempts that may have applied. */
+  unsettled: number
+  /** Set by the response. `site` is undefined unless a majority of that site took part. */
+  ack?: {
+    readonly atMs: number
+    readonly site: string | undefined
+    /** A fault may take the only disk that has it. */
+    readonly mayBeLost: boolean
+    /** Undefined if a duplicate may be applied later. */
+    readonly knowledge: Knowledge | undefined
+  }
+}
+
+export type MergingRead = {
+  readonly label: string
+  readonly key: string
+  /** The values of fields. With `only`, nothing is known of the others. */
+  readonly fields: ReadonlyMap<string, string>
+  readonly only?: string
+  readonly beganMs: number
+  readonly endedMs: number
+  /** The site of which it has read a majority. `all`: the replicas have converged. */
+  readonly site: string | undefined
+}
+
+export class MergingHistory {
+  readonly writes: MergingWrite[] = []
+  readonly reads: MergingRead[] = []
+
+  /** Without `isStrict`, a majority may miss acknowledged writes until the end. @throws HistoryViolation */
+  check(isStrict: boolean): void {
+    const byKey = Map.groupBy(this.writes, ({ key }) => key)
+    for (const read of this.reads) {
+      const writes = byKey.get(read.key) ?? []
+      const names = new Set([...read.fields.keys(), ...writes.flatMap(({ field }) => field ?? [])])
+      for (const name of read.only === undefined ? names : [read.only]) {
+        const own = writes.filter(({ field }) => field === undefined || field === name)
+        const problem = problemOf(read, read.fields.get(name), own, isStrict)
+        if (problem === undefined) continue
+        const all = own.map(({ label, beganMs, ack }) => `\n  ${label} ${beganMs.toFixed(1)}..${ack?.atMs.toFixed(1)}`)
+        throw new HistoryViolation(
+          `${problem}: ${read.label} shows ${read.key} ${name} = ${read.fields.get(name)}${all.join('')}`,
+        )
+      }
+    }
+  }
+}
+
+function problemOf(
+  read: MergingRead,
+  text: string | undefined,
+  writes: readonly MergingWrite[],
+  isStrict: boolean,
+): string | undefined {
+  const isCounter = writes.some(({ digit }) => digit !== undefined)
+  const digits = isCounter ? [...BigInt(text ?? 0).toString(4)].reverse() : []
+  if (digits.some((digit) => digit !== '0' && digit !== '1')) return 'counted twice'
+  const isShown = ({ digit, value }: MergingWrite): boolean =>
+    digit === undefined ? value !== undefined && value === text : digits[digit] === '1'
+  const shown = writes.filter((write) => isShown(write) && write.beganMs <= read.endedMs && write.unsettled > 0)
+  const count = isCounter ? digits.filter((digit) => digit === '1').length : Number(text !== undefined)
+  if (shown.length !== count || (text !== undefined && count === 0)) return 'not written'
+
+  const follows = (later: { beganMs: number; site: string | undefined }, { ack }: MergingWrite): boolean =>
+    ack !== undefined &&
+    !ack.mayBeLost &&
+    (later.site === 'all' ||
+      (isStrict && later.site !== undefined && later.site === ack.site && ack.atMs < later.beganMs))
+  const removals = writes.filter(
+    ({ removes, unsettled, beganMs }) => removes && unsettled > 0 && beganMs <= read.endedMs,
+  )
+  for (const write of shown) {
+    const isSeenBy = ({ beganMs, ack }: MergingWrite): boolean => follows({ beganMs, site: ack?.site }, write)
+    const removal = removals.find((each) => follows(read, each) && isSeenBy(each))
+    if (removal !== undefined) return `${write.label} is back after ${removal.label}`
+  }
+  if (writes.some(({ mayExpire }) => mayExpire)) return undefined
+  // A concurrent put may hide another one, but then the field has a value.
+  const mayRemove = removals.filter(({ value }) => value === undefined)
+  for (const write of writes) {
+    if ((write.digit ?? write.value) === undefined || !follows(read, write)) continue
+    if (write.digit === undefined ? text !== undefined : isShown(write)) continue
+    if (!mayRemove.some((removal) => mayHaveSeen(removal, write))) return `${write.label} is lost`
+  }
+  return undefined
+}
+
+function mayHaveSeen({ ack }: MergingWrite, { attempts }: MergingWrite): boolean {
+  return attempts.some(({ node, atMs }) => ack?.knowledge === undefined || (ack.knowledge.get(node) ?? -1) >= atMs)
+}

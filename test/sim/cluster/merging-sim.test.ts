@@ -1,0 +1,201 @@
+/** Tests merging buckets in simulated clusters. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { Limits } from '../../../src/config.ts'
+import { isPartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
+import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
+import type { WriteOperation, WriteRequestOptions } from '../../../src/replication/requests.ts'
+import { scale, seed } from '../../tier.ts'
+import { hasKind } from './batches.ts'
+import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
+import { mergingPrefix, profileOf } from './profile.ts'
+import { type Attempt, SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+const key = 'key'
+
+class Cluster implements Disposable {
+  readonly sim: ClusterSim
+  readonly client: SimClient
+  /** The replicas of the key, in the order in which they are asked for dots. */
+  readonly replicas: [SimNode, SimNode, SimNode]
+
+  constructor(name: string, options: Partial<ClusterSimOptions> = {}) {
+    this.sim = new ClusterSim({
+      seed: name,
+      nodes: 3,
+      operations: 0,
+      faults: [],
+      conflict: 'merge',
+      keys: [key],
+      ...options,
+    })
+    this.client = new SimClient(this.sim).start()
+    this.sim.pass(3000)
+    this.replicas = this.sim.replicasOf(key) as [SimNode, SimNode, SimNode]
+  }
+
+  begin(at: SimNode, op: WriteOperation['op'], text = '', options: WriteRequestOptions = {}): Attempt {
+    const attempt: Attempt = { error: undefined, response: undefined, isDone: false }
+    const write = { op, key: Buffer.from(key), value: Buffer.from(text), options }
+    at.act(({ router }) =>
+      router.mutate(this.sim.bucket, write, (error, response) =>
+        Object.assign(attempt, { error, response, isDone: true }),
+      ),
+    )
+    return attempt
+  }
+
+  /** Waits for writes, which must succeed. Returns their totals. */
+  totalsOf(attempts: readonly Attempt[]): number[] {
+    assert.ok(this.sim.passUntil(() => attempts.every(({ isDone }) => isDone), 20_000))
+    for (const { error } of attempts) assert.equal(error, undefined)
+    return attempts.map(({ response }) => Number(response!.totals![0]))
+  }
+
+  write(...args: Parameters<Cluster['begin']>): number {
+    return this.totalsOf([this.begin(...args)])[0]!
+  }
+
+  assertEverywhere(values: readonly string[]): void {
+    this.client.settle()
+    for (const node of this.sim.nodes) assert.deepEqual(this.client.values(node, key, 'one'), values, node.name)
+  }
+
+  /** Moves all clocks so far that the horizon may pass what was written. */
+  leap(): void {
+    for (const node of this.sim.nodes) node.jumpClock(2 * Limits.expiryGraceMs + 5000)
+    this.sim.pass(5000)
+  }
+
+  [Symbol.dispose](): void {
+    this.sim.dispose()
+  }
+}
+
+test('Merging: concurrent increments at all nodes get the totals 1 to n, and share rounds', () => {
+  using cluster = new Cluster('totals', { nodes: 5 })
+  const { sim } = cluster
+  const attempts = Array.from({ length: 100 }, (_, index) => cluster.begin(sim.nodes[index % 5]!, 'increment', '1'))
+  const sentBefore = sim.network.sent
+  assert.deepEqual(
+    cluster.totalsOf(attempts).sort((a, b) => a - b),
+    attempts.map((_, index) => index + 1),
+  )
+  assert.ok(sim.network.sent - sentBefore < attempts.length, 'Writes must share their messages')
+})
+
+test('Merging: a hedged increment counts once, also after later ones of its writer', () => {
+  using cluster = new Cluster('hedge', { exchangePauseMs: 1e9 })
+  const { sim } = cluster
+  const [first, , receiver] = cluster.replicas
+  const { deliver } = sim.network
+  let held: Uint8Array | undefined
+  // The first replica hears only of the first attempt, and only at the end.
+  sim.network.deliver = (from, to, bytes) => {
+    if (to === first.name && hasKind(bytes, FrameKind.write)) held ??= bytes
+    else if (to !== first.name || !hasKind(bytes, FrameKind.replicate)) deliver(from, to, bytes)
+  }
+  const hedged = cluster.begin(receiver, 'increment', '1')
+  assert.deepEqual([cluster.totalsOf([hedged]), hedged.response!.isHedged], [[1], true])
+  assert.equal(cluster.write(receiver, 'increment', '10'), 11)
+  deliver(receiver.name, first.name, held!)
+  sim.pass(10)
+  assert.deepEqual(cluster.client.values(first, key, 'one'), ['1'])
+  sim.network.deliver = deliver
+  assert.deepEqual(cluster.client.values(first, key, 'all'), ['11'])
+})
+
+test('Merging: both sites write during a cut, and an increment that is repeated in the other counts once', () => {
+  using cluster = new Cluster('sites', { nodes: 6, sites: [3, 3] })
+  const { sim } = cluster
+  const [[east], [west]] = [sim.sites.nodesIn('east') as [SimNode], sim.sites.nodesIn('west') as [SimNode]]
+  cluster.write(east, 'increment', '1000', { w: 'each' })
+  sim.sites.cutOff('east')
+  cluster.write(east, 'increment', '1', { identity: { id: 7 } })
+  cluster.write(west, 'delete')
+  cluster.write(west, 'increment', '1', { identity: { id: 7, isRepeat: true } })
+  assert.deepEqual([cluster.write(east, 'increment', '10'), cluster.write(west, 'increment', '100')], [1011, 101])
+  sim.network.mend()
+  cluster.assertEverywhere(['111'])
+  cluster.leap()
+  assert.equal(cluster.write(west, 'increment', '0'), 111)
+  cluster.assertEverywhere(['111'])
+})
+
+test('Merging: a delete removes the increments that its replica has missed', () => {
+  using cluster = new Cluster('missed', { exchangePauseMs: 1e9 })
+  const [first, second] = cluster.replicas
+  const { network } = cluster.sim
+  const { deliver } = network
+  network.deliver = (from, to, bytes) => {
+    if (to !== first.name || !hasKind(bytes, FrameKind.write, FrameKind.replicate)) deliver(from, to, bytes)
+  }
+  cluster.write(second, 'increment', '5')
+  cluster.write(first, 'delete')
+  network.deliver = deliver
+  assert.deepEqual(cluster.client.values(first, key, 'all'), [])
+})
+
+test('Merging: a deleted key is purged, and a list leaves out siblings that remove each other', () => {
+  using cluster = new Cluster('purge', { nodes: 2, sites: [1, 1] })
+  const { sim, client } = cluster
+  const [east, west] = sim.nodes as [SimNode, SimNode]
+  cluster.write(east, 'edit', '{"add":["a","b"]}', { w: 'each' })
+  sim.sites.cutOff('east')
+  cluster.write(east, 'edit', '{"remove":["a"]}')
+  cluster.write(west, 'edit', '{"remove":["b"]}')
+  sim.network.mend()
+  cluster.assertEverywhere([])
+  let keys: unknown
+  east.act(({ router }) =>
+    router.list(sim.bucket, { limit: 10, values: false }, (error, page) => (keys = error ?? page!.keys)),
+  )
+  sim.passUntil(() => keys !== undefined, 5000)
+  assert.deepEqual(keys, [])
+  cluster.write(east, 'delete')
+  cluster.leap()
+  assert.ok(sim.passUntil(() => client.held(east, key) === undefined, 60_000))
+})
+
+test('Merging: a replica that has lost data applies no edit', () => {
+  using cluster = new Cluster('resync', { exchangePauseMs: 1e9 })
+  const { sim } = cluster
+  const [first, second] = cluster.replicas
+  cluster.write(first, 'increment', '5', { w: 'all' })
+  first.takeSnapshot()
+  cluster.write(first, 'delete', '', { w: 'all' })
+  // The delete is purged on the others, as if much time had passed.
+  for (const node of sim.nodes) {
+    node.stop()
+    node.exchangePauseMs = 100
+    node.start()
+  }
+  sim.pass(3000)
+  cluster.leap()
+  assert.ok(sim.passUntil(() => sim.nodes.every((node) => cluster.client.held(node, key) === undefined), 60_000))
+  const { deliver } = sim.network
+  // So the resync cannot end.
+  sim.network.deliver = (from, to, bytes) => {
+    if (!isComparison(bytes)) deliver(from, to, bytes)
+  }
+  first.restoreSnapshot(false)
+  first.start()
+  sim.passUntilNoticed()
+  assert.equal(cluster.write(second, 'increment', '1'), 1)
+  sim.network.deliver = deliver
+  cluster.assertEverywhere(['1'])
+})
+
+const isComparison = (bytes: Uint8Array): boolean =>
+  bytes[0] === Channel.data && isPartitionMessage(bytes[dataBodyStart])
+
+test('Merging: random runs keep all guarantees (slow)', () => {
+  for (let index = 0; index < 30 * scale; index++) {
+    const sim = new ClusterSim(profileOf(`${mergingPrefix}${seed + index}`, 200))
+    const result = sim.run()
+    sim.dispose()
+    assert.deepEqual(result.violations, [], `npm run sim -- --seed ${result.seed} --ops 200`)
+  }
+})

@@ -1,0 +1,299 @@
+/** The clients of a merging bucket. merging-history.ts checks what they see. */
+import assert from 'node:assert/strict'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { type WriteNumber, WriteNumbers } from '../../../src/client/write-numbers.ts'
+import { mergedVersions } from '../../../src/replication/merging-values.ts'
+import type { QuorumLevel, Receipt, ResponseValue, WriteOperation } from '../../../src/replication/requests.ts'
+import { decodeSet } from '../../../src/storage/portable-record.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { hashContentType } from '../../../src/versions/collection-format.ts'
+import { fieldIncrement, noEdit } from '../../../src/versions/merging/edit.ts'
+import type { ClusterSim } from './cluster-sim.ts'
+import { MergingHistory, type MergingWrite } from './merging-history.ts'
+import type { SimNode } from './sim-node.ts'
+
+/**
+ * A `counter` is only incremented, a `reset` is also deleted, and a `window` expires. A `map` has counters
+ * that are removed, and `fields` has values that are put and removed.
+ */
+const kinds = ['counter', 'counter', 'reset', 'window', 'map', 'fields'] as const
+export const mergingKeys = kinds.map((kind, index) => `{tag${index % 2}}${kind}${index}`)
+
+/** With more, a total would exceed the limit of a merging bucket. */
+const incrementsMax = 29
+const timeoutsMs = [100, 300, 1000, 5000]
+const attemptsMax = 4
+const graceMs = 1500
+const clientsPerLibrary = 3
+
+type Planned = Pick<MergingWrite, 'key' | 'field' | 'digit' | 'value' | 'removes'> & {
+  readonly operation: Omit<WriteOperation, 'key'>
+}
+
+export class MergingWorkload {
+  readonly history = new MergingHistory()
+  readonly #sim: ClusterSim
+  /** The number of increments, by key and field. */
+  readonly #increments = new Map<string, number>()
+  readonly #knowledge = new Map<string, Map<string, number>>()
+  #started = 0
+  finished = 0
+  acked = 0
+
+  constructor(sim: ClusterSim) {
+    this.#sim = sim
+  }
+
+  begin(clients: number): void {
+    const { random, network, events, options } = this.#sim
+    const { deliver } = network
+    network.deliver = (from, to, bytes) => {
+      const known = this.#knowledgeOf(to)
+      for (const [node, atMs] of this.#knowledgeOf(from)) known.set(node, Math.max(atMs, known.get(node) ?? 0))
+      deliver(from, to, bytes)
+    }
+    let library: WriteNumbers | undefined
+    for (let index = 0; index < clients; index++) {
+      if (index % clientsPerLibrary === 0)
+        library = options.features?.includes('retries') ? new WriteNumbers(() => 1 + random.u32()) : undefined
+      const own = library
+      const next = (): void => {
+        if (this.#started++ >= options.operations) return
+        const done = (): void => {
+          this.finished++
+          events.after(random.fraction() ** 2 * (options.thinkMsMax ?? 200), next)
+        }
+        const key = random.pick(mergingKeys)
+        const planned = random.chance(1, 4) ? undefined : this.#plan(key)
+        if (planned === undefined) this.#read(key, this.#sim.anyServing(), done)
+        else this.#write(planned, own, done)
+      }
+      next()
+    }
+  }
+
+  #knowledgeOf(node: string): Map<string, number> {
+    const known = this.#knowledge.get(node) ?? new Map<string, number>()
+    this.#knowledge.set(node, known)
+    return known.set(node, this.#sim.events.nowMs)
+  }
+
+  /** Returns undefined if a field has had all its increments. */
+  #plan(key: string): Planned | undefined {
+    const { random } = this.#sim
+    const isOfFields = key.includes('map') || key.includes('fields')
+    const field = isOfFields ? random.pick(['a', 'b']) : ''
+    const edit = (changes: object) => ({ op: 'edit', value: Buffer.from(JSON.stringify(changes)) }) as const
+    if (!key.includes('counter') && random.chance(1, 5)) {
+      if (isOfFields && random.chance(2, 3)) return { key, field, removes: true, operation: edit({ remove: [field] }) }
+      if (!key.includes('window') || random.chance(1, 2)) return deleteOf(key)
+      return { key, field: undefined, removes: false, operation: { op: 'touch', options: { ttlMs: this.#drawTtl() } } }
+    }
+    if (key.includes('fields')) {
+      const value = `v${this.history.writes.length}`
+      return { key, field, value, removes: true, operation: edit({ set: { [field]: value } }) }
+    }
+    const digit = this.#increments.get(key + field) ?? 0
+    if (digit === incrementsMax) return undefined
+    this.#increments.set(key + field, digit + 1)
+    const amount = 4n ** BigInt(digit)
+    const options = key.includes('window') ? { ttlMs: this.#drawTtl() } : {}
+    const operation: Planned['operation'] = isOfFields
+      ? { op: 'edit', edit: { ...noEdit, type: 'hash', fields: new Map([[field, fieldIncrement(amount)]]) } }
+      : { op: 'increment', value: Buffer.from(String(amount)), options }
+    return { key, field, digit, removes: false, operation }
+  }
+
+  #drawTtl(): number {
+    return this.#sim.random.pick([50, 500, 3000])
+  }
+
+  /** Draws a level, or undefined for the bucket's. */
+  #drawLevel(): QuorumLevel | undefined {
+    const { random, options } = this.#sim
+    return options.features?.includes('levels') && random.chance(1, 4) ? random.pick(['one', 'each', 'all']) : undefined
+  }
+
+  /** Returns the site of which a majority has responded, if any. */
+  #siteOf(at: SimNode, level: QuorumLevel | undefined, { degraded }: Receipt): string | undefined {
+    return level === 'one' || degraded ? undefined : this.#sim.sites.of(at.name)
+  }
+
+  #write(
+    { operation, ...planned }: Planned,
+    library: WriteNumbers | undefined,
+    done: () => void,
+    first?: SimNode,
+  ): void {
+    const sim = this.#sim
+    const { events, random } = sim
+    const key = Buffer.from(planned.key)
+    const write: MergingWrite = {
+      ...planned,
+      label: `${operation.op} ${planned.digit ?? planned.value ?? planned.field ?? ''} (write ${this.history.writes.length})`,
+      mayExpire: planned.key.includes('window'),
+      beganMs: events.nowMs,
+      attempts: [],
+      unsettled: 0,
+    }
+    this.history.writes.push(write)
+    const number = library?.open(key)
+    const { clock, offsetMs } = sim.nodes[0]!
+    const issuedAtMs = Math.floor(clock.epochMs() - offsetMs)
+    const w = this.#drawLevel() ?? (sim.bucket.w === 'one' ? 'one' : undefined)
+    let attempts = 0
+
+    const end = (isAnswered: boolean): void => {
+      if (!isAnswered && number !== undefined && attempts < attemptsMax && !sim.isHealed)
+        return events.after(random.fraction() * 100, () => attempt(sim.anyServing()))
+      if (number !== undefined) {
+        number.mayHaveDuplicate ||= write.unsettled > (isAnswered ? 1 : 0)
+        library!.close(number)
+      }
+      done()
+    }
+    const attempt = (at: SimNode | undefined): void => {
+      const isRepeat = write.unsettled > 0
+      attempts++
+      if (at === undefined) return events.after(50, () => end(false))
+      const mustServe = sim.mustServe(at) && w === undefined && !sim.isHealed
+      const timeoutMs = mustServe ? timeoutsMs.at(-1)! : random.pick(timeoutsMs)
+      const signal = { aborted: false }
+      const giveUp = (): void => {
+        if (signal.aborted) return
+        signal.aborted = true
+        end(false)
+      }
+      const isImpatient = sim.options.features?.includes('impatience') === true && random.chance(1, 6)
+      events.after(isImpatient ? random.fraction() * 150 : timeoutMs + graceMs, giveUp)
+      write.unsettled++
+      write.attempts.push({ node: at.name, atMs: events.nowMs })
+      at.request(timeoutMs, (node, leftMs) => {
+        const identity = number && { ...identityOf(number), issuedAtMs, isRepeat }
+        const options = { ...operation.options, w, identity, signal, timeoutMs: leftMs }
+        const beganMs = events.nowMs
+        node.router.mutate(node.bucket(sim.bucket.id)!, { ...operation, key, options }, (error, response) => {
+          sim.note('w', write.label, error?.code ?? 'ok', 0)
+          if (error?.outcome === 'none') write.unsettled--
+          if (signal.aborted) return
+          if (error !== undefined && mustServe) sim.recordFailure(at, write.label, error.code)
+          // Some responses are lost on their way to the client.
+          if (response === undefined || (number !== undefined && random.chance(1, 8))) return giveUp()
+          signal.aborted = true
+          const { receipt, isHedged = false, totals = [] } = response
+          const site = this.#siteOf(at, w, receipt)
+          if (number !== undefined) number.mayHaveDuplicate ||= isHedged
+          this.acked++
+          write.ack = {
+            atMs: events.nowMs,
+            site,
+            mayBeLost: sim.victimId !== undefined && receipt.acks < 2,
+            knowledge: isHedged || write.unsettled > 1 ? undefined : new Map(this.#knowledgeOf(at.name)),
+          }
+          // A repeat reports the current total, which is 0 if the field has been removed.
+          const fields = new Map(totals.filter((total) => total !== 0n).map((total) => [write.field!, String(total)]))
+          if (totals.length > 0) {
+            const label = `the total of ${write.label} at ${at.name}`
+            this.history.reads.push({
+              label,
+              key: write.key,
+              fields,
+              only: write.field!,
+              beganMs,
+              endedMs: events.nowMs,
+              site,
+            })
+          }
+          end(true)
+        })
+      })
+    }
+    attempt(first ?? sim.anyServing())
+  }
+
+  #read(key: string, at: SimNode | undefined, done = (): void => {}): void {
+    const sim = this.#sim
+    const { events } = sim
+    if (at === undefined) return events.after(50, done)
+    const r = this.#drawLevel()
+    const timeoutMs = timeoutsMs.at(-1)!
+    const mustServe = sim.mustServe(at) && r === undefined && !sim.isHealed
+    let isWaiting = true
+    const end = (): void => {
+      if (isWaiting) done()
+      isWaiting = false
+    }
+    events.after(timeoutMs + graceMs, end)
+    at.request(timeoutMs, (node, leftMs) => {
+      const beganMs = events.nowMs
+      node.router.get(node.bucket(sim.bucket.id)!, Buffer.from(key), { r, timeoutMs: leftMs }, (error, response) => {
+        if (error !== undefined && mustServe) sim.recordFailure(at, `get of ${key}`, error.code)
+        if (response !== undefined) {
+          assert.ok(response.values.length <= 1, 'A reader must not see siblings')
+          const label = `a read at ${at.name} at ${beganMs.toFixed(1)} ms`
+          const site = this.#siteOf(at, r, response.receipt)
+          this.history.reads.push({
+            label,
+            key,
+            fields: fieldsOf(response.values[0]),
+            beganMs,
+            endedMs: events.nowMs,
+            site,
+          })
+        }
+        end()
+      })
+    })
+  }
+
+  readAll(at: SimNode): void {
+    for (const key of mergingKeys) this.#read(key, at)
+  }
+
+  /** Deletes those of the keys that are no plain counters, by default each at any node. */
+  deleteAll(keys: readonly string[], at?: SimNode): void {
+    for (const key of keys) if (!key.includes('counter')) this.#write(deleteOf(key), undefined, () => {}, at)
+  }
+
+  /** Call this when the replicas have converged. Checks that all show the same, and that a list agrees. */
+  readFinally(): void {
+    const sim = this.#sim
+    const { nowMs } = sim.events
+    const actors = new ActorRegistry()
+    const present: string[] = []
+    for (const key of mergingKeys) {
+      const views = sim.replicasOf(key).map((node) => {
+        const bytes = sim.held(node, key)
+        const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
+        assert.ok(typeof set !== 'string')
+        const [version] = mergedVersions(set, node.clock.epochMs())!
+        assert.ok(!key.includes('window') || version?.expiresAtMs !== 0, `${key} has lost its expiry on ${node.name}`)
+        return fieldsOf(version)
+      })
+      // Clocks may disagree on what has expired.
+      if (key.includes('window')) continue
+      for (const view of views) assert.deepEqual(view, views[0], `Replicas differ on ${key}`)
+      if (views[0]!.size > 0) present.push(key)
+      this.history.reads.push({ label: 'the end', key, fields: views[0]!, beganMs: nowMs, endedMs: nowMs, site: 'all' })
+    }
+    let listed: string[] | SunwiseError | undefined
+    sim.anyServing()!.act(({ router }) =>
+      router.list(sim.bucket, { prefix: Buffer.from('{tag0}'), limit: 100, values: false }, (error, page) => {
+        listed = error ?? page!.keys.map(({ key }) => Buffer.from(key).toString())
+      }),
+    )
+    sim.passUntil(() => listed !== undefined, 2 * timeoutsMs.at(-1)!)
+    if (listed instanceof SunwiseError) throw listed
+    const isCompared = (key: string): boolean => key.startsWith('{tag0}') && !/window|churn/.test(key)
+    assert.deepEqual(listed?.filter(isCompared), present.filter(isCompared).sort(), 'A list differs from the values')
+  }
+}
+
+const deleteOf = (key: string): Planned => ({ key, field: undefined, removes: true, operation: { op: 'delete' } })
+const identityOf = ({ writeId, sequence, openFrom }: WriteNumber) => ({ id: writeId, sequence, openFrom })
+
+function fieldsOf(stored: Pick<ResponseValue, 'value' | 'contentType'> | undefined): Map<string, string> {
+  if (stored === undefined) return new Map()
+  const text = Buffer.from(stored.value).toString()
+  return new Map(stored.contentType === hashContentType ? Object.entries(JSON.parse(text)) : [['', text]])
+}
