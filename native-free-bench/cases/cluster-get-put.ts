@@ -17,6 +17,9 @@ export const timingOf = ({ roundMs }: Settings) => ({ roundMs: 2 * roundMs, warm
 /** A server that is compiled ahead of time only needs to fill its caches. */
 export const nativeTimingOf = (settings: Settings) => ({ ...timingOf(settings), warmUpMs: 4 * settings.roundMs })
 
+/** A merging bucket, which gets counters instead of the values. */
+export const counterBucket = 'counters'
+
 /** The systems of one case share a cluster. Each must use another bucket. */
 const clusters = new WeakMap<Settings, Promise<Cluster>>()
 
@@ -25,7 +28,7 @@ export function sunwise(requestsOf: typeof httpGets, bucket = 'default', concurr
     const data = dataOf(settings)
     if (!clusters.has(settings)) clusters.set(settings, Cluster.found(settings.directory))
     const cluster = await clusters.get(settings)!
-    await cluster.load(data, bucket)
+    await (bucket === counterBucket ? cluster.loadCounters(data, bucket) : cluster.load(data, bucket))
     return underLoad(cluster, {
       ...timingOf(settings),
       ...concurrency,

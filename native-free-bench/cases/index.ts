@@ -12,6 +12,7 @@ import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { countCases } from './counts.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetAsync, memoryGetInto } from './memory-get.ts'
+import { mergingCases } from './merging.ts'
 import { mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency } from './mix.ts'
 import { redisCases, redisGet, redisSet } from './redis.ts'
 import { sitesCases } from './sites.ts'
@@ -35,6 +36,7 @@ export const allCases: readonly Case[] = [
   ...[clusterList, clusterKill, clusterSlowNode, clusterHungDisk],
   ...[clusterJoin, steadyJoin, clusterFirstSecond, clusterIdle],
   ...[strongGet, strongPut, strongPutPipelined, strongSwap, strongIncrement],
+  ...mergingCases,
   ...sitesCases,
   ...redisCases,
   ...[mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency],

@@ -2,7 +2,7 @@
 import type { Baseline, Case, Start } from '../harness/case.ts'
 import { compareAndSwap, type SwapProtocol } from '../load/compare-and-swap.ts'
 import { Dataset } from '../load/dataset.ts'
-import { httpGets, httpPuts, httpRequest, httpSwap } from '../load/http-requests.ts'
+import { httpGets, httpHotIncrements, httpPuts, httpSwap } from '../load/http-requests.ts'
 import { etcdSwap, startEtcd, txnMethod } from '../systems/etcd.ts'
 import { pipelined, type Servers, underLoad, unpipelined } from '../systems/server-under-load.ts'
 import { Cluster } from '../systems/sunwise-servers.ts'
@@ -72,14 +72,12 @@ export const strongSwap: Case = {
   ],
 }
 
-const increments = (): Uint8Array[] => [httpRequest('POST', '/v1/kv/strong/counter?increment=1', new Uint8Array(0))]
-
 export const strongIncrement: Case = {
   name: 'strong-increment',
   title: 'Three nodes: increments of one key',
   setup: '64 requests in flight, through all three nodes.',
   unit: 'op/s',
   estimatedSeconds: 65,
-  sunwise: sunwise(increments, 'strong'),
+  sunwise: sunwise(httpHotIncrements, 'strong'),
   baselines: [baseline('writes to 10K keys in an available bucket', 1, sunwise(httpPuts))],
 }

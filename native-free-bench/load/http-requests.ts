@@ -26,6 +26,16 @@ export function httpPuts(data: Dataset, token?: string, bucket = 'default'): Uin
   return Array.from(data.sample, (index) => httpRequest('PUT', pathOf(index, bucket), data.value(index), token))
 }
 
+export function httpIncrements(data: Dataset, token?: string, bucket = 'default'): Uint8Array[] {
+  const body = new Uint8Array(0)
+  return Array.from(data.sample, (index) => httpRequest('POST', `${pathOf(index, bucket)}?increment=1`, body, token))
+}
+
+/** Returns an increment of one key, which is not in `data`. */
+export function httpHotIncrements(_data: Dataset, token?: string, bucket = 'default'): Uint8Array[] {
+  return [httpRequest('POST', `/v1/kv/${bucket}/counter?increment=1`, new Uint8Array(0), token)]
+}
+
 /** Returns puts of keys that are not in `data`. No key is used twice. */
 export function httpNewPuts(data: Dataset, token?: string, bucket = 'default'): RequestSource {
   let index = data.count

@@ -210,6 +210,23 @@ export class Cluster implements Servers {
     }
   }
 
+  /** Creates a merging bucket with a counter for each key of `data`. Stops the nodes if that fails. */
+  async loadCounters(data: Dataset, name: string): Promise<void> {
+    try {
+      await using store = connect({ endpoints: this.nodes.map(({ origin }) => origin), timeoutMs: 30_000 })
+      await store.putBucket(name, { conflict: 'merge' })
+      for (const indexes of data.batches(500)) {
+        const results = await store
+          .bucket(name)
+          .batch(indexes.map((index) => ({ op: 'increment', key: keyText(index) })))
+        for (const { error } of results) if (error !== undefined) throw error
+      }
+    } catch (error) {
+      await this.processes.close()
+      throw error
+    }
+  }
+
   /** Starts another node. Its share of the data moves to it without a rate limit. */
   async addNode(peer?: string): Promise<void> {
     const addresses = [`--peer=${peer ?? (await peerAddress())}`, `--join=${this.#seeds.join(',')}`]

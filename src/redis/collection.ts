@@ -10,7 +10,7 @@ import { Refusal } from './reply.ts'
 import { WorkCost, type WorkMeter } from './work.ts'
 
 /** New values by field. Undefined removes the field. A member of a set is a field with the value ''. */
-export type Edit = ReadonlyMap<string, string | undefined>
+export type CollectionEdit = ReadonlyMap<string, string | undefined>
 
 type Change = FieldChange & { readonly value: string | undefined }
 
@@ -73,7 +73,7 @@ export class Collection {
    * Returns the field count and the size of the JSON that the collection would have after an edit.
    * The collection changes only when `apply` is called.
    */
-  plan(edit: Edit): { readonly size: number; readonly bytes: number; readonly apply: () => void } {
+  plan(edit: CollectionEdit): { readonly size: number; readonly bytes: number; readonly apply: () => void } {
     if (this.#needsIndex) {
       const all = this.#planFrom(0, this.#decode())
       this.#decoded = undefined
@@ -83,7 +83,7 @@ export class Collection {
     return this.#planFrom(this.size, edit)
   }
 
-  #planFrom(sizeBefore: number, edit: Edit): ReturnType<Collection['plan']> {
+  #planFrom(sizeBefore: number, edit: CollectionEdit): ReturnType<Collection['plan']> {
     const work = this.#work
     const planned: [field: string, change: Change, existed: boolean][] = []
     let size = sizeBefore

@@ -3,7 +3,7 @@ import { SeededRandom } from '../base/seeded-random.ts'
 import { Limits } from '../config.ts'
 import { hashContentType, setContentType, withoutIndex } from '../versions/collection-format.ts'
 import type { Content } from '../versions/mutation.ts'
-import { Collection, type Edit } from './collection.ts'
+import { Collection, type CollectionEdit } from './collection.ts'
 import type { CollectionType } from './collection-json.ts'
 import { Refusal, type Reply, replyBytes } from './reply.ts'
 import { typeOf, wrongType } from './values.ts'
@@ -187,7 +187,7 @@ export class Keyspace {
    * Edits a collection when the running command has succeeded. If no fields remain, the key is
    * deleted.
    */
-  edit(key: string, type: CollectionType, edit: Edit): void {
+  edit(key: string, type: CollectionType, edit: CollectionEdit): void {
     const collection = this.getCollection(key, type)
     const { size, bytes, apply } = collection.plan(edit)
     if (size === 0) return this.set(key, undefined)
@@ -200,7 +200,7 @@ export class Keyspace {
   }
 
   /** Replaces whatever a key holds by a new collection without an expiry. */
-  replace(key: string, type: CollectionType, fields: Edit): void {
+  replace(key: string, type: CollectionType, fields: CollectionEdit): void {
     const collection = new Collection(type, undefined, this.work)
     const { size, bytes, apply } = collection.plan(fields)
     if (size === 0) return this.set(key, undefined)

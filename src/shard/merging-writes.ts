@@ -11,7 +11,7 @@ import { decodeSet, encodeSet } from '../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../storage/record.ts'
 import { mergingContentType } from '../versions/content-types.ts'
 import { addsFields } from '../versions/merging/edit.ts'
-import { decodeEdits, type Edits, encodeOutcomes } from '../versions/merging/edit-codec.ts'
+import { decodeEdits, type EditRound, encodeOutcomes } from '../versions/merging/edit-codec.ts'
 import { StateEditor } from '../versions/merging/editor.ts'
 import { actorNameOf, encodeState, stateOf } from '../versions/merging/state-codec.ts'
 import { versionOf } from '../versions/mutation.ts'
@@ -57,7 +57,7 @@ export class MergingWrites {
     return this.#apply(edits, dotSet === undefined ? stored : joinWithDotSet(stored, read, dotSet), readStampUs)
   }
 
-  #apply({ writes, valueBytesMax }: Edits, set: VersionSet, readStampUs: number): Obstacle {
+  #apply({ writes, valueBytesMax }: EditRound, set: VersionSet, readStampUs: number): Obstacle {
     const writer = this.#writer
     const { store, entry, result } = writer
     const { actors, actor } = store

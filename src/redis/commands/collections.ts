@@ -1,7 +1,7 @@
 /** What the commands on hashes and sets share. */
 import { Limits } from '../../config.ts'
 import { bigIntegerOf, cursorOf, scanOptionsOf } from '../arguments.ts'
-import type { Collection, Edit } from '../collection.ts'
+import type { Collection, CollectionEdit } from '../collection.ts'
 import type { CollectionType } from '../collection-json.ts'
 import type { Args } from '../command.ts'
 import { matchesGlob } from '../glob.ts'
@@ -29,7 +29,7 @@ export function editOf(
   { work }: Keyspace,
   fields: readonly string[],
   valueAt: (index: number) => string | undefined,
-): Edit {
+): CollectionEdit {
   const edit = new Map<string, string | undefined>()
   for (const [index, field] of fields.entries()) {
     work.spendOnLookup(field)

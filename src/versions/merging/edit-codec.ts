@@ -28,7 +28,7 @@ const writerBytesKept = 64 * 1024
 const writer = new VarintWriter()
 
 /** The writes of one key that a replica applies together, in their order. */
-export type Edits = {
+export type EditRound = {
   readonly valueBytesMax: number
   /** What their receiver has read of the key. Empty on a single node. */
   readonly record: Uint8Array
@@ -88,7 +88,7 @@ export function setWriter(write: Uint8Array, id: number, sequence: number, openF
 }
 
 /** Returns undefined if the operand is malformed, and never throws. The result has views of `operand`. */
-export function decodeEdits(operand: Uint8Array): Edits | undefined {
+export function decodeEdits(operand: Uint8Array): EditRound | undefined {
   const reader = new VarintReader(operand)
   const valueBytesMax = reader.u32()
   const recordBytes = reader.u32()

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { isPartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
@@ -182,7 +183,8 @@ test('Merging: a replica that has lost data applies no edit', () => {
   }
   first.restoreSnapshot(false)
   first.start()
-  sim.passUntilNoticed()
+  sim.pass(3000)
+  assert.ok(first.node.localShards.isResyncing(partitionOfKey(Buffer.from(key))))
   assert.equal(cluster.write(second, 'increment', '1'), 1)
   sim.network.deliver = deliver
   cluster.assertEverywhere(['1'])
