@@ -185,9 +185,13 @@ test('Merging: a replica that has lost data applies no edit', () => {
   first.start()
   sim.pass(3000)
   assert.ok(first.node.localShards.isResyncing(partitionOfKey(Buffer.from(key))))
-  assert.equal(cluster.write(second, 'increment', '1'), 1)
+  // The first write only makes the replica take a new actor.
+  for (const total of [1, 2]) {
+    assert.equal(cluster.write(second, 'increment', '1'), total)
+    sim.pass(500)
+  }
   sim.network.deliver = deliver
-  cluster.assertEverywhere(['1'])
+  cluster.assertEverywhere(['2'])
 })
 
 const isComparison = (bytes: Uint8Array): boolean =>
