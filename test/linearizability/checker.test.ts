@@ -308,6 +308,21 @@ describe('the linearizability checker', () => {
     assert.equal(checkLinearizable(history, { stepsMax: 30_000 }).kind, 'linearizable')
   })
 
+  it('needs few steps for two counters with many unknown increments that differ in their expiry', () => {
+    const increments = Array.from({ length: 30 }, (_, index) => 2 + index).flatMap((at) => [
+      call(at, at + 1, { op: 'increment', key: 'a', by: 1, expiry: { earliest: at + 5, latest: at + 6 } }, unknown),
+      call(at, at + 1, add(1, 'b'), unknown),
+    ])
+    const historyWith = (total: string): Call[] => [
+      call(0, 1, add(1), { value: '1' }),
+      ...increments,
+      call(50, 51, get(), { value: total }),
+      call(52, 53, [get(), get('b')], [{ value: total }, { value: '12' }]),
+    ]
+    assert.equal(checkLinearizable(historyWith('16'), { stepsMax: 5000 }).kind, 'linearizable')
+    assert.notEqual(checkLinearizable(historyWith('32'), { stepsMax: 5000 }).kind, 'linearizable')
+  })
+
   it('says so if it gives up, and names the calls', () => {
     const evenIncrements = Array.from({ length: 30 }, (_, index) => call(0, 1, add(2 * index), unknown))
     const verdict = checkLinearizable([...evenIncrements, call(2, 3, get(), { value: '7' })], { stepsMax: 1000 })

@@ -13,10 +13,11 @@
  *   - A read that fits the present state is placed at once, without alternatives.
  *   - A call with an unknown outcome has succeeded if a value that only it writes was read.
  *   - Any other call with an unknown outcome is placed only directly before a call it can affect.
+ *     Unknown calls on unrelated keys are not tried for it.
  *   - Of equal calls with unknown outcomes, the one that started first is placed first. Values that
  *     nobody read count as equal.
  */
-import { apply, type Call, isWrite, type State } from './model.ts'
+import { apply, type Call, isWrite, type Operation, type State } from './model.ts'
 
 export type Verdict =
   | { readonly kind: 'linearizable'; readonly steps: number }
@@ -117,6 +118,8 @@ type Entry = {
   readonly ranks: ReadonlyMap<string, string>
   /** Equal for unknown calls that can take each other's place. */
   readonly signature: string
+  /** Equal for unknown calls that have the same effect if their keys have values. */
+  readonly signatureIfPresent: string
 }
 
 /** A prefix of a linearization. */
@@ -257,8 +260,17 @@ type Branch = {
 
 /** Each time that the work on a position doubles, so many earlier ones get a turn. */
 const BACKTRACK_PER_DOUBLING = 4
-/** Most unknown calls take effect soon or never, so chains of the latest ones are tried first. */
-const LATEST_OPTIONAL = [2, 5, Infinity]
+/**
+ * The chains of unknown calls to try, in turn. The last attempt tries all. Most unknown calls take effect
+ * soon or never, so the latest ones come first. Increments of an existing value have the same effect
+ * whatever their expiry, so one choice among them is tried before all their subsets.
+ */
+const ATTEMPTS = [
+  { latest: 2, ignoresExpiry: false },
+  { latest: 5, ignoresExpiry: false },
+  { latest: Infinity, ignoresExpiry: true },
+  { latest: Infinity, ignoresExpiry: false },
+]
 
 class Search {
   steps = 0
@@ -277,6 +289,7 @@ class Search {
       keys: keysOf(call),
       ranks: ranksOf(call),
       signature: call.outcome.kind === 'unknown' ? JSON.stringify(call.operations) : '',
+      signatureIfPresent: call.outcome.kind === 'unknown' ? JSON.stringify(call.operations.map(ifPresent)) : '',
     }))
     this.#keys = keys
     this.#stepsMax = stepsMax
@@ -379,26 +392,33 @@ class Search {
     }
     for (const [entry, state] of moves) yield this.#place(from, entry, state)
 
-    for (const count of LATEST_OPTIONAL) {
-      for (const { position, chain } of this.#afterUnknownCalls(from, from.optional.slice(-count))) {
-        for (const entry of candidates.filter((each) => canAffect(chain, each))) {
-          for (const state of this.#apply(position, entry)) yield this.#place(position, entry, state)
+    const groups = candidates.map((entry) => ({ entry, related: relatedCalls(from.optional, entry) }))
+    for (const { latest, ignoresExpiry } of ATTEMPTS) {
+      for (const { entry, related } of groups) {
+        if (related.length === 0) continue
+        for (const { position, chain } of this.#afterUnknownCalls(from, related.slice(-latest), ignoresExpiry)) {
+          if (canAffect(chain, entry))
+            for (const state of this.#apply(position, entry)) yield this.#place(position, entry, state)
+          yield undefined
         }
-        yield undefined
       }
-      if (count >= from.optional.length) return
+      if (!ignoresExpiry && groups.every(({ related }) => related.length <= latest)) return
     }
   }
 
   /** Yields the positions that chains of the `usable` calls lead to, shortest first. */
-  *#afterUnknownCalls(from: Position, usable: readonly Entry[]): Generator<Detour> {
+  *#afterUnknownCalls(from: Position, usable: readonly Entry[], ignoresExpiry: boolean): Generator<Detour> {
     const visited = new Visited()
     visited.add(this.#stateName(from.state), from.optional)
     const queue: Detour[] = [{ position: from, chain: [] }]
     for (const { position, chain } of queue) {
       /** By signature, the call that started first. */
       const firsts = new Map<string, Entry>()
-      for (const entry of usable.toReversed()) if (!chain.includes(entry)) firsts.set(entry.signature, entry)
+      for (const entry of usable.toReversed()) {
+        if (chain.includes(entry)) continue
+        const isAlike = ignoresExpiry && entry.keys.every((key) => hasValue(position, key))
+        firsts.set(isAlike ? entry.signatureIfPresent : entry.signature, entry)
+      }
       for (const entry of firsts.values()) {
         if (this.steps > this.#stepsMax) return
         for (const state of this.#apply(position, entry)) {
@@ -430,6 +450,23 @@ function withLowestETags(open: readonly Entry[]): readonly Entry[] {
     for (const [key, rank] of ranks) if (rank <= (lowest.get(key) ?? rank)) lowest.set(key, rank)
   }
   return open.filter(({ ranks }) => ranks.entries().every(([key, rank]) => rank === lowest.get(key)))
+}
+
+/** An increment uses its expiry only if it creates the key. */
+const ifPresent = (operation: Operation): Operation =>
+  operation.op === 'increment' ? { ...operation, expiry: undefined } : operation
+
+const hasValue = ({ state }: Position, key: string): boolean => (state[key]?.value ?? null) !== null
+
+/** Returns the unknown calls that share a key with `entry`, directly or through each other. */
+function relatedCalls(optional: readonly Entry[], entry: Entry): readonly Entry[] {
+  const keys = new Set(entry.keys)
+  for (;;) {
+    const { size } = keys
+    const related = optional.filter((other) => other.keys.some((key) => keys.has(key)))
+    for (const key of related.flatMap((other) => other.keys)) keys.add(key)
+    if (keys.size === size) return related
+  }
 }
 
 /** Returns false if a call of the chain could as well come after `entry`. */
