@@ -268,6 +268,7 @@ export class ClusterMember {
       membership: this.membership,
       nowMs,
       ping: (to) => this.#peers.send(to, Channel.ping, noBytes),
+      isFar: (other) => this.#routing?.siteOf(other) !== this.#routing?.siteOf(nodeId),
     })
     this.stalledDisks = new StalledDisks({
       self: nodeId,

@@ -24,6 +24,8 @@ export type ReachabilityOptions = {
   readonly nowMs: number
   /** Sends a ping on the bulk connection. The ping may be lost. */
   readonly ping: (nodeId: string) => void
+  /** Returns whether a member is in another site. */
+  readonly isFar: (nodeId: string) => boolean
 }
 
 /** Time without an expected response after which a member is silent. */
@@ -34,6 +36,8 @@ const firstResponseMs = 10_000
 const overdueMs = 250
 /** Time in which a healthy member responds to a ping. */
 const pongMs = 150
+/** Further time that a member in another site gets. It covers a round trip between continents. */
+const linkMs = 400
 /**
  * Time for which an overdue response is remembered. On a slow link, each idle ping is overdue again
  * and renews the memory.
@@ -131,7 +135,7 @@ export class Reachability {
    */
   isOverdue(nodeId: string): boolean {
     const lateMs = this.#awakeMs - (this.#peers.get(nodeId)?.expectedMs ?? this.#awakeMs) - overdueMs - pongMs
-    if (lateMs < 0) return false
+    if (lateMs < 0 || (lateMs < linkMs && this.#options.isFar(nodeId))) return false
     const responding = [...this.#peers.values()].filter(({ isSilent }) => !isSilent)
     return responding.length === 0 || responding.some((peer) => lateMs >= this.#recentWaitMs(peer))
   }

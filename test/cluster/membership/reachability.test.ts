@@ -9,12 +9,14 @@ const tickMs = 25
 class Fixture {
   readonly mute = new Set<string>()
   readonly gossip = new Map<string, MemberState>()
+  readonly far = new Set<string>()
   pings = 0
   nowMs = 0
   readonly reachability: Reachability = new Reachability({
     self: 'self',
     membership: { stateOf: (nodeId) => this.gossip.get(nodeId) ?? 'alive' },
     nowMs: 0,
+    isFar: (nodeId) => this.far.has(nodeId),
     ping: (nodeId) => {
       this.pings++
       if (!this.mute.has(nodeId)) this.reachability.responded(nodeId)
@@ -118,4 +120,16 @@ test('Reachability: a member is overdue later only while all members respond lat
     fixture.pass(tickMs)
     assert.equal(reachability.isOverdue('p0'), true)
   }
+})
+
+test('Reachability: a member in another site is overdue later', () => {
+  const fixture = new Fixture(2)
+  const { reachability } = fixture
+  fixture.far.add('p0')
+  fixture.mute.add('p0')
+  reachability.requested('p0')
+  fixture.pass(800 - tickMs)
+  assert.equal(reachability.isOverdue('p0'), false)
+  fixture.pass(tickMs)
+  assert.equal(reachability.isOverdue('p0'), true)
 })

@@ -4,9 +4,11 @@ import { test } from 'node:test'
 import { ReceivedBatch } from '../../../src/batch/batch.ts'
 import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeHome, changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
+import { bytesOf } from '../../support/bytes.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { profileOf } from './profile.ts'
 import { fillDisk, requestChange, SimClient } from './sim-client.ts'
@@ -195,6 +197,16 @@ test('Strong buckets that span three sites survive the loss of any', () => {
     for (const key of keys.slice(0, 5)) assert.deepEqual(client.values(survivor, key), ['acknowledged'])
     client.put(survivor, 'key', 'later')
   }
+})
+
+test('A leader is not displaced because the link to it is slow', () => {
+  const { sim, client } = inSites('far leader', [2, 2, 1], { consistency: 'strong', spans: true, linkMs: 150 })
+  const partition = partitionOfKey(bytesOf('key'))
+  const [leader] = sim.replicasOf('key') as [SimNode]
+  client.put(leader, 'key', 'first')
+  const term = leader.node.promises.of(partition)
+  for (const at of sim.nodes) client.put(at, 'key', at.name)
+  assert.equal(leader.node.promises.of(partition), term)
 })
 
 test('The home moves without a failed request, also with writes that have not crossed yet (slow)', () => {
