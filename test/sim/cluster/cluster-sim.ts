@@ -565,14 +565,17 @@ export class ClusterSim {
 
   /** Whether requests at a node must succeed, because the only fault of the run leaves it enough replicas. */
   mustServe(at: SimNode): boolean {
-    const { faults, degrades = false } = this.options
-    const isOnly = (fault: FaultKind): boolean =>
-      faults.includes(fault) && faults.every((kind) => kind === fault || kind === 'offset')
+    const { degrades = false } = this.options
     const isVictim = at === this.nodes[this.#victim]
-    if (isOnly('lastNode'))
+    if (this.#isOnly('lastNode'))
       return degrades && isVictim && this.sites.nodesIn(this.sites.of(at.name)).length <= this.bucket.replicationFactor
-    if (isOnly('siteCut')) return this.strong === undefined || this.sites.of(at.name) === this.topology.home
-    return isOnly('oneNode') && this.topology.replicationFactor >= 3 && !isVictim
+    if (this.#isOnly('siteCut')) return this.strong === undefined || this.sites.of(at.name) === this.topology.home
+    return this.#isOnly('oneNode') && this.topology.replicationFactor >= 3 && !isVictim
+  }
+
+  #isOnly(fault: FaultKind): boolean {
+    const { faults } = this.options
+    return faults.includes(fault) && faults.every((kind) => kind === fault || kind === 'offset')
   }
 
   /** Records that a request for a majority failed. That is a violation at a node that must serve. */
@@ -973,7 +976,18 @@ export class ClusterSim {
         network.cut(survivor.name, node.name)
       })
     }
-    events.after(awayMs + 1000, () => network.mend())
+    events.after(awayMs + 1000, () => this.#mendLinks())
+  }
+
+  /**
+   * Ends all cuts. TCP never drops a message and goes on with the connection, so the last node of a site
+   * learns that its requests are lost. With further faults it does not, and they must time out.
+   */
+  #mendLinks(): void {
+    const survivor = this.nodes[this.#victim]!
+    const cut = this.nodes.filter(({ name }) => this.network.isCut(survivor.name, name))
+    this.network.mend()
+    if (this.#isOnly('lastNode')) for (const { name } of cut) survivor.act((member) => member.lost(name))
   }
 
   /**
@@ -1111,7 +1125,7 @@ export class ClusterSim {
     if (node !== victim && this.options.faults.includes('rollback')) victim.discardSnapshot()
     this.events.after(downMs ?? 50 + this.random.fraction() * 4000, () => {
       if (node.isUp) return
-      if (this.options.faults.includes('oneNode')) this.#resetConnectionsTo(node)
+      if (this.options.faults.includes('oneNode') || this.#isOnly('lastNode')) this.#resetConnectionsTo(node)
       node.start()
     })
   }
@@ -1209,14 +1223,16 @@ export class ClusterSim {
     this.#ambushes?.end()
     this.#wrongClocks?.end()
     this.network.endLags()
-    this.network.mend()
+    this.#mendLinks()
     this.network.faults = { ...noFaults }
     for (const node of this.nodes) {
       if (node.isRotten) node.loseDisk()
       node.disk.capacityBytes = Number.POSITIVE_INFINITY
       node.disk.heal()
       node.refusalOneIn = 0
-      if (!node.isUp) node.start()
+      if (node.isUp) continue
+      if (this.#isOnly('lastNode')) this.#resetConnectionsTo(node)
+      node.start()
     }
     if (this.options.faults.includes('churn')) this.#purgeTombstones()
     // Let moves, pending operations, retries and hints finish.
@@ -1434,7 +1450,10 @@ export class ClusterSim {
       assert.equal(node.hints.count, 0, `${name} has hints left`)
       for (const { site, lagMs } of node.siteLags()) assert.equal(lagMs, 0, `${name} still reports a lag of ${site}`)
       const isIdle = (): boolean => node.exchanges.isIdle && node.localShards.pendingCount === 0
-      assert.ok(this.passUntil(isIdle, 20_000), `${name} never becomes idle`)
+      // After a lost disk, a node compares every partition with every other replica. Over a slow link
+      // that takes more than a minute, so the node gets more time while it makes progress.
+      for (let dirty = node.repairs.dirtyCount; !this.passUntil(isIdle, 20_000); dirty = node.repairs.dirtyCount)
+        assert.ok(node.repairs.dirtyCount < dirty, `${name} never becomes idle`)
       assert.equal(node.hints.isLoading, false, `${name} has hints left that were not read back`)
     }
   }
