@@ -283,6 +283,8 @@ const outageMs = { least: 5000, most: 8000 }
 /** Interval at which a started node is checked for whether it serves. */
 const servesMs = 200
 const pollMs = 5
+/** Time after the start in which the nodes have pinged each other. */
+const firstPingsMs = 1200
 /** Errors that clients cause, whatever the nodes do. */
 const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE'])
 
@@ -965,6 +967,8 @@ export class ClusterSim {
   #desert(survivor: SimNode): void {
     const { random, network, events } = this
     if (events.nowMs < this.#nextDesertionMs) return
+    // A node that has just started waits ten seconds for a member that has not responded to it yet.
+    if (events.nowMs < firstPingsMs && this.#isOnly('lastNode')) return
     const awayMs = random.between(2000, 6000)
     this.#nextDesertionMs = events.nowMs + awayMs + 2000
     for (const node of this.sites.nodesIn(this.sites.of(survivor.name)).filter((other) => other !== survivor)) {
