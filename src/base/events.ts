@@ -182,9 +182,12 @@ export const EventTable = {
   ),
   'member.down': error(
     'a member has not responded for seconds',
-    (f: Member & { address: string }) =>
-      `${f.member} is down: it does not respond at ${f.address}. Start it, or check the network. ` +
-      `If it is lost for good: sunwise cluster remove ${f.member}`,
+    (f: Member & { address: string; unreachableSite?: string }) =>
+      f.unreachableSite === undefined
+        ? `${f.member} is down: it does not respond at ${f.address}. Start it, or check the network. ` +
+          `If it is lost for good: sunwise cluster remove ${f.member}`
+        : `${f.member} is down: no node of its site "${f.unreachableSite}" responds. Check the link and the nodes. ` +
+          `Only if the site is lost for good: sunwise cluster remove --site ${f.unreachableSite}`,
   ),
   'member.stopped': warn(
     'a member announced its stop',

@@ -67,7 +67,7 @@ export class MemberEvents {
 
   #check(entry: TopologyMember, nowMs: number): void {
     const { reachability, logger } = this.#options
-    const { nodeId, address } = entry
+    const { nodeId, address, site } = entry
     const member = labelOf(entry)
     const logged = this.#absent.get(nodeId)
     const sinceMs = logged?.sinceMs ?? nowMs
@@ -85,8 +85,14 @@ export class MemberEvents {
     if (logged !== undefined && logged.state === state) return
     this.#absent.set(nodeId, { state, sinceMs })
     if (state === 'suspect') logger.emit('member.suspected', { member })
-    if (state === 'dead') logger.emit('member.down', { member, address })
+    if (state === 'dead')
+      logger.emit('member.down', { member, address, ...(!this.#reachesSite(site) && { unreachableSite: site }) })
     if (state === 'left') logger.emit('member.stopped', { member })
+  }
+
+  #reachesSite(name: string): boolean {
+    const { reachability } = this.#options
+    return this.#members!.some(({ nodeId, site }) => site === name && reachability.stateOf(nodeId) === 'alive')
   }
 
   #logChange(old: TopologyMember | undefined, entry: TopologyMember): void {

@@ -57,6 +57,25 @@ test('A node logs a member that was down before it started', (t) => {
   assert.deepEqual(about(first, second), ['member.down'])
 })
 
+test('The log advises the removal of a site, not of one node, if no node of that site responds', (t) => {
+  const sim = new ClusterSim({ seed: 'site events', nodes: 4, sites: [2, 2], operations: 0, faults: [] })
+  t.after(() => sim.dispose())
+  sim.start()
+  sim.pass(2000)
+  const [first, , third] = sim.nodes as [SimNode, SimNode, SimNode]
+  const adviceAfter = (fault: () => void): string => {
+    fault()
+    untilLogged(sim, first, third, 'member.down')
+    return first.events.findLast(({ message }) => message.startsWith(third.nodeId))!.message
+  }
+  const nodeIsDown = adviceAfter(() => third.kill())
+  assert.ok(nodeIsDown.endsWith(`sunwise cluster remove ${third.nodeId}`), nodeIsDown)
+  third.start()
+  untilLogged(sim, first, third, 'member.up')
+  const siteIsCut = adviceAfter(() => sim.sites.cutOff('west'))
+  assert.match(siteIsCut, /no node of its site "west" responds.* sunwise cluster remove --site west$/)
+})
+
 test('Nodes log the writes that they keep for a member, and its resync on a copied directory (slow)', (t) => {
   const sim = started(t)
   const [first, , third] = sim.nodes as [SimNode, SimNode, SimNode]
