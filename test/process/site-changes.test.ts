@@ -87,7 +87,10 @@ test('A site joins under writes and becomes the home, and the first site leaves 
   })
   assert.ok(await west.isReady())
   assert.match(west.stderr, /sunwise cluster add --site west/)
-  assert.match(await run(west, 'cluster explain k0'), /reads need 2 of 2 replicas .*\nnode +site /)
+  assert.match(
+    await run(west, 'cluster explain k0'),
+    /reads need 2 of 2 replicas \(fewer if degraded\) .*\nnode +site /,
+  )
   assert.deepEqual(
     (await read(west, '/v1/ring')).sites.map(({ name }: { name: string }) => name),
     ['west', 'east'],

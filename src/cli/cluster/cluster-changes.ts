@@ -249,6 +249,10 @@ function planText(plan: Row, names: NodeNames): string {
   const bytes = typeof bytesToMove === 'number' ? `, about ${formatBytes(bytesToMove)}` : ''
   const time = typeof etaMs === 'number' ? ` in about ${formatDuration(etaMs)}` : ''
   const table = textTable(['node', 'partitions', 'then', 'to receive', 'bytes'], nodes)
-  const moves = `${formatCount(Number(replicasToMove))} partition replicas move${bytes}${time}`
+  // A change of the home moves partitions, although it only reorders their replicas.
+  const moves =
+    replicasToMove === 0
+      ? 'no node receives a new replica'
+      : `${formatCount(Number(replicasToMove))} partition replicas move${bytes}${time}`
   return `${table}\n${moves}\n${verdict}`
 }

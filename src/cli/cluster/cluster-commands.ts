@@ -86,6 +86,9 @@ export async function clusterExplainCommand(context: CommandContext, key: string
   await show(context, document, () => {
     const needs = (group: unknown): string => `${(group as Row)['needed']} of ${rowsOf(group, 'replicas').length}`
     const [reads, writes] = ['read', 'write'].map((name) => rowsOf(document, name).map(needs).join(' and '))
+    const [readNote, writeNote] = ['read', 'write'].map((name) =>
+      rowsOf(document, name).some(({ mayDegrade }) => mayDegrade) ? ' (fewer if degraded)' : '',
+    )
     const versions = rowsOf(document, 'versions')
     const showsSites = hasSeveralSites(versions)
     const rows = versions.map(({ nodeId, site, error, values, etag }) => [
@@ -94,7 +97,8 @@ export async function clusterExplainCommand(context: CommandContext, key: string
       String(error ?? values ?? 0),
       String(etag ?? '-'),
     ])
-    const head = `partition ${document['partition']}  reads need ${reads} replicas  writes need ${writes}\n`
+    const quorums = `reads need ${reads} replicas${readNote}  writes need ${writes}${writeNote}`
+    const head = `partition ${document['partition']}  ${quorums}\n`
     return `${head}${textTable(['node', ...(showsSites ? ['site'] : []), 'values', 'etag'], rows)}`
   })
 }

@@ -101,6 +101,7 @@ export function keyDocument(
     groupsOf(state, bucket.consistency === 'strong' ? strongScope : scopeOfLevel(level, site), siteOf).map((group) => ({
       level,
       needed: acksNeeded(level, group.length),
+      mayDegrade: level === 'prefer-quorum' && bucket.consistency !== 'strong' && group.length > 1,
       replicas: group.map((nodeId) => ({ nodeId, site: siteOf(nodeId), isAlive: isAlive(nodeId) })),
     }))
   return {

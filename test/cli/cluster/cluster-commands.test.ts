@@ -95,6 +95,13 @@ test('cluster members, ring and explain print the data of the node, with names',
   ])
 })
 
+test('cluster explain says which requests may degrade', async () => {
+  const read = explained.read.map((group) => ({ ...group, mayDegrade: true }))
+  await using stand = serving({ 'GET /v1/explain/default/YS9i': { ...explained, read } })
+  const text = await stand.print('cluster', 'explain', 'a/b')
+  assert.match(text, /reads need 2 of 2 replicas \(fewer if degraded\) {2}writes need 2 of 2\n/)
+})
+
 test('cluster commands print what blocks a change and how to unblock it', async () => {
   const blocked = { partitions: 5, nodes: ['bb'], why: '5 of 9 partitions cannot move while bb is down; start it' }
   const changes = ['join', 'leave', 'stay', 'replace', 'remove', 'adjust', 'replicas']
@@ -166,6 +173,12 @@ test('cluster add --dry-run prints moves and duration, and changes nothing', asy
   assert.match(text, /1,024 partition replicas move, about 3\.0 GiB in about 1m05s\nno risks found\n$/)
   assert.deepEqual(JSON.parse(await stand.print('cluster', 'add', 'db3', '--dry-run', '-o', 'json')), plan)
   assert.deepEqual(stand.bodies, [])
+})
+
+test('cluster home --dry-run does not count replicas that stay on their nodes', async () => {
+  await using stand = serving({ preview: { ...plan, replicasToMove: 0, bytesToMove: 0, etaMs: 0 } })
+  const text = await stand.print('cluster', 'home', 'west', '--dry-run')
+  assert.match(text, /\nno node receives a new replica\nno risks found\n$/)
 })
 
 test('cluster requires --yes or a typed yes before it makes a risky change', async () => {
