@@ -323,6 +323,20 @@ describe('the linearizability checker', () => {
     assert.notEqual(checkLinearizable(historyWith('32'), { stepsMax: 5000 }).kind, 'linearizable')
   })
 
+  it('needs few steps for a slow write that must follow a much later one with a lower ETag', () => {
+    const counted = Array.from({ length: 30 }, (_, index) => index + 1).flatMap((total) => [
+      call(10 * total, 10 * total + 1, add(1, 'b'), unknown),
+      call(10 * total + 2, 10 * total + 3, get('b'), { value: `${total}` }),
+    ])
+    const history = [
+      call(0, 900, put('slow'), wrote(2)),
+      ...counted,
+      call(800, 801, put('late'), wrote(1)),
+      call(901, 902, [get(), get('b')], [saw('slow', 2), { value: '30' }]),
+    ]
+    assert.equal(checkLinearizable(history, { stepsMax: 150 }).kind, 'linearizable')
+  })
+
   it('says so if it gives up, and names the calls', () => {
     const evenIncrements = Array.from({ length: 30 }, (_, index) => call(0, 1, add(2 * index), unknown))
     const verdict = checkLinearizable([...evenIncrements, call(2, 3, get(), { value: '7' })], { stepsMax: 1000 })

@@ -277,6 +277,7 @@ class Search {
   readonly #entries: readonly Entry[]
   readonly #keys: readonly string[]
   readonly #readers: Readers
+  readonly #lastWithLowerETag: readonly number[]
   readonly #stepsMax: number
   #deepest: Position
 
@@ -291,6 +292,7 @@ class Search {
       signature: call.outcome.kind === 'unknown' ? JSON.stringify(call.operations) : '',
       signatureIfPresent: call.outcome.kind === 'unknown' ? JSON.stringify(call.operations.map(ifPresent)) : '',
     }))
+    this.#lastWithLowerETag = lastWithLowerETag(this.#entries, keys)
     this.#keys = keys
     this.#stepsMax = stepsMax
     this.#deepest = this.#admit({ state: {}, started: 0, open: [], optional: [], until: 0, placed: 0, last: undefined })
@@ -378,7 +380,7 @@ class Search {
   /** Also yields undefined now and then, so that the search can turn to other positions. */
   *#successors(from: Position): Generator<Position | undefined, undefined> {
     const candidates = withLowestETags(from.open)
-      .filter((entry) => !this.#readers.isBlocked(from, entry))
+      .filter((entry) => this.#lastWithLowerETag[entry.id]! < from.started && !this.#readers.isBlocked(from, entry))
       .sort((a, b) => a.call.endedAt - b.call.endedAt)
     if (candidates.length === 0) return
     const moves: [Entry, State][] = []
@@ -450,6 +452,24 @@ function withLowestETags(open: readonly Entry[]): readonly Entry[] {
     for (const [key, rank] of ranks) if (rank <= (lowest.get(key) ?? rank)) lowest.set(key, rank)
   }
   return open.filter(({ ranks }) => ranks.entries().every(([key, rank]) => rank === lowest.get(key)))
+}
+
+/** Returns for each entry the highest id of those that saw a lower ETag, or -1. They must all come before it. */
+function lastWithLowerETag(entries: readonly Entry[], keys: readonly string[]): number[] {
+  const lastIds = entries.map(() => -1)
+  for (const key of keys) {
+    const byRank = Map.groupBy(
+      entries.filter(({ ranks }) => ranks.has(key)),
+      ({ ranks }) => ranks.get(key)!,
+    )
+    let lastId = -1
+    for (const rank of [...byRank.keys()].sort()) {
+      const equals = byRank.get(rank)!
+      for (const { id } of equals) lastIds[id] = Math.max(lastIds[id]!, lastId)
+      lastId = Math.max(lastId, equals.at(-1)!.id)
+    }
+  }
+  return lastIds
 }
 
 /** An increment uses its expiry only if it creates the key. */
