@@ -260,16 +260,21 @@ type Branch = {
 
 /** Each time that the work on a position doubles, so many earlier ones get a turn. */
 const BACKTRACK_PER_DOUBLING = 4
+
+type Attempt = { readonly select: (calls: readonly Entry[]) => readonly Entry[]; readonly ignoresExpiry: boolean }
+
 /**
- * The chains of unknown calls to try, in turn. The last attempt tries all. Most unknown calls take effect
- * soon or never, so the latest ones come first. Increments of an existing value have the same effect
- * whatever their expiry, so one choice among them is tried before all their subsets.
+ * The unknown calls to build chains from, in turn. The last attempt tries all chains. Most unknown calls
+ * take effect soon or never, so the latest ones come first. A gap in a counter mostly needs increments alone.
+ * Those of an existing value have the same effect whatever their expiry, so one choice among them is tried
+ * before all their subsets.
  */
-const ATTEMPTS = [
-  { latest: 2, ignoresExpiry: false },
-  { latest: 5, ignoresExpiry: false },
-  { latest: Infinity, ignoresExpiry: true },
-  { latest: Infinity, ignoresExpiry: false },
+const ATTEMPTS: readonly Attempt[] = [
+  { select: (calls) => calls.slice(-2), ignoresExpiry: false },
+  { select: (calls) => calls.filter(onlyIncrements), ignoresExpiry: true },
+  { select: (calls) => calls.slice(-5), ignoresExpiry: false },
+  { select: (calls) => calls, ignoresExpiry: true },
+  { select: (calls) => calls, ignoresExpiry: false },
 ]
 
 class Search {
@@ -394,17 +399,16 @@ class Search {
     }
     for (const [entry, state] of moves) yield this.#place(from, entry, state)
 
-    const groups = candidates.map((entry) => ({ entry, related: relatedCalls(from.optional, entry) }))
-    for (const { latest, ignoresExpiry } of ATTEMPTS) {
+    let groups = candidates.map((entry) => ({ entry, related: relatedCalls(from.optional, entry) }))
+    for (const { select, ignoresExpiry } of ATTEMPTS) {
       for (const { entry, related } of groups) {
-        if (related.length === 0) continue
-        for (const { position, chain } of this.#afterUnknownCalls(from, related.slice(-latest), ignoresExpiry)) {
+        for (const { position, chain } of this.#afterUnknownCalls(from, select(related), ignoresExpiry)) {
           if (canAffect(chain, entry))
             for (const state of this.#apply(position, entry)) yield this.#place(position, entry, state)
           yield undefined
         }
       }
-      if (!ignoresExpiry && groups.every(({ related }) => related.length <= latest)) return
+      if (!ignoresExpiry) groups = groups.filter(({ related }) => select(related).length < related.length)
     }
   }
 
@@ -475,6 +479,8 @@ function lastWithLowerETag(entries: readonly Entry[], keys: readonly string[]): 
 /** An increment uses its expiry only if it creates the key. */
 const ifPresent = (operation: Operation): Operation =>
   operation.op === 'increment' ? { ...operation, expiry: undefined } : operation
+
+const onlyIncrements = ({ call }: Entry): boolean => call.operations.every(({ op }) => op === 'increment')
 
 const hasValue = ({ state }: Position, key: string): boolean => (state[key]?.value ?? null) !== null
 
