@@ -59,6 +59,17 @@ const ofData = commandsOf(() => import('./data/data-commands.ts'))
 const ofDirectories = commandsOf(() => import('./node/directory-commands.ts'))
 const ofUsers = commandsOf(() => import('./users/user-commands.ts'))
 
+/** Collects the values of an option that may be given several times. */
+const repeated = (value: string, earlier: readonly string[] = []): string[] => [...earlier, value]
+
+const editExamples = `
+Repeat --add, --set, --increment and --remove for several changes. They apply together or not at all.
+
+Examples:
+  sunwise bucket create shop --conflict merge
+  sunwise edit tags:7 --add red --add green --remove blue --bucket shop
+  sunwise edit cart:ada --set note=gift --increment pear=2 --ttl 7d --bucket shop`
+
 function addSettings(command: Command, names: readonly SettingName[]): void {
   for (const name of [...names, 'output'] as const) {
     const { flag, short, argument, env, help, fallback } = SettingTable[name]
@@ -228,21 +239,28 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--context <context>', 'context of an earlier read. Only the values of that read are deleted')
     .option('--if-match <etag>', 'delete only if the key has this etag. Needs a strong bucket')
     .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
-  addKeyed('touch <key>', 'give a key of a strong bucket a new time to live', ofData('touchCommand'))
+  addWrite('touch <key>', 'give a key of a strong or merging bucket a new time to live', ofData('touchCommand'))
     .requiredOption('--ttl <duration>', 'time until the value expires, such as 30s or 7d, or none')
-    .option('--if-match <etag>', 'change the key only if it has this etag')
+    .option('--if-match <etag>', 'change the key only if it has this etag. Needs a strong bucket')
     .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
-  addKeyed(
+  addWrite(
     'incr <key> [by]',
-    'add to an integer in a strong bucket, and print the total. Default: 1',
+    'add to an integer in a strong or merging bucket, and print the total. Default: 1',
     ofData('incrementCommand'),
   )
     .alias('increment')
-    .option('--min <integer>', 'fail instead of lowering the total below this')
-    .option('--max <integer>', 'fail instead of raising the total above this')
+    .option('--min <integer>', 'fail instead of lowering the total below this. Needs a strong bucket')
+    .option('--max <integer>', 'fail instead of raising the total above this. Needs a strong bucket')
     .option('--ttl <duration>', 'time until the key expires, if this command creates it')
-    .option('--if-match <etag>', 'change the key only if it has this etag')
+    .option('--if-match <etag>', 'change the key only if it has this etag. Needs a strong bucket')
     .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
+  addWrite('edit <key>', 'change a set or a map in a merging bucket, and print the new totals', ofData('editCommand'))
+    .option('--add <member>', 'add a member to a set', repeated)
+    .option('--set <field=value>', 'set a field of a map', repeated)
+    .option('--increment <field[=by]>', 'add an integer to a field of a map. Default: 1', repeated)
+    .option('--remove <name>', 'remove a member or a field', repeated)
+    .option('--ttl <duration>', 'time until the whole key expires, such as 30s or 7d, or none')
+    .addHelpText('after', editExamples)
   addData(
     'transaction [file]',
     'apply a JSON array of operations to a strong bucket, all or none. Default: standard input',
@@ -330,7 +348,10 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     )
     .option('--r <level>', `replicas that must respond to a read: ${levels}`)
     .option('--w <level>', 'replicas that must confirm a write')
-    .option('--conflict <kind>', 'siblings keeps concurrent writes, lww only the last one. It cannot be changed later')
+    .option(
+      '--conflict <kind>',
+      'siblings (default) keeps concurrent writes, lww only the last one, and merge adds up counters, sets and maps. It cannot be changed later',
+    )
     .option('--durability <level>', 'when a write is acknowledged: sync, interval or os')
     .option('--ttl <duration>', 'default time to live of values, or none')
     .option('--value-max <size>', 'maximum size of a value')

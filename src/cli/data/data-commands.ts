@@ -9,9 +9,9 @@ import type { Readable } from 'node:stream'
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
 import type { PlainValue, TransportWriteResponse } from '../../api/results.ts'
-import type { ClearOptions, ListedEntry, ListedKey } from '../../api/store.ts'
+import type { Changes, ClearOptions, ListedEntry, ListedKey } from '../../api/store.ts'
 import { unchanged, type WriteRequest } from '../../api/transport.ts'
-import { incrementOperand } from '../../api/write-kinds.ts'
+import { editParts, incrementOperand } from '../../api/write-kinds.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { DefaultType } from '../../versions/content-types.ts'
@@ -123,6 +123,7 @@ async function printReceipt(
   context: CommandContext,
   key: string | Uint8Array,
   written: TransportWriteResponse,
+  computed: object | undefined = written.value && valueMember(written.value),
 ): Promise<void> {
   const { receipt, expiresAtMs, siblings, etag, context: causal } = written
   if (receipt.degraded) degradedWarner(context, 'write')()
@@ -130,7 +131,6 @@ async function printReceipt(
     if (siblings > 1) note(context.terminal, `the key now has ${siblings} siblings`)
     return
   }
-  const computed = written.value && valueMember(written.value)
   const all = {
     ...keyMember(key),
     ...computed,
@@ -208,10 +208,13 @@ export async function deleteCommand(context: CommandContext, argument: string): 
   await printReceipt(context, key, written)
 }
 
+const ttlOrNone = (context: CommandContext): number | undefined =>
+  context.options['ttl'] === 'none' ? Number.POSITIVE_INFINITY : durationOption(context, 'ttl')
+
 /** Gives a key a new time to live. @throws SunwiseError `NOT_FOUND` */
 export async function touchCommand(context: CommandContext, argument: string): Promise<void> {
   const key = keyOf(context, argument)
-  const ttlMs = context.options['ttl'] === 'none' ? Number.POSITIVE_INFINITY : durationOption(context, 'ttl')
+  const ttlMs = ttlOrNone(context)
   await using client = clientOf(context)
   const written = await client
     .transport()
@@ -229,6 +232,65 @@ export async function incrementCommand(context: CommandContext, argument: string
   const written = await client.transport().write('increment', key, operand, request, unchanged)
   if (context.output === 'text') await print(context.terminal.stdout, `${textOfBytes(written.value!)}\n`)
   await printReceipt(context, key, written)
+}
+
+/** Returns the values of an option that may be given several times. */
+function listOption({ options }: CommandContext, name: string): readonly string[] {
+  const values = (options[name] ?? []) as readonly string[]
+  if (!values.some((value) => value.includes(replacement))) return values
+  throw new SunwiseError('BAD_REQUEST', `A value of --${name} is not UTF-8 or has U+FFFD; send the edit over HTTP`)
+}
+
+/** Returns the fields of an option by name. `parse` returns undefined for text that does not have the `form`. */
+function fieldsOption<Content>(
+  context: CommandContext,
+  name: string,
+  form: string,
+  parse: (text: string) => readonly [field: string, content: Content] | undefined,
+): Record<string, Content> {
+  const fields = new Map<string, Content>()
+  for (const text of listOption(context, name)) {
+    const parsed = parse(text)
+    if (parsed === undefined) throw new SunwiseError('BAD_REQUEST', `--${name} is ${jsonText(text)}; expected ${form}`)
+    const [field, content] = parsed
+    if (fields.has(field))
+      throw new SunwiseError('BAD_REQUEST', `--${name} has the field ${jsonText(field)} twice; give it once`)
+    fields.set(field, content)
+  }
+  return Object.fromEntries(fields)
+}
+
+/** Splits at the first equals sign, so a value may have more of them. */
+function parseAssignment(text: string): [field: string, value: string] | undefined {
+  const at = text.indexOf('=')
+  return at === -1 ? undefined : [text.slice(0, at), text.slice(at + 1)]
+}
+
+function parseIncrement(text: string): [field: string, by: number] | undefined {
+  const [field, by] = parseAssignment(text) ?? [text, '1']
+  return /^[+-]?\d+$/.test(by) && Number.isSafeInteger(Number(by)) ? [field, Number(by)] : undefined
+}
+
+/** Changes a set or a map. Prints each incremented field on a line, with its total after a tab. */
+export async function editCommand(context: CommandContext, argument: string): Promise<void> {
+  const key = keyOf(context, argument)
+  const changes = {
+    add: listOption(context, 'add'),
+    remove: listOption(context, 'remove'),
+    set: fieldsOption(context, 'set', 'a field and its value, such as note=gift', parseAssignment),
+    increment: fieldsOption(context, 'increment', 'a field and a safe integer, such as pear=2', parseIncrement),
+  } satisfies Changes
+  if (editParts.every((part) => context.options[part] === undefined))
+    throw new SunwiseError('BAD_REQUEST', 'edit needs at least one of: --add, --remove, --set or --increment')
+  const request = { ...writeRequestOf(context), ttlMs: ttlOrNone(context) }
+  await using client = clientOf(context)
+  const written = await client.transport().write('edit', key, Buffer.from(JSON.stringify(changes)), request, unchanged)
+  const totals: Record<string, number> = written.value === undefined ? {} : JSON.parse(textOfBytes(written.value)!)
+  if (context.output === 'text') {
+    for (const [field, total] of Object.entries(totals))
+      await print(context.terminal.stdout, `${lineText(Buffer.from(field))}\t${total}\n`)
+  }
+  await printReceipt(context, key, written, { totals })
 }
 
 /**

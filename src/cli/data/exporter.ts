@@ -105,7 +105,7 @@ class HeldPartition {
   /** Takes the keys of a page, and returns those that may be written. */
   exchange({ keys, cursor }: Page): Page['keys'] {
     const released: Page['keys'][] = []
-    // A context means an available bucket, which has no transactions and needs no buffering.
+    // A bucket with contexts has no transactions, and needs no buffering.
     if (keys[0]?.response?.context !== undefined) return keys
     for (const listed of keys) {
       const partition = partitionOfKey(listed.key)

@@ -5,6 +5,7 @@
  *   order, and a batch waits for earlier ones that share a key with it.
  * - When the client has given up a record, it is retried only if it was not written and can be
  *   retried. In a restore, it is also retried if its outcome is unknown.
+ * - Every record is a put, also a counter of a merging bucket. So a repeat never adds to it.
  * - If the server fails as a whole, no more records are sent. `resumeAfter` is the number of
  *   leading records that need not be sent again.
  * - Memory is bounded: at most `concurrency` batches plus the one being filled, each of at most
@@ -245,7 +246,8 @@ export class Importer {
     const { context } = await put(record)
     if (record.siblings === undefined) return undefined
     if (context === undefined) {
-      const message = 'Cannot store the siblings of the key in a strong bucket: it has only the first value. Merge them'
+      const message =
+        'Cannot store the siblings of the key in a strong or merging bucket: it has only the first value. Merge them'
       return new SunwiseError('TOO_MANY_SIBLINGS', message, { outcome: 'partial' })
     }
     for (const sibling of record.siblings.toReversed()) await put(sibling, context)
