@@ -57,7 +57,7 @@ export async function ifConditionHolds<Result>(write: Promise<Result>): Promise<
 }
 
 /** Unlike `instanceof`, this works if a bundler has loaded the package twice. */
-export const hasCode = (error: unknown, code: SunwiseError['code']): boolean =>
+const hasCode = (error: unknown, code: SunwiseError['code']): boolean =>
   (error as Partial<SunwiseError> | undefined)?.code === code
 
 /**

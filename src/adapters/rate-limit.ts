@@ -1,5 +1,5 @@
 /**
- * Stores for express-rate-limit and @fastify/rate-limit. All processes share exact counts.
+ * Stores for express-rate-limit and @fastify/rate-limit. All processes share the counts.
  *
  * ```ts
  * app.use(rateLimit({ limit: 100, windowMs: 60_000, store: expressRateLimitStore(store) }))
@@ -7,10 +7,12 @@
  * ```
  *
  * A client has one counter. Its first request creates it, and it expires when the window ends.
+ * The count is exact in a strong bucket. In a merging one, it lacks the requests that other sites have
+ * not reported yet.
  */
 import type { Bucket, Store } from '../api/store.ts'
 import { Limits } from '../config.ts'
-import { type AdapterOptions, clampTtl, ifConditionHolds, keySpaceOf, serverErrorOf } from './key-space.ts'
+import { type AdapterOptions, clampTtl, keySpaceOf, serverErrorOf } from './key-space.ts'
 
 const defaults = { bucket: 'strong', prefix: 'rate-limit:' }
 
@@ -22,21 +24,23 @@ async function read(bucket: Bucket, key: string): Promise<Count | undefined> {
 }
 
 async function count(bucket: Bucket, key: string, windowMs: number): Promise<Count> {
-  const { total, expiresAtMs } = await bucket.increment(key, 1, { ttlMs: clampTtl(windowMs) })
-  // `refund` can leave the counter below zero for a moment.
-  return { total: Math.max(1, total), expiresAtMs }
+  for (;;) {
+    const counted = await bucket.increment(key, 1, { ttlMs: clampTtl(windowMs) })
+    // Concurrent refunds can take the counter below zero. That must not allow extra requests.
+    if (counted.total > 0) return counted
+  }
 }
 
 /**
- * Subtracts a request from a counter. The request's window may be over, so a counter that falls
- * below zero is corrected. Otherwise the next window would allow an extra request.
+ * Subtracts a request from a counter. It uses no condition, because a merging bucket has none. If the
+ * window ends after the read, the decrement creates a counter that has expired already.
  */
 async function refund(bucket: Bucket, key: string): Promise<Count | undefined> {
-  const add = (by: number) => ifConditionHolds(bucket.increment(key, by, { ifMatch: '*' }))
-  const counted = await add(-1)
-  if (counted === undefined || counted.total >= 0) return counted
-  await add(1)
-  return { total: 0, expiresAtMs: counted.expiresAtMs }
+  const before = await read(bucket, key)
+  if (before === undefined || before.total === 0) return before
+  const { expiresAtMs } = before
+  const after = await bucket.increment(key, -1, expiresAtMs === undefined ? {} : { expiresAtMs })
+  return { total: Math.max(0, after.total), expiresAtMs: after.expiresAtMs }
 }
 
 /** Returns a store for one limiter. Give each limiter of an application its own `prefix`. */

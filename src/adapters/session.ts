@@ -8,10 +8,12 @@
  *
  * A request that was running during a logout cannot bring the session back. In a strong bucket,
  * conditions prevent that. An available bucket has no conditions. There a logout leaves a record
- * without a session, which wins over all its siblings.
+ * without a session, which wins over all its siblings. In a merging bucket a session is a map, and
+ * a logout sets a field that no write removes.
  */
 import type { Bucket, Store, StoredValue } from '../api/store.ts'
-import { type AdapterOptions, clampTtl, hasCode, ifConditionHolds, keySpaceOf, serverErrorOf } from './key-space.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { type AdapterOptions, clampTtl, ifConditionHolds, keySpaceOf, serverErrorOf } from './key-space.ts'
 
 export type SessionOptions = AdapterOptions & {
   /** How long an unused session lives if its cookie has no expiry. Default: one day. */
@@ -34,79 +36,116 @@ function liveRecordOf(records: readonly SessionRecord[]): (SessionRecord & { ses
   return records.toSorted((a, b) => b.logins - a.logins || b.changes - a.changes)[0] as ReturnType<typeof liveRecordOf>
 }
 
-const recordsOf = (values: readonly StoredValue[] = []) => values.map((value) => value.json<SessionRecord>())
+/**
+ * The fields of a session in a merging bucket. Each login has its own field, so that a concurrent
+ * change of an earlier login cannot replace it.
+ */
+const logoutField = 'logout'
+const loginPrefix = 'login:'
+const mapContentType = 'application/vnd.sunwise.hash+json'
+const fieldOf = ({ session, logins }: SessionRecord): string => (session === null ? logoutField : loginPrefix + logins)
+
+const logoutRecord: SessionRecord = { session: null, logins: 0, changes: 0 }
+
+function recordOfField([field, json]: [string, string]): SessionRecord {
+  if (field === logoutField) return logoutRecord
+  return { session: JSON.parse(json), logins: Number(field.slice(loginPrefix.length)), changes: 0 }
+}
+
+/** Returns a record for each sibling, or for each field of a map. */
+const recordsOf = (values: readonly StoredValue[] = []): SessionRecord[] =>
+  values.flatMap((value) =>
+    value.contentType === mapContentType
+      ? Object.entries(value.json<Record<string, string>>()).map(recordOfField)
+      : value.json<SessionRecord>(),
+  )
 
 /** Copies a session as other stores do. The request may change it while it is written. */
 const snapshotOf = (session: object): SessionData => JSON.parse(JSON.stringify(session))
 
 const generationOf = (id: string, session: SessionData): string => session.__fastifySessionMetadata?.generation ?? id
 
+/** Returns the record that follows `old` when the application stores `session`. */
+function successorOf(id: string, old: SessionRecord & { session: SessionData }, session: SessionData): SessionRecord {
+  const newLogins = generationOf(id, session) === generationOf(id, old.session) ? 0 : 1
+  return { session, logins: old.logins + newLogins, changes: old.changes + 1 }
+}
+
+type BucketKind = 'strong' | 'available' | 'merging'
+
+/** Every role may list the buckets that it has access to. @throws BUCKET_NOT_FOUND */
+async function kindOf(store: Store, name: string): Promise<BucketKind> {
+  const bucket = (await store.buckets()).find((each) => each.name === name)
+  if (bucket !== undefined) return bucket.conflict === 'merge' ? 'merging' : bucket.consistency
+  const message = `Cannot store sessions: there is no bucket "${name}" for this user. Create it, or grant access to it`
+  throw new SunwiseError('BUCKET_NOT_FOUND', message)
+}
+
 class Sessions {
+  readonly #store: Store
   readonly #bucket: Bucket
   readonly #prefix: string
   readonly #ttlMs: number
-  #isAvailable = false
+  #knownKind: Promise<BucketKind> | undefined
 
   constructor(store: Store, options: SessionOptions) {
     const { bucket, prefix } = keySpaceOf(store, options, { bucket: 'strong', prefix: 'session:' }, { ttlMs: true })
+    this.#store = store
     this.#bucket = bucket
     this.#prefix = prefix
     this.#ttlMs = options.ttlMs ?? dayMs
   }
 
   async get(id: string): Promise<SessionData | null> {
-    return liveRecordOf(recordsOf((await this.#bucket.get(this.#prefix + id))?.values))?.session ?? null
+    return liveRecordOf(await this.#read(id))?.session ?? null
   }
 
   async create(id: string, data: object): Promise<void> {
     const session = snapshotOf(data)
-    await this.#bucket.put(this.#prefix + id, { session, logins: 0, changes: 0 }, { ttlMs: this.#ttlOf(session) })
+    const first = { session, logins: 0, changes: 0 }
+    const ttlMs = this.#ttlOf(session)
+    if ((await this.#kind()) !== 'merging') return void (await this.#bucket.put(this.#prefix + id, first, { ttlMs }))
+    await this.#change(id, ttlMs, (records) => {
+      if (records.length === 0) return first
+      const old = liveRecordOf(records)
+      return old && successorOf(id, old, session)
+    })
   }
 
   /** Replaces a session, unless it has ended. */
   async save(id: string, data: object): Promise<void> {
     const session = snapshotOf(data)
+    if ((await this.#kind()) !== 'strong') return void (await this.replace(id, generationOf(id, session), session))
     const options = { ttlMs: this.#ttlOf(session), ifMatch: '*' }
-    await this.#byConsistency(
-      () => ifConditionHolds(this.#bucket.put(this.#prefix + id, { session, logins: 0, changes: 0 }, options)),
-      () => this.replace(id, generationOf(id, session), session),
-    )
+    await ifConditionHolds(this.#bucket.put(this.#prefix + id, { session, logins: 0, changes: 0 }, options))
   }
 
   /** Replaces a session of this generation. Returns false if there is none. */
   async replace(id: string, generation: string, data: object): Promise<boolean> {
     const session = snapshotOf(data)
-    const newLogins = generationOf(id, session) === generation ? 0 : 1
     let isReplaced = false
-    const merge = (records: readonly SessionRecord[]): SessionRecord | undefined => {
+    await this.#change(id, this.#ttlOf(session), (records) => {
       const old = liveRecordOf(records)
       isReplaced = old !== undefined && generationOf(id, old.session) === generation
-      return isReplaced ? { session, logins: old!.logins + newLogins, changes: old!.changes + 1 } : undefined
-    }
-    await this.#bucket.merge(this.#prefix + id, merge, { ttlMs: this.#ttlOf(session) })
+      return isReplaced ? successorOf(id, old!, session) : undefined
+    })
     return isReplaced
   }
 
   async touch(id: string, session: SessionData): Promise<void> {
     const ttlMs = this.#ttlOf(session)
-    await this.#byConsistency(
-      () => this.#bucket.touch(this.#prefix + id, ttlMs),
-      () => this.#bucket.merge(this.#prefix + id, liveRecordOf, { ttlMs }),
-    )
+    const kind = await this.#kind()
+    if (kind === 'available') await this.#change(id, ttlMs, liveRecordOf)
+    // A touch must not shorten the life of a logout.
+    else if (kind === 'strong' || (await this.get(id)) !== null) await this.#bucket.touch(this.#prefix + id, ttlMs)
   }
 
   async destroy(id: string): Promise<void> {
-    const key = this.#prefix + id
-    await this.#byConsistency(
-      // The condition is only there to detect an available bucket, which refuses conditions.
-      () => ifConditionHolds(this.#bucket.delete(key, { ifMatch: '*' })),
-      async () => {
-        const session = (await this.get(id)) ?? {}
-        // The record must outlive a sibling that another site extends for up to a day.
-        const ttlMs = clampTtl(Math.max(this.#ttlOf(session), session.cookie?.originalMaxAge ?? 0) + dayMs)
-        await this.#bucket.merge(key, (): SessionRecord => ({ session: null, logins: 0, changes: 0 }), { ttlMs })
-      },
-    )
+    if ((await this.#kind()) === 'strong') return void (await this.#bucket.delete(this.#prefix + id))
+    const session = (await this.get(id)) ?? {}
+    // The logout must outlive a session that another site extends for up to a day.
+    const ttlMs = clampTtl(Math.max(this.#ttlOf(session), session.cookie?.originalMaxAge ?? 0) + dayMs)
+    await this.#change(id, ttlMs, () => logoutRecord)
   }
 
   async all(): Promise<Record<string, SessionData>> {
@@ -127,18 +166,34 @@ class Sessions {
     return clampTtl(cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : this.#ttlMs)
   }
 
-  /**
-   * Runs the function that fits the bucket's consistency. Assumes a strong bucket until a call
-   * fails with NEEDS_STRONG_BUCKET.
-   */
-  async #byConsistency(strong: () => Promise<unknown>, available: () => Promise<unknown>): Promise<unknown> {
-    try {
-      if (!this.#isAvailable) return await strong()
-    } catch (error) {
-      if (!hasCode(error, 'NEEDS_STRONG_BUCKET')) throw error
-      this.#isAvailable = true
-    }
-    return await available()
+  async #read(id: string): Promise<SessionRecord[]> {
+    return recordsOf((await this.#bucket.get(this.#prefix + id))?.values)
+  }
+
+  /** Replaces the records of a session with the result of `next`, unless that is undefined. */
+  async #change(
+    id: string,
+    ttlMs: number,
+    next: (records: readonly SessionRecord[]) => SessionRecord | undefined,
+  ): Promise<void> {
+    const key = this.#prefix + id
+    if ((await this.#kind()) !== 'merging') return void (await this.#bucket.merge(key, next, { ttlMs }))
+    const records = await this.#read(id)
+    const record = next(records)
+    if (record === undefined) return
+    // A put would also remove a logout that has arrived since the read.
+    const field = fieldOf(record)
+    const remove = records.map(fieldOf).filter((other) => other !== field)
+    await this.#bucket.edit(key, { set: { [field]: JSON.stringify(record.session) }, remove }, { ttlMs })
+  }
+
+  /** Asks the store once, and again after a failure. */
+  #kind(): Promise<BucketKind> {
+    this.#knownKind ??= kindOf(this.#store, this.#bucket.name).catch((error: unknown) => {
+      this.#knownKind = undefined
+      throw error
+    })
+    return this.#knownKind
   }
 }
 

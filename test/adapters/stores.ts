@@ -4,10 +4,11 @@ import { connect } from '../../src/client/connect.ts'
 import { type Bucket, open, type Store } from '../../src/index.ts'
 import { temporaryPath } from '../support/temporary-directory.ts'
 
-/** Opens a store and a client of it. It has the available bucket `available`. */
+/** Opens a store and a client of it. It has the buckets `available` and `merging`. */
 export async function openStores() {
   const embedded = await open({ dir: temporaryPath(), shards: 1, memoryBytes: 96 * 2 ** 20, http: '127.0.0.1:0' })
   await embedded.putBucket('available')
+  await embedded.putBucket('merging', { conflict: 'merge' })
   const client = connect({ endpoints: [embedded.url!], timeoutMs: 60_000 })
   return {
     embedded,
@@ -27,7 +28,7 @@ export async function runChecks(t: TestContext, checks: Checks): Promise<void> {
   for (const kind of ['embedded', 'client'] as const) {
     for (const [title, check] of Object.entries(checks)) {
       await t.test(`${title}, ${kind}`, (t) => check(stores[kind], t))
-      for (const name of ['default', 'strong', 'available']) await stores.embedded.bucket(name).clear()
+      for (const name of ['default', 'strong', 'available', 'merging']) await stores.embedded.bucket(name).clear()
     }
   }
 }
@@ -39,10 +40,10 @@ export type Interceptor = (method: keyof Bucket, call: () => Promise<unknown>) =
 export function intercepted(store: Store, intercept: Interceptor): Store {
   const bucket = (name: string): Bucket =>
     new Proxy(store.bucket(name), {
-      get:
-        (real, method: keyof Bucket) =>
-        (...values: unknown[]) =>
-          intercept(method, () => Reflect.apply(real[method] as () => Promise<unknown>, real, values)),
+      get: (real, method: keyof Bucket) =>
+        method === 'name'
+          ? name
+          : (...values: unknown[]) => intercept(method, () => Reflect.apply(real[method], real, values)),
     })
-  return { bucket } as Store
+  return { bucket, buckets: () => store.buckets() } as Store
 }

@@ -57,6 +57,14 @@ test('Rate limits: express-rate-limit (slow)', { skip }, async (t) => {
       assert.equal(status, 500)
       assert.match(text, /strong/)
     },
+    'a merging bucket counts and takes back requests': async (store, t) => {
+      const settings = { limit: 1, windowMs, skipSuccessfulRequests: true }
+      const limiter = rateLimit({ ...settings, store: expressRateLimitStore(store, { bucket: 'merging' }) })
+      const browser = new Browser(await serve(t, appOf(limiter)))
+      await browser.request('/200')
+      await until('the request is taken back', async () => (await limiter.getKey('127.0.0.1'))!.totalHits === 0)
+      assert.deepEqual([(await browser.request('/401')).status, (await browser.request('/401')).status], [401, 429])
+    },
     'a late refund gives no credit, and a reset leaves other limiters': async (store) => {
       const [limits, others] = [expressRateLimitStore(store), expressRateLimitStore(store, { prefix: 'login:' })]
       await limits.decrement('a')
@@ -84,6 +92,14 @@ test('Rate limits: @fastify/rate-limit (slow)', { skip }, async (t) => {
       const responses = await Promise.all(Array.from(range(30), (index) => apps[index % 2]!.inject('/')))
       assert.equal(responses.filter(({ statusCode }) => statusCode === 200).length, 10)
       assert.equal((await apps[0]!.inject({ url: '/', remoteAddress: '10.0.0.1' })).statusCode, 200)
+    },
+    'a merging bucket counts, and extends the window of a refused client': async (store) => {
+      const app = fastify()
+      const settings = { max: 1, timeWindow: windowMs, exponentialBackoff: true }
+      await app.register(fastifyRateLimit, { ...settings, store: fastifyRateLimitStore(store, { bucket: 'merging' }) })
+      app.get('/', async () => '')
+      for (const status of [200, 429]) assert.equal((await app.inject('/')).statusCode, status)
+      assert.equal(Math.round(Number((await app.inject('/')).headers['retry-after']) / 60), 20)
     },
     'routes count separately, and those of a group together': async (store) => {
       const app = await appOf(store, { max: 1 })

@@ -106,7 +106,9 @@ function checksOf(start: Start, options: SessionOptions): Checks {
       const browser = new Browser(await start(t, store, options))
       await browser.request('/login')
       await browser.request('/slow?change')
-      assert.ok((await entriesOf(store)).some((entry) => /"user":"ada","theme":"dark"/.test(entry.text())))
+      // In a merging bucket, the JSON of the session is a string within a map.
+      const changed = /"user":"ada","theme":"dark"/
+      assert.ok((await entriesOf(store)).some((entry) => changed.test(entry.text().replaceAll('\\"', '"'))))
     },
     'a failure of the store is an error, not a logout': async (store, t) => {
       const browser = new Browser(await start(t, store, options))
@@ -120,6 +122,7 @@ function checksOf(start: Start, options: SessionOptions): Checks {
 for (const [kind, options] of Object.entries({
   'the bucket strong': {},
   'an available one': { bucket: 'available' },
+  'a merging one': { bucket: 'merging' },
 })) {
   test(`Sessions: @fastify/session in ${kind} (slow)`, { skip }, (t) => runChecks(t, checksOf(startFastify, options)))
 

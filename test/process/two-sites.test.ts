@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { after, afterEach, before, describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
+import { expressRateLimitStore } from '../../src/adapters/rate-limit.ts'
 import { fastifySessionStore } from '../../src/adapters/session.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
@@ -92,11 +93,28 @@ describe('Two sites (slow)', () => {
       )
   }
 
+  /** Returns a client of a site, with adapters on the merging bucket. */
+  function applicationIn(site: Site, held: AsyncDisposableStack) {
+    const store = held.use(connect({ endpoints: nodesIn(site).map(({ server }) => server!.ready.http) }))
+    const { get, set, compareAndSet, destroy } = fastifySessionStore(store, { bucket: 'merging' })
+    const limits = expressRateLimitStore(store, { bucket: 'merging' })
+    limits.init({ windowMs: 600_000 })
+    return {
+      bucket: store.bucket('merging'),
+      limits,
+      get: promisify(get),
+      set: promisify(set),
+      save: promisify(compareAndSet),
+      destroy: promisify(destroy),
+    }
+  }
+
   before(async () => {
     cluster = new TorturedCluster({ random: new SeededRandom('sites'), hasHook: false, roundTripMs, log: () => {} })
     await cluster.begin(siteOfNode.length, [], siteOfNode)
     await using store = connect({ endpoints: [cluster.nodes[0]!.server!.ready.http] })
     await store.putBucket('sessions', {})
+    await store.putBucket('merging', { conflict: 'merge' })
   })
   afterEach(() => cluster.links.heal())
   after(() => cluster[Symbol.asyncDispose]())
@@ -115,6 +133,14 @@ describe('Two sites (slow)', () => {
   })
 
   test('both sites serve all keys during a cut, and converge after it', async () => {
+    await using held = new AsyncDisposableStack()
+    const [east, west] = [applicationIn('east', held), applicationIn('west', held)]
+    const loginOf = (generation: string) => ({ __fastifySessionMetadata: { generation } })
+    await Promise.all([east.set('ended', loginOf('old')), east.set('renewed', loginOf('old'))])
+    await east.limits.increment('ada')
+    await until('the west has the sessions and the count', async () =>
+      (await Promise.all([west.get('ended'), west.get('renewed'), west.limits.get('ada')])).every(Boolean),
+    )
     await writeEverywhere('deleted')
     cluster.links.cutOff('east')
     // First before the nodes have noticed the cut, and then after.
@@ -124,6 +150,15 @@ describe('Two sites (slow)', () => {
     assert.equal((await send('west', 'DELETE', '/v1/kv/default/deleted')).status, 204)
     assert.equal((await send('west', 'GET', '/v1/kv/default/east-early-key0')).status, 404)
     assert.ok((await lagOf('west', 'east'))! > 0)
+
+    // The west writes last, so its stamps are the later ones.
+    await east.destroy('ended')
+    await east.save('renewed', 'old', loginOf('new'))
+    for (const id of ['ended', 'renewed']) await west.save(id, 'old', { ...loginOf('old'), theme: 'dark' })
+    await west.bucket.touch('session:ended', 600_000)
+    for (const { limits } of [east, west])
+      for (const expected of [2, 3]) assert.equal((await limits.increment('ada')).totalHits, expected)
+    await west.limits.decrement('ada')
 
     assertRoundTrips(await timesOf(increment('east', 'cut-', 1)), 0, 'An increment at home')
     const refuse = async (key: string): Promise<void> => {
@@ -146,6 +181,11 @@ describe('Two sites (slow)', () => {
         assert.equal((await read(`both-${key}`)).body.toString(), 'west', 'The later write stays')
       }
       assert.equal((await read('deleted')).status, 404)
+    }
+    for (const { get, limits } of [east, west]) {
+      assert.deepEqual([await get('ended'), await get('renewed')], [null, loginOf('new')])
+      const { totalHits, resetTime } = (await limits.get('ada'))!
+      assert.deepEqual([totalHits, resetTime !== undefined], [4, true])
     }
     await Promise.all(keys.map(increment('west', 'cut-', 2)))
   })
