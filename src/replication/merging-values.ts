@@ -23,6 +23,9 @@ import type { Version } from '../versions/version-set.ts'
 
 /** The limits on the size of a value bound the work. */
 const unlimited = (): WorkMeter => new WorkMeter(Number.POSITIVE_INFINITY)
+/** In JSON, one byte can take this many as an escape, and each string has two quotes and a separator. */
+const escapeBytes = 6
+const punctuationBytes = 3
 const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true })
 
@@ -77,19 +80,24 @@ export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseEr
   if (kind === 'delete') return { ...noEdit, clears: true }
   if (kind === 'touch') return { ...noEdit, expiresAtMs, setsExpiry: true }
   if (kind === 'increment') return incrementOf(operand, expiresAtMs)
-  if (withoutIndex(contentType, operand).length > Limits.mergingPutBytesMax) return tooLarge(operand.length)
+  const type = typeOf({ contentType })
+  const content = withoutIndex(contentType, operand)
+  // Only the decoded size of a hash or a set counts, so that whatever edits have built can be restored.
+  if (content.length > Limits.mergingPutBytesMax * (type === 'string' ? 1 : escapeBytes))
+    return tooLarge(content.length)
   if (kind === 'edit') {
     const edit = parseEdit(operand)
     return edit instanceof SunwiseError ? edit : { ...edit, expiresAtMs, setsExpiry: hasExpiry }
   }
-  const type = typeOf({ contentType })
   const put = { ...noEdit, type, clears: true, expiresAtMs, setsExpiry: true }
   if (type === 'string') return { ...put, contentType, fields: new Map([['', fieldPut(operand)]]) }
-  const items = decodeItems(withoutIndex(contentType, operand), type, unlimited())
+  const items = decodeItems(content, type, unlimited())
   if (items === undefined) {
     const form = type === 'hash' ? 'object' : 'array'
     return badEdit(`Cannot put the value: with the content type of a ${type}, it must be a JSON ${form} of strings`)
   }
+  if (items.reduce((bytes, item) => bytes + item.length + punctuationBytes, 0) > Limits.mergingPutBytesMax)
+    return tooLarge(content.length)
   const fields = new Map<string, FieldEdit>()
   for (let at = 0; at < items.length; at++)
     fields.set(items[at]!, fieldPut(type === 'hash' ? bytesOf(items[++at]!) : noBytes))
