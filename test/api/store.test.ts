@@ -8,6 +8,7 @@ import { open } from '../../src/index.ts'
 import { succeed, sunwise } from '../cli/run-command.ts'
 import { idempotencySuite } from '../conformance/idempotency-suite.ts'
 import { manyKeysSuite } from '../conformance/many-keys-suite.ts'
+import { mergingSuite } from '../conformance/merging-suite.ts'
 import { closedStoreSuite, storeSuite } from '../conformance/store-suite.ts'
 import { strongSuite } from '../conformance/strong-suite.ts'
 import { updateSuite } from '../conformance/update-suite.ts'
@@ -41,6 +42,8 @@ strongSuite('open()', async () => embedded)
 strongSuite('connect()', async () => client)
 idempotencySuite('open()', async () => embedded)
 idempotencySuite('connect()', async () => client)
+mergingSuite('open()', async () => embedded)
+mergingSuite('connect()', async () => client)
 updateSuite('open()', async () => embedded)
 updateSuite('connect()', async () => client)
 manyKeysSuite('open()', () => embedded)
@@ -76,7 +79,7 @@ test('HTTP touches and increments a strong key with POST, on both paths', async 
     for (const query of ['increment=2', 'increment=1,safe']) {
       assert.equal(problemOf(await post(query)).code, 'INTEGER_OVERFLOW')
     }
-    for (const query of ['', 'increment=', 'increment=1.5', 'increment=9223372036854775808', 'ttl=1h&w=one']) {
+    for (const query of ['', 'increment=', 'increment=1.5', 'increment=9223372036854775808', 'ttl=1h&r=one']) {
       assert.equal(problemOf(await post(query)).code, 'BAD_REQUEST', query)
     }
     for (const query of [

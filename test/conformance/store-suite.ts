@@ -287,6 +287,7 @@ export function closedStoreSuite(name: string, open: () => Promise<Store>): void
       store.delete('key'),
       store.touch('key', 1),
       store.increment('key'),
+      store.edit('key', { add: ['member'] }),
       store.transaction([], [{ op: 'get', key: 'key' }]),
       store.bucket('strong').update('key', () => 'value'),
       store.merge('key', () => 'value'),

@@ -19,6 +19,7 @@ registerHooks({
   resolve: (name, context, next) => next(name.endsWith('/src/base/errors.ts') ? library : name, context),
 })
 const { closedStoreSuite, storeSuite } = await import('../conformance/store-suite.ts')
+const { mergingSuite } = await import('../conformance/merging-suite.ts')
 const { strongSuite } = await import('../conformance/strong-suite.ts')
 const { manyKeysSuite } = await import('../conformance/many-keys-suite.ts')
 const { updateSuite } = await import('../conformance/update-suite.ts')
@@ -32,6 +33,7 @@ after(() => Promise.all(Object.values(stores).map((store) => store.close())))
 for (const [name, store] of Object.entries(stores)) {
   storeSuite(name, async () => store)
   strongSuite(name, async () => store)
+  mergingSuite(name, async () => store)
   updateSuite(name, async () => store)
   manyKeysSuite(name, () => store)
 }

@@ -37,7 +37,7 @@ const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> =
   monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket listTokens getMe
     getCluster getRing getStatus`,
   read: 'getKey headKey listKeys batch transaction explainKey',
-  write: 'putKey changeKey deleteKey clearKeys',
+  write: 'putKey changeKey editKey deleteKey clearKeys',
 }
 const lowestRoleOf = ({ operationId }: Route): string =>
   Object.entries(lowestRoles).find(([, ids]) => ids.split(/\s+/).includes(operationId))?.[0] ?? 'admin'

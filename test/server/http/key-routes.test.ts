@@ -440,10 +440,10 @@ testEveryPath('Stored HTML is served sandboxed, and an invalid content type neve
 
 testEveryPath('Unsupported methods on a key get 405 with Allow', async (start) => {
   await using harness = await start()
-  for (const method of ['PATCH', 'OPTIONS', 'TRACE', 'PROPFIND']) {
+  for (const method of ['OPTIONS', 'TRACE', 'PROPFIND']) {
     const response = await harness.call(method, '/v1/kv/default/k')
     assert.equal(response.status, 405, method)
-    assert.equal(response.headers.allow, 'GET, HEAD, PUT, DELETE, POST')
+    assert.equal(response.headers.allow, 'GET, HEAD, PUT, DELETE, POST, PATCH')
     assert.equal(response.headers['access-control-allow-origin'], undefined)
   }
 })
@@ -510,4 +510,43 @@ testEveryPath('An ETag that a compressing proxy marked still names its version, 
     const write = () => harness.call('PUT', path, { body: 'w', headers: { 'If-Match': tag } })
     assert.deepEqual([(await write()).status, (await write()).status], [204, 412], form)
   }
+})
+
+testEveryPath('PATCH edits a key of a merging bucket, and a refused one changes nothing', async (start) => {
+  await using harness = await start()
+  harness.buckets.put('shop', { conflict: 'merge' }, undefined, (error) => assert.ifError(error))
+  const path = '/v1/kv/shop/cart'
+  const patch = (target: string, body: string, headers = {}) =>
+    harness.call('PATCH', target, { body, headers: { 'Content-Type': 'application/json', ...headers } })
+  const created = await patch(path, '{"set":{"note":"gift"}}')
+  assert.deepEqual([created.status, created.body.length, created.headers['sunwise-existed']], [204, 0, '0'])
+  const { status, body, headers } = await patch(`${path}?ttl=1h&w=one`, '{"increment":{"pear":2}}')
+  assert.deepEqual([status, String(body), headers['content-type']], [200, '{"pear":2}', 'application/json'])
+  assert.ok(Number(headers['sunwise-expires']) > 0)
+  // A repeat of a numbered edit counts once.
+  for (const query of ['writeId=7', 'writeId=7&repeat=1'])
+    assert.equal(String((await patch(`${path}?${query}`, '{"increment":{"pear":1}}')).body), '{"pear":3}')
+
+  const valid = '{"remove":["note"]}'
+  for (const [code, send] of [
+    ['BAD_REQUEST', () => patch(path, '')],
+    ['BAD_REQUEST', () => patch(path, '["note"]')],
+    ['BAD_REQUEST', () => patch(path, '{"remove":"note"}')],
+    ['BAD_REQUEST', () => patch(`${path}?increment=1`, valid)],
+    ['BAD_TTL', () => patch(`${path}?ttl=0s`, valid)],
+    ['WRONG_TYPE', () => patch(path, '{"add":["red"]}')],
+    ['NOT_AN_INTEGER', () => patch(path, '{"increment":{"pear":1,"note":1}}')],
+    ['BAD_REQUEST', () => patch(path, valid, { 'If-Match': '*' })],
+    ['BAD_REQUEST', () => patch(path, valid, { 'Idempotency-Key': 'once' })],
+    ['UNSUPPORTED_MEDIA_TYPE', () => patch(path, valid, { 'Content-Encoding': 'gzip' })],
+    ['NEEDS_MERGING_BUCKET', () => patch('/v1/kv/default/cart', valid)],
+  ] as const) {
+    const problem = JSON.parse(String((await send()).body))
+    assert.deepEqual([problem.code, problem.outcome], [code, 'none'], String(send))
+  }
+  const read = await harness.call('GET', path)
+  assert.deepEqual(
+    [String(read.body), read.headers['content-type'], read.headers['sunwise-context']],
+    ['{"note":"gift","pear":"3"}', 'application/vnd.sunwise.hash+json', undefined],
+  )
 })
