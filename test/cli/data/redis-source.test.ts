@@ -4,6 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { type TestContext, test } from 'node:test'
 import { Redis } from 'ioredis'
 import { runCommandLine } from '../../../src/cli/program.ts'
+import { connect } from '../../../src/client/connect.ts'
 import { Limits } from '../../../src/config.ts'
 import { redisFlags, ServerProcess } from '../../process/server-process.ts'
 import { createCertificate } from '../../support/certificates.ts'
@@ -99,6 +100,21 @@ test('import writes into the bucket of the database, and reports failures of Red
   const read = async (bucket: string) => (await server.request('GET', `/v1/kv/${bucket}/key`)).body.toString()
   assert.deepEqual([await read('db3'), await read('default')], ['of 3', 'of 17'])
   assert.match((await server.request('GET', '/v1/buckets/db3')).body.toString(), /"consistency":"strong"/)
+
+  await using store = connect({ endpoints: [server.ready.http], timeoutMs: 60_000 })
+  await store.putBucket('merging', { conflict: 'merge' })
+  const merging = store.bucket('merging')
+  await redis.multi().select(4).incrby('likes', 5).hset('cart', 'pear', 2).sadd('tags', Buffer.of(255)).exec()
+  await redis.pexpire('tags', 3_600_000)
+  // The second import replaces the totals, and does not add to them.
+  for (let round = 0; round < 2; round++) {
+    assert.equal((await run(`${url}/4`, '--bucket', 'merging')).code, 0)
+    assert.equal((await merging.increment('likes')).total, 6)
+    assert.deepEqual((await merging.edit('cart', { increment: { pear: 1 } })).totals, { pear: 3 })
+    const tags = (await merging.get('tags'))!
+    assert.deepEqual([tags.json(), tags.expiresAtMs !== undefined], [['\udcff'], true])
+  }
+
   for (const [source, code, expected] of [
     [`${url}/17`, 2, /choose a bucket with --bucket/],
     [`${url}/25`, 1, /DB index is out of range/],
