@@ -22,7 +22,7 @@ function sessionsOf(store: Store) {
     get: promisify(get),
     set: promisify(set),
     save: promisify(compareAndSet),
-    touch: promisify<string, object>(expressSessionStore(store, { Store: class {} }, options).touch),
+    touch: promisify<string, object, void>(expressSessionStore(store, { Store: class {} }, options).touch),
     destroy: promisify(destroy),
   }
 }
