@@ -26,7 +26,8 @@ export type MergingWrite = {
   /** It may give the key an expiry. */
   readonly mayExpire: boolean
   readonly beganMs: number
-  readonly attempts: { readonly node: string; readonly atMs: number }[]
+  /** `site` becomes undefined if the attempt is known to have lacked a majority there. */
+  readonly attempts: { readonly node: string; readonly atMs: number; site: string | undefined }[]
   /** Attempts that may have applied. */
   unsettled: number
   /** Set by the response. `site` is undefined unless a majority of that site took part. */
@@ -99,7 +100,9 @@ function problemOf(
     ({ removes, unsettled, beganMs }) => removes && unsettled > 0 && beganMs <= read.endedMs,
   )
   for (const write of shown) {
-    const isSeenBy = ({ beganMs, ack }: MergingWrite): boolean => follows({ beganMs, site: ack?.site }, write)
+    // A repeat removes nothing if it finds an earlier attempt, so each attempt must have seen the write.
+    const isSeenBy = ({ beganMs, attempts }: MergingWrite): boolean =>
+      attempts.every(({ site }) => follows({ beganMs, site }, write))
     const removal = removals.find((each) => follows(read, each) && isSeenBy(each))
     if (removal !== undefined) return `${write.label} is back after ${removal.label}`
   }

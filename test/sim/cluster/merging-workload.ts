@@ -115,8 +115,8 @@ export class MergingWorkload {
   }
 
   /** Returns the site of which a majority has responded, if any. */
-  #siteOf(at: SimNode, level: QuorumLevel | undefined, { degraded }: Receipt): string | undefined {
-    return level === 'one' || degraded ? undefined : this.#sim.sites.of(at.name)
+  #siteOf(at: SimNode, level: QuorumLevel | undefined, receipt: Receipt | undefined): string | undefined {
+    return level === 'one' || receipt?.degraded ? undefined : this.#sim.sites.of(at.name)
   }
 
   #write(
@@ -167,7 +167,8 @@ export class MergingWorkload {
       const isImpatient = sim.options.features?.includes('impatience') === true && random.chance(1, 6)
       events.after(isImpatient ? random.fraction() * 150 : timeoutMs + graceMs, giveUp)
       write.unsettled++
-      write.attempts.push({ node: at.name, atMs: events.nowMs })
+      const sent = { node: at.name, atMs: events.nowMs, site: this.#siteOf(at, w, undefined) }
+      write.attempts.push(sent)
       at.request(timeoutMs, (node, leftMs) => {
         const identity = number && { ...identityOf(number), issuedAtMs, isRepeat }
         const options = { ...operation.options, w, identity, signal, timeoutMs: leftMs }
@@ -175,13 +176,14 @@ export class MergingWorkload {
         node.router.mutate(node.bucket(sim.bucket.id)!, { ...operation, key, options }, (error, response) => {
           sim.note('w', write.label, error?.code ?? 'ok', 0)
           if (error?.outcome === 'none') write.unsettled--
+          if (response !== undefined) sent.site = this.#siteOf(at, w, response.receipt)
           if (signal.aborted) return
           if (error !== undefined && mustServe) sim.recordFailure(at, write.label, error.code)
           // Some responses are lost on their way to the client.
           if (response === undefined || (number !== undefined && random.chance(1, 8))) return giveUp()
           signal.aborted = true
           const { receipt, isHedged = false, totals = [] } = response
-          const site = this.#siteOf(at, w, receipt)
+          const { site } = sent
           if (number !== undefined) number.mayHaveDuplicate ||= isHedged
           this.acked++
           write.ack = {
