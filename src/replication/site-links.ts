@@ -3,7 +3,8 @@
  * replica there, the **relay**, which replicates it within its site and keeps the hints for its
  * neighbours (coordinator/replications.ts).
  *
- * No request waits for this, and it uses none of their memory. If a link is cut, or too slow for the
+ * No request waits for this, and it uses none of their memory. So records wait for the next tick, and
+ * the other site needs one message and one sync for all of them. If a link is cut, or too slow for the
  * writes in flight, a record becomes one hint for the whole site (repair/hint-store.ts).
  */
 import { ByteBudget } from '../base/byte-budget.ts'
@@ -37,6 +38,7 @@ class Crossing extends Operation {
   relay = ''
   holder: string | undefined = undefined
   beganMs = 0
+  #isSent = false
 
   constructor(options: SiteLinksOptions) {
     super()
@@ -51,7 +53,7 @@ class Crossing extends Operation {
     // The replicas there decide nothing for a strong bucket. They merge its records like repairs.
     entry.term = 0
     entry.deadline = this.beganMs + responseTimeoutMs
-    this.call(this.#options.replicas.of(this.relay), entry)
+    this.#isSent = false
   }
 
   protected receive(result: Result | SunwiseError): void {
@@ -62,7 +64,10 @@ class Crossing extends Operation {
   }
 
   protected override tick(): void {
-    if (!this.#options.routing().isAlive(this.relay)) this.#giveUp()
+    if (!this.#options.routing().isAlive(this.relay)) return this.#giveUp()
+    if (this.#isSent) return
+    this.#isSent = true
+    this.call(this.#options.replicas.of(this.relay), this.entry)
   }
 
   #giveUp(): void {
