@@ -12,7 +12,7 @@ const model = stateTest('replicas show what a model says, without expiries')
 const modelWithExpiries = stateTest('replicas show what a model says, with expiries')
 const expiries = stateTest('the expiry of the later write applies to the whole key')
 const late = stateTest('a late write replaces no value and no expiry of a later one')
-const randomRuns = simTest('random runs keep all guarantees (slow)')
+const randomRuns = simTest('random runs keep all guarantees')
 
 const patchOf = (file: string) => (find: string, replace: string) => ({ file: `src/${file}`, find, replace })
 const inState = patchOf('versions/merging/state.ts')
