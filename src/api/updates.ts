@@ -96,8 +96,8 @@ class UpdateQueue {
     const readMs = performance.now() - beganMs
     const isStrong = found.receipt.linearizable !== undefined
     // Only a merging bucket has neither an order nor contexts. A put there would drop concurrent changes.
-    if (!isStrong && found.context === undefined) throw notStrong(first.request, 'increment or edit')
-    if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request, 'merge(key, (values) => next)')
+    if (!isStrong && found.context === undefined) throw mergesByItself(first.request)
+    if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request)
     const decisions = await decide(isStrong ? calls : [first], found, readMs)
     // A write that cannot finish in time would turn a known failure into an unknown outcome.
     const lateMs = performance.now() + 2 * Math.min(readMs, this.#writeMs)
@@ -211,11 +211,20 @@ function pause({ conflicts, deadlineMs }: PendingUpdate, attemptMs: number): Pro
   return new Promise((resolve) => setTimeout(resolve, Math.random() * pauseMsMax))
 }
 
-function notStrong({ bucket, key }: UpdateRequest, otherCall: string): SunwiseError {
+function notStrong({ bucket, key }: UpdateRequest): SunwiseError {
   return new SunwiseError(
     'NEEDS_STRONG_BUCKET',
     `Cannot update ${quotedKey(key)}: the bucket "${bucket.name}" is available, so concurrent updates would not ` +
-      `see each other. Use a strong bucket, such as store.bucket('strong'), or ${otherCall}`,
+      `see each other. Use a strong bucket, such as store.bucket('strong'), or merge(key, (values) => next)`,
+  )
+}
+
+function mergesByItself({ bucket, key, needsStrongBucket }: UpdateRequest): SunwiseError {
+  const [call, other] = needsStrongBucket ? ['update', 'a strong bucket'] : ['merge', 'a bucket that keeps siblings']
+  return new SunwiseError(
+    'NEEDS_STRONG_BUCKET',
+    `Cannot ${call} ${quotedKey(key)} with a function: the bucket "${bucket.name}" merges concurrent writes by ` +
+      `itself. Send the change with increment or edit, or use ${other}`,
   )
 }
 

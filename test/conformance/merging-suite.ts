@@ -170,6 +170,8 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
       await rejectsWith(call(), code, 'none')
       assert.deepEqual(await contents(), before, String(call))
     }
+    await rejectsWith(shop.merge(text, String), 'NEEDS_STRONG_BUCKET', 'none', /^Cannot merge .*increment or edit/)
+    await rejectsWith(shop.update(text, String), 'NEEDS_STRONG_BUCKET', 'none', /^Cannot update .*increment or edit/)
     for (const bucket of [store, store.bucket('strong')]) {
       await rejectsWith(bucket.edit(map, { add: ['red'] }), 'NEEDS_MERGING_BUCKET', 'none')
       assert.equal(await bucket.get(map), undefined)
