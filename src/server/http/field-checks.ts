@@ -40,7 +40,7 @@ export function checkUnknownFields({ unknownName, otherCondition }: RequestField
 
 /**
  * Checks that the route of a write reads each condition and context of the request.
- * @throws SunwiseError `BAD_REQUEST`
+ * @throws SunwiseError `BAD_REQUEST`. For an edit, the code that other writes get in a merging bucket
  */
 export function checkWriteFields(fields: RequestFields, route: Route): void {
   for (const [name, value, member] of [
@@ -50,10 +50,16 @@ export function checkWriteFields(fields: RequestFields, route: Route): void {
     ['Idempotency-Key', fields.idempotencyKey, 'idempotencyKey'],
   ] as const) {
     if (value === undefined || route.headers?.includes(name)) continue
+    const refusal = `The request header '${name}' is not supported by this route`
+    if (route.operationId === 'editKey') {
+      if (member === 'context') throw new SunwiseError('BAD_CONTEXT', `${refusal}; edits merge by themselves`)
+      const otherwise = member === 'idempotencyKey' ? "use the query parameter 'writeId'" : 'PUT the whole value in one'
+      throw new SunwiseError('NEEDS_STRONG_BUCKET', `${refusal}; it needs a strong bucket, so ${otherwise}`)
+    }
     let advice = 'it applies only to keys'
     if (route.operationId === 'batch' || route.operationId === 'transaction')
       advice = `set '${member}' in each operation`
     if (member === 'context' && route.headers?.includes('Idempotency-Key')) advice = 'strong buckets have no contexts'
-    throw new SunwiseError('BAD_REQUEST', `The request header '${name}' is not supported by this route; ${advice}`)
+    throw new SunwiseError('BAD_REQUEST', `${refusal}; ${advice}`)
   }
 }

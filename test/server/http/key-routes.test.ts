@@ -536,8 +536,10 @@ testEveryPath('PATCH edits a key of a merging bucket, and a refused one changes 
     ['BAD_TTL', () => patch(`${path}?ttl=0s`, valid)],
     ['WRONG_TYPE', () => patch(path, '{"add":["red"]}')],
     ['NOT_AN_INTEGER', () => patch(path, '{"increment":{"pear":1,"note":1}}')],
-    ['BAD_REQUEST', () => patch(path, valid, { 'If-Match': '*' })],
-    ['BAD_REQUEST', () => patch(path, valid, { 'Idempotency-Key': 'once' })],
+    ['NEEDS_STRONG_BUCKET', () => patch(path, valid, { 'If-Match': '*' })],
+    ['NEEDS_STRONG_BUCKET', () => patch(path, valid, { 'If-None-Match': '*' })],
+    ['BAD_CONTEXT', () => patch(path, valid, { 'Sunwise-Context': 'any' })],
+    ['NEEDS_STRONG_BUCKET', () => patch(path, valid, { 'Idempotency-Key': 'once' })],
     ['UNSUPPORTED_MEDIA_TYPE', () => patch(path, valid, { 'Content-Encoding': 'gzip' })],
     ['NEEDS_MERGING_BUCKET', () => patch('/v1/kv/default/cart', valid)],
   ] as const) {
