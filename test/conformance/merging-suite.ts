@@ -172,6 +172,8 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
     }
     await rejectsWith(shop.merge(text, String), 'NEEDS_STRONG_BUCKET', 'none', /^Cannot merge .*increment or edit/)
     await rejectsWith(shop.update(text, String), 'NEEDS_STRONG_BUCKET', 'none', /^Cannot update .*increment or edit/)
+    await rejectsWith(edit({ increment: { note: 1 } }), 'NOT_AN_INTEGER', 'none', /^A field .* remove it/)
+    await rejectsWith(shop.edit(text, { set: { a: 'b' } }), 'WRONG_TYPE', 'none', /plain JSON, take no edit/)
     for (const bucket of [store, store.bucket('strong')]) {
       await rejectsWith(bucket.edit(map, { add: ['red'] }), 'NEEDS_MERGING_BUCKET', 'none')
       assert.equal(await bucket.get(map), undefined)

@@ -18,6 +18,9 @@ import type { Callback, ResolvedBucket, WriteOperation, WriteRequestOptions, Wri
 import { ClientEntry, type RouterParts } from './client-entry.ts'
 
 const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
+  WRONG_TYPE:
+    'The key has another type. A set takes add and remove, a map takes set, increment and remove, and other ' +
+    'values, such as plain JSON, take no edit. Use another key, or delete this one',
   INTEGER_OVERFLOW:
     'The total would exceed 2^59, the limit in a merging bucket, or would not fit into a JavaScript number',
   VALUE_TOO_LARGE:
@@ -27,6 +30,8 @@ const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
     'The write began more than a minute ago by the clock of its replica, which no longer knows whether it has ' +
     'applied it. Check the clocks',
 }
+
+const fieldIsNoInteger = 'A field that the edit increments is not an integer; set it to one, or remove it'
 
 class KeyEdit extends ClientEntry<WriteResponse> {
   /** The names of the fields that are incremented. Undefined if the key is no hash. */
@@ -65,7 +70,8 @@ class KeyEdit extends ClientEntry<WriteResponse> {
       const code = outcome ?? 'INTERNAL'
       // Another replica may have had another value, and accepted the write.
       const mayHaveApplied = outcome === undefined || isHedged || this.#isRepeat
-      const message = (outcome && refusalTexts[outcome]) ?? messageOf(code)
+      const isOfField = outcome === 'NOT_AN_INTEGER' && this.#counters !== undefined
+      const message = isOfField ? fieldIsNoInteger : ((outcome && refusalTexts[outcome]) ?? messageOf(code))
       return this.deliver(new SunwiseError(code, message, { outcome: mayHaveApplied ? 'unknown' : 'none' }), undefined)
     }
     const { existed, exists, digest, totals } = outcome
