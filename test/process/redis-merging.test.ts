@@ -97,7 +97,7 @@ describe('Redis with --redis-bucket', () => {
     assert.equal((await server.request('GET', '/v1/kv/likes/cart')).body.toString(), '{"pear":"16"}')
   })
 
-  test('a command that needs one order is refused, names the strong bucket, and changes nothing', async () => {
+  test('a command that needs one order is refused, says what to do, and changes nothing', async () => {
     await merging.call('SET', 'k', 1)
     const refused = [
       'SET k 2 NX',
@@ -113,7 +113,7 @@ describe('Redis with --redis-bucket', () => {
     for (const command of [...refused.map((text) => text.split(' ')), ['EVAL', 'return 1', 1, 'k']])
       assert.match(
         JSON.stringify(await merging.call(...command)),
-        /needs one order.*the bucket \\"strong\\"/,
+        /needs one order.*SELECT a database with a strong bucket/,
         command.join(' '),
       )
     await merging.call('UNWATCH')

@@ -2,7 +2,6 @@
  * Runs commands on a copy of keys of a merging bucket, and reduces their writes to one edit for each key.
  * The replies come from that copy. Only the totals of counters come from the replica that applies the edit.
  */
-import { strongBucketName } from '../../cluster/names.ts'
 import type { Args, CommandEdit, DataCommand } from '../../redis/command.ts'
 import { Keyspace } from '../../redis/keyspace.ts'
 import { isError, Refusal, type Reply } from '../../redis/reply.ts'
@@ -24,7 +23,7 @@ type Reduced = Pick<CommandEdit, 'type' | 'clears'> & {
 export function needsOneOrder(what: string, bucket: string): Refusal {
   return new Refusal(
     `ERR ${what} needs one order of all writes, but the bucket "${bucket}" merges concurrent ones. ` +
-      `Use a database with a strong bucket, such as the bucket "${strongBucketName}"`,
+      'SELECT a database with a strong bucket, such as an unused one from 1 to 15',
   )
 }
 
