@@ -209,7 +209,8 @@ function operationOf(element: unknown, table: FieldTable, valueBytesMax: number,
   const op = object['op'] as TransactOperation['op']
   const fields = table.get(op) ?? refuse(`The field op is not one of ${[...table.keys()].join(', ')}`)
   for (const name in object) {
-    if (!fields.includes(name)) refuse(`The field ${quote(name)} is not valid in a ${op}${suggest(name, fields)}`)
+    if (!fields.includes(name))
+      refuse(`The field ${quote(name)} is not valid in the operation ${op}${suggest(name, fields)}`)
   }
   const key = keyOf(object)
   if (op === 'get') return { op, key }
