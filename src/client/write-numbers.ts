@@ -6,6 +6,9 @@
  *
  * A key in a merging bucket forgets those writes, too. It could then not recognize a duplicate that
  * another replica has made. So after a write that may have one, its slot goes on with a new id.
+ *
+ * It does so too when a write stalls. The writes that overtake it cannot be confirmed, and would push it
+ * out of the few that such a key remembers.
  */
 import { slotOfKey } from '../cluster/slots.ts'
 import { LinkedList } from './linked-list.ts'
@@ -19,15 +22,18 @@ export class WriteNumber {
   /** The lowest open sequence of the slot when the write began. */
   readonly openFrom: number
   readonly issuedAtMs = Date.now()
-  readonly slot: number
+  readonly list: OpenWrites
+  /** How many writes its list had before it. */
+  readonly rank: number
   /** The write may have been applied more than once, or may still be applied. */
   mayHaveDuplicate = false
 
-  constructor(writeId: number, sequence: number, openFrom: number, slot: number) {
-    this.writeId = writeId
+  constructor(list: OpenWrites, sequence: number) {
+    this.writeId = list.writeId
     this.sequence = sequence
-    this.openFrom = openFrom
-    this.slot = slot
+    this.openFrom = list.first?.sequence ?? sequence
+    this.list = list
+    this.rank = list.openedCount++
   }
 
   /** The query parameters, each with a leading `&`. */
@@ -38,8 +44,17 @@ export class WriteNumber {
 
 const randomWriteId = (): number => 1 + Math.floor(Math.random() * (Number.MAX_SAFE_INTEGER - 1))
 
+/** A write has stalled if this many have overtaken it, and two more for each open one. */
+const overtakingMax = 32
+
 class OpenWrites extends LinkedList<WriteNumber> {
   writeId = 0
+  openedCount = 0
+
+  get hasStalled(): boolean {
+    const { first, size } = this
+    return first !== undefined && this.openedCount - first.rank - size >= overtakingMax + 2 * size
+  }
 }
 
 export class WriteNumbers {
@@ -61,13 +76,13 @@ export class WriteNumbers {
   open(key: Uint8Array): WriteNumber {
     const slot = slotOfKey(key, 0, key.length)
     let open = this.#open.get(slot)
-    if (open === undefined) {
+    if (open === undefined || open.hasStalled) {
+      const writeId = open === undefined ? this.#firstWriteId : this.#newWriteId()
       open = new OpenWrites()
-      open.writeId = this.#firstWriteId
+      open.writeId = writeId
       this.#open.set(slot, open)
     }
-    const sequence = ++this.#sequence
-    const number = new WriteNumber(open.writeId, sequence, open.first?.sequence ?? sequence, slot)
+    const number = new WriteNumber(open, ++this.#sequence)
     open.push(number)
     return number
   }
@@ -77,7 +92,7 @@ export class WriteNumbers {
    * There are at most 16,384 lists.
    */
   close(number: WriteNumber): void {
-    const open = this.#open.get(number.slot)!
+    const open = number.list
     open.remove(number)
     if (number.mayHaveDuplicate && number.writeId === open.writeId) open.writeId = this.#newWriteId()
   }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { noBytes } from '../../../src/base/bytes.ts'
+import { type WriteNumber, WriteNumbers } from '../../../src/client/write-numbers.ts'
 import { Limits } from '../../../src/config.ts'
 import {
   type Edit,
@@ -181,6 +182,20 @@ test('Merging: beyond the limit, a key forgets only writes without a known dupli
   for (let writer = 2; writer <= 301; writer++) key = [...edited(key, 1, plus(1n), { writer })]
   assert.equal(shown(key), 'string =1300')
   assert.equal(decodeState(key[0]!)!.recentWrites.length, Limits.recentWritesMax)
+})
+
+test('Merging: a stalled write counts once, however many writes of its client overtake it', () => {
+  const numbers = new WriteNumbers()
+  const open = (): WriteNumber => numbers.open(Uint8Array.of(1))
+  const identityOf = ({ writeId, sequence, openFrom }: WriteNumber) => ({ writer: writeId, sequence, openFrom })
+  const stalled = open()
+  let key = edited([], 1, plus(1000n), identityOf(stalled))
+  for (let count = 0; count < 300; count++) {
+    const number = open()
+    key = edited(key, 1, plus(1n), identityOf(number))
+    numbers.close(number)
+  }
+  assert.equal(shown(edited(key, 2, plus(1000n), { ...identityOf(stalled), isRepeat: true })), 'string =1300')
 })
 
 test('Merging: refuses another type, a value that is no integer, an overflow and too much growth', () => {
