@@ -20,7 +20,7 @@ function drawCommand(random: SeededRandom, key: string): Command {
     () => ['HINCRBY', key, name(), value()],
     () => [random.pick(['HSET', 'HMSET']), key, name(), value(), name(), value()],
     () => [random.pick(['SADD', 'SREM', 'HDEL']), key, name(), name()],
-    () => ['SET', key, value(), ...random.pick([[], ['EX', 1000], ['KEEPTTL']])],
+    () => ['SET', key, value(), ...random.pick([[], ['EX', 1000], ['KEEPTTL'], ['PXAT', 1]])],
     () =>
       random.pick([
         ['SETEX', key, 1000, value()],
@@ -118,6 +118,15 @@ describe('Redis with --redis-bucket', () => {
       )
     await merging.call('UNWATCH')
     assert.deepEqual([await merging.call('GET', 'k'), await merging.call('TTL', 'k')], ['1', -1])
+  })
+
+  test('SET with an expiry in the past deletes the key', async () => {
+    await merging.call('SET', 'past', 'old')
+    for (const form of ['EXAT', 'PXAT'])
+      assert.deepEqual(
+        [await merging.call('SET', 'past', 'new', form, 1), await merging.call('GET', 'past')],
+        ['OK', null],
+      )
   })
 
   test('a command of a pipeline that exceeds a limit fails alone', async () => {

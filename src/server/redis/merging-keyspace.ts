@@ -49,9 +49,10 @@ export class MergingKeyspace extends Keyspace {
   #add({ key, type, clears, fields, setsExpiry }: CommandEdit, index: number, existed: boolean): void {
     const before = this.#reduced.get(key)
     const head = this.headOf(key)
-    // An expiry in the past deletes the key. And the command has succeeded, so a value of another type is gone.
-    const startsOver =
-      clears || (setsExpiry && head === undefined) || (type !== undefined && (before?.type ?? type) !== type)
+    // An expiry in the past deletes the key, also the value that comes with it.
+    const isDeleted = setsExpiry && head === undefined
+    // The command has succeeded, so a value of another type is gone.
+    const startsOver = clears || isDeleted || (type !== undefined && (before?.type ?? type) !== type)
     const earlier = startsOver ? undefined : before
     const hasNewExpiry = setsExpiry || (before?.isEmptied === true && head !== undefined)
     const reduced: Reduced = {
@@ -62,7 +63,7 @@ export class MergingKeyspace extends Keyspace {
       fields: earlier?.fields ?? new Map(),
       increments: earlier?.increments ?? new Map(),
     }
-    for (const [name, field] of fields) {
+    for (const [name, field] of isDeleted ? [] : fields) {
       const known = field.removes ? undefined : reduced.fields.get(name)
       const indices = (known && reduced.increments.get(name)) ?? []
       if (field.amount !== undefined) indices.push(index)
