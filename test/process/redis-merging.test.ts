@@ -129,6 +129,17 @@ describe('Redis with --redis-bucket', () => {
       )
   })
 
+  test('a read in a pipeline returns at least the total of the increment before it', async () => {
+    const count = async (): Promise<void> => {
+      using client = await RespClient.connect(server.redisPort)
+      for (let round = 0; round < 20; round++) {
+        const [total, read] = await Promise.all([client.call('INCR', 'piped'), client.call('GET', 'piped')])
+        assert.ok(Number(read) >= Number(total), `GET returned ${read} after INCR returned ${total}`)
+      }
+    }
+    await Promise.all(Array.from({ length: 6 }, count))
+  })
+
   test('a command of a pipeline that exceeds a limit fails alone', async () => {
     await merging.call('HSET', 'large', 'first', 'v'.repeat(120_000))
     const replies = await Promise.all(
@@ -136,5 +147,12 @@ describe('Redis with --redis-bucket', () => {
     )
     assert.deepEqual([replies[0], replies[2], await merging.call('HLEN', 'large')], [1, 1, 3])
     assert.match(JSON.stringify(replies[1]), /VALUE_TOO_LARGE/)
+    const [, refused, read] = await Promise.all([
+      merging.call('HLEN', 'large'),
+      merging.call('HSET', 'large', 'next', 'v'.repeat(20_000)),
+      merging.call('HLEN', 'large'),
+    ])
+    assert.match(JSON.stringify(refused), /VALUE_TOO_LARGE/)
+    assert.equal(read, 3)
   })
 })

@@ -279,11 +279,15 @@ async function writeMerging(
 ): Promise<readonly Reply[]> {
   if (run.watched.length > 0) throw needsOneOrder('WATCH', bucket.name)
   const { router } = client.server.services
-  const contents = await fetch(client, bucket, distinctKeysOf(run.calls), nothingWatched)
+  // A read of the copy could return less than the increment before it. So in a pipeline it waits for the next run.
+  const firstWrite = run.calls.findIndex(isWriteCall)
+  const end = run.mayStop ? run.calls.findIndex((call, at) => at > firstWrite && !isWriteCall(call)) : -1
+  const calls = end < 0 ? run.calls : run.calls.slice(0, end)
+  const contents = await fetch(client, bucket, distinctKeysOf(calls), nothingWatched)
   const options = optionsOf(client, isHeavy, (key) => contents.get(key))
   const keyspace = new MergingKeyspace({ ...options, valueBytesMax: Number.POSITIVE_INFINITY })
   keyspace.bucketName = bucket.name
-  const replies = runCommands(keyspace, run)
+  const replies = runCommands(keyspace, { calls, mayStop: run.mayStop })
   if (replies.length === 0) return replies
   try {
     await writeInParts(client, keyspace.edits, async ([key, edit]) => {
