@@ -133,8 +133,8 @@ export class StateEditor {
       const base = removes ? counterOf(value) : totalOf(before)
       if (base === undefined) return 'NOT_AN_INTEGER'
       const magnitude = magnitudeOf(base + amount)
-      if (edit.needsSafeTotals ? magnitude > safeMax : magnitude > totalMax && magnitude > magnitudeOf(base))
-        return 'INTEGER_OVERFLOW'
+      const isReturning = magnitude <= magnitudeOf(base) && base * (base + amount) > 0n
+      if (edit.needsSafeTotals ? magnitude > safeMax : magnitude > totalMax && !isReturning) return 'INTEGER_OVERFLOW'
     }
     // A value that has grown beyond the limit by merges may shrink, and a backup may restore it.
     const bytesMax = clears ? Limits.mergingPutBytesMax : Limits.mergingValueBytesMax

@@ -24,6 +24,16 @@ export const bytesOfValue = (value: FieldValue): Uint8Array =>
 export const totalOf = (value: FieldValue | undefined): bigint | undefined =>
   typeof value === 'bigint' ? value : counterOf(value?.value)
 
+/** Increments that are concurrent with a put can take a total beyond 64 bits, but not this far. */
+const highestTotal = 3n * 2n ** 62n
+const lowestTotal = -highestTotal
+
+/** The sum is known only modulo 2^64. It can exceed 64 bits if it has brought a huge base back. */
+function totalWith(base: bigint, sum: bigint): bigint {
+  const total = base + BigInt.asIntN(64, sum)
+  return total > highestTotal || total < lowestTotal ? BigInt.asIntN(64, total) : total
+}
+
 const noSurplus: ReadonlyMap<string, Tally> = new Map()
 
 /** Ignores the expiry. It stays valid while increments and items are added, but not after a removal. */
@@ -56,7 +66,7 @@ export class StateView {
       sum += added.sum - removed.sum
     }
     const base = count > 0 ? totalOf(item) : undefined
-    return base === undefined ? item : base + BigInt.asIntN(64, sum)
+    return base === undefined ? item : totalWith(base, sum)
   }
 
   /** The type that hides the others. Undefined if no field has a value. */

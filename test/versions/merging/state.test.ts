@@ -198,6 +198,17 @@ test('Merging: a stalled write counts once, however many writes of its client ov
   assert.equal(shown(edited(key, 2, plus(1000n), { ...identityOf(stalled), isRepeat: true })), 'string =1300')
 })
 
+test('Merging: increments can bring a huge integer that was put back, and past zero', () => {
+  const most = 2n ** 63n - 1n
+  for (const sign of [1n, -1n]) {
+    const huge = edited([], 1, put(String(sign * most)))
+    const zero = edited(huge, 1, plus(-sign * most))
+    assert.equal(shown(edited(zero, 1, plus(-sign * 5n))), `string =${-sign * 5n}`)
+    assert.equal(attempt(huge, 1, plus(-sign * 2n * most)), 'INTEGER_OVERFLOW')
+    assert.equal(shown(huge, edited([], 2, plus(sign * 5n))), `string =${sign * (most + 5n)}`)
+  }
+})
+
 test('Merging: refuses another type, a value that is no integer, an overflow and too much growth', () => {
   const [set, text] = [edited([], 1, adding('a')), edited([], 1, put('x'))]
   for (const edit of [plus(1n), setting('f', '1')]) assert.equal(attempt(set, 1, edit), 'WRONG_TYPE')
