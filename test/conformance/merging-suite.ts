@@ -79,6 +79,11 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
     assert.deepEqual((await shop.get('escaped copy'))!.value, entry.value)
   })
 
+  mergingTest('put() takes a value of exactly 512 KiB', async (shop) => {
+    await shop.put('largest', new Uint8Array(512 * 1024))
+    assert.equal((await shop.get('largest'))!.value.length, 512 * 1024)
+  })
+
   mergingTest('an increment sets the expiry of a new key only, and an edit or a touch always', async (shop) => {
     const { expiresAtMs } = await shop.increment('window', 1, { ttlMs: hourMs })
     assert.ok(expiresAtMs! > Date.now())

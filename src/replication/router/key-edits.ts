@@ -24,8 +24,9 @@ const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
   INTEGER_OVERFLOW:
     'The total would exceed 2^59, the limit in a merging bucket, or would not fit into a JavaScript number',
   VALUE_TOO_LARGE:
-    `The value would exceed the limit of its bucket, or the ${Limits.mergingValueBytesMax} bytes to which edits ` +
-    'may grow it. Remove a part of it, or spread it over several keys',
+    `The value would exceed the limit of its bucket, the ${Limits.mergingPutBytesMax} bytes of a put, or the ` +
+    `${Limits.mergingValueBytesMax} bytes to which edits may grow it. ` +
+    'Remove a part of it, or spread it over several keys',
   TIMEOUT:
     'The write began more than a minute ago by the clock of its replica, which no longer knows whether it has ' +
     'applied it. Check the clocks',

@@ -137,7 +137,7 @@ export class StateEditor {
       if (edit.needsSafeTotals ? magnitude > safeMax : magnitude > totalMax && !isReturning) return 'INTEGER_OVERFLOW'
     }
     // A value that has grown beyond the limit by merges may shrink, and a backup may restore it.
-    const bytesMax = clears ? Limits.mergingPutBytesMax : Limits.mergingValueBytesMax
+    const bytesMax = clears ? Limits.mergingPutBytesMax + fieldBytes : Limits.mergingValueBytesMax
     const isTooLarge = bytes > Math.min(bytesMax, this.#options.valueBytesMax + fieldBytes)
     return isTooLarge && bytes > this.#bytes ? 'VALUE_TOO_LARGE' : undefined
   }
