@@ -140,6 +140,19 @@ describe('Redis with --redis-bucket', () => {
     await Promise.all(Array.from({ length: 6 }, count))
   })
 
+  test('a counter that gets its expiry in the same MULTI never lacks one, also as it expires', async () => {
+    const count = async (...options: string[]): Promise<void> => {
+      using client = await RespClient.connect(server.redisPort)
+      const key = `window${options}`
+      for (let round = 0; round < 200; round++) {
+        const commands = [['MULTI'], ['INCR', key], ['PEXPIRE', key, 3, ...options], ['EXEC']]
+        await Promise.all(commands.map((command) => client.call(...command)))
+        assert.notEqual(await client.call('PTTL', key), -1, key)
+      }
+    }
+    await Promise.all([1, 2, 3].flatMap(() => [count(), count('NX')]))
+  })
+
   test('a command of a pipeline that exceeds a limit fails alone', async () => {
     await merging.call('HSET', 'large', 'first', 'v'.repeat(120_000))
     const replies = await Promise.all(

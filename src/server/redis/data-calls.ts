@@ -165,7 +165,7 @@ async function fetch(
   bucket: ResolvedBucket,
   keys: readonly string[],
   watched: readonly Watched[],
-): Promise<ReadonlyMap<string, Content | undefined>> {
+): Promise<Map<string, Content | undefined>> {
   const { router } = client.server.services
   const contents = new Map<string, Content | undefined>()
   const isAtomic =
@@ -285,6 +285,9 @@ async function writeMerging(
   const calls = end < 0 ? run.calls : run.calls.slice(0, end)
   const contents = await fetch(client, bucket, distinctKeysOf(calls), nothingWatched)
   const options = optionsOf(client, isHeavy, (key) => contents.get(key))
+  // A write of a key that has expired since the read would vanish from the copy, and a later EXPIRE would miss it.
+  for (const [key, content] of contents)
+    if (content?.expiresAtMs && content.expiresAtMs <= options.nowMs) contents.delete(key)
   const keyspace = new MergingKeyspace({ ...options, valueBytesMax: Number.POSITIVE_INFINITY })
   keyspace.bucketName = bucket.name
   const replies = runCommands(keyspace, { calls, mayStop: run.mayStop })

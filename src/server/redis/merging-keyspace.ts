@@ -3,6 +3,7 @@
  * The replies come from that copy. Only the totals of counters come from the replica that applies the edit.
  */
 import type { Args, CommandEdit, DataCommand } from '../../redis/command.ts'
+import { expiryEdit } from '../../redis/commands/edits.ts'
 import { Keyspace } from '../../redis/keyspace.ts'
 import { isError, Refusal, type Reply } from '../../redis/reply.ts'
 import { stringTypeOf } from '../../redis/values.ts'
@@ -31,6 +32,8 @@ export class MergingKeyspace extends Keyspace {
   /** For errors. */
   bucketName = ''
   readonly #reduced = new Map<string, Reduced>()
+  /** The keys whose expiry EXPIRE NX has left alone. If one ends before its edit, that must not create it for ever. */
+  readonly #keptExpiries = new Set<string>()
   #commands = 0
 
   override run(command: DataCommand, args: Args, replyBytesMax?: number): Reply {
@@ -43,6 +46,7 @@ export class MergingKeyspace extends Keyspace {
     const reply = super.run(command, args, replyBytesMax)
     if (merging !== undefined && !isError(reply))
       for (const edit of merging.edits(args, reply)) this.#add(edit, index, existed)
+    if (merging === expiryEdit && reply === 0) this.#keptExpiries.add(args[1]!)
     return reply
   }
 
@@ -78,7 +82,8 @@ export class MergingKeyspace extends Keyspace {
     return [...this.#reduced].map(([key, { type, clears, fields, expiresAtMs }]) => {
       const value = type === 'string' ? fields.get('')?.value : undefined
       const contentType = value === undefined ? '' : stringTypeOf(value)
-      const expiry = { expiresAtMs: expiresAtMs ?? 0, setsExpiry: expiresAtMs !== undefined }
+      const keptMs = this.#keptExpiries.has(key) ? this.headOf(key)?.expiresAtMs : undefined
+      const expiry = { expiresAtMs: expiresAtMs ?? keptMs ?? 0, setsExpiry: expiresAtMs !== undefined }
       return [key, { ...noEdit, type, clears, fields, contentType, ...expiry }]
     })
   }
