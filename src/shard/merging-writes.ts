@@ -111,6 +111,6 @@ export class MergingWrites {
 function tooLarge(bytes: number): SunwiseError {
   const message =
     `Cannot store ${bytes} bytes for the key. It remembers removed counters until all replicas know of them; ` +
-    'bring back the replicas that are away, or use another key'
+    'bring back the replicas that are away, replace its value with a smaller one, or use another key'
   return new SunwiseError('VERSION_SET_TOO_LARGE', message)
 }

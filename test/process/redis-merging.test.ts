@@ -33,6 +33,8 @@ function drawCommand(random: SeededRandom, key: string): Command {
   return random.pick(draws)()
 }
 
+const isRead = ([name]: Command): boolean => /^(H?GET|TYPE|EXISTS|SCARD|HLEN|SISMEMBER)$/.test(String(name))
+
 describe('Redis with --redis-bucket', () => {
   const directory = mkdtempSync(join(tmpdir(), 'sunwise-redis-merging-'))
   let server: ServerProcess
@@ -67,7 +69,9 @@ describe('Redis with --redis-bucket', () => {
     for (let round = 0; round < 400; round++) {
       const key = `key${round >> 3}`
       const commands = Array.from({ length: random.between(1, 4) }, () => drawCommand(random, key))
-      const all = random.chance(1, 2) ? commands : [['MULTI'], ...commands, ['EXEC']]
+      // A MULTI may not read before it removes.
+      const readsLast = commands.toSorted((a, b) => Number(isRead(a)) - Number(isRead(b)))
+      const all = random.chance(1, 2) ? commands : [['MULTI'], ...readsLast, ['EXEC']]
       sent.push(all)
       const [actual, expected] = await Promise.all(
         [merging, strong].map(async (client) => {
@@ -151,6 +155,14 @@ describe('Redis with --redis-bucket', () => {
       }
     }
     await Promise.all([1, 2, 3].flatMap(() => [count(), count('NX')]))
+  })
+
+  test('a MULTI that reads a key and then deletes it is refused, and changes nothing', async () => {
+    const multi = async (...commands: string[][]) =>
+      (await Promise.all([['MULTI'], ...commands, ['EXEC']].map((command) => merging.call(...command)))).at(-1)
+    await merging.call('INCR', 'drained')
+    assert.match(JSON.stringify(await multi(['GET', 'drained'], ['DEL', 'drained'])), /reads a key and then removes/)
+    assert.equal(String(await multi(['GET', 'drained'], ['INCR', 'drained'])), '1,2')
   })
 
   test('a command of a pipeline that exceeds a limit fails alone', async () => {

@@ -25,6 +25,7 @@ import type {
   TransactionResponse,
   WriteResponse,
 } from '../../replication/requests.ts'
+import { removesValues } from '../../versions/merging/edit.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { checkStillAllowed, permissionRefusal } from './calls.ts'
 import type { CommandCall, RedisClient, Watched } from './client.ts'
@@ -292,8 +293,15 @@ async function writeMerging(
   keyspace.bucketName = bucket.name
   const replies = runCommands(keyspace, { calls, mayStop: run.mayStop })
   if (replies.length === 0) return replies
+  const { edits } = keyspace
+  // The removal could take a write that came after the read, and no client would ever see that write.
+  const readFirst = distinctKeysOf(
+    calls.slice(0, calls.findLastIndex(isWriteCall)).filter((call) => !isWriteCall(call)),
+  )
+  if (!run.mayStop && edits.some(([key, edit]) => removesValues(edit) && readFirst.includes(key)))
+    throw needsOneOrder('A MULTI that reads a key and then removes or replaces a value of it', bucket.name)
   try {
-    await writeInParts(client, keyspace.edits, async ([key, edit]) => {
+    await writeInParts(client, edits, async ([key, edit]) => {
       const expiry = edit.expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs: edit.expiresAtMs }
       const options = { signal: client.signal, user: client.caller?.name, ...expiry }
       const write = { op: 'edit', key: bytesOf(key), edit, options } as const

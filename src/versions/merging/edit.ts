@@ -74,3 +74,7 @@ export function addsFields({ fields }: Edit): boolean {
   for (const { value, amount } of fields.values()) if (value !== undefined || amount !== undefined) return true
   return false
 }
+
+/** Whether an edit removes or replaces the values that it finds. */
+export const removesValues = ({ clears, fields }: Edit): boolean =>
+  clears || [...fields.values()].some(({ removes }) => removes)
