@@ -15,7 +15,7 @@ import { DefaultType } from '../versions/content-types.ts'
 import { amountOf, decodeIncrement, safeSuffix } from '../versions/counter.ts'
 import { type Edit, type FieldEdit, fieldIncrement, fieldPut, fieldRemoval, noEdit } from '../versions/merging/edit.ts'
 import { isExpired } from '../versions/merging/state.ts'
-import { type Siblings, stateOf } from '../versions/merging/state-codec.ts'
+import { plainCounterOf, type Siblings, stateOf } from '../versions/merging/state-codec.ts'
 import { bytesOfValue, type FieldValue, StateView } from '../versions/merging/view.ts'
 import type { Mutation } from '../versions/mutation.ts'
 import { noId } from '../versions/stamp.ts'
@@ -33,10 +33,10 @@ const decoder = new TextDecoder('utf-8', { fatal: true })
  * Like `liveVersions`, for a merging bucket: the join of the siblings as one version, or none. Its value
  * may be a view of theirs. Returns undefined if a sibling is malformed.
  */
-export function mergedVersions(
-  set: Siblings,
-  nowMs: number,
-): readonly Pick<Version, 'value' | 'contentType' | 'expiresAtMs' | 'stamp' | 'tombstone'>[] | undefined {
+export function mergedVersions(set: Siblings, nowMs: number): readonly MergedVersion[] | undefined {
+  const counter = set.versions.length === 1 ? plainCounterOf(set.versions[0]!.value) : undefined
+  if (counter !== undefined && (counter.expiresAtMs === 0 || counter.expiresAtMs > nowMs))
+    return merged(bytesOfValue(counter.total), DefaultType.json, counter.expiresAtMs, counter.stampUs)
   const state = stateOf(set, nowMs)
   if (state === undefined) return undefined
   const view = new StateView(state)
@@ -45,15 +45,15 @@ export function mergedVersions(
   const fields = view.fieldsOf(type)
   const [, first] = fields[0]!
   const stringType = typeof first === 'bigint' ? DefaultType.json : first.contentType || DefaultType.bytes
-  return [
-    {
-      value: type === 'string' ? bytesOfValue(first) : jsonOf(type, fields),
-      contentType: type === 'string' ? stringType : type === 'hash' ? hashContentType : setContentType,
-      expiresAtMs: state.expiry.atMs,
-      stamp: { timeUs: state.stampUs, id: noId },
-      tombstone: false,
-    },
-  ]
+  const value = type === 'string' ? bytesOfValue(first) : jsonOf(type, fields)
+  const contentType = type === 'string' ? stringType : type === 'hash' ? hashContentType : setContentType
+  return merged(value, contentType, state.expiry.atMs, state.stampUs)
+}
+
+type MergedVersion = Pick<Version, 'value' | 'contentType' | 'expiresAtMs' | 'stamp' | 'tombstone'>
+
+function merged(value: Uint8Array, contentType: string, expiresAtMs: number, timeUs: number): MergedVersion[] {
+  return [{ value, contentType, expiresAtMs, stamp: { timeUs, id: noId }, tombstone: false }]
 }
 
 function jsonOf(type: CollectionType, fields: readonly (readonly [string, FieldValue])[]): Uint8Array {

@@ -247,14 +247,18 @@ export class AvailableWrites {
     return obstacle === uncommon ? this.#mergeDecoded(dotSet) : obstacle
   }
 
-  /** Stores the incoming record as it is, if it is a later blind write that has seen all of the old one. */
+  /** Stores the incoming record as it is, if it has seen all of the old one, and no stamp contradicts that. */
   #replaceOld(dotSet: DotSet): Obstacle | typeof uncommon {
     const writer = this.#writer
     const { store, entry, record: old } = writer
     const next = this.#incoming
     const exists = old.count > 0
-    if (!next.loadPortable(entry.u8, entry.i32, entry.bodyStart, entry.bodyBytes) || !next.isBlind) return uncommon
-    if (exists && (!old.isBlind || compareStamps(next.stamp, old.stamp) <= 0)) return uncommon
+    if (!next.loadPortable(entry.u8, entry.i32, entry.bodyStart, entry.bodyBytes)) return uncommon
+    if (exists && next.isBlind !== old.isBlind) return uncommon
+    if (exists && next.isBlind && compareStamps(next.stamp, old.stamp) <= 0) return uncommon
+    // A delete in a merging bucket looks like a value that has expired.
+    if (!next.isBlind && (next.expiresAtMs !== 0 || next.metadata.length > 0 || old.metadata.length > 0))
+      return uncommon
     if (!next.resolve(store.actors) || !next.descends(old)) return uncommon
     const actor = next.actors[next.writer]!
     if (old.covers(actor, next.counter) || dotSet.covers(actor, next.counter)) return uncommon

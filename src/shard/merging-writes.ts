@@ -3,7 +3,7 @@
  * the states of all siblings, applies the edits, and replaces the siblings with one new version
  * (versions/merging/state.ts). Other replicas merge that version like any other (available-writes.ts).
  */
-import { noBytes } from '../base/bytes.ts'
+import { isSameBytes, noBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { EntryFlag } from '../batch/entry.ts'
 import { Limits } from '../config.ts'
@@ -50,11 +50,16 @@ export class MergingWrites {
     if (edits === undefined) return malformed('edit')
     const { record } = edits
     const stored = store.setOf(store.found, asViews)
-    const read = record.length === 0 ? stored : decodeSet(record, 0, record.length, this.#indexOf)
+    const isKnown = record.length === 0 || isSameBytes(record, encodeSet(stored, store.actors))
+    const read = isKnown ? stored : decodeSet(record, 0, record.length, this.#indexOf)
     if (typeof read === 'string') return read === 'actor' ? noActorIndex() : malformed('record')
     const dotSet = store.dotSetOf(partition)
     const readStampUs = read.versions.reduce((latest, { stamp }) => Math.max(latest, stamp?.timeUs ?? 0), 0)
-    return this.#apply(edits, dotSet === undefined ? stored : joinWithDotSet(stored, read, dotSet), readStampUs)
+    return this.#apply(
+      edits,
+      isKnown || dotSet === undefined ? stored : joinWithDotSet(stored, read, dotSet),
+      readStampUs,
+    )
   }
 
   #apply({ writes, valueBytesMax }: EditRound, set: VersionSet, readStampUs: number): Obstacle {

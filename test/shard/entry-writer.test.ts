@@ -13,7 +13,9 @@ import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { RecordCursor } from '../../src/storage/record-cursor.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
 import { ContentTypes } from '../../src/versions/content-types.ts'
-import type { Mutation } from '../../src/versions/mutation.ts'
+import { fieldIncrement, noEdit } from '../../src/versions/merging/edit.ts'
+import { encodeEdit } from '../../src/versions/merging/edit-codec.ts'
+import { bareMutation, type Mutation } from '../../src/versions/mutation.ts'
 import type { Writer } from '../../src/versions/strong/request-codec.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -121,13 +123,26 @@ class Draws {
   next(): [way: string, entry: KeyEntry] {
     const random = this.#random
     const name = random.pick(['a', 'bb', 'cccc'])
-    const way = random.pick(['write alone', 'write', 'merge', 'apply alone', 'apply', 'merge strong'] as const)
+    const way = random.pick([
+      'write alone',
+      'write',
+      'merge',
+      'merge edit',
+      'apply alone',
+      'apply',
+      'merge strong',
+    ] as const)
     if (way === 'write alone') return [way, this.#write(`{alone}${name}`, false)]
     if (way === 'apply alone') return [way, this.#apply(`{alone}${name}`, 0)]
     const key = `{shared}${name}`
     if (random.chance(1, 20)) this.#term++
     const term = this.#term - Number(this.#term > 1 && random.chance(1, 20))
-    const entry = way === 'write' || way === 'merge' ? this.#write(key, true) : this.#apply(key, term)
+    const entry =
+      way === 'merge edit'
+        ? this.#edit(`${key} merging`)
+        : way === 'write' || way === 'merge'
+          ? this.#write(key, true)
+          : this.#apply(key, term)
     if (way === 'write' || way === 'apply') return [way, entry]
     const other = random.pick(this.#others)
     const { bucketId } = entry
@@ -166,6 +181,16 @@ class Draws {
     const parts = random.chance(1, 3) ? { kind: 'delete' as const, contentType: '' } : this.#content()
     const flags = isReplicated ? EntryFlag.replicated : 0
     return writeEntry(bytesOf(key), nowMs, { ...parts, ...order }, { flags, durability: this.#durability() })
+  }
+
+  /** Its record replaces others by its vector alone, without a blind stamp. */
+  #edit(key: string): KeyEntry {
+    const nowMs = this.#own.clock.epochMs()
+    const increment = { type: 'string', fields: new Map([['', fieldIncrement(1n)]]) } as const
+    const edit = { ...noEdit, ...(this.#random.chance(1, 4) ? { clears: true } : increment) }
+    const write = { edit, writer: 0, sequence: 0, openFrom: 0, isRepeat: false, timeUs: 1000 * nowMs, firstMs: nowMs }
+    const mutation = bareMutation('edit', encodeEdit(write, 1000).slice())
+    return writeEntry(bytesOf(key), nowMs, mutation, { flags: EntryFlag.replicated })
   }
 
   #apply(key: string, term: number): KeyEntry {
@@ -220,7 +245,7 @@ test('EntryWriter: entries give the same results and records in place as when th
     }
   }
   t.diagnostic(`In place: ${[...inPlace].sort().join('; ')}`)
-  assert.equal(inPlace.size, 12, 'Each kind of entry ran in place, on records in memory and in tables')
+  assert.equal(inPlace.size, 14, 'Each kind of entry ran in place, on records in memory and in tables')
 })
 
 test('EntryWriter: common entries are applied in place', () => {

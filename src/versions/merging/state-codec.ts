@@ -17,6 +17,7 @@ import type { Version } from '../version-set.ts'
 import {
   type Duplicate,
   type EditDot,
+  fieldKeyOf,
   type Item,
   joinStates,
   type MergingState,
@@ -27,6 +28,7 @@ import {
 import { VarintReader, VarintWriter } from './varint.ts'
 
 const version = 1
+const counterKey = fieldKeyOf('string', '')
 const writerBytesKept = 64 * 1024
 const writer = new VarintWriter()
 
@@ -121,6 +123,38 @@ class StateReader extends VarintReader {
     return state
   }
 
+  /** See `plainCounterOf`. */
+  plainCounter(): PlainCounter | undefined {
+    const stampUs = this.uint()
+    const expiresAtMs = this.uint()
+    this.#skipNumbers(2)
+    for (let left = this.uint(); left > 0 && this.skip(8); left--) this.#skipNumbers(1)
+    if (this.uint() !== 1 || this.shortText() !== counterKey || this.uint() !== 0) return undefined
+    let count = 0
+    let sum = 0n
+    for (let left = this.uint(); left > 0 && !this.failed; left--) {
+      this.#skipNumbers(2)
+      count += this.uint()
+      sum += this.int()
+      this.#skipNumbers(1)
+      count -= this.uint()
+      sum -= this.int()
+      this.#skipNumbers(1)
+    }
+    for (let left = this.uint(); left > 0 && !this.failed; left--) {
+      this.#skipNumbers(3)
+      if (this.uint() !== 1) return undefined
+      this.#skipNumbers(2)
+      for (let amounts = this.uint(); amounts > 0 && this.skip(this.uint()); amounts--) this.#skipNumbers(1)
+    }
+    if (this.failed || this.remaining !== 0 || count <= 0) return undefined
+    return { total: BigInt.asIntN(64, sum), expiresAtMs, stampUs }
+  }
+
+  #skipNumbers(count: number): void {
+    for (let left = count; left > 0; ) if (this.u8() < 0x80) left--
+  }
+
   /** Reads how much lower a number is than `limit`, and returns the number. */
   #below(limit: number): number {
     const number = limit - this.uint()
@@ -177,6 +211,16 @@ export function decodeState(bytes: Uint8Array): MergingState | undefined {
   const reader = new StateReader(bytes, 2)
   const state = reader.state()
   return reader.failed || reader.remaining !== 0 ? undefined : state
+}
+
+export type PlainCounter = { readonly total: bigint; readonly expiresAtMs: number; readonly stampUs: number }
+
+/**
+ * Reads a counter without building its state, which would double the cost of a read. Returns undefined
+ * unless the state has nothing but increments, and none of them has a duplicate.
+ */
+export function plainCounterOf(bytes: Uint8Array): PlainCounter | undefined {
+  return bytes[0] === version ? new StateReader(bytes, 2).plainCounter() : undefined
 }
 
 export type Siblings = { readonly versions: readonly Pick<Version, 'tombstone' | 'value'>[] }

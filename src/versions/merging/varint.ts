@@ -5,6 +5,8 @@
 import { ByteReader, ByteWriter, keyText, noBytes } from '../../base/bytes.ts'
 
 const smallMax = 2n ** 52n
+/** Below it, an `int` has at most seven bytes, and is exact as a number. Each step with a bigint allocates. */
+const smallIntMax = 2 ** 48
 const intBitsMax = 128n
 
 export class VarintWriter extends ByteWriter {
@@ -16,6 +18,8 @@ export class VarintWriter extends ByteWriter {
   }
 
   int(value: bigint): void {
+    const small = Number(value)
+    if (Math.abs(small) < smallIntMax) return this.uint(small < 0 ? -2 * small - 1 : 2 * small)
     let rest = value < 0n ? -2n * value - 1n : 2n * value
     for (; rest >= smallMax; rest >>= 7n) this.u8(Number(rest & 0x7fn) | 0x80)
     this.uint(Number(rest))
@@ -52,8 +56,14 @@ export class VarintReader extends ByteReader {
   }
 
   int(): bigint {
-    let zigzag = 0n
-    for (let shift = 0n; shift < intBitsMax; shift += 7n) {
+    let low = 0
+    for (let scale = 1; scale < 2 * smallIntMax; scale *= 0x80) {
+      const byte = this.u8()
+      low += (byte & 0x7f) * scale
+      if (byte < 0x80) return low === 0 ? 0n : BigInt(low % 2 === 1 ? -(low + 1) / 2 : low / 2)
+    }
+    let zigzag = BigInt(low)
+    for (let shift = 49n; shift < intBitsMax; shift += 7n) {
       const byte = this.u8()
       zigzag |= BigInt(byte & 0x7f) << shift
       if (byte < 0x80) return zigzag & 1n ? -(zigzag + 1n) / 2n : zigzag / 2n
@@ -78,8 +88,11 @@ export class VarintReader extends ByteReader {
 
   /** Reads a count, and then that many items. Each item must take at least one byte. */
   list<Item>(read: () => Item): Item[] {
+    const count = this.uint()
+    // An array that grows reserves 17 places.
+    if (count === 1) return [read()]
     const items: Item[] = []
-    for (let left = this.uint(); left > 0 && !this.failed; left--) items.push(read())
+    for (let left = count; left > 0 && !this.failed; left--) items.push(read())
     return items
   }
 }

@@ -14,7 +14,13 @@ import {
 import { decodeEdits, decodeOutcome, encodeEdit, encodeOutcomes } from '../../../src/versions/merging/edit-codec.ts'
 import { StateEditor } from '../../../src/versions/merging/editor.ts'
 import { isExpired } from '../../../src/versions/merging/state.ts'
-import { actorNameOf, decodeState, encodeState, stateOf } from '../../../src/versions/merging/state-codec.ts'
+import {
+  actorNameOf,
+  decodeState,
+  encodeState,
+  plainCounterOf,
+  stateOf,
+} from '../../../src/versions/merging/state-codec.ts'
 import { bytesOfValue, StateView } from '../../../src/versions/merging/view.ts'
 import { fc } from '../../support/property.ts'
 import { scale, seed } from '../../tier.ts'
@@ -270,6 +276,25 @@ test('Merging: states are stored, and edits travel between nodes: their bytes ne
     '6300000000000000070000000000000003000000000000000200000000000000c09a0c648407010a00030166030178016e04ffffffffffffffff07017201',
     '18000000000201000000020000008407c80101ffffffffffffffff07',
   ])
+})
+
+test('Merging: a counter is read without its state, unless it has a put or a duplicate', () => {
+  const amount = fc.integer({ min: 0, max: 55 }).chain((bits) => fc.bigInt(-(2n ** BigInt(bits)), 2n ** BigInt(bits)))
+  const step = fc.tuple(fc.integer({ min: 1, max: 3 }), fc.option(amount, { nil: undefined }))
+  fc.assert(
+    fc.property(fc.array(step, { minLength: 1, maxLength: 12 }), (steps) => {
+      let key: Key = []
+      let total: bigint | undefined
+      for (const [index, [actor, by]] of steps.entries()) {
+        key = edited(key, actor, by === undefined ? { clears: true } : plus(by), { writer: 1 + index })
+        total = by === undefined ? undefined : (total ?? 0n) + by
+        assert.equal(plainCounterOf(key[0]!)?.total, total)
+      }
+    }),
+  )
+  assert.equal(plainCounterOf(edited(edited([], 1, put('5')), 1, plus(1n))[0]!), undefined)
+  const duplicates = [1, 2].flatMap((actor) => edited([], actor, plus(1n), { writer: 1 }))
+  assert.equal(plainCounterOf(edited(duplicates, 1, plus(1n), { writer: 2 })[0]!), undefined)
 })
 
 test('Merging: damaged states and edits are refused or harmless, and never throw', () => {
