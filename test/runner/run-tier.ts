@@ -82,6 +82,7 @@ async function runBatch({ root, tier, print }: TierOptions, files: readonly stri
     ...['--test-reporter=spec', '--test-reporter-destination=stdout'],
     ...[`--test-reporter=${import.meta.resolve('./json-reporter.ts')}`, `--test-reporter-destination=${report}`],
   ]
+  const startMs = performance.now()
   const { NODE_TEST_CONTEXT: _, ...inherited } = process.env
   const child = spawn(process.execPath, [...flags, prelude, ...files], {
     cwd: root,
@@ -106,7 +107,7 @@ async function runBatch({ root, tier, print }: TierOptions, files: readonly stri
   await Promise.race([Promise.all(streams.map((stream) => finished(stream))), sleep(5000, undefined, { ref: false })])
   for (const stream of streams) stream.destroy()
   const label = files.length === 1 ? files[0]! : `${files[0]} and ${files.length - 1} more`
-  print(`\n▶ ${label}\n${output}`)
+  print(`\n▶ ${label}, ${Math.round((performance.now() - startMs) / 1000)} s\n${output}`)
 
   const json = existsSync(report) ? readFileSync(report, 'utf8') : ''
   rmSync(scratch, { recursive: true })
