@@ -62,6 +62,8 @@ class Request {
 type Queue = { readonly name: string; sent: Request[]; waiting: Request[] }
 
 class Round extends ReplicatedWrite {
+  /** A key must remember a hedged write until a cut has ended. So a replica that is only busy causes no hedge. */
+  protected readonly hedgeMsMin = 600
   readonly #edits: Edits
   queue!: Queue
   /** This node's id as a writer in this round. */

@@ -51,14 +51,14 @@ export type WriteServices = {
 
 type Found = (result: Result | SunwiseError) => void
 
-/** A duplicate stays on disk until the next write, so writes wait longer than reads before they hedge. */
-const hedgeMsMin = 100
 /** If this node's own shard is slow, the node is usually just busy, and more requests would not help. */
 const ownHedgeMs = 1000
 
 export abstract class ReplicatedWrite extends Operation {
   readonly #services: WriteServices
   protected readonly parts: CoordinatorParts
+  /** The least time that another node gets to assign the dot, before the next one is asked too. */
+  protected abstract readonly hedgeMsMin: number
   protected bucket!: ResolvedBucket
   #phase: 'waiting' | 'reading' | 'assigning' | 'replicating' = 'waiting'
   /** Continues the write after waiting, or after a read. */
@@ -248,7 +248,8 @@ export abstract class ReplicatedWrite extends Operation {
     this.#waitingCount++
     this.#askedMs[position] = nowMs
     this.#wakeAtMs =
-      nowMs + (1 << position === route.self ? ownHedgeMs : Math.max(hedgeMsMin, 1.5 * this.#services.latency.hedgeMs))
+      nowMs +
+      (1 << position === route.self ? ownHedgeMs : Math.max(this.hedgeMsMin, 1.5 * this.#services.latency.hedgeMs))
     this.call(replicas.of(route.nodes[position]!), this.entry, position)
   }
 

@@ -51,6 +51,8 @@ import { ReplicatedWrite, type WriteServices } from './replicated-write.ts'
 type Stamped = Mutation & { readonly stamp: Stamp }
 
 class Write extends ReplicatedWrite {
+  /** A duplicate stays on disk until the next write, so writes wait longer than reads before they hedge. */
+  protected readonly hedgeMsMin = 100
   readonly #writes: Writes
   /** Whether the key had a value, as far as the replicas have told. */
   #hadValue: boolean | undefined = undefined

@@ -202,14 +202,14 @@ export class StateEditor {
   }
 
   /**
-   * Call this after the last edit. Forgets the oldest recent writes beyond the limit, except those that
-   * are known to have duplicates. Returns their number: a repeat of them would count again.
+   * Call this after the last edit. Forgets the oldest recent writes beyond the limit, and returns their
+   * number: a repeat of them would count again. Writes with known duplicates stay, and displace no others.
    */
   limitRecentWrites(): number {
     const state = this.#state
-    const excess = state.recentWrites.length - Limits.recentWritesMax
-    if (excess <= 0) return 0
+    if (state.recentWrites.length <= Limits.recentWritesMax) return 0
     const single = state.recentWrites.filter(({ duplicates }) => duplicates.length === 1)
+    const excess = Math.max(0, single.length - Limits.recentWritesMax)
     const forgotten = new Set(single.sort((a, b) => a.timeMs - b.timeMs).slice(0, excess))
     state.recentWrites = state.recentWrites.filter((write) => !forgotten.has(write))
     return forgotten.size

@@ -108,6 +108,19 @@ test('Merging: a hedged increment counts once, also after later ones of its writ
   assert.deepEqual(cluster.client.values(first, key, 'all'), ['11'])
 })
 
+test('Merging: an increment is not hedged while its replica is only busy', () => {
+  using cluster = new Cluster('busy')
+  const { sim } = cluster
+  const [first, , receiver] = cluster.replicas
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    const isLate = to === first.name && hasKind(bytes, FrameKind.write)
+    sim.events.after(isLate ? 400 : 0, () => deliver(from, to, bytes))
+  }
+  const slow = cluster.begin(receiver, 'increment', '1')
+  assert.deepEqual([cluster.totalsOf([slow]), slow.response!.isHedged], [[1], false])
+})
+
 test('Merging: both sites write during a cut, and an increment that is repeated in the other counts once', () => {
   using cluster = new Cluster('sites', { nodes: 6, sites: [3, 3] })
   const { sim } = cluster

@@ -187,7 +187,16 @@ test('Merging: beyond the limit, a key forgets only writes without a known dupli
   let key = [1, 2].flatMap((actor) => edited([], actor, plus(1000n), { writer: 1 }))
   for (let writer = 2; writer <= 301; writer++) key = [...edited(key, 1, plus(1n), { writer })]
   assert.equal(shown(key), 'string =1300')
-  assert.equal(decodeState(key[0]!)!.recentWrites.length, Limits.recentWritesMax)
+  assert.equal(decodeState(key[0]!)!.recentWrites.length, Limits.recentWritesMax + 1)
+})
+
+test('Merging: writes with known duplicates do not make a key forget the latest write', () => {
+  let key: Key = []
+  for (let writer = 1; writer <= 300; writer++) {
+    const before = key
+    key = [1, 2].flatMap((actor) => edited(before, actor, plus(1n), { writer }))
+  }
+  assert.equal(shown(key), 'string =300')
 })
 
 test('Merging: a stalled write counts once, however many writes of its client overtake it', () => {
