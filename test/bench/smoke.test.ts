@@ -6,16 +6,19 @@ import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { allCases } from '../../native-free-bench/cases/index.ts'
 import { isInstalled } from '../../native-free-bench/harness/run-case.ts'
+import { scale, seed } from '../tier.ts'
 
 const main = join(import.meta.dirname, '..', '..', 'native-free-bench', 'main.ts')
 const bench = (args: readonly string[], env = process.env) =>
   promisify(execFile)(process.execPath, [main, ...args], { env })
 
-test('Every benchmark case measures Sunwise and its installed baselines (slow)', { timeout: 1_500_000 }, async () => {
-  const { stdout, stderr } = await bench(['--all', '--smoke', '--rounds', '1']).catch((error: Error) =>
-    assert.fail(error.message.replaceAll(/^\[\d+\/\d+\] .*\n/gm, '')),
+/** All cases take nine minutes. So the seed chooses every fourth, unless the scale is above 1. */
+const cases = allCases.filter(isInstalled).filter((_, index) => scale > 1 || (index + seed) % 4 === 0)
+
+test('Each benchmark case measures Sunwise and its installed baselines (slow)', { timeout: 1_500_000 }, async () => {
+  const { stdout, stderr } = await bench([...cases.map(({ name }) => name), '--smoke', '--rounds', '1']).catch(
+    (error: Error) => assert.fail(error.message.replaceAll(/^\[\d+\/\d+\] .*\n/gm, '')),
   )
-  const cases = allCases.filter(isInstalled)
   for (const [index, { name, baselines }] of cases.entries()) {
     assert.ok(stderr.includes(`[${index + 1}/${cases.length}] ${name}: round 1 of 1, about `), name)
     const section = stdout.split('\n\n').find((text) => text.includes(`[${name}]`)) ?? ''

@@ -12,7 +12,6 @@ const model = stateTest('replicas show what a model says, without expiries')
 const modelWithExpiries = stateTest('replicas show what a model says, with expiries')
 const expiries = stateTest('the expiry of the later write applies to the whole key')
 const late = stateTest('a late write replaces no value and no expiry of a later one')
-const randomRuns = simTest('random runs keep all guarantees')
 
 const patchOf = (file: string) => (find: string, replace: string) => ({ file: `src/${file}`, find, replace })
 const inState = patchOf('versions/merging/state.ts')
@@ -71,7 +70,7 @@ export const bugs: readonly Bug[] = [
     name: 'lets a client confirm a repeated write',
     plant: () =>
       wrap(WriteNumbers, 'close', (original, number) => original(Object.assign(number, { mayHaveDuplicate: false }))),
-    test: randomRuns,
+    test: stateTest('a client does not confirm a write that it has repeated'),
   },
 
   // Removals.

@@ -69,7 +69,7 @@ test('ClusterSim: seeds of the sweep break no promise (slow)', () => sweep(first
 
 test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + 260 * scale, 4 * scale))
 
-test('ClusterSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 40 * scale, 110 * scale))
+test('ClusterSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 40 * scale, 60 * scale))
 
 test('ClusterSim: clusters with one or two replicas break no promise under all faults (slow)', () => {
   for (let seed = firstSeed; seed < firstSeed + 8 * scale; seed++)

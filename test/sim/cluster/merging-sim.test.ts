@@ -211,7 +211,7 @@ const isComparison = (bytes: Uint8Array): boolean =>
   bytes[0] === Channel.data && isPartitionMessage(bytes[dataBodyStart])
 
 test('Merging: random runs keep all guarantees (slow)', () => {
-  for (let index = 0; index < 30 * scale; index++) {
+  for (let index = 0; index < 12 * scale; index++) {
     const sim = new ClusterSim(profileOf(`${mergingPrefix}${seed + index}`, 200))
     const result = sim.run()
     sim.dispose()

@@ -91,6 +91,7 @@ function shown(...keys: Key[]): string {
   return text!
 }
 
+const identityOf = ({ writeId, sequence, openFrom }: WriteNumber) => ({ writer: writeId, sequence, openFrom })
 const plus = (amount: bigint): Partial<Edit> => ({ type: 'string', fields: new Map([['', fieldIncrement(amount)]]) })
 const put = (text: string): Partial<Edit> => ({
   type: 'string',
@@ -199,10 +200,18 @@ test('Merging: writes with known duplicates do not make a key forget the latest 
   assert.equal(shown(key), 'string =300')
 })
 
+test('Merging: a client does not confirm a write that it has repeated', () => {
+  const numbers = new WriteNumbers()
+  const repeated = Object.assign(numbers.open(Uint8Array.of(1)), { mayHaveDuplicate: true })
+  const [east, west] = [1, 2].map((actor) => edited([], actor, plus(1000n), identityOf(repeated)))
+  numbers.close(repeated)
+  const later = edited(east!, 1, plus(1n), identityOf(numbers.open(Uint8Array.of(1))))
+  assert.equal(shown(later, west!), 'string =1001')
+})
+
 test('Merging: a stalled write counts once, however many writes of its client overtake it', () => {
   const numbers = new WriteNumbers()
   const open = (): WriteNumber => numbers.open(Uint8Array.of(1))
-  const identityOf = ({ writeId, sequence, openFrom }: WriteNumber) => ({ writer: writeId, sequence, openFrom })
   const stalled = open()
   let key = edited([], 1, plus(1000n), identityOf(stalled))
   for (let count = 0; count < 300; count++) {
