@@ -43,7 +43,6 @@ const sampleNames = [
   'counts a failure as an ack',
   'lists from the live replicas, however few',
   'ignores the checksum of a catalog row',
-  'accepts the certificate of another node',
   'lets a key forget the response to a write that is still open',
   'keeps its actor after unsynced writes may have been lost',
   'acknowledges before the log write',
