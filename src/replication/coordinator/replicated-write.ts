@@ -25,6 +25,7 @@ import {
   bucketsChanged,
   concernsOneReplica,
   countOf,
+  eachLevel,
   isTransient,
   mayDegrade,
   preferQuorumLevel,
@@ -194,6 +195,8 @@ export abstract class ReplicatedWrite extends Operation {
   protected read(purpose: ReadPurpose, deadlineMs: number, done: Found): void {
     const { entry } = this
     if (entry.level === preferQuorumLevel) return this.#readAt(purpose, preferQuorumLevel, deadlineMs, done)
+    // The value that a context names may not have left another site yet.
+    if (purpose === 'forWrite' && entry.level >= eachLevel) return this.#readAt(purpose, eachLevel, deadlineMs, done)
     const replicas = countOf(this.parts.routes.of(entry.partition, 'site').readers)
     if (acksOfLevel(entry.level, replicas) >= acksOfLevel(quorumLevel, replicas))
       return this.#readAt(purpose, quorumLevel, deadlineMs, done)

@@ -94,6 +94,15 @@ test('Local levels need no round trip to the other site, and each and all need o
   assert.ok(receipts[1]!.acks >= 4 && receipts[1]!.replicas === 6)
 })
 
+test('A delete at each removes the write of its context, which has not left the other site', () => {
+  const { client, east, west } = inSites('not yet crossed', [3, 3], { conflict: 'siblings' })
+  const { context: none } = client.get(east[0]!, 'key')
+  client.put(east[0]!, 'key', 'sibling', { context: none, w: 'all' })
+  const { context } = client.put(east[0]!, 'key', 'own', { context: none })
+  client.delete(west[0]!, 'key', { context, w: 'each' })
+  assert.deepEqual(client.values(east[0]!, 'key', 'all'), ['sibling'])
+})
+
 test('A write crosses to each other site once, and reaches all its replicas', () => {
   const { sim, client, east } = inSites('once', [4, 3, 3])
   const crossings = countCrossings(sim)
