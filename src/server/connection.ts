@@ -187,6 +187,7 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
   #isSending = false
   /** Bytes of input that were discarded after the last reply. -1 until the connection closes. */
   #lingerBytes = -1
+  #hasReceived = false
   #sentBytes = 0
   #tickedAtMs: number
   /** When a tick last found that bytes were sent, and since when unsent ones may have waited. */
@@ -268,7 +269,10 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
     // The end of the connection may be waiting behind this input, and is read in a later iteration.
     if (listener.pauses.isCatchingUp && !this.isCatchingUp) this.#catchUp()
     if (this.isOccupied) scheduler.advance(this)
+    // While a login waited for its turn, a flood of later connections could displace it (admission.ts).
+    else if (!this.#hasReceived && this.user === undefined) scheduler.serveAhead(this)
     else scheduler.serve(this)
+    this.#hasReceived = true
     if (this.#hasBacklog) this.socket.pause()
     this.countMemory()
   }

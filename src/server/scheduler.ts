@@ -132,6 +132,13 @@ export class Scheduler {
     this.advance(connection)
   }
 
+  /** Lets a connection do one unit of work now, even if others are waiting. */
+  serveAhead(connection: ScheduledConnection): void {
+    this.#entitled = connection
+    this.advance(connection)
+    this.#entitled = undefined
+  }
+
   /** Lets a connection do at once what it can. */
   advance(connection: ScheduledConnection): void {
     this.#guard(connection, advance)
