@@ -817,7 +817,8 @@ export class ClusterSim {
         this.#snapshot(node, kind === 'oldImage')
         break
       case 'rollback':
-        if (!node.isUp) break
+        // Without a witness of its later state, a node cannot notice that it was set back.
+        if (!node.isUp || this.nodes.every((other) => other === node || !other.isUp)) break
         if (!node.hasSnapshot || random.chance(1, 4)) node.takeSnapshot()
         else this.#rollBack(node)
         break
