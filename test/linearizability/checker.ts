@@ -258,7 +258,7 @@ type Branch = {
   priority: number
 }
 
-/** Each time that the work on a position doubles, so many earlier ones get a turn. */
+/** Number of earlier positions to revisit whenever the work on one position doubles. */
 const BACKTRACK_PER_DOUBLING = 4
 
 type Attempt = { readonly select: (calls: readonly Entry[]) => readonly Entry[]; readonly ignoresExpiry: boolean }
