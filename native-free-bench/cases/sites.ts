@@ -23,7 +23,8 @@ const sitesLatency: Case = {
   title: 'Two sites: latency of get and put',
   setup:
     `${sites} One site gets ${perSecond} gets per second, and then as many puts. The result is the worse of the two, ` +
-    'compared with three nodes in one site behind the same proxy.',
+    'compared with three nodes in one site behind the same proxy. Because all nodes share one machine, the other ' +
+    'site runs at the lowest CPU priority, and keeps its files in memory.',
   unit: 'x normal p99',
   estimatedSeconds: 190,
   limit: 1.5,

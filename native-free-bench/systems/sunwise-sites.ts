@@ -1,4 +1,7 @@
 /** Sunwise servers in two sites. All traffic between nodes passes the proxy of `dev --sites`. */
+import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { constants, setPriority } from 'node:os'
+import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { PeerLinks } from '../../src/cli/node/peer-links.ts'
 import { connect } from '../../src/client/connect.ts'
@@ -37,12 +40,16 @@ type Sites = {
 }
 
 /** Founds a cluster with these numbers of nodes in its sites, and loads `data` into both. */
-async function startSites(directory: string, east: number, west: number, data?: Dataset): Promise<Sites> {
+async function startSites(directory: string, east: number, west: number, data?: Dataset, westDirectory = directory) {
   const links = new PeerLinks(roundTripMs)
   const seeds: string[] = []
   for (let node = 0; node < east + west; node++)
     seeds.push(await links.add({ name: `${node}`, port: await unusedPort(), site: node < east ? 'east' : 'west' }))
-  const cluster = await Cluster.found(directory, { seeds, flagsOf: (node) => links.flagsOf(`${node}`) })
+  const flagsOf = (node: number): string[] => [
+    ...links.flagsOf(`${node}`),
+    ...(node < east ? [] : [`--data-dir=${mkdtempSync(join(westDirectory, 'west-'))}`]),
+  ]
+  const cluster = await Cluster.found(directory, { seeds, flagsOf })
   const caughtUp = (): Promise<void> =>
     waitUntil(
       'the sites have caught up',
@@ -58,7 +65,7 @@ async function startSites(directory: string, east: number, west: number, data?: 
     await cluster.processes.close()
     links[Symbol.dispose]()
   }
-  return { links, east: cluster.nodes.slice(0, east), west: cluster.nodes.slice(east), caughtUp, close }
+  return { links, east: cluster.nodes.slice(0, east), west: cluster.nodes.slice(east), caughtUp, close } satisfies Sites
 }
 
 const startBoth = ({ directory, nodesPerSite }: SitesOptions, data?: Dataset): Promise<Sites> =>
@@ -79,16 +86,29 @@ function getsAndPuts(data: Dataset): Uint8Array[] {
 
 const p99MsOf = ({ latency }: LoadResult): number => latency.percentile(99) / 1e6
 
+/** Lets a node use only the CPU time that others leave. On Linux, each thread has its own priority. */
+function runInBackground({ pid }: SunwiseNode): void {
+  const threads = process.platform === 'linux' ? readdirSync(`/proc/${pid}/task`).map(Number) : [pid]
+  for (const thread of threads) setPriority(thread, constants.priority.PRIORITY_LOW)
+}
+
 /** Compares the p99 of gets and of puts with that of a cluster in one site. */
 export async function latency(options: SitesOptions): Promise<System> {
   const { directory, nodesPerSite, keys, perSecond, phaseMs } = options
   const data = new Dataset(keys)
-  const [one, two] = await Promise.all([startSites(directory, nodesPerSite, 0, data), startBoth(options, data)])
+  // A real site has its own machines, and takes neither disk time nor CPU time from the other.
+  const inMemory = mkdtempSync(join(existsSync('/dev/shm') ? '/dev/shm' : directory, 'sunwise-bench-'))
+  process.once('exit', () => rmSync(inMemory, { recursive: true, force: true }))
+  const [one, two] = await Promise.all([
+    startSites(directory, nodesPerSite, 0, data),
+    startSites(directory, nodesPerSite, nodesPerSite, data, inMemory),
+  ])
   // At the moderate rate, V8 would still be compiling the servers in the measured rounds.
   for (const sites of [one, two]) {
     await sendLoad(loadAt(sites.east, getsAndPuts(data)), 3 * phaseMs)
     await sites.caughtUp()
   }
+  for (const node of two.west) runInBackground(node)
   const run = async (): Promise<Measurement> => {
     const metrics: Record<string, number> = {}
     let value = 0
