@@ -6,6 +6,9 @@
  * other request has a connection to itself, and so has a large value. A connection whose oldest
  * request is late takes no new ones. Neither reads nor the other requests can take all connections.
  *
+ * After a request was given up in silence, the connections that were silent for as long are suspect.
+ * They take no new requests until they receive something, and the idle ones are closed.
+ *
  * Writes that cannot be repeated have their own connections, so that a connection with repeatable
  * writes can be reset at any time without failing a call.
  *
@@ -81,6 +84,8 @@ export class Endpoint {
   /** The pool that is served first. This index rotates, so that no pool starves. */
   #firstPool = 0
   #isScheduled = false
+  /** A connection that has received nothing after this time is suspect. */
+  #silentSinceMs = Number.NEGATIVE_INFINITY
 
   /**
    * @throws SunwiseError `BAD_CONFIG` if `address` is not an http or https URL, has a query or a
@@ -196,6 +201,15 @@ export class Endpoint {
     }
   }
 
+  /** Call this when a request is given up whose connection has received nothing after `sinceMs`. */
+  suspectSilence(sinceMs: number, nowMs: number): void {
+    if (nowMs - sinceMs >= LATE_MS.least) this.#silentSinceMs = Math.max(this.#silentSinceMs, sinceMs)
+  }
+
+  #isSuspect(connection: HttpConnection): boolean {
+    return connection.usedAtMs <= this.#silentSinceMs
+  }
+
   /** Whether the server is healthy, and has finished a request since `sinceMs` or has none to finish. */
   mayBeFasterSince(sinceMs: number): boolean {
     if (this.circuit.isOpen) return false
@@ -252,7 +266,7 @@ export class Endpoint {
   #sharedConnection(pool: Pool, depth: number, nowMs: number): HttpConnection | undefined {
     for (const connection of this.#connections) {
       if (connection.pool !== pool || connection.size === 0 || isFull(connection, depth)) continue
-      if (!connection.hasAbandonedWrite && !isLate(connection, nowMs)) return connection
+      if (!connection.hasAbandonedWrite && !isLate(connection, nowMs) && !this.#isSuspect(connection)) return connection
     }
     return undefined
   }
@@ -264,7 +278,8 @@ export class Endpoint {
     let ofPool = 0
     let ofKind = 0
     for (const connection of this.#connections) {
-      if (connection.size === 0 && nowMs - connection.usedAtMs > IDLE_MS_MAX) connection.close()
+      const isStale = nowMs - connection.usedAtMs > IDLE_MS_MAX || this.#isSuspect(connection)
+      if (connection.size === 0 && isStale) connection.close()
       if (connection.isClosed) continue
       open++
       if (connection.size === 0) {

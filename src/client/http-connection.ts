@@ -129,6 +129,8 @@ export class HttpConnection {
   #abandonedWrites = 0
   /** The latest deadline of the abandoned writes. */
   #abandonedUntilMs = 0
+  /** Repeats that a caller waits for. */
+  #repeats = 0
 
   /** Calls `onChange` when the connection can take more requests than before, or has closed. */
   constructor(target: Target, nowMs: number, onChange: () => void) {
@@ -185,17 +187,18 @@ export class HttpConnection {
     return this.#abandonedWrites > 0
   }
 
+  /** Whether a caller waits for a write of which an earlier attempt may have been applied. */
+  get hasRepeats(): boolean {
+    return this.#repeats > 0
+  }
+
   /**
    * Returns whether to reset the connection so that the server drops an abandoned write. A reset
    * makes the client resend all other requests. So there is no reset if the write has timed out and
    * some of those are retries already: each timeout would send them to an overloaded server again.
    */
   needsReset(nowMs: number): boolean {
-    if (!this.hasAbandonedWrite) return false
-    return (
-      nowMs < this.#abandonedUntilMs ||
-      !this.#sent.toArray().some(({ isRepeat, isCancelled }) => isRepeat && !isCancelled)
-    )
+    return this.hasAbandonedWrite && (nowMs < this.#abandonedUntilMs || !this.hasRepeats)
   }
 
   /** Whether any caller waits for a response on this connection. */
@@ -206,6 +209,7 @@ export class HttpConnection {
   /** Adds a request, which the next `flush` sends. */
   add(attempt: Attempt): void {
     attempt.connection = this
+    if (attempt.isRepeat) this.#repeats++
     this.bodyBytes += attempt.call.body?.length ?? 0
     this.#unsent.push(attempt)
   }
@@ -236,6 +240,7 @@ export class HttpConnection {
   /** @internal Use `Attempt.cancel` instead. */
   cancel(attempt: Attempt): void {
     attempt.connection = undefined
+    if (attempt.isRepeat) this.#repeats--
     if (attempt.isSent) {
       this.#abandoned++
       if (!attempt.call.isRead) {
@@ -297,6 +302,7 @@ export class HttpConnection {
       this.#abandoned--
       if (!attempt.call.isRead) this.#abandonedWrites--
     } else {
+      if (attempt.isRepeat) this.#repeats--
       const pool = this.pool!
       // Follows the median in small steps, so that a few late requests do not change it.
       pool.usualMs = nowMs - attempt.sentAtMs > pool.usualMs ? pool.usualMs * 1.02 + 0.05 : pool.usualMs * 0.98

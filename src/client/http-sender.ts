@@ -16,8 +16,9 @@
  * The client's site is that of the first endpoint that has responded, in the order of the list.
  * Servers of other sites come after all its servers whose circuits are closed.
  *
- * A request leaves a server that makes no progress (stall-limit.ts). The connection of a write is
- * reset first, so that the server drops it.
+ * A request leaves a server that makes no progress (stall-limit.ts). If no other server can take it,
+ * it moves to a new connection, which a load balancer may lead to another server. The connection of
+ * a write is reset first, so that the server drops it.
  *
  * Writes of one key that start in the same event loop iteration are applied in that order: a write
  * follows the one before it on its connection, or else waits for its result.
@@ -37,7 +38,7 @@ import { errorOfResponse, numberIn, parseJson } from './http-response.ts'
 import { LinkedList } from './linked-list.ts'
 import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
-import { LEAST_STALL_MS, STUCK_FACTOR, StallLimit } from './stall-limit.ts'
+import { connectionLimitMs, LEAST_STALL_MS, STUCK_FACTOR, StallLimit } from './stall-limit.ts'
 import { WriteNumbers } from './write-numbers.ts'
 
 export type { HttpCall, HttpCallOptions }
@@ -101,7 +102,7 @@ class Request {
   asideAt: Endpoint | undefined = undefined
   isSettled = false
   attempts = 0
-  /** Number of times that this request has moved away from a server that made no progress. */
+  /** Number of times that this request has moved away from a server or a connection without progress. */
   moves = 0
   attempt: RequestAttempt | undefined = undefined
   /** When a request without an attempt is retried. */
@@ -176,6 +177,11 @@ class RequestAttempt extends Attempt {
     this.endpoint = endpoint
     this.startedAtMs = nowMs
     this.#events = events
+  }
+
+  /** When the attempt last made progress. A large response makes progress while its bytes arrive. */
+  get progressAtMs(): number {
+    return Math.max(this.startedAtMs, this.sentAtMs, this.connection?.usedAtMs ?? 0)
   }
 
   responded(response: HttpResponse, nowMs: number): void {
@@ -462,7 +468,7 @@ export class HttpSender {
       if (response.isLast && endpoint.keepsConnections) circuit.leaves(nowMs)
       else if (!isUnwell) circuit.succeeded()
       const kind = call.latencyClass
-      if (kind !== undefined && this.#endpoints.length > 1 && (error?.status ?? 0) < 500) {
+      if (kind !== undefined && (error?.status ?? 0) < 500) {
         endpoint.progressAtMs[kind] = nowMs
         this.#stallLimit.record(kind, nowMs - startedAtMs)
       }
@@ -474,6 +480,7 @@ export class HttpSender {
 
   #abort(request: Request, reason: unknown): void {
     const written = request.attempt?.outcome === 'unknown' ? request.attempt.endpoint : undefined
+    if (request.attempt !== undefined) this.#suspectConnections(request.attempt, performance.now())
     this.#interrupt(request, 'ABORTED', abortMessage, reason)
     // The connection must be reset before the caller writes the key again.
     written?.checkConnections(performance.now())
@@ -561,56 +568,88 @@ export class HttpSender {
     if (nowMs >= endsAtMs) {
       const message = `No response from ${endpoint.origin} within ${Math.round(endsAtMs - startedAtMs)} ms`
       error = new SunwiseError('TIMEOUT', message, { outcome })
-    } else if (this.#hasStalled(attempt, nowMs)) return this.#move(attempt, nowMs)
+    } else if (this.#hasStalled(attempt, nowMs)) return this.#leaveServer(attempt, nowMs)
+    else if (this.#hasSilentConnection(attempt, nowMs)) return this.#move(attempt, nowMs)
     else {
       if (connection?.isConnecting !== true || this.#endpoints.length === 1) return
       const connectMs = Math.min(CONNECT_MS_MAX, (attempt.request.deadlineMs - startedAtMs) / 2)
       if (nowMs - connection.openedAtMs < connectMs) return
       error = new SunwiseError('NOT_READY', `No connection to ${endpoint.origin} within ${Math.round(connectMs)} ms`)
     }
+    this.#suspectConnections(attempt, nowMs)
     attempt.cancel()
     this.#onEnded(attempt, error, nowMs)
   }
 
+  /** Whether a request may give up its attempt for another one. */
+  #mayMove({ request, call, outcome }: RequestAttempt, nowMs: number): boolean {
+    if (outcome !== 'none' && (call.isRepeatable !== true || request.isPastRepeats(nowMs))) return false
+    // A late move would leave too little time for a request that is slow everywhere.
+    if (nowMs > (request.startedAtMs + request.deadlineMs) / 2) return false
+    return request.asideAt === undefined && request.attempts < this.#options.attemptsMax
+  }
+
   /** Whether an attempt has waited too long without progress, and another server can take it. */
   #hasStalled(attempt: RequestAttempt, nowMs: number): boolean {
-    const { request, call, endpoint, connection, startedAtMs } = attempt
+    const { request, call, endpoint, progressAtMs: sinceMs } = attempt
     const kind = call.latencyClass
-    if (kind === undefined || this.#endpoints.length === 1) return false
-    if (attempt.outcome !== 'none' && (call.isRepeatable !== true || request.isPastRepeats(nowMs))) return false
-    // A large response makes progress while its bytes arrive.
-    const sinceMs = Math.max(startedAtMs, attempt.sentAtMs, connection?.usedAtMs ?? 0)
+    if (kind === undefined || this.#endpoints.length === 1 || !this.#mayMove(attempt, nowMs)) return false
     // Use the shortest limit for a read if other requests have already opened the server's circuit.
     const isKnownBad = call.isRead && endpoint.circuit.isOpen && request.moves === 0
     const limitMs = isKnownBad ? LEAST_STALL_MS : this.#stallLimit.limitMs(kind, request.bytes, request.moves)
     if (nowMs - sinceMs < limitMs) return false
     const isServerStalled = nowMs - endpoint.progressAtMs[kind] >= limitMs
     if (!isServerStalled && (!attempt.isSent || nowMs - sinceMs < STUCK_FACTOR * limitMs)) return false
-    // A late move would leave too little time for a request that is slow everywhere.
-    if (nowMs > (request.startedAtMs + request.deadlineMs) / 2) return false
-    if (request.attempts >= this.#options.attemptsMax) return false
     // If all servers have stalled together, moves would only add to their load.
     return this.#endpoints.some(
       (other) => other !== endpoint && !request.tried?.includes(other) && other.mayBeFasterSince(sinceMs),
     )
   }
 
+  /** Whether an attempt has waited too long for a byte, so that a new connection is worth trying. */
+  #hasSilentConnection(attempt: RequestAttempt, nowMs: number): boolean {
+    const { request, call, connection } = attempt
+    if (connection === undefined || this.#options.tunnel !== undefined || !this.#mayMove(attempt, nowMs)) return false
+    // A batch or a list may be slow because of its size, so it stays on a connection that is new.
+    if (!call.isPipelined && !connection.isConnecting && connection.openedAtMs >= request.startedAtMs) return false
+    // A reset moves all writes, so the oldest decides. Repeats stay, because further ones would add
+    // to the load of a slow server.
+    if (attempt.outcome !== 'none' && (attempt !== connection.oldest || connection.hasRepeats)) return false
+    const stallMs = this.#stallLimit.limitMs(call.latencyClass ?? 'list', request.bytes, request.moves)
+    return nowMs - attempt.progressAtMs >= connectionLimitMs(stallMs, request.deadlineMs - request.startedAtMs)
+  }
+
   /** Gives up an attempt at a server that has stalled, and starts the next one elsewhere. */
-  #move(attempt: RequestAttempt, nowMs: number): void {
-    const { request, call, endpoint, connection, outcome } = attempt
+  #leaveServer(attempt: RequestAttempt, nowMs: number): void {
+    const { request, call, endpoint } = attempt
     // Only a request for one key proves a stall. A batch or a list may be slow because of its size.
     if (call.isPipelined && endpoint.progressAtMs[call.latencyClass!] < nowMs - LEAST_STALL_MS)
       endpoint.circuit.stalled(nowMs)
     else endpoint.circuit.failed(nowMs)
-    request.moves++
     request.tried ??= []
     if (!request.tried.includes(endpoint)) request.tried.push(endpoint)
+    this.#move(attempt, nowMs)
+  }
+
+  /** Gives up an attempt, and starts the next one on another connection. */
+  #move(attempt: RequestAttempt, nowMs: number): void {
+    const { request, connection, outcome } = attempt
+    this.#suspectConnections(attempt, nowMs)
+    request.moves++
     request.isUnsure ||= outcome !== 'none'
     attempt.cancel()
     request.attempt = undefined
     this.#start(request, nowMs)
     // New attempts are sent at the end of this iteration, and so after the reset.
     if (outcome !== 'none') connection!.reset()
+  }
+
+  /**
+   * Call this before an attempt without a response is given up. Connections often go silent together,
+   * also those to different servers, for example when a firewall forgets them.
+   */
+  #suspectConnections({ connection, progressAtMs }: RequestAttempt, nowMs: number): void {
+    if (connection !== undefined) for (const endpoint of this.#endpoints) endpoint.suspectSilence(progressAtMs, nowMs)
   }
 
   #refreshRingSoon(): void {

@@ -27,6 +27,15 @@ const MOVES_MAX = 2
  */
 export const LAST_MOVE_MS = 1000
 
+/**
+ * Returns how long a request waits on a silent connection before it moves to a new one. The server
+ * may only be slow, so this is a last resort. `stallMs` is the limit for a move to another server,
+ * and `timeoutMs` the time limit of the call.
+ */
+export function connectionLimitMs(stallMs: number, timeoutMs: number): number {
+  return Math.max(stallMs, Math.min(LAST_MOVE_MS, timeoutMs / 4))
+}
+
 export class StallLimit {
   /** Moving averages over all servers. 0 until the first success. */
   readonly #usualMs: Record<LatencyClass, number> = { get: 0, write: 0, batch: 0, list: 0 }

@@ -432,16 +432,20 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
       return server.requests.some(({ path }) => path.endsWith(encodeURIComponent(key)))
     }).length
   }
+  // A receipt of another epoch makes the client reload the ring.
+  const respondIn = (epoch: number): void =>
+    fixture.intercept((_, response) => {
+      const receipt = { acks: 1, replicas: 1, degraded: false, durable: true, epoch }
+      response.setHeader('sunwise-receipt', JSON.stringify(receipt))
+      return false
+    })
   publish(7, 0)
+  respondIn(7)
   await whenAt(7)
   assert.equal(await requested(0), keys.length)
   publish(8, 1)
   assert.equal(await requested(0), keys.length, 'the client does not know the new topology yet')
-  const receipt = { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 8 }
-  fixture.intercept((_, response) => {
-    response.setHeader('sunwise-receipt', JSON.stringify(receipt))
-    return false
-  })
+  respondIn(8)
   await whenAt(8)
   assert.equal(await requested(1), keys.length)
 })
