@@ -6,15 +6,16 @@
  * ```
  */
 import { EventEmitter } from 'node:events'
-import type { Bucket, ListedEntry, Store, Value } from '../api/store.ts'
-import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf, runBatch } from './key-space.ts'
+import type { Store, Value } from '../api/store.ts'
+import { type Item, Items, type NewItem } from './items.ts'
+import { type AdapterOptions, keySpaceOf } from './key-space.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the two versions of keyv declare different results
 type KeyvResult = any
 
 /** Returns an adapter for one Keyv instance. `keyv.disconnect()` leaves the store open. */
 export function keyvAdapter(store: Store, options: AdapterOptions = {}): KeyvAdapter {
-  return new KeyvAdapter(keySpaceOf(store, options, { bucket: 'default', prefix: 'keyv:' }))
+  return new KeyvAdapter(new Items(keySpaceOf(store, options, { bucket: 'default', prefix: 'keyv:' })))
 }
 
 /** Implements the interface of keyv 5, which keyv 6 accepts too. */
@@ -23,14 +24,12 @@ class KeyvAdapter extends EventEmitter {
   readonly opts = { dialect: 'etcd' }
   /** Keyv assigns this field when it is given the adapter. */
   namespace: string | undefined
-  readonly #bucket: Bucket
-  readonly #prefix: string
+  readonly #items: Items
   #isKeyv6 = false
 
-  constructor({ bucket, prefix }: KeySpace) {
+  constructor(items: Items) {
     super()
-    this.#bucket = bucket
-    this.#prefix = prefix
+    this.#items = items
   }
 
   /** Only keyv 6 reads this. It expects one result for each key from `deleteMany`. */
@@ -40,15 +39,15 @@ class KeyvAdapter extends EventEmitter {
   }
 
   async get(key: string): Promise<KeyvResult> {
-    return dataOf(await this.#bucket.get(this.#keyOf(key)))
+    return dataOf(await this.#items.get(this.#keyOf(key)))
   }
 
   async getMany(keys: string[]): Promise<KeyvResult[]> {
-    return (await this.#bucket.getMany(keys.map((key) => this.#keyOf(key)))).map(dataOf)
+    return (await this.#items.getMany(keys.map((key) => this.#keyOf(key)))).map(dataOf)
   }
 
   async has(key: string): Promise<boolean> {
-    return await this.#bucket.has(this.#keyOf(key))
+    return await this.#items.has(this.#keyOf(key))
   }
 
   async hasMany(keys: string[]): Promise<boolean[]> {
@@ -56,54 +55,49 @@ class KeyvAdapter extends EventEmitter {
   }
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.#bucket.put(this.#keyOf(key), value as Value, expiryOf(ttl))
+    await this.#items.set(this.#itemOf(key, value, ttl))
     return true
   }
 
   async setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<KeyvResult> {
-    const puts = entries.map(
-      ({ key, value, ttl }) => ({ op: 'put', key: this.#keyOf(key), value: value as Value, ...expiryOf(ttl) }) as const,
-    )
-    return (await runBatch(this.#bucket, puts)).map(() => true)
+    await this.#items.setMany(entries.map(({ key, value, ttl }) => this.#itemOf(key, value, ttl)))
+    return entries.map(() => true)
   }
 
   async delete(key: string): Promise<boolean> {
-    return (await this.#bucket.delete(this.#keyOf(key))).existed
+    return await this.#items.delete(this.#keyOf(key))
   }
 
   async deleteMany(keys: string[]): Promise<KeyvResult> {
-    const deletes = keys.map((key) => ({ op: 'delete', key: this.#keyOf(key) }) as const)
-    const existed = (await runBatch(this.#bucket, deletes)).map(({ written }) => written!.existed === true)
+    const existed = await this.#items.deleteMany(keys.map((key) => this.#keyOf(key)))
     return this.#isKeyv6 ? existed : existed.every(Boolean)
   }
 
   async clear(): Promise<void> {
-    await this.#bucket.clear({ prefix: this.#keyOf('') })
+    await this.#items.clear(this.#keyOf(''))
   }
 
   async *iterator(): AsyncGenerator<[string, KeyvResult], void> {
-    const prefix = this.#keyOf('')
-    for await (const entry of this.#bucket.list({ prefix })) yield [entry.key.slice(prefix.length), dataOf(entry)]
+    const start = this.#keyOf('')
+    for await (const item of this.#items.list(start)) yield [item.key.slice(start.length), dataOf(item)]
   }
 
   /**
-   * Returns the key in the store. The namespace is escaped, so that clearing the namespace `a` does
-   * not delete the keys of `a:b`.
+   * Returns the key with its namespace. The namespace is escaped, so that clearing the namespace `a`
+   * does not delete the keys of `a:b`.
    */
   #keyOf(key: string): string {
-    return `${this.#prefix}${encodeURIComponent(this.namespace ?? '')}:${key}`
+    return `${encodeURIComponent(this.namespace ?? '')}:${key}`
+  }
+
+  #itemOf(key: string, value: unknown, ttl: number | undefined): NewItem {
+    return { key: this.#keyOf(key), value: value as Value, ttlMs: typeof ttl === 'number' ? ttl : undefined }
   }
 }
 
 export type { KeyvAdapter }
 
-const expiryOf = (ttl: number | undefined) => (typeof ttl === 'number' ? { ttlMs: clampTtl(ttl) } : {})
-
-/**
- * Returns the first sibling, which is enough for a cache. Keyv stores text, or an object if its
- * serialization is turned off.
- */
-function dataOf(entry: ListedEntry | undefined): unknown {
-  const stored = entry?.values[0]
-  return stored?.contentType === 'application/json' ? stored.json() : stored?.text()
+/** Keyv stores text, or an object if its serialization is turned off. */
+function dataOf(item: Item | undefined): unknown {
+  return item?.isJson ? JSON.parse(item.bytes.toString()) : item?.bytes.toString()
 }

@@ -10,16 +10,17 @@
  * The key holds a random id of its owner. Any write can fail with an unknown outcome, and can apply
  * later. So each write has a condition, and after a failure a read tells which owner has the key. A
  * late write can therefore keep a lock taken for one more lease, but never changes the lease of
- * another owner.
+ * another owner. lock-turn.ts decides which waiter comes next.
  */
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Bucket, Store } from '../api/store.ts'
+import type { Bucket, CallOptions, Store } from '../api/store.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import { type AdapterOptions, ifConditionHolds, keySpaceOf } from './key-space.ts'
+import { Turn } from './lock-turn.ts'
 
-export type LockOptions = AdapterOptions & {
+export type LockOptions = Omit<AdapterOptions, 'timeoutMs'> & {
   /** The length of the lease: how long a dead holder blocks others. Default 10,000. */
   readonly ttlMs?: number | undefined
   /** How long to try to get the lock. Default 30,000. It may be Infinity. */
@@ -32,7 +33,10 @@ const ttlMsMin = 100
 const ttlMsMax = 86_400_000
 /** The share of a lease that the holder relies on. The rest is a margin for clocks that differ. */
 const trustedShare = 0.9
+const pauseMsMin = 10
 const pauseMsMax = 250
+/** A request gets this long even if the time to acquire the lock is over. */
+const requestMsMin = 250
 const releaseAttemptsMax = 3
 
 /** Waits for a lock. Rejects with TIMEOUT if another holder keeps it, or with the store's error. */
@@ -40,47 +44,66 @@ export async function acquireLock(store: Store, name: string, options: LockOptio
   return (await acquire(store, name, options, true))!
 }
 
-/** Takes a lock if it is free. Returns undefined if it has another holder. */
+/** Takes a lock if it is free. Returns undefined if it has another holder, or a waiter is next. */
 export function tryLock(store: Store, name: string, options: LockOptions = {}): Promise<Lock | undefined> {
   return acquire(store, name, options, false)
 }
 
 async function acquire(store: Store, name: string, options: LockOptions, waits: boolean): Promise<Lock | undefined> {
-  const others = { ttlMs: true, timeoutMs: true, signal: true } as const
-  const { bucket, prefix } = keySpaceOf(store, options, { bucket: 'strong', prefix: 'lock:' }, others)
-  const { ttlMs = 10_000, timeoutMs = 30_000, signal } = options
+  const { timeoutMs = 30_000, ...others } = options
+  const keys = keySpaceOf(store, others, { bucket: 'strong', prefix: 'lock:' }, { ttlMs: true, signal: true })
+  const { ttlMs = 10_000, signal } = options
   if (!(ttlMs >= ttlMsMin && ttlMs <= ttlMsMax)) {
     throw new SunwiseError('BAD_TTL', `The lease of a lock is ${ttlMs} ms; expected ${ttlMsMin} to ${ttlMsMax}`)
   }
-  if (!(timeoutMs > 0)) throw new SunwiseError('BAD_TIMEOUT', `The timeout is ${timeoutMs}; expected a positive number`)
-  const lease = new Lease(bucket, prefix + name, ttlMs)
+  if (!(typeof timeoutMs === 'number' && timeoutMs > 0)) {
+    throw new SunwiseError('BAD_TIMEOUT', `The timeout is ${timeoutMs}; expected a positive number`)
+  }
+  const lease = new Lease(keys.bucket, keys.storedKey(name), ttlMs)
+  const turn = new Turn(keys.bucket, keys.companion('next').storedKey(name), ttlMs)
   const deadlineMs = performance.now() + timeoutMs
+  const limits = (): CallOptions => ({
+    timeoutMs: Math.min(lease.call.timeoutMs, Math.max(requestMsMin, deadlineMs - performance.now())),
+    ...(signal && { signal }),
+  })
+  /** When this waiter began, or was last behind another one. */
+  let sinceMs = performance.now()
   try {
-    for (let attempt = 0; ; attempt++) {
+    for (;;) {
       if (signal?.aborted) {
         const details = { outcome: 'none', cause: signal.reason } as const
         throw new SunwiseError('ABORTED', `The caller stopped waiting for the lock "${name}"`, details)
       }
       let failure: unknown
+      let isFirst = false
       try {
-        const token = await lease.take(signal)
+        const token = await lease.take(limits, async () => {
+          isFirst = await turn.isFirst(limits())
+          return isFirst
+        })
         if (token === undefined && !waits) return undefined
+        if (token !== undefined) await turn.withdraw(limits())
+        else if (isFirst) await turn.reserve(limits())
         // After a pause of this process, the lease may be over already.
         if (token !== undefined && lease.leftMs > 0) return new Lock(name, token, lease)
       } catch (error) {
         if (!isRetryable(error)) throw error
         failure = error
       }
-      const leftMs = deadlineMs - performance.now()
-      if (leftMs <= 0) {
+      const nowMs = performance.now()
+      if (nowMs >= deadlineMs) {
         const message = `The lock "${name}" was not free within ${timeoutMs} ms; try again, or raise timeoutMs`
         throw failure ?? new SunwiseError('TIMEOUT', message, { outcome: 'none' })
       }
-      await pause(Math.min(leftMs, Math.random() * Math.min(10 * 2 ** attempt, pauseMsMax)), signal)
+      // The lock stays unused until the first waiter polls, so that one polls often at the start.
+      if (!isFirst) sinceMs = nowMs
+      const pauseMs = isFirst ? Math.min(pauseMsMin + (nowMs - sinceMs) / 8, ttlMs / 3, pauseMsMax) : pauseMsMax
+      await pause(Math.min(deadlineMs - nowMs, Math.random() * pauseMs), signal)
     }
   } catch (error) {
-    // If this fails too, the lease expires.
-    if (lease.mayBeStored) await lease.remove().catch(() => {})
+    // The caller does not wait long for a store that fails. The lease and the reservation expire.
+    const removed = Promise.allSettled([lease.mayBeStored && lease.remove(), turn.withdraw(lease.call)])
+    await Promise.race([removed, sleep(requestMsMin, undefined, { ref: false })])
     throw error
   }
 }
@@ -94,13 +117,13 @@ const pause = (ms: number, signal: AbortSignal | undefined): Promise<void> =>
 /** The key of a lock, as one owner sees it. */
 class Lease {
   readonly ttlMs: number
+  /** Options of each request. The timeout is short enough for a second attempt within the lease. */
+  readonly call: { readonly timeoutMs: number }
   /** Whether a write of this owner may have created the key. */
   mayBeStored = false
   readonly #bucket: Bucket
   readonly #key: string
   readonly #owner = randomUUID()
-  /** Options of each request. The timeout is short enough for a second attempt within the lease. */
-  readonly #call: { readonly timeoutMs: number }
   /** The ETag from the latest write. Undefined if that failed. */
   #etag: string | undefined
   #trustedUntilMs = 0
@@ -109,23 +132,25 @@ class Lease {
     this.#bucket = bucket
     this.#key = key
     this.ttlMs = ttlMs
-    this.#call = { timeoutMs: Math.min(Math.ceil(ttlMs / 3), Limits.timeoutMsDefault) }
+    this.call = { timeoutMs: Math.min(Math.ceil(ttlMs / 3), Limits.timeoutMsDefault) }
   }
 
   get leftMs(): number {
     return this.#trustedUntilMs - performance.now()
   }
 
-  /** Returns the ETag of the write that took the key, or undefined if it has another owner. */
-  async take(signal: AbortSignal | undefined): Promise<string | undefined> {
-    const call = { ...this.#call, ...(signal && { signal }) }
+  /**
+   * Returns the ETag of the write that took the key. Returns undefined if the key has another owner,
+   * or if it is free and `isFirst` returns false.
+   */
+  async take(limits: () => CallOptions, isFirst: () => Promise<boolean>): Promise<string | undefined> {
     for (;;) {
-      const entry = await this.#bucket.get(this.#key, call)
-      if (entry !== undefined && entry.text() !== this.#owner) return undefined
+      const [entry, mayCreate] = await Promise.all([this.#bucket.get(this.#key, limits()), isFirst()])
+      if (entry === undefined ? !mayCreate : entry.text() !== this.#owner) return undefined
       // An earlier attempt may have applied at an unknown time, so write again for a whole lease.
       const condition = entry === undefined ? ({ ifNoneMatch: '*' } as const) : { ifMatch: entry.etag }
       this.mayBeStored = true
-      const put = () => this.#bucket.put(this.#key, this.#owner, { ...call, ...condition, ttlMs: this.ttlMs })
+      const put = () => this.#bucket.put(this.#key, this.#owner, { ...limits(), ...condition, ttlMs: this.ttlMs })
       if (await this.#extend(put)) return this.#etag
     }
   }
@@ -133,13 +158,13 @@ class Lease {
   /** Returns false if the key is absent or has another owner. */
   renew(): Promise<boolean> {
     return this.#whileOwned((ifMatch) =>
-      this.#extend(() => this.#bucket.touch(this.#key, this.ttlMs, { ...this.#call, ifMatch })),
+      this.#extend(() => this.#bucket.touch(this.#key, this.ttlMs, { ...this.call, ifMatch })),
     )
   }
 
   async remove(): Promise<void> {
     await this.#whileOwned(async (ifMatch) => {
-      return (await ifConditionHolds(this.#bucket.delete(this.#key, { ...this.#call, ifMatch }))) !== undefined
+      return (await ifConditionHolds(this.#bucket.delete(this.#key, { ...this.call, ifMatch }))) !== undefined
     })
   }
 
@@ -152,7 +177,7 @@ class Lease {
       let etag = this.#etag
       this.#etag = undefined
       if (etag === undefined) {
-        const entry = await this.#bucket.get(this.#key, this.#call)
+        const entry = await this.#bucket.get(this.#key, this.call)
         if (entry?.text() !== this.#owner) return false
         etag = entry.etag
       }

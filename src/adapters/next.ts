@@ -10,12 +10,11 @@
  * entry's time with that of its tags.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { createHash } from 'node:crypto'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { deserialize, serialize } from 'node:v8'
-import type { Bucket, Store, StoredValue } from '../api/store.ts'
-import { type AdapterOptions, clampTtl, keySpaceOf } from './key-space.ts'
+import type { Store, StoredValue } from '../api/store.ts'
+import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf } from './key-space.ts'
 
 const dayMs = 86_400_000
 /**
@@ -50,8 +49,7 @@ const revalidationsOf = (values: readonly StoredValue[]) => values.map((value) =
 
 /** Entries with tags. If the store fails, a read is a miss and the page is rendered. */
 class TaggedCache {
-  readonly #bucket: Bucket
-  readonly #prefix: string
+  readonly #keys: KeySpace
   /**
    * Runs calls to the store outside of the render's context. The store may read the time or a
    * random number, and Next.js aborts a prerender that does so.
@@ -59,19 +57,20 @@ class TaggedCache {
   readonly #outsideRender = AsyncLocalStorage.snapshot()
 
   constructor(store: Store, options: AdapterOptions) {
-    const { bucket, prefix } = keySpaceOf(store, options, { bucket: 'default', prefix: 'next:' })
-    this.#bucket = bucket
-    this.#prefix = prefix
+    this.#keys = keySpaceOf(store, options, { bucket: 'default', prefix: 'next:' })
   }
 
   /** Returns an entry, unless one of its tags or of `moreTags` has expired it. */
   get<Content>(key: string, moreTags: readonly string[]) {
     return this.#orWarn('read', async () => {
-      const entry = await this.#bucket.get(this.#keyOf('entry', key))
+      const { bucket, limits } = this.#keys
+      const entry = await bucket.get(this.#keyOf('entry', key), limits)
       if (entry === undefined) return undefined
       const stored = deserialize(entry.values[0]!.value) as Stored<Content>
       const keys = [...new Set([...stored.tags, ...moreTags])].map((tag) => this.#keyOf('tag', tag))
-      const tags = (await this.#bucket.getMany(keys)).flatMap((tag) => (tag ? merge(revalidationsOf(tag.values)) : []))
+      const tags = (await bucket.getMany(keys, limits)).flatMap((tag) =>
+        tag ? merge(revalidationsOf(tag.values)) : [],
+      )
       if (tags.some(({ expiredAtMs }) => stored.createdAtMs <= expiredAtMs)) return undefined
       return { ...stored, isStale: tags.some(({ staleAtMs }) => stored.createdAtMs <= staleAtMs) }
     })
@@ -79,7 +78,8 @@ class TaggedCache {
 
   async set<Content>(key: string, stored: Stored<Content>, expireSeconds = Number.POSITIVE_INFINITY): Promise<void> {
     const ttlMs = clampTtl(Math.min(expireSeconds * 1000, entryMsMax))
-    await this.#orWarn('write', () => this.#bucket.put(this.#keyOf('entry', key), serialize(stored), { ttlMs }))
+    const { bucket, limits } = this.#keys
+    await this.#orWarn('write', () => bucket.put(this.#keyOf('entry', key), serialize(stored), { ...limits, ttlMs }))
   }
 
   /** Rejects if the store fails, because other servers would go on serving the old entries. */
@@ -88,12 +88,12 @@ class TaggedCache {
     const deadlineMs = staleAtMs + Math.min((durations.expire ?? Number.POSITIVE_INFINITY) * 1000, tagMs)
     const added = { staleAtMs, deadlineMs, expiredAtMs: 0 }
     const add = (earlier: readonly Revalidation[]) => merge([...earlier, added])
-    await Promise.all(tags.map((tag) => this.#bucket.merge(this.#keyOf('tag', tag), add, { ttlMs: tagMs })))
+    const { bucket, limits } = this.#keys
+    await Promise.all(tags.map((tag) => bucket.merge(this.#keyOf('tag', tag), add, { ...limits, ttlMs: tagMs })))
   }
 
-  /** The keys of Next.js contain the arguments of a function, so they have any length. */
   #keyOf(kind: 'entry' | 'tag', name: string): string {
-    return `${this.#prefix}${kind}:${createHash('sha256').update(name, 'utf16le').digest('base64url')}`
+    return this.#keys.storedKey(`${kind}:${name}`)
   }
 
   #orWarn<Result>(verb: string, call: () => Promise<Result>): Promise<Result | undefined> {

@@ -10,22 +10,22 @@
  * The count is exact in a strong bucket. In a merging one, it lacks the requests that other sites have
  * not reported yet.
  */
-import type { Bucket, Store } from '../api/store.ts'
+import type { Store } from '../api/store.ts'
 import { Limits } from '../config.ts'
-import { type AdapterOptions, clampTtl, keySpaceOf, serverErrorOf } from './key-space.ts'
+import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf, serverErrorOf } from './key-space.ts'
 
 const defaults = { bucket: 'strong', prefix: 'rate-limit:' }
 
 type Count = { readonly total: number; readonly expiresAtMs: number | undefined }
 
-async function read(bucket: Bucket, key: string): Promise<Count | undefined> {
-  const entry = await bucket.get(key)
+async function read(keys: KeySpace, key: string): Promise<Count | undefined> {
+  const entry = await keys.bucket.get(keys.storedKey(key), keys.limits)
   return entry && { total: Math.max(0, Number(entry.text())), expiresAtMs: entry.expiresAtMs }
 }
 
-async function count(bucket: Bucket, key: string, windowMs: number): Promise<Count> {
+async function count(keys: KeySpace, key: string, windowMs: number): Promise<Count> {
   for (;;) {
-    const counted = await bucket.increment(key, 1, { ttlMs: clampTtl(windowMs) })
+    const counted = await keys.bucket.increment(keys.storedKey(key), 1, { ...keys.limits, ttlMs: clampTtl(windowMs) })
     // Concurrent refunds can take the counter below zero. That must not allow extra requests.
     if (counted.total > 0) return counted
   }
@@ -35,43 +35,44 @@ async function count(bucket: Bucket, key: string, windowMs: number): Promise<Cou
  * Subtracts a request from a counter. It uses no condition, because a merging bucket has none. If the
  * window ends after the read, the decrement creates a counter that has expired already.
  */
-async function refund(bucket: Bucket, key: string): Promise<Count | undefined> {
-  const before = await read(bucket, key)
+async function refund(keys: KeySpace, key: string): Promise<Count | undefined> {
+  const before = await read(keys, key)
   if (before === undefined || before.total === 0) return before
   const { expiresAtMs } = before
-  const after = await bucket.increment(key, -1, expiresAtMs === undefined ? {} : { expiresAtMs })
+  const expiry = expiresAtMs === undefined ? {} : { expiresAtMs }
+  const after = await keys.bucket.increment(keys.storedKey(key), -1, { ...keys.limits, ...expiry })
   return { total: Math.max(0, after.total), expiresAtMs: after.expiresAtMs }
 }
 
 /** Returns a store for one limiter. Give each limiter of an application its own `prefix`. */
 export function expressRateLimitStore(store: Store, options: AdapterOptions = {}) {
-  const { bucket, prefix } = keySpaceOf(store, options, defaults)
+  const keys = keySpaceOf(store, options, defaults)
   let windowMs = 60_000
   const infoOf = ({ total, expiresAtMs }: Count) => ({
     totalHits: total,
     resetTime: expiresAtMs === undefined ? undefined : new Date(expiresAtMs),
   })
   return {
-    prefix,
+    prefix: keys.prefix,
     localKeys: false,
     init(limiter: { readonly windowMs: number }): void {
       windowMs = limiter.windowMs
     },
     async get(key: string) {
-      const counted = await read(bucket, prefix + key)
+      const counted = await read(keys, key)
       return counted && infoOf(counted)
     },
     async increment(key: string) {
-      return infoOf(await count(bucket, prefix + key, windowMs).catch((error) => Promise.reject(serverErrorOf(error))))
+      return infoOf(await count(keys, key, windowMs).catch((error) => Promise.reject(serverErrorOf(error))))
     },
     async decrement(key: string): Promise<void> {
-      await refund(bucket, prefix + key)
+      await refund(keys, key)
     },
     async resetKey(key: string): Promise<void> {
-      await bucket.delete(prefix + key)
+      await keys.bucket.delete(keys.storedKey(key), keys.limits)
     },
     async resetAll(): Promise<void> {
-      await bucket.clear({ prefix })
+      await keys.bucket.clear({ ...keys.limits, prefix: keys.prefix })
     },
   }
 }
@@ -102,28 +103,27 @@ export function fastifyRateLimitStore(
 ): new (
   settings: object,
 ) => FastifyRateLimitStore {
-  const { bucket, prefix } = keySpaceOf(store, options, defaults)
+  const keys = keySpaceOf(store, options, defaults)
 
   return class Limiter implements FastifyRateLimitStore {
     readonly #settings: FastifySettings
-    readonly #prefix: string
+    readonly #scope: string
 
     constructor(settings: FastifySettings) {
       this.#settings = settings
-      // Braces in a route would be a tag, which puts all its counters into one partition.
-      this.#prefix = `${prefix}${scopeOf(settings).replaceAll('{', '%7B')}:`
+      this.#scope = `${scopeOf(settings)}:`
     }
 
     incr(key: string, callback: FastifyCallback, windowMs: number, max: number): void {
-      respond(this.#count(this.#prefix + key, windowMs, max), callback)
+      respond(this.#count(this.#scope + key, windowMs, max), callback)
     }
 
     read(key: string, callback: FastifyCallback): void {
-      respond(read(bucket, this.#prefix + key), callback)
+      respond(read(keys, this.#scope + key), callback)
     }
 
     decr(key: string, callback: FastifyCallback): void {
-      respond(refund(bucket, this.#prefix + key), callback)
+      respond(refund(keys, this.#scope + key), callback)
     }
 
     child(settings: FastifySettings): Limiter {
@@ -131,11 +131,15 @@ export function fastifyRateLimitStore(
     }
 
     async #count(key: string, windowMs: number, max: number): Promise<Count> {
-      const counted = await count(bucket, key, windowMs)
+      const counted = await count(keys, key, windowMs)
       const { continueExceeding, exponentialBackoff } = this.#settings
       if (counted.total <= max || !(continueExceeding || exponentialBackoff)) return counted
       const ttlMs = continueExceeding ? windowMs : windowMs * 2 ** (counted.total - max - 1)
-      const touched = await bucket.touch(key, clampTtl(Math.min(ttlMs, Limits.ttlMsMax)))
+      const touched = await keys.bucket.touch(
+        keys.storedKey(key),
+        clampTtl(Math.min(ttlMs, Limits.ttlMsMax)),
+        keys.limits,
+      )
       return { total: counted.total, expiresAtMs: touched?.expiresAtMs }
     }
   }

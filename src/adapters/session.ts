@@ -13,7 +13,14 @@
  */
 import type { Bucket, Store, StoredValue } from '../api/store.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { type AdapterOptions, clampTtl, ifConditionHolds, keySpaceOf, serverErrorOf } from './key-space.ts'
+import {
+  type AdapterOptions,
+  clampTtl,
+  ifConditionHolds,
+  type KeySpace,
+  keySpaceOf,
+  serverErrorOf,
+} from './key-space.ts'
 
 export type SessionOptions = AdapterOptions & {
   /** How long an unused session lives if its cookie has no expiry. Default: one day. */
@@ -25,6 +32,8 @@ const dayMs = 86_400_000
 type SessionData = {
   readonly cookie?: { readonly expires?: Date | string | null; readonly originalMaxAge?: number | null }
   readonly __fastifySessionMetadata?: { readonly generation?: string }
+  /** The id of a session whose key is hashed, for `all`. Applications never see this field. */
+  readonly __sunwiseId?: string
 }
 
 /** The counters order siblings: a new login wins over a change, and a change over a touch. */
@@ -60,8 +69,7 @@ const recordsOf = (values: readonly StoredValue[] = []): SessionRecord[] =>
       : value.json<SessionRecord>(),
   )
 
-/** Copies a session as other stores do. The request may change it while it is written. */
-const snapshotOf = (session: object): SessionData => JSON.parse(JSON.stringify(session))
+const withoutId = ({ __sunwiseId, ...session }: SessionData): SessionData => session
 
 const generationOf = (id: string, session: SessionData): string => session.__fastifySessionMetadata?.generation ?? id
 
@@ -81,30 +89,42 @@ async function kindOf(store: Store, name: string): Promise<BucketKind> {
   throw new SunwiseError('BUCKET_NOT_FOUND', message)
 }
 
+/** Rejects with TIMEOUT if `work` takes longer than `timeoutMs`. The list of buckets has no such option. */
+function withinLimit<Result>(work: Promise<Result>, timeoutMs: number | undefined): Promise<Result> {
+  if (timeoutMs === undefined) return work
+  return new Promise((resolve, reject) => {
+    const message = `The store did not list its buckets within ${timeoutMs} ms; try again, or raise timeoutMs`
+    const timer = setTimeout(() => reject(new SunwiseError('TIMEOUT', message, { outcome: 'none' })), timeoutMs)
+    work.then(resolve, reject).finally(() => clearTimeout(timer))
+  })
+}
+
 class Sessions {
   readonly #store: Store
   readonly #bucket: Bucket
-  readonly #prefix: string
+  readonly #keys: KeySpace
   readonly #ttlMs: number
   #knownKind: Promise<BucketKind> | undefined
 
   constructor(store: Store, options: SessionOptions) {
-    const { bucket, prefix } = keySpaceOf(store, options, { bucket: 'strong', prefix: 'session:' }, { ttlMs: true })
+    this.#keys = keySpaceOf(store, options, { bucket: 'strong', prefix: 'session:' }, { ttlMs: true })
     this.#store = store
-    this.#bucket = bucket
-    this.#prefix = prefix
+    this.#bucket = this.#keys.bucket
     this.#ttlMs = options.ttlMs ?? dayMs
   }
 
   async get(id: string): Promise<SessionData | null> {
-    return liveRecordOf(await this.#read(id))?.session ?? null
+    const record = liveRecordOf(await this.#read(id))
+    return record === undefined ? null : withoutId(record.session)
   }
 
   async create(id: string, data: object): Promise<void> {
-    const session = snapshotOf(data)
+    const session = this.#snapshotOf(id, data)
     const first = { session, logins: 0, changes: 0 }
     const ttlMs = this.#ttlOf(session)
-    if ((await this.#kind()) !== 'merging') return void (await this.#bucket.put(this.#prefix + id, first, { ttlMs }))
+    if ((await this.#kind()) !== 'merging') {
+      return void (await this.#bucket.put(this.#keys.storedKey(id), first, { ...this.#keys.limits, ttlMs }))
+    }
     await this.#change(id, ttlMs, (records) => {
       if (records.length === 0) return first
       const old = liveRecordOf(records)
@@ -114,15 +134,15 @@ class Sessions {
 
   /** Replaces a session, unless it has ended. */
   async save(id: string, data: object): Promise<void> {
-    const session = snapshotOf(data)
+    const session = this.#snapshotOf(id, data)
     if ((await this.#kind()) !== 'strong') return void (await this.replace(id, generationOf(id, session), session))
-    const options = { ttlMs: this.#ttlOf(session), ifMatch: '*' }
-    await ifConditionHolds(this.#bucket.put(this.#prefix + id, { session, logins: 0, changes: 0 }, options))
+    const options = { ...this.#keys.limits, ttlMs: this.#ttlOf(session), ifMatch: '*' }
+    await ifConditionHolds(this.#bucket.put(this.#keys.storedKey(id), { session, logins: 0, changes: 0 }, options))
   }
 
   /** Replaces a session of this generation. Returns false if there is none. */
   async replace(id: string, generation: string, data: object): Promise<boolean> {
-    const session = snapshotOf(data)
+    const session = this.#snapshotOf(id, data)
     let isReplaced = false
     await this.#change(id, this.#ttlOf(session), (records) => {
       const old = liveRecordOf(records)
@@ -137,11 +157,15 @@ class Sessions {
     const kind = await this.#kind()
     if (kind === 'available') await this.#change(id, ttlMs, liveRecordOf)
     // A touch must not shorten the life of a logout.
-    else if (kind === 'strong' || (await this.get(id)) !== null) await this.#bucket.touch(this.#prefix + id, ttlMs)
+    else if (kind === 'strong' || (await this.get(id)) !== null) {
+      await this.#bucket.touch(this.#keys.storedKey(id), ttlMs, this.#keys.limits)
+    }
   }
 
   async destroy(id: string): Promise<void> {
-    if ((await this.#kind()) === 'strong') return void (await this.#bucket.delete(this.#prefix + id))
+    if ((await this.#kind()) === 'strong') {
+      return void (await this.#bucket.delete(this.#keys.storedKey(id), this.#keys.limits))
+    }
     const session = (await this.get(id)) ?? {}
     // The logout must outlive a session that another site extends for up to a day.
     const ttlMs = clampTtl(Math.max(this.#ttlOf(session), session.cookie?.originalMaxAge ?? 0) + dayMs)
@@ -150,9 +174,9 @@ class Sessions {
 
   async all(): Promise<Record<string, SessionData>> {
     const all: Record<string, SessionData> = Object.create(null)
-    for await (const { key, values } of this.#bucket.list({ prefix: this.#prefix })) {
-      const record = liveRecordOf(recordsOf(values))
-      if (record !== undefined) all[key.slice(this.#prefix.length)] = record.session
+    for await (const { key, values } of this.#bucket.list({ ...this.#keys.limits, prefix: this.#keys.prefix })) {
+      const session = liveRecordOf(recordsOf(values))?.session
+      if (session !== undefined) all[this.#keys.applicationKey(key) ?? session.__sunwiseId!] = withoutId(session)
     }
     return all
   }
@@ -162,12 +186,18 @@ class Sessions {
     while (ids.length > 0) await Promise.all(ids.splice(-100).map((id) => this.destroy(id)))
   }
 
+  /** Copies a session as other stores do. The request may change it while it is written. */
+  #snapshotOf(id: string, data: object): SessionData {
+    const session: SessionData = JSON.parse(JSON.stringify(data))
+    return this.#keys.isHashed(this.#keys.storedKey(id)) ? { ...session, __sunwiseId: id } : session
+  }
+
   #ttlOf({ cookie }: SessionData): number {
     return clampTtl(cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : this.#ttlMs)
   }
 
   async #read(id: string): Promise<SessionRecord[]> {
-    return recordsOf((await this.#bucket.get(this.#prefix + id))?.values)
+    return recordsOf((await this.#bucket.get(this.#keys.storedKey(id), this.#keys.limits))?.values)
   }
 
   /** Replaces the records of a session with the result of `next`, unless that is undefined. */
@@ -176,20 +206,22 @@ class Sessions {
     ttlMs: number,
     next: (records: readonly SessionRecord[]) => SessionRecord | undefined,
   ): Promise<void> {
-    const key = this.#prefix + id
-    if ((await this.#kind()) !== 'merging') return void (await this.#bucket.merge(key, next, { ttlMs }))
+    const key = this.#keys.storedKey(id)
+    const options = { ...this.#keys.limits, ttlMs }
+    if ((await this.#kind()) !== 'merging') return void (await this.#bucket.merge(key, next, options))
     const records = await this.#read(id)
     const record = next(records)
     if (record === undefined) return
     // A put would also remove a logout that has arrived since the read.
     const field = fieldOf(record)
     const remove = records.map(fieldOf).filter((other) => other !== field)
-    await this.#bucket.edit(key, { set: { [field]: JSON.stringify(record.session) }, remove }, { ttlMs })
+    await this.#bucket.edit(key, { set: { [field]: JSON.stringify(record.session) }, remove }, options)
   }
 
   /** Asks the store once, and again after a failure. */
   #kind(): Promise<BucketKind> {
-    this.#knownKind ??= kindOf(this.#store, this.#bucket.name).catch((error: unknown) => {
+    const { timeoutMs } = this.#keys.limits
+    this.#knownKind ??= withinLimit(kindOf(this.#store, this.#bucket.name), timeoutMs).catch((error: unknown) => {
       this.#knownKind = undefined
       throw error
     })

@@ -5,72 +5,63 @@
  * const storage = createStorage({ driver: unstorageDriver(store) })
  * ```
  */
-import type { Entry, Store, Value } from '../api/store.ts'
-import { type AdapterOptions, clampTtl, keySpaceOf, runBatch } from './key-space.ts'
+import type { Store, Value } from '../api/store.ts'
+import { type Item, Items, type NewItem } from './items.ts'
+import { type AdapterOptions, keySpaceOf } from './key-space.ts'
 
 /** `ttl` is in seconds. */
 type ItemOptions = { readonly ttl?: number | undefined }
 
 /** Returns a driver. `storage.dispose()` leaves the store open. */
 export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
-  const { bucket, prefix } = keySpaceOf(store, options, { bucket: 'default', prefix: 'unstorage:' })
-  const setItem = async (key: string, value: Value, options?: ItemOptions): Promise<void> => {
-    await bucket.put(prefix + key, value, expiryOf(options))
-  }
+  const keys = keySpaceOf(store, options, { bucket: 'default', prefix: 'unstorage:' })
+  const items = new Items(keys)
+  const setItem = (key: string, value: Value, options?: ItemOptions) => items.set(newItemOf(key, value, options))
   return {
     name: 'sunwise',
     flags: { ttl: true },
     options,
-    getInstance: () => bucket,
-    hasItem: (key: string) => bucket.has(prefix + key),
+    getInstance: () => keys.bucket,
+    hasItem: (key: string) => items.has(key),
     setItem,
     setItemRaw: setItem,
 
     async getItem(key: string) {
-      return winnerOf(await bucket.get(prefix + key))?.text() ?? null
+      return textOf(await items.get(key))
     },
 
     async getItemRaw(key: string) {
-      const value = winnerOf(await bucket.get(prefix + key))?.value
-      return value === undefined ? null : Buffer.from(value.buffer, value.byteOffset, value.byteLength)
+      return (await items.get(key))?.bytes ?? null
     },
 
-    async getItems(items: readonly { key: string }[]) {
-      const entries = await bucket.getMany(items.map(({ key }) => prefix + key))
-      return items.map(({ key }, index) => ({ key, value: winnerOf(entries[index])?.text() ?? null }))
+    async getItems(wanted: readonly { key: string }[]) {
+      const found = await items.getMany(wanted.map(({ key }) => key))
+      return wanted.map(({ key }, index) => ({ key, value: textOf(found[index]) }))
     },
 
-    async setItems(items: readonly { key: string; value: string; options?: ItemOptions }[]) {
-      await runBatch(
-        bucket,
-        items.map(({ key, value, options }) => ({ op: 'put', key: prefix + key, value, ...expiryOf(options) })),
-      )
+    async setItems(added: readonly { key: string; value: string; options?: ItemOptions }[]) {
+      await items.setMany(added.map(({ key, value, options }) => newItemOf(key, value, options)))
     },
 
     async removeItem(key: string) {
-      await bucket.delete(prefix + key)
+      await items.delete(key)
     },
 
     async getMeta(key: string) {
-      const stored = winnerOf(await bucket.get(prefix + key))
-      if (stored === undefined) return null
-      const { modifiedAtMs, expiresAtMs, value } = stored
+      const item = await items.get(key)
+      if (item === undefined) return null
+      const { modifiedAtMs, expiresAtMs, bytes } = item
       const expiry = expiresAtMs === undefined ? {} : { ttl: Math.max(0, Math.ceil((expiresAtMs - Date.now()) / 1000)) }
-      return { mtime: new Date(modifiedAtMs), size: value.length, ...expiry }
+      return { mtime: new Date(modifiedAtMs), size: bytes.length, ...expiry }
     },
 
-    async getKeys(base = '') {
-      const keys = bucket.list({ prefix: prefix + base, values: false })
-      return await Array.fromAsync(keys, ({ key }) => key.slice(prefix.length))
-    },
-
-    async clear(base = '') {
-      await bucket.clear({ prefix: prefix + base })
-    },
+    getKeys: (base = '') => items.keys(base),
+    clear: (base = '') => items.clear(base),
   }
 }
 
-/** Unstorage has one value for each key, also if another writer has left siblings. */
-const winnerOf = (entry: Entry | undefined) => entry?.values[0]
+const textOf = (item: Item | undefined): string | null => item?.bytes.toString() ?? null
 
-const expiryOf = (options: ItemOptions | undefined) => (options?.ttl ? { ttlMs: clampTtl(options.ttl * 1000) } : {})
+function newItemOf(key: string, value: Value, options: ItemOptions | undefined): NewItem {
+  return { key, value, ttlMs: options?.ttl ? options.ttl * 1000 : undefined }
+}

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { acquireLock, tryLock } from '../../src/adapters/lock.ts'
+import { setTimeout as delay } from 'node:timers/promises'
+import { acquireLock, type LockOptions, tryLock } from '../../src/adapters/lock.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Bucket, Store } from '../../src/index.ts'
@@ -14,6 +15,20 @@ import { intercepted, openStores, runChecks } from './stores.ts'
 const long = { ttlMs: 600_000 }
 const timeout = (): SunwiseError => new SunwiseError('TIMEOUT', 'No response')
 const entryOf = (store: Store) => store.bucket('strong').get('lock:a')
+const reservationOf = (store: Store) => store.bucket('strong').get('lock:~next:a')
+const untilUnreserved = (store: Store) => until('nobody is next', async () => !(await reservationOf(store)))
+
+/** Starts to wait for the lock. Returns when the waiter has been refused once. */
+async function startWaiter(store: Store, options: LockOptions = {}) {
+  let reads = 0
+  const counting = intercepted(store, (method, call) => {
+    if (method === 'get') reads++
+    return call()
+  })
+  const lock = acquireLock(counting, 'a', { ...long, ...options })
+  await until('the waiter asks again', () => reads > 2)
+  return { lock }
+}
 
 /** The first call of `method` fails with an unknown outcome. It has applied, or `late` applies it. */
 function failingOnce(store: Store, method: keyof Bucket, when: 'applied' | 'late') {
@@ -36,7 +51,13 @@ test('Lock: acquire and release', (t) =>
         token = lock.token
         assert.equal(token, (await entryOf(store))!.etag)
         assert.equal(await tryLock(store, 'a', long), undefined)
-        await rejectsWith(acquireLock(store, 'a', { ...long, timeoutMs: 20 }), 'TIMEOUT', 'none', /"a" was not free/)
+        await rejectsWith(
+          acquireLock(store, 'a', { ...long, timeoutMs: 20 }),
+          'TIMEOUT',
+          'none',
+          /"a" was not free|within \d+ ms/,
+        )
+        await untilUnreserved(store)
         await using other = await tryLock(store, 'b', long)
         assert.equal(other!.signal.aborted, false)
       }
@@ -50,6 +71,19 @@ test('Lock: acquire and release', (t) =>
       await using _ = await acquireLock(store, 'a', long)
       const options = { ...long, timeoutMs: Number.POSITIVE_INFINITY, signal: AbortSignal.timeout(20) }
       await rejectsWith(acquireLock(store, 'a', options), 'ABORTED', 'none')
+      await untilUnreserved(store)
+    },
+    'a waiter comes before a holder that asks again': async (store) => {
+      const first = await acquireLock(store, 'a', long)
+      const waiter = await startWaiter(store)
+      await first.release()
+      assert.equal(await tryLock(store, 'a', long), undefined)
+      const again = acquireLock(store, 'a', long)
+      const second = await waiter.lock
+      await second.release()
+      await using third = await again
+      assert.ok(third.token > second.token)
+      await untilUnreserved(store)
     },
     'refuses an available bucket and wrong options': async (store) => {
       await rejectsWith(acquireLock(store, 'a', { bucket: 'available' }), 'NEEDS_STRONG_BUCKET')
@@ -63,9 +97,13 @@ test('Lock: acquire and release', (t) =>
     },
     'an acquire that gives up removes what it may have written': async (store) => {
       const failing = failingOnce(store, 'put', 'applied')
-      await rejectsWith(acquireLock(failing.store, 'a', { ...long, timeoutMs: 0.001 }), 'TIMEOUT')
+      const giveUp = new AbortController()
+      const aborting = intercepted(failing.store, (method, call) =>
+        call().finally(() => method === 'put' && giveUp.abort()),
+      )
+      await rejectsWith(acquireLock(aborting, 'a', { ...long, signal: giveUp.signal }), 'ABORTED')
       assert.ok(failing.hasFailed())
-      assert.equal(await entryOf(store), undefined)
+      await until('the key is removed', async () => (await entryOf(store)) === undefined)
     },
     'a late acquire or release does not touch the next locker': async (store) => {
       const puts = failingOnce(store, 'put', 'late')
@@ -133,6 +171,54 @@ test('Lock: renewal and loss (slow)', (t) =>
         await rejectsWith(lock.release(), 'TIMEOUT')
       }
       assert.match(String(warnings.mock.calls[0]!.arguments[0]), /"a" stays taken until its lease expires/)
+    },
+  }))
+
+test('Lock: turns (slow)', (t) =>
+  runChecks(t, {
+    'the longest waiter takes the reservation from a later one': async (store) => {
+      const holder = await acquireLock(store, 'a', long)
+      const leaving = new AbortController()
+      const first = await startWaiter(store, { signal: leaving.signal })
+      let paused: PromiseWithResolvers<void> | undefined
+      const second = await startWaiter(intercepted(store, async (_, call) => (await paused?.promise) ?? call()))
+      paused = Promise.withResolvers()
+      leaving.abort()
+      await rejectsWith(first.lock, 'ABORTED')
+      await untilUnreserved(store)
+      const third = await startWaiter(store)
+      const ofThird = (await reservationOf(store))!.json<{ waiter: string }>().waiter
+      paused.resolve()
+      await until('the second waiter is next', async () => !(await reservationOf(store))?.text().includes(ofThird))
+      await holder.release()
+      const next = await Promise.race([second.lock, third.lock])
+      await next.release()
+      assert.equal(next, await second.lock)
+      await (await third.lock).release()
+    },
+    'a waiter that has died blocks the lock only until its reservation expires': async (store) => {
+      const holder = await acquireLock(store, 'a', long)
+      let isDead = false
+      const dying = intercepted(store, (_, call) => (isDead ? Promise.reject(new Error('Dead')) : call()))
+      const waiter = await startWaiter(dying)
+      isDead = true
+      await assert.rejects(waiter.lock, /Dead/)
+      await holder.release()
+      const expiresAtMs = (await reservationOf(store))?.expiresAtMs ?? 0
+      await using _ = await acquireLock(store, 'a', long)
+      assert.ok(Date.now() >= expiresAtMs - 50)
+    },
+    'workers that loop all get the lock': async (store) => {
+      const turns = [0, 0, 0, 0]
+      const work = async (_: number, worker: number): Promise<void> => {
+        while (Math.min(...turns) < 2) {
+          await using _ = await acquireLock(store, 'a', long)
+          turns[worker]!++
+          await delay(100)
+        }
+      }
+      await Promise.all(turns.map(work))
+      assert.ok(Math.max(...turns) < 10, `${turns}`)
     },
   }))
 

@@ -57,7 +57,7 @@ test('Keyv: versions 5 and 6 (slow)', { skip }, async (t) => {
     },
     'errors of the store reach the application': async (store) => {
       const keyv = new Keyv5({ store: keyvAdapter(store), throwOnErrors: true })
-      await assert.rejects(keyv.setMany([{ key: 'k'.repeat(3_000), value: 1 }]), { code: 'BAD_KEY' })
+      await assert.rejects(keyv.setMany([{ key: 'k', value: 'v'.repeat(2 ** 20) }]), { code: 'VALUE_TOO_LARGE' })
     },
   })
 })
