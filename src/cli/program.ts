@@ -280,10 +280,10 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--reverse', 'list the greatest key first')
   addData(
     'import <source>',
-    'write records from a file with NDJSON or a JSON array, from standard input (-), or from redis://host:port/db',
+    'write records from a file, from standard input (-), or from redis://host:port/db. A file has NDJSON, a JSON array, or an export of DynamoDB, Consul or etcd, also in gzip',
     commandsOf(() => import('./data/import-command.ts'))('importCommand'),
   )
-    .option('--key-field <name>', 'field that contains the key. The whole record is stored as the value')
+    .option('--key-field <name>', 'field that contains the key, or two with a comma. The whole record is the value')
     .option('--skip <count>', 'records to skip at the beginning')
     .option('--cluster-hosts <hosts>', 'other hosts of a Redis Cluster that may be read, comma-separated')
     .option('--concurrency <count>', 'batches in progress at a time (default: 8)')

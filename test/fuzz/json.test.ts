@@ -189,7 +189,7 @@ fuzz('records of an import come whole from any pieces, and are read or named a p
           if (problem?.startsWith('longer than')) tooLong++
           if (bytes === undefined) continue
           assert.ok(bytes.length >= 1 && bytes.length <= 300)
-          const parsed = parseImportRecord(bytes, undefined, 1_780_000_000_000)
+          const parsed = parseImportRecord(bytes, 1_780_000_000_000)
           if (parsed.kind === 'problem') assert.ok(parsed.problem.length > 0)
           if (parsed.kind !== 'record') continue
           const { key, ttlMs } = parsed.record

@@ -175,7 +175,7 @@ class Restore {
       // Every line ends with a newline, so the reader has nothing left at the end.
       for await (const chunk of readBucketFile(this.#backup, index)) {
         for (const { ordinal, location, bytes, problem } of reader.push(chunk)) {
-          const parsed = bytes && parseImportRecord(bytes, undefined, Date.now())
+          const parsed = bytes && parseImportRecord(bytes, Date.now())
           if (parsed?.kind === 'record') await importer.add(ordinal, parsed.record)
           else if (parsed?.kind === 'expired') counts.expired++
           else throw damaged(this.#backup.path, `${location} of bucket ${name}: ${parsed?.problem ?? problem}`)

@@ -1,48 +1,60 @@
-/** Reads NDJSON or a JSON array as a stream, with bounded memory. */
+/** Reads the records of a file as a stream, with bounded memory. import-formats.ts lists the formats. */
 
-import { open } from 'node:fs/promises'
-import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
+import { type CommandContext, parsedOption } from '../command-context.ts'
 import { formatCount } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
+import { openFileInput } from './file-input.ts'
+import { ImportFormat } from './import-formats.ts'
 import { ImportReader, type Piece } from './import-reader.ts'
-import { parseImportRecord } from './import-record.ts'
 import type { ImportSource, SourceItem } from './import-source.ts'
+import { unsupportedFileError } from './unsupported-files.ts'
 
-const CHUNK_BYTES = 256 * 1024
+function keyFieldsIn(text: string): string[] | undefined {
+  const names = text.split(',')
+  return names.length <= 2 ? names : undefined
+}
 
-/** Opens a file, or standard input for `-`. */
+/** Opens a file, or standard input for `-`. @throws BAD_REQUEST if it has another format */
 export async function openFileSource(context: CommandContext, file: string): Promise<ImportSource> {
   const skip = parsedOption(context, 'skip', integerFrom(0), 'a number') ?? 0
-  const keyField = textOption(context, 'keyField')
-  const handle = file === '-' ? undefined : await open(file)
-  const bytesTotal = (await handle?.stat())?.size
-  const stream = handle?.createReadStream({ highWaterMark: CHUNK_BYTES, autoClose: false }) ?? context.terminal.stdin
-  let bytes = 0
-  const itemOf = (piece: Piece): SourceItem => {
-    if (piece.ordinal <= skip) return { kind: 'done' }
-    if (piece.bytes === undefined) return { kind: 'problem', problem: `${piece.location}: ${piece.problem}` }
-    const parsed = parseImportRecord(piece.bytes, keyField, Date.now())
-    return parsed.kind === 'problem' ? { kind: 'problem', problem: `${piece.location}: ${parsed.problem}` } : parsed
+  const keyFields = parsedOption(context, 'keyField', keyFieldsIn, 'one name, or two with a comma')
+  const input = await openFileInput(file, context.terminal.stdin)
+  const format = new ImportFormat(input.head, keyFields)
+  const unsupported = format.envelope === undefined ? unsupportedFileError(file, input.head, input.isGzip) : undefined
+  if (unsupported !== undefined) {
+    await input[Symbol.asyncDispose]()
+    throw unsupported
+  }
+  const itemOf = ({ ordinal, location, bytes, problem }: Piece): SourceItem => {
+    // The first record tells the format, also if it is skipped.
+    if (ordinal <= skip && ordinal > 1) return { kind: 'done' }
+    const parsed = bytes === undefined ? ({ kind: 'problem', problem } as const) : format.parse(bytes)
+    if (ordinal <= skip) return { kind: 'done' }
+    return parsed.kind === 'problem' ? { kind: 'problem', problem: `${location}: ${parsed.problem}` } : parsed
   }
   return {
     importerOptions: {},
     async read(take, signal) {
-      const reader = new ImportReader()
-      signal.addEventListener('abort', () => stream.destroy())
+      const { envelope } = format
+      const reader = new ImportReader(
+        undefined,
+        envelope === undefined ? undefined : { bytes: envelope.length, check: (text) => format.problemOfTrailer(text) },
+      )
+      signal.addEventListener('abort', input.interrupt)
       try {
-        for await (const chunk of stream as AsyncIterable<Buffer>) {
+        for await (const chunk of input.chunks) {
           for (const piece of reader.push(chunk)) await take(piece.ordinal, itemOf(piece))
-          bytes += chunk.length
-          if (signal.aborted || reader.splitter.isStopped) break
+          if (signal.aborted || reader.isStopped) break
         }
       } catch (error) {
         if (!signal.aborted) throw error
       }
       if (!signal.aborted) for (const piece of reader.end()) await take(piece.ordinal, itemOf(piece))
     },
-    progress: () => ({ bytes, bytesTotal }),
+    progress: input.progress,
+    warnings: () => format.warnings(),
     nameOf: (ordinal) => `record ${formatCount(ordinal)}`,
     resumeAdvice: (ordinal) => `resume with --skip ${ordinal}`,
-    [Symbol.asyncDispose]: async () => handle?.close(),
+    [Symbol.asyncDispose]: input[Symbol.asyncDispose],
   }
 }

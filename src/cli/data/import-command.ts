@@ -5,7 +5,7 @@
  * ends and says how to resume it.
  */
 
-import type { SunwiseError } from '../../base/errors.ts'
+import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { type CommandContext, clientOf, parsedOption } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
@@ -122,7 +122,10 @@ export async function importCommand(context: CommandContext, sourceName: string)
     note(terminal, `${parts.join(', ')}; ${formatBytes(bytes)} in ${formatDuration(elapsedMs)} (${speed})`)
   }
   if (importer.isDegraded) note(terminal, degradedWarning('write'))
-  if (isCutShort) note(terminal, `incomplete; ${source.resumeAdvice(resumeAfter)}`)
+  for (const warning of source.warnings?.() ?? []) note(terminal, `warning: ${warning}`)
+  // The same input would fail again, and its error says what to do instead.
+  const isBadInput = failure instanceof SunwiseError && failure.code === 'BAD_REQUEST'
+  if (isCutShort && !isBadInput) note(terminal, `incomplete; ${source.resumeAdvice(resumeAfter)}`)
   if (failure !== undefined) {
     reportFailure(terminal, failure, output)
     return exitCodeOf(failure)

@@ -1,6 +1,7 @@
 /**
  * Splits the input of an import into records: the lines of NDJSON, or the elements of one JSON
- * array. The first byte decides which. import-record.ts parses the records.
+ * array. The first byte decides which. The array may be inside an envelope, such as a response of
+ * etcd. import-record.ts parses the records.
  *
  * Between chunks, it keeps at most one record of `recordBytesMax`. A longer record is skipped and
  * reported, and the import continues. An error in NDJSON affects only its line. An error between
@@ -30,29 +31,62 @@ const problems: Partial<Record<JsonFault, string>> = {
   notClosed: 'the JSON array is not closed: the input may have been cut short',
 }
 
+/** The text around an array of records. */
+export type Envelope = {
+  /** Length of the text before the array. */
+  readonly bytes: number
+  /** Gets the text after the array. Returns a problem, or undefined. */
+  readonly check: (trailer: string) => string | undefined
+}
+
+/** No more of the text after an array is read. */
+const TRAILER_BYTES_MAX = 64 * 1024
+
 /** Call `push` for each chunk and then `end`. Each call returns the pieces that it completed. */
 export class ImportReader {
   readonly splitter: JsonSplitter
   #ordinal = 0
   readonly #pieces: Piece[] = []
+  readonly #envelope: Envelope | undefined
+  #bytesToSkip: number
+  /** The text after the array of an envelope, as Latin-1. Undefined until it begins. */
+  #trailer: string | undefined
 
-  constructor(bytesMax: number = keyJsonBytesMax) {
+  constructor(bytesMax: number = keyJsonBytesMax, envelope?: Envelope) {
+    this.#envelope = envelope
+    this.#bytesToSkip = envelope?.bytes ?? 0
     const limits = { bytesMax, depthMax: Number.POSITIVE_INFINITY, membersMax: Number.POSITIVE_INFINITY }
     this.splitter = new JsonSplitter('detect', limits, {
       element: (bytes, from, to) => this.#add(bytes.subarray(from, to), undefined),
-      fault: (fault) => this.#add(undefined, fault === 'tooLong' ? `longer than ${bytesMax} bytes` : problems[fault]!),
+      fault: (fault) => {
+        if (fault === 'textAfterArray' && envelope !== undefined) this.#trailer = ''
+        else this.#add(undefined, fault === 'tooLong' ? `longer than ${bytesMax} bytes` : problems[fault]!)
+      },
     })
+  }
+
+  /** Whether further input would be ignored. */
+  get isStopped(): boolean {
+    return this.#trailer === undefined ? this.splitter.isStopped : this.#trailer.length >= TRAILER_BYTES_MAX
   }
 
   /** Returns the pieces that end in `chunk`. The reader then owns `chunk`. */
   push(chunk: Buffer): Piece[] {
-    this.splitter.push(chunk)
+    let rest = chunk.subarray(this.#bytesToSkip)
+    this.#bytesToSkip -= chunk.length - rest.length
+    if (this.#trailer === undefined) rest = rest.subarray(this.splitter.push(rest) - 1)
+    if (this.#trailer !== undefined)
+      this.#trailer += rest.toString('latin1', 0, TRAILER_BYTES_MAX - this.#trailer.length)
     return this.#pieces.splice(0)
   }
 
-  /** Returns the last pieces: a line without a newline, or an error if an array is not closed. */
+  /** Returns the last pieces: a line without a newline, or an error if the input is incomplete. */
   end(): Piece[] {
     this.splitter.end()
+    const hasFault = this.splitter.isStopped && this.#trailer === undefined
+    const problem = hasFault ? undefined : this.#envelope?.check(this.#trailer ?? '')
+    if (problem !== undefined)
+      this.#pieces.push({ ordinal: ++this.#ordinal, location: 'the end', bytes: undefined, problem })
     return this.#pieces.splice(0)
   }
 

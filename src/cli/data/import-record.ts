@@ -11,7 +11,9 @@
  *
  * Expired values are skipped. An `expiresAtMs` in seconds or microseconds is refused.
  *
- * With a key field, the value is the whole record, byte for byte, and the key is that field.
+ * With a key field, the value is the whole record, byte for byte, and the key is that field. Two
+ * fields give the key `{first}second`, so that the records of one first field are sorted.
+ *
  * Nothing is guessed: unknown members, unpaired surrogates and invalid base64 are refused.
  */
 
@@ -36,7 +38,10 @@ export type ImportRecord = ImportValue & {
   readonly siblings?: readonly ImportValue[] | undefined
 }
 
-type Members = Readonly<Record<string, unknown>>
+export type Members = Readonly<Record<string, unknown>>
+
+/** A JSON object and its source. */
+export type JsonRecord = { readonly text: string; readonly members: Members }
 
 /** A record, a record that has expired already, or the reason why it is invalid. */
 export type ParsedRecord =
@@ -46,10 +51,10 @@ export type ParsedRecord =
 
 const VALUE_MEMBERS = ['value', 'value64', 'contentType', 'ttl', 'expiresAtMs']
 const MEMBERS = ['key', 'key64', ...VALUE_MEMBERS, 'etag', 'siblings']
-/** Deeper nesting is refused before JSON.parse runs. */
-const DEPTH_MAX = 64
+/** Deeper nesting is refused before JSON.parse runs. DynamoDB has 32 levels, and its JSON two for each. */
+const DEPTH_MAX = 72
 
-const problem = (text: string): ParsedRecord => ({ kind: 'problem', problem: text })
+export const problem = (text: string): ParsedRecord => ({ kind: 'problem', problem: text })
 
 /** Whether brackets nest deeper than `DEPTH_MAX`. Ignores brackets in strings. */
 function isTooDeep(text: string): boolean {
@@ -148,44 +153,55 @@ function siblingIn(sibling: unknown): ImportValue | string {
   return isValid ? valueIn(sibling, undefined) : `a sibling may have only the fields ${VALUE_MEMBERS.join(', ')}`
 }
 
-function keyProblem(key: Uint8Array): string | undefined {
+export function keyProblem(key: Uint8Array): string | undefined {
   if (key.length >= 1 && key.length <= Limits.keyBytesMax) return undefined
   return `the key has ${key.length} bytes; expected 1 to ${Limits.keyBytesMax}`
 }
 
-function keyedBy(field: string, text: string, members: Members): ParsedRecord {
-  if (!Object.hasOwn(members, field)) return problem(`has no field ${JSON.stringify(field)}`)
-  const value = members[field]
-  if (typeof value !== 'string' && typeof value !== 'number') {
-    return problem(`${JSON.stringify(field)} is neither text nor a number`)
+/** Returns a record whose value is the JSON object `text`, and whose key is in one or two `fields`. */
+export function keyedBy(fields: readonly string[], text: string, members: Members): ParsedRecord {
+  const parts: string[] = []
+  for (const field of fields) {
+    if (!Object.hasOwn(members, field)) return problem(`has no field ${JSON.stringify(field)}`)
+    const value = members[field]
+    if (typeof value !== 'string' && typeof value !== 'number') {
+      return problem(`${JSON.stringify(field)} is neither text nor a number`)
+    }
+    if (typeof value === 'string' && !value.isWellFormed()) return problem('the key has an unpaired surrogate')
+    // Use the source text of a number: 1e3 and 12345678901234567890 stay as written.
+    parts.push(typeof value === 'string' ? value : sourceOfMember(text, field))
   }
-  if (typeof value === 'string' && !value.isWellFormed()) return problem('the key has an unpaired surrogate')
-  // Use the source text of a number: 1e3 and 12345678901234567890 stay as written.
-  const key = Buffer.from(typeof value === 'string' ? value : sourceOfMember(text, field))
+  const [first, second] = parts as [string, string?]
+  // Without escapes, a brace in the first field could give two records one key.
+  const key = Buffer.from(second === undefined ? first : `{${first.replace(/[%}]/g, encodeURIComponent)}}${second}`)
   const wrong = keyProblem(key)
   if (wrong !== undefined) return problem(wrong)
   const record = { key, value: Buffer.from(text), contentType: 'application/json', ttlMs: undefined }
   return { kind: 'record', record }
 }
 
-/**
- * Parses a record. With `keyField`, the value is the whole record and the key is that member.
- * `nowMs` is the wall-clock time, for expiry.
- */
-export function parseImportRecord(bytes: Uint8Array, keyField: string | undefined, nowMs: number): ParsedRecord {
+/** Returns the JSON object in `bytes`, or what is wrong with them. */
+export function parseJsonRecord(bytes: Uint8Array): JsonRecord | string {
   const text = textOfBytes(bytes)
-  if (text === undefined) return problem('is not UTF-8')
-  if (isTooDeep(text)) return problem(`is nested deeper than ${DEPTH_MAX}`)
-  let parsed: unknown
+  if (text === undefined) return 'is not UTF-8'
+  if (isTooDeep(text)) return `is nested deeper than ${DEPTH_MAX}`
+  let members: unknown
   try {
-    parsed = JSON.parse(text)
+    members = JSON.parse(text)
   } catch {
-    return problem('is not JSON')
+    return 'is not JSON'
   }
-  if (!isObject(parsed)) return problem('is not a JSON object')
-  const members = parsed
-  if (keyField !== undefined) return keyedBy(keyField, text, members)
+  return isObject(members) ? { text, members } : 'is not a JSON object'
+}
 
+/** Parses a line of `export`. `nowMs` is the wall-clock time, for expiry. */
+export function parseImportRecord(bytes: Uint8Array, nowMs: number): ParsedRecord {
+  const record = parseJsonRecord(bytes)
+  return typeof record === 'string' ? problem(record) : nativeRecordOf(record, nowMs)
+}
+
+/** Reads a record in the format of `export`. */
+export function nativeRecordOf({ text, members }: JsonRecord, nowMs: number): ParsedRecord {
   for (const name of Object.keys(members)) {
     if (!MEMBERS.includes(name)) {
       const suggestion = suggestionFor(name, MEMBERS) || '; use --key-field to store whole records'

@@ -19,6 +19,8 @@ export type ImportSource = AsyncDisposable & {
   read(take: (ordinal: number, item: SourceItem) => Promise<void>, signal: AbortSignal): Promise<void>
   /** Returns how much has been read. Without a count, the progress shows the stored records. */
   progress(): Pick<ProgressState, 'bytes' | 'bytesTotal'> & Partial<ProgressState>
+  /** Says what the records had that is not stored. */
+  warnings?(): readonly string[]
   /** Returns the name of a record for a message. */
   nameOf(ordinal: number, key: Uint8Array): string
   /** Says how to complete an import that has settled all items up to `ordinal`. */

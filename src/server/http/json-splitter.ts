@@ -98,12 +98,17 @@ export class JsonSplitter {
     return this.#carried.length
   }
 
-  /** The chunk must not change afterwards. */
-  push(chunk: Buffer): void {
-    for (let at = 0; at < chunk.length && this.#state !== 'stopped'; ) {
+  /**
+   * The chunk must not change afterwards. If `textAfterArray` is found in it, returns the position
+   * after the first byte of that text.
+   */
+  push(chunk: Buffer): number {
+    let at = 0
+    while (at < chunk.length && this.#state !== 'stopped') {
       if (this.#state === 'element') at = this.#readElement(chunk, at)
       else if (this.#readBetween(chunk[at]!)) at++
     }
+    return at
   }
 
   end(): void {

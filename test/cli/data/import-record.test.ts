@@ -1,11 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ImportFormat } from '../../../src/cli/data/import-formats.ts'
 import { ImportReader } from '../../../src/cli/data/import-reader.ts'
 import { decodeBase64, exportLine, parseImportRecord } from '../../../src/cli/data/import-record.ts'
 import { fc } from '../../support/property.ts'
 
 const NOW_MS = 1_790_000_000_000
-const parse = (text: string, keyField?: string) => parseImportRecord(Buffer.from(text), keyField, NOW_MS)
+const parse = (text: string, keyField?: string) =>
+  keyField === undefined
+    ? parseImportRecord(Buffer.from(text), NOW_MS)
+    : new ImportFormat('', [keyField]).parse(Buffer.from(text))
 
 function recordOf(
   text: string,
@@ -37,7 +41,7 @@ test('exportLine() output parses back to the same record, for any bytes', () => 
       const pieces = [...reader.push(Buffer.from(lines.join(''))), ...reader.end()]
       assert.equal(pieces.length, all.length)
       for (const [index, { key, value, contentType, expiresAtMs }] of all.entries()) {
-        const parsed = parseImportRecord(pieces[index]!.bytes!, undefined, NOW_MS)
+        const parsed = parseImportRecord(pieces[index]!.bytes!, NOW_MS)
         assert.ok(parsed.kind === 'record')
         assert.deepEqual(Buffer.from(parsed.record.key), Buffer.from(key))
         assert.deepEqual(Buffer.from(parsed.record.value), Buffer.from(value))
@@ -106,7 +110,7 @@ test('parseImportRecord() keeps JSON values exactly as they are written', () => 
   assert.equal(recordOf('{"value":[1],"value":[2],"key":"a"}').value, '[2]')
 })
 
-test('parseImportRecord() can take the key from a field and store the whole record', () => {
+test('An import can take the key from a field and store the whole record', () => {
   const text = '{ "id" : "k" , "n": 1.50, "value64": "no base64" }'
   assert.deepEqual(recordOf(text, 'id'), { key: 'k', value: text, contentType: 'application/json', ttlMs: undefined })
   assert.equal(recordOf('{"id":12345678901234567890}', 'id').key, '12345678901234567890')
@@ -161,7 +165,7 @@ test('parseImportRecord() refuses hostile lines and says why', () => {
     assert.match(parsed.problem, message)
     assert.ok(parsed.problem.length < 200)
   }
-  const notText = parseImportRecord(Uint8Array.of(0x7b, 0xff, 0x7d), undefined, NOW_MS)
+  const notText = parseImportRecord(Uint8Array.of(0x7b, 0xff, 0x7d), NOW_MS)
   assert.deepEqual(notText, { kind: 'problem', problem: 'is not UTF-8' })
 })
 
