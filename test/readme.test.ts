@@ -268,12 +268,13 @@ test('Every command, script, flag, variable and metric that the pages name exist
   for (const command of called) assert.ok(commands.includes(command), `There is no command ${command}`)
   const programs = ['test/soak/restarts.ts', 'test/torture/torture.ts', 'test/sim/main.ts', 'test/sim/sweep.ts']
   const options = programs.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
-  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl and helm.
+  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl, helm and aws.
   const foreign = [
     '--from-file',
     '--from-literal',
     '--set',
     '--reuse-values',
+    '--table-name',
     '--tables',
     '--data-binary',
     '--cacert',

@@ -7,7 +7,7 @@
 import type { Bucket, ListedEntry, Value } from '../api/store.ts'
 import { clampTtl, type KeySpace } from './key-space.ts'
 
-export type Item = {
+export type StoredItem = {
   /** The key as the application knows it. */
   readonly key: string
   readonly bytes: Buffer
@@ -33,7 +33,7 @@ export class Items {
   }
 
   /** Decodes an entry of the key space. Of siblings that another writer has left, the winner counts. */
-  itemOf(entry: ListedEntry): Item {
+  itemOf(entry: ListedEntry): StoredItem {
     const { value, contentType, modifiedAtMs, expiresAtMs } = entry.values[0]!
     const bytes = Buffer.from(value.buffer, value.byteOffset, value.length)
     const key = this.#keys.applicationKey(entry.key)
@@ -43,12 +43,12 @@ export class Items {
     return { key: longKey, bytes: bytes.subarray(end + 1), isJson, modifiedAtMs, expiresAtMs }
   }
 
-  async get(key: string): Promise<Item | undefined> {
+  async get(key: string): Promise<StoredItem | undefined> {
     const entry = await this.#bucket.get(this.#keys.storedKey(key), this.#keys.limits)
     return entry && this.itemOf(entry)
   }
 
-  getMany(keys: readonly string[]): Promise<(Item | undefined)[]> {
+  getMany(keys: readonly string[]): Promise<(StoredItem | undefined)[]> {
     return this.#read(keys.map((key) => this.#keys.storedKey(key)))
   }
 
@@ -76,7 +76,7 @@ export class Items {
   }
 
   /** Yields the items whose keys begin with `start`. */
-  async *list(start: string): AsyncGenerator<Item, void> {
+  async *list(start: string): AsyncGenerator<StoredItem, void> {
     for await (const entry of this.#bucket.list(this.#rangeOf(start))) {
       const item = this.itemOf(entry)
       if (item.key.startsWith(start)) yield item
@@ -108,7 +108,7 @@ export class Items {
     return { ...this.#keys.limits, prefix: this.#keys.storedPrefix(start) }
   }
 
-  async #read(storedKeys: readonly string[]): Promise<(Item | undefined)[]> {
+  async #read(storedKeys: readonly string[]): Promise<(StoredItem | undefined)[]> {
     return (await this.#bucket.getMany(storedKeys, this.#keys.limits)).map((entry) => entry && this.itemOf(entry))
   }
 

@@ -7,7 +7,7 @@
  */
 import { EventEmitter } from 'node:events'
 import type { Store, Value } from '../api/store.ts'
-import { type Item, Items, type NewItem } from './items.ts'
+import { Items, type NewItem, type StoredItem } from './items.ts'
 import { type AdapterOptions, keySpaceOf } from './key-space.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the two versions of keyv declare different results
@@ -98,6 +98,6 @@ class KeyvAdapter extends EventEmitter {
 export type { KeyvAdapter }
 
 /** Keyv stores text, or an object if its serialization is turned off. */
-function dataOf(item: Item | undefined): unknown {
+function dataOf(item: StoredItem | undefined): unknown {
   return item?.isJson ? JSON.parse(item.bytes.toString()) : item?.bytes.toString()
 }

@@ -6,7 +6,7 @@
  * ```
  */
 import type { Store, Value } from '../api/store.ts'
-import { type Item, Items, type NewItem } from './items.ts'
+import { Items, type NewItem, type StoredItem } from './items.ts'
 import { type AdapterOptions, keySpaceOf } from './key-space.ts'
 
 /** `ttl` is in seconds. */
@@ -60,7 +60,7 @@ export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
   }
 }
 
-const textOf = (item: Item | undefined): string | null => item?.bytes.toString() ?? null
+const textOf = (item: StoredItem | undefined): string | null => item?.bytes.toString() ?? null
 
 function newItemOf(key: string, value: Value, options: ItemOptions | undefined): NewItem {
   return { key, value, ttlMs: options?.ttl ? options.ttl * 1000 : undefined }
