@@ -329,6 +329,12 @@ export const Limits = {
    * larger one is a bug.
    */
   ringMessageBytesMax: 100 * MiB,
+  /** Memory of the watchers of one thread. replication/watch/watchers.ts says what happens at the limit. */
+  watchBytesMax: 128 * MiB,
+  /** Changed keys that wait for a slow watcher. Beyond that it gets a reset. */
+  watchChangedKeysMax: 10_000,
+  /** A watch over HTTP sends a comment after this much silence. */
+  watchHeartbeatMs: 4000,
   /** Size of a broadcast, such as a message of pub/sub, and of all its responses. A larger one fails. */
   broadcastBytesMax: 4 * MiB,
   /**

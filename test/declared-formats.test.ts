@@ -19,6 +19,7 @@ import { digestOf, encodeDelta, encodeTopology } from '../src/cluster/topology/t
 import { topologyLogCodec } from '../src/cluster/topology/topology-log-messages.ts'
 import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/topology-log-store.ts'
 import { hintBucketId, Limits } from '../src/config.ts'
+import { decodeNoticeMessage, encodeNoticeMessage, ItemKind } from '../src/notices/notice-messages.ts'
 import { incarnationCodec } from '../src/replication/member.ts'
 import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
 import { type NodeReport, reportCodec } from '../src/replication/repair/reports.ts'
@@ -346,3 +347,14 @@ test('Format of partition messages: an unknown error code is decoded as INTERNAL
   const received = decodePartitionMessage(encodePartitionMessage(sent))
   assert.deepEqual(received, partitionFailure(1, 2, { code: 'INTERNAL', outcome: 'unknown' }))
 })
+
+const noticeHead = { session: 0xfeed_0001, sequence: 2, number: 3 }
+format(
+  'notices',
+  { encode: encodeNoticeMessage, decode: decodeNoticeMessage },
+  [
+    { type: 'subscribe', ...noticeHead, items: [{ kind: ItemKind.prefix, id: 7, bucketId: 1, key: 'flags/' }] },
+    { type: 'notice', ...noticeHead, items: [{ kind: ItemKind.changed, id: 7, bucketId: 0, key: 'flags/\xff' }] },
+  ],
+  [{ type: 'notice', ...noticeHead, items: [{ kind: ItemKind.changed, id: 7, bucketId: 0, key: 'k'.repeat(2049) }] }],
+)

@@ -18,13 +18,14 @@ const coreMayImport: Record<string, readonly string[]> = {
   base: [],
   'env.ts': ['base'],
   'config.ts': ['base'],
+  notices: basics,
   versions: ['base', 'config.ts'],
   cluster: [...basics, 'versions'],
-  storage: [...basics, 'versions'],
+  storage: [...basics, 'notices', 'versions'],
   batch: [...basics, 'versions', 'cluster', 'storage'],
   redis: ['base', 'config.ts', 'versions', 'cluster'],
-  shard: [...basics, 'versions', 'cluster', 'storage', 'batch'],
-  replication: [...basics, 'versions', 'cluster', 'storage', 'batch', 'redis', 'shard'],
+  shard: [...basics, 'notices', 'versions', 'cluster', 'storage', 'batch'],
+  replication: [...basics, 'notices', 'versions', 'cluster', 'storage', 'batch', 'redis', 'shard'],
 }
 const core = Object.keys(coreMayImport)
 /** All layers from low to high. Every file and folder directly in src/ needs a row. */

@@ -19,7 +19,13 @@ import { parse } from 'yaml'
 import { drawChart } from '../../native-free-bench/report/chart.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
 import { machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
-import { metricsTable, resultsTable, setupTable, summaryTable } from '../../native-free-bench/report/tables.ts'
+import {
+  machinesText,
+  metricsTable,
+  resultsTable,
+  setupTable,
+  summaryTable,
+} from '../../native-free-bench/report/tables.ts'
 import { drawSoakChart } from '../../native-free-bench/soak/chart.ts'
 import { readPublishedSoak, soakSection } from '../../native-free-bench/soak/report.ts'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
@@ -293,6 +299,10 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
     'Share of `--memory` for the indexes and filters of tables. Above it, writes that add data: `STORE_FULL`',
   ringOutboxBytesMax: 'Bytes of one thread that wait for one shard. Above it: `OVERLOADED`',
   ringMessageBytesMax: undefined,
+  watchBytesMax:
+    'Memory of the watchers of one thread. Near it they reset more often, and a further one gets `OVERLOADED`',
+  watchChangedKeysMax: 'Changed keys that wait for a slow watcher. Beyond that, it lists its keys again',
+  watchHeartbeatMs: undefined,
   broadcastBytesMax: 'Size of a message of pub/sub with its channel. Above it: `REQUEST_TOO_LARGE`',
   broadcastQueueBytesMax: 'Data that waits for another node. Above it, messages of pub/sub to it are dropped',
   broadcastsWaitingMax: undefined,
@@ -798,7 +808,7 @@ export function masked(text: string): string {
 export async function generatedSections(): Promise<Readonly<Record<string, string>>> {
   const benchmarks = readPublished()
   return {
-    'bench-summary': summaryTable(benchmarks),
+    'bench-summary': `${summaryTable(benchmarks)}\n\n${machinesText(benchmarks)}`,
     'bench-results': resultsTable(benchmarks),
     'bench-metrics': metricsTable(benchmarks),
     'bench-setups': setupTable(benchmarks),

@@ -25,6 +25,7 @@ import { syncedPut } from './synced-put.ts'
 import { tableFill, tableFill1kb } from './table-fill.ts'
 import { tableGet, tableGetCold } from './table-get.ts'
 import { unsyncedPut } from './unsynced-put.ts'
+import { watchCases } from './watch.ts'
 import { ycsb } from './ycsb.ts'
 
 export const allCases: readonly Case[] = [
@@ -38,6 +39,7 @@ export const allCases: readonly Case[] = [
   ...[strongGet, strongPut, strongPutPipelined, strongSwap, strongIncrement],
   ...mergingCases,
   ...sitesCases,
+  ...watchCases,
   ...redisCases,
   ...[mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency],
   ...countCases,

@@ -15,6 +15,8 @@ export type Unit =
   | 'x the keys of two minutes'
   | 'failed requests'
   | 'round trips'
+  | 'x a put and a get'
+  | 'MB'
 
 /** Secondary figures, by a name that includes the unit. */
 export type Metrics = Readonly<Record<string, number>>

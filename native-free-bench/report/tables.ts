@@ -83,6 +83,12 @@ export function summaryTable(results: readonly CaseResult[]): string {
   return markdownTable(['Work', 'Sunwise', 'Compared with', 'Ratio'], rows)
 }
 
+/** Names the machines on which the README's cases ran. */
+export function machinesText(results: readonly PublishedResult[]): string {
+  const machines = headlines(results).map(({ result }) => (result as PublishedResult).environment.split('; ')[1])
+  return `Measured on ${[...new Set(machines)].join(', and on ')}. The load and all nodes share that machine.`
+}
+
 /** One row for each comparison, or for a case without baselines. */
 export function resultsTable(results: readonly CaseResult[]): string {
   const rows = results.flatMap((result) => {

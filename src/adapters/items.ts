@@ -104,6 +104,42 @@ export class Items {
     else await this.deleteMany(await this.keys(start))
   }
 
+  /**
+   * Calls `onChange` for each later change by any process. Resolves when it is watching, to a function that
+   * stops it. After that it outlasts any outage, and reports a lasting error as a warning of the process.
+   */
+  async watch(onChange: (key: string, hasValue: boolean) => void): Promise<() => void> {
+    // The watch itself never gives up, so this read fails for it if the store cannot be reached.
+    await this.has('watch')
+    const controller = new AbortController()
+    const ready = Promise.withResolvers<void>()
+    let isReady = false
+    const onReady = (): void => {
+      isReady = true
+      ready.resolve()
+    }
+    const report = async (): Promise<void> => {
+      for await (const [key, hasValue] of this.#changes(controller.signal, onReady))
+        if (isReady) onChange(key, hasValue)
+    }
+    report().then(ready.resolve, (error) => (isReady ? process.emitWarning(error) : ready.reject(error)))
+    await ready.promise
+    return () => controller.abort()
+  }
+
+  async *#changes(signal: AbortSignal, onReady: () => void): AsyncGenerator<[key: string, hasValue: boolean]> {
+    const { prefix } = this.#keys
+    /** A delete has no value, in which a hashed key could be found. */
+    const longKeys = new Map<string, string>()
+    const events = this.#bucket.watch({ prefix, signal, onReady, timeoutMs: Number.POSITIVE_INFINITY })
+    for await (const { key: storedKey, entry } of events) {
+      const key = entry ? this.itemOf(entry).key : (this.#keys.applicationKey(storedKey) ?? longKeys.get(storedKey))
+      if (entry === undefined) longKeys.delete(storedKey)
+      else if (this.#keys.isHashed(storedKey)) longKeys.set(storedKey, key!)
+      if (key !== undefined) yield [key, entry !== undefined]
+    }
+  }
+
   #rangeOf(start: string) {
     return { ...this.#keys.limits, prefix: this.#keys.storedPrefix(start) }
   }

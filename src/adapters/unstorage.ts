@@ -57,6 +57,8 @@ export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
 
     getKeys: (base = '') => items.keys(base),
     clear: (base = '') => items.clear(base),
+    watch: (callback: (event: 'update' | 'remove', key: string) => void) =>
+      items.watch((key, hasValue) => callback(hasValue ? 'update' : 'remove', key)),
   }
 }
 

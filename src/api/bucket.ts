@@ -41,6 +41,7 @@ import {
   ListedResult,
   quotedKey,
   type TransportWriteResponse,
+  WatchResult,
   writtenOf,
 } from './results.ts'
 import type {
@@ -61,6 +62,7 @@ import type {
   Incremented,
   IncrementOptions,
   Key,
+  KeyEvent,
   ListedEntry,
   ListedKey,
   ListOptions,
@@ -74,6 +76,8 @@ import type {
   Update,
   UpdateOptions,
   Value,
+  WatchEvent,
+  WatchOptions,
   Written,
 } from './store.ts'
 import {
@@ -89,6 +93,7 @@ import {
 import type { Replacement } from './update-write.ts'
 import type { Updates } from './updates.ts'
 import { contentTypeOf, encodeValue } from './value-encoding.ts'
+import { changesOf } from './watch.ts'
 import { incrementOperand, writeKinds } from './write-kinds.ts'
 
 /** Keys in the first page of a list with values, whose sizes are not known yet. */
@@ -323,6 +328,15 @@ export class StoreBucket implements Bucket {
       cursor = page.cursor
       if (bytes < PAGE_BYTES.least) pageKeys = Math.min(Limits.listLimitDefault, pageKeys * 2)
       else if (bytes > PAGE_BYTES.most) pageKeys = Math.max(1, pageKeys >> 1)
+    }
+  }
+
+  watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
+  watch(options?: WatchOptions): AsyncGenerator<WatchEvent, void, undefined>
+  async *watch(options: WatchOptions = {}): AsyncGenerator<KeyEvent, void, undefined> {
+    for await (const { key, siblings, isDegraded, found } of changesOf(this.#transport, options)) {
+      const entry = found && entryOf(found, key)
+      yield new WatchResult(key, siblings > 0 ? 'put' : 'delete', isDegraded, entry)
     }
   }
 

@@ -25,6 +25,7 @@ import type {
   TouchOptions,
   TransactionOptions,
   UpdateOptions,
+  WatchOptions,
 } from './store.ts'
 import type { Page } from './transport.ts'
 import { editParts, writeKindNames } from './write-kinds.ts'
@@ -49,6 +50,7 @@ export const optionsOfIncrement = new OptionValidator<IncrementOptions>(namesOf(
 export const optionsOfEdit = new OptionValidator<EditOptions>(namesOf('edit'), elsewhere)
 export const optionsOfTransaction = new OptionValidator<TransactionOptions>(namesOf('transaction'), elsewhere)
 export const optionsOfClear = new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere)
+export const optionsOfWatch = new OptionValidator<WatchOptions>(namesOf('watch'), elsewhere)
 export const optionsOfList = new OptionValidator<ListOptions>(namesOf('list'), elsewhere)
 /**
  * Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed

@@ -6,7 +6,7 @@ import { quote } from '../base/suggestion.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import type { Receipt } from '../replication/requests.ts'
 import { textOfBytes } from './key-bytes.ts'
-import type { Entry, Key, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'
+import type { Entry, Key, KeyEvent, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'
 
 /** Contexts are bytes in this process and text in HTTP requests. */
 type Context = Uint8Array | string | undefined
@@ -160,6 +160,23 @@ export class EntryResult extends ListedResult implements Entry {
 
   override [inspect](): object {
     return { ...super[inspect](), receipt: this.receipt }
+  }
+}
+
+export class WatchResult extends KeyResult implements KeyEvent {
+  readonly type: KeyEvent['type']
+  readonly degraded: boolean
+  readonly entry: Entry | undefined
+
+  constructor(keyBytes: Uint8Array, type: KeyEvent['type'], degraded: boolean, entry: Entry | undefined) {
+    super(keyBytes)
+    this.type = type
+    this.degraded = degraded
+    this.entry = entry
+  }
+
+  override [inspect](): object {
+    return { type: this.type, ...super[inspect](), degraded: this.degraded, entry: this.entry }
   }
 }
 

@@ -492,7 +492,47 @@ export interface Bucket {
    */
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
   list(options?: ListOptions): AsyncGenerator<ListedEntry, void, undefined>
+
+  /**
+   * Yields the present values of a key or a prefix, and then each change. The events converge to the
+   * current state, also through failures, but may skip states that are already replaced. Each is a read
+   * at the bucket's level. The loop ends when the signal aborts or the store closes.
+   *
+   * Throws BUCKET_NOT_FOUND, UNAUTHENTICATED or FORBIDDEN at once, and other errors after `timeoutMs`.
+   *
+   * ```ts
+   * for await (const { key, entry } of bucket.watch({ prefix: 'flags/' })) flags.set(key, entry?.text())
+   * ```
+   */
+  watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
+  watch(options?: WatchOptions): AsyncGenerator<WatchEvent, void, undefined>
 }
+
+export type WatchOptions = {
+  /** Watches the keys that begin with this. Default: all keys. */
+  readonly prefix?: Key | undefined
+  /** Watches one key, instead of a prefix. If it has no value, the first event is a delete. */
+  readonly key?: Key
+  /** Whether events have entries. Default: true. */
+  readonly values?: boolean | undefined
+  /** Called once, when the loop has handled the events of all present values. */
+  readonly onReady?: (() => void) | undefined
+  /** Ends the loop, without an error. */
+  readonly signal?: AbortSignal | undefined
+  /** How long the watcher tries to reach a node that can read, in milliseconds. May be Infinity. Default: 30,000. */
+  readonly timeoutMs?: number | undefined
+}
+
+/** A change of a key. An expiry is a delete. */
+export type KeyEvent = ListedKey & {
+  readonly type: 'put' | 'delete'
+  /** No quorum could be read, so the state may be old. The event is repeated when a quorum confirms it. */
+  readonly degraded: boolean
+}
+
+/** A change of a key, with the entry that `get` would return. */
+export type WatchEvent = KeyEvent &
+  ({ readonly type: 'put'; readonly entry: Entry } | { readonly type: 'delete'; readonly entry: undefined })
 
 /** A store. Its own methods use the keys of the bucket `default`. */
 export interface Store extends Bucket, AsyncDisposable {

@@ -81,6 +81,29 @@ export type Page = {
   readonly receipt?: Pick<Receipt, 'degraded'> | undefined
 }
 
+export type WatchRequest = {
+  readonly key: Uint8Array
+  readonly isPrefix: boolean
+  readonly values: boolean
+  readonly signal: AbortSignal | undefined
+}
+
+/** The state of a key. `siblings` is 0 if it has no value. `found` is undefined then, or without `values`. */
+export type KeyChange = {
+  readonly type: 'change'
+  readonly key: Uint8Array
+  readonly etag: string | undefined
+  readonly siblings: number
+  readonly isDegraded: boolean
+  readonly found: FoundValues | undefined
+}
+
+/** See `WatcherEvent` in replication/watch/watcher.ts. */
+export type StreamEvent =
+  | KeyChange
+  | { readonly type: 'reset' }
+  | { readonly type: 'ready'; readonly isDegraded: boolean }
+
 export type Presence = { readonly hasValue: boolean; readonly receipt: Receipt }
 
 /** The requests of one bucket. */
@@ -101,6 +124,8 @@ export interface Transport {
   /** If an operation fails, the error has its index as `extra.operation`. */
   transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed>
   list(request: PageRequest): Promise<Page>
+  /** Yields the events of one stream. It ends only with an error, also when its signal aborts. */
+  watch(request: WatchRequest): AsyncIterable<StreamEvent>
 }
 
 /** The `resultOf` of a caller that wants the response itself. */

@@ -26,6 +26,8 @@ export const FrameKind = {
   track: 17,
   compare: 18,
   drop: 19,
+  // To a publisher (notices/notice-messages.ts), which responds with `notice`.
+  subscribe: 20,
   // Between the threads of a member (threads/request-link.ts, threads/thread-broadcasts.ts).
   request: 29,
   cancel: 30,
@@ -34,6 +36,7 @@ export const FrameKind = {
   result: 128,
   failure: 129,
   page: 130,
+  notice: 131,
 } as const
 
 export const isEntryKind = (kind: number): boolean => kind < FrameKind.list

@@ -278,6 +278,9 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--lt <key>', 'only keys before this one')
     .option('--lte <key>', 'only keys up to this one')
     .option('--reverse', 'list the greatest key first')
+  addKeyed('watch [prefix]', 'print the keys with a prefix, and then each change', ofData('watchCommand'))
+    .option('--key', 'watch only the key that is exactly the argument')
+    .option('--values', 'also print the values')
   addData(
     'import <source>',
     'write records from a file, from standard input (-), or from redis://host:port/db. A file has NDJSON, a JSON array, or an export of DynamoDB, Consul or etcd, also in gzip',

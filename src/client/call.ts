@@ -38,6 +38,8 @@ export type HttpCall = {
    * slow server.
    */
   readonly latencyClass?: LatencyClass
+  /** Whether a response with status 200 has no end. The call then resolves with its `stream`. */
+  readonly isStream?: boolean
   /** Statuses that count as success. */
   readonly accepted: readonly number[]
   readonly options: HttpCallOptions

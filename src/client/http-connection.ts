@@ -10,6 +10,7 @@
  * The socket does not keep the process alive. The sender's timer does, while calls are pending.
  */
 import { connect, isIP, Socket } from 'node:net'
+import { Readable } from 'node:stream'
 import type { SecureContext, TLSSocket } from 'node:tls'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { keyJsonBytesMax } from '../config.ts'
@@ -131,6 +132,8 @@ export class HttpConnection {
   #abandonedUntilMs = 0
   /** Repeats that a caller waits for. */
   #repeats = 0
+  /** The body that has taken the connection over. */
+  #stream: Readable | undefined = undefined
 
   /** Calls `onChange` when the connection can take more requests than before, or has closed. */
   constructor(target: Target, nowMs: number, onChange: () => void) {
@@ -142,6 +145,7 @@ export class HttpConnection {
       RESPONSE_BYTES_MAX,
       (response) => this.#onResponse(response),
       (failure) => this.#onUnreadable(failure),
+      (response) => this.#onHead(response),
     )
     const { host, port, tunnel, secureContext } = target
     const address = { host, port, noDelay: true, keepAlive: true, keepAliveInitialDelay: 1000 }
@@ -261,6 +265,7 @@ export class HttpConnection {
 
   /** Closes the connection. Returns the attempts that callers still wait for, oldest first. */
   close(): Attempt[] {
+    this.#stream?.destroy(new SunwiseError('NOT_READY', `The connection to ${this.#target.origin} has ended`))
     if (this.isClosed) return []
     this.isClosed = true
     this.#parser.stop()
@@ -282,6 +287,8 @@ export class HttpConnection {
   #onBytes(bytes: Buffer, length: number): boolean {
     this.usedAtMs = performance.now()
     this.#parser.push(bytes, length)
+    if (this.#stream !== undefined && this.#stream.readableLength > this.#stream.readableHighWaterMark)
+      this.#socket.pause()
     if (this.isClosed) return true
     // A server sends a response without a request only before it closes the connection. One that
     // responds before it has read a body may never read the rest.
@@ -292,7 +299,33 @@ export class HttpConnection {
     return true
   }
 
+  /** Gives the connection to a response without an end. For its endpoint it is then closed. */
+  #onHead(response: HttpResponse): void {
+    const attempt = this.#sent.first
+    if (attempt?.call.isStream !== true || attempt.isCancelled || response.status !== 200) return
+    const socket = this.#socket.ref()
+    this.#stream = response.stream = new Readable({
+      read: () => void socket.resume(),
+      destroy: (error, done) => {
+        this.#parser.stop()
+        socket.destroy()
+        done(error)
+      },
+      // The stream may fail before its reader has started.
+    }).on('error', () => {})
+    this.isClosed = true
+    this.#sent.remove(attempt)
+    attempt.connection = undefined
+    attempt.responded(response, this.usedAtMs)
+    this.#onChange()
+  }
+
   #onResponse(response: HttpResponse): void {
+    if (response.stream !== undefined) {
+      // Its reader must still get the last event.
+      this.#stream = undefined
+      return void response.stream.push(null)
+    }
     const attempt = this.#sent.shift()
     if (attempt === undefined) return this.#closeUnprocessed()
     const nowMs = this.usedAtMs

@@ -25,6 +25,7 @@
  *
  * A call costs one promise and no timer. One timer of the sender checks all calls in progress.
  */
+import type { Readable } from 'node:stream'
 import { checkTimeout } from '../api/option-checks.ts'
 import { roundMs } from '../base/duration.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
@@ -220,6 +221,8 @@ export class HttpSender {
   readonly #requests = new LinkedList<Request>()
   /** The latest write of each key in this event loop iteration, by the hash of the key. */
   readonly #latestWrites = new Map<number, Request>()
+  /** The responses without an end. */
+  readonly #streams = new Set<Readable>()
   readonly #stallLimit = new StallLimit()
   #pending = 0
   #pendingBytes = 0
@@ -271,6 +274,7 @@ export class HttpSender {
   close(): void {
     this.#isClosed = true
     for (const request of this.#requests.toArray()) this.#interrupt(request, 'CLOSED', 'The client is closed')
+    for (const stream of this.#streams) stream.destroy(new SunwiseError('CLOSED', 'The client is closed'))
     for (const endpoint of this.#endpoints) endpoint.close()
     clearTimeout(this.#timer)
   }
@@ -506,6 +510,8 @@ export class HttpSender {
       if (--this.#pending === 0) this.#timer?.unref()
     }
     if (request.isUnsure && call.number !== undefined) call.number.mayHaveDuplicate = true
+    const stream = result instanceof SunwiseError ? undefined : result.stream
+    if (stream !== undefined) this.#streams.add(stream.once('close', () => this.#streams.delete(stream)))
     if (result instanceof SunwiseError) request.reject(result)
     else request.resolve(result)
     // Drops the links to writes that have settled, so that no chain of them is walked again.

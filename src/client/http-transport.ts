@@ -12,8 +12,10 @@ import type {
   Presence,
   ReadRequest,
   StoreOperation,
+  StreamEvent,
   TransactionRequest,
   Transport,
+  WatchRequest,
   WriteKind,
   WriteRequest,
 } from '../api/transport.ts'
@@ -23,6 +25,7 @@ import { plainETag } from '../base/etag.ts'
 import { decodeIncrement } from '../versions/counter.ts'
 import { BatchRun, committedIn, rowOf } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'
+import { eventsIn } from './event-stream.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
 import { epochOf, foundIn, KeyResponse, writtenIn } from './key-response.ts'
@@ -197,6 +200,21 @@ export class HttpTransport implements Transport {
       return { key, response: values && isObject(row) ? entryIn(row) : undefined }
     })
     return { keys, cursor: stringIn(content, 'cursor'), receipt: { degraded: content['degraded'] === true } }
+  }
+
+  async *watch(request: WatchRequest): AsyncGenerator<StreamEvent> {
+    const { key, isPrefix, values, signal } = request
+    const query = queryOf('watch', { values, ...(isPrefix ? { prefix: key.length > 0 ? key : undefined } : { key }) })
+    const { stream } = await this.#sender.call({
+      method: 'GET',
+      path: `/v1/watch/${bucketSegment(this.#name)}?${query}`,
+      headers: { accept: 'text/event-stream' },
+      isRead: true,
+      isStream: true,
+      accepted: accepted.json,
+      options: { signal },
+    })
+    yield* eventsIn(stream!, request)
   }
 
   #pathOf(key: Key, query: string): string {

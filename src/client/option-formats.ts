@@ -22,6 +22,10 @@ const formats: Partial<Record<RequestOption['type'], Format>> = {
   ttl: (value) => escaped(ttlOf(value)),
   // With percent-encoding, the longest prefix and its cursor would exceed a proxy's 8 KiB.
   key: (value) => Buffer.from(value as Uint8Array).toString('base64url'),
+  escapedKey: (value) =>
+    Buffer.from(value as Uint8Array)
+      .toString('hex')
+      .replace(/../g, '%$&'),
 }
 
 /** The other options come from the attempt, the number of the write, and the operand. */

@@ -5,6 +5,7 @@
  * The parser refuses every response whose end is ambiguous. A wrong guess would give one call the
  * response to another. It reads only the headers that frame a response; others are found on demand.
  */
+import type { Readable } from 'node:stream'
 
 /** Maximum size of a response's headers, of a chunk's size line, and of all trailers. */
 const HEAD_BYTES_MAX = 64 * 1024
@@ -37,6 +38,8 @@ const lineStarts = new Map<string, string>()
 export class HttpResponse {
   readonly status: number
   body = noBytes
+  /** Replaces `body` if the call asked for a stream. Destroying it closes the connection. */
+  stream: Readable | undefined = undefined
   /** Whether the server closes the connection. It then processes no later request. */
   isLast: boolean
   readonly #head: string
@@ -99,6 +102,7 @@ export class ResponseParser {
   readonly #bodyBytesMax: number
   readonly #onResponse: (response: HttpResponse) => void
   readonly #onFailure: (failure: ParseFailure) => void
+  readonly #onHead: (response: HttpResponse) => void
   #state: State = 'head'
   /** Position in the bytes of the current `push`. */
   #at = 0
@@ -110,12 +114,17 @@ export class ResponseParser {
   /** Bytes that the body or chunk still lacks, or that trailers may still take. */
   #remaining = 0
 
-  /** No callback runs after a failure, or after a response that is the last one. */
+  /**
+   * No callback runs after a failure, or after a response that is the last one. `onHead` may set the
+   * `stream` of a response, which then gets its body.
+   */
   constructor(
     bodyBytesMax: number,
     onResponse: (response: HttpResponse) => void,
     onFailure: (failure: ParseFailure) => void,
+    onHead: (response: HttpResponse) => void = () => {},
   ) {
+    this.#onHead = onHead
     this.#bodyBytesMax = bodyBytesMax
     this.#onResponse = onResponse
     this.#onFailure = onFailure
@@ -135,7 +144,7 @@ export class ResponseParser {
       else {
         const text = this.#readUntil(state === 'head' ? headEnd : lineEnd, bytes, length)
         if (text === undefined) return
-        if (state === 'head') this.#onHead(text)
+        if (state === 'head') this.#readHead(text)
         else this.#onLine(text)
       }
     }
@@ -182,7 +191,7 @@ export class ResponseParser {
     return undefined
   }
 
-  #onHead(head: string): undefined {
+  #readHead(head: string): undefined {
     const response = new HttpResponse(head)
     if (!response.isValid) return this.#fail('malformed')
     const { status } = response
@@ -190,6 +199,7 @@ export class ResponseParser {
     // An interim response. The real one follows.
     if (status < 200) return
     this.#response = response
+    this.#onHead(response)
     if (status === 204 || status === 304) return this.#finish()
     const length = response.header('content-length')
     const encoding = response.header('transfer-encoding')
@@ -228,20 +238,26 @@ export class ResponseParser {
 
   #readBody(bytes: Buffer, length: number): undefined {
     const count = Math.min(this.#remaining, length - this.#at)
+    const { stream } = this.#response!
+    if (stream !== undefined) stream.push(Buffer.copyBytesFrom(bytes, this.#at, count))
+    else if (this.#bodyBytes + count > this.#bodyBytesMax) return this.#fail('too large')
+    else this.#append(bytes, count)
+    this.#at += count
+    this.#remaining -= count
+    if (this.#remaining > 0) return
+    if (this.#state === 'body') return this.#finish()
+    this.#state = 'chunk end'
+  }
+
+  #append(bytes: Buffer, count: number): void {
     const total = this.#bodyBytes + count
     if (total > this.#body.length) {
-      if (total > this.#bodyBytesMax) return this.#fail('too large')
       const larger = Buffer.allocUnsafe(Math.min(this.#bodyBytesMax, Math.max(total, 2 * this.#body.length)))
       this.#body.copy(larger, 0, 0, this.#bodyBytes)
       this.#body = larger
     }
     bytes.copy(this.#body, this.#bodyBytes, this.#at, this.#at + count)
     this.#bodyBytes = total
-    this.#at += count
-    this.#remaining -= count
-    if (this.#remaining > 0) return
-    if (this.#state === 'body') return this.#finish()
-    this.#state = 'chunk end'
   }
 
   #finish(): undefined {

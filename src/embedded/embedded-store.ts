@@ -81,7 +81,7 @@ export class EmbeddedStore {
   #closing: Promise<void> | undefined
   readonly #calls = new ThreadCalls<EmbeddedHandlers, MetadataHandlers>(
     (message) => {
-      if (message.type === 'call') this.#refTimer()
+      if (message.type === 'call') this.keepAlive()
       this.#worker.postMessage(message)
     },
     { setMetadata: (metadata) => this.runtime.setMetadata(metadata) },
@@ -286,6 +286,7 @@ export class EmbeddedStore {
    */
   async #drain(): Promise<void> {
     this.#timer.ref()
+    this.runtime.watchers.failAll(closedError)
     while (this.runtime.isWaiting) await new Promise((resolve) => setTimeout(resolve, 1))
   }
 
@@ -297,8 +298,8 @@ export class EmbeddedStore {
     this.runtime.bell[Symbol.dispose]()
   }
 
-  /** Keeps the application's event loop alive until all requests get responses. */
-  #refTimer(): void {
+  /** Keeps the application's event loop alive until all requests have responses, and all watchers have ended. */
+  keepAlive(): void {
     if (this.#isTimerRefed) return
     this.#isTimerRefed = true
     this.#timer.ref()
@@ -309,7 +310,7 @@ export class EmbeddedStore {
    * them.
    */
   #onSend(): void {
-    this.#refTimer()
+    this.keepAlive()
     if (this.#isPublishDue) return
     this.#isPublishDue = true
     queueMicrotask(() => {
@@ -325,7 +326,8 @@ export class EmbeddedStore {
     this.runtime.tick()
     this.runtime.links.publish()
     this.counters.timeNextCall()
-    if (!this.runtime.isWaiting && this.#isTimerRefed && this.#failure === undefined) {
+    const isBusy = this.runtime.isWaiting || this.runtime.watchers.count > 0
+    if (!isBusy && this.#isTimerRefed && this.#failure === undefined) {
       this.#isTimerRefed = false
       this.#timer.unref()
     }

@@ -12,9 +12,11 @@ import {
   type Presence,
   type ReadRequest,
   type StoreOperation,
+  type StreamEvent,
   type TransactionRequest,
   type Transport,
   unchanged,
+  type WatchRequest,
   type WriteKind,
   type WriteRequest,
 } from '../api/transport.ts'
@@ -34,6 +36,7 @@ import type {
 import { Operation as Counted } from '../server/client-counters.ts'
 import { parseContext } from '../server/http/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
+import { LocalWatch } from './local-watch.ts'
 
 export class LocalTransport implements Transport {
   readonly embedded: EmbeddedStore
@@ -123,6 +126,15 @@ export class LocalTransport implements Transport {
         this.#settling(Counted.list, request, unchanged<Page>, resolve, reject),
       )
     })
+  }
+
+  watch(request: WatchRequest): AsyncIterable<StreamEvent> {
+    const bucket = this.bucket()
+    const { embedded } = this
+    embedded.keepAlive()
+    return new LocalWatch(request, (consumer) =>
+      embedded.runtime.watchers.watch(bucket, request.key, request.isPrefix, consumer),
+    )
   }
 
   /** Returns the bucket's row. @throws SunwiseError if it has none, or the store is closed */

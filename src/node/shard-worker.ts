@@ -225,7 +225,7 @@ const ticker = new Ticker(() => {
   if (!isIdle || closing !== undefined) loop.schedule()
   quietTicks = shard.counts.writes === lastWrites && shard.store.isAtRest ? quietTicks + 1 : 0
   lastWrites = shard.counts.writes
-  dueMs = !isIdle ? tickMs : quietTicks < quietTicksMin ? idleMs : asleepTickMs
+  dueMs = !isIdle ? tickMs : quietTicks < quietTicksMin || runtime.watchers.count > 0 ? idleMs : asleepTickMs
   return dueMs
 })
 

@@ -133,6 +133,7 @@ function servicesOf(
     }),
     router: runtime.router,
     lists: new ListQueue(runtime.router, runtime.readers.length),
+    watchers: runtime.watchers,
     cluster: runtime.cluster,
     buckets: runtime.buckets,
     users: runtime.users,

@@ -14,6 +14,7 @@ import type { HashSeed } from '../base/key-hash.ts'
 import { uint } from '../base/shape.ts'
 import { ReceivedBatch } from '../batch/batch.ts'
 import { KeyEntry } from '../batch/entry.ts'
+import { FrameKind } from '../batch/frame.ts'
 import { MemberEvents } from '../cluster/member-events.ts'
 import { admissionCodec } from '../cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from '../cluster/membership/membership.ts'
@@ -90,6 +91,7 @@ import { Router } from './router/router.ts'
 import type { LeadershipOptions } from './strong/leadership.ts'
 import { Promises } from './strong/promises.ts'
 import { leaderOf } from './strong/term.ts'
+import { MemberNotices } from './watch/member-notices.ts'
 
 export type ClusterMemberOptions = LeadershipOptions & {
   readonly nodeId: string
@@ -198,6 +200,7 @@ export class ClusterMember {
   readonly router: Router
   readonly #lists: QuorumList
   readonly inspector: KeyInspector
+  readonly notices: MemberNotices
   readonly hints: HintStore
   readonly exchanges: AntiEntropy
   readonly #stability: StabilityRounds
@@ -353,6 +356,7 @@ export class ClusterMember {
     this.#lists = new QuorumList(common)
     this.inspector = new KeyInspector({ ...common, actors: this.#lists.actors })
     this.router = new Router({ ...options, member: nodeId, localShards, service: this.coordinator, lists: this.#lists })
+    this.notices = new MemberNotices({ ...common, send: (to, bytes) => this.#peers.send(to, Channel.notices, bytes) })
     this.#resyncList = new ResyncList(catalog)
     this.replicaManager = new ReplicaManager({
       self: nodeId,
@@ -635,6 +639,10 @@ export class ClusterMember {
         return this.reachability.responded(from.nodeId)
       case Channel.diskStall:
         return this.#peers.members.has(from.nodeId) ? this.stalledDisks.receive(from.nodeId, nowMs) : undefined
+      case Channel.notices:
+        if (this.#routing === undefined) return
+        this.#peers.remember(from)
+        return this.notices.receive(from.nodeId, body) ? undefined : void this.malformed++
       case Channel.admission:
         return this.#welcome(body, respond)
       default:
@@ -815,7 +823,8 @@ export class ClusterMember {
 
   /** Handles a response of a shard. */
   receiveResponse(u8: Uint8Array, i32: Int32Array, start: number): void {
-    this.localShards.receive(u8, i32, start)
+    if (u8[start] === FrameKind.notice) this.notices.receiveFrame(u8, start)
+    else this.localShards.receive(u8, i32, start)
   }
 
   /** Call this every 20 to 100 ms. The longer interval suits a node that `isIdle`. */
@@ -846,6 +855,7 @@ export class ClusterMember {
     this.localShards.tick()
     this.coordinator.tick()
     this.#lists.tick()
+    this.notices.tick()
     this.batches.tick()
     this.calls.tick()
     this.repairBudget.tick()
@@ -885,6 +895,7 @@ export class ClusterMember {
     this.replicaManager.adopt(topology)
     this.transfers.adopt(topology)
     this.#publishRouting()
+    this.notices.adopt(topology, before)
     for (const { nodeId } of before?.members ?? []) {
       if (!this.#peers.members.has(nodeId) && nodeId !== this.#options.nodeId) this.membership.forget(nodeId)
     }

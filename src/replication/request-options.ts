@@ -9,7 +9,7 @@ import { amountRule, integerRule } from '../versions/counter.ts'
 import type { WriteMutationKind } from '../versions/mutation.ts'
 
 /** A call of the library, or the HTTP route for it. */
-export type CallName = (typeof dataCalls)[number] | 'status' | 'inspect'
+export type CallName = (typeof dataCalls)[number] | 'watch' | 'status' | 'inspect'
 
 /** An operation of a batch or a transaction. */
 export type OperationName = 'get' | 'check' | WriteMutationKind
@@ -53,10 +53,11 @@ const table = {
   timeoutMs: {
     type: 'timeout',
     http: 'timeout',
-    ...callsAndRoutes(...dataCalls),
+    calls: [...dataCalls, 'watch'],
+    routes: dataCalls,
     description: `Time limit with its unit; the default is ${formatDurationMs(Limits.timeoutMsDefault)}`,
   },
-  signal: { type: 'signal', calls: dataCalls },
+  signal: { type: 'signal', calls: [...dataCalls, 'watch'] },
 
   // Replicas.
   r: {
@@ -124,8 +125,14 @@ const table = {
     description: 'An earlier attempt with the same writeId and sequence may have been applied',
   },
 
-  // Lists.
-  prefix: { ...ofRange, description: 'Only keys that begin with these percent-encoded bytes' },
+  // Lists and watches.
+  key: { type: 'escapedKey', ...callsAndRoutes('watch'), description: 'Only this percent-encoded key' },
+  onReady: { type: 'callback', calls: ['watch'] },
+  prefix: {
+    type: 'key',
+    ...callsAndRoutes('list', 'clear', 'watch'),
+    description: 'Only keys that begin with these percent-encoded bytes',
+  },
   gt: { ...ofRange, description: `Only keys after ${boundRule}` },
   gte: { ...ofRange, description: `Only keys from ${boundRule}` },
   lt: { ...ofRange, description: `Only keys before ${boundRule}` },
@@ -142,9 +149,10 @@ const table = {
   },
   values: {
     type: 'boolean',
-    calls: ['list'],
-    routes: ['get', 'list'],
-    description: 'With 1, a list also returns values, etags and contexts. With 0, a read returns only its headers',
+    calls: ['list', 'watch'],
+    routes: ['get', 'list', 'watch'],
+    description:
+      'With 1, a list or a watch also returns values, etags and contexts. With 0, a read returns only its headers',
   },
   wholeTransactions: {
     type: 'boolean',
@@ -171,7 +179,7 @@ const table = {
   },
   receipt: {
     type: 'flag',
-    routes: ['get', ...writes, 'batch', 'transaction'],
+    routes: ['get', ...writes, 'batch', 'transaction', 'watch'],
     description: 'Reports which nodes responded, as JSON in the Sunwise-Receipt header or in each result of a batch',
   },
   sinceMs: {

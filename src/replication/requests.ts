@@ -291,6 +291,8 @@ export type ListRequestOptions = {
    */
   readonly wholePartitions?: boolean | undefined
   readonly values: boolean
+  /** Also lists the deleted keys of which a replica has a record. Only without `values`. */
+  readonly withDeleted?: boolean | undefined
   readonly timeoutMs?: number | undefined
 }
 

@@ -156,8 +156,8 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
   #lastReady: Request | undefined = undefined
   /** The unfinished request that runs alone. */
   #alone: Request | undefined = undefined
-  /** For each hash of an `orderKey`, the latest unfinished request. */
-  readonly #chains = new Array<Request | undefined>(chainCount).fill(undefined)
+  /** For each hash of an `orderKey`, the latest unfinished request. Watchers and subscribers need none. */
+  #chains: (Request | undefined)[] | undefined = undefined
   readonly #spare: Request[] = []
   #isDropping = false
   #depth = 0
@@ -441,6 +441,7 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
     const { orderKey, sharedKind } = request
     if (orderKey === alone) this.#alone = request
     if (orderKey < 0) return orderKey === unordered || this.#unfinished === 1
+    this.#chains ??= new Array<Request | undefined>(chainCount).fill(undefined)
     const earlier = this.#chains[orderKey & (chainCount - 1)]
     this.#chains[orderKey & (chainCount - 1)] = request
     if (earlier === undefined) return true
@@ -459,7 +460,7 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
     if (successor?.state === 'waiting' && request.predecessor === undefined) this.#setReady(successor)
     if (earlier !== undefined) earlier.later = later
     if (later !== undefined) later.earlier = earlier
-    else this.#chains[request.orderKey & (chainCount - 1)] = earlier
+    else this.#chains![request.orderKey & (chainCount - 1)] = earlier
     request.earlier = request.later = undefined
   }
 

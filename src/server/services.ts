@@ -5,6 +5,7 @@ import type { Requester } from '../cluster/topology/requester.ts'
 import type { UserAdmin } from '../cluster/topology/users.ts'
 import { type Config, httpBytesMax, Limits } from '../config.ts'
 import type { BucketAdmin, Callback, DataRequests } from '../replication/requests.ts'
+import type { Watchers } from '../replication/watch/watchers.ts'
 import type { AdmissionLimits } from './admission.ts'
 import type { Authenticator } from './auth/authenticator.ts'
 import type { Broadcasts } from './broadcasts.ts'
@@ -58,6 +59,7 @@ export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger' | 'admiss
   readonly router: DataRequests
   /** The queue through which lists reach the router. */
   readonly lists: ListQueue
+  readonly watchers: Pick<Watchers, 'watch'>
   readonly buckets: BucketAdmin
   readonly users: UserAdmin
   /** Only on a cluster member. */

@@ -5,9 +5,11 @@
 import { copyWords } from '../base/bytes.ts'
 import { messageOf, type SunwiseError } from '../base/errors.ts'
 import { FrameWriter } from '../batch/batch.ts'
+import { FrameKind } from '../batch/frame.ts'
 import { Result } from '../batch/result.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
+import { frameBytesOf, writeNoticeFrame } from '../notices/notice-messages.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { ShardStore } from '../storage/store.ts'
 
@@ -21,6 +23,14 @@ export type Responses = {
   commitResponse(thread: number): void
   /** Returns the bytes that wait in the queue to a thread. */
   queueBytesOf(thread: number): number
+}
+
+/** Sends a notice to a thread, or drops it (notices/publisher.ts). */
+export function sendNotice(responses: Responses, thread: number, message: Uint8Array): void {
+  const target = responses.beginResponse(thread, frameBytesOf(message))
+  if (target === undefined) return
+  writeNoticeFrame(target, FrameKind.notice, message)
+  responses.commitResponse(thread)
 }
 
 /** The clocks of a shard. */

@@ -4,6 +4,7 @@
  */
 
 import type { SunwiseError } from '../base/errors.ts'
+import { FrameKind } from '../batch/frame.ts'
 import type { ClusterRequests } from '../cluster/admin-requests.ts'
 import { StoreClock } from '../cluster/time/store-clock.ts'
 import { HostClock } from '../os/clock.ts'
@@ -18,6 +19,7 @@ import { SharedRouting } from '../replication/replica/shared-routing.ts'
 import type { Callback, DataRequests } from '../replication/requests.ts'
 import { Router } from '../replication/router/router.ts'
 import { standalone } from '../replication/router/standalone.ts'
+import { Watchers } from '../replication/watch/watchers.ts'
 import { countDegraded } from '../server/client-counters.ts'
 import type { Allocate } from '../storage/record.ts'
 import type { ShardMemory } from '../storage/shard-memory.ts'
@@ -31,6 +33,7 @@ import type { ThreadInit, ThreadMetadata, ToThread } from './messages.ts'
 import { type NodeThread, nodeThread, RequestLink } from './request-link.ts'
 import { ThreadBroadcasts } from './thread-broadcasts.ts'
 import { ThreadLinks, threadOfShard } from './thread-links.ts'
+import { ThreadNotices } from './thread-notices.ts'
 import { UserTable } from './user-table.ts'
 
 const weakOrder = process.arch === 'arm64'
@@ -56,6 +59,8 @@ export class ThreadRuntime {
   readonly users: UserTable
   readonly adminCalls: AdminCalls
   readonly broadcasts: ThreadBroadcasts
+  readonly notices: ThreadNotices
+  readonly watchers: Watchers
   readonly readers: ShardReader[]
   readonly #memories: ShardMemory[]
   readonly #blockingReaders: (ShardReader | undefined)[] = []
@@ -100,6 +105,14 @@ export class ThreadRuntime {
     const readerOf = (shard: number): ShardReader => this.readers[shard]!
     this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf })
     const own = { clock, random: new HostRandom(), localShards: this.localShards, durability, allocate }
+    this.notices = new ThreadNotices({ ...own, thread: init.thread, isMember: member !== undefined, links })
+    this.watchers = new Watchers({
+      clock,
+      later: setImmediate,
+      notices: this.notices.subscriber,
+      router: () => this.router,
+      current: ({ id, name }) => (this.buckets.find(name)?.id === id ? this.buckets.find(name) : undefined),
+    })
     if (member === undefined) {
       const single = standalone(own, clusterKey)
       this.#lists = single.lists
@@ -132,7 +145,8 @@ export class ThreadRuntime {
 
   /** Handles a result of a shard or of the node thread. */
   readonly receiveResponse = (u8: Uint8Array, i32: Int32Array, start: number, thread: number): void => {
-    if (thread === nodeThread) this.#toNode?.receive(u8, i32, start)
+    if (u8[start] === FrameKind.notice) this.notices.receive(thread, u8, start)
+    else if (thread === nodeThread) this.#toNode?.receive(u8, i32, start)
     else this.localShards.receive(u8, i32, start)
   }
 
@@ -152,10 +166,13 @@ export class ThreadRuntime {
     this.localShards.tick()
     this.#lists?.tick()
     this.#toNode?.tick()
+    this.notices.tick()
+    this.watchers.tick()
   }
 
   /** Fails all requests, because the store is closing or has failed. */
   close(error: SunwiseError): void {
+    this.watchers.failAll(error)
     this.localShards.close()
     this.#toNode?.close()
     this.adminCalls.fail(error)

@@ -84,6 +84,8 @@ browserTest(
     await edit(String.raw`\xff\x00`, 'ca fe 00', 'ca fe 00')
     assert.deepEqual(await valuesOf(node, binary), [{ value: '\xca\xfe\0', contentType: 'image/x-test' }])
 
+    await node.json('PUT', binary, 'live', { 'content-type': 'text/plain' })
+    await shownValue(page, 'live').waitFor()
     await button(page, 'Delete').click()
     await node.json('PUT', binary, 'unseen')
     await button(page, 'Delete key').click()

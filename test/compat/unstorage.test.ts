@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { unstorageDriver } from '../../src/adapters/unstorage.ts'
 import { runChecks } from '../adapters/stores.ts'
 import { compatSkip as skip } from '../support/sources.ts'
+import { until } from '../support/wait.ts'
 
 test('Unstorage (slow)', { skip }, async (t) => {
   const { createStorage } = await import('unstorage')
@@ -46,6 +47,18 @@ test('Unstorage (slow)', { skip }, async (t) => {
         assert.equal(size, 3)
         assert.ok(Math.abs(mtime!.getTime() - Date.now()) < 60_000)
       }
+    },
+    'watch reports the later changes of another storage, also of long keys': async (store) => {
+      const [storage, other] = [0, 1].map(() => createStorage({ driver: unstorageDriver(store) }))
+      const long = 'k'.repeat(3000)
+      for (const key of ['untouched', long]) await other!.setItem(key, 1)
+      const calls: string[] = []
+      const unwatch = await storage!.watch((event, key) => calls.push(`${event} ${key}`))
+      await other!.setItem('{a}', 1)
+      await other!.removeItem(long)
+      await until('both changes are reported', () => calls.length >= 2)
+      await unwatch()
+      assert.deepEqual(calls.sort(), [`remove ${long}`, 'update {a}'])
     },
     'a mount clears only its own keys, and leaves the store open': async (store) => {
       const storage = createStorage()

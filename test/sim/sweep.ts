@@ -2,10 +2,11 @@
  * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
- *                          [--only strong|available|sites|merging]
+ *                          [--only strong|available|sites|merging|watch]
  *
  * Two seeds in eight have strong buckets, and are named like `strong-42`. Two have several sites or requests
  * that degrade, and are named like `sites-42`. One has a merging bucket, and is named like `merging-42`.
+ * `--only watch` adds watchers to runs of all these kinds, which are named like `watch-42`.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -21,7 +22,7 @@ import { setFlagsFromString } from 'node:v8'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 import { sourceUnderTest } from '../source-under-test.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
-import { mergingPrefix, profileOf } from './cluster/profile.ts'
+import { mergingPrefix, profileOf, watchPrefix } from './cluster/profile.ts'
 import { sitesPrefix } from './cluster/sites-profile.ts'
 import { strongPrefix } from './cluster/strong-profile.ts'
 
@@ -29,7 +30,13 @@ const project = join(import.meta.dirname, '..', '..')
 const seedsPerPortion = 5
 const violationsMax = 20
 const kinds = ['available', 'available', 'strong', 'sites', 'available', 'strong', 'sites', 'merging']
-const prefixes: Readonly<Record<string, string>> = { strong: strongPrefix, sites: sitesPrefix, merging: mergingPrefix }
+const prefixes: Readonly<Record<string, string>> = {
+  strong: strongPrefix,
+  sites: sitesPrefix,
+  merging: mergingPrefix,
+  watch: watchPrefix,
+  available: '',
+}
 
 type Portion = { readonly first: number; readonly count: number }
 
@@ -158,8 +165,8 @@ if (isMainThread) {
   const values: Partial<Record<string, string | boolean>> = parseArgs({ options }).values
   const text = (name: (typeof names)[number]): string | undefined => values[name]?.toString()
   const only = text('only')
-  if (only !== undefined && !kinds.includes(only)) {
-    process.stderr.write('--only is available, strong or sites\n')
+  if (only !== undefined && !Object.hasOwn(prefixes, only)) {
+    process.stderr.write(`--only is one of ${Object.keys(prefixes).join(', ')}\n`)
     process.exit(2)
   }
   process.exitCode = await sweep(

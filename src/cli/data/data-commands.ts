@@ -9,7 +9,7 @@ import type { Readable } from 'node:stream'
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
 import type { PlainValue, TransportWriteResponse } from '../../api/results.ts'
-import type { Changes, ClearOptions, ListedEntry, ListedKey } from '../../api/store.ts'
+import type { Changes, ClearOptions, ListedEntry, ListedKey, WatchEvent } from '../../api/store.ts'
 import { unchanged, type WriteRequest } from '../../api/transport.ts'
 import { editParts, incrementOperand } from '../../api/write-kinds.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -332,5 +332,26 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
     if (context.output === 'text' && stored !== undefined && stored.length > 1) {
       note(context.terminal, `${lineText(key)} has ${stored.length} siblings; this is the winner, get --all shows all`)
     }
+  }
+}
+
+/** Prints `put` or `delete` and the key, until it is interrupted. With `--values`, the winning value follows. */
+export async function watchCommand(context: CommandContext, argument = ''): Promise<void> {
+  const key = keyOf(context, argument)
+  const warn = degradedWarner(context, 'read')
+  await using client = clientOf(context)
+  const events: AsyncIterable<Omit<WatchEvent, 'entry'> & Partial<WatchEvent>> = client.bucket().watch({
+    ...(context.options['key'] === true ? { key } : { prefix: key }),
+    values: context.options['values'] === true,
+  })
+  for await (const { type, keyBytes, entry, degraded } of events) {
+    const winner = entry?.values[0]
+    let line = `${type}\t${lineText(keyBytes)}${winner === undefined ? '' : `\t${lineText(winner.value)}`}`
+    if (context.output === 'json') {
+      const stored = winner && { ...valueMembers(winner), etag: entry!.etag, siblings: entry!.values.length }
+      line = jsonText({ type, ...keyMember(keyBytes), ...stored, degraded })
+    }
+    if (degraded) warn()
+    await print(context.terminal.stdout, `${line}\n`)
   }
 }

@@ -22,6 +22,7 @@ import { assert } from '../../base/assert.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
+import { FrameKind } from '../../batch/frame.ts'
 import { type ClusterIdentity, MemberAdmission } from '../../cluster/membership/admission.ts'
 import { defaultSiteName } from '../../cluster/names.ts'
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
@@ -274,7 +275,14 @@ export class MemberRunner {
       self: () => this.#self(),
     })
     this.#loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
-    links.handle(server.receive, (u8, i32, start) => this.#member?.receiveResponse(u8, i32, start), this.#loop.schedule)
+    links.handle(
+      (caller, u8, i32, start) =>
+        u8[start] === FrameKind.subscribe
+          ? this.#runtime.notices.receive(caller, u8, start)
+          : server.receive(caller, u8, i32, start),
+      (u8, i32, start) => this.#member?.receiveResponse(u8, i32, start),
+      this.#loop.schedule,
+    )
     this.#runtime.connect(init)
     this.#runtime.broadcasts.peers = {
       members: () => (this.#hasClusterUsers ? (this.#member?.otherMembers() ?? []) : []),
@@ -578,6 +586,7 @@ export class MemberRunner {
       logger: node.logger,
       forked: (epoch, nodeId) => this.#onFork(epoch, nodeId),
     })
+    this.#runtime.notices.publish(this.#member.notices.source)
     this.#loop.schedule()
   }
 

@@ -112,6 +112,7 @@ type List = {
   readonly withValues: boolean
   /** See `ListRequestOptions`. */
   readonly wholePartitions: boolean
+  readonly withDeleted: boolean
   readonly level: QuorumLevel
   readonly replicaScope: ScopeKind
   /** The replica that last refused because it resyncs, and its partition. */
@@ -224,6 +225,7 @@ export class QuorumList {
       limit,
       withValues: options.values,
       wholePartitions: options.wholePartitions === true,
+      withDeleted: options.withDeleted === true,
       level,
       replicaScope,
       resyncing: undefined,
@@ -509,7 +511,7 @@ export class QuorumList {
           this.#fail(list, ofPartition(read.partition, unreadable('a replica')))
           return false
         }
-        if (live.length === 0) {
+        if (live.length === 0 && !list.withDeleted) {
           list.dead++
           continue
         }
@@ -610,7 +612,7 @@ function nextWindow({ round, window, keys, limit }: List, added: number): number
 }
 
 /** Returns how a list counts replicas. In a strong bucket, a majority is that of its leaders, and never degrades. */
-function quorumOf({ consistency }: ResolvedBucket, level: QuorumLevel): Pick<List, 'level' | 'replicaScope'> {
+export function quorumOf({ consistency }: ResolvedBucket, level: QuorumLevel): Pick<List, 'level' | 'replicaScope'> {
   const isStrong = consistency === 'strong' && level !== 'one' && level !== 1 && level !== 'all'
   if (isStrong) return { level: typeof level === 'number' ? level : 'quorum', replicaScope: 'strong' }
   return { level, replicaScope: scopeOfLevel(level, '').kind }

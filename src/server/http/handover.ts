@@ -94,6 +94,7 @@ export class Handover extends Duplex {
   #queuedMs = 0
   #bodyBytesLeft = 0
   #hasResponded = false
+  #isDetached = false
 
   constructor(httpContext: HttpContext, connection: RequestConnection, server: Server) {
     super({ decodeStrings: false })
@@ -220,6 +221,12 @@ export class Handover extends Duplex {
     this.end()
   }
 
+  /** Frees Node's parser and the request, and leaves the connection open. */
+  detach(): void {
+    this.#isDetached = true
+    this.destroy()
+  }
+
   override _read(): void {}
 
   override _writev(chunks: { chunk: Buffer | string; encoding: BufferEncoding }[], done: WriteDone): void {
@@ -240,7 +247,7 @@ export class Handover extends Duplex {
   }
 
   override _destroy(_error: Error | null, done: WriteDone): void {
-    this.#connection.socket.destroy()
+    if (!this.#isDetached) this.#connection.socket.destroy()
     this.request?.disconnected()
     done()
   }

@@ -53,6 +53,7 @@ export class HttpContext {
   readonly credentials: HttpCredentials
   readonly router: DataRequests
   readonly lists: ListQueue
+  readonly watchers: RequestServices['watchers']
   readonly buckets: BucketAdmin
   readonly users: UserAdmin
   readonly cluster: ClusterRequests | undefined
@@ -88,6 +89,7 @@ export class HttpContext {
     this.credentials = new HttpCredentials(options.authenticator)
     this.router = withJsonCollections(options.router)
     this.lists = options.lists
+    this.watchers = options.watchers
     this.buckets = options.buckets
     this.users = options.users
     this.cluster = options.cluster

@@ -36,6 +36,16 @@ export const writeFields = ['Cache-Control', 'no-cache']
  */
 export const readFields = [...writeFields, 'Cross-Origin-Resource-Policy', 'same-origin', 'X-Frame-Options', 'DENY']
 
+/** A response without an end, which has taken its connection over. */
+export type ConnectionStream = {
+  /** Called every few seconds, with the time since the connection last had traffic. */
+  tick(silentMs: number): void
+  /** Ends the stream with an error. */
+  fail(error: SunwiseError): void
+  /** The connection has closed. */
+  close(): void
+}
+
 /** What a request needs from its connection. See connection.ts. */
 export type RequestConnection = Connection<PipelinedRequest> & {
   readonly keepAliveEnd: Buffer
@@ -43,6 +53,11 @@ export type RequestConnection = Connection<PipelinedRequest> & {
   refusedToken: { readonly authorization: string; readonly error: SunwiseError } | undefined
   isClosing(): boolean
   refuse(code: ErrorCode, detail: string, requestId?: string): void
+  /** Sends the head of a response, and gives the connection to its stream. */
+  beginStream(head: string, stream: ConnectionStream): void
+  /** Calls `sent` when the operating system has taken the text, or never. */
+  writeStream(text: string, sent: () => void): void
+  endStream(lastText: string): void
 }
 
 export abstract class HttpRequest {

@@ -8,9 +8,16 @@ import { scratchBytesMax } from '../../base/scratch-bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Output } from '../output.ts'
 import { bufferOf } from './base64.ts'
-import { takeFields } from './header-lines.ts'
+import { linesOf, takeFields } from './header-lines.ts'
 import type { HttpContext } from './http-context.ts'
-import { HttpRequest, type RequestConnection, readFields, smallResponseBytesMax, writeFields } from './http-request.ts'
+import {
+  type ConnectionStream,
+  HttpRequest,
+  type RequestConnection,
+  readFields,
+  smallResponseBytesMax,
+  writeFields,
+} from './http-request.ts'
 import { RequestFields } from './request-fields.ts'
 
 /**
@@ -114,6 +121,14 @@ export class NodeHttpRequest extends HttpRequest {
   respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void {
     // A small body may be borrowed from the router, and Node keeps what it is given.
     this.respond(status, takeFields(lines), body && body.length <= scratchBytesMax ? Buffer.from(body) : body)
+  }
+
+  /** Responds with status 200 and a body that lasts as long as the connection. The request ends with this call. */
+  stream(headers: string[], stream: ConnectionStream): void {
+    this.connection.dismiss()
+    if (!this.begin(headers)) return stream.close()
+    this.settle(200, 0)
+    this.connection.beginStream(`HTTP/1.1 200 OK\r\n${linesOf(headers)}\r\n`, stream)
   }
 
   /** Like `mayRespond`, and adds the headers that all responses have. */

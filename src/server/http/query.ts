@@ -181,6 +181,8 @@ const parameterTypes = {
   counter: { schema: { type: 'string' }, parse: (_name, text) => text },
   identity: { schema: writeId, parse: writeIdOf },
   key: { schema: { type: 'string' }, parse: bytesOf },
+  // It has no second name, because `key64` is a flag.
+  escapedKey: { schema: { type: 'string' }, parse: bytesOf },
   limit: { schema: { type: 'integer', minimum: 1, maximum: Limits.listLimitMax }, parse: limitOf },
   cursor: { schema: base64url, parse: cursorOf },
 } satisfies Readonly<Record<string, ParameterType>>

@@ -10,6 +10,7 @@ import { jsonResponse, type Route, respondWith } from './route.ts'
 import { transactionRoute } from './transaction-route.ts'
 import { userRoutes } from './user-routes.ts'
 import { valueRoutes } from './value-routes.ts'
+import { watchRoute } from './watch-route.ts'
 
 let openApi: Promise<unknown> | undefined
 
@@ -29,7 +30,7 @@ const getOpenApi: Route = {
 }
 
 const routesByTag: Readonly<Record<string, readonly Route[]>> = {
-  keys: [...valueRoutes, listRoute, clearRoute, batchRoute, transactionRoute],
+  keys: [...valueRoutes, listRoute, watchRoute, clearRoute, batchRoute, transactionRoute],
   buckets: bucketRoutes,
   users: userRoutes,
   cluster: clusterRoutes,

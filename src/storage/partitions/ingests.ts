@@ -45,6 +45,7 @@ export type IngestingStore = PartitionedStore & {
   readonly times: LoggedTimes
   readonly partitions: ShardPartitions
   readonly purger: { isInLog(partition: number): boolean }
+  readonly topics: { reset(): void }
   readonly budget: { refusalOfTable(): SunwiseError | undefined }
   /** Whether a flush is in progress or about to begin. */
   readonly wantsFlush: boolean
@@ -268,6 +269,7 @@ export class Ingests {
     tables.commitFlush(ingest.prepared!, tables.flushedThrough, this.#nowMs, (error) => {
       if (error !== undefined) return this.#fail(ingest, error)
       ingest.phase = 'settling'
+      this.#store.topics.reset()
       this.#dropTrees(ingest)
       this.advance()
     })

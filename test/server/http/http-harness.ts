@@ -90,6 +90,7 @@ export class Harness {
     this.options = {
       admission: new Admission({ clock, limits, descriptorsMax: Number.POSITIVE_INFINITY }),
       lists: new ListQueue(options.router ?? this.router, 1),
+      watchers: { watch: () => assert.fail('No watch is expected') },
       scheduler: new Scheduler(clock),
       descriptors: { isTooMany: () => false },
       authenticator: authenticatorOf(this.users),

@@ -50,6 +50,7 @@ import { SimNode } from './sim-node.ts'
 import { SimSites, type siteKinds } from './sim-sites.ts'
 import { StrongWorkload, strongKeysOf } from './strong-workload.ts'
 import { TraceHash } from './trace-hash.ts'
+import { SimWatchers } from './watchers.ts'
 import { type Feature, Workload } from './workload.ts'
 import { WrongClocks, type wrongClockKinds } from './wrong-clocks.ts'
 
@@ -213,6 +214,8 @@ export type ClusterSimOptions = {
    * Number of clients that repeatedly list all keys, each page from another node. Default: none.
    */
   readonly listers?: number
+  /** Number of clients that watch a key or a prefix of the default bucket. Default: none. */
+  readonly watchers?: number
   /** Pauses of nodes and links take between 1 s and this many milliseconds. Default: up to 4 s. */
   readonly absenceMsMax?: number
   /** Milliseconds between two exchanges of a node. */
@@ -302,6 +305,7 @@ export class ClusterSim {
   readonly strong: StrongWorkload | undefined
   readonly merging: MergingWorkload | undefined
   readonly listers: Listers
+  readonly #watchers: SimWatchers
   readonly sites: SimSites
   #ambushes: Ambushes | undefined
   #wrongClocks: WrongClocks | undefined
@@ -355,6 +359,7 @@ export class ClusterSim {
     this.strong = isStrong ? new StrongWorkload(this) : undefined
     this.merging = options.conflict === 'merge' ? new MergingWorkload(this) : undefined
     this.listers = new Listers(this)
+    this.#watchers = new SimWatchers(this)
     const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
     const members = names.slice(0, options.members ?? names.length)
     const others = options.hasOtherBucket !== true ? [] : [{ ...this.bucket, id: otherBucketId, name: 'other' }]
@@ -413,6 +418,7 @@ export class ClusterSim {
       if (this.options.faults.includes('lag')) this.#lagSome()
       this.#clients.begin(this.options.clients ?? clientsDefault)
       this.listers.begin(this.options.listers ?? 0)
+      this.#watchers.begin(this.options.watchers ?? 0)
       if (this.options.faults.length > 0) this.#planFault()
       this.#runUntil(() => this.#clients.finished >= this.options.operations, 3_600_000)
       this.#heal()
@@ -447,6 +453,7 @@ export class ClusterSim {
     this.#settle()
     const final = this.#finalObservations()
     if ((this.options.listers ?? 0) > 0) this.listers.checkFinal(final)
+    this.#watchers.checkFinal()
     this.history.check(final, this.isStrict, this.clocks, [...hinted, ...early])
   }
 
@@ -454,6 +461,7 @@ export class ClusterSim {
     this.#compareOften()
     this.#settle()
     merging.readFinally()
+    this.#watchers.checkFinal()
     merging.history.check(this.isStrict)
   }
 
@@ -462,6 +470,7 @@ export class ClusterSim {
     this.isSettled = true
     strong.readFinally()
     this.#checkQuiet()
+    this.#watchers.checkFinal()
     strong.history.check(this.clocks)
     this.#wrongClocks?.checkFinal()
   }

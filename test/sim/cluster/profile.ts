@@ -151,11 +151,21 @@ function mergingProfileOf(seed: string, operations: number): ClusterSimOptions {
   }
 }
 
+export const watchPrefix = 'watch-'
+
+/** Adds watchers to the run of another seed. Their reads repair replicas, which would hide faults from other runs. */
+function watchProfileOf(seed: string, operations: number): ClusterSimOptions {
+  const random = new SeededRandom(`watch ${seed}`)
+  const prefix = random.pick(['', '', '', strongPrefix, strongPrefix, sitesPrefix, sitesPrefix, mergingPrefix])
+  return { ...profileOf(prefix + random.below(1e9), operations), seed, watchers: random.between(1, 3) }
+}
+
 /** With only one of these faults, requests must succeed. */
 const mustServeKinds: readonly FaultKind[] = ['oneNode', 'lastNode', 'siteCut']
 
 /** Draws the run of a seed. */
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
+  if (seed.startsWith(watchPrefix)) return watchProfileOf(seed, operations)
   if (seed.startsWith(mergingPrefix)) return mergingProfileOf(seed, operations)
   if (seed.startsWith(sitesPrefix)) return sitesProfileOf(seed, operations)
   if (seed.startsWith(strongPrefix)) return strongProfileOf(seed, operations)

@@ -246,6 +246,12 @@ export class SimNode {
     return this.#run.time
   }
 
+  /** The clock that the running node uses. */
+  get runClock(): Clock {
+    assert.ok(this.#run !== undefined, `${this.name} is up`)
+    return this.#run.clock
+  }
+
   get ownReads(): Router {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
     return this.#run.ownReads()

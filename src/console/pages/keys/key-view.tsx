@@ -1,5 +1,5 @@
 /** The open key: its value or its siblings, and what its replicas hold. */
-import { useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { Badge } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
@@ -14,6 +14,7 @@ import { deleteKey, type KeyTarget, readKey, type VersionJson } from './key-api.
 import { MergingValue } from './merging-value.tsx'
 import { Replicas } from './replicas.tsx'
 import { Siblings } from './siblings.tsx'
+import { useChanges } from './use-changes.ts'
 import { ValueEditor } from './value-form.tsx'
 import { ValueView } from './value-view.tsx'
 
@@ -52,7 +53,7 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
   // context of a later read.
   const [round, setRound] = useState(0)
   const read = useLoad((signal) => readKey(target, signal), [round])
-  /** Counts the edits in a merging bucket. They read the key again, but keep the forms. */
+  /** Counts the changes by others, and the edits in a merging bucket. They read the key again, but keep the forms. */
   const [edits, setEdits] = useState(0)
   const [mode, setMode] = useState<'view' | 'edit' | 'delete'>('view')
   const [notice, setNotice] = useState<string>()
@@ -64,6 +65,17 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
   const isMerging = target.bucket.conflict === 'merge'
   const count = read.value?.values.length
   const isEditing = mayWrite && (mode === 'edit' || (count === 0 && !isMerging && params.new !== undefined))
+
+  // The view follows the key, except while the user decides something about the values that it shows.
+  const changes = useChanges(target)
+  const isLive = mode === 'view' && !isEditing && !read.isLoading && (count ?? 0) <= 1
+  const shownChanges = useRef(0)
+  useEffect(() => {
+    if (!isLive || shownChanges.current === changes) return
+    shownChanges.current = changes
+    read.reload()
+    setEdits((last) => last + 1)
+  }, [changes, isLive])
 
   const close = (): void => {
     setMode('view')

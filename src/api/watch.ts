@@ -1,0 +1,80 @@
+/** `watch` of a bucket: it opens streams of events, one after the other, and reports their differences. */
+import { SunwiseError } from '../base/errors.ts'
+import { checkSignal } from '../base/option-validator.ts'
+import { ownBytesOfKey } from '../base/to-bytes.ts'
+import { optionsOfWatch } from './option-checks.ts'
+import type { WatchOptions } from './store.ts'
+import type { KeyChange, Transport, WatchRequest } from './transport.ts'
+import { WatchedKeys } from './watched-keys.ts'
+
+/** Long enough for the restart of a single server. */
+const timeoutMsDefault = 30_000
+/** Bounds of the random pause before the next stream. It doubles each time. */
+const pauseMs = { first: 100, max: 2000 } as const
+
+/** @throws SunwiseError `BAD_REQUEST`, `BAD_KEY`, `BAD_TIMEOUT` */
+function requestOf(options: WatchOptions): WatchRequest {
+  optionsOfWatch.check(options)
+  const { key, prefix, values = true, onReady, signal, timeoutMs = timeoutMsDefault } = options
+  checkSignal(signal)
+  if ('key' in options && (key === undefined || prefix !== undefined))
+    throw new SunwiseError('BAD_REQUEST', 'Cannot watch: give either a key or a prefix')
+  if (onReady !== undefined && typeof onReady !== 'function')
+    throw new SunwiseError('BAD_REQUEST', `The option onReady is of type ${typeof onReady}; expected a function`)
+  if (typeof timeoutMs !== 'number' || !(timeoutMs > 0))
+    throw new SunwiseError('BAD_TIMEOUT', `The timeoutMs ${String(timeoutMs)} is not a positive number or Infinity`)
+  return { key: ownBytesOfKey(key ?? prefix ?? ''), isPrefix: key === undefined, values, signal }
+}
+
+/** See `Bucket.watch`. */
+export async function* changesOf(
+  transport: Transport,
+  options: WatchOptions,
+): AsyncGenerator<KeyChange, void, undefined> {
+  const request = requestOf(options)
+  const { signal, timeoutMs = timeoutMsDefault } = options
+  const keys = new WatchedKeys(request.isPrefix ? undefined : request.key)
+  let { onReady } = options
+  let hasStarted = false
+  let failures = 0
+  let lostAtMs = 0
+  while (signal?.aborted !== true) {
+    let isInApplication = false
+    try {
+      for await (const event of transport.watch(request)) {
+        hasStarted = true
+        const beganMs = performance.now()
+        isInApplication = true
+        for (const change of keys.take(event)) {
+          yield change
+          if (signal?.aborted) return
+        }
+        if (event.type === 'ready') {
+          failures = 0
+          onReady?.()
+          onReady = undefined
+        }
+        isInApplication = false
+        lostAtMs += performance.now() - beganMs
+      }
+    } catch (error) {
+      if (isInApplication || !(error instanceof SunwiseError)) throw error
+      if (signal?.aborted || (error.code === 'CLOSED' && hasStarted)) return
+      if (failures++ === 0) lostAtMs = performance.now()
+      if (!error.retryable || performance.now() - lostAtMs >= timeoutMs) throw error
+    }
+    await pause(Math.random() * Math.min(pauseMs.max, pauseMs.first * 2 ** failures, timeoutMs), signal)
+  }
+}
+
+function pause(durationMs: number, signal: AbortSignal | undefined): Promise<void> {
+  return new Promise((resolve) => {
+    const end = (): void => {
+      clearTimeout(timer)
+      signal?.removeEventListener('abort', end)
+      resolve()
+    }
+    const timer = setTimeout(end, durationMs)
+    signal?.addEventListener('abort', end)
+  })
+}

@@ -1,0 +1,59 @@
+/** Reads the server-sent events of a watch (server/http/watch-route.ts). */
+import type { Readable } from 'node:stream'
+import type { StreamEvent, WatchRequest } from '../api/transport.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { keyJsonBytesMax, Limits } from '../config.ts'
+import { bytesIn, entryIn, errorOfProblem, isObject } from './http-response.ts'
+
+/** A server that has sent nothing for this long is gone. */
+const silentMsMax = 3 * Limits.watchHeartbeatMs
+
+/** Yields the events in a body, and ends with an error. It destroys the body. */
+export async function* eventsIn(body: Readable, { values, signal }: WatchRequest): AsyncGenerator<StreamEvent> {
+  const end = (code: SunwiseError['code'], message: string) => () =>
+    body.destroy(new SunwiseError(code, message, { outcome: 'none' }))
+  const onAbort = end('ABORTED', 'The caller aborted the watch')
+  const onSilence = end('TIMEOUT', `The server of a watch has sent nothing for ${silentMsMax} ms`)
+  signal?.addEventListener('abort', onAbort)
+  if (signal?.aborted) onAbort()
+  let timer = setTimeout(onSilence, silentMsMax)
+  let rest = ''
+  try {
+    for await (const text of body.setEncoding('utf8') as AsyncIterable<string>) {
+      clearTimeout(timer)
+      // The end of an event may have begun in the previous text.
+      const hasEnd = text.includes('\n')
+      const blocks = hasEnd ? (rest + text).split('\n\n') : [rest + text]
+      rest = blocks.pop()!
+      if (rest.length > keyJsonBytesMax) throw unreadable()
+      for (const block of blocks) if (!block.startsWith(':')) yield eventOf(block, values)
+      timer = setTimeout(onSilence, silentMsMax)
+    }
+    throw new SunwiseError('NOT_READY', 'The connection of a watch has ended', { outcome: 'none' })
+  } finally {
+    clearTimeout(timer)
+    signal?.removeEventListener('abort', onAbort)
+  }
+}
+
+function eventOf(block: string, hasValues: boolean): StreamEvent {
+  const [, name, json] = /^event: (\w+)\ndata: (.*)$/s.exec(block) ?? []
+  let data: unknown
+  try {
+    data = JSON.parse(json!)
+  } catch {
+    throw unreadable()
+  }
+  if (!isObject(data)) throw unreadable()
+  const isDegraded = data['degraded'] === true
+  if (name === 'problem') throw errorOfProblem(data, Number(data['status']), true)
+  if (name === 'reset' || name === 'ready') return { type: name, isDegraded }
+  const key = bytesIn(data, 'key')
+  if (key === undefined || (name !== 'put' && name !== 'delete')) throw unreadable()
+  const found = entryIn(data, name === 'put' ? 1 : 0)
+  const { etag, siblings } = found
+  return { type: 'change', key, etag, siblings, isDegraded, found: hasValues && siblings > 0 ? found : undefined }
+}
+
+const unreadable = (): SunwiseError =>
+  new SunwiseError('INTERNAL', 'The server sent an unreadable event', { outcome: 'none' })

@@ -1,0 +1,147 @@
+/**
+ * Sends the notices of a source to subscribers in other threads or on other nodes (subscriber.ts).
+ *
+ * It queues nothing. A message that cannot be sent is dropped, and the subscriber notices the gap in the
+ * numbers. A session ends unless its subscriber renews it.
+ */
+import {
+  bytesOfItem,
+  encodeNoticeMessage,
+  ItemKind,
+  messageBytesFull,
+  type NoticeItem,
+  type NoticeMessage,
+} from './notice-messages.ts'
+import type { Later, NoticeListener, NoticeSource, Topic } from './topic.ts'
+
+export type NoticePublisherOptions<Peer> = {
+  readonly source: NoticeSource
+  readonly clock: { monotonicMs(): number }
+  readonly later: Later
+  readonly send: (to: Peer, message: Uint8Array) => void
+}
+
+/** A subscriber renews its session every second. */
+const sessionMsMax = 10_000
+
+class Session<Peer> {
+  readonly peer: Peer
+  readonly id: number
+  sequence = -1
+  number = 0
+  renewedMs = 0
+  readonly subscriptions = new Map<number, Subscription>()
+  /** The items of the next notice, and their size. */
+  items: NoticeItem[] = []
+  bytes = 0
+
+  constructor(peer: Peer, id: number) {
+    this.peer = peer
+    this.id = id
+  }
+}
+
+class Subscription implements NoticeListener {
+  readonly topic: Topic
+  readonly #id: number
+  readonly #add: (item: NoticeItem) => void
+
+  constructor({ kind, id, bucketId, key }: NoticeItem, add: (item: NoticeItem) => void) {
+    this.topic = { bucketId, key, isPrefix: kind === ItemKind.prefix }
+    this.#id = id
+    this.#add = add
+  }
+
+  changed(key: string): void {
+    this.#add({ kind: ItemKind.changed, id: this.#id, bucketId: 0, key })
+  }
+
+  reset(): void {
+    this.#add({ kind: ItemKind.reset, id: this.#id, bucketId: 0, key: '' })
+  }
+}
+
+export class NoticePublisher<Peer> {
+  readonly #options: NoticePublisherOptions<Peer>
+  readonly #sessions = new Map<Peer, Session<Peer>>()
+  /** The sessions that have to get a notice. */
+  readonly #due = new Set<Session<Peer>>()
+
+  constructor(options: NoticePublisherOptions<Peer>) {
+    this.#options = options
+  }
+
+  /** Handles a subscribe message. */
+  receive(from: Peer, { session: id, sequence, items }: NoticeMessage): void {
+    if (sequence === 0 && this.#sessions.get(from)?.id !== id) {
+      this.#end(from)
+      // A subscriber without topics ends its session in this way.
+      if (items.length === 0) return
+      this.#sessions.set(from, new Session(from, id))
+    }
+    const session = this.#sessions.get(from)
+    if (session?.id !== id || sequence > session.sequence + 1)
+      return this.#options.send(
+        from,
+        encodeNoticeMessage({ type: 'notice', session: id, sequence, number: 0, items: [] }),
+      )
+    session.renewedMs = this.#options.clock.monotonicMs()
+    this.#setDue(session)
+    if (sequence <= session.sequence) return
+    session.sequence = sequence
+    const add = this.#add.bind(this, session)
+    for (const item of items) {
+      this.#remove(session, item.id)
+      if (item.kind === ItemKind.remove) continue
+      const subscription = new Subscription(item, add)
+      session.subscriptions.set(item.id, subscription)
+      this.#options.source.subscribe(subscription.topic, subscription)
+    }
+  }
+
+  /** Sends the notices that are due. It is called through `later`, and may be called at any other time. */
+  readonly flush = (): void => {
+    if (this.#due.size > 0) for (const session of this.#due) this.#send(session)
+  }
+
+  tick(): void {
+    if (this.#sessions.size === 0) return
+    const nowMs = this.#options.clock.monotonicMs()
+    for (const { peer, renewedMs } of this.#sessions.values()) if (nowMs - renewedMs > sessionMsMax) this.#end(peer)
+  }
+
+  #add(session: Session<Peer>, item: NoticeItem): void {
+    session.items.push(item)
+    session.bytes += bytesOfItem(item)
+    if (session.bytes >= messageBytesFull) this.#send(session)
+    else this.#setDue(session)
+  }
+
+  #setDue(session: Session<Peer>): void {
+    if (this.#due.size === 0) this.#options.later(this.flush)
+    this.#due.add(session)
+  }
+
+  #send(session: Session<Peer>): void {
+    const { id, sequence, items } = session
+    this.#due.delete(session)
+    session.items = []
+    session.bytes = 0
+    const number = ++session.number
+    this.#options.send(session.peer, encodeNoticeMessage({ type: 'notice', session: id, sequence, number, items }))
+  }
+
+  #remove({ subscriptions }: Session<Peer>, id: number): void {
+    const subscription = subscriptions.get(id)
+    subscriptions.delete(id)
+    if (subscription !== undefined) this.#options.source.unsubscribe(subscription.topic, subscription)
+  }
+
+  #end(peer: Peer): void {
+    const session = this.#sessions.get(peer)
+    if (session === undefined) return
+    for (const id of session.subscriptions.keys()) this.#remove(session, id)
+    this.#sessions.delete(peer)
+    this.#due.delete(session)
+  }
+}

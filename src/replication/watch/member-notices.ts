@@ -1,0 +1,94 @@
+/**
+ * The notices of a whole cluster, on the node thread of a member (notices/topic.ts). It subscribes to a
+ * topic at every node that a read of the bucket may use, and serves such subscriptions from its own shards.
+ */
+import type { Topology } from '../../cluster/topology/topology.ts'
+import { Limits } from '../../config.ts'
+import type { Clock, Random, Shards } from '../../env.ts'
+import { decodeNoticeMessage, messageInFrame } from '../../notices/notice-messages.ts'
+import { NoticePublisher } from '../../notices/publisher.ts'
+import { NoticeSubscriber } from '../../notices/subscriber.ts'
+import type { Later, NoticeSource, Topic } from '../../notices/topic.ts'
+import { quorumOf } from '../coordinator/quorum-list.ts'
+import type { Routing, ScopeKind } from '../replica/routing.ts'
+import type { ResolvedBucket } from '../requests.ts'
+import { subscriberOfShards } from './shard-notices.ts'
+
+export type MemberNoticesOptions = {
+  readonly self: string
+  readonly clock: Clock
+  readonly random: Random
+  readonly defer: Later
+  readonly shards: Shards
+  readonly routing: () => Pick<Routing, 'writersOf' | 'isAlive'>
+  readonly bucketOf: (id: number) => ResolvedBucket | undefined
+  readonly send: (nodeId: string, message: Uint8Array) => void
+}
+
+export class MemberNotices {
+  readonly #options: MemberNoticesOptions
+  readonly #shards: NoticeSubscriber<number>
+  readonly #publisher: NoticePublisher<string>
+  readonly #nodes: NoticeSubscriber<string>
+  /** The replicas of all partitions, in the current topology. */
+  readonly #replicas = new Map<ScopeKind, readonly string[]>()
+
+  constructor(options: MemberNoticesOptions) {
+    const { self, clock, random, defer: later } = options
+    this.#options = options
+    const send = (nodeId: string, message: Uint8Array): void =>
+      nodeId === self ? void this.receive(self, message) : options.send(nodeId, message)
+    this.#shards = subscriberOfShards(options.shards, { clock, random, later })
+    this.#publisher = new NoticePublisher({ source: this.#shards, clock, later, send })
+    const isAlive = (nodeId: string): boolean => options.routing().isAlive(nodeId)
+    this.#nodes = new NoticeSubscriber({
+      clock,
+      random,
+      later,
+      send,
+      isAlive,
+      peersOf: (topic) => this.#replicasOf(topic),
+    })
+  }
+
+  get source(): NoticeSource {
+    return this.#nodes
+  }
+
+  /** Handles a message of a node. Returns false if it is malformed. */
+  receive(from: string, bytes: Uint8Array): boolean {
+    const message = decodeNoticeMessage(bytes)
+    if (message?.type === 'subscribe') this.#publisher.receive(from, message)
+    else if (message !== undefined) this.#nodes.receive(message)
+    return message !== undefined
+  }
+
+  /** Handles a notice of a shard. */
+  receiveFrame(u8: Uint8Array, start: number): void {
+    this.#shards.receive(messageInFrame(u8, start)!)
+  }
+
+  /** Follows a new topology. After a move, reads use other replicas, whose data may differ. */
+  adopt({ partitions }: Topology, before: Topology | undefined): void {
+    this.#replicas.clear()
+    this.#nodes.refresh(partitions.some(({ since }) => since > (before?.epoch ?? 0)))
+  }
+
+  tick(): void {
+    this.#shards.tick()
+    this.#publisher.tick()
+    this.#nodes.tick()
+  }
+
+  #replicasOf({ bucketId }: Topic): readonly string[] {
+    const bucket = this.#options.bucketOf(bucketId)
+    if (bucket === undefined) return []
+    const scope = quorumOf(bucket, bucket.r).replicaScope
+    if (!this.#replicas.has(scope)) {
+      const routing = this.#options.routing()
+      const groups = Array.from({ length: Limits.partitions }, (_, partition) => routing.writersOf(partition, scope))
+      this.#replicas.set(scope, [...new Set(groups.flat(2))])
+    }
+    return this.#replicas.get(scope)!
+  }
+}

@@ -1,0 +1,142 @@
+/**
+ * The watchers of one thread (watcher.ts). They share their reads and lists, and `Limits.watchBytesMax`:
+ *
+ *   a quarter for the watchers     a further one is refused with OVERLOADED
+ *   a quarter for changed keys     a watcher that finds no space resets
+ *   half for expiry times, and     a watcher that finds no space resets when that key expires,
+ *   for recent versions            and may repeat an event
+ */
+import { ByteBudget } from '../../base/byte-budget.ts'
+import { keyText } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { wallClockOf } from '../../cluster/time/store-clock.ts'
+import { Limits } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import type { Later, NoticeSource } from '../../notices/topic.ts'
+import { bytesOf } from '../../redis/binary-text.ts'
+import { isReservedKey } from '../../shard/strong/reserved-keys.ts'
+import { checkList, checkRead } from '../checks.ts'
+import type { DataRequests, ListPage, ReadResponse, ResolvedBucket } from '../requests.ts'
+import { SharedRequests } from './shared-requests.ts'
+import { type WatchConsumer, type WatchedBucket, Watcher } from './watcher.ts'
+
+export type WatchersOptions = {
+  readonly clock: Clock
+  readonly later: Later
+  readonly notices: NoticeSource
+  readonly router: () => Pick<DataRequests, 'get' | 'list'>
+  /** Returns the present properties of a bucket, or undefined if it was deleted. */
+  readonly current: (bucket: ResolvedBucket) => ResolvedBucket | undefined
+  /** Default: `Limits.watchBytesMax`. */
+  readonly bytesMax?: number
+}
+
+/** Controls a watcher. */
+export type Watch = Pick<Watcher, 'resume' | 'close'>
+
+const runningMax = { reads: 256, lists: 4 }
+const pageKeys = 256
+const tickMs = 100
+/** Approximate memory of an idle watcher and its subscription, beside the bytes of its key. */
+const watcherBytes = 1024
+
+export class Watchers {
+  readonly #options: WatchersOptions
+  readonly #clock: Clock
+  readonly #budgets: Record<'watchers' | 'changes' | 'memos', ByteBudget>
+  readonly #reads: SharedRequests<ReadResponse>
+  readonly #lists: SharedRequests<ListPage>
+  readonly #buckets = new Map<number, BucketWatchers>()
+  #nextTickMs = 0
+
+  constructor(options: WatchersOptions) {
+    const { bytesMax = Limits.watchBytesMax, later } = options
+    this.#options = options
+    this.#clock = wallClockOf(options.clock)
+    const share = (part: number): ByteBudget => new ByteBudget(part * bytesMax)
+    this.#budgets = { watchers: share(1 / 4), changes: share(1 / 4), memos: share(1 / 2) }
+    this.#reads = new SharedRequests(runningMax.reads, later)
+    this.#lists = new SharedRequests(runningMax.lists, later)
+  }
+
+  get count(): number {
+    return this.#budgets.watchers.requests
+  }
+
+  /**
+   * Starts to watch a key, or all keys with a prefix. The consumer is first called after this returns.
+   * @throws SunwiseError `BAD_KEY`, `BAD_QUORUM`, `OVERLOADED`
+   */
+  watch(bucket: ResolvedBucket, key: Uint8Array, isPrefix: boolean, consumer: WatchConsumer): Watch {
+    const problem = isPrefix ? checkList(bucket, { prefix: key, limit: 1, values: false }) : checkRead(bucket, key, {})
+    if (problem !== undefined) throw problem
+    if (!this.#budgets.watchers.fits(watcherBytes + key.length))
+      throw new SunwiseError('OVERLOADED', `Cannot watch: this thread has ${this.count} watchers; use another node`)
+    this.#budgets.watchers.enter(watcherBytes + key.length)
+    const watched = this.#buckets.get(bucket.id) ?? this.#open(bucket)
+    const watcher = new Watcher({ bucketId: bucket.id, key: keyText(key), isPrefix }, watched, consumer)
+    watched.watchers.set(watcher, false)
+    this.#options.later(() => {
+      if (!watched.watchers.has(watcher)) return
+      watched.watchers.set(watcher, true)
+      this.#options.notices.subscribe(watcher.topic, watcher)
+    })
+    return watcher
+  }
+
+  tick(): void {
+    if (this.#buckets.size === 0) return
+    const nowMs = this.#clock.monotonicMs()
+    if (nowMs < this.#nextTickMs) return
+    this.#nextTickMs = nowMs + tickMs / 2
+    const wallMs = this.#clock.epochMs()
+    for (const watched of this.#buckets.values()) {
+      const bucket = this.#options.current(watched.bucket)
+      watched.bucket = bucket ?? watched.bucket
+      for (const watcher of watched.watchers.keys()) {
+        if (bucket !== undefined) watcher.tick(nowMs, wallMs)
+        else watcher.fail(new SunwiseError('BUCKET_NOT_FOUND', `The bucket "${watched.bucket.name}" was deleted`))
+      }
+    }
+  }
+
+  /** Ends all watchers, because the store is closing or has failed. */
+  failAll(error: SunwiseError): void {
+    for (const { watchers } of this.#buckets.values()) for (const watcher of watchers.keys()) watcher.fail(error)
+  }
+
+  #open(bucket: ResolvedBucket): BucketWatchers {
+    const { notices } = this.#options
+    const router = this.#options.router()
+    const { id } = bucket
+    const watched: BucketWatchers = {
+      bucket,
+      watchers: new Map(),
+      clock: this.#clock,
+      changes: this.#budgets.changes,
+      memos: this.#budgets.memos,
+      isInternal: (key) => bucket.consistency === 'strong' && key[0] === '\xff' && isReservedKey(bytesOf(key)),
+      read: (key, done) =>
+        this.#reads.request(`${id} ${key}`, (got) => router.get(watched.bucket, bytesOf(key), {}, got), done),
+      list: (prefix, cursor, done) => {
+        // A delete that reached one replica hides a key from a list. Only a read can settle that.
+        const options = { prefix: bytesOf(prefix), cursor, limit: pageKeys, values: false, withDeleted: true }
+        const name = `${id} ${cursor?.join() ?? ''} ${prefix}`
+        this.#lists.request(name, (listed) => router.list(watched.bucket, options, listed), done)
+      },
+      // At most a thousand probes a second.
+      probeMs: () => Math.max(1000, this.count),
+      closed: (watcher) => {
+        if (watched.watchers.get(watcher) === true) notices.unsubscribe(watcher.topic, watcher)
+        watched.watchers.delete(watcher)
+        if (watched.watchers.size === 0) this.#buckets.delete(id)
+        this.#budgets.watchers.leave(watcherBytes + watcher.topic.key.length)
+      },
+    }
+    this.#buckets.set(id, watched)
+    return watched
+  }
+}
+
+/** `watchers` says for each whether it has subscribed. */
+type BucketWatchers = WatchedBucket & { bucket: ResolvedBucket; readonly watchers: Map<Watcher, boolean> }

@@ -1,0 +1,69 @@
+/** Deliberate bugs in notices and watchers: one for each rule. */
+import type { Bug } from './bug.ts'
+
+const patchOf = (file: string) => (find: string, replace: string) => ({ file: `src/${file}`, find, replace })
+const inSubscriber = patchOf('notices/subscriber.ts')
+const inWatcher = patchOf('replication/watch/watcher.ts')
+const subscriberTest = (name: string) => ({ file: 'test/notices/subscriber.test.ts', name: `Subscriber: ${name}` })
+const watchersTest = (name: string) => ({ file: 'test/replication/watch/watchers.test.ts', name: `Watchers${name}` })
+const lossy = subscriberTest('every change is followed by its notice or by a reset, whatever the links lose')
+const converge = watchersTest(' converge, and never go back, through slow reads, pauses, failures, expiry and resets')
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'overlooks a lost notice',
+    patch: inSubscriber('number !== session.number + 1', 'number === 0'),
+    test: lossy,
+  },
+  {
+    name: 'lists before all replicas have the subscription',
+    patch: inSubscriber('return unconfirmed.has(shared) &&', 'return false &&'),
+    test: subscriberTest('a topic gets one reset, when all publishers have it, and then none without a fault'),
+  },
+  {
+    name: 'stays silent when a replica does',
+    patch: inSubscriber('for (const shared of session.topics) this.#reset(shared)', ''),
+    test: subscriberTest('a publisher that falls silent causes one reset, and another when it returns'),
+  },
+  {
+    name: 'drops a notice during the read of its key',
+    patch: inWatcher('if (this.#bucket.isInternal(key)) return', '$&\nif (this.#reading.includes(key)) return'),
+    test: converge,
+  },
+  {
+    name: 'reads a key twice at a time',
+    patch: inWatcher('if (this.#reading.includes(key)) continue', ''),
+    test: converge,
+  },
+  {
+    name: 'resets while a read is in flight',
+    patch: inWatcher('if (this.#reading.length === 0) this.#beginList', 'this.#beginList'),
+    test: watchersTest(': a read from before a reset does not bring back a key that is gone'),
+  },
+  {
+    name: 'forgets changed keys without a reset',
+    patch: inWatcher(
+      'this.#changed.size < Limits.watchChangedKeysMax &&',
+      'this.#changed.size >= Limits.watchChangedKeysMax ||',
+    ),
+    test: watchersTest(': a paused consumer causes no reads, and gets a reset beyond the limit of keys'),
+  },
+  {
+    name: 'misses an expiry that found no space',
+    patch: inWatcher('if (wallMs >= this.#untrackedExpiryMs)', 'if (false)'),
+    test: converge,
+  },
+  {
+    name: 'reports deletes after a degraded list',
+    patch: patchOf('api/watched-keys.ts')(' || event.isDegraded) return []', ') return []'),
+    test: watchersTest(': a degraded list reports no deletes, and a reset follows when the quorum returns'),
+  },
+  {
+    name: 'subscribes only at its own node',
+    patch: patchOf('replication/watch/member-notices.ts')('[...new Set(groups.flat(2))]', '[this.#options.self]'),
+    test: {
+      file: 'test/sim/cluster/watch-sim.test.ts',
+      name: 'Watchers show what a list shows once the faults have ended (slow)',
+    },
+  },
+]

@@ -1,0 +1,225 @@
+/**
+ * Clients that watch a key or a prefix, and apply their events to a map. They pause at random, and go to
+ * another node when theirs fails. Each event goes into the history as a read. Once the faults have ended,
+ * each map must equal a list at the bucket's level.
+ */
+import assert from 'node:assert/strict'
+import { WatchedKeys } from '../../../src/api/watched-keys.ts'
+import { keyText } from '../../../src/base/bytes.ts'
+import { keyStateOf } from '../../../src/base/key-state.ts'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { Limits } from '../../../src/config.ts'
+import type { ClusterMember } from '../../../src/replication/member.ts'
+import type { ReadResponse } from '../../../src/replication/requests.ts'
+import type { WatcherEvent } from '../../../src/replication/watch/watcher.ts'
+import { type Watch, Watchers } from '../../../src/replication/watch/watchers.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { acksAt } from './acks.ts'
+import type { ClusterSim } from './cluster-sim.ts'
+import { HistoryViolation } from './history.ts'
+import type { SimNode } from './sim-node.ts'
+
+type Connection = { readonly at: SimNode; readonly member: ClusterMember; watch: Watch | undefined }
+
+const tickMs = 100
+/** A lost notice is found within seconds, and a reset may have to wait for the one before. */
+const convergeMs = 60_000
+const decoder = new TextDecoder()
+
+/** Values that expire do so on one clock before another. */
+const lastingOf = ({ values, etag }: ReadResponse): string | undefined =>
+  values.some(({ expiresAtMs }) => expiresAtMs !== undefined) ? undefined : keyStateOf(etag, values.length)
+
+class SimWatcher {
+  readonly name: string
+  readonly key: string
+  readonly isPrefix: boolean
+  readonly shown = new Map<string, ReadResponse>()
+  connection: Connection | undefined
+  isReady = false
+  readonly #sim: ClusterSim
+  readonly #random: SeededRandom
+  readonly #keys: WatchedKeys
+  readonly #hubOf: (at: SimNode) => Watchers
+  /** A time before the next read of each key began. */
+  readonly #eventsMs = new Map<string, number>()
+  #connectedMs = 0
+
+  constructor(sim: ClusterSim, name: string, hubOf: (at: SimNode) => Watchers) {
+    this.#sim = sim
+    this.name = name
+    this.#hubOf = hubOf
+    this.#random = new SeededRandom(`${sim.options.seed} ${name}`)
+    const key = this.#random.pick(sim.keys)
+    this.isPrefix = this.#random.chance(3, 4)
+    this.key = this.isPrefix ? this.#random.pick(['', '', key.slice(0, 3), key.slice(0, -1)]) : key
+    this.#keys = new WatchedKeys(this.isPrefix ? undefined : bytesOf(key))
+  }
+
+  covers(key: string): boolean {
+    return this.isPrefix ? key.startsWith(this.key) : key === this.key
+  }
+
+  tick(): void {
+    const { connection } = this
+    if (connection?.at.isUp && connection.at.node === connection.member) return
+    this.isReady = false
+    const serving = this.#sim.nodes.filter((node) => node.isUp && node.node.bucket(this.#sim.bucket.id) !== undefined)
+    this.connection = undefined
+    if (serving.length > 0) this.#connect(this.#random.pick(serving))
+  }
+
+  #connect(at: SimNode): void {
+    const { bucket, events } = this.#sim
+    const connection: Connection = { at, member: at.node, watch: undefined }
+    this.connection = connection
+    this.#connectedMs = events.nowMs
+    at.act((member) => {
+      connection.watch = this.#hubOf(at).watch(member.bucket(bucket.id)!, bytesOf(this.key), this.isPrefix, {
+        take: (event) => this.#take(connection, event),
+        fail: (error) => {
+          assert.ok(error.retryable || !this.#sim.isStrict || this.#sim.victimId !== undefined, error.message)
+          this.connection = undefined
+        },
+      })
+    })
+  }
+
+  #take({ at, member, watch }: Connection, event: WatcherEvent): boolean {
+    const { events, isHealed } = this.#sim
+    if (event.type !== 'change') this.isReady = event.type === 'ready' && !event.isDegraded
+    else this.#record(at, event.key, event.response)
+    for (const { key, found } of this.#keys.take(event.type === 'change' ? changeOf(event) : event)) {
+      if (found === undefined) this.shown.delete(keyText(key))
+      else this.shown.set(keyText(key), found as ReadResponse)
+    }
+    if (isHealed || !this.#random.chance(1, 20)) return true
+    events.after(this.#random.fraction() * 500, () => at.act((now) => now === member && watch!.resume()))
+    return false
+  }
+
+  #record(at: SimNode, key: string, response: ReadResponse): void {
+    const { events, bucket, strong, merging, history, workload, sites } = this.#sim
+    if (!this.covers(key)) throw new HistoryViolation(`watch: ${this.name} of "${this.key}" got ${key}`)
+    const [beganMs, endedMs] = [Math.max(this.#eventsMs.get(key) ?? 0, this.#connectedMs), events.nowMs]
+    // The checkers order two reads only if one ends before the other begins.
+    this.#eventsMs.set(key, endedMs + 1e-9)
+    if (strong !== undefined) {
+      const value = response.values[0] === undefined ? null : decoder.decode(response.values[0].value)
+      strong.history.requests.push({
+        bucket: bucket.name,
+        operations: [{ op: 'get', key }],
+        label: `${this.name} on ${at.name}`,
+        startedAt: Math.min(beganMs, endedMs),
+        receivedAt: beganMs,
+        unsettled: 1,
+        response: { kind: 'ok', results: [{ value, etag: response.etag }] },
+        endedAt: endedMs,
+      })
+    } else if (merging === undefined && this.#sim.keys.includes(key)) {
+      const space = workload.spaceOf(bucket)
+      const acks = response.receipt.degraded ? 1 : acksAt(bucket.r, space)
+      const viewpoint = { beganMs: Math.min(beganMs, endedMs), endedMs, acks, site: sites.countedAt(at) }
+      const shown = this.#sim.valuesOf(response)
+      history.observations.push({ ...viewpoint, space, key: space.prefix + key, shown, isRead: true })
+    }
+  }
+}
+
+function changeOf({ key, response }: Extract<WatcherEvent, { type: 'change' }>) {
+  const { etag, values, receipt } = response
+  const found = values.length > 0 ? response : undefined
+  return {
+    type: 'change',
+    key: bytesOf(key),
+    etag,
+    siblings: values.length,
+    isDegraded: receipt.degraded,
+    found,
+  } as const
+}
+
+export class SimWatchers {
+  readonly #sim: ClusterSim
+  readonly #all: SimWatcher[] = []
+  readonly #hubs = new WeakMap<ClusterMember, Watchers>()
+  /** With little memory, watchers reset instead of remembering keys. */
+  readonly #bytesMax: number
+
+  constructor(sim: ClusterSim) {
+    this.#sim = sim
+    this.#bytesMax = new SeededRandom(`${sim.options.seed} watchers`).pick([Limits.watchBytesMax, 20_000])
+  }
+
+  begin(count: number): void {
+    for (let index = 0; index < count; index++)
+      this.#all.push(new SimWatcher(this.#sim, `watcher ${index}`, (at) => this.#hubOf(at)))
+    if (count > 0) this.#tick()
+  }
+
+  #tick(): void {
+    for (const watcher of this.#all) watcher.tick()
+    for (const node of this.#sim.nodes) if (!node.isPaused) node.act((member) => this.#hubs.get(member)?.tick())
+    this.#sim.events.after(tickMs, () => this.#tick())
+  }
+
+  #hubOf(at: SimNode): Watchers {
+    const member = at.node
+    const hub =
+      this.#hubs.get(member) ??
+      new Watchers({
+        clock: at.runClock,
+        later: (run) => this.#sim.events.after(0, () => at.act((now) => now === member && run())),
+        notices: member.notices.source,
+        router: () => member.router,
+        current: ({ id }) => member.bucket(id),
+        bytesMax: this.#bytesMax,
+      })
+    this.#hubs.set(member, hub)
+    return hub
+  }
+
+  /** Checks that each watcher comes to show what a list at its node shows. */
+  checkFinal(): void {
+    const sim = this.#sim
+    for (const watcher of this.#all) {
+      const endMs = sim.events.nowMs + convergeMs
+      for (let problem = this.#problemOf(watcher); problem !== undefined; problem = this.#problemOf(watcher)) {
+        if (sim.events.nowMs > endMs)
+          throw new HistoryViolation(`watch: ${watcher.name} of "${watcher.key}" ${problem}`)
+        sim.pass(1000)
+      }
+    }
+  }
+
+  #problemOf(watcher: SimWatcher): string | undefined {
+    const at = watcher.connection?.at
+    const listed = at && watcher.isReady ? this.#list(at) : undefined
+    if (listed === undefined) return 'is not ready'
+    for (const key of new Set([...listed.keys(), ...watcher.shown.keys()])) {
+      if (!watcher.covers(key)) continue
+      const [shown, wanted] = [watcher.shown.get(key), listed.get(key)]
+      const isSame = (shown && lastingOf(shown)) === (wanted && lastingOf(wanted)) && !shown === !wanted
+      if (!isSame) return `on ${at!.name} shows ${key} as ${shown?.etag}, and a list as ${wanted?.etag}`
+      if (shown?.receipt.degraded === true) return `on ${at!.name} shows ${key} as degraded`
+    }
+    return undefined
+  }
+
+  /** Returns undefined if the list fails. */
+  #list(at: SimNode): Map<string, ReadResponse> | undefined {
+    const listed = new Map<string, ReadResponse>()
+    let state = 'running' as 'running' | 'complete' | 'failed'
+    const page = (cursor: Uint8Array | undefined): void =>
+      at.act((node) =>
+        node.router.list(node.bucket(this.#sim.bucket.id)!, { limit: 1000, values: true, cursor }, (_error, result) => {
+          for (const { key, response } of result?.keys ?? []) listed.set(keyText(key), response!)
+          if (result?.cursor !== undefined) page(result.cursor)
+          else state = result === undefined ? 'failed' : 'complete'
+        }),
+      )
+    page(undefined)
+    this.#sim.passUntil(() => state !== 'running', convergeMs)
+    return state === 'complete' ? listed : undefined
+  }
+}
