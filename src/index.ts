@@ -13,18 +13,21 @@ import { settled } from './os/settled.ts'
 import './os/require-node.ts'
 import type { StoreState } from './api/bucket.ts'
 import { propertiesOfBucket } from './api/option-checks.ts'
-import type { BucketInfo, BucketProperties, Store } from './api/store.ts'
+import type { BucketInfo, BucketOptions, BucketProperties, InputOf, Store } from './api/store.ts'
 import { Updates } from './api/updates.ts'
 import { roundMs } from './base/duration.ts'
 import { SunwiseError } from './base/errors.ts'
 import { ConfigDefaults, Limits } from './config.ts'
 import type { CheckpointOptions, CheckpointSummary } from './data-directory/checkpoint.ts'
+import { checkDirectoryName } from './data-directory/directory-name.ts'
+import { createTemporaryDirectory, removeTemporaryDirectory } from './data-directory/temporary-directory.ts'
 import { httpOf } from './embedded/embedded-http.ts'
 import { memberOf } from './embedded/embedded-member.ts'
 import { EmbeddedStore } from './embedded/embedded-store.ts'
 import { LocalBucket } from './embedded/local-bucket.ts'
 import { LocalTransport } from './embedded/local-transport.ts'
 import {
+  directoryOf,
   eventWriterOf,
   type OpenOptions,
   optionsOfCheckpoint,
@@ -47,8 +50,8 @@ export type { QuorumLevel, Receipt } from './replication/requests.ts'
 export { LocalBucket, SunwiseError }
 
 /**
- * Opens the store in a directory. Rejects with DIRECTORY_LOCKED if another process uses it, and
- * with LOG_CORRUPT, BAD_CONFIG or ABORTED.
+ * Opens the store in a directory, or a temporary one. Rejects with DIRECTORY_LOCKED if another process
+ * uses the directory, and with LOG_CORRUPT, BAD_CONFIG or ABORTED.
  *
  * With `peer` or `join`, the store is a member of a cluster. The promise then resolves when the
  * member serves requests. To join, it waits until one of the given nodes responds. After
@@ -56,11 +59,27 @@ export { LocalBucket, SunwiseError }
  */
 export async function open(options: OpenOptions): Promise<LocalStore> {
   optionsOfOpen.check(options)
+  const directory = directoryOf(options)
+  if (directory !== undefined) return await openIn(directory, options, false)
+  const temporary = createTemporaryDirectory()
+  try {
+    return await openIn(temporary, options, true)
+  } catch (error) {
+    removeTemporaryDirectory(temporary)
+    throw error
+  }
+}
+
+/** A test suite may have many temporary stores open at once. */
+const temporaryDefaults = { ...ConfigDefaults, shards: 1, memoryBytes: 128 * 2 ** 20 }
+
+async function openIn(directory: string, options: OpenOptions, isTemporary: boolean): Promise<LocalStore> {
+  const defaults = isTemporary ? temporaryDefaults : ConfigDefaults
   const config = configOf({
-    directory: options.dir,
-    shards: options.shards ?? ConfigDefaults.shards,
+    directory,
+    shards: options.shards ?? defaults.shards,
     // Callers often pass a fraction of the machine's memory.
-    memoryBytes: Math.floor(options.memoryBytes ?? ConfigDefaults.memoryBytes),
+    memoryBytes: Math.floor(options.memoryBytes ?? defaults.memoryBytes),
     durability: options.durability ?? ConfigDefaults.durability,
     syncIntervalMs: options.syncIntervalMs ?? ConfigDefaults.syncIntervalMs,
     valueBytesMax: options.valueBytesMax ?? ConfigDefaults.valueBytesMax,
@@ -69,6 +88,7 @@ export async function open(options: OpenOptions): Promise<LocalStore> {
     repairBytesPerSecond: options.repairBytesPerSecond,
   })
   const start = {
+    isTemporary,
     signal: options.signal,
     http: httpOf(options),
     lockTimeoutMs: timeLimitOf('lockTimeoutMs', options.lockTimeoutMs ?? 0),
@@ -117,8 +137,11 @@ export class LocalStore extends LocalBucket implements Store {
     return this.#embedded.info.recoveredRecords
   }
 
-  bucket(name: string): LocalBucket {
-    return new LocalBucket(this.#state, name)
+  bucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    options?: BucketOptions<Content, Input>,
+  ): LocalBucket<Content, Input> {
+    return new LocalBucket(this.#state, name, options)
   }
 
   putBucket(name: string, properties: BucketProperties = {}): Promise<BucketInfo> {
@@ -159,6 +182,7 @@ export class LocalStore extends LocalBucket implements Store {
     if (this.#embedded.failure !== undefined) throw this.#embedded.failure
     if (typeof directory !== 'string')
       throw new SunwiseError('BAD_CONFIG', 'Cannot make a checkpoint: give the path of a new directory')
+    checkDirectoryName(directory)
     optionsOfCheckpoint.check(options)
     // Before the first `await`, during which the caller may change its working directory.
     const target = realPathOf(directory)
@@ -192,7 +216,7 @@ export class LocalStore extends LocalBucket implements Store {
     return this.#embedded.leave()
   }
 
-  /** Closes the store. Everything acknowledged is then on stable storage. */
+  /** Closes the store. Everything acknowledged is then on stable storage, or removed if it is temporary. */
   close(): Promise<void> {
     return this.#embedded.close()
   }

@@ -33,7 +33,7 @@ const mayImport: Record<string, readonly string[]> = {
   ...coreMayImport,
   os: [...basics, 'storage'],
   transport: [...basics, 'replication', 'os'],
-  api: [...basics, 'versions', 'cluster', 'replication'],
+  api: [...basics, 'versions', 'cluster', 'replication', 'os'],
   server: [...core, 'os', 'api'],
   threads: [...core, 'os', 'server'],
   'data-directory': [...core, 'os', 'threads'],
@@ -42,7 +42,7 @@ const mayImport: Record<string, readonly string[]> = {
   client: [...basics, 'versions', 'cluster', 'replication', 'os', 'api'],
   embedded: [...core, 'os', 'transport', 'api', 'server', 'threads', 'data-directory', 'monitoring', 'node'],
   'index.ts': [...core, 'os', 'api', 'data-directory', 'node', 'embedded'],
-  adapters: ['base', 'config.ts', 'api'],
+  adapters: ['base', 'config.ts', 'os', 'api'],
   console: ['base', 'config.ts', 'cluster'],
   cli: [...core, 'os', 'transport', 'api', 'server', 'threads', 'data-directory', 'monitoring', 'node', 'client'],
   'main.ts': ['os', 'cli'],
@@ -155,11 +155,26 @@ test('Layers: no clock, timer, randomness or promise in the core', () => {
 
 test('Layers: api/ imports no package, and no module of Node that does I/O', () => {
   for (const file of files.filter((each) => top(each) === 'api'))
-    for (const target of importsOf(file)) assert.match(target, /^(\.|node:buffer$)/, file)
+    for (const target of importsOf(file)) assert.match(target, /^(\.(?!\.\/os\/(?!real-time))|node:buffer$)/, file)
+})
+
+test('Layers: code on the thread of an application takes clocks and timers from os/real-time.ts', () => {
+  const onThatThread =
+    /^(api\/|client\/|embedded\/(?!embedded-node)|adapters\/lock|os\/(clock|read-scheduler)|threads\/(thread-(loop|links|runtime|calls)|request-link)|server\/client-counters)/
+  const globals = /(?<![.\w#])((set|clear)(Timeout|Interval|Immediate)|queueMicrotask|performance|Date|hrtime)\b/g
+  const checked = files.filter((file) => onThatThread.test(file))
+  assert.ok(checked.includes('client/http-sender.ts'))
+  const wrong = checked.flatMap((file) => {
+    const text = readFileSync(join(root, file), 'utf8')
+    const imported = /import \{([^}]*)\} from '[./a-z]*real-time\.ts'/.exec(text)?.[1]?.split(/\W+/) ?? []
+    const used = [...(codeOf(text).match(globals) ?? []), ...(text.match(/node:timers|process\.nextTick/g) ?? [])]
+    return used.filter((name) => !imported.includes(name)).map((name) => `${file} uses ${name}`)
+  })
+  assert.deepEqual(wrong, [])
 })
 
 test('Layers: adapters use only the public interface of a store, and no package', () => {
-  const allowed = /^(node:|\.\/|\.\.\/(api\/store|base\/errors|base\/option-validator|config)\.ts$)/
+  const allowed = /^(node:|\.\/|\.\.\/(api\/store|base\/errors|base\/option-validator|os\/real-time|config)\.ts$)/
   const adapters = files.filter((file) => top(file) === 'adapters')
   assert.ok(adapters.length > 5)
   for (const file of adapters) for (const target of importsOf(file)) assert.match(target, allowed, file)

@@ -12,6 +12,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import type { Bucket, CallOptions, Entry } from '../api/store.ts'
+import { dateNow, performance } from '../os/real-time.ts'
 import { ifConditionHolds } from './key-space.ts'
 
 /** A waiter that has seen no ETag yet writes no rank. The ETag of that write is its rank. */
@@ -42,7 +43,7 @@ export class Turn {
     const entry = await this.#bucket.get(this.#key, limits)
     this.#entry = entry
     if (entry === undefined) return true
-    this.#rank ??= `${entry.etag} ${Date.now()}`
+    this.#rank ??= `${entry.etag} ${dateNow()}`
     return this.#isOwn(entry) || this.#rank < (entry.json<Reservation>().rank ?? entry.etag)
   }
 

@@ -13,10 +13,10 @@
  * another owner. lock-turn.ts decides which waiter comes next.
  */
 import { randomUUID } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { Bucket, CallOptions, Store } from '../api/store.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
+import { clearTimeout, performance, setTimeout, sleep, type Timer } from '../os/real-time.ts'
 import { type AdapterOptions, ifConditionHolds, keySpaceOf } from './key-space.ts'
 import { Turn } from './lock-turn.ts'
 
@@ -98,21 +98,19 @@ async function acquire(store: Store, name: string, options: LockOptions, waits: 
       // The lock stays unused until the first waiter polls, so that one polls often at the start.
       if (!isFirst) sinceMs = nowMs
       const pauseMs = isFirst ? Math.min(pauseMsMin + (nowMs - sinceMs) / 8, ttlMs / 3, pauseMsMax) : pauseMsMax
-      await pause(Math.min(deadlineMs - nowMs, Math.random() * pauseMs), signal)
+      await sleep(Math.min(deadlineMs - nowMs, Math.random() * pauseMs), signal)
     }
   } catch (error) {
     // The caller does not wait long for a store that fails. The lease and the reservation expire.
     const removed = Promise.allSettled([lease.mayBeStored && lease.remove(), turn.withdraw(lease.call)])
-    await Promise.race([removed, sleep(requestMsMin, undefined, { ref: false })])
+    const isRemoved = new AbortController()
+    void removed.finally(() => isRemoved.abort())
+    await sleep(requestMsMin, isRemoved.signal)
     throw error
   }
 }
 
 const isRetryable = (error: unknown): boolean => (error as Partial<SunwiseError>).retryable === true
-
-/** Ends early if `signal` aborts. */
-const pause = (ms: number, signal: AbortSignal | undefined): Promise<void> =>
-  sleep(ms, undefined, { signal }).catch(() => {})
 
 /** The key of a lock, as one owner sees it. */
 class Lease {
@@ -208,7 +206,7 @@ class Lock implements AsyncDisposable {
   readonly #lease: Lease
   readonly #ended = new AbortController()
   readonly #renewals: Promise<void>
-  #expiry: NodeJS.Timeout | undefined
+  #expiry: Timer | undefined
   #failure: unknown
   #released: Promise<void> | undefined
 
@@ -262,7 +260,7 @@ class Lock implements AsyncDisposable {
     for (;;) {
       // A renewal is due after a third of the lease. A failed one is repeated soon.
       const dueMs = this.#lease.leftMs - (trustedShare - 1 / 3) * ttlMs
-      await pause(Math.max(dueMs, Math.min(ttlMs / 30, pauseMsMax)), this.#ended.signal)
+      await sleep(Math.max(dueMs, Math.min(ttlMs / 30, pauseMsMax)), this.#ended.signal)
       if (this.signal.aborted) return
       try {
         if (!(await this.#lease.renew())) this.#lose('its key has expired or was changed')

@@ -7,6 +7,7 @@
  */
 import { SunwiseError, withOutcome } from '../base/errors.ts'
 import { Limits } from '../config.ts'
+import { performance } from '../os/real-time.ts'
 import type { OperationResult, StoreOperation } from './transport.ts'
 
 /** The operations of a batch, and the functions that send them to their bucket. */

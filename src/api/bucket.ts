@@ -10,7 +10,8 @@ import { DefaultType } from '../versions/content-types.ts'
 import { safeSuffix } from '../versions/counter.ts'
 import { type BatchSource, LongBatch } from './batches.ts'
 import { checkIdempotencyKey } from './idempotency-key.ts'
-import { textOfBytes } from './key-bytes.ts'
+import { quotedKey, textOfBytes } from './key-bytes.ts'
+import { andThen, type MaybePromise, mapInOrder } from './maybe-async.ts'
 import type { OperationLimit } from './operation-limit.ts'
 import {
   checkFunction,
@@ -21,6 +22,7 @@ import {
   degradedReporterOf,
   keysMaxOf,
   optionsOfBatch,
+  optionsOfBucket,
   optionsOfClear,
   optionsOfDelete,
   optionsOfEdit,
@@ -39,7 +41,6 @@ import {
   type FoundValues,
   KeyResult,
   ListedResult,
-  quotedKey,
   type TransportWriteResponse,
   WatchResult,
   writtenOf,
@@ -48,7 +49,9 @@ import type {
   BatchOperation,
   BatchOptions,
   BatchResult,
+  BatchResults,
   Bucket,
+  BucketOptions,
   CallOptions,
   Changes,
   Check,
@@ -57,10 +60,12 @@ import type {
   DeleteOptions,
   EditOptions,
   EditResult,
+  Entries,
   Entry,
   GetOptions,
   Incremented,
   IncrementOptions,
+  InputOf,
   Key,
   KeyEvent,
   ListedEntry,
@@ -68,11 +73,17 @@ import type {
   ListOptions,
   Merge,
   MergeOptions,
+  NextValue,
+  OperationKinds,
+  OperationsOf,
+  PresentValue,
   PutOptions,
+  PutResult,
+  StoredValue,
   TouchOptions,
   TransactionOperation,
   TransactionOptions,
-  TransactionResult,
+  TransactionResults,
   Update,
   UpdateOptions,
   Value,
@@ -93,6 +104,7 @@ import {
 import type { Replacement } from './update-write.ts'
 import type { Updates } from './updates.ts'
 import { contentTypeOf, encodeValue } from './value-encoding.ts'
+import { ValueSchema } from './value-schema.ts'
 import { changesOf } from './watch.ts'
 import { incrementOperand, writeKinds } from './write-kinds.ts'
 
@@ -112,26 +124,36 @@ export type StoreState<Own extends Transport = Transport> = {
 }
 
 // The methods for one key are not `async`, which would add a promise to every call.
-export class StoreBucket implements Bucket {
+export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements Bucket<Content, Input> {
   readonly name: string
   readonly #store: StoreState
   readonly #transport: Transport
+  readonly #schema: ValueSchema | undefined
 
   /** @internal Use `bucket` of a store instead. */
-  constructor(store: StoreState, name: string, transport = store.transportOf(name)) {
+  constructor(
+    store: StoreState,
+    name: string,
+    options: BucketOptions = noOptions,
+    transport = store.transportOf(name),
+  ) {
+    optionsOfBucket.check(options)
     this.name = name
     this.#store = store
     this.#transport = transport
+    this.#schema = options.schema === undefined ? undefined : new ValueSchema(options.schema, store.timeoutMs)
   }
 
-  get(key: Key, options: GetOptions = noOptions): Promise<Entry | undefined> {
+  get(key: Key, options: GetOptions = noOptions): Promise<Entry<Content> | undefined> {
     try {
       if (options !== noOptions) optionsOfGet.check(options)
       this.#store.limit?.check(1)
       const own = ownKeyOf(key)
-      if (options.onDegraded === undefined) return this.#tracked(1, this.#transport.get(own, options, entryOf))
+      if (options.onDegraded === undefined && this.#schema === undefined) {
+        return this.#tracked(1, this.#transport.get(own, options, entryOf)) as Promise<Entry<Content> | undefined>
+      }
       return this.#tracked(1, this.#find(own, options, degradedReporterOf(options))).then((found) =>
-        entryOf(found, own),
+        this.#checked(entryOf(found, own), options),
       )
     } catch (error) {
       return Promise.reject(error)
@@ -147,24 +169,28 @@ export class StoreBucket implements Bucket {
     return presence.hasValue
   }
 
-  async getMany(keys: readonly Key[], options: GetOptions = noOptions): Promise<(Entry | undefined)[]> {
+  async getMany<const Keys extends readonly Key[]>(
+    keys: Keys,
+    options: GetOptions = noOptions,
+  ): Promise<Entries<Content, Keys>> {
     optionsOfGet.check(options)
     if (!Array.isArray(keys)) throw new SunwiseError('BAD_REQUEST', 'The keys of getMany are not an array')
     const getAt = (index: number) => new StoreOperation('get', ownKeyOf(keys[index]!), undefined, noOptions)
-    return await this.#runBatch(keys.length, getAt, options, (result, key) => {
+    const entries = await this.#runBatch(keys.length, getAt, options, (result, key) => {
       if ('error' in result) throw result.error
       return entryOf(result.response as FoundValues, key)
     })
+    return (await mapInOrder(entries, (entry) => this.#checked(entry, options))) as Entries<Content, Keys>
   }
 
-  put(key: Key, value: Value, options: PutOptions = noOptions): Promise<Written> {
+  put(key: Key, value: Input | StoredValue<Input>, options: PutOptions = noOptions): Promise<PutResult> {
     try {
       if (options !== noOptions) optionsOfPut.check(options)
-      this.#store.limit?.check(1)
-      return this.#tracked(
-        1,
-        this.#transport.write('put', key, encodeValue(value), writeRequestOf(options, contentTypeOf(value)), writtenOf),
-      )
+      if (this.#schema === undefined) return this.#put(key, value as Value, options)
+      // The application may reuse its key and its options while an asynchronous schema runs.
+      const [own, ownOptions] = [ownKeyOf(key), { ...options }]
+      const checked = this.#schema.checkWrite(own, value, ownOptions)
+      return Promise.resolve(andThen(checked, (stored) => this.#put(own, stored, ownOptions)))
     } catch (error) {
       return Promise.reject(error)
     }
@@ -183,7 +209,7 @@ export class StoreBucket implements Bucket {
     }
   }
 
-  async touch(key: Key, ttlMs: number, options: TouchOptions = noOptions): Promise<Written | undefined> {
+  async touch(key: Key, ttlMs: number, options: TouchOptions = noOptions): Promise<PutResult | undefined> {
     optionsOfTouch.check(options)
     checkTouchTtl(ttlMs)
     this.#store.limit?.check(1)
@@ -194,6 +220,7 @@ export class StoreBucket implements Bucket {
   increment(key: Key, by = 1, options: IncrementOptions = noOptions): Promise<Incremented> {
     try {
       if (options !== noOptions) optionsOfIncrement.check(options)
+      this.#schema?.refuse('increment', key)
       this.#store.limit?.check(1)
       return this.#tracked(
         1,
@@ -206,6 +233,7 @@ export class StoreBucket implements Bucket {
 
   async edit(key: Key, changes: Changes, options: EditOptions = noOptions): Promise<EditResult> {
     optionsOfEdit.check(options)
+    this.#schema?.refuse('edit', key)
     this.#store.limit?.check(1)
     return await this.#tracked(
       1,
@@ -213,52 +241,83 @@ export class StoreBucket implements Bucket {
     )
   }
 
-  async update<Content>(
+  update<Old extends Content = Content>(
     key: Key,
-    next: Update<Content>,
+    next: Update<Old, PresentValue<Input>>,
+    options?: UpdateOptions,
+  ): Promise<Entry<Content>>
+  update<Old extends Content = Content>(
+    key: Key,
+    next: Update<Old, NextValue<Input>>,
+    options?: UpdateOptions,
+  ): Promise<Entry<Content> | undefined>
+  async update(
+    key: Key,
+    next: Update<Content, unknown>,
     options: UpdateOptions = noOptions,
-  ): Promise<Entry | undefined> {
+  ): Promise<Entry<Content> | undefined> {
     optionsOfUpdate.check(options)
     checkFunction('update', next)
-    return await this.#change(key, ([value]) => next(value as Content | undefined), true, options)
+    return await this.#change(key, ([value]) => next(value), true, options)
   }
 
-  async merge<Content>(key: Key, next: Merge<Content>, options: MergeOptions = noOptions): Promise<Entry | undefined> {
+  merge<Old extends Content = Content>(
+    key: Key,
+    next: Merge<Old, PresentValue<Input>>,
+    options?: MergeOptions,
+  ): Promise<Entry<Content>>
+  merge<Old extends Content = Content>(
+    key: Key,
+    next: Merge<Old, NextValue<Input>>,
+    options?: MergeOptions,
+  ): Promise<Entry<Content> | undefined>
+  async merge(
+    key: Key,
+    next: Merge<Content, unknown>,
+    options: MergeOptions = noOptions,
+  ): Promise<Entry<Content> | undefined> {
     optionsOfMerge.check(options)
     checkFunction('merge', next)
-    return await this.#change(key, (values) => next(values as Content[]), false, options)
+    return await this.#change(key, next, false, options)
   }
 
-  async batch(operations: readonly BatchOperation[], options: BatchOptions = {}): Promise<readonly BatchResult[]> {
+  async batch<const Kinds extends OperationKinds>(
+    operations: OperationsOf<Kinds, BatchOperation<Input>>,
+    options: BatchOptions = {},
+  ): Promise<BatchResults<Content, Kinds>> {
     optionsOfBatch.check(options)
-    const operationAt = (index: number, isDelayed: boolean) => operationOf(operations[index]!, isDelayed)
-    return await this.#runBatch(operations.length, operationAt, options, resultOfOperation)
+    const results = await andThen(this.#checkedOperations(operations, options), (checked) => {
+      const operationAt = (index: number, isDelayed: boolean) => operationOf(checked[index]!, isDelayed)
+      return this.#runBatch(checked.length, operationAt, options, resultOfOperation)
+    })
+    if (this.#schema !== undefined) {
+      for (const [index, { entry }] of results.entries()) {
+        try {
+          await this.#checked(entry, options)
+        } catch (error) {
+          results[index] = { error: error as SunwiseError }
+        }
+      }
+    }
+    return results as BatchResults<Content, Kinds>
   }
 
-  async transaction(
+  async transaction<const Kinds extends OperationKinds>(
     checks: readonly Check[],
-    operations: readonly TransactionOperation[],
+    operations: OperationsOf<Kinds, TransactionOperation<Input>>,
     options: TransactionOptions = noOptions,
-  ): Promise<readonly TransactionResult[]> {
+  ): Promise<TransactionResults<Content, Kinds>> {
     optionsOfTransaction.check(options)
-    checkTransaction(checks, operations)
-    const { timeoutMs, signal } = options
-    if (timeoutMs !== undefined) checkTimeout(timeoutMs)
-    const allOperations: OperationOrCheck[] = [
-      ...checks.map((check) => new StoreOperation('check', ownKeyOf(check.key), undefined, writeRequestOf(check))),
-      ...operations.map((operation) => operationOf(operation, false)),
-    ]
-    this.#store.limit?.check(allOperations.length)
-    const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
-    const results = await this.#tracked(
-      allOperations.length,
-      this.#transport.transaction(allOperations, request),
-    ).catch((error: unknown) => {
-      throw error instanceof SunwiseError ? errorOfTransaction(error, allOperations, checks.length) : error
-    })
-    return results.flatMap((result, index) =>
-      result.op === 'check' ? [] : resultOfOperation(result, allOperations[index]!.key),
+    checkTransaction(checks, operations as readonly BatchOperation[])
+    const results = await andThen(this.#checkedOperations(operations, options), (checked) =>
+      this.#transact(checks, checked, options),
     )
+    try {
+      await mapInOrder(results, ({ entry }) => this.#checked(entry, options))
+    } catch (error) {
+      throw results.some((result) => 'written' in result) ? afterWrite('transaction', error) : error
+    }
+    return results as TransactionResults<Content, Kinds>
   }
 
   async clear(options: ClearOptions = {}): Promise<number> {
@@ -290,7 +349,7 @@ export class StoreBucket implements Bucket {
   }
 
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
-  list(options?: ListOptions): AsyncGenerator<ListedEntry, void, undefined>
+  list(options?: ListOptions): AsyncGenerator<ListedEntry<Content>, void, undefined>
   async *list(options: ListOptions = {}): AsyncGenerator<ListedKey, void, undefined> {
     optionsOfList.check(options)
     const { r, values = true, timeoutMs, signal } = options
@@ -320,7 +379,7 @@ export class StoreBucket implements Bucket {
         if (response === undefined) yield new KeyResult(copyOf(key))
         else if (response.values.length > 0) {
           for (const { value } of response.values) bytes += value.length
-          yield new ListedResult(key, response)
+          yield this.#checked(new ListedResult(key, response), options)
         }
       }
       if (page.cursor === undefined) return
@@ -332,12 +391,83 @@ export class StoreBucket implements Bucket {
   }
 
   watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
-  watch(options?: WatchOptions): AsyncGenerator<WatchEvent, void, undefined>
+  watch(options?: WatchOptions): AsyncGenerator<WatchEvent<Content>, void, undefined>
   async *watch(options: WatchOptions = {}): AsyncGenerator<KeyEvent, void, undefined> {
     for await (const { key, siblings, isDegraded, found } of changesOf(this.#transport, options)) {
-      const entry = found && entryOf(found, key)
+      const entry = await this.#checked(found && entryOf(found, key), noOptions)
       yield new WatchResult(key, siblings > 0 ? 'put' : 'delete', isDegraded, entry)
     }
+  }
+
+  /**
+   * Gives an entry the type of this bucket, and checks all its values with the schema, if there is one.
+   * Every entry passes through here before the application gets it.
+   *
+   * @throws INVALID_STORED_VALUE, TIMEOUT, ABORTED
+   */
+  #checked(entry: Entry | undefined, limits: CallOptions): MaybePromise<Entry<Content> | undefined>
+  #checked(entry: ListedEntry, limits: CallOptions): MaybePromise<ListedEntry<Content>>
+  #checked(entry: ListedEntry | undefined, limits: CallOptions): MaybePromise<ListedEntry | undefined> {
+    if (entry === undefined || this.#schema === undefined) return entry
+    return andThen(this.#schema.checkEntry(entry, limits), () => entry)
+  }
+
+  /** Returns the operations with the schema's output as the value of each put. @throws INVALID_VALUE */
+  #checkedOperations(
+    given: readonly BatchOperation<Input>[],
+    limits: CallOptions,
+  ): MaybePromise<readonly BatchOperation[]> {
+    const operations = given as readonly BatchOperation[]
+    const schema = this.#schema
+    if (schema === undefined) return operations
+    return mapInOrder(operations, (operation): MaybePromise<BatchOperation> => {
+      checkOperation(operation)
+      if (operation.op === 'increment' || operation.op === 'edit') schema.refuse(operation.op, operation.key)
+      if (operation.op !== 'put') return operation
+      const checked = schema.checkWrite(operation.key, operation.value, {
+        ...limits,
+        contentType: operation.contentType,
+      })
+      return andThen(checked, (value) => ({ ...operation, value }))
+    })
+  }
+
+  #put(key: Key, value: Value, options: PutOptions): Promise<PutResult> {
+    this.#store.limit?.check(1)
+    return this.#tracked(
+      1,
+      this.#transport.write('put', key, encodeValue(value), writeRequestOf(options, contentTypeOf(value)), writtenOf),
+    ) as Promise<PutResult>
+  }
+
+  async #transact(
+    checks: readonly Check[],
+    operations: readonly BatchOperation[],
+    options: TransactionOptions,
+  ): Promise<BatchResult[]> {
+    const { timeoutMs, signal } = options
+    if (timeoutMs !== undefined) checkTimeout(timeoutMs)
+    const conditions = checks.flatMap((check, index) => {
+      const write = writeRequestOf(check)
+      if (write.ifMatch === undefined && write.ifNoneMatch === undefined) return []
+      return { kind: 'check', index, operation: new StoreOperation('check', ownKeyOf(check.key), undefined, write) }
+    })
+    const parts: TransactionPart[] = [
+      ...conditions,
+      ...operations.map((operation, index) => ({ kind: 'operation', index, operation: operationOf(operation, false) })),
+    ]
+    if (parts.length === 0 && checks.length > 0) return []
+    this.#store.limit?.check(parts.length)
+    const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
+    const sent = parts.map(({ operation }) => operation)
+    const results = await this.#tracked(sent.length, this.#transport.transaction(sent, request)).catch(
+      (error: unknown) => {
+        throw error instanceof SunwiseError ? errorOfTransaction(error, parts) : error
+      },
+    )
+    return results.flatMap((result, index) =>
+      result.op === 'check' ? [] : resultOfOperation(result, sent[index]!.key),
+    )
   }
 
   async #find(key: Key, options: GetOptions, report: (found: FoundValues) => void): Promise<FoundValues> {
@@ -346,12 +476,12 @@ export class StoreBucket implements Bucket {
     return found
   }
 
-  #change(
+  async #change(
     key: Key,
-    next: UpdateRequest['next'],
+    change: Merge<Content, unknown>,
     needsStrongBucket: boolean,
     options: MergeOptions,
-  ): Promise<Entry | undefined> {
+  ): Promise<Entry<Content> | undefined> {
     const { limit, updates } = this.#store
     limit?.check(1)
     const report = degradedReporterOf(options)
@@ -365,8 +495,30 @@ export class StoreBucket implements Bucket {
       },
     }
     const { timeoutMs = this.#store.timeoutMs } = options
-    const request = { bucket, key: ownKeyOf(key), next, needsStrongBucket, options: { ...options }, timeoutMs }
-    return this.#tracked(1, updates.run(request))
+    const [own, ownOptions, schema] = [ownKeyOf(key), { ...options }, this.#schema]
+    let mayHaveWritten = false
+    const next = (values: readonly StoredValue[]): unknown => {
+      if (schema === undefined) return change(values.map(({ content }) => content as Content))
+      const contents = mapInOrder(values, (value) => schema.checkRead(own, value, ownOptions))
+      return andThen(andThen(contents as MaybePromise<Content[]>, change), (value) => {
+        mayHaveWritten = value !== undefined
+        return value === undefined || value === null ? value : schema.checkWrite(own, value, ownOptions, values[0])
+      })
+    }
+    const request = {
+      bucket,
+      key: own,
+      next: next as UpdateRequest['next'],
+      needsStrongBucket,
+      options: ownOptions,
+      timeoutMs,
+    }
+    const entry = await this.#tracked(1, updates.run(request))
+    try {
+      return await this.#checked(entry, ownOptions)
+    } catch (error) {
+      throw mayHaveWritten ? afterWrite('change', error) : error
+    }
   }
 
   /** Sends one write by itself, and several as a transaction. */
@@ -480,7 +632,7 @@ function checkInteger(name: string, value: number | undefined): void {
 const totalOf = ({ value }: TransportWriteResponse): number => Number(String.fromCharCode(...value!))
 
 const incrementedOf = (response: TransportWriteResponse): Incremented =>
-  Object.assign(writtenOf(response), { total: totalOf(response) })
+  Object.assign(writtenOf(response) as PutResult, { total: totalOf(response) })
 
 const totalsOf = ({ value }: TransportWriteResponse): EditResult['totals'] =>
   value === undefined ? {} : JSON.parse(textOfBytes(value)!)
@@ -488,29 +640,41 @@ const totalsOf = ({ value }: TransportWriteResponse): EditResult['totals'] =>
 const editedOf = (response: TransportWriteResponse): EditResult =>
   Object.assign(writtenOf(response), { totals: totalsOf(response) })
 
-const writtenIfExisted = (response: TransportWriteResponse): Written | undefined =>
-  response.existed === false ? undefined : writtenOf(response)
+const writtenIfExisted = (response: TransportWriteResponse): PutResult | undefined =>
+  response.existed === false ? undefined : (writtenOf(response) as PutResult)
 
 function resultOfOperation(result: OperationResult, key: Key): BatchResult {
   if ('error' in result) return { error: result.error }
   if (result.op === 'get') return { entry: entryOf(result.response, key) }
-  if (result.op === 'increment') return { written: writtenOf(result.response), total: totalOf(result.response) }
+  if (result.op === 'increment')
+    return { written: writtenOf(result.response) as PutResult, total: totalOf(result.response) }
   if (result.op === 'edit') return { written: writtenOf(result.response), totals: totalsOf(result.response) }
-  return new WrittenOperation((writeKinds[result.op].needsValue ? writtenIfExisted : writtenOf)(result.response))
+  return new WrittenOperation(
+    (writeKinds[result.op].needsValue ? writtenIfExisted : writtenOf)(result.response),
+  ) as BatchResult
 }
 
+/** An operation that a transaction sends, and its place in the arguments of the call. */
+type TransactionPart = { readonly kind: string; readonly index: number; readonly operation: OperationOrCheck }
+
 /** Names the check or the operation that made a transaction fail, and its key. */
-function errorOfTransaction(
-  error: SunwiseError,
-  allOperations: readonly OperationOrCheck[],
-  checks: number,
-): SunwiseError {
-  const { operation: index, ...others } = error.extra ?? {}
-  if (typeof index !== 'number' || allOperations[index] === undefined) return error
-  const { key } = allOperations[index]
-  const [kind, own] = index < checks ? ['check', index] : ['operation', index - checks]
-  const message = `The transaction failed at ${kind} ${own}, on the key ${quotedKey(key)}. ${error.message}`
-  return new SunwiseError(error.code, message, { outcome: error.outcome, extra: { ...others, key, [kind]: own } })
+function errorOfTransaction(error: SunwiseError, parts: readonly TransactionPart[]): SunwiseError {
+  const { operation: sentIndex, ...others } = error.extra ?? {}
+  if (typeof sentIndex !== 'number' || parts[sentIndex] === undefined) return error
+  const { kind, index, operation } = parts[sentIndex]
+  const { key } = operation
+  const message = `The transaction failed at ${kind} ${index}, on the key ${quotedKey(key)}. ${error.message}`
+  return new SunwiseError(error.code, message, { outcome: error.outcome, extra: { ...others, key, [kind]: index } })
+}
+
+/** Returns the error of a call whose writes have applied, and whose result then failed its check. */
+function afterWrite(what: string, cause: unknown): SunwiseError {
+  const { code, message, extra } = cause as SunwiseError
+  return new SunwiseError(code, `The ${what} was applied, but it has no result. ${message}`, {
+    outcome: 'unknown',
+    cause,
+    extra,
+  })
 }
 
 /** A class instead of an object literal, for the reason given in response-builder.ts. */

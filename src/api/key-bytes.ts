@@ -30,6 +30,10 @@ export function bytesOfKey(key: string | BytesLike): Uint8Array {
   return bytes
 }
 
+/** Returns a key for an error message. */
+export const quotedKey = (key: string | BytesLike): string =>
+  quote(typeof key === 'string' ? key : Buffer.from(bytesOfAnyKey(key)).toString())
+
 const plainSegment = /^[A-Za-z0-9_:-]+$/
 
 /**

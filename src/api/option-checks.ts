@@ -13,6 +13,7 @@ import type {
   BatchOperation,
   BatchOptions,
   BucketInfo,
+  BucketOptions,
   Check,
   ClearOptions,
   DeleteOptions,
@@ -25,6 +26,7 @@ import type {
   TouchOptions,
   TransactionOptions,
   UpdateOptions,
+  ValueOptions,
   WatchOptions,
 } from './store.ts'
 import type { Page } from './transport.ts'
@@ -52,6 +54,7 @@ export const optionsOfTransaction = new OptionValidator<TransactionOptions>(name
 export const optionsOfClear = new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere)
 export const optionsOfWatch = new OptionValidator<WatchOptions>(namesOf('watch'), elsewhere)
 export const optionsOfList = new OptionValidator<ListOptions>(namesOf('list'), elsewhere)
+export const optionsOfBucket = new OptionValidator<BucketOptions>({ schema: true }, { validator: 'schema' })
 /**
  * Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed
  * back.
@@ -95,7 +98,7 @@ export function checkOperation(input: BatchOperation): void {
     throw new SunwiseError('BAD_REQUEST', `The operation ${quote(String(input.op))} is not one of ${names}`)
   }
   validator.check(input)
-  if (input.op === 'touch' && !('expiresAtMs' in input)) checkTouchTtl(input.ttlMs)
+  if (input.op === 'touch' && (input as ValueOptions).expiresAtMs === undefined) checkTouchTtl(input.ttlMs)
 }
 
 /** @throws BAD_REQUEST */
@@ -131,18 +134,15 @@ export function checkTouchTtl(ttlMs: number): void {
   )
 }
 
-/**
- * Checks the arguments of a transaction. A check whose etag is undefined is refused, because it
- * would always pass.
- * @throws BAD_REQUEST
- */
+/** Checks the arguments of a transaction. @throws BAD_REQUEST */
 export function checkTransaction(checks: readonly Check[], operations: readonly BatchOperation[]): void {
   if (!Array.isArray(checks) || !Array.isArray(operations)) {
     throw new SunwiseError('BAD_REQUEST', 'A transaction takes an array of checks and an array of operations')
   }
   for (const [index, check] of checks.entries()) {
     checkValidator.check(check)
-    if ((check.ifMatch === undefined) !== (check.ifNoneMatch === undefined)) continue
+    const hasBoth = check.ifMatch !== undefined && check.ifNoneMatch !== undefined
+    if (!hasBoth && ('ifMatch' in check || 'ifNoneMatch' in check)) continue
     throw new SunwiseError('BAD_REQUEST', `Check ${index} needs either ifMatch with an etag, or ifNoneMatch: '*'`)
   }
   if (operations.some((operation) => 'idempotencyKey' in operation && operation.idempotencyKey !== undefined)) {

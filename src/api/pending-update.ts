@@ -3,8 +3,10 @@
  * waits for other calls.
  */
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
-import { type FoundValues, quotedKey } from './results.ts'
-import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, Written } from './store.ts'
+import { clearTimeout, performance, setTimeout, type Timer } from '../os/real-time.ts'
+import { quotedKey } from './key-bytes.ts'
+import type { FoundValues } from './results.ts'
+import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, StoredValue, Written } from './store.ts'
 import type { Replacement } from './update-write.ts'
 
 /** The bucket operations that an update needs. */
@@ -20,8 +22,8 @@ export type UpdateRequest = {
   readonly bucket: UpdatedBucket
   /** The bytes of the key must not change while the call is pending. */
   readonly key: string | Uint8Array
-  /** The application's function, which gets the decoded values of the key. */
-  readonly next: (values: readonly unknown[]) => NextValue
+  /** Calls the application's function with the values of the key. */
+  readonly next: (values: readonly StoredValue[]) => NextValue
   readonly needsStrongBucket: boolean
   readonly options: MergeOptions
   readonly timeoutMs: number
@@ -41,7 +43,7 @@ export class PendingUpdate {
   /** Number of attempts that failed because another writer changed the key first. */
   conflicts = 0
   readonly #resolvers = Promise.withResolvers<Entry | undefined>()
-  readonly #timer: ReturnType<typeof setTimeout>
+  readonly #timer: Timer
   readonly #onSettled: () => void
 
   constructor(request: UpdateRequest, onSettled: () => void) {

@@ -2,11 +2,11 @@
  * The results of a store, as objects that compute keys, contexts and texts only when they are read.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { quote } from '../base/suggestion.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import type { Receipt } from '../replication/requests.ts'
-import { textOfBytes } from './key-bytes.ts'
+import { keyMember, quotedKey, textOfBytes } from './key-bytes.ts'
 import type { Entry, Key, KeyEvent, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'
+import { decodeValue, formOfStored } from './value-decoding.ts'
 
 /** Contexts are bytes in this process and text in HTTP requests. */
 type Context = Uint8Array | string | undefined
@@ -49,20 +49,50 @@ export class ValueResult implements StoredValue {
   readonly contentType: string
   readonly expiresAtMs: number | undefined
   readonly modifiedAtMs: number
+  readonly #key: Key
+  #content: unknown
+  /** Whether `#content` is the output of a schema. */
+  #isChecked = false
 
-  constructor({ value, contentType, expiresAtMs, modifiedAtMs = 0 }: PlainValue) {
+  /** `key` is for error messages. */
+  constructor(key: Key, { value, contentType, expiresAtMs, modifiedAtMs = 0 }: PlainValue) {
     this.value = value
     this.contentType = contentType
     this.expiresAtMs = expiresAtMs
     this.modifiedAtMs = modifiedAtMs
+    this.#key = key
+  }
+
+  /** Makes `content` and `json()` of a value return the output of a schema. */
+  static setChecked(stored: StoredValue, content: unknown): void {
+    const result = stored as ValueResult
+    result.#content = content
+    result.#isChecked = true
+  }
+
+  get content(): unknown {
+    if (!this.#isChecked) this.#content ??= decodeValue(this, this.#key)
+    return this.#content
   }
 
   text(): string {
     return decoder.decode(this.value)
   }
 
-  json<Content = unknown>(): Content {
-    return JSON.parse(this.text())
+  json<Result = unknown>(): Result {
+    return this.#isChecked ? (this.#content as Result) : JSON.parse(this.text())
+  }
+
+  toJSON(): object {
+    const { value, contentType, expiresAtMs, modifiedAtMs } = this
+    const others = { contentType, expiresAtMs, modifiedAtMs }
+    if (formOfStored(this) === 'bytes') return { value64: Buffer.from(value).toString('base64'), ...others }
+    try {
+      return { value: this.content, ...others }
+    } catch {
+      // Malformed JSON, or a counter that a number would round. Logging it must not fail.
+      return { value: this.text(), ...others }
+    }
   }
 }
 
@@ -73,7 +103,7 @@ function textOfKey(key: Key): string {
 }
 
 /** Returns a key as text, or its bytes if it has no text. */
-const shownKey = (keyBytes: Uint8Array): string | Uint8Array => textOfBytes(keyBytes) ?? keyBytes
+export const shownKey = (keyBytes: Uint8Array): string | Uint8Array => textOfBytes(keyBytes) ?? keyBytes
 
 export class KeyResult implements ListedKey {
   readonly keyBytes: Uint8Array
@@ -86,13 +116,14 @@ export class KeyResult implements ListedKey {
     return textOfKey(this.keyBytes)
   }
 
+  toJSON(): object {
+    return keyMember(this.keyBytes)
+  }
+
   [inspect](): object {
     return { key: shownKey(this.keyBytes) }
   }
 }
-
-/** Returns a key for an error message. */
-export const quotedKey = (key: Key): string => quote(typeof key === 'string' ? key : decoder.decode(bytesOfKey(key)))
 
 function throwSiblings(key: Key, count: number): never {
   throw new SunwiseError(
@@ -102,18 +133,19 @@ function throwSiblings(key: Key, count: number): never {
   )
 }
 
-/** With siblings, `value` throws, and so do `text` and `json`. */
+/** With siblings, `value` throws, and so do `content`, `text` and `json`. */
 export class ListedResult extends ValueResult implements ListedEntry {
   readonly #key: Key
   readonly #found: Omit<FoundValues, 'receipt'>
+  #values: readonly StoredValue[] | undefined
 
   /** `found` must have a value. `key` must not change. */
   constructor(key: Key, found: Omit<FoundValues, 'receipt'>) {
-    super(found.values[0]!)
+    super(key, found.values[0]!)
     this.#key = key
     this.#found = found
     if (found.values.length === 1) return
-    // Code that walks the properties of an entry, such as JSON.stringify, gets `values` instead.
+    // Code that walks the properties of an entry, such as structuredClone, gets `values` instead.
     Object.defineProperties(this, {
       value: { enumerable: false, get: () => throwSiblings(key, found.values.length) },
       values: { enumerable: true, value: this.values },
@@ -129,7 +161,8 @@ export class ListedResult extends ValueResult implements ListedEntry {
   }
 
   get values(): readonly StoredValue[] {
-    return this.#found.values.map((value) => new ValueResult(value))
+    this.#values ??= this.#found.values.map((value) => new ValueResult(this.#key, value))
+    return this.#values
   }
 
   get etag(): string {
@@ -138,6 +171,11 @@ export class ListedResult extends ValueResult implements ListedEntry {
 
   get context(): string | undefined {
     return textOfContext(this.#found.context)
+  }
+
+  override toJSON(): object {
+    const { keyBytes, etag, context, values } = this
+    return { ...keyMember(keyBytes), ...(values.length === 1 ? super.toJSON() : { values }), etag, context }
   }
 
   [inspect](): object {
@@ -158,6 +196,10 @@ export class EntryResult extends ListedResult implements Entry {
     return this.#found.receipt
   }
 
+  override toJSON(): object {
+    return { ...super.toJSON(), receipt: this.receipt }
+  }
+
   override [inspect](): object {
     return { ...super[inspect](), receipt: this.receipt }
   }
@@ -173,6 +215,10 @@ export class WatchResult extends KeyResult implements KeyEvent {
     this.type = type
     this.degraded = degraded
     this.entry = entry
+  }
+
+  override toJSON(): object {
+    return { type: this.type, ...super.toJSON(), degraded: this.degraded, entry: this.entry }
   }
 
   override [inspect](): object {
@@ -223,8 +269,12 @@ class WrittenResult implements Written {
     return this.#response.receipt
   }
 
-  [inspect](): object {
+  toJSON(): object {
     const { existed, etag, context, expiresAtMs, modifiedAtMs, siblings, receipt } = this
     return { ...(this as object), existed, etag, context, expiresAtMs, modifiedAtMs, siblings, receipt }
+  }
+
+  [inspect](): object {
+    return this.toJSON()
   }
 }

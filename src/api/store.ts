@@ -41,31 +41,68 @@ export type Key = string | BytesLike
  */
 export type Value = string | BytesLike | number | boolean | object | null
 
+/** The type that a bucket takes in writes, if its values have the type `Content`. */
+export type InputOf<Content> = unknown extends Content ? Value : Content
+
+/**
+ * A validator with the Standard Schema interface, version 1 (https://standardschema.dev). The schemas
+ * of zod, valibot and arktype have it.
+ */
+export type StandardSchema<Input = unknown, Output = Input> = {
+  readonly '~standard': {
+    readonly version: 1
+    readonly validate: (value: unknown) => SchemaResult<Output> | Promise<SchemaResult<Output>>
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined
+  }
+}
+
+export type SchemaResult<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly issues: readonly SchemaIssue[] }
+
+/** A reason why a schema refuses a value. An error has them as `extra.issues`. */
+export type SchemaIssue = {
+  readonly message: string
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
+}
+
+export type BucketOptions<Content = unknown, Input = unknown> = {
+  /**
+   * Checks each value that this bucket object writes or reads. The server does not know the schema.
+   *
+   * A write stores the schema's output, or fails with INVALID_VALUE. A read gives the schema's output,
+   * or fails with INVALID_STORED_VALUE. `increment` and `edit` are refused, because the server
+   * computes their values. An asynchronous schema has `timeoutMs` for each check, in addition to the
+   * time of the request.
+   */
+  readonly schema?: StandardSchema<Input, Content> | undefined
+}
+
 export type CallOptions = {
   /** Time limit of the call in milliseconds. Default 5,000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /**
    * Aborts the call, which then rejects with ABORTED. A write that has been sent may still
    * take effect, so its outcome is `unknown`.
    */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
 }
 
 export type GetOptions = CallOptions & {
   /** Replicas that must respond. Default: the bucket's setting. */
-  readonly r?: QuorumLevel
+  readonly r?: QuorumLevel | undefined
   /**
    * Called for each degraded response, before the call returns or yields its result. It serves the
    * results that have no receipt, such as an absent key, a list, or the count of `clear`.
    */
-  readonly onDegraded?: () => void
+  readonly onDegraded?: (() => void) | undefined
 }
 
 export type WriteOptions = CallOptions & {
   /** Replicas that must have the write. Default: the bucket's setting. */
-  readonly w?: QuorumLevel
+  readonly w?: QuorumLevel | undefined
   /** How durable the write is on each replica when it is acknowledged. */
-  readonly durability?: Durability
+  readonly durability?: Durability | undefined
 }
 
 export type ValueOptions = {
@@ -73,17 +110,17 @@ export type ValueOptions = {
    * Time to live in milliseconds. With Infinity, the value never expires, even if the bucket has a
    * time to live.
    */
-  readonly ttlMs?: number
+  readonly ttlMs?: number | undefined
   /**
    * When the value expires, in milliseconds since 1970. An alternative to `ttlMs`. With a time in
    * the past, the write replaces the old value and leaves the key without one.
    */
-  readonly expiresAtMs?: number
+  readonly expiresAtMs?: number | undefined
   /**
    * Stored with the value. Default: `application/json` for JSON, `text/plain; charset=utf-8` for a
    * string, and `application/octet-stream` for bytes.
    */
-  readonly contentType?: string
+  readonly contentType?: string | undefined
 }
 
 /** Controls what a write replaces, and when it applies. */
@@ -99,14 +136,14 @@ export type Preconditions = {
    * Applies the write only if the key has this etag, one of these, or (`*`) any value. Otherwise
    * the call fails with PRECONDITION_FAILED. It needs a strong bucket.
    */
-  readonly ifMatch?: string | readonly string[]
+  readonly ifMatch?: string | readonly string[] | undefined
   /**
    * Makes a write count once if your own code repeats it. For 10 minutes, an equal call with this text
    * gets the first result, and any other throws `IDEMPOTENCY_KEY_REUSED`. The text belongs to the user,
    * the bucket and the key's `{tag}`, or the key if it has none. It has 1 to 255 visible ASCII
    * characters. Needs a strong bucket.
    */
-  readonly idempotencyKey?: string
+  readonly idempotencyKey?: string | undefined
 }
 
 export type DeleteOptions = WriteOptions & Preconditions
@@ -117,7 +154,7 @@ export type PutOptions = DeleteOptions &
      * With `*`, applies the write only if the key has no value. Otherwise the call fails with
      * PRECONDITION_FAILED. It needs a strong bucket.
      */
-    readonly ifNoneMatch?: '*'
+    readonly ifNoneMatch?: '*' | undefined
   }
 
 export type TouchOptions = WriteOptions & Pick<Preconditions, 'ifMatch' | 'idempotencyKey'>
@@ -126,9 +163,9 @@ export type TouchOptions = WriteOptions & Pick<Preconditions, 'ifMatch' | 'idemp
 export type IncrementOptions = TouchOptions &
   Omit<ValueOptions, 'contentType'> & {
     /** A safe integer. An increment that would lower the total below it fails with OUT_OF_BOUNDS. */
-    readonly min?: number
+    readonly min?: number | undefined
     /** A safe integer. An increment that would raise the total above it fails with OUT_OF_BOUNDS. */
-    readonly max?: number
+    readonly max?: number | undefined
   }
 
 /**
@@ -163,29 +200,43 @@ export type BatchOptions = GetOptions & WriteOptions
  * with a whole tag, such as `{user:42}`, because only the keys of one tag are sorted.
  */
 export type KeyRange = {
-  readonly prefix?: Key
-  readonly gt?: Key
-  readonly gte?: Key
-  readonly lt?: Key
-  readonly lte?: Key
+  readonly prefix?: Key | undefined
+  readonly gt?: Key | undefined
+  readonly gte?: Key | undefined
+  readonly lt?: Key | undefined
+  readonly lte?: Key | undefined
 }
 
 /** `r` counts the replicas of each partition. */
 export type ListOptions = GetOptions &
   KeyRange & {
     /** Lists the greatest key first. It needs a prefix with a whole tag. */
-    readonly reverse?: boolean
+    readonly reverse?: boolean | undefined
     /** Maximum number of keys. */
-    readonly limit?: number
+    readonly limit?: number | undefined
     /** Whether to include the values. Default true. */
-    readonly values?: boolean
+    readonly values?: boolean | undefined
   }
 
 /** `r` is for the list that finds the keys. */
 export type ClearOptions = BatchOptions & KeyRange
 
-/** One value of a key. */
-export type StoredValue = {
+/** Strings and bytes are not stored as JSON, so their type says nothing about the result of `json()`. */
+type JsonOf<Content> = Content extends string | BytesLike ? unknown : Content
+
+/**
+ * One value of a key. `JSON.stringify` shows `content` as `value`, and bytes in base64 as `value64`.
+ */
+export type StoredValue<Content = unknown> = {
+  /**
+   * The value as `put` was given it. The content type decides: JSON is parsed, `text/*` is a string,
+   * and all else is a Uint8Array. A counter is a number. With a schema, it is the schema's output.
+   *
+   * @throws CONFLICT if the value is not the JSON that its content type says, and INTEGER_OVERFLOW
+   *   for a counter that a number would round
+   */
+  readonly content: Content
+  /** The stored bytes. */
   readonly value: Uint8Array
   readonly contentType: string
   /** Milliseconds since 1970, or undefined if the value never expires. */
@@ -194,8 +245,12 @@ export type StoredValue = {
   readonly modifiedAtMs: number
   /** Decodes the value as UTF-8. */
   text(): string
-  /** Parses the value as JSON. @throws SyntaxError if it is not JSON */
-  json<Content = unknown>(): Content
+  /**
+   * Parses the value as JSON, whatever its content type. With a schema, returns `content`.
+   *
+   * @throws SyntaxError if it is not JSON
+   */
+  json<Result extends JsonOf<Content> = JsonOf<Content>>(): Result
 }
 
 export type ListedKey = {
@@ -205,16 +260,16 @@ export type ListedKey = {
 }
 
 /**
- * A key with its values. If it has several (siblings), `value`, `text()` and `json()` throw
- * HAS_SIBLINGS. The other properties of a value then belong to the winner, `values[0]`.
+ * A key with its values. If it has several (siblings), `content`, `value`, `text()` and `json()`
+ * throw HAS_SIBLINGS. The other properties of a value then belong to the winner, `values[0]`.
  */
-export type ListedEntry = ListedKey &
-  StoredValue & {
+export type ListedEntry<Content = unknown> = ListedKey &
+  StoredValue<Content> & {
     /**
      * All values, the winner first, in the same order on every node. There are several only if a
      * `merge`, or a write with a context, was concurrent with another write. `merge` replaces them.
      */
-    readonly values: readonly StoredValue[]
+    readonly values: readonly StoredValue<Content>[]
     /**
      * Changes whenever the key changes. Use it with `ifMatch`. In a strong bucket it has 32
      * hexadecimal digits and only grows, also across a delete, so it serves as a fencing token.
@@ -228,7 +283,7 @@ export type ListedEntry = ListedKey &
   }
 
 /** The result of `get`. */
-export type Entry = ListedEntry & {
+export type Entry<Content = unknown> = ListedEntry<Content> & {
   /** The consistency of the result. */
   readonly receipt: Receipt
 }
@@ -254,6 +309,9 @@ export type Written = {
   readonly receipt: Receipt
 }
 
+/** The result of `put` and `touch`. */
+export type PutResult = Written & { readonly etag: string }
+
 export type Deleted = Written & {
   /**
    * Whether the key had a value. It is exact in a strong bucket. In an available one, concurrent
@@ -263,66 +321,114 @@ export type Deleted = Written & {
 }
 
 /** The result of `increment`. */
-export type Incremented = Written & { readonly total: number }
+export type Incremented = PutResult & { readonly total: number }
 
 /** The result of `edit`. `totals` has the new values of the fields that it has incremented. */
 export type EditResult = Written & { readonly totals: Readonly<Record<string, number>> }
 
-export type BatchOperation =
+export type BatchOperation<Input = Value> =
   | { readonly op: 'get'; readonly key: Key }
-  | ({ readonly op: 'put'; readonly key: Key; readonly value: Value } & Pick<
+  | ({ readonly op: 'put'; readonly key: Key; readonly value: Input | StoredValue<Input> } & Pick<
       PutOptions,
       'context' | 'ifMatch' | 'ifNoneMatch' | 'idempotencyKey' | 'ttlMs' | 'expiresAtMs' | 'contentType'
     >)
   | ({ readonly op: 'delete'; readonly key: Key } & Preconditions)
   | ({ readonly op: 'touch'; readonly key: Key; readonly ttlMs: number } & Omit<TouchOptions, keyof WriteOptions>)
-  | ({ readonly op: 'increment'; readonly key: Key; readonly by?: number } & Omit<IncrementOptions, keyof WriteOptions>)
+  | ({ readonly op: 'increment'; readonly key: Key; readonly by?: number | undefined } & Omit<
+      IncrementOptions,
+      keyof WriteOptions
+    >)
   | ({ readonly op: 'edit'; readonly key: Key } & Changes & Omit<EditOptions, keyof WriteOptions>)
 
 /**
  * A condition of a transaction. With `ifMatch`, the key must have this etag, one of these, or (`*`)
- * any value. With `ifNoneMatch`, it must have no value.
+ * any value. With `ifNoneMatch`, it must have no value. As in a put, an undefined condition is none.
  */
-export type Check =
-  | { readonly key: Key; readonly ifMatch: string | readonly string[] }
-  | { readonly key: Key; readonly ifNoneMatch: '*' }
+export type Check = { readonly key: Key } & (
+  | { readonly ifMatch: Preconditions['ifMatch']; readonly ifNoneMatch?: '*' | undefined }
+  | { readonly ifNoneMatch: '*' | undefined }
+)
 
 /** An operation of a transaction. The idempotency key belongs to the whole transaction. */
-export type TransactionOperation = Exclude<BatchOperation, { op: 'edit' }> & {
-  readonly context?: never
-  readonly idempotencyKey?: never
+export type TransactionOperation<Input = Value> = Exclude<BatchOperation<Input>, { op: 'edit' }> & {
+  readonly context?: undefined
+  readonly idempotencyKey?: undefined
 }
+
+/** The fields that the result of each kind of operation has. */
+type ResultFields<Content> = {
+  /** `entry` is undefined if the key has no value. */
+  get: { readonly entry: Entry<Content> | undefined }
+  put: { readonly written: PutResult }
+  delete: { readonly written: Deleted }
+  /** `written` is undefined if the key has no value. */
+  touch: { readonly written: PutResult | undefined }
+  increment: { readonly written: PutResult; readonly total: number }
+  edit: { readonly written: Written; readonly totals: EditResult['totals'] }
+}
+
+/** Adds the fields of other results as undefined, so that code can read any field of any result. */
+type WithAllFields<Fields> = Fields extends unknown
+  ? Fields & {
+      readonly [Name in Exclude<'error' | 'entry' | 'written' | 'total' | 'totals', keyof Fields>]?: undefined
+    }
+  : never
 
 /**
- * The result of one operation. It has `error` if the operation failed. Otherwise it has `entry` for
- * a get (undefined if the key has no value) or `written` for a write (undefined for a touch of
- * a key without a value).
+ * The result of an operation of the kind `Op`. A get has `entry`, and a write has `written`. An
+ * increment also has its `total`, and an edit its `totals`.
  */
-export type BatchResult = {
-  readonly error?: SunwiseError
-  readonly entry?: Entry | undefined
-  readonly written?: Written | undefined
-  /** The new value after an increment. */
-  readonly total?: number
-  /** The new values of the fields that an edit has incremented. */
-  readonly totals?: EditResult['totals']
+export type TransactionResult<
+  Content = unknown,
+  Op extends BatchOperation['op'] = BatchOperation['op'],
+> = WithAllFields<ResultFields<Content>[Op]>
+
+/** The result of one operation of a batch. It has only `error` if the operation failed. */
+export type BatchResult<Content = unknown, Op extends BatchOperation['op'] = BatchOperation['op']> =
+  | TransactionResult<Content, Op>
+  | WithAllFields<{ readonly error: SunwiseError }>
+
+/**
+ * Operations whose kinds are `Kinds`, such as `['get', 'put']`. The compiler infers those from the
+ * argument, and gives each result the type of its kind.
+ */
+export type OperationsOf<Kinds extends OperationKinds, Operation> = {
+  readonly [Index in keyof Kinds]: Operation & { readonly op: Kinds[Index] }
 }
 
-/** The result of one operation of a transaction, as in a batch. */
-export type TransactionResult = Omit<BatchResult, 'error'>
+export type OperationKinds = readonly BatchOperation['op'][]
+
+export type BatchResults<Content, Kinds extends OperationKinds> = {
+  readonly [Index in keyof Kinds]: BatchResult<Content, Kinds[Index]>
+}
+
+export type TransactionResults<Content, Kinds extends OperationKinds> = {
+  readonly [Index in keyof Kinds]: TransactionResult<Content, Kinds[Index]>
+}
+
+/** An entry or undefined for each key. If `Keys` is a tuple, so is this type. */
+export type Entries<Content, Keys extends readonly Key[]> = {
+  -readonly [Index in keyof Keys]: Entry<Content> | undefined
+}
 
 /** The new value of a key. Null deletes the key, and undefined leaves it unchanged. */
-export type NextValue = Value | undefined | Promise<Value | undefined>
+export type NextValue<Input = Value> = Input | null | undefined | Promise<Input | null | undefined>
 
-/**
- * The function of `update`. It gets the value as `put` was given it, or undefined if there is none.
- * The content type decides: JSON is parsed, `text/*` is a string, and all else is a Uint8Array. A
- * counter is a number.
- */
-export type Update<Content = unknown> = (value: Content | undefined) => NextValue
+/** A `NextValue` that leaves the key with a value. */
+export type PresentValue<Input = Value> = WithoutPromises<NonNullable<Input>> | Promise<NonNullable<Input>>
 
-/** The function of `merge`. It gets none, one or several values, each decoded as for `Update`. */
-export type Merge<Content = unknown> = (values: Content[]) => NextValue
+/** Narrows a type such as `object`, which a promise of undefined would have too. */
+type WithoutPromises<Type> = Type extends unknown
+  ? Promise<undefined> extends Type
+    ? Extract<string | number | boolean | BytesLike | readonly unknown[] | Record<string, unknown>, Type>
+    : Type
+  : never
+
+/** The function of `update`. It gets the `content` of the key, or undefined if there is no value. */
+export type Update<Content = unknown, Next = NextValue> = (value: Content | undefined) => Next
+
+/** The function of `merge`. It gets the `content` of none, one or several values. */
+export type Merge<Content = unknown, Next = NextValue> = (values: Content[]) => Next
 
 /**
  * Properties of a bucket. Omitted ones stay unchanged. `consistency` and `conflict` cannot be
@@ -333,35 +439,37 @@ export type BucketProperties = {
    * `available`, the default, accepts concurrent writes. `strong` orders all operations on a key, and
    * needs a majority of its replicas. It refuses weaker properties, except `r: 'one'`.
    */
-  readonly consistency?: 'available' | 'strong'
+  readonly consistency?: 'available' | 'strong' | undefined
   /** The default levels of requests: `prefer-quorum` in an available bucket, else `quorum`. */
-  readonly r?: QuorumLevel
-  readonly w?: QuorumLevel
+  readonly r?: QuorumLevel | undefined
+  readonly w?: QuorumLevel | undefined
   /**
    * `siblings` keeps all concurrent values. `lww` ignores contexts, and keeps the last one. `merge` has
    * counters, sets and maps, whose concurrent changes add up.
    */
-  readonly conflict?: 'siblings' | 'lww' | 'merge'
+  readonly conflict?: 'siblings' | 'lww' | 'merge' | undefined
   /** Null uses the server's default. */
-  readonly durability?: Durability | null
+  readonly durability?: Durability | null | undefined
   /** Default time to live of values in milliseconds, or null for none. */
-  readonly ttlMs?: number | null
-  readonly valueBytesMax?: number
+  readonly ttlMs?: number | null | undefined
+  readonly valueBytesMax?: number | undefined
   /**
    * Lets a Redis `MULTI` that cannot be atomic, such as one across slots, run command by command.
    * By default it is refused.
    */
-  readonly nonAtomicMulti?: boolean
+  readonly nonAtomicMulti?: boolean | undefined
 }
 
-export type BucketInfo = Required<BucketProperties> & { readonly name: string }
+export type BucketInfo = { readonly name: string } & {
+  readonly [Name in keyof BucketProperties]-?: Exclude<BucketProperties[Name], undefined>
+}
 
-/** The keys of one bucket. */
-export interface Bucket {
+/** The keys of one bucket. Reads give values of the type `Content`, and writes take `Input`. */
+export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   readonly name: string
 
   /** Returns the entry of a key, or undefined if it has no value. */
-  get(key: Key, options?: GetOptions): Promise<Entry | undefined>
+  get(key: Key, options?: GetOptions): Promise<Entry<Content> | undefined>
 
   /** Returns whether a key has a value. The client does not fetch the value. */
   has(key: Key, options?: GetOptions): Promise<boolean>
@@ -370,10 +478,10 @@ export interface Bucket {
    * Returns the entries of any number of keys, in their order, like a batch of gets. Rejects if one
    * of them cannot be read.
    */
-  getMany(keys: readonly Key[], options?: GetOptions): Promise<(Entry | undefined)[]>
+  getMany<const Keys extends readonly Key[]>(keys: Keys, options?: GetOptions): Promise<Entries<Content, Keys>>
 
   /** Stores a value. With the client, its bytes must not change until the promise settles. */
-  put(key: Key, value: Value, options?: PutOptions): Promise<Written>
+  put(key: Key, value: Input | StoredValue<Input>, options?: PutOptions): Promise<PutResult>
 
   /** Deletes a key. Succeeds if it does not exist: `existed` of the result says whether it did. */
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
@@ -389,7 +497,7 @@ export interface Bucket {
    * undefined if the key has no value, and else its new etag and expiry. It needs a strong or a
    * merging bucket.
    */
-  touch(key: Key, ttlMs: number, options?: TouchOptions): Promise<Written | undefined>
+  touch(key: Key, ttlMs: number, options?: TouchOptions): Promise<PutResult | undefined>
 
   /**
    * Adds the integer `by` (default 1, may be negative) to a key, and returns the total. A key without
@@ -437,7 +545,16 @@ export interface Bucket {
    * })
    * ```
    */
-  update<Content = unknown>(key: Key, next: Update<Content>, options?: UpdateOptions): Promise<Entry | undefined>
+  update<Old extends Content = Content>(
+    key: Key,
+    next: Update<Old, PresentValue<Input>>,
+    options?: UpdateOptions,
+  ): Promise<Entry<Content>>
+  update<Old extends Content = Content>(
+    key: Key,
+    next: Update<Old, NextValue<Input>>,
+    options?: UpdateOptions,
+  ): Promise<Entry<Content> | undefined>
 
   /**
    * Reads all values of a key, calls `next`, and replaces those values with its result. In a strong
@@ -452,7 +569,16 @@ export interface Bucket {
    * await store.merge<string[]>('cart', (carts) => [...new Set([...carts.flat(), 'pear'])])
    * ```
    */
-  merge<Content = unknown>(key: Key, next: Merge<Content>, options?: MergeOptions): Promise<Entry | undefined>
+  merge<Old extends Content = Content>(
+    key: Key,
+    next: Merge<Old, PresentValue<Input>>,
+    options?: MergeOptions,
+  ): Promise<Entry<Content>>
+  merge<Old extends Content = Content>(
+    key: Key,
+    next: Merge<Old, NextValue<Input>>,
+    options?: MergeOptions,
+  ): Promise<Entry<Content> | undefined>
 
   /**
    * Runs any number of operations. The batch is not atomic. Operations on the same key apply in
@@ -462,7 +588,10 @@ export interface Bucket {
    * the promise settles. It ends early if no operation succeeds for `timeoutMs`. The operations that
    * were not sent then have an error with the outcome `none`.
    */
-  batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<readonly BatchResult[]>
+  batch<const Kinds extends OperationKinds>(
+    operations: OperationsOf<Kinds, BatchOperation<Input>>,
+    options?: BatchOptions,
+  ): Promise<BatchResults<Content, Kinds>>
 
   /**
    * Runs `operations` in order and atomically, if all `checks` hold. All writes apply, or none.
@@ -474,24 +603,25 @@ export interface Bucket {
    *
    * ```ts
    * const [a, b] = await bank.transaction([], [{ op: 'get', key: '{eur}a' }, { op: 'get', key: '{eur}b' }])
+   * if (a.entry === undefined || b.entry === undefined) throw new Error('No such account')
    * await bank.transaction(
    *   [{ key: '{eur}a', ifMatch: a.entry.etag }, { key: '{eur}b', ifMatch: b.entry.etag }],
    *   [{ op: 'put', key: '{eur}a', value: 70 }, { op: 'put', key: '{eur}b', value: 30 }],
    * )
    * ```
    */
-  transaction(
+  transaction<const Kinds extends OperationKinds>(
     checks: readonly Check[],
-    operations: readonly TransactionOperation[],
+    operations: OperationsOf<Kinds, TransactionOperation<Input>>,
     options?: TransactionOptions,
-  ): Promise<readonly TransactionResult[]>
+  ): Promise<TransactionResults<Content, Kinds>>
 
   /**
    * Yields all keys with a prefix. If it has a whole tag, such as `{user:42}`, they are sorted by
    * their bytes. Otherwise they are in no particular order. The time limit applies to each page.
    */
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
-  list(options?: ListOptions): AsyncGenerator<ListedEntry, void, undefined>
+  list(options?: ListOptions): AsyncGenerator<ListedEntry<Content>, void, undefined>
 
   /**
    * Yields the present values of a key or a prefix, and then each change. The events converge to the
@@ -505,7 +635,7 @@ export interface Bucket {
    * ```
    */
   watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
-  watch(options?: WatchOptions): AsyncGenerator<WatchEvent, void, undefined>
+  watch(options?: WatchOptions): AsyncGenerator<WatchEvent<Content>, void, undefined>
 }
 
 export type WatchOptions = {
@@ -519,7 +649,10 @@ export type WatchOptions = {
   readonly onReady?: (() => void) | undefined
   /** Ends the loop, without an error. */
   readonly signal?: AbortSignal | undefined
-  /** How long the watcher tries to reach a node that can read, in milliseconds. May be Infinity. Default: 30,000. */
+  /**
+   * How long the watcher tries to reach a node that can read, in milliseconds. May be Infinity. Default: 30,000,
+   * but a watcher that cannot even start fails like any other call.
+   */
   readonly timeoutMs?: number | undefined
 }
 
@@ -531,13 +664,26 @@ export type KeyEvent = ListedKey & {
 }
 
 /** A change of a key, with the entry that `get` would return. */
-export type WatchEvent = KeyEvent &
-  ({ readonly type: 'put'; readonly entry: Entry } | { readonly type: 'delete'; readonly entry: undefined })
+export type WatchEvent<Content = unknown> = KeyEvent &
+  ({ readonly type: 'put'; readonly entry: Entry<Content> } | { readonly type: 'delete'; readonly entry: undefined })
 
 /** A store. Its own methods use the keys of the bucket `default`. */
 export interface Store extends Bucket, AsyncDisposable {
-  /** Returns another bucket. Create it first with `putBucket`. */
-  bucket(name: string): Bucket
+  /**
+   * Returns another bucket. Create it first with `putBucket`. A type argument gives its values a type.
+   * A schema does that too, and checks them.
+   *
+   * ```ts
+   * const users = store.bucket<User>('users')
+   * const checked = store.bucket('users', { schema: userSchema })
+   * ```
+   *
+   * @throws BAD_REQUEST if an option is unknown, or `schema` is no schema
+   */
+  bucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    options?: BucketOptions<Content, Input>,
+  ): Bucket<Content, Input>
 
   buckets(): Promise<readonly BucketInfo[]>
 

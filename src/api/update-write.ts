@@ -1,6 +1,6 @@
 /** Turns the result of the function of an `update` or a `merge` into a write. */
-import { type FoundValues, type PlainValue, textOfContext, ValueResult } from './results.ts'
-import type { MergeOptions, PutOptions, Value } from './store.ts'
+import { type FoundValues, type PlainValue, textOfContext } from './results.ts'
+import type { MergeOptions, PutOptions, StoredValue, Value } from './store.ts'
 import { encodeReplacement, encodeValue } from './value-encoding.ts'
 
 /** A put, or a delete if `value` is undefined. */
@@ -26,12 +26,13 @@ export function stateOf({ receipt, values, etag, context }: FoundValues): Update
 
 /**
  * Returns the write that replaces the values of a key by `next`, and the state after it. Null
- * deletes the key.
+ * deletes the key. `winner` is the first of those values.
  *
  * @throws BAD_REQUEST if `next` cannot be stored
  */
 export function replace(
   state: UpdateKeyState,
+  winner: StoredValue | undefined,
   next: Value,
   options: MergeOptions,
 ): { write: Replacement; state: UpdateKeyState } {
@@ -40,11 +41,8 @@ export function replace(
     const write = { value: undefined, options: { ...levels, ...state.guard } }
     return { write, state: { values: [], expiry: {}, guard: {} } }
   }
-  const [winner] = state.values
   const { value: bytes, contentType } =
-    givenType === undefined
-      ? encodeReplacement(next, winner && new ValueResult(winner))
-      : { value: encodeValue(next), contentType: givenType }
+    givenType === undefined ? encodeReplacement(next, winner) : { value: encodeValue(next), contentType: givenType }
   // The application may reuse its bytes while the functions of later calls run.
   const value = new Uint8Array(bytes)
   const expiry = (ttlMs ?? expiresAtMs) === undefined ? state.expiry : ({ ttlMs, expiresAtMs } as Expiry)

@@ -12,12 +12,14 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
+import { clearTimeout, performance, setTimeout, sleep } from '../os/real-time.ts'
+import { quotedKey } from './key-bytes.ts'
+import { isPromise } from './maybe-async.ts'
 import { checkTimeout } from './option-checks.ts'
 import { PendingUpdate, type UpdateRequest } from './pending-update.ts'
-import { entryOf, type FoundValues, quotedKey, ValueResult } from './results.ts'
+import { entryOf, type FoundValues, ValueResult } from './results.ts'
 import type { Entry, Written } from './store.ts'
 import { type Replacement, replace, stateOf } from './update-write.ts'
-import { decodeValue } from './value-encoding.ts'
 
 /** The pause after a conflict is at most `2 ** pauseDoublingsMax` times the attempt's duration. */
 const pauseDoublingsMax = 5
@@ -157,14 +159,15 @@ async function decide(calls: readonly PendingUpdate[], found: FoundValues, budge
     const isFirst = decisions.length === 0
     if (!isFirst && (performance.now() >= endMs || bytes >= Limits.sharedUpdatesBytesMax)) break
     try {
-      const work = next(state.values.map((value) => decodeValue(new ValueResult(value), key)))
+      const values = state.values.map((value) => new ValueResult(key, value))
+      const work = next(values)
       const value = isPromise(work) ? await waitFor(work, call, isFirst ? undefined : endMs) : work
       if (value === unfinished) break
       if (value === undefined || (value === null && state.values.length === 0)) {
         decisions.push({ call })
         continue
       }
-      const replaced = replace(state, value, options)
+      const replaced = replace(state, values[0], value, options)
       decisions.push({ call, write: replaced.write })
       state = replaced.state
       bytes += replaced.write.value?.length ?? 0
@@ -208,7 +211,7 @@ function settle(decisions: readonly Decision[], found: FoundValues, results: rea
 function pause({ conflicts, deadlineMs }: PendingUpdate, attemptMs: number): Promise<void> {
   const spareMs = Math.max(0, deadlineMs - performance.now() - 2 * attemptMs)
   const pauseMsMax = Math.min(attemptMs * 2 ** Math.min(conflicts, pauseDoublingsMax), spareMs / 4)
-  return new Promise((resolve) => setTimeout(resolve, Math.random() * pauseMsMax))
+  return sleep(Math.random() * pauseMsMax)
 }
 
 function notStrong({ bucket, key }: UpdateRequest): SunwiseError {
@@ -229,11 +232,6 @@ function mergesByItself({ bucket, key, needsStrongBucket }: UpdateRequest): Sunw
 }
 
 const unfinished = Symbol('unfinished')
-
-/** `instanceof` would miss the promises of test runners and other libraries. */
-function isPromise<Result>(work: Result | Promise<Result>): work is Promise<Result> {
-  return typeof work === 'object' && work !== null && 'then' in work && typeof work.then === 'function'
-}
 
 /** Waits for `work` until the call ends, and at most until `endMs` if that is given. */
 async function waitFor<Result>(

@@ -1,19 +1,15 @@
 /**
- * Converts the values that an application stores to bytes, and back. Text and bytes are stored as
+ * Converts the values that an application stores to bytes. Text and bytes are stored as
  * they are. A value read from a store keeps its bytes and content type. Everything else is stored as
  * JSON. The content type tells the three forms apart.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { type BytesLike, bytesOfValue, isBytesLike } from '../base/to-bytes.ts'
 import { DefaultType } from '../versions/content-types.ts'
-import { parseCounter } from '../versions/counter.ts'
-import { textOfBytes } from './key-bytes.ts'
-import { quotedKey, ValueResult } from './results.ts'
-import type { Key, StoredValue, Value } from './store.ts'
+import { ValueResult } from './results.ts'
+import type { StoredValue, Value } from './store.ts'
+import { formOfStored } from './value-decoding.ts'
 
-const jsonTypes = /^[^;]*[/+]json\s*(;|$)/i
-/** Text without a charset, or with one that UTF-8 includes. */
-const textTypes = /^text\/(?!.*charset=(?!"?(utf-?8|us-ascii)\b))/i
 const depthMax = 1000
 const pathCharactersMax = 200
 
@@ -39,36 +35,6 @@ export function contentTypeOf(value: Value): string | undefined {
 export function encodeValue(value: Value): Uint8Array {
   if (isPlain(value)) return bytesOfValue(value)
   return value instanceof ValueResult ? value.value : encoder.encode(jsonOf(value))
-}
-
-type Form = keyof typeof DefaultType
-
-function formOfStored({ contentType, value }: StoredValue): Form {
-  if (jsonTypes.test(contentType)) return 'json'
-  return textTypes.test(contentType) && textOfBytes(value) !== undefined ? 'text' : 'bytes'
-}
-
-/**
- * Returns what `put` was given: a JSON value, a string, or a copy of the bytes.
- *
- * @throws CONFLICT if the value is not the JSON that its content type says, and INTEGER_OVERFLOW
- *   for a counter that a number would round
- */
-export function decodeValue(stored: StoredValue, key: Key): unknown {
-  const form = formOfStored(stored)
-  if (form === 'bytes') return new Uint8Array(stored.value)
-  const text = stored.text()
-  if (form === 'text') return text
-  const failed = (): string => `Cannot decode the value of ${quotedKey(key)}`
-  if (parseCounter(text) !== undefined && String(Number(text)) !== text) {
-    throw new SunwiseError('INTEGER_OVERFLOW', `${failed()}: a number would round ${text}. Read it with get and text()`)
-  }
-  try {
-    return JSON.parse(text)
-  } catch (cause) {
-    const message = `${failed()}: its type is ${stored.contentType}, but it is not JSON. Replace it with put`
-    throw new SunwiseError('CONFLICT', message, { cause })
-  }
 }
 
 /**

@@ -2,6 +2,7 @@
 import { SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
+import { performance, sleep } from '../os/real-time.ts'
 import { optionsOfWatch } from './option-checks.ts'
 import type { WatchOptions } from './store.ts'
 import type { KeyChange, Transport, WatchRequest } from './transport.ts'
@@ -61,20 +62,9 @@ export async function* changesOf(
       if (isInApplication || !(error instanceof SunwiseError)) throw error
       if (signal?.aborted || (error.code === 'CLOSED' && hasStarted)) return
       if (failures++ === 0) lostAtMs = performance.now()
-      if (!error.retryable || performance.now() - lostAtMs >= timeoutMs) throw error
+      const mayWait = error.retryable && (hasStarted || options.timeoutMs !== undefined)
+      if (!mayWait || performance.now() - lostAtMs >= timeoutMs) throw error
     }
-    await pause(Math.random() * Math.min(pauseMs.max, pauseMs.first * 2 ** failures, timeoutMs), signal)
+    await sleep(Math.random() * Math.min(pauseMs.max, pauseMs.first * 2 ** failures, timeoutMs), signal)
   }
-}
-
-function pause(durationMs: number, signal: AbortSignal | undefined): Promise<void> {
-  return new Promise((resolve) => {
-    const end = (): void => {
-      clearTimeout(timer)
-      signal?.removeEventListener('abort', end)
-      resolve()
-    }
-    const timer = setTimeout(end, durationMs)
-    signal?.addEventListener('abort', end)
-  })
 }

@@ -18,7 +18,7 @@ import '../os/require-node.ts'
 import { StoreBucket, type StoreState } from '../api/bucket.ts'
 import { OperationLimit } from '../api/operation-limit.ts'
 import { isTimeout, propertiesOfBucket } from '../api/option-checks.ts'
-import type { Bucket, BucketInfo, BucketProperties, Store } from '../api/store.ts'
+import type { Bucket, BucketInfo, BucketOptions, BucketProperties, InputOf, Store } from '../api/store.ts'
 import { parseDurationMs, roundMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
@@ -45,16 +45,16 @@ export type ConnectOptions = Credentials & {
    */
   readonly endpoints: readonly (string | URL)[]
   /** Time limit of each call in milliseconds. Default 5,000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Maximum connections per server. Default 32. */
-  readonly connectionsMax?: number
+  readonly connectionsMax?: number | undefined
   /**
    * Maximum operations in progress. Default 16,384. Further ones fail with `OVERLOADED` and outcome
    * none.
    */
-  readonly operationsMax?: number
+  readonly operationsMax?: number | undefined
   /** Maximum attempts per request within its deadline. Default 16. */
-  readonly attemptsMax?: number
+  readonly attemptsMax?: number | undefined
 }
 
 const optionsOfConnect = new OptionValidator<ConnectOptions>(
@@ -134,8 +134,11 @@ export class Client extends StoreBucket implements Store {
     return this.#http.ringEpoch
   }
 
-  bucket(name: string): Bucket {
-    return new StoreBucket(this.#state, name)
+  bucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    options?: BucketOptions<Content, Input>,
+  ): Bucket<Content, Input> {
+    return new StoreBucket<Content, Input>(this.#state, name, options)
   }
 
   async buckets(): Promise<readonly BucketInfo[]> {

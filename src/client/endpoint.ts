@@ -16,6 +16,7 @@
  * server has said that it runs them concurrently, in headers that proxies remove.
  */
 import { SunwiseError } from '../base/errors.ts'
+import { performance, setImmediate } from '../os/real-time.ts'
 import type { LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'
 import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'

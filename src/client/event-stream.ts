@@ -3,6 +3,7 @@ import type { Readable } from 'node:stream'
 import type { StreamEvent, WatchRequest } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { keyJsonBytesMax, Limits } from '../config.ts'
+import { clearTimeout, setTimeout } from '../os/real-time.ts'
 import { bytesIn, entryIn, errorOfProblem, isObject } from './http-response.ts'
 
 /** A server that has sent nothing for this long is gone. */

@@ -31,6 +31,7 @@ import { roundMs } from '../base/duration.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
 import { Limits } from '../config.ts'
+import { clearTimeout, performance, setImmediate, setTimeout, type Timer } from '../os/real-time.ts'
 import { type HttpCall, type HttpCallOptions, headerLinesOf, unsure } from './call.ts'
 import type { Credentials, Environment } from './credentials.ts'
 import { Endpoint } from './endpoint.ts'
@@ -227,7 +228,7 @@ export class HttpSender {
   #pending = 0
   #pendingBytes = 0
   /** Keeps the process alive while calls are pending. */
-  #timer: NodeJS.Timeout | undefined = undefined
+  #timer: Timer | undefined = undefined
   #checkAtMs = NEVER
   #rotation = 0
   /** The client's site. Undefined in a cluster of one site. */

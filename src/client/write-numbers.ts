@@ -11,6 +11,7 @@
  * out of the few that such a key remembers.
  */
 import { slotOfKey } from '../cluster/slots.ts'
+import { dateNow } from '../os/real-time.ts'
 import { LinkedList } from './linked-list.ts'
 
 /** The identity of one write, the same in all its attempts. */
@@ -21,7 +22,7 @@ export class WriteNumber {
   readonly sequence: number
   /** The lowest open sequence of the slot when the write began. */
   readonly openFrom: number
-  readonly issuedAtMs = Date.now()
+  readonly issuedAtMs = dateNow()
   readonly list: OpenWrites
   /** How many writes its list had before it. */
   readonly rank: number

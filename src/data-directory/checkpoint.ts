@@ -21,6 +21,7 @@ import { diskError, HostDisk } from '../os/disk.ts'
 import { inheritOwner } from '../os/file-owner.ts'
 import { existingParent, makeDirectories, syncDirectory } from '../os/make-directory.ts'
 import { realPathOf } from '../os/pinned-directory.ts'
+import { performance } from '../os/real-time.ts'
 import { settled } from '../os/settled.ts'
 import { type PinnedShard, pinnedRows } from '../storage/file-pin.ts'
 import { segmentFileName } from '../storage/log/commit-log.ts'
@@ -222,7 +223,7 @@ class CheckpointWriter {
   async #writeCatalog(logs: readonly string[]): Promise<void> {
     const { identity, log, rows, shards } = this.#source
     const tableRows = shards.flatMap((pinned, shard) => pinnedRows(pinned, shard, partitionsOf(shard, shards.length)))
-    await using catalog = await HostCatalog.open(join(this.#directory, 'catalog'))
+    await using catalog = await HostCatalog.open(join(this.#directory, 'catalog'), { isBlocking: true })
     await new NodeRecord(catalog).putCheckpoint(
       // If the copy and the original each found a cluster, their members must refuse each other.
       { ...identity, clusterId: newClusterId() },

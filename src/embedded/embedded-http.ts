@@ -11,19 +11,19 @@ import type { EmbeddedHttp } from './embedded-messages.ts'
  */
 export type HttpOptions = {
   /** Address to listen on, `host:port`. Port 0 takes a free one. Default: no HTTP. */
-  readonly http?: string
+  readonly http?: string | undefined
   /** PEM files with which `http` serves TLS. */
-  readonly tls?: KeyPairFiles
+  readonly tls?: KeyPairFiles | undefined
   /** Clients of `http` come through a proxy that ends TLS. */
-  readonly behindTlsProxy?: boolean
+  readonly behindTlsProxy?: boolean | undefined
   /** File with the first admin, `NAME:PASSWORD`. It is read only while the store has no users. */
-  readonly adminFile?: string
+  readonly adminFile?: string | undefined
   /** Host names that clients may use, besides localhost, IP addresses and those in `tls`. */
-  readonly allowedHosts?: readonly string[]
+  readonly allowedHosts?: readonly string[] | undefined
 }
 
 /** @internal Returns undefined if the store serves no HTTP. @throws BAD_CONFIG */
-export function httpOf(options: HttpOptions & { readonly insecure?: boolean }): EmbeddedHttp | undefined {
+export function httpOf(options: HttpOptions & { readonly insecure?: boolean | undefined }): EmbeddedHttp | undefined {
   const { http, tls, behindTlsProxy, adminFile, allowedHosts, insecure = false } = options
   const fail = (what: string): never => {
     throw new SunwiseError('BAD_CONFIG', `Cannot serve HTTP: ${what}`)

@@ -15,37 +15,37 @@ export type MemberOptions = {
    * Address to listen on for other nodes, `host:port`. Port 0 takes a free one. Default with
    * `join`: as for `--peer`.
    */
-  readonly peer?: string
+  readonly peer?: string | undefined
   /**
    * Addresses of the cluster's nodes, the same list for all of them. If empty, the store founds a
    * cluster or stays in its current one.
    */
-  readonly join?: readonly string[]
+  readonly join?: readonly string[] | undefined
   /**
    * Time to wait until a cluster admits the store, in milliseconds. Default 60,000. `open` then
    * rejects with TIMEOUT. With Infinity it waits for ever.
    */
-  readonly joinTimeoutMs?: number
+  readonly joinTimeoutMs?: number | undefined
   /** Address where other nodes reach this one, if it differs from the one it listens on. */
-  readonly advertise?: string
+  readonly advertise?: string | undefined
   /** Human-readable name, used by `members()` and commands. Must be unique in the cluster. */
-  readonly name?: string
+  readonly name?: string | undefined
   /** Data centre of the node when it joins. Each site has its own replicas of every key. */
-  readonly site?: string
+  readonly site?: string | undefined
   /** Location of the node. Replicas of a key are in different zones if there are enough zones. */
-  readonly zone?: string
+  readonly zone?: string | undefined
   /** Share of the data relative to other members, 0.01 to 100. Default: 1. */
-  readonly weight?: number
+  readonly weight?: number | undefined
   /**
    * Waits until an operator runs `sunwise cluster add`, instead of taking data at once.
    */
-  readonly manualJoin?: boolean
+  readonly manualJoin?: boolean | undefined
   /** Name or id of a member that will not come back. This store takes its place. */
-  readonly replaces?: string
+  readonly replaces?: string | undefined
   /** PEM files with which nodes authenticate each other. Required on any address but loopback. */
-  readonly peerCertificates?: CertificateFiles
+  readonly peerCertificates?: CertificateFiles | undefined
   /** Allows addresses other than loopback without certificates, and `http` without users. */
-  readonly insecure?: boolean
+  readonly insecure?: boolean | undefined
 }
 
 const weightMin = 0.01

@@ -22,6 +22,8 @@ export type EmbeddedData = {
   readonly cluster: EmbeddedMember | undefined
   readonly http: EmbeddedHttp | undefined
   readonly joinTimeoutMs: number
+  /** Whether the directory is from data-directory/temporary-directory.ts. */
+  readonly isTemporary: boolean
 }
 
 /** Initial data for the application's thread. */

@@ -5,11 +5,13 @@
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { removeAbandonedDirectories } from '../data-directory/temporary-directory.ts'
 import { EventLog } from '../monitoring/event-log.ts'
 import { initCommandIn } from '../node/member/bootstrap-messages.ts'
 import type { MemberRunner } from '../node/member/member-runner.ts'
 import { Node } from '../node/node.ts'
 import type { ClusterOptions } from '../node/server.ts'
+import { skipSyncs } from '../os/syncs.ts'
 import type { CallMessage, MetadataHandlers } from '../threads/messages.ts'
 import { ThreadCalls } from '../threads/thread-calls.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
@@ -116,14 +118,16 @@ function whenJoined(member: MemberRunner, limitMs: number): Promise<void> {
   return Promise.race([member.joined, late]).finally(() => clearInterval(timer))
 }
 
+if (data.isTemporary) skipSyncs()
 const starting = begin(data)
+const cleaning = data.isTemporary ? removeAbandonedDirectories(data.config.directory) : undefined
 let isStopped = false
 
 const calls = new ThreadCalls<MetadataHandlers, EmbeddedHandlers>(post, {
   admin: (request) => starting.then(({ node }) => node.admin(request)),
   stop: () => {
     isStopped = true
-    return starting.then(end)
+    return starting.then(end).finally(() => cleaning)
   },
 })
 port.on('message', (message: CallMessage) => calls.receive(message))

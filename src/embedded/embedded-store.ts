@@ -10,9 +10,11 @@ import { BytePool } from '../base/byte-pool.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { ClusterRequests } from '../cluster/admin-requests.ts'
 import { type Config, Limits } from '../config.ts'
+import { removeTemporaryDirectory } from '../data-directory/temporary-directory.ts'
 import { type LoggedEvent, loggedEvent } from '../monitoring/event-log.ts'
 import { SharedStatus } from '../node/member/shared-status.ts'
 import { requestCollection } from '../os/free-memory.ts'
+import { clearTimeout, performance, queueMicrotask, setInterval, sleep, type Timer } from '../os/real-time.ts'
 import { settled } from '../os/settled.ts'
 import { moduleUrl, workerOptions } from '../os/worker-options.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
@@ -46,6 +48,8 @@ type StartOptions = {
   readonly lockTimeoutMs?: number
   readonly joinTimeoutMs?: number
   readonly http?: EmbeddedData['http']
+  /** The store then skips syncs, and removes its directory when it closes. */
+  readonly isTemporary?: boolean
 }
 
 type SynchronousReads = Pick<LocalReads, 'get' | 'getInto'>
@@ -68,11 +72,12 @@ export class EmbeddedStore {
   /** Undefined after `close`, so that an application that keeps the store does not keep its memory. */
   #attached: Attached | undefined
   readonly #memoryBytes: number
+  readonly #isTemporary: boolean
   readonly info: Omit<Started, 'init'>
   readonly counters: ClientCounters
   readonly #worker: Worker
   readonly #sharedStatus: SharedStatus | undefined
-  readonly #timer: NodeJS.Timeout
+  readonly #timer: Timer
   #isTimerRefed = false
   #isPublishDue = false
   #failure: SunwiseError | undefined
@@ -97,12 +102,18 @@ export class EmbeddedStore {
     config: Config,
     log: Log | undefined,
     cluster?: EmbeddedMember,
-    { signal, http, lockTimeoutMs = 0, joinTimeoutMs = Limits.joinTimeoutMsDefault }: StartOptions = {},
+    {
+      signal,
+      http,
+      isTemporary = false,
+      lockTimeoutMs = 0,
+      joinTimeoutMs = Limits.joinTimeoutMsDefault,
+    }: StartOptions = {},
   ): Promise<EmbeddedStore> {
     const deadlineMs = performance.now() + lockTimeoutMs
     for (;;) {
       try {
-        return await EmbeddedStore.#start({ config, cluster, http, joinTimeoutMs }, log, signal)
+        return await EmbeddedStore.#start({ config, cluster, http, joinTimeoutMs, isTemporary }, log, signal)
       } catch (error) {
         if ((error as SunwiseError).code !== 'DIRECTORY_LOCKED' || performance.now() >= deadlineMs) throw error
         const reason = `waiting for the lock of "${config.directory}", which is in use`
@@ -157,9 +168,15 @@ export class EmbeddedStore {
     })
   }
 
-  private constructor(worker: Worker, { init, ...info }: Started, { config, cluster }: EmbeddedData, log: Log) {
+  private constructor(
+    worker: Worker,
+    { init, ...info }: Started,
+    { config, cluster, isTemporary }: EmbeddedData,
+    log: Log,
+  ) {
     this.#worker = worker
     this.#memoryBytes = config.memoryBytes
+    this.#isTemporary = isTemporary
     this.#name = cluster?.name
     this.#log = log
     this.info = info
@@ -242,7 +259,7 @@ export class EmbeddedStore {
     await this.#ofMember((member, done) => member.change({ type: 'member', intent, mode: 'now' }, undefined, done))
     while (this.#sharedStatus!.memberStatus !== 'removed') {
       if (this.#failure !== undefined) throw this.#failure
-      await new Promise((resolve) => setTimeout(resolve, leavingMs))
+      await sleep(leavingMs)
     }
   }
 
@@ -277,6 +294,7 @@ export class EmbeddedStore {
       await this.#worker.terminate()
       this.#worker.removeAllListeners()
       this.#attached = undefined
+      if (this.#isTemporary) removeTemporaryDirectory(this.info.directory.path)
       requestCollection(this.#memoryBytes)
     }
   }
@@ -287,12 +305,12 @@ export class EmbeddedStore {
   async #drain(): Promise<void> {
     this.#timer.ref()
     this.runtime.watchers.failAll(closedError)
-    while (this.runtime.isWaiting) await new Promise((resolve) => setTimeout(resolve, 1))
+    while (this.runtime.isWaiting) await sleep(1)
   }
 
   /** Fails the remaining requests and releases everything that could keep the event loop alive. */
   #release(error: SunwiseError): void {
-    clearInterval(this.#timer)
+    clearTimeout(this.#timer)
     this.runtime.close(error)
     this.parts.loop.stop()
     this.runtime.bell[Symbol.dispose]()
@@ -371,6 +389,6 @@ async function untilUnlocked(directory: string, deadlineMs: number, signal: Abor
   const { holderOf } = await import('../data-directory/directory-lock.ts')
   do {
     if (signal?.aborted) throw new SunwiseError('ABORTED', 'The caller aborted the start', { cause: signal.reason })
-    await new Promise((resolve) => setTimeout(resolve, lockPollMs))
+    await sleep(lockPollMs)
   } while (performance.now() < deadlineMs && (await holderOf(directory)) !== undefined)
 }

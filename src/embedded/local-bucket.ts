@@ -1,6 +1,6 @@
 /** A bucket of an embedded store. It adds the reads on the calling thread to the common calls. */
 import { StoreBucket, type StoreState } from '../api/bucket.ts'
-import type { Key } from '../api/store.ts'
+import type { BucketOptions, InputOf, Key } from '../api/store.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
@@ -13,14 +13,14 @@ const encoder = new TextEncoder()
 const keyScratch = new Uint8Array(3 * Limits.keyBytesMax)
 
 /** A bucket of a store in this process. It can also read on the calling thread. */
-export class LocalBucket extends StoreBucket {
+export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends StoreBucket<Content, Input> {
   readonly #embedded: EmbeddedStore
   readonly #transport: LocalTransport
 
   /** @internal Use `open` and `bucket` instead. */
-  constructor(store: StoreState<LocalTransport>, name: string) {
+  constructor(store: StoreState<LocalTransport>, name: string, options?: BucketOptions) {
     const transport = store.transportOf(name)
-    super(store, name, transport)
+    super(store, name, options, transport)
     this.#embedded = transport.embedded
     this.#transport = transport
   }
@@ -28,6 +28,7 @@ export class LocalBucket extends StoreBucket {
   /**
    * Returns a copy of a key's value, or undefined if it has none. Of siblings it returns the winner.
    * If the key is not in memory, the call blocks the thread while it reads the disk.
+   * A schema does not check these bytes.
    *
    * @throws SHARD_UNAVAILABLE while the key's shard recovers, and NOT_RESIDENT if only other nodes
    *   of the cluster hold the key

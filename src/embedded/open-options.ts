@@ -16,52 +16,61 @@ export type ApplicationLogger = {
 
 export type OpenOptions = MemberOptions &
   HttpOptions & {
-    /** Data directory. It is created if absent. Only one process can use it at a time. */
-    readonly dir: string
+    /**
+     * Data directory. It is created if absent. Only one process can use it at a time. It is required,
+     * unless the store is `temporary`. `:memory:` is the same as `temporary: true`.
+     */
+    readonly dir?: string | undefined
+    /**
+     * Opens a new, empty store for a test. It never syncs, and its files are removed when it closes or
+     * the process exits. It has one shard and 128 MiB of memory by default.
+     */
+    readonly temporary?: boolean | undefined
     /**
      * Number of shard worker threads. Default: one per core. It can be changed without losing data.
      */
-    readonly shards?: number
+    readonly shards?: number | undefined
     /** Memory budget in bytes for data in memory, ring buffers, caches and queues. Default 1 GiB. */
-    readonly memoryBytes?: number
+    readonly memoryBytes?: number | undefined
     /** When a write is acknowledged. Default `sync`: after fdatasync. */
-    readonly durability?: Durability
+    readonly durability?: Durability | undefined
     /** Time between syncs with `interval` durability, in milliseconds. Default 100. */
-    readonly syncIntervalMs?: number
+    readonly syncIntervalMs?: number | undefined
     /** Maximum size of a value in bytes. Default 1 MiB, at most 16 MiB. */
-    readonly valueBytesMax?: number
+    readonly valueBytesMax?: number | undefined
     /**
      * Compression of data on disk that does not fit in memory. Default `none`. `zstd` needs less disk
      * space, but makes reads slower.
      */
-    readonly compression?: Compression
+    readonly compression?: Compression | undefined
     /**
      * Rate at which tables are checked for damage, in bytes per second. Default 4 MiB. 0 turns it
      * off.
      */
-    readonly scrubBytesPerSecond?: number
+    readonly scrubBytesPerSecond?: number | undefined
     /**
      * Rate at which a cluster member repairs and moves replicas, in bytes per second. Default 32 MiB.
      */
-    readonly repairBytesPerSecond?: number
+    readonly repairBytesPerSecond?: number | undefined
     /**
      * Receives the store's events, such as a full disk or a member that is down. Default: no log, but
      * a member that has to wait says so on stderr.
      */
-    readonly logger?: ApplicationLogger
+    readonly logger?: ApplicationLogger | undefined
     /**
      * Time to wait while another process uses the directory, in milliseconds. Default 0: `open`
      * rejects at once with DIRECTORY_LOCKED.
      */
-    readonly lockTimeoutMs?: number
+    readonly lockTimeoutMs?: number | undefined
     /** Aborts the start. */
-    readonly signal?: AbortSignal
+    readonly signal?: AbortSignal | undefined
   }
 
 export const optionsOfCheckpoint = new OptionValidator<CheckpointOptions>({ onProgress: true, signal: true })
 export const optionsOfOpen = new OptionValidator<OpenOptions>(
   {
     dir: true,
+    temporary: true,
     shards: true,
     memoryBytes: true,
     durability: true,
@@ -96,6 +105,8 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
     log: 'logger',
     dataDir: 'dir',
     directory: 'dir',
+    path: 'dir',
+    inMemory: 'temporary',
     memory: 'memoryBytes',
     syncInterval: 'syncIntervalMs',
     valueMax: 'valueBytesMax',
@@ -106,6 +117,19 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
   },
   'BAD_CONFIG',
 )
+
+/** Returns the data directory, or undefined for a temporary store. @throws BAD_CONFIG */
+export function directoryOf({ dir, temporary }: OpenOptions): string | undefined {
+  const fail = (why: string): never => {
+    throw new SunwiseError('BAD_CONFIG', `Cannot open the store: ${why}`)
+  }
+  if (temporary !== undefined && typeof temporary !== 'boolean') fail("the option 'temporary' must be true or false")
+  if (dir === ':memory:' && temporary !== false) return undefined
+  if (temporary !== true) return dir ?? fail("give its directory as 'dir', or set 'temporary: true' in a test")
+  return dir === undefined
+    ? undefined
+    : fail("a temporary store creates and removes its own directory; leave out 'dir'")
+}
 
 /** Returns the function that passes an event to the application's logger. @throws BAD_CONFIG */
 export function eventWriterOf(logger: ApplicationLogger | undefined): ((event: LoggedEvent) => void) | undefined {

@@ -2,6 +2,7 @@
 import { availableParallelism } from 'node:os'
 import { SunwiseError } from '../base/errors.ts'
 import { type Config, ConfigDefaults, Limits } from '../config.ts'
+import { checkDirectoryName } from '../data-directory/directory-name.ts'
 import { machineMemoryBytes } from '../os/machine-memory.ts'
 import { realPathOf } from '../os/pinned-directory.ts'
 import { shardsCarriedBy } from '../threads/memory-plan.ts'
@@ -23,6 +24,7 @@ export function configOf(options: ConfigOptions): Config {
   }
   check(!('Deno' in globalThis), 'the store does not run on Deno. Use Node, or connect to a server with sunwise/client')
   check(typeof options.directory === 'string' && options.directory !== '', 'the data directory must be a path')
+  checkDirectoryName(options.directory)
   check(Number.isSafeInteger(options.memoryBytes) && options.memoryBytes > 0, 'memory must be a number of bytes')
   const machineBytes = machineMemoryBytes()
   if (options.memoryBytes > machineBytes) {

@@ -42,6 +42,7 @@ import { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
 import { crc32 } from './native-codecs.ts'
 import { settled } from './settled.ts'
+import { skipsSyncs } from './syncs.ts'
 
 const require = createRequire(import.meta.url)
 
@@ -65,6 +66,14 @@ const pagesPerExtension = 256
 
 type Pending = { readonly edits: readonly CatalogEdit[]; readonly done: Done }
 
+export type CatalogOptions = {
+  /**
+   * Makes commits block the thread. Other commits start from a global timer inside LMDB, and on an
+   * application's thread that may be a fake. Default: false.
+   */
+  readonly isBlocking?: boolean
+}
+
 export class HostCatalog implements Catalog {
   /** Times the commits. */
   readonly timer = new DiskTimer()
@@ -72,12 +81,19 @@ export class HostCatalog implements Catalog {
   readonly #database: RootDatabase<Buffer, string>
   /** The data file stays open, because its path may lead to another store later. */
   readonly #descriptor: number
+  readonly #isBlocking: boolean
   readonly #queue: Pending[] = []
   #running: Promise<void> | undefined
   #failure: SunwiseError | undefined
   #isClosed = false
 
-  private constructor(directory: string, descriptor: number, database: RootDatabase<Buffer, string>) {
+  private constructor(
+    directory: string,
+    descriptor: number,
+    database: RootDatabase<Buffer, string>,
+    isBlocking: boolean,
+  ) {
+    this.#isBlocking = isBlocking
     this.#directory = directory
     this.#descriptor = descriptor
     this.#database = database
@@ -88,14 +104,14 @@ export class HostCatalog implements Catalog {
    * CATALOG_CORRUPT if the catalog is damaged, with DIRECTORY_UNUSABLE if it has another format
    * version, and with DISK_FAILED or DISK_FULL if the disk fails.
    */
-  static async open(directory: string): Promise<HostCatalog> {
+  static async open(directory: string, { isBlocking = false }: CatalogOptions = {}): Promise<HostCatalog> {
     let descriptor: number | undefined
     let catalog: HostCatalog
     try {
-      if (!existsSync(directory)) await createCatalog(directory)
+      if (!existsSync(directory)) await createCatalog(directory, isBlocking)
       checkCatalogFile(directory)
       descriptor = openSync(join(directory, catalogFileName), 'r+')
-      catalog = new HostCatalog(directory, descriptor, openEnvironment(directory))
+      catalog = new HostCatalog(directory, descriptor, openEnvironment(directory), isBlocking)
     } catch (error) {
       if (descriptor !== undefined) closeSync(descriptor)
       throw error instanceof SunwiseError ? error : diskError('open the catalog', directory, error)
@@ -180,7 +196,7 @@ export class HostCatalog implements Catalog {
       return diskError('extend the catalog', this.#directory, error)
     }
     try {
-      await applyEdits(this.#database, edits)
+      await applyEdits(this.#database, edits, this.#isBlocking)
       return undefined
     } catch (error) {
       const message = `Cannot commit to the catalog "${this.#directory}": ${reasonOf(error)}; restart the node`
@@ -273,6 +289,7 @@ function openEnvironment(directory: string): RootDatabase<Buffer, string> {
       encoding: 'binary',
       mapSize: mapBytes,
       overlappingSync: false,
+      noSync: skipsSyncs(),
       noSubdir: false,
       maxReaders: 32,
     })
@@ -287,13 +304,18 @@ function openEnvironment(directory: string): RootDatabase<Buffer, string> {
  * Runs one LMDB transaction. Resolves after its sync. Awaits every promise that LMDB creates,
  * because a failed one would otherwise count as an unhandled rejection.
  */
-async function applyEdits(database: RootDatabase<Buffer, string>, edits: readonly CatalogEdit[]): Promise<void> {
+async function applyEdits(
+  database: RootDatabase<Buffer, string>,
+  edits: readonly CatalogEdit[],
+  isBlocking: boolean,
+): Promise<void> {
   const parts: Promise<unknown>[] = []
-  const whole = database.batch(() => {
+  const apply = (): void => {
     for (const edit of edits) {
       parts.push(edit.op === 'put' ? database.put(edit.key, edit.value as Buffer) : database.remove(edit.key))
     }
-  })
+  }
+  const whole = isBlocking ? database.transactionSync(apply) : database.batch(apply)
   const results = await Promise.allSettled([whole, ...parts])
   for (const result of results) {
     if (result.status === 'fulfilled') continue
@@ -304,7 +326,7 @@ async function applyEdits(database: RootDatabase<Buffer, string>, edits: readonl
   }
 }
 
-async function createCatalog(directory: string): Promise<void> {
+async function createCatalog(directory: string, isBlocking: boolean): Promise<void> {
   const unfinished = `${directory}.new`
   rmSync(unfinished, { recursive: true, force: true })
   mkdirSync(unfinished, { mode: 0o700 })
@@ -315,7 +337,11 @@ async function createCatalog(directory: string): Promise<void> {
   try {
     const descriptor = openSync(join(unfinished, catalogFileName), 'r+')
     await extendFile(descriptor, pagesPerExtension * 4096).finally(() => closeSync(descriptor))
-    await applyEdits(database, [{ op: 'put', key: formatKey, value: seal(formatKey, Buffer.from(formatVersion)) }])
+    await applyEdits(
+      database,
+      [{ op: 'put', key: formatKey, value: seal(formatKey, Buffer.from(formatVersion)) }],
+      isBlocking,
+    )
   } finally {
     await database.close()
   }

@@ -2,11 +2,14 @@
  * Implements `Clock` with the clocks of the system. All threads of a process share the same
  * monotonic time, so deadlines can travel with commands between threads.
  */
-import { performance } from 'node:perf_hooks'
 import type { EpochMs, MonotonicMs } from '../base/ids.ts'
 import type { Clock } from '../env.ts'
+import { dateNow, performance } from './real-time.ts'
 
-/** Start of this thread in the system's monotonic time. `performance.now()` counts from there. */
+/** The monotonic time at the start of the process. It is far from 0, which often stands for "long ago". */
+const processStartMs = 86_400_000
+
+/** Start of this thread in the monotonic time of the process. `performance.now()` counts from there. */
 const threadStartMs = measureStart()
 
 /**
@@ -16,8 +19,9 @@ const threadStartMs = measureStart()
 function measureStart(): number {
   let startMs = 0
   for (let tries = 0; tries < 10; tries++) {
-    const systemMs = Number(process.hrtime.bigint()) / 1e6
-    startMs = Math.max(startMs, systemMs - performance.now())
+    // Fake timers replace `process.hrtime`, but not the uptime.
+    const processMs = processStartMs + 1000 * process.uptime()
+    startMs = Math.max(startMs, processMs - performance.now())
   }
   return startMs
 }
@@ -29,6 +33,6 @@ export class HostClock implements Clock {
   }
 
   epochMs(): EpochMs {
-    return Date.now() as EpochMs
+    return dateNow() as EpochMs
   }
 }

@@ -2,13 +2,14 @@
  * Writes and syncs a small file, so that a disk is timed although it gets few requests. Without the
  * probe, a slow disk would look healthy as soon as the other nodes avoid it.
  */
-import { close, fdatasync, constants as modes, open, unlink, write } from 'node:fs'
+import { close, constants as modes, open, unlink, write } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { Limits } from '../config.ts'
 import type { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
 import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
+import { fdatasync } from './syncs.ts'
 
 const sector = new Uint8Array(512)
 

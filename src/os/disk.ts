@@ -15,11 +15,7 @@
  */
 import {
   closeSync,
-  fdatasync,
-  fdatasyncSync,
   fstatSync,
-  fsync,
-  fsyncSync,
   ftruncateSync,
   constants as modes,
   open,
@@ -47,8 +43,10 @@ import { InlineSyncPolicy } from './inline-sync-policy.ts'
 import { makeDirectories } from './make-directory.ts'
 import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
 import { ReadScheduler, type ScheduledRead } from './read-scheduler.ts'
+import { performance } from './real-time.ts'
 import { isDescriptorShortage } from './resource-limits.ts'
 import { runDelayMs } from './run-delay.ts'
+import { fdatasync, fdatasyncSync, fsync, fsyncSync } from './syncs.ts'
 
 /** Zeros that `zeroFill` writes at a time. */
 const zeros = new Uint8Array(1024 * 1024)

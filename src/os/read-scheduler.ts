@@ -7,6 +7,7 @@
  * An inline read delays the thread's other requests. So all reads go to the pool while the device
  * is slow, and while any read on the pool has not returned.
  */
+import { setImmediate } from './real-time.ts'
 
 export type ScheduledRead = {
   readonly bytes: number

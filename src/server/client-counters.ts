@@ -17,6 +17,7 @@
 import { writeKindNames } from '../api/write-kinds.ts'
 import { assert } from '../base/assert.ts'
 import { type ErrorCode, ErrorTable, errorNumberOf, type SunwiseError } from '../base/errors.ts'
+import { performance } from '../os/real-time.ts'
 import type { DataOperationResult } from '../replication/requests.ts'
 
 /** Stands for the calls of an application that has opened the store itself. */

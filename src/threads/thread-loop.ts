@@ -7,6 +7,8 @@
  * may need the CPU. It checks again after `blockedRetryMs`, or when something schedules an
  * iteration.
  */
+
+import { clearTimeout, performance, setImmediate, setTimeout, type Timer } from '../os/real-time.ts'
 import type { Doorbell } from './doorbell.ts'
 import type { ThreadLinks } from './thread-links.ts'
 
@@ -34,7 +36,7 @@ export const iterationMsMax = 1
 export class ThreadLoop {
   readonly #links: ThreadLinks
   readonly #work: () => IterationResult
-  #timer: NodeJS.Timeout | undefined
+  #timer: Timer | undefined
   #isScheduled = false
   #isBlocked = false
   #isAsleep = false

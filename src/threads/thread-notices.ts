@@ -8,6 +8,7 @@ import { decodeNoticeMessage, frameBytesOf, messageInFrame, writeNoticeFrame } f
 import { NoticePublisher } from '../notices/publisher.ts'
 import { NoticeSubscriber } from '../notices/subscriber.ts'
 import type { NoticeSource } from '../notices/topic.ts'
+import { queueMicrotask } from '../os/real-time.ts'
 import { subscriberOfShards } from '../replication/watch/shard-notices.ts'
 import { sendNotice } from '../shard/shard-results.ts'
 import { nodeThread } from './request-link.ts'

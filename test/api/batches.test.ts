@@ -5,6 +5,7 @@ import type { FoundValues } from '../../src/api/results.ts'
 import { noOptions, type OperationResult, StoreOperation } from '../../src/api/transport.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
+import { performance } from '../../src/os/real-time.ts'
 import { rejectsWith } from '../support/errors.ts'
 
 const { batchOperationsMax, batchBytesMax } = Limits

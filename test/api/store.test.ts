@@ -11,6 +11,7 @@ import { manyKeysSuite } from '../conformance/many-keys-suite.ts'
 import { mergingSuite } from '../conformance/merging-suite.ts'
 import { closedStoreSuite, storeSuite } from '../conformance/store-suite.ts'
 import { strongSuite } from '../conformance/strong-suite.ts'
+import { typedSuite } from '../conformance/typed-suite.ts'
 import { updateSuite } from '../conformance/update-suite.ts'
 import { problemOf, ServerProcess } from '../process/server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -46,6 +47,8 @@ mergingSuite('open()', async () => embedded)
 mergingSuite('connect()', async () => client)
 updateSuite('open()', async () => embedded)
 updateSuite('connect()', async () => client)
+typedSuite('open()', () => embedded)
+typedSuite('connect()', () => client)
 manyKeysSuite('open()', () => embedded)
 manyKeysSuite('connect()', () => client)
 

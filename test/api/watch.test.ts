@@ -83,6 +83,17 @@ async function testWatch(t: TestContext, store: Store): Promise<void> {
     assert.equal(missing.size, 0)
   })
 
+  await t.test('checks values with the schema of its bucket', async () => {
+    const validate = (value: unknown) =>
+      typeof value === 'number' ? { value } : { issues: [{ message: 'no number' }] }
+    const numbers = store.bucket('default', { schema: { '~standard': { version: 1, validate } } })
+    await store.put('n', 1)
+    const events = numbers.watch({ key: 'n' })
+    assert.equal((await events.next()).value?.entry?.content, 1)
+    await store.put('n', 'one')
+    await assert.rejects(events.next(), { code: 'INVALID_STORED_VALUE' })
+  })
+
   await t.test('refuses bad options', async () => {
     for (const [options, code] of [
       [{ key: 'a', prefix: 'a' }, 'BAD_REQUEST'],

@@ -8,6 +8,7 @@ import { type ErrorCode, SunwiseError } from '../../src/base/errors.ts'
 import { type Client, type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
+import { performance } from '../../src/os/real-time.ts'
 import { textOf } from '../support/bytes.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { until } from '../support/wait.ts'
@@ -668,7 +669,7 @@ test('The client imports only Node modules and no server code', () => {
   visit(join(root, 'client', 'connect.ts'))
   assert.deepEqual(foreign, [])
   assert.ok(seen.size > 8)
-  const ofServer = /^\/(os|transport|server|threads|data-directory|monitoring|node|embedded)\//
+  const ofServer = /^\/(os(?!\/real-time\.ts$)|transport|server|threads|data-directory|monitoring|node|embedded)\//
   assert.ok([...seen].every((file) => !ofServer.test(file.slice(root.length))))
 })
 

@@ -254,7 +254,7 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     const tooMany = Array.from({ length: Limits.transactionOperationsMax + 1 }, () => put)
     await rejectsWith(strong.transaction([], tooMany), 'REQUEST_TOO_LARGE', 'none')
     const mistakes = [
-      strong.transaction([{ key: '{f}text', ifMatch: untyped(undefined) }], [put]),
+      strong.transaction([untyped({ key: '{f}text' })], [put]),
       strong.transaction([], [{ ...put, idempotencyKey: untyped('a') }]),
       strong.transaction([], untyped(undefined)),
       strong.transaction([], []),

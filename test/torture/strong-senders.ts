@@ -64,7 +64,7 @@ async function callLibrary(
   client: Client,
   operations: readonly StrongOperation[],
   limits: { readonly timeoutMs: number },
-): Promise<readonly TransactionResult[]> {
+): Promise<readonly Partial<TransactionResult>[]> {
   const bucket = client.bucket('strong')
   // Outside a transaction, only a put takes `ifNoneMatch`.
   if (operations.length > 1 || operations.some(({ op, ifNoneMatch }) => op !== 'put' && ifNoneMatch)) {
@@ -84,7 +84,7 @@ async function callLibrary(
   return [{ written, total: written.total }]
 }
 
-function resultOfLibrary({ op }: Operation, { entry, written, total }: TransactionResult): Result {
+function resultOfLibrary({ op }: Operation, { entry, written, total }: Partial<TransactionResult>): Result {
   if (op === 'check') return {}
   if (op === 'get') return { value: entry?.text() ?? null, etag: entry?.etag }
   return { existed: written?.existed ?? false, etag: written?.etag, value: op === 'increment' ? `${total}` : undefined }

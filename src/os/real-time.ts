@@ -1,0 +1,125 @@
+/**
+ * The clocks and timers for all code that runs on an application's thread. The application's tests
+ * may replace the global ones by fakes (node:test, Vitest, Jest, sinon). Threads, disks and servers
+ * still take real time, so a fake timer would end a request too early, or never run.
+ *
+ * Each export has the name of the global that it hides. test/layers.test.ts checks who imports them.
+ */
+import { performance as nodePerformance } from 'node:perf_hooks'
+import { setImmediate as nodeImmediate, setInterval as nodeInterval, setTimeout as nodeTimeout } from 'node:timers'
+import { scheduler } from 'node:timers/promises'
+import type { MessagePort } from 'node:worker_threads'
+
+/** The part of Node's `Timeout` that Sunwise uses. */
+export type Timer = {
+  /** Makes the timer keep the thread alive, as a new one does. */
+  ref(): Timer
+  unref(): Timer
+  /** Restarts the timer, also after it has run. */
+  refresh(): Timer
+  close(): unknown
+}
+
+/** A spy replaces the method of the object, and not that of its prototype. */
+export const performance: { now(): number } = { now: Object.getPrototypeOf(nodePerformance).now.bind(nodePerformance) }
+
+/** `Date.now`. The clone of a date belongs to the real class, even if `Date` is a fake. */
+export const dateNow: () => number = (structuredClone(new Date()).constructor as DateConstructor).now
+
+const resolved = Promise.resolve()
+
+export function queueMicrotask(callback: () => void): void {
+  void resolved.then(callback)
+}
+
+/** A timer for the case that fakes were installed before this module loaded, so that Node's are out of reach. */
+class FallbackTimer implements Timer {
+  readonly #callback: () => void
+  readonly #delayMs: number
+  readonly #repeats: boolean
+  /** The timer waits on this word. A notification cancels the wait. */
+  readonly #word = new Int32Array(new SharedArrayBuffer(4))
+  #wait: unknown
+  #isReferenced = true
+
+  constructor(callback: () => void, delayMs: number, repeats: boolean) {
+    this.#callback = callback
+    this.#delayMs = Math.max(1, delayMs)
+    this.#repeats = repeats
+    this.refresh()
+  }
+
+  ref(): this {
+    this.#isReferenced = true
+    return this.#updateHold()
+  }
+
+  unref(): this {
+    this.#isReferenced = false
+    return this.#updateHold()
+  }
+
+  refresh(): this {
+    this.close()
+    const wait = Atomics.waitAsync(this.#word, 0, 0, this.#delayMs)
+    this.#wait = wait
+    void Promise.resolve(wait.value).then(() => {
+      if (this.#wait !== wait) return
+      if (this.#repeats) this.refresh()
+      else this.close()
+      this.#callback()
+    })
+    return this.#updateHold()
+  }
+
+  close(): void {
+    this.#wait = undefined
+    Atomics.notify(this.#word, 0)
+    this.#updateHold()
+  }
+
+  /** `Atomics.waitAsync` does not keep the thread alive, but a referenced port does. */
+  #updateHold(): this {
+    if (this.#isReferenced && this.#wait !== undefined) holders.add(this)
+    else holders.delete(this)
+    holdingPort ??= new MessageChannel().port1 as unknown as MessagePort
+    if (holders.size > 0) holdingPort.ref()
+    else holdingPort.unref()
+    return this
+  }
+}
+
+const holders = new Set<FallbackTimer>()
+let holdingPort: MessagePort | undefined
+
+type StartTimer = (callback: () => void, delayMs: number) => Timer
+
+// Fakes also replace the exports of `node:timers`, but their functions have other names.
+
+export const setTimeout: StartTimer =
+  nodeTimeout.name === 'setTimeout' ? nodeTimeout : (callback, delayMs) => new FallbackTimer(callback, delayMs, false)
+
+export const setInterval: StartTimer =
+  nodeInterval.name === 'setInterval' ? nodeInterval : (callback, delayMs) => new FallbackTimer(callback, delayMs, true)
+
+export const setImmediate: (callback: () => void) => void =
+  nodeImmediate.name === 'setImmediate' ? nodeImmediate : (callback) => void scheduler.yield().then(callback)
+
+/** Cancels a timeout or an interval. */
+export function clearTimeout(timer: Timer | undefined): void {
+  timer?.close()
+}
+
+/** Resolves after `delayMs`, or as soon as `signal` aborts. */
+export function sleep(delayMs: number, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    if (signal?.aborted === true) return resolve()
+    const wake = (): void => {
+      clearTimeout(timer)
+      signal?.removeEventListener('abort', wake)
+      resolve()
+    }
+    const timer = setTimeout(wake, delayMs)
+    signal?.addEventListener('abort', wake)
+  })
+}
