@@ -7,7 +7,7 @@ import { compileCacheDirectory } from './os/compile-cache.ts'
 import { nodeProblem } from './os/node-version.ts'
 
 if (nodeProblem === undefined) {
-  process.getBuiltinModule('node:module').enableCompileCache(compileCacheDirectory)
+  process.getBuiltinModule('node:module').enableCompileCache(compileCacheDirectory())
   // Without `await`, which is a syntax error in an old Node.
   void import('./cli/process.ts')
 } else {

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { libraryEntries } from '../deploy/build-code.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { runProcess } from './support/test-process.ts'
 
@@ -49,7 +50,26 @@ test('An embedded store loads no HTTP server in any thread (slow)', async () => 
   assert.equal(packagesIn(urls, 'valibot').length, 1, 'Only the node thread checks buckets')
 })
 
-test('The fast path loads no fastify, and a health check no validator or OpenAPI generator', async () => {
+test('The client and the adapters load no package, no native code and nothing of a server', async () => {
+  const program = join(directory, 'client.mjs')
+  const entries = Object.values(libraryEntries).filter((name) => name !== 'index')
+  const code = `${entries.map((name) => `import ${source(`${name}.ts`)}`).join('\n')}
+    import { connect } from ${source('client/connect.ts')}
+    await using client = connect({ endpoints: ['http://127.0.0.1:9'], attemptsMax: 1 })
+    await client.get('a').catch(() => {})`
+  writeFileSync(program, code)
+  const urls = await modulesOf(program)
+  assert.ok(urls.some((url) => url.endsWith('/src/adapters/lock.ts')))
+  assert.ok(urls.some((url) => url.endsWith('/src/client/http-connection.ts')))
+  const folders = 'batch|data-directory|embedded|monitoring|node|redis|server|shard|storage|threads|transport'
+  const banned = new RegExp(`/node_modules/|\\.(node|wasm)$|^node:worker_threads$|/src/(${folders})/`)
+  assert.deepEqual(
+    urls.filter((url) => banned.test(url)),
+    [],
+  )
+})
+
+test('The fast path loads no fastify, and a health check no validator or logger', async () => {
   const program = join(directory, 'server.mjs')
   const code = `
     import { writeSync } from 'node:fs'
@@ -62,7 +82,7 @@ test('The fast path loads no fastify, and a health check no validator or OpenAPI
   const urls = await modulesOf(program)
   assert.deepEqual(packagesIn(urls.slice(0, urls.indexOf('/harness')), 'fastify'), [])
   assert.notDeepEqual(packagesIn(urls, 'fastify'), [])
-  for (const name of ['ajv', '@fastify/swagger', '@fastify/fast-json-stringify-compiler', 'pino'])
+  for (const name of ['ajv', '@fastify/fast-json-stringify-compiler', 'pino'])
     assert.deepEqual(packagesIn(urls, name), [], name)
 })
 

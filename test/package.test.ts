@@ -2,6 +2,8 @@
  * Tests the npm package: packs it, installs it without install scripts into an empty folder, and
  * runs it on the oldest supported Node and on the project's own. Needs the registry or npm's cache,
  * for the dependencies and for other versions of Node.
+ *
+ * `npm run release` sets RELEASE_TARBALL, to test the very file that will be published.
  */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -19,11 +21,13 @@ import {
 import { dirname, join, relative } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
+import { build } from 'esbuild'
 import { residentBytesMax } from '../src/config.ts'
 import { foundCluster } from './process/found-cluster.ts'
 import { problemOf, redisFlags, ServerProcess } from './process/server-process.ts'
 import { forEachConcurrently, range } from './support/concurrency.ts'
 import { RespClient } from './support/redis.ts'
+import { compatSkip } from './support/sources.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { TestProcess } from './support/test-process.ts'
 import { until, within } from './support/wait.ts'
@@ -76,21 +80,46 @@ function peakBytesOf(processId: number): number | undefined {
   return Number(/^VmHWM:\s+(\d+) kB$/m.exec(readFileSync(path, 'utf8'))![1]) * 1024
 }
 
-test('Package: it can be packed, and installed with the oldest Node (slow)', { timeout: 480_000 }, async () => {
-  // Packing builds `dist/`, which must not change the working directory.
+const givenTarball = process.env['RELEASE_TARBALL']
+const tarball = givenTarball ?? join(folder, `sunwise-${manifest.version}.tgz`)
+
+/** Packs a copy of the project, because packing builds `dist/`. */
+async function pack(): Promise<void> {
   const source = join(folder, 'source')
   const left = ['node_modules', 'data', 'dist', '.git', join('test', 'compat')]
   cpSync(root, source, { recursive: true, filter: (path) => !left.includes(relative(root, path)) })
   symlinkSync(join(root, 'node_modules'), join(source, 'node_modules'))
   await run('npm', ['pack', '--silent', '--pack-destination', folder], { cwd: source, timeout: 240_000 })
-  const tarball = readdirSync(folder).find((name) => name.endsWith('.tgz'))
-  assert.ok(tarball !== undefined, 'npm pack made no tarball')
+}
+
+test('Package: it can be packed, and installed with the oldest Node (slow)', { timeout: 480_000 }, async () => {
+  if (givenTarball === undefined) await pack()
   mkdirSync(app)
   writeFileSync(join(app, 'package.json'), '{"private":true,"type":"module"}')
   const env = { ...process.env, PATH: `${dirname(await nodeOf(oldest))}:${process.env['PATH']}` }
-  const words = ['install', ...installFlags, '--engine-strict', join(folder, tarball)]
+  const words = ['install', ...installFlags, '--engine-strict', tarball]
   await run('npm', words, { cwd: app, env, timeout: 240_000 })
 })
+
+test('Package: the install has at most 70 packages and 45 MB (slow)', (t) => {
+  const modules = join(app, 'node_modules')
+  const { packages } = JSON.parse(readFileSync(join(modules, '.package-lock.json'), 'utf8'))
+  const files = readdirSync(modules, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile())
+  const bytes = files.reduce((sum, file) => sum + statSync(join(file.parentPath, file.name)).size, 0)
+  const size = `${Object.keys(packages).length} packages, ${bytes} bytes`
+  t.diagnostic(size)
+  assert.ok(Object.keys(packages).length <= 70 && bytes <= 45e6, size)
+})
+
+for (const [checker, ...flags] of [['publint', '--strict'], ['attw']] as const) {
+  test(`Package: ${checker} finds no problem in the tarball (slow)`, { skip: compatSkip }, async () => {
+    const path = join(root, 'test', 'compat', 'node_modules', '.bin', checker)
+    await using checking = new TestProcess([process.execPath, path, tarball, ...flags], { cwd: folder })
+    const { code, stdout, stderr } = await checking.end(240_000)
+    assert.equal(code, 0, stdout + stderr)
+    assert.match(stdout, /All good|No problems found/)
+  })
+}
 
 test('Package: the installed program prints its version (slow)', async () => {
   const { stdout } = await run('npx', ['--no-install', 'sunwise', 'version', '-o', 'json'], { cwd: app })
@@ -110,6 +139,9 @@ test('Package: contains the build, license and manifest, but no sources, tests o
     files.filter((name) => name.endsWith('.ts') && !name.endsWith('.d.ts')),
     [],
   )
+  const licenses = readFileSync(join(installed, 'dist', 'THIRD-PARTY-LICENSES.txt'), 'utf8')
+  for (const name of ['@msgpack/msgpack', '@peculiar/x509', 'commander', 'preact'])
+    assert.ok(licenses.includes(`==== ${name} ${manifest.devDependencies[name]} `), `The license of ${name} is missing`)
 })
 
 test('Package: the installed library opens a store (slow)', async () => {
@@ -123,6 +155,20 @@ test('Package: the installed library opens a store (slow)', async () => {
     process.stdout.write(Buffer.from(entry.value))`,
   )
   assert.equal((await run(process.execPath, [script], { cwd: app, timeout: 240_000 })).stdout, 'hello')
+})
+
+test('Package: a bundle opens a store if the package is external (slow)', async () => {
+  const contents = `import { open } from 'sunwise'
+    open({ dir: process.argv[2], shards: 1 }).then(async (store) => {
+      await store.put('greeting', 'hello')
+      process.stdout.write(store.getSync('greeting'))
+      await store.close()
+    })`
+  for (const format of ['esm', 'cjs'] as const) {
+    const outfile = join(app, 'out', format === 'esm' ? 'bundle.mjs' : 'bundle.cjs')
+    await build({ stdin: { contents }, bundle: true, platform: 'node', external: ['sunwise'], format, outfile })
+    assert.equal((await run(process.execPath, [outfile, join(folder, 'bundle-data')])).stdout, 'hello')
+  }
 })
 
 const adapters = {
@@ -332,6 +378,8 @@ test('Package: the types work with node10, node16 and bundler module resolution 
     // @ts-expect-error: keys are no numbers
     export const wrong = async (store: Store) => store.get(1)`,
   )
+  const required = join(app, 'types-required.cts')
+  cpSync(source, required)
   const compiler = join(app, 'node_modules', 'typescript', 'bin', 'tsc')
   for (const [module, resolution] of [
     ['commonjs', 'node10'],
@@ -339,7 +387,8 @@ test('Package: the types work with node10, node16 and bundler module resolution 
     ['esnext', 'bundler'],
   ] as const) {
     const flags = ['--noEmit', '--strict', '--target', 'es2022', '--module', module, '--moduleResolution', resolution]
-    const { stdout } = await run(process.execPath, [compiler, ...flags, source], { cwd: app }).catch((error) => error)
+    const words = [compiler, ...flags, source, required]
+    const { stdout } = await run(process.execPath, words, { cwd: app }).catch((error) => error)
     assert.equal(stdout, '', resolution)
   }
 })

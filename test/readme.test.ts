@@ -268,7 +268,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
   for (const command of called) assert.ok(commands.includes(command), `There is no command ${command}`)
   const programs = ['test/soak/restarts.ts', 'test/torture/torture.ts', 'test/sim/main.ts', 'test/sim/sweep.ts']
   const options = programs.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
-  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl, helm and aws.
+  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl, helm, aws and esbuild.
   const foreign = [
     '--from-file',
     '--from-literal',
@@ -289,6 +289,11 @@ test('Every command, script, flag, variable and metric that the pages name exist
     '--import',
     '--loader',
     '--inspect',
+    '--bundle',
+    '--platform',
+    '--format',
+    '--external',
+    '--outfile',
   ]
   const flags = new Set([...(await commandFlags()).values()].flatMap((own) => [...own]))
   for (const [flag] of text.matchAll(/(?<![\w-])--[a-z][a-z0-9-]+/g)) {

@@ -29,7 +29,6 @@
  */
 
 import { closeSync, existsSync, fstatSync, mkdirSync, openSync, renameSync, rmSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import type { RootDatabase } from 'lmdb'
 import { assert } from '../base/assert.ts'
@@ -41,10 +40,9 @@ import { diskError, syncDirectoryNow, zeroFill } from './disk.ts'
 import { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
 import { crc32 } from './native-codecs.ts'
+import { packageRequire } from './package-require.ts'
 import { settled } from './settled.ts'
 import { skipsSyncs } from './syncs.ts'
-
-const require = createRequire(import.meta.url)
 
 const formatKey = '#format'
 const formatVersion = '1'
@@ -282,7 +280,7 @@ function corrupt(directory: string, why: string): SunwiseError {
 function openEnvironment(directory: string): RootDatabase<Buffer, string> {
   // Load LMDB only now, while the shard threads load their code. Its ES module consists of many
   // files and would take 40 ms longer.
-  const { open }: typeof import('lmdb') = require('lmdb')
+  const { open }: typeof import('lmdb') = packageRequire()('lmdb')
   try {
     const database = open<Buffer, string>({
       path: directory,

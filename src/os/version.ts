@@ -1,6 +1,6 @@
 /** The version of this program, from its package.json. */
-import { createRequire } from 'node:module'
+import { packageRequire } from './package-require.ts'
 
-const manifest = createRequire(import.meta.url)('sunwise/package.json') as { readonly version: string }
+const manifest = packageRequire()('sunwise/package.json') as { readonly version: string }
 
 export const version: string = manifest.version

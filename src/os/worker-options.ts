@@ -1,4 +1,6 @@
 /** The module, arguments and environment of a new worker thread. */
+import { existsSync } from 'node:fs'
+import { SunwiseError } from '../base/errors.ts'
 import { compileCacheDirectory } from './compile-cache.ts'
 
 /** Flags of Node that the store's threads need to load their code, to connect, or to be profiled. */
@@ -24,7 +26,7 @@ export function workerOptions({
   )
   return {
     execArgv: [...inheritedOf(words), ...inheritedOf(execArgv)],
-    env: { ...env, NODE_COMPILE_CACHE: compileCacheDirectory },
+    env: { ...env, NODE_COMPILE_CACHE: compileCacheDirectory() },
   }
 }
 
@@ -38,7 +40,20 @@ function inheritedOf(words: readonly string[]): string[] {
   })
 }
 
-/** Returns the URL of a sibling module: `.ts` in the repository, `.js` in the built package. */
-export function moduleUrl(name: string, importer: string): URL {
-  return new URL(`./${name}${importer.endsWith('.ts') ? '.ts' : '.js'}`, importer)
+/**
+ * Returns the URL of a sibling module: `.ts` in the repository, `.js` in the built package.
+ * `importer` is `import.meta.url`, which is undefined in a CommonJS bundle.
+ *
+ * @throws SunwiseError `BAD_CONFIG` if a bundler has moved the importer away from that module
+ */
+export function moduleUrl(name: string, importer: string | undefined): URL {
+  const file = `${name}${importer?.endsWith('.ts') ? '.ts' : '.js'}`
+  const url = URL.parse(file, importer)
+  if (url !== null && existsSync(url)) return url
+  throw new SunwiseError(
+    'BAD_CONFIG',
+    `Cannot start the threads of the store: Sunwise was bundled or copied without its file ${file}. ` +
+      'Mark the package "sunwise" as external, and install it where the application runs ' +
+      '(esbuild: --external:sunwise, webpack: externals, Vite: ssr.external, Next.js: serverExternalPackages)',
+  )
 }

@@ -1,11 +1,8 @@
 /**
  * The options of requests, each declared once. These parts derive from the table: the library's
  * checks, the queries and JSON operations that the client sends, the server's parsers for both, and
- * the OpenAPI document.
+ * the OpenAPI document. The texts of that document are in server/http/option-descriptions.ts.
  */
-import { formatDurationMs } from '../base/duration.ts'
-import { Limits } from '../config.ts'
-import { amountRule, integerRule } from '../versions/counter.ts'
 import type { WriteMutationKind } from '../versions/mutation.ts'
 
 /** A call of the library, or the HTTP route for it. */
@@ -25,8 +22,6 @@ type OptionRow = {
   readonly routes?: readonly CallName[]
   /** The operations that take the option as a field. */
   readonly operations?: readonly OperationName[]
-  /** The text for the OpenAPI document. */
-  readonly description?: string
 }
 
 const writes = ['put', 'delete', 'touch', 'increment', 'edit'] as const
@@ -47,32 +42,15 @@ const ofRange = { type: 'key', ...callsAndRoutes('list', 'clear') } as const
 // These are not headers, because the fast path parses a connection's headers again when they change.
 const ofIdentity = { type: 'identity', routes: [...writes, 'transaction'], operations: writes } as const
 
-const boundRule = 'this percent-encoded key. It needs a prefix with a whole {tag}'
-
 const table = {
-  timeoutMs: {
-    type: 'timeout',
-    http: 'timeout',
-    calls: [...dataCalls, 'watch'],
-    routes: dataCalls,
-    description: `Time limit with its unit; the default is ${formatDurationMs(Limits.timeoutMsDefault)}`,
-  },
+  timeoutMs: { type: 'timeout', http: 'timeout', calls: [...dataCalls, 'watch'], routes: dataCalls },
   signal: { type: 'signal', calls: [...dataCalls, 'watch'] },
 
   // Replicas.
-  r: {
-    type: 'quorum',
-    ...callsAndRoutes('get', 'merge', 'batch', 'list', 'clear'),
-    description: 'Replicas that must respond to a read',
-  },
-  w: { type: 'quorum', ...ofQuorumWrites, description: 'Replicas that must acknowledge a write' },
+  r: { type: 'quorum', ...callsAndRoutes('get', 'merge', 'batch', 'list', 'clear') },
+  w: { type: 'quorum', ...ofQuorumWrites },
   onDegraded: { type: 'callback', calls: ['get', 'merge', 'batch', 'list', 'clear'] },
-  durability: {
-    type: 'durability',
-    ...ofQuorumWrites,
-    description:
-      'When the write is acknowledged. sync: after fdatasync. interval: after write, with a periodic fdatasync. os: after write',
-  },
+  durability: { type: 'durability', ...ofQuorumWrites },
 
   // Contexts and conditions.
   context: { type: 'context', calls: ['put', 'delete'], operations: ['put', 'delete'] },
@@ -80,114 +58,41 @@ const table = {
   ifNoneMatch: { type: 'star', calls: ['put'], operations: [...strongWrites, 'check'] },
 
   // Values.
-  ttlMs: {
-    type: 'ttl',
-    http: 'ttl',
-    ...ofExpiry,
-    description:
-      'Time to live with its unit (250ms, 30s, 5m, 2h, 7d); none disables expiry, even if the bucket has a default',
-  },
-  expiresAtMs: {
-    type: 'expiry',
-    ...ofExpiry,
-    description: 'When the value expires, in milliseconds since 1970; an alternative to ttl',
-  },
+  ttlMs: { type: 'ttl', http: 'ttl', ...ofExpiry },
+  expiresAtMs: { type: 'expiry', ...ofExpiry },
   contentType: { type: 'contentType', calls: ['put', 'update', 'merge'], operations: ['put'] },
-  increment: { type: 'counter', routes: ['increment'], description: `The amount of an increment: ${amountRule}` },
-  by: { type: 'counter', operations: ['increment'], description: `The amount of an increment: ${amountRule}` },
-  min: {
-    ...ofIncrement,
-    description: `An increment that would lower the total below this fails with OUT_OF_BOUNDS. It is ${integerRule}`,
-  },
-  max: {
-    ...ofIncrement,
-    description: `An increment that would raise the total above this fails with OUT_OF_BOUNDS. It is ${integerRule}`,
-  },
+  increment: { type: 'counter', routes: ['increment'] },
+  by: { type: 'counter', operations: ['increment'] },
+  min: ofIncrement,
+  max: ofIncrement,
 
   // Repeated writes.
   idempotencyKey: { type: 'idempotencyKey', calls: [...strongWrites, 'transaction'], operations: strongWrites },
-  writeId: {
-    ...ofIdentity,
-    description: 'A random id of this write, or with sequence of its client. The same in all attempts',
-  },
-  sequence: { ...ofIdentity, description: 'The number of this write among those with the same writeId' },
-  openFrom: {
-    ...ofIdentity,
-    description:
-      'The client no longer waits for its writes to this key with lower sequences. In a merging bucket, each of ' +
-      'them must have been sent once, and have had a response without Sunwise-Hedged',
-  },
-  issuedAtMs: { ...ofIdentity, description: "The time of the first attempt by the client's clock, in ms since 1970" },
-  isRepeat: {
-    type: 'flag',
-    http: 'repeat',
-    routes: [...writes, 'batch', 'transaction'],
-    description: 'An earlier attempt with the same writeId and sequence may have been applied',
-  },
+  writeId: ofIdentity,
+  sequence: ofIdentity,
+  openFrom: ofIdentity,
+  issuedAtMs: ofIdentity,
+  isRepeat: { type: 'flag', http: 'repeat', routes: [...writes, 'batch', 'transaction'] },
 
   // Lists and watches.
-  key: { type: 'escapedKey', ...callsAndRoutes('watch'), description: 'Only this percent-encoded key' },
+  key: { type: 'escapedKey', ...callsAndRoutes('watch') },
   onReady: { type: 'callback', calls: ['watch'] },
-  prefix: {
-    type: 'key',
-    ...callsAndRoutes('list', 'clear', 'watch'),
-    description: 'Only keys that begin with these percent-encoded bytes',
-  },
-  gt: { ...ofRange, description: `Only keys after ${boundRule}` },
-  gte: { ...ofRange, description: `Only keys from ${boundRule}` },
-  lt: { ...ofRange, description: `Only keys before ${boundRule}` },
-  lte: { ...ofRange, description: `Only keys up to ${boundRule}` },
-  reverse: {
-    type: 'flag',
-    ...callsAndRoutes('list'),
-    description: 'Lists the greatest key first. It needs a prefix with a whole {tag}',
-  },
-  limit: {
-    type: 'limit',
-    ...callsAndRoutes('list'),
-    description: `Maximum number of keys; the default is ${Limits.listLimitDefault} for a page, and unlimited for a stream`,
-  },
-  values: {
-    type: 'boolean',
-    calls: ['list', 'watch'],
-    routes: ['get', 'list', 'watch'],
-    description:
-      'With 1, a list or a watch also returns values, etags and contexts. With 0, a read returns only its headers',
-  },
-  wholeTransactions: {
-    type: 'boolean',
-    routes: ['list'],
-    description: 'With 1, a list shows each transaction with all its keys or with none',
-  },
-  cursor: {
-    type: 'cursor',
-    routes: ['list', 'clear'],
-    description: 'Cursor of the previous page. Repeat the other parameters with it',
-  },
+  prefix: { type: 'key', ...callsAndRoutes('list', 'clear', 'watch') },
+  gt: ofRange,
+  gte: ofRange,
+  lt: ofRange,
+  lte: ofRange,
+  reverse: { type: 'flag', ...callsAndRoutes('list') },
+  limit: { type: 'limit', ...callsAndRoutes('list') },
+  values: { type: 'boolean', calls: ['list', 'watch'], routes: ['get', 'list', 'watch'] },
+  wholeTransactions: { type: 'boolean', routes: ['list'] },
+  cursor: { type: 'cursor', routes: ['list', 'clear'] },
 
   // The form of HTTP requests and responses.
-  siblings: {
-    type: 'siblings',
-    routes: ['get'],
-    description:
-      'winner returns only the deterministic winner among siblings; all always returns a list, with status 200',
-  },
-  key64: {
-    type: 'flag',
-    routes: ['get', ...writes, 'inspect'],
-    description: 'The key in the path is base64url. Use it for keys that a client or a proxy may rewrite',
-  },
-  receipt: {
-    type: 'flag',
-    routes: ['get', ...writes, 'batch', 'transaction', 'watch'],
-    description: 'Reports which nodes responded, as JSON in the Sunwise-Receipt header or in each result of a batch',
-  },
-  sinceMs: {
-    type: 'time',
-    http: 'since',
-    routes: ['status'],
-    description: 'Adds the samples and events after this time, in milliseconds since 1970',
-  },
+  siblings: { type: 'siblings', routes: ['get'] },
+  key64: { type: 'flag', routes: ['get', ...writes, 'inspect'] },
+  receipt: { type: 'flag', routes: ['get', ...writes, 'batch', 'transaction', 'watch'] },
+  sinceMs: { type: 'time', http: 'since', routes: ['status'] },
 } as const satisfies Readonly<Record<string, OptionRow>>
 
 export type OptionTable = typeof table

@@ -8,6 +8,7 @@ import type { Piscina } from 'piscina'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { Jobs } from '../env.ts'
+import { packageRequire } from '../os/package-require.ts'
 import { clearTimeout, setTimeout } from '../os/real-time.ts'
 import { isShortage } from '../os/resource-limits.ts'
 import { moduleUrl, workerOptions } from '../os/worker-options.ts'
@@ -83,7 +84,7 @@ export class JobPool implements Jobs {
 
 /** Loads piscina with the first job. A short-lived store runs no jobs. */
 async function makePool(maxThreads: number): Promise<Piscina> {
-  const { Piscina } = await import('piscina')
+  const { Piscina }: typeof import('piscina') = packageRequire()('piscina')
   const pool = new Piscina({
     filename: moduleUrl('job-worker', import.meta.url).href,
     ...workerOptions(),

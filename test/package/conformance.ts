@@ -10,7 +10,7 @@ import { after } from 'node:test'
 
 const [application, endpoint] = process.argv.slice(2) as [string, string]
 const installed = createRequire(join(application, 'package.json'))
-const library = installed.resolve('sunwise')
+const library = join(application, 'node_modules', 'sunwise', 'dist', 'index.js')
 const { open }: typeof import('../../src/index.ts') = installed('sunwise')
 const { connect }: typeof import('../../src/client/connect.ts') = installed('sunwise/client')
 

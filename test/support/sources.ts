@@ -1,6 +1,7 @@
 /** Finds the files of the project, and makes the programs of pages and examples use them. */
 import { existsSync, globSync, readFileSync, symlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
+import { libraryEntries } from '../../deploy/build-code.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const compatPackages = join(root, 'test', 'compat', 'node_modules')
@@ -26,11 +27,7 @@ export function linkCompatPackages(folder: string): void {
 
 /** Makes a program import these sources, and use `endpoints` instead of those of `npm start`. */
 export function withSources(program: string, endpoints: readonly string[]): string {
-  const { exports } = manifestOf('.')
   return program
     .replaceAll(/\[('http:\/\/127\.0\.0\.1:707\d'(, )?)+\]/g, JSON.stringify(endpoints))
-    .replaceAll(/from 'sunwise(\/[\w-]+)?'/g, (_, entry = '') => {
-      const source = exports[`.${entry}`].types.replace('dist', 'src').replace('.d.ts', '.ts')
-      return `from '${join(root, source)}'`
-    })
+    .replaceAll(/from '(sunwise(?:\/[\w-]+)?)'/g, (_, name) => `from '${join(root, 'src', libraryEntries[name]!)}.ts'`)
 }

@@ -1,15 +1,10 @@
-/**
- * Builds the OpenAPI document with @fastify/swagger. The plugin must see routes while they are
- * registered. It gets a fastify instance of its own, so that a node loads it only on request.
- */
-import swagger from '@fastify/swagger'
-import Fastify, { type FastifyInstance, type FastifySchema } from 'fastify'
+/** Builds the OpenAPI document from the declarations of the routes. */
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { requestHeaders, responseHeaders } from './header-names.ts'
 import { problemSchema, problemType } from './problem.ts'
 import type { Route, RouteResponse } from './route.ts'
 import { requestSchemaOf } from './route-schema.ts'
-import { object, type Schema, text } from './schemas.ts'
+import { type ObjectSchema, type Schema, text } from './schemas.ts'
 
 const description =
   'A key-value store. Values are raw bodies; errors are problem documents (RFC 9457) with a code and an outcome. ' +
@@ -35,91 +30,81 @@ function problemsOf(route: Route): Record<number, RouteResponse> {
   return Object.fromEntries(problems)
 }
 
-function contentOf(schemas: Readonly<Record<string, Schema>>): Schema {
-  return { content: Object.fromEntries(Object.entries(schemas).map(([type, schema]) => [type, { schema }])) }
+function contentOf(schemas: Readonly<Record<string, Schema>>) {
+  return Object.fromEntries(Object.entries(schemas).map(([type, schema]) => [type, { schema }]))
 }
 
-function headersOf<Name extends string>(names: readonly Name[], meanings: Readonly<Record<Name, string>>) {
-  return Object.fromEntries(names.map((name) => [name, { ...text, description: meanings[name] }]))
+function parametersOf(route: Route) {
+  const { params, querystring } = requestSchemaOf(route)
+  const parametersIn = (place: string, schemas: ObjectSchema['properties'] = {}) =>
+    Object.entries(schemas).map(([name, { description, ...schema }]) => {
+      return { name, in: place, required: place === 'path', description, schema }
+    })
+  const headers = (route.headers ?? []).map((name) => [name, { ...text, description: requestHeaders[name] }])
+  return [
+    ...parametersIn('query', querystring?.properties),
+    ...parametersIn('path', params.properties),
+    ...parametersIn('header', Object.fromEntries(headers)),
+  ]
 }
 
-function schemaOf(route: Route, tag: string): FastifySchema {
-  const { operationId, summary, access, method, headers = [], streamedBody } = route
-  const responses = Object.entries({ ...problemsOf(route), ...route.responses }).map(([status, response]) => [
-    status,
-    {
-      description: response.description,
-      headers: headersOf(['Sunwise-Request-Id', ...(response.headers ?? [])], responseHeaders),
-      ...(response.content === undefined || method === 'HEAD' ? { type: 'null' } : contentOf(response.content)),
-    },
-  ])
-  const body = streamedBody === undefined ? route.body : contentOf(streamedBody)
+function requestBodyOf({ body, streamedBody }: Route) {
+  if (streamedBody !== undefined) return { required: true, content: contentOf(streamedBody) }
+  return body && { required: body.required.length > 0, content: contentOf({ 'application/json': body }) }
+}
+
+function responseOf({ description, headers = [], content }: RouteResponse, { method }: Route) {
+  const names = ['Sunwise-Request-Id', ...headers] as const
   return {
-    ...requestSchemaOf(route),
+    description,
+    headers: Object.fromEntries(names.map((name) => [name, { description: responseHeaders[name], schema: text }])),
+    content: content === undefined || method === 'HEAD' ? undefined : contentOf(content),
+  }
+}
+
+function operationOf(route: Route, tag: string) {
+  const { operationId, summary, access } = route
+  const responses = Object.entries({ ...problemsOf(route), ...route.responses })
+  return {
     operationId,
     summary,
     tags: [tag],
     // OpenAPI 3.1 lists the required roles in place of scopes.
     security: access === 'public' ? [] : [{ basic: [access] }, { bearer: [access] }],
-    headers: object(headersOf(headers, requestHeaders)),
-    ...(body === undefined ? {} : { body }),
-    response: Object.fromEntries(responses),
+    parameters: parametersOf(route),
+    requestBody: requestBodyOf(route),
+    responses: Object.fromEntries(responses.map(([status, response]) => [status, responseOf(response, route)])),
   }
 }
 
-/** Registers the named schemas inside a schema as components, and replaces them with references. */
-function withReferences<Root extends object>(fastify: FastifyInstance, root: Root): Root {
+/** Returns a copy of `root` with references in place of named schemas, and adds those to `components`. */
+function withReferences(root: object, components: Record<string, unknown>): unknown {
   const replace = (_name: string, value: { readonly $id?: string } | null): unknown => {
-    if (value === root || value?.$id === undefined) return value
-    if (fastify.getSchema(value.$id) === undefined) fastify.addSchema(withReferences(fastify, value))
-    return { $ref: `${value.$id}#` }
+    if (value?.$id === undefined) return value
+    const { $id, ...schema } = value
+    components[$id] ??= withReferences(schema, components)
+    return { $ref: `#/components/schemas/${$id}` }
   }
   return JSON.parse(JSON.stringify(root, replace))
 }
 
 /** Returns the document as a plain object. */
-export async function apiDocument(
-  routes: Readonly<Record<string, readonly Route[]>>,
-  version: string,
-): Promise<unknown> {
-  // This instance serves no request, so it needs no validators or serializers.
-  const compileNothing = (() => () => () => true) as never
-  const fastify = Fastify({
-    exposeHeadRoutes: false,
-    schemaController: { compilersFactory: { buildValidator: compileNothing, buildSerializer: compileNothing } },
-  })
-  await fastify.register(swagger, {
-    exposeHeadRoutes: true,
-    stripBasePath: false,
-    refResolver: { buildLocalReference: ({ $id }) => String($id) },
-    // The plugin appends "-head" to the id of a HEAD route.
-    transform: ({ schema, url, route }) => ({
-      url,
-      schema: { ...schema, operationId: route.config!.route!.operationId },
-    }),
-    openapi: {
-      openapi: '3.1.0',
-      // Relative to this document, because a proxy may serve the API below a path.
-      servers: [{ url: '.' }],
-      components: {
-        securitySchemes: { basic: { type: 'http', scheme: 'basic' }, bearer: { type: 'http', scheme: 'bearer' } },
-      },
-      info: { title: 'Sunwise', version, license: { name: 'Apache-2.0' }, description },
-    },
-  })
+export function apiDocument(routes: Readonly<Record<string, readonly Route[]>>, version: string): unknown {
+  const paths: Record<string, object> = {}
   for (const [tag, tagged] of Object.entries(routes)) {
-    for (const route of tagged) {
-      const url = route.path.replace(/\{(\w+)\}/g, ':$1')
-      const schema = withReferences(fastify, schemaOf(route, tag))
-      fastify.route({ method: route.method, url, config: { route }, schema, handler() {} })
-    }
+    for (const route of tagged)
+      paths[route.path] = { ...paths[route.path], [route.method.toLowerCase()]: operationOf(route, tag) }
   }
-  await fastify.ready()
-  const document = fastify.swagger()
-  // The plugin takes every body as required.
-  for (const { path, method, body } of Object.values(routes).flat()) {
-    const operations = document.paths![path] as Record<string, { requestBody: { required: boolean } }>
-    if (body?.required.length === 0) operations[method.toLowerCase()]!.requestBody.required = false
+  const schemas = {}
+  return {
+    openapi: '3.1.0',
+    info: { title: 'Sunwise', version, license: { name: 'Apache-2.0' }, description },
+    // Relative to this document, because a proxy may serve the API below a path.
+    servers: [{ url: '.' }],
+    paths: withReferences(paths, schemas),
+    components: {
+      securitySchemes: { basic: { type: 'http', scheme: 'basic' }, bearer: { type: 'http', scheme: 'bearer' } },
+      schemas,
+    },
   }
-  return document
 }

@@ -21,6 +21,7 @@ import { quote, suggest } from '../../base/suggestion.ts'
 import { type OperationName, optionsIn, type RequestOption } from '../../replication/request-options.ts'
 import type { DataOperation, TransactOperation, WriteRequestOptions } from '../../replication/requests.ts'
 import { decodeBase64, decodeBase64Url } from './base64.ts'
+import { optionDescriptions } from './option-descriptions.ts'
 import { identityOf, isWriteId, parseTtlMs, writeIdRule } from './query.ts'
 import { checkContentType, parseContext } from './request-fields.ts'
 import * as schemas from './schemas.ts'
@@ -98,8 +99,8 @@ function schemaOf(id: string, names: readonly OperationName[], options: typeof a
     value64: base64,
     ...(names.includes('edit') && schemas.editParts),
   }
-  for (const { http, type, description } of options)
-    fields[http] = { ...fieldTypes[type].schema, ...(description && { description }) }
+  for (const { name, http, type } of options)
+    fields[http] = { ...fieldTypes[type].schema, description: optionDescriptions[name] }
   return schemas.named(id, schemas.object(fields, ['op']))
 }
 

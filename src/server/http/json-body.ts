@@ -1,9 +1,10 @@
 /** Reads the small JSON bodies of administrative routes, and validates them against their schemas. */
-import { createRequire } from 'node:module'
+
 import type { Ajv, ErrorObject } from 'ajv'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { Limits } from '../../config.ts'
+import { packageRequire } from '../../os/package-require.ts'
 import { parseJson } from './json-elements.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
@@ -21,7 +22,7 @@ let ajv: Ajv | undefined
 
 /** Loads ajv with the first body, because most threads never get one. It caches what it compiles. */
 function loadAjv(): Ajv {
-  const { Ajv } = createRequire(import.meta.url)('ajv') as typeof import('ajv')
+  const { Ajv } = packageRequire()('ajv') as typeof import('ajv')
   return new Ajv({ allErrors: true, meta: false, validateSchema: false, allowUnionTypes: true, keywords: ['x-error'] })
 }
 

@@ -15,6 +15,7 @@ import { Limits } from '../../config.ts'
 import { type CallName, type OptionNameIn, type OptionTable, optionsIn } from '../../replication/request-options.ts'
 import type { QuorumLevel, WriteIdentity } from '../../replication/requests.ts'
 import { decodeBase64Url } from './base64.ts'
+import { optionDescriptions } from './option-descriptions.ts'
 import { base64url, duration, quorum, type Schema, ttl, writeId } from './schemas.ts'
 import { decodePercent } from './target.ts'
 
@@ -192,9 +193,9 @@ type Parameter = ParameterType & { readonly option: ParameterOption }
 /** Returns the parameters of a route, or of all routes. A key has a second one in base64url. */
 function parametersByName(route?: CallName): ReadonlyMap<string, Parameter> {
   const parameters = new Map<string, Parameter>()
-  for (const { name: option, http, type, description } of optionsIn('routes', route)) {
+  for (const { name: option, http, type } of optionsIn('routes', route)) {
     const { schema, parse } = parameterTypes[type]
-    parameters.set(http, { option, schema: { ...schema, description }, parse })
+    parameters.set(http, { option, schema: { ...schema, description: optionDescriptions[option] }, parse })
     if (type !== 'key') continue
     const schema64 = { ...base64url, description: `The same as base64url, instead of ${http}` }
     parameters.set(`${http}64`, { option, schema: schema64, parse: bytesOfBase64 })

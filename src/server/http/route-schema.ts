@@ -1,5 +1,5 @@
 /** Turns the declaration of a route into fastify's schemas, and these into validators. */
-import type { FastifySchema, FastifySchemaCompiler } from 'fastify'
+import type { FastifySchemaCompiler } from 'fastify'
 import { SunwiseError } from '../../base/errors.ts'
 import { bucketNameRule, isUserName, userNameRule } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
@@ -40,7 +40,10 @@ export function urlOf({ path }: Route): string {
 }
 
 /** Returns the schemas of a route's path and query. */
-export function requestSchemaOf({ path, query = [], isProbe }: Route): FastifySchema {
+export function requestSchemaOf({ path, query = [], isProbe }: Route): {
+  params: ObjectSchema
+  querystring?: ObjectSchema
+} {
   const params = [...path.matchAll(/\{(\w+)\}/g)].map(([, name]) => [name, pathParameters[name!]!.schema])
   const parameters = query.map((name) => [name, queryParameters.get(name)!.schema])
   return {
