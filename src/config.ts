@@ -441,6 +441,8 @@ export const Limits = {
    * scans return some keys again.
    */
   redisCursorsBytesMax: 1 * MiB,
+  /** Keys that `DBSIZE` counts exactly. For a larger database, it returns an estimate. */
+  redisCountedKeysMax: 100_000,
   /** Size of the pattern of a Redis scan. A longer one is refused. */
   redisPatternBytesMax: 4096,
   /**

@@ -204,6 +204,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   zoneBytesMax: 'Length of the name of a zone. A longer one is refused',
   memberNameBytesMax: 'Length of the name of a node. A longer one is refused',
   clockOffsetMsMax: 'Clock difference between nodes. Above it, a node warns and uses the time of the others',
+  redisCountedKeysMax: 'Keys that `DBSIZE` counts exactly. For a larger database, it returns an estimate',
   redisPatternBytesMax: 'Pattern of a Redis scan. A longer one is refused',
   redisLightWorkUnitsMax: 'Work of a Redis command that runs at once. The heavier commands of one user take turns',
   redisWorkUnitsMax:

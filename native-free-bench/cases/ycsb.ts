@@ -4,7 +4,7 @@ import { type WorkloadName, workloads } from '../load/ycsb.ts'
 import { inChild } from '../systems/child-process.ts'
 
 export const ycsb = (Object.keys(workloads) as WorkloadName[]).map((workload): Case => {
-  // A list by prefix scans the whole bucket, so many lists at once would take very long.
+  // A list by prefix seeks in every partition, so many lists at once would take very long.
   const inFlight = workload === 'e' ? 1 : 64
   const optionsOf = (settings: Settings) => ({
     ...settings,

@@ -68,7 +68,7 @@ export type ClusterQuery =
 /** Where clients of the Redis protocol reach a node. */
 export type RedisAddress = { readonly host: string; readonly port: number }
 
-/** Where Redis clients should send their commands for strong buckets. */
+/** The nodes that Redis clients can use, and which of them lead the partitions of strong buckets. */
 export type ClusterLeaders = {
   readonly epoch: number
   /** The members that are alive and serve the protocol, and the queried node. */

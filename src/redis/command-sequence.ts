@@ -4,9 +4,9 @@
  * and a retry is applied only once. The layers in between know nothing about Redis commands. The
  * version of a batch covers this format. Little-endian:
  *
- *   sequence  u8 RESP version | u8 flags | u32 seed | u32 valueBytesMax
+ *   sequence  u8 RESP version | u8 flags | u32 seed | u32 valueBytesMax | [u64 ttlMs]
  *             | commands, each { u32 count, count x { u32 length, argument } }
- *   flags     1: may stop, 2: is heavy
+ *   flags     1: may stop, 2: is heavy, 4: has ttlMs
  *   output    for each command that has run { u32 length, its reply in RESP }.
  *             Empty if the sequence exceeds its limit on work. It has then changed nothing.
  */
@@ -25,6 +25,8 @@ export type CommandSequence = {
   readonly version: RespVersion
   readonly seed: number
   readonly valueBytesMax: number
+  /** The default time to live of the bucket, if it has one. */
+  readonly ttlMs?: number | undefined
   /**
    * The commands come from a pipeline, not a transaction, so the run may stop after any of them.
    * See `runCommands`.
@@ -35,7 +37,7 @@ export type CommandSequence = {
   readonly calls: readonly { readonly command: DataCommand; readonly args: Args }[]
 }
 
-const Flag = { mayStop: 1, isHeavy: 2 } as const
+const Flag = { mayStop: 1, isHeavy: 2, hasTtl: 4 } as const
 const headBytes = 10
 const writerBytesKept = 64 * 1024
 /**
@@ -48,18 +50,23 @@ export function encodeCommandSequence({
   version,
   seed,
   valueBytesMax,
+  ttlMs,
   mayStop,
   isHeavy,
   calls,
 }: CommandSequence): Uint8Array {
-  let size = headBytes
+  let at = headBytes + (ttlMs === undefined ? 0 : 8)
+  let size = at
   for (const { args } of calls) for (const arg of args) size += 4 + arg.length
   const bytes = pooledBytes(size + 4 * calls.length)
   bytes[0] = version
-  bytes[1] = (mayStop ? Flag.mayStop : 0) | (isHeavy ? Flag.isHeavy : 0)
+  bytes[1] = (mayStop ? Flag.mayStop : 0) | (isHeavy ? Flag.isHeavy : 0) | (ttlMs === undefined ? 0 : Flag.hasTtl)
   putU32(bytes, 2, seed)
   putU32(bytes, 6, valueBytesMax)
-  let at = headBytes
+  if (ttlMs !== undefined) {
+    putU32(bytes, headBytes, ttlMs % 2 ** 32)
+    putU32(bytes, headBytes + 4, Math.floor(ttlMs / 2 ** 32))
+  }
   for (const { command, args } of calls) {
     putU32(bytes, at, args.length)
     at += 4
@@ -80,6 +87,7 @@ export function decodeCommandSequence(bytes: Uint8Array): CommandSequence | unde
   const flags = reader.u8()
   const seed = reader.u32()
   const valueBytesMax = reader.u32()
+  const ttlMs = (flags & Flag.hasTtl) === 0 ? undefined : reader.u64()
   const text = textOf(bytes)
   const calls: CommandSequence['calls'][number][] = []
   while (reader.remaining > 0 && !reader.failed) {
@@ -93,10 +101,11 @@ export function decodeCommandSequence(bytes: Uint8Array): CommandSequence | unde
     if (command === undefined || !hasArity(command, args)) return undefined
     calls.push({ command, args })
   }
-  const isValid =
-    !reader.failed && (version === 2 || version === 3) && flags <= 3 && valueBytesMax <= Limits.valueBytesMax
+  if (reader.failed || (version !== 2 && version !== 3) || flags > 7) return undefined
+  if (valueBytesMax > Limits.valueBytesMax || (ttlMs ?? 0) > Limits.ttlMsMax) return undefined
   const mayStop = (flags & Flag.mayStop) !== 0
-  return isValid ? { version, seed, valueBytesMax, mayStop, isHeavy: (flags & Flag.isHeavy) !== 0, calls } : undefined
+  const isHeavy = (flags & Flag.isHeavy) !== 0
+  return { version, seed, valueBytesMax, ttlMs, mayStop, isHeavy, calls }
 }
 
 /**
@@ -143,8 +152,8 @@ export function runCommandSequence(
 ): CommandSequenceOutput | undefined {
   const commandSequence = decodeCommandSequence(operand)
   if (commandSequence === undefined) return undefined
-  const { version, seed, valueBytesMax, isHeavy } = commandSequence
-  const keyspace = new Keyspace({ nowMs, leadMs, valueBytesMax, seed, contentOf, unitsMax: unitsMaxOf(isHeavy) })
+  const { version, seed, valueBytesMax, ttlMs, isHeavy } = commandSequence
+  const keyspace = new Keyspace({ nowMs, leadMs, valueBytesMax, ttlMs, seed, contentOf, unitsMax: unitsMaxOf(isHeavy) })
   const replies = runCommands(keyspace, commandSequence)
   writer.clear(writerBytesKept)
   for (const reply of replies) {

@@ -22,6 +22,8 @@ export type KeyspaceOptions = {
   /** How far `nowMs` and the expiries of keys are ahead of the times in commands. Default: 0. */
   readonly leadMs?: number
   readonly valueBytesMax: number
+  /** The default time to live of the bucket, if it has one. */
+  readonly ttlMs?: number | undefined
   /** Decides which members commands like SPOP choose. */
   readonly seed: number
   /** Returns the live value that a key has before the first command. @throws Refusal */
@@ -44,6 +46,8 @@ export class Keyspace {
   readonly nowMs: number
   readonly leadMs: number
   readonly valueBytesMax: number
+  /** The expiry of a key that a command creates or replaces without giving one. 0 means never. */
+  readonly defaultExpiryMs: number
   /** All commands share one work meter, because nothing else runs on the thread between them. */
   readonly work: WorkMeter
   readonly #options: KeyspaceOptions
@@ -64,6 +68,7 @@ export class Keyspace {
     this.nowMs = options.nowMs
     this.leadMs = options.leadMs ?? 0
     this.valueBytesMax = options.valueBytesMax
+    this.defaultExpiryMs = options.ttlMs === undefined ? 0 : Math.floor(options.nowMs) + options.ttlMs
     this.work = new WorkMeter(options.unitsMax)
   }
 
@@ -194,12 +199,13 @@ export class Keyspace {
     this.checkSize(bytes)
     const current = this.find(key)
     if (current?.value !== notEncoded) collection.payForEncoding(bytes)
-    this.set(key, { expiresAtMs: current?.expiresAtMs ?? 0, contentType: contentTypeOf(type), value: notEncoded })
+    const expiresAtMs = current?.expiresAtMs ?? this.defaultExpiryMs
+    this.set(key, { expiresAtMs, contentType: contentTypeOf(type), value: notEncoded })
     this.#pendingEdits ??= []
     this.#pendingEdits.push(apply)
   }
 
-  /** Replaces whatever a key holds by a new collection without an expiry. */
+  /** Replaces whatever a key holds by a new collection with the default expiry. */
   replace(key: string, type: CollectionType, fields: CollectionEdit): void {
     const collection = new Collection(type, undefined, this.work)
     const { size, bytes, apply } = collection.plan(fields)
@@ -207,7 +213,7 @@ export class Keyspace {
     this.checkSize(bytes)
     collection.payForEncoding(bytes)
     apply()
-    this.set(key, { expiresAtMs: 0, contentType: contentTypeOf(type), value: collection.encode() })
+    this.set(key, { expiresAtMs: this.defaultExpiryMs, contentType: contentTypeOf(type), value: collection.encode() })
   }
 
   /** Refuses a value of this size. Call it before building one that may be huge. */

@@ -5,6 +5,10 @@
  */
 import type { Callback } from '../replication/requests.ts'
 
+/** Each kind has its own listeners. At most 32. */
+export const BroadcastKind = { pubsub: 0, scripts: 1 } as const
+export type BroadcastKind = (typeof BroadcastKind)[keyof typeof BroadcastKind]
+
 /** A message or a response. */
 export type Parts = readonly Uint8Array[]
 
@@ -12,12 +16,12 @@ export type Parts = readonly Uint8Array[]
 export type BroadcastListener = (message: Parts) => Parts
 
 export type Broadcasts = {
-  /** Sets the listener of this thread. It gets all messages that any thread sends from now on. */
-  listen(listener: BroadcastListener | undefined): void
+  /** Sets the listener of this thread. It gets all messages of the kind from now on. */
+  listen(kind: BroadcastKind, listener: BroadcastListener | undefined): void
   /**
-   * Sends a message to all listeners of the cluster. Calls `done`, possibly at once, with the parts
-   * of all responses from the `awaited` scope. A thread or member that is silent is left out.
+   * Sends a message to the kind's listeners in the cluster. Calls `done`, possibly at once, with the
+   * parts of all responses from the `awaited` scope. A thread or member that is silent is left out.
    * Fails with REQUEST_TOO_LARGE, RESPONSE_LIMIT or OVERLOADED.
    */
-  send(message: Parts, awaited: 'node' | 'cluster', done: Callback<Parts>): void
+  send(kind: BroadcastKind, message: Parts, awaited: 'node' | 'cluster', done: Callback<Parts>): void
 }

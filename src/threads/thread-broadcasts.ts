@@ -7,6 +7,8 @@
  *   0 u8 FrameKind.broadcast or Channel.broadcast   1 u8 type   2 u32 id   6 u32 number of parts
  *   10 { u32 bytes, part }
  *
+ * The first part of a message is its kind, as one byte.
+ *
  * The id 0 asks for no response. Broadcasts share their queues with data, so they are dropped and
  * counted long before a queue is full. Between threads, a packet that its sender waits for has more
  * space: senders limit those themselves, and other users' data must not displace them.
@@ -19,7 +21,7 @@ import { FrameKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
 import { Channel } from '../replication/replica/peer-network.ts'
 import type { Callback } from '../replication/requests.ts'
-import type { BroadcastListener, Broadcasts, Parts } from '../server/broadcasts.ts'
+import type { BroadcastKind, BroadcastListener, Broadcasts, Parts } from '../server/broadcasts.ts'
 import { type ThreadLinks, threadOfShard } from './thread-links.ts'
 
 /** The other members, as the node thread reaches them. */
@@ -58,7 +60,7 @@ const nodeThread = 0
 const headBytes = 10
 const awaitedQueueBytesMax = Limits.ringOutboxBytesMax / 2
 const idMax = 2 ** 32 - 1
-/** The shared memory has the number of dropped packets, then for each thread whether it listens. */
+/** The shared memory has the number of dropped packets, then for each thread a bit for each kind that it listens to. */
 const droppedWord = 0
 const listensWord = 1
 
@@ -79,21 +81,23 @@ export class ThreadBroadcasts implements Broadcasts {
   readonly #gatherings = new Map<number, Gathering>()
   /** Random, so that a restarted thread or node does not take old responses for its own. */
   #lastId = randomInt(idMax)
-  #listener: BroadcastListener | undefined
+  readonly #listeners: (BroadcastListener | undefined)[] = []
 
   constructor(options: ThreadBroadcastsOptions) {
     this.#options = options
     this.#shared = new Uint32Array(options.memory)
-    // Clear the shared flag, which a crashed thread with the same number may have left set.
-    this.listen(undefined)
+    // Clear the shared bits, which a crashed thread with the same number may have left set.
+    Atomics.store(this.#shared, listensWord + options.thread, 0)
   }
 
-  listen(listener: BroadcastListener | undefined): void {
-    this.#listener = listener
-    Atomics.store(this.#shared, listensWord + this.#options.thread, listener === undefined ? 0 : 1)
+  listen(kind: BroadcastKind, listener: BroadcastListener | undefined): void {
+    this.#listeners[kind] = listener
+    if (listener === undefined) Atomics.and(this.#shared, listensWord + this.#options.thread, ~(1 << kind))
+    else Atomics.or(this.#shared, listensWord + this.#options.thread, 1 << kind)
   }
 
-  send(message: Parts, awaited: 'node' | 'cluster', done: Callback<Parts>): void {
+  send(kind: BroadcastKind, content: Parts, awaited: 'node' | 'cluster', done: Callback<Parts>): void {
+    const message = [Uint8Array.of(kind), ...content]
     if (bytesOf(message) > Limits.broadcastBytesMax) return done(tooLarge('REQUEST_TOO_LARGE', 'message'), undefined)
     const gathering = this.#begin((parts) =>
       parts === undefined ? done(tooLarge('RESPONSE_LIMIT', 'response'), undefined) : done(undefined, parts),
@@ -139,13 +143,13 @@ export class ThreadBroadcasts implements Broadcasts {
   }
 
   #deliver(message: Parts, gathering: Gathering | undefined): void {
-    const response = this.#listener?.(message)
+    const response = this.#listeners[topicOf(message)]?.(message.slice(1))
     if (response !== undefined && gathering !== undefined) add(gathering, response)
   }
 
   #toThreads(parts: Parts, gathering: Gathering | undefined): void {
     for (let thread = 0; thread < threadOfShard(this.#options.shards); thread++) {
-      if (thread !== this.#options.thread && Atomics.load(this.#shared, listensWord + thread) === 1)
+      if (thread !== this.#options.thread && (Atomics.load(this.#shared, listensWord + thread) >>> topicOf(parts)) & 1)
         this.#toThread(thread, PacketType.deliver, parts, gathering)
     }
     this.#deliver(parts, gathering)
@@ -219,6 +223,8 @@ export class ThreadBroadcasts implements Broadcasts {
     done(bytes > Limits.broadcastBytesMax ? undefined : parts)
   }
 }
+
+const topicOf = (message: Parts): number => message[0]?.[0] ?? -1
 
 function add(gathering: Gathering, response: Parts): void {
   gathering.bytes += bytesOf(response) - headBytes

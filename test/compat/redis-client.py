@@ -34,8 +34,12 @@ assert subscriber.get_message(timeout=60)["type"] == "subscribe"
 client.publish("python", "hello")
 assert subscriber.get_message(timeout=60)["data"] == "hello"
 
+# Old versions, such as Debian's, refuse cluster mode unless INFO announces it. Later ones do not ask.
+if redis.VERSION < (5, 1):
+    redis.Redis.info = lambda self: {"cluster_enabled": 1}
 cluster = redis.RedisCluster(host="127.0.0.1", port=port)
 assert [cluster.incr(key) for key in keys] == [1] * len(keys)
 assert cluster.mget_nonatomic(keys) == [b"1"] * len(keys)
+assert sorted(cluster.scan_iter("python:*")) == sorted(key.encode() for key in keys)
 assert cluster.delete(*keys) == len(keys)
 print("done")

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { foundCluster } from '../process/found-cluster.ts'
 import { programPath, startProxy } from '../process/proxy-process.ts'
 import { ServerProcess } from '../process/server-process.ts'
+import { RespClient } from '../support/redis.ts'
 import { compatSkip } from '../support/sources.ts'
 import { unusedPort } from '../support/unused-port.ts'
 
@@ -44,6 +45,11 @@ export async function startRedisCluster(
     })),
   )
   const nodes = [...(await foundCluster(held, founders))]
+  // Put the master of clients in cluster mode first, so that `kill(0)` takes their node too.
+  using client = await RespClient.connect(ports[0]!)
+  const [[, , [, masterPort]]] = (await client.call('CLUSTER', 'SLOTS')) as [[number, number, [string, number]]]
+  const master = ports.indexOf(masterPort)
+  for (const list of [ports, founders, nodes] as unknown[][]) list.push(...list.splice(0, master))
   const local = configuration.replaceAll(/(server node(\d) \S+:)\d+/g, (_, start, number) => start + ports[number - 1])
   const proxy = held.use(await startProxy('haproxy', root, local))
   return {

@@ -98,7 +98,9 @@ const ioredisClusterCheck =
     t.after(() => client.disconnect())
     const prefix = `io${version}-cluster`
     await count(client, prefix, 1)
-    assert.equal(client.nodes('master').length, ports.length)
+    assert.equal(client.nodes().length, ports.length)
+    const listed = await Promise.all(client.nodes('master').map((master) => master.keys(`${prefix}*`)))
+    assert.deepEqual(listed.flat().sort(), keysOf(prefix).sort())
     await failure()
     await count(client, prefix, 2)
     const replies = await client.multi().set(`{${prefix}}a`, 1).mget(`{${prefix}}a`, `{${prefix}}b`).exec()
@@ -137,7 +139,7 @@ export const packageChecks: Readonly<Record<string, Check>> = {
     const client = createCluster({ rootNodes: ports.map((port) => ({ url: urlOf(port) })) }).on('error', ignore)
     t.after(() => client.destroy())
     await client.connect()
-    assert.equal(client.masters.length, ports.length)
+    assert.equal(client.masters.length, 1)
     await count(client, 'node-cluster', 1)
     await failure()
     // The client asks for the slots again only after 5 seconds. Until then, it waits for the dead node.

@@ -4,6 +4,7 @@ import type { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
 import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
 import { Channel } from '../../src/replication/replica/peer-network.ts'
+import { BroadcastKind } from '../../src/server/broadcasts.ts'
 import { createBroadcastMemory, droppedBroadcastsOf, ThreadBroadcasts } from '../../src/threads/thread-broadcasts.ts'
 
 /** Members a, b and c, each with a node thread and two workers. Threads are named like `b1`. */
@@ -68,7 +69,7 @@ class Cluster {
   /** Each of these threads responds with its name. */
   listen(...names: string[]): void {
     for (const name of names) {
-      this.threads.get(name)!.listen((message) => {
+      this.threads.get(name)!.listen(BroadcastKind.pubsub, (message) => {
         this.heard.push(`${name} ${message.map(textOf).join()}`)
         return [bytesOf(name)]
       })
@@ -77,7 +78,7 @@ class Cluster {
 
   send(from: string, awaited: 'node' | 'cluster', ...texts: string[]) {
     const outcome: { error?: SunwiseError | undefined; responses?: string[] | undefined } = {}
-    this.threads.get(from)!.send(texts.map(bytesOf), awaited, (error, parts) => {
+    this.threads.get(from)!.send(BroadcastKind.pubsub, texts.map(bytesOf), awaited, (error, parts) => {
       outcome.error = error
       outcome.responses = parts?.map(textOf).sort()
     })
@@ -111,6 +112,18 @@ test('every listener gets each message once and in order, and other workers get 
     ['b1', 'b2', 'c1'].filter((name) => cluster.reached.has(name)),
     [],
   )
+})
+
+test('a thread gets only the messages of the kinds that it listens to', () => {
+  const cluster = new Cluster()
+  cluster.listen('a1', 'a2', 'b1')
+  for (const name of ['a2', 'b1', 'b2'])
+    cluster.threads.get(name)!.listen(BroadcastKind.scripts, () => [bytesOf('other')])
+  cluster.threads.get('b1')!.listen(BroadcastKind.scripts, undefined)
+  const outcome = cluster.send('a1', 'cluster', 'x')
+  cluster.run()
+  assert.deepEqual(outcome.responses, ['a1', 'a2', 'b1'])
+  assert.equal(cluster.reached.has('b2'), false)
 })
 
 test('a sender waits for no other thread unless one of its node listens', () => {
@@ -172,7 +185,7 @@ test('a message that its sender waits for reaches a thread behind much data', ()
 test('a message or responses beyond the limit fail', () => {
   const cluster = new Cluster()
   const half = new Uint8Array(Limits.broadcastBytesMax / 2)
-  for (const name of ['b1', 'b2']) cluster.threads.get(name)!.listen(() => [half])
+  for (const name of ['b1', 'b2']) cluster.threads.get(name)!.listen(BroadcastKind.pubsub, () => [half])
   const outcome = cluster.send('a1', 'cluster', 'x')
   cluster.run()
   assert.equal(outcome.error?.code, 'RESPONSE_LIMIT')
@@ -192,7 +205,8 @@ test('a thread refuses messages while too many wait', (t) => {
 
 test('members exchange these bytes, and drop a message that is cut off', () => {
   const cluster = new Cluster()
-  const message = Uint8Array.of(Channel.broadcast, 2, 0, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 0x68, 0x69)
+  const kind = [1, 0, 0, 0, BroadcastKind.pubsub]
+  const message = Uint8Array.of(Channel.broadcast, 2, 0, 0, 0, 0, 2, 0, 0, 0, ...kind, 2, 0, 0, 0, 0x68, 0x69)
   const node = cluster.threads.get('a0')!
   cluster.listen('a0')
   for (let length = 1; length <= message.length; length++) node.receivePeer('b', message.subarray(0, length))

@@ -18,8 +18,8 @@ export function checkedSum(a: bigint, b: bigint): bigint {
   return sum
 }
 
-function numberContent(text: string, current: Content | undefined): Content {
-  return { expiresAtMs: current?.expiresAtMs ?? 0, contentType: 'application/json', value: bytesOf(text) }
+function numberContent({ defaultExpiryMs }: Keyspace, text: string, current: Content | undefined): Content {
+  return { expiresAtMs: current?.expiresAtMs ?? defaultExpiryMs, contentType: 'application/json', value: bytesOf(text) }
 }
 
 function increment(keyspace: Keyspace, key: string, amount: bigint): bigint {
@@ -27,7 +27,7 @@ function increment(keyspace: Keyspace, key: string, amount: bigint): bigint {
   const before = counterOf(current?.value)
   if (before === undefined) throw notAnInteger
   const total = checkedSum(before, amount)
-  keyspace.set(key, numberContent(String(total), current))
+  keyspace.set(key, numberContent(keyspace, String(total), current))
   return total
 }
 
@@ -42,7 +42,7 @@ function incrementByFloat(keyspace: Keyspace, args: Args): string {
   keyspace.work.spend(WorkCost.digit * Math.min(current?.value.length ?? 0, decimalBytesMax))
   const before = current === undefined ? zero : decimalOf(textOf(current.value.subarray(0, decimalBytesMax + 1)))
   const total = sumText(keyspace.work, before, decimalOf(args[2]!))
-  keyspace.set(args[1]!, numberContent(total, current))
+  keyspace.set(args[1]!, numberContent(keyspace, total, current))
   return total
 }
 

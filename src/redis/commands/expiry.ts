@@ -1,6 +1,7 @@
 /** Commands that set and read the expiry of a key. */
 import { isExpiryMs } from '../../base/duration.ts'
-import { integerOf } from '../arguments.ts'
+import { isInRange } from '../../versions/counter.ts'
+import { bigIntegerOf } from '../arguments.ts'
 import type { Args } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal } from '../reply.ts'
@@ -24,17 +25,17 @@ export function isTimeForm(option: string): option is TimeForm {
 const invalidTime = (args: Args): Refusal =>
   new Refusal(`ERR invalid expire time in '${args[0]!.toLowerCase()}' command`)
 
-function expiryOf({ nowMs, leadMs }: Keyspace, args: Args, form: TimeForm, time: number): number {
+function expiryOf({ nowMs, leadMs }: Keyspace, args: Args, form: TimeForm, time: bigint): number {
   const { unitMs, isRelative } = timeForms[form]
-  const atMs = time * unitMs + (isRelative ? nowMs : leadMs)
-  if (atMs > nowMs ? !isExpiryMs(atMs) : time * unitMs < -(2 ** 63)) throw invalidTime(args)
+  const atMs = Number(time) * unitMs + (isRelative ? nowMs : leadMs)
+  if (atMs > nowMs ? !isExpiryMs(atMs) : !isInRange(time * BigInt(unitMs))) throw invalidTime(args)
   // Return at least 1, because an expiry of 0 means that the key never expires.
   return Math.max(atMs, 1)
 }
 
 /** Parses the expiry of a command like SET, which refuses a time of 0 or less. */
 export function positiveExpiryOf(keyspace: Keyspace, args: Args, form: TimeForm, text: string): number {
-  const time = integerOf(text)
+  const time = bigIntegerOf(text)
   if (time <= 0) throw invalidTime(args)
   return expiryOf(keyspace, args, form, time)
 }
@@ -56,7 +57,7 @@ function conditionsOf(args: Args): ReadonlySet<string> {
 
 function expire(keyspace: Keyspace, args: Args, form: TimeForm): number {
   const conditions = conditionsOf(args)
-  const expiresAtMs = expiryOf(keyspace, args, form, integerOf(args[2]!))
+  const expiresAtMs = expiryOf(keyspace, args, form, bigIntegerOf(args[2]!))
   const current = keyspace.headOf(args[1]!)
   if (current === undefined || conditions.has(current.expiresAtMs === 0 ? 'xx' : 'nx')) return 0
   const currentMs = current.expiresAtMs || Infinity

@@ -1,4 +1,5 @@
 /** Commands on hashes. Fields keep the order in which they were added. */
+import { isInRange } from '../../versions/counter.ts'
 import { bigIntegerOf, syntaxError, wrongArity } from '../arguments.ts'
 import type { Collection } from '../collection.ts'
 import type { Args } from '../command.ts'
@@ -67,7 +68,7 @@ function randomFields(keyspace: Keyspace, args: Args): Reply {
   const count = args.length === 2 ? 1 : sampleCountOf(args[2]!)
   const hasValues = args.length > 3
   if (args.length > 4 || (hasValues && args[3]!.toLowerCase() !== 'withvalues')) throw syntaxError
-  if (hasValues && Math.abs(count) > 2 ** 62) throw new Refusal('ERR value is out of range')
+  if (hasValues && !isInRange(2n * BigInt(args[2]!.replace('-', '')))) throw new Refusal('ERR value is out of range')
   const hash = hashAt(keyspace, args[1]!)
   const fields = sampleOf(keyspace, hash.fields(), count)
   if (args.length === 2) return fields[0] ?? null

@@ -1,7 +1,7 @@
 /** Commands on strings. A plain SET, SETEX or MSET reads nothing, so that it works in available buckets. */
 import { pooledBytes } from '../../base/byte-pool.ts'
 import type { Content } from '../../versions/mutation.ts'
-import { integerOf, syntaxError, wrongArity } from '../arguments.ts'
+import { bigIntegerOf, integerOf, syntaxError, wrongArity } from '../arguments.ts'
 import { bytesOf } from '../binary-text.ts'
 import { type Args, allKeys, type KeyPositions, twoKeys } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
@@ -13,7 +13,7 @@ import { isTimeForm, positiveExpiryOf, type TimeForm } from './expiry.ts'
 import { commandsOf } from './group.ts'
 import { lcs } from './lcs.ts'
 
-function put(keyspace: Keyspace, key: string, text: string, expiresAtMs = 0): Reply {
+function put(keyspace: Keyspace, key: string, text: string, expiresAtMs = keyspace.defaultExpiryMs): Reply {
   keyspace.set(key, stringContent(bytesOf(text), expiresAtMs))
   return ok
 }
@@ -44,8 +44,10 @@ function optionsOf(args: Args, command: 'set' | 'getex'): Options {
   return options
 }
 
-function expiryOf(keyspace: Keyspace, args: Args, { expiry, time }: Options): number {
-  return expiry !== undefined && isTimeForm(expiry) ? positiveExpiryOf(keyspace, args, expiry, time) : 0
+/** Returns the expiry that the options give, or undefined if they give none. */
+function expiryOf(keyspace: Keyspace, args: Args, { expiry, time }: Options): number | undefined {
+  if (expiry === 'persist') return 0
+  return expiry !== undefined && isTimeForm(expiry) ? positiveExpiryOf(keyspace, args, expiry, time) : undefined
 }
 
 function set(keyspace: Keyspace, args: Args): Reply {
@@ -64,8 +66,10 @@ function getAndExpire(keyspace: Keyspace, args: Args): Reply {
   const options = optionsOf(args, 'getex')
   const current = keyspace.getString(args[1]!)
   if (current === undefined) return null
-  const expiresAtMs = options.expiry === undefined ? current.expiresAtMs : expiryOf(keyspace, args, options)
-  if (expiresAtMs !== current.expiresAtMs) keyspace.setExpiry(args[1]!, expiresAtMs)
+  const expiresAtMs = expiryOf(keyspace, args, options)
+  // PERSIST does not write a key without an expiry, so a WATCH of that key holds.
+  if (expiresAtMs !== undefined && (expiresAtMs !== 0 || current.expiresAtMs !== 0))
+    keyspace.setExpiry(args[1]!, expiresAtMs)
   return current.value
 }
 
@@ -96,7 +100,7 @@ function overwrite(
   const value = pooledBytes(size)
   if (current !== undefined) value.set(current.value)
   value.set(bytesOf(text), offset)
-  keyspace.set(key, stringContent(value, current?.expiresAtMs ?? 0))
+  keyspace.set(key, stringContent(value, current?.expiresAtMs ?? keyspace.defaultExpiryMs))
   return size
 }
 
@@ -108,11 +112,11 @@ function setRange(keyspace: Keyspace, args: Args): number {
 }
 
 function getRange(keyspace: Keyspace, args: Args): Reply {
-  const first = integerOf(args[2]!)
-  const last = integerOf(args[3]!)
+  const first = bigIntegerOf(args[2]!)
+  const last = bigIntegerOf(args[3]!)
   const value = keyspace.getString(args[1]!)?.value
   if (value === undefined || (first < 0 && first > last)) return ''
-  const indexOf = (index: number): number => (index < 0 ? Math.max(0, value.length + index) : index)
+  const indexOf = (index: bigint): number => Math.max(0, Number(index) + (index < 0 ? value.length : 0))
   return value.subarray(indexOf(first), indexOf(last) + 1)
 }
 

@@ -9,6 +9,7 @@ import type { ScheduledConnection } from '../scheduler.ts'
 import type { Services } from '../services.ts'
 import type { Reservation, SharedBudget } from '../shared-budget.ts'
 import type { HeavyWork } from './heavy-work.ts'
+import type { KeyEstimates } from './key-estimates.ts'
 import type { ScanCursors } from './scan-cursors.ts'
 import type { ScriptCache } from './scripts/script-cache.ts'
 import type { ScriptRunner } from './scripts/script-runner.ts'
@@ -25,6 +26,7 @@ export type RedisServer = {
   readonly scriptCache: ScriptCache
   readonly scriptRunner: ScriptRunner
   readonly scanCursors: ScanCursors
+  readonly keyEstimates: KeyEstimates
   readonly heavyWork: HeavyWork
   /** Bytes of the messages that other threads have not confirmed yet. */
   readonly publishing: SharedBudget
@@ -67,6 +69,8 @@ export type RedisClient = ScheduledConnection & {
   push(message: Reply): void
   /** Like `push`, but in the connection's turn. Until then the message keeps `bytes` of memory. */
   pushLater(message: Reply, bytes: number): void
+  /** Makes messages wait until the reply to the running command is written. */
+  holdMessages(): void
   /** Closes the connection after the reply to the running command. */
   quit(): void
   /** Called when the connection closes, and by RESET. */

@@ -57,6 +57,9 @@ export class RedisServerConnection extends Connection<PipelinedCommand> implemen
   readonly #inputMemory: Reservation
   /** Memory of the messages that wait for the connection's turn. Commands wait behind them. */
   #deferredBytes = 0
+  /** The messages that wait for the reply to the running command, and their memory. */
+  #held: Reply[] | undefined = undefined
+  #heldBytes = 0
 
   constructor(server: RedisServer, id: number, socket: Socket, permit: Permit) {
     const { authenticator, clock, scheduler, admission } = server.services
@@ -113,7 +116,20 @@ export class RedisServerConnection extends Connection<PipelinedCommand> implemen
 
   // Replies and messages.
 
+  /** Encodes the reply to a command, and then the messages that have waited for it. */
   encode(output: Output, reply: Reply): void {
+    this.#encode(output, reply)
+    if (this.#held === undefined) return
+    for (const message of this.#held) this.#encode(output, message)
+    this.#held = undefined
+    this.#heldBytes = 0
+  }
+
+  holdMessages(): void {
+    this.#held ??= []
+  }
+
+  #encode(output: Output, reply: Reply): void {
     const before = output.length
     writeReply(output, reply, this.version)
     this.server.services.counters.add(Counter.responseBytes, output.length - before)
@@ -143,7 +159,12 @@ export class RedisServerConnection extends Connection<PipelinedCommand> implemen
 
   #write(message: Reply): void {
     if (!this.hasOutputSpace) return void this.socket.destroy()
-    this.encode(this.output, message)
+    if (this.#held !== undefined) {
+      this.#held.push(message)
+      this.#heldBytes += deferredOverheadBytes + replyBytes(message)
+      return this.countMemory()
+    }
+    this.#encode(this.output, message)
     if (this.output.length <= smallBytesMax) return
     this.flush()
     this.countMemory()
@@ -154,7 +175,7 @@ export class RedisServerConnection extends Connection<PipelinedCommand> implemen
   }
 
   protected get extraBytes(): number {
-    return this.#deferredBytes - this.#inputMemory.amount
+    return this.#deferredBytes + this.#heldBytes - this.#inputMemory.amount
   }
 
   // Commands.

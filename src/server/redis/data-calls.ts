@@ -211,6 +211,7 @@ function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, isHeav
     version: client.version,
     seed: newSeed(),
     valueBytesMax: bucket.valueBytesMax,
+    ttlMs: bucket.ttlMs,
     mayStop,
     isHeavy,
     calls,
@@ -256,7 +257,7 @@ async function writeAvailable(
   const { router } = client.server.services
   const contents = await fetch(client, bucket, distinctKeysOf(run.calls), nothingWatched)
   const options = optionsOf(client, isHeavy, (key) => contents.get(key))
-  const keyspace = new BlindKeyspace({ ...options, valueBytesMax: bucket.valueBytesMax })
+  const keyspace = new BlindKeyspace({ ...options, valueBytesMax: bucket.valueBytesMax, ttlMs: bucket.ttlMs })
   const replies = runCommands(keyspace, run)
   if (replies.length === 0) return replies
   await writeInParts(client, [...keyspace.changes], ([key, content]) => {
@@ -289,7 +290,7 @@ async function writeMerging(
   // A write of a key that has expired since the read would vanish from the copy, and a later EXPIRE would miss it.
   for (const [key, content] of contents)
     if (content?.expiresAtMs && content.expiresAtMs <= options.nowMs) contents.delete(key)
-  const keyspace = new MergingKeyspace({ ...options, valueBytesMax: Number.POSITIVE_INFINITY })
+  const keyspace = new MergingKeyspace({ ...options, valueBytesMax: Number.POSITIVE_INFINITY, ttlMs: bucket.ttlMs })
   keyspace.bucketName = bucket.name
   const replies = runCommands(keyspace, { calls, mayStop: run.mayStop })
   if (replies.length === 0) return replies

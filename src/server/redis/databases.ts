@@ -4,12 +4,21 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { strongBucketName } from '../../cluster/names.ts'
+import { integerOf } from '../../redis/arguments.ts'
+import { Refusal } from '../../redis/reply.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
 import type { RedisClient } from './client.ts'
 
 export const databaseCount = 16
 /** The database of a client whose SELECT has failed. */
 export const noDatabase = -1
+
+/** Parses the argument of SELECT. @throws Refusal */
+export function databaseOf(text: string): number {
+  const database = integerOf(text)
+  if (database < 0 || database >= databaseCount) throw new Refusal('ERR DB index is out of range')
+  return database
+}
 
 export function bucketOfDatabase(database: number, first = strongBucketName): string {
   return database === 0 ? first : `db${database}`

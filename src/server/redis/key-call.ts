@@ -28,7 +28,7 @@ const write = {
   key: keyBytes.of(0),
   value: valueBytes.of(0),
   options: {
-    ttlMs: Number.POSITIVE_INFINITY,
+    ttlMs: undefined as number | undefined,
     contentType: undefined as string | undefined,
     needsResponse: false,
     signal: undefined as ClientSignal | undefined,
@@ -49,9 +49,9 @@ function smallIntegerOf(text: string): number {
   return text.length > 16 ? Number.NaN : smallCounterAt(bytesIn(valueBytes, text), 0, text.length, false)
 }
 
-/** Returns the time to live of a SET without other options. Otherwise NaN. */
-function ttlMsOf(args: readonly string[]): number {
-  if (args.length === 3) return Number.POSITIVE_INFINITY
+/** Returns the time to live that a SET gives, if any. NaN if the SET has other options. */
+function ttlMsOf(args: readonly string[]): number | undefined {
+  if (args.length === 3) return undefined
   const unit = args.length === 5 && args[3]!.length === 2 ? args[3]!.toLowerCase() : ''
   return unit === 'ex' ? 1000 * smallIntegerOf(args[4]!) : unit === 'px' ? smallIntegerOf(args[4]!) : Number.NaN
 }
@@ -85,7 +85,7 @@ function prepareWrite(bucket: ResolvedBucket, name: string, args: readonly strin
   if (isPut(name)) {
     const ttlMs = name === 'set' ? ttlMsOf(args) : 1000 * smallIntegerOf(args[2]!)
     const value = args[name === 'set' ? 2 : 3]!
-    const isTtl = ttlMs === Number.POSITIVE_INFINITY || (ttlMs > 0 && ttlMs <= Limits.ttlMsMax)
+    const isTtl = ttlMs === undefined || (ttlMs > 0 && ttlMs <= Limits.ttlMsMax)
     if (!isTtl || value.length > bucket.valueBytesMax) return false
     write.op = 'put'
     write.value = bytesIn(valueBytes, value)
@@ -97,7 +97,7 @@ function prepareWrite(bucket: ResolvedBucket, name: string, args: readonly strin
       return false
     write.op = 'increment'
     write.value = bytesIn(valueBytes, amount)
-    options.ttlMs = Number.POSITIVE_INFINITY
+    options.ttlMs = undefined
     options.contentType = undefined
   }
   options.needsResponse = write.op !== 'put'

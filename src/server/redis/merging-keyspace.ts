@@ -83,7 +83,10 @@ export class MergingKeyspace extends Keyspace {
       const value = type === 'string' ? fields.get('')?.value : undefined
       const contentType = value === undefined ? '' : stringTypeOf(value)
       const keptMs = this.#keptExpiries.has(key) ? this.headOf(key)?.expiresAtMs : undefined
-      const expiry = { expiresAtMs: expiresAtMs ?? keptMs ?? 0, setsExpiry: expiresAtMs !== undefined }
+      const expiry = {
+        expiresAtMs: expiresAtMs ?? keptMs ?? this.defaultExpiryMs,
+        setsExpiry: expiresAtMs !== undefined,
+      }
       return [key, { ...noEdit, type, clears, fields, contentType, ...expiry }]
     })
   }

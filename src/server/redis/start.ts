@@ -7,6 +7,7 @@ import type { RedisServer } from './client.ts'
 import { commands } from './command-table.ts'
 import { RedisServerConnection } from './connection.ts'
 import { HeavyWork } from './heavy-work.ts'
+import { KeyEstimates } from './key-estimates.ts'
 import { ScanCursors } from './scan-cursors.ts'
 import { ScriptCache } from './scripts/script-cache.ts'
 import { ScriptRunner } from './scripts/script-runner.ts'
@@ -32,10 +33,11 @@ export function createServer(services: Services): ProtocolServer {
     services,
     listener,
     clients: new Set(),
-    scriptCache: new ScriptCache(services.nodeId),
+    scriptCache: new ScriptCache(services.broadcasts),
     scriptRunner: new ScriptRunner(services),
     subscriptions: new Subscriptions(services.broadcasts),
     scanCursors: new ScanCursors(),
+    keyEstimates: new KeyEstimates(services),
     heavyWork: new HeavyWork(),
     publishing: new SharedBudget(Limits.broadcastQueueBytesMax),
     commands,

@@ -15,7 +15,7 @@ import { Limits } from '../../config.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import { matchesGlob } from '../../redis/glob.ts'
 import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../redis/reply.ts'
-import type { Broadcasts, Parts } from '../broadcasts.ts'
+import { BroadcastKind, type Broadcasts, type Parts } from '../broadcasts.ts'
 import { SharedBudget } from '../shared-budget.ts'
 
 export const Kind = { channel: 0, pattern: 1, shardChannel: 2 } as const
@@ -119,7 +119,7 @@ export class Subscriptions {
     if (--client.subscriptions > 0) return
     client.resets.delete(held.reset)
     this.#held.delete(client)
-    if (this.#held.size === 0) this.#broadcasts.listen(undefined)
+    if (this.#held.size === 0) this.#broadcasts.listen(BroadcastKind.pubsub, undefined)
   }
 
   #countPattern(user: string, pattern: string, change: 1 | -1): void {
@@ -140,7 +140,7 @@ export class Subscriptions {
     const held = { user, names: Object.values(Kind).map(() => new Set<string>()), bytes: 0, reset }
     this.#held.set(client, held)
     client.resets.add(reset)
-    this.#broadcasts.listen(this.#receive)
+    this.#broadcasts.listen(BroadcastKind.pubsub, this.#receive)
     return held
   }
 

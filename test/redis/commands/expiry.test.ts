@@ -27,3 +27,14 @@ test('A time of 0 deletes the key, and one that the store cannot keep is refused
     ['ttl k', -2],
   )
 })
+
+test('A time is refused exactly when its milliseconds do not fit in 64 bits', () => {
+  new Database().check(
+    ['set k v', 'OK'],
+    ['expire k -9223372036854776', "-ERR invalid expire time in 'expire' command"],
+    ['expireat k -9223372036854776', "-ERR invalid expire time in 'expireat' command"],
+    ['expire k -9223372036854775', 1],
+    ['set k v', 'OK'],
+    ['pexpire k -9223372036854775808', 1],
+  )
+})

@@ -41,3 +41,12 @@ test('A value that is no object of strings is refused, and can be deleted', () =
   database.put('h', hashContentType, '{"a":1}')
   database.check(['hset h a 1', /no JSON object of strings/], ['del h', 1])
 })
+
+test('HRANDFIELD with values refuses a count whose double does not fit in 64 bits', () => {
+  new Database().check(
+    ['hset k a 1', 1],
+    ['hrandfield k 4611686018427387903 withvalues', ['a', '1']],
+    ['hrandfield k 4611686018427387904 withvalues', '-ERR value is out of range'],
+    ['hrandfield k -4611686018427387904 withvalues', '-ERR value is out of range'],
+  )
+})

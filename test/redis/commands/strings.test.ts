@@ -63,3 +63,7 @@ test('MSET and MSETNX write all of their keys or none', () => {
     ['mget a b', [null, '1']],
   )
 })
+
+test('GETRANGE compares its indices with all 64 bits', () => {
+  new Database().check(['set k abc', 'OK'], ['getrange k -9223372036854775807 -9223372036854775808', ''])
+})

@@ -92,6 +92,7 @@ export class RedisHarness implements AsyncDisposable {
       counters: new ClientCounters(createCounterMemory(['redis'], 1), 'redis'),
       limits,
       descriptors: { isTooMany: () => false },
+      broadcasts: { listen: () => {} },
       thread: 0,
     }
     this.listener = createServer(services as unknown as Services) as Listener

@@ -9,7 +9,7 @@ import { Kind, Operation, type Subscriber, Subscriptions } from '../../../src/se
 function setUp() {
   let listener: BroadcastListener | undefined
   const table = new Subscriptions({
-    listen: (given) => {
+    listen: (_topic, given) => {
       listener = given
     },
   })

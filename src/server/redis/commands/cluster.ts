@@ -1,10 +1,14 @@
 /**
- * What clients in cluster mode read. Any node serves any key, so no reply is ever MOVED. The slots
- * point at the leaders only to save a hop. Every node is a master without replicas.
+ * What clients in cluster mode read. Any node serves any key, so no reply is ever MOVED.
+ *
+ * Such a client sends SCAN, KEYS and DBSIZE to every master, and each of these covers the whole
+ * cluster. So the cluster appears as one master with all slots, and the other nodes as its replicas.
+ * The client's IP address chooses the master. That spreads the clients' hosts over the nodes, and
+ * every node gives a client the same master.
  */
 
 import type { ClusterLeaders, RedisAddress } from '../../../cluster/admin-requests.ts'
-import { slotOfKey } from '../../../cluster/slots.ts'
+import { partitionOfKey, slotOfKey } from '../../../cluster/slots.ts'
 import { Limits } from '../../../config.ts'
 import { settled } from '../../../os/settled.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
@@ -12,10 +16,12 @@ import { mapOf, ok, type Reply } from '../../../redis/reply.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
 import { linesOf } from './info.ts'
 
-const slotsPerPartition = Limits.slots / Limits.partitions
+const allSlots = [0, Limits.slots - 1]
+/** The start of an IPv4 address on an IPv6 socket. */
+const mappedPrefix = /^::ffff:/
 
-/** A node as cluster clients see it. Each of its `ranges` is a first and a last slot. */
-type Master = RedisAddress & { readonly id: string; readonly isSelf: boolean; readonly ranges: [number, number][] }
+/** A node as cluster clients see it. */
+type ShardNode = RedisAddress & { readonly id: string; readonly isSelf: boolean; readonly isMaster: boolean }
 
 /** Clients expect 40 hexadecimal digits. */
 function redisIdOf(nodeId: string): string {
@@ -27,60 +33,55 @@ export async function leadersOf(client: RedisClient): Promise<ClusterLeaders> {
   const { cluster, nodeId } = client.server.services
   if (cluster === undefined) {
     const { localAddress = '', localPort: port = 0 } = client.socket
-    const nodes = [{ nodeId, host: localAddress.replace(/^::ffff:/, ''), port }]
+    const nodes = [{ nodeId, host: localAddress.replace(mappedPrefix, ''), port }]
     return { epoch: 0, nodes, leaders: Array(Limits.partitions).fill(nodeId), replicas: 1 }
   }
   return (await settled<unknown>((done) => cluster.query({ about: 'leaders' }, done))) as ClusterLeaders
 }
 
-async function mastersOf(
-  client: RedisClient,
-): Promise<{ readonly epoch: number; readonly masters: readonly Master[] }> {
+/** Returns the live nodes, with the client's master first. */
+async function shardOf(client: RedisClient): Promise<{ readonly epoch: number; readonly nodes: readonly ShardNode[] }> {
   const { epoch, nodes, leaders } = await leadersOf(client)
-  const self = client.server.services.nodeId
-  const masters = new Map<string, Master>()
-  for (const { nodeId, host, port } of nodes)
-    masters.set(nodeId, { id: redisIdOf(nodeId), host, port, isSelf: nodeId === self, ranges: [] })
-  for (const [partition, leader] of leaders.entries()) {
-    const { ranges } = masters.get(leader)!
-    const first = partition * slotsPerPartition
-    if (leaders[partition - 1] === leader) ranges.at(-1)![1] += slotsPerPartition
-    else ranges.push([first, first + slotsPerPartition - 1])
-  }
-  return { epoch, masters: [...masters.values()] }
+  const host = bytesOf((client.socket.remoteAddress ?? '').replace(mappedPrefix, ''))
+  const master = leaders[partitionOfKey(host)]
+  const described = nodes.map(({ nodeId, host, port }) => {
+    const isSelf = nodeId === client.server.services.nodeId
+    return { id: redisIdOf(nodeId), host, port, isSelf, isMaster: nodeId === master }
+  })
+  return { epoch, nodes: described.sort((a, b) => Number(b.isMaster) - Number(a.isMaster) || (a.id < b.id ? -1 : 1)) }
 }
 
 async function slots(client: RedisClient): Promise<Reply> {
-  const { masters } = await mastersOf(client)
-  return masters
-    .flatMap(({ host, port, id, ranges }) => ranges.map((range) => [...range, [host, port, id, mapOf([])]] as const))
-    .sort(([a], [b]) => a - b)
+  const { nodes } = await shardOf(client)
+  return [[...allSlots, ...nodes.map(({ host, port, id }) => [host, port, id, mapOf([])])]]
 }
 
 async function shards(client: RedisClient): Promise<Reply> {
-  const { masters } = await mastersOf(client)
-  return masters.map(({ id, host, port, ranges }) => {
-    const node = { id, port, ip: host, endpoint: host, role: 'master', 'replication-offset': 0, health: 'online' }
-    return mapOf(['slots', ranges.flat(), 'nodes', [mapOf(Object.entries(node).flat())]])
+  const nodes = (await shardOf(client)).nodes.map(({ id, host, port, isMaster }) => {
+    const role = isMaster ? 'master' : 'replica'
+    const node = { id, port, ip: host, endpoint: host, role, 'replication-offset': 0, health: 'online' }
+    return mapOf(Object.entries(node).flat())
   })
+  return [mapOf(['slots', allSlots, 'nodes', nodes])]
 }
 
 async function nodes(client: RedisClient): Promise<Reply> {
-  const { epoch, masters } = await mastersOf(client)
-  const lines = masters.map(({ id, host, port, isSelf, ranges }) => {
-    const head = `${id} ${host}:${port}@0 ${isSelf ? 'myself,' : ''}master - 0 0 ${epoch} connected`
-    return `${head}${ranges.map(([first, last]) => ` ${first}-${last}`).join('')}\n`
+  const { epoch, nodes } = await shardOf(client)
+  const lines = nodes.map(({ id, host, port, isSelf, isMaster }) => {
+    const role = isMaster ? 'master -' : `slave ${nodes[0]!.id}`
+    const owned = isMaster ? ` ${allSlots.join('-')}` : ''
+    return `${id} ${host}:${port}@0 ${isSelf ? 'myself,' : ''}${role} 0 0 ${epoch} connected${owned}\n`
   })
   return { type: 'verbatim', text: lines.join('') }
 }
 
 async function info(client: RedisClient): Promise<Reply> {
-  const { epoch, masters } = await mastersOf(client)
+  const { epoch, nodes } = await leadersOf(client)
   const text = linesOf({
     cluster_state: 'ok',
     cluster_slots_assigned: Limits.slots,
-    cluster_known_nodes: masters.length,
-    cluster_size: masters.filter(({ ranges }) => ranges.length > 0).length,
+    cluster_known_nodes: nodes.length,
+    cluster_size: 1,
     cluster_current_epoch: epoch,
   })
   return { type: 'verbatim', text }
@@ -92,7 +93,7 @@ export const clusterCommands: readonly ServerCommand[] = [
   {
     ...common,
     name: 'cluster|slots',
-    summary: 'Returns a live node for each slot, its leader if possible.',
+    summary: 'Returns one master for all slots, and the other live nodes as its replicas.',
     serve: slots,
   },
   { ...common, name: 'cluster|shards', summary: 'Returns the live nodes and their slots.', serve: shards },

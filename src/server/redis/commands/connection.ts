@@ -8,7 +8,7 @@ import type { Secret } from '../../auth/authenticator.ts'
 import { tokenIdOf } from '../../auth/tokens.ts'
 import { reasonsNotReady } from '../../services.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
-import { databaseCount, noDatabase } from '../databases.ts'
+import { databaseOf, noDatabase } from '../databases.ts'
 import { nameOf } from './clients.ts'
 import { redisVersion } from './info.ts'
 
@@ -64,9 +64,7 @@ async function hello(client: RedisClient, args: Args): Promise<Reply> {
 function select(client: RedisClient, args: Args): Reply {
   // Some clients only log a failure, and would go on writing to the previous database.
   client.database = noDatabase
-  const database = integerOf(args[1]!)
-  if (database < 0 || database >= databaseCount) throw new Refusal('ERR DB index is out of range')
-  client.database = database
+  client.database = databaseOf(args[1]!)
   return ok
 }
 
@@ -122,7 +120,6 @@ export const connectionCommands: readonly ServerCommand[] = [
     role: 'monitor',
     syntax: 'index',
     summary: 'Selects a database. If it fails, no database is selected until it succeeds.',
-    inTransaction: 'refused',
     serve: select,
   },
   {

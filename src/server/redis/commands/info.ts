@@ -1,7 +1,6 @@
 /** `INFO`. It has only the fields that clients and tools read, and that have a true value here. */
 
-import type { ClusterStatus } from '../../../cluster/status.ts'
-import { settled } from '../../../os/settled.ts'
+import type { BucketSize } from '../../../cluster/status.ts'
 import { distinctNamesOf } from '../../../redis/arguments.ts'
 import type { Args } from '../../../redis/command.ts'
 import type { Reply } from '../../../redis/reply.ts'
@@ -25,7 +24,6 @@ function sectionsOf({ server: { services, listener }, socket }: RedisClient): Re
       redis_version: redisVersion,
       server_name: 'sunwise',
       sunwise_version: services.version,
-      // With "cluster", some clients would bypass the proxy that they were given.
       redis_mode: 'standalone',
       process_id: process.pid,
       tcp_port: socket.localPort ?? 0,
@@ -50,15 +48,14 @@ function sectionsOf({ server: { services, listener }, socket }: RedisClient): Re
       evicted_keys: 0,
     },
     Replication: { role: 'master', connected_slaves: 0 },
-    Cluster: { cluster_enabled: 1 },
-    Keyspace: {},
+    // With 1, or with the mode "cluster", tools would bypass the address that they were given, and
+    // show only database 0. Clients in cluster mode need only the commands of cluster.ts.
+    Cluster: { cluster_enabled: 0 },
   }
 }
 
-/** Returns the estimates of the status for the databases that the caller may read. */
-async function keyspaceOf(client: RedisClient): Promise<Fields> {
-  const { requester } = client.caller!
-  const { buckets } = await settled<ClusterStatus>((done) => client.server.services.status(undefined, requester, done))
+/** Returns the sizes of the databases that the caller may read. */
+function keyspaceOf(client: RedisClient, buckets: readonly BucketSize[]): Fields {
   const fields: Record<string, string> = {}
   for (let database = 0; database < databaseCount; database++) {
     const size = buckets.find(({ name }) => name === bucketNameOf(client, database))
@@ -71,10 +68,10 @@ async function keyspaceOf(client: RedisClient): Promise<Fields> {
 async function info(client: RedisClient, args: Args): Promise<Reply> {
   const wanted = distinctNamesOf(args.slice(1))
   const wantsAll = wanted.size === 0 || ['default', 'all', 'everything'].some((name) => wanted.has(name))
-  const sections = sectionsOf(client)
-  // Clients send a plain INFO with each new connection, so that must not wait for other nodes.
-  if (['keyspace', 'all', 'everything'].some((name) => wanted.has(name)))
-    sections['Keyspace'] = await keyspaceOf(client)
+  const { keyEstimates } = client.server
+  // Clients send a plain INFO with each new connection, so that must neither fail nor wait for a silent node.
+  const buckets = wanted.has('keyspace') ? await keyEstimates.current() : wantsAll ? await keyEstimates.soon() : []
+  const sections = { ...sectionsOf(client), Keyspace: keyspaceOf(client, buckets) }
   const texts = Object.entries(sections)
     .filter(([title]) => wantsAll || wanted.has(title.toLowerCase()))
     .map(([title, fields]) => `# ${title}\r\n${linesOf(fields)}`)
@@ -93,6 +90,7 @@ export const infoCommand: ServerCommand = {
   arity: -1,
   role: 'monitor',
   syntax: '[section ...]',
-  summary: 'Describes the node. `INFO keyspace` and `INFO all` add estimates of the keys in the whole cluster.',
+  summary:
+    'Describes the node. The section `keyspace` has estimates for the whole cluster, which lag by a few seconds.',
   serve: info,
 }

@@ -8,6 +8,7 @@ import type { Args } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
 import { Refusal, type Reply } from '../../../redis/reply.ts'
 import { WorkMeter } from '../../../redis/work.ts'
+import { BroadcastKind } from '../../broadcasts.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
 import { refusalOf } from '../errors.ts'
 import { Kind, Operation } from '../subscriptions.ts'
@@ -37,6 +38,7 @@ function broadcast(
     reply = settled
   }
   client.server.services.broadcasts.send(
+    BroadcastKind.pubsub,
     message,
     operation === Operation.publish ? 'node' : 'cluster',
     (error, parts) => {
@@ -59,7 +61,7 @@ function confirmation(client: RedisClient, name: string, kind: Kind, channel: st
   return { type: 'push', items: [name, channel, client.server.subscriptions.countOf(client, kind)] }
 }
 
-const forSubscribers = { group: 'pubsub', role: 'read', isForSubscribers: true, inTransaction: 'refused' } as const
+const forSubscribers = { group: 'pubsub', role: 'read', isForSubscribers: true } as const
 
 function subscribe(name: string, kind: Kind, noun: string, summary: string): ServerCommand {
   const serve = (client: RedisClient, args: Args): Reply => {
@@ -107,6 +109,8 @@ function mustWait(client: RedisClient, kind: Kind, args: Args): boolean {
 function publish(name: string, kind: Kind, summary: string): ServerCommand {
   const send: ServerCommand['serve'] = (client, args) => {
     checkChannels(client, 'write', [args[1]!])
+    // A client that gets its own message gets it after the reply.
+    if (client.subscriptions > 0) client.holdMessages()
     const reply = broadcast(client, Operation.publish, kind, args.slice(1), (counts) =>
       counts.reduce((sum, count) => sum + Number(count), 0),
     )

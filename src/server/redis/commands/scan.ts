@@ -57,10 +57,16 @@ export async function* pagesOf(
   }
 }
 
+/** Counts by listing. Tools ask again and again, so a large database gets the estimate instead. */
 export async function countKeys(client: RedisClient): Promise<number> {
   let count = 0
-  for await (const { keys } of pagesOf(client, client.database, 'read', { limit: pageKeys, values: false }))
+  const pages = pagesOf(client, client.database, 'read', { limit: pageKeys, values: false })
+  for await (const { bucket, keys, next } of pages) {
     count += keys.length
+    if (count <= Limits.redisCountedKeysMax || next === undefined) continue
+    const sizes = await client.server.keyEstimates.current()
+    return Math.max(count, sizes.find(({ name }) => name === bucket.name)?.keys ?? 0)
+  }
   return count
 }
 

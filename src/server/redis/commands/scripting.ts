@@ -11,11 +11,12 @@ import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
 import { crossSlot } from '../errors.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
 import { serve } from '../pipelined-command.ts'
-import { isCompileError, quoted, scriptOf } from '../scripts/script.ts'
+import { isCompileError, isSha, quoted, scriptOf } from '../scripts/script.ts'
 import type { Job, ScriptCall } from '../scripts/task.ts'
 import { slotOf } from '../slots.ts'
 
 const noScript = new Refusal('NOSCRIPT No matching script. Please use EVAL.')
+const lightLookupsMax = 16
 
 /** @throws FORBIDDEN if the user was removed since its command was queued. */
 function userOf(client: RedisClient): string {
@@ -23,8 +24,33 @@ function userOf(client: RedisClient): string {
   return client.caller!.name
 }
 
+const isBySha = ([name]: Args): boolean => /^evalsha/i.test(name!)
+
+/** Returns the SHA-1 of an EVALSHA whose script this thread lacks. */
+function missingShaOf(client: RedisClient, args: Args): string | undefined {
+  const sha = isBySha(args) ? args[1]!.toLowerCase() : undefined
+  return sha !== undefined && client.server.scriptCache.find(userOf(client), sha) === undefined ? sha : undefined
+}
+
+/** Copies the scripts that these commands need from other threads or nodes, if any has them. */
+async function fetchScripts(client: RedisClient, commands: readonly Args[]): Promise<void> {
+  const { scriptCache, heavyWork } = client.server
+  const user = userOf(client)
+  const missing = commands.flatMap((args) => missingShaOf(client, args) ?? [])
+  for (const [sha, holder] of await locate(client, missing))
+    await heavyWork.run(client, () => scriptCache.fetch(user, sha, holder))
+}
+
+/** Returns a holder for each script that has one. Every thread looks up each SHA-1, so many are heavy work. */
+function locate(client: RedisClient, shas: readonly string[]): Promise<ReadonlyMap<string, string>> {
+  const { scriptCache, heavyWork } = client.server
+  const ask = () => scriptCache.locate(userOf(client), shas)
+  return shas.length > lightLookupsMax ? heavyWork.run(client, ask) : ask()
+}
+
 /** Returns what a command of the EVAL family runs. @throws Refusal */
-function scriptCallOf(client: RedisClient, [name, source, count, ...rest]: Args): ScriptCall {
+function scriptCallOf(client: RedisClient, args: Args): ScriptCall {
+  const [name, source, count, ...rest] = args
   const { server, caller } = client
   const user = userOf(client)
   const keyCount = integerOf(count!)
@@ -33,11 +59,10 @@ function scriptCallOf(client: RedisClient, [name, source, count, ...rest]: Args)
   const keys = rest.slice(0, keyCount)
   const stray = keys.find((key) => slotOf(key) !== slotOf(keys[0]!))
   if (stray !== undefined) throw new Refusal(`${crossSlot.text}: ${quoted(keys[0]!)} and ${quoted(stray)}`)
-  const isBySha = /^evalsha/i.test(name!)
-  const script = isBySha ? server.scriptCache.find(user, source!.toLowerCase()) : scriptOf(source!)
+  const script = isBySha(args) ? server.scriptCache.find(user, source!.toLowerCase()) : scriptOf(source!)
   if (script === undefined) throw noScript
   // Cache the script now, because the next command of a pipeline may be an EVALSHA for it.
-  if (!isBySha) server.scriptCache.add(user, script)
+  if (!isBySha(args)) server.scriptCache.add(user, script)
   const isReadOnly = /_ro$/i.test(name!)
   if (isReadOnly && script.writes) throw new Refusal('ERR Can not execute a script with write flag using *_ro command.')
   const mayWrite = caller?.may('write', bucketNameOf(client))
@@ -99,7 +124,22 @@ function publishInOrder(client: RedisClient, messages: readonly Args[]): Promise
   return published.get(client)!
 }
 
+/** For each connection that waits for a script, a promise that resolves when its latest command may start. */
+const fetching = new WeakMap<RedisClient, Promise<void>>()
+
 async function evaluate(client: RedisClient, args: Args): Promise<Reply> {
+  const earlier = fetching.get(client)
+  // The scripts of a pipeline must start in order, so later ones wait for a fetch too.
+  if (earlier !== undefined || missingShaOf(client, args) !== undefined) {
+    const fetch = (): Promise<void> => fetchScripts(client, [args])
+    const fetched = earlier?.then(fetch, fetch) ?? fetch()
+    fetching.set(client, fetched)
+    try {
+      await fetched
+    } finally {
+      if (fetching.get(client) === fetched) fetching.delete(client)
+    }
+  }
   const call = scriptCallOf(client, args)
   return (await runJob(client, [call], call.keys, call.access === 'write', []))[0]!
 }
@@ -112,6 +152,8 @@ export async function runWithScripts(
   calls: readonly CommandCall[],
   watched: readonly Watched[],
 ): Promise<readonly Reply[]> {
+  const commands = calls.map(({ args }) => args)
+  await fetchScripts(client, commands)
   const parts = calls.map((call) => {
     try {
       return isDataCall(call) ? [call.command.name, ...call.args.slice(1)] : scriptCallOf(client, call.args)
@@ -131,13 +173,29 @@ export async function runWithScripts(
 
 async function load(client: RedisClient, args: Args): Promise<Reply> {
   const script = scriptOf(args[2]!)
-  const { scriptCache } = client.server
+  const { scriptCache, heavyWork } = client.server
   const user = userOf(client)
-  if (scriptCache.find(user, script.sha) !== undefined) return script.sha
+  if (scriptCache.isShared(user, script.sha)) return script.sha
   const [reply] = await runJob(client, [{ script, keys: [], args: [], access: 'compile' }], [], false, [])
   if (isError(reply!)) return reply
-  scriptCache.add(user, script)
+  await heavyWork.run(client, () => scriptCache.share(user, script))
   return script.sha
+}
+
+async function exists(client: RedisClient, args: Args): Promise<Reply> {
+  const user = userOf(client)
+  const shas = args.slice(2).map((sha) => sha.toLowerCase())
+  const missing = shas.filter((sha) => client.server.scriptCache.find(user, sha) === undefined)
+  const lost = new Set(missing.filter(isSha)).difference(await locate(client, missing))
+  return shas.map((sha) => Number(isSha(sha) && !lost.has(sha)))
+}
+
+async function flush(client: RedisClient, args: Args): Promise<Reply> {
+  if (args.length > 3 || !/^a?sync$/i.test(args[2] ?? 'sync')) {
+    throw new Refusal('ERR SCRIPT FLUSH only support SYNC|ASYNC option')
+  }
+  await client.server.scriptCache.clear(userOf(client))
+  return ok
 }
 
 const evaluating = {
@@ -161,14 +219,14 @@ export const scriptingCommands: readonly ServerCommand[] = [
     ...evaluating,
     name: 'evalsha',
     syntax: `sha1 ${keysAndArgs}`,
-    summary: 'Runs a script that the user has sent to this node.',
+    summary: 'Runs a script that the user has sent to any node.',
   },
   { ...evaluating, name: 'eval_ro', syntax: `script ${keysAndArgs}`, summary: 'Runs a script that only reads.' },
   {
     ...evaluating,
     name: 'evalsha_ro',
     syntax: `sha1 ${keysAndArgs}`,
-    summary: 'Runs a script that the user has sent to this node, and that only reads.',
+    summary: 'Runs a script that the user has sent to any node, and that only reads.',
   },
   {
     name: 'script|load',
@@ -176,7 +234,7 @@ export const scriptingCommands: readonly ServerCommand[] = [
     arity: 3,
     role: 'read',
     syntax: 'script',
-    summary: 'Keeps a script for EVALSHA. Only this user on this node has it, until it restarts or needs the space.',
+    summary: 'Keeps a script for EVALSHA, in the memory of all nodes. Only this user can run it.',
     serve: load,
   },
   {
@@ -185,11 +243,8 @@ export const scriptingCommands: readonly ServerCommand[] = [
     arity: -3,
     role: 'read',
     syntax: 'sha1 [sha1 ...]',
-    summary: 'Returns which scripts the user has on this node.',
-    serve: (client, args) =>
-      args
-        .slice(2)
-        .map((sha) => Number(client.server.scriptCache.find(userOf(client), sha.toLowerCase()) !== undefined)),
+    summary: 'Returns which scripts the user has on any node.',
+    serve: exists,
   },
   {
     name: 'script|flush',
@@ -197,14 +252,8 @@ export const scriptingCommands: readonly ServerCommand[] = [
     arity: -2,
     role: 'write',
     syntax: '[ASYNC | SYNC]',
-    summary: 'Lets this node forget the scripts of the user.',
-    serve: (client, args) => {
-      if (args.length > 3 || !/^a?sync$/i.test(args[2] ?? 'sync')) {
-        throw new Refusal('ERR SCRIPT FLUSH only support SYNC|ASYNC option')
-      }
-      client.server.scriptCache.clear(userOf(client))
-      return ok
-    },
+    summary: 'Lets all reachable nodes forget the scripts of the user.',
+    serve: flush,
   },
   {
     name: 'script|kill',

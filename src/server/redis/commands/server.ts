@@ -123,7 +123,7 @@ export const serverCommands: readonly ServerCommand[] = [
     ...common,
     name: 'dbsize',
     role: 'read',
-    summary: 'Counts the keys of the database in the whole cluster. It lists them all to do so.',
+    summary: 'Counts the keys of the database in the whole cluster. For a large database, it is an estimate.',
     serve: countKeys,
   },
   {

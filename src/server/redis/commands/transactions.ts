@@ -18,7 +18,7 @@ import type { ReadResponse } from '../../../replication/requests.ts'
 import { Reservation } from '../../shared-budget.ts'
 import type { CommandCall, RedisClient, ServerCommand, Transaction, Watched } from '../client.ts'
 import { inTurn, isDataCall, runInSlot } from '../data-calls.ts'
-import { bucketNameOf, findBucket } from '../databases.ts'
+import { bucketNameOf, databaseOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
 import { serve } from '../pipelined-command.ts'
@@ -28,6 +28,7 @@ import { isScriptCall, runWithScripts } from './scripting.ts'
 const queued = status('QUEUED')
 /** Memory of a queued command besides its arguments. */
 const callBytes = 128
+const severalDatabases = 'ERR The transaction cannot be atomic, because it uses several databases. Split it'
 const tooLate = refusalOf(
   new SunwiseError('TIMEOUT', `EXEC did not start this command within ${Limits.redisExecMsMax} ms; split the MULTI`, {
     outcome: 'none',
@@ -80,7 +81,7 @@ export function queueInTransaction(client: RedisClient, call: CommandCall | Refu
     call instanceof Refusal
       ? call
       : mode === 'refused'
-        ? new Refusal('ERR Command not allowed inside a transaction')
+        ? new Refusal(`ERR Command '${call.command.name}' not allowed inside a transaction`)
         : reserve(client, transaction, callBytes + bytes)
   if (refusal === undefined) transaction.queued.push(call as CommandCall)
   else transaction.isSpoiled = true
@@ -157,20 +158,52 @@ async function runQueued(
   calls: readonly CommandCall[],
   watched: readonly Watched[],
 ): Promise<Reply[]> {
-  const data = calls.filter(isInSequence)
-  const problem = whyNotAtomic(client, calls, watched)
-  const replies = new Map<CommandCall, Reply>()
-  if (problem !== undefined) checkNonAtomic(client, problem, watched)
-  else if (data.length + watched.length > 0) {
-    const result = data.every(isDataCall)
-      ? await new Promise<readonly Reply[] | Refusal>((resolve) =>
-          runInSlot(client, { calls: data, watched, mayStop: false }, resolve),
-        )
-      : await runWithScripts(client, data, watched).catch(refusalOf)
-    if (result instanceof Refusal) throw result
-    for (const [index, call] of data.entries()) replies.set(call, result[index]!)
+  const selected = client.database
+  const databases = databasesOf(calls, selected)
+  let replies: ReadonlyMap<CommandCall, Reply> = new Map()
+  try {
+    for (const database of databases) {
+      client.database = database
+      const problem = databases.size > 1 ? severalDatabases : whyNotAtomic(client, calls, watched)
+      if (problem !== undefined) checkNonAtomic(client, problem, watched)
+      else replies = await runAtomically(client, calls.filter(isInSequence), watched)
+    }
+  } finally {
+    client.database = selected
   }
+  // A message must not arrive before the reply that confirms its subscription.
+  if (calls.some(({ command }) => command.group === 'pubsub')) client.holdMessages()
   return runInOrder(client, calls, replies)
+}
+
+/**
+ * Returns the databases whose data a transaction uses, or else the selected one.
+ * @throws Refusal if a SELECT would fail, because the later commands would have no database
+ */
+function databasesOf(calls: readonly CommandCall[], selected: number): ReadonlySet<number> {
+  const used = new Set<number>()
+  let database = selected
+  for (const call of calls) {
+    if (call.command.name === 'select') database = databaseOf(call.args[1]!)
+    else if (isInSequence(call) || isOutsideSequence(call, false)) used.add(database)
+  }
+  return used.size === 0 ? used.add(selected) : used
+}
+
+/** Runs scripts and data commands on keys of one slot, and returns the reply to each. */
+async function runAtomically(
+  client: RedisClient,
+  calls: readonly CommandCall[],
+  watched: readonly Watched[],
+): Promise<ReadonlyMap<CommandCall, Reply>> {
+  if (calls.length + watched.length === 0) return new Map()
+  const replies = calls.every(isDataCall)
+    ? await new Promise<readonly Reply[] | Refusal>((resolve) =>
+        runInSlot(client, { calls, watched, mayStop: false }, resolve),
+      )
+    : await runWithScripts(client, calls, watched).catch(refusalOf)
+  if (replies instanceof Refusal) throw replies
+  return new Map(calls.map((call, index) => [call, replies[index]!]))
 }
 
 /** Runs the commands that have no reply yet, one after another. Returns the replies of all. */
@@ -198,7 +231,6 @@ async function runInOrder(
 
 async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promise<Reply> {
   const transaction = transactionOf(client)
-  if (transaction.queued !== undefined) throw new Refusal('ERR WATCH inside MULTI is not allowed')
   const { database, server } = client
   const { watched } = transaction
   // A client that sends EXEC in spite of a failure here must not get a transaction without a guard.
@@ -230,9 +262,9 @@ export const transactionCommands: readonly ServerCommand[] = [
   {
     ...declared,
     name: 'multi',
+    inTransaction: 'refused',
     summary: 'Begins a transaction. Its keys must have one slot, unless the bucket has `nonAtomicMulti`.',
     serve: (client) => {
-      if (client.transaction?.queued !== undefined) throw new Refusal('ERR MULTI calls can not be nested')
       transactionOf(client).queued = []
       return ok
     },
@@ -251,6 +283,7 @@ export const transactionCommands: readonly ServerCommand[] = [
   {
     ...declared,
     name: 'watch',
+    inTransaction: 'refused',
     arity: -2,
     role: 'read',
     keys: allKeys,

@@ -49,8 +49,8 @@ const heapStartBytes = 16 * 1024
  * are limited by time instead (script-pool.ts).
  */
 const instructionsMax = 0x7fff_ffff
-/** Maximum number of values that Lua passes to a function. */
-const argumentsMax = 8000
+/** Maximum number of arguments of a command. One `unpack` returns up to half as many. */
+const argumentsMax = 16_000
 const bulkType = 2
 /** Thrown for C's `longjmp`, with which Lua raises its errors. */
 const longJump = Symbol('longjmp')
@@ -83,7 +83,7 @@ export class Sandbox {
     this.#memory = Buffer.from(lua.memory.buffer)
     lua.__wasm_call_ctors()
     lua.set_limits(instructionsMax, 0, 0)
-    // Like Redis 7.2: no `print`, `os` or `server`.
+    // Like Redis 7.2: no `print` or `os`. The wrapper adds `server`.
     lua.set_compat(0)
     if (lua.init() !== 0) fail('could not start')
     const staticData = new Uint32Array(lua.memory.buffer, 0, lua.emscripten_stack_get_current() / 4)

@@ -1,71 +1,129 @@
 /**
- * The scripts that EVALSHA finds. Each user has its own. Each serving thread has a copy, and sends its
- * changes to the other threads of its node. Other nodes do not learn of them: there a client gets
- * NOSCRIPT, and sends the script again.
+ * The scripts that EVALSHA finds. Each user has its own. Each serving thread has a cache, and the
+ * caches of a cluster exchange broadcasts (../../broadcasts.ts) of binary text:
+ *
+ *   message                 effect                        response
+ *   add, user, text         keeps the script
+ *   clear, user             forgets the user's scripts
+ *   locate, user, SHA-1s                                  its id, then the SHA-1s that it has
+ *   fetch, user, SHA-1, id                                the text, only from the cache with that id
+ *
+ * A cache can lack a script: it has restarted, has missed the broadcast, or the script came with an
+ * EVAL elsewhere. It then locates the script first, so that only one cache sends the text.
  */
-import { BroadcastChannel, type MessagePort, receiveMessageOnPort } from 'node:worker_threads'
+import { randomUUID } from 'node:crypto'
 import { Limits } from '../../../config.ts'
+import { settled } from '../../../os/settled.ts'
+import { bytesOf, textOf } from '../../../redis/binary-text.ts'
+import { Refusal } from '../../../redis/reply.ts'
+import { BroadcastKind, type Broadcasts, type Parts } from '../../broadcasts.ts'
 import { UserCache } from '../user-cache.ts'
-import type { Script } from './script.ts'
+import { isSha, type Script, scriptOf } from './script.ts'
 
-/** A change of the cache. A change without `add` or `remove` removes all scripts of the user. */
-type Change = { readonly user: string; readonly add?: Script; readonly remove?: string }
+type Operation = 'add' | 'clear' | 'locate' | 'fetch'
+
+/** `isShared`: the script was sent to all caches. */
+type Entry = { readonly script: Script; readonly isShared: boolean }
 
 const overheadBytes = 256
 
 export class ScriptCache {
-  readonly #channel: BroadcastChannel
-  readonly #scripts = new UserCache<string, Script>(
+  readonly #id = randomUUID()
+  readonly #broadcasts: Broadcasts
+  readonly #entries = new UserCache<string, Entry>(
     Limits.scriptCacheBytesMax,
-    ({ body }) => overheadBytes + body.length,
+    ({ script }) => overheadBytes + script.shebang.length + script.body.length,
   )
 
-  constructor(nodeId: string) {
-    this.#channel = new BroadcastChannel(`scripts of ${nodeId}`)
-    this.#channel.onmessage = ({ data }) => this.#apply(data)
-    this.#channel.unref()
+  constructor(broadcasts: Broadcasts) {
+    this.#broadcasts = broadcasts
+    broadcasts.listen(BroadcastKind.scripts, (message) => this.#receive(message.map(textOf)).map(bytesOf))
   }
 
+  // This cache.
+
   find(user: string, sha: string): Script | undefined {
-    this.#catchUp()
-    const script = this.#scripts.get(user, sha)
-    if (script !== undefined) this.#scripts.set(user, sha, script)
-    return script
+    const entry = this.#entries.get(user, sha)
+    if (entry !== undefined) this.#entries.set(user, sha, entry)
+    return entry?.script
+  }
+
+  isShared(user: string, sha: string): boolean {
+    return this.find(user, sha) !== undefined && this.#entries.get(user, sha)!.isShared
   }
 
   add(user: string, script: Script): void {
-    if (this.find(user, script.sha) === undefined) this.#change({ user, add: script })
+    if (this.find(user, script.sha) === undefined) this.#entries.set(user, script.sha, { script, isShared: false })
   }
 
   remove(user: string, sha: string): void {
-    this.#change({ user, remove: sha })
+    this.#entries.delete(user, sha)
   }
 
-  clear(user: string): void {
-    this.#change({ user })
+  // All caches that respond in time. These methods reject with the errors of a broadcast.
+
+  async share(user: string, { sha, shebang, body }: Script): Promise<void> {
+    if (!this.isShared(user, sha)) await this.#send('add', user, [shebang + body])
   }
 
-  /**
-   * Applies pending changes from other threads. A client may already have the reply to a change
-   * whose message the event loop has not delivered yet.
-   */
-  #catchUp(): void {
-    // Node takes a channel here, although its types do not say so.
-    const port = this.#channel as unknown as MessagePort
-    for (let got = receiveMessageOnPort(port); got !== undefined; got = receiveMessageOnPort(port)) {
-      this.#apply(got.message)
+  async clear(user: string): Promise<void> {
+    await this.#send('clear', user, [])
+  }
+
+  /** Returns the id of a cache that has the script, for each SHA-1 that has one. */
+  async locate(user: string, shas: readonly string[]): Promise<ReadonlyMap<string, string>> {
+    const wanted = [...new Set(shas.filter(isSha))]
+    const holders = new Map<string, string>()
+    let holder = ''
+    for (const part of wanted.length === 0 ? [] : await this.#send('locate', user, wanted)) {
+      if (!isSha(part)) holder = part
+      else if (!holders.has(part)) holders.set(part, holder)
+    }
+    return holders
+  }
+
+  /** Copies a script into this cache from a cache that `locate` has returned, if that still has it. */
+  async fetch(user: string, sha: string, holder: string): Promise<void> {
+    if (this.find(user, sha) !== undefined) return
+    for (const text of await this.#send('fetch', user, [sha, holder])) this.add(user, scriptOf(text))
+  }
+
+  async #send(operation: Operation, user: string, texts: readonly string[]): Promise<string[]> {
+    const message = [operation, user, ...texts].map(bytesOf)
+    return (await settled<Parts>((done) => this.#broadcasts.send(BroadcastKind.scripts, message, 'cluster', done))).map(
+      textOf,
+    )
+  }
+
+  #receive([operation, user = '', ...texts]: readonly string[]): readonly string[] {
+    const [first = '', holder] = texts
+    switch (operation as Operation) {
+      case 'add':
+        this.#addShared(user, first)
+        return []
+      case 'clear':
+        this.#entries.clear(user)
+        return []
+      case 'locate': {
+        const known = texts.filter((sha) => this.#entries.get(user, sha) !== undefined)
+        return known.length === 0 ? [] : [this.#id, ...known]
+      }
+      case 'fetch': {
+        const script = holder === this.#id ? this.find(user, first) : undefined
+        return script === undefined ? [] : [script.shebang + script.body]
+      }
+      default:
+        return []
     }
   }
 
-  #change(change: Change): void {
-    this.#catchUp()
-    this.#apply(change)
-    this.#channel.postMessage(change)
-  }
-
-  #apply({ user, add, remove }: Change): void {
-    if (add !== undefined) this.#scripts.set(user, add.sha, add)
-    else if (remove !== undefined) this.#scripts.delete(user, remove)
-    else this.#scripts.clear(user)
+  #addShared(user: string, text: string): void {
+    try {
+      const script = scriptOf(text)
+      this.#entries.set(user, script.sha, { script, isShared: true })
+    } catch (thrown) {
+      // A malformed message of another node must not end this thread.
+      if (!(thrown instanceof Refusal)) throw thrown
+    }
   }
 }

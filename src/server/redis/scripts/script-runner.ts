@@ -252,7 +252,8 @@ export class ScriptRunner {
     // The version is part of the owner, because a user's name may be reused for another person.
     const owner = `${first.user} ${first.database} ${authenticator.version}`
     const jobs = batch.map(({ job }) => job)
-    const outcome = await this.#pool.run({ owner, jobs, contents, seed: fixed.seed, nowMs, valueBytesMax })
+    const task = { owner, jobs, contents, seed: fixed.seed, nowMs, valueBytesMax, ttlMs: bucket?.ttlMs }
+    const outcome = await this.#pool.run(task)
     return 'stopped' in outcome ? fail(batch[outcome.stopped]!, tooLong) : outcome
   }
 

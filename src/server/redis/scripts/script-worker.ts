@@ -26,7 +26,7 @@ const engineBytesMax = 2 * 1024 * 1024
 const engines = new Map<string, Engine>()
 
 export function runTask(task: WatchedTask): TaskResult | Missing {
-  const { owner, jobs, contents, nowMs, valueBytesMax, running } = task
+  const { owner, jobs, contents, nowMs, valueBytesMax, ttlMs, running } = task
   const changes = new Map<string, Content | undefined>()
   const contentOf = (key: string): Content | undefined => (changes.has(key) ? changes : contents).get(key)
   const results: ScriptJobResult[] = []
@@ -35,7 +35,7 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
   let bytes = 0
   for (const job of jobs) {
     const engine = engines.get(owner) ?? new Engine()
-    const keyspace = new Keyspace({ nowMs, valueBytesMax, seed: random.below(seedsMax), contentOf })
+    const keyspace = new Keyspace({ nowMs, valueBytesMax, ttlMs, seed: random.below(seedsMax), contentOf })
     Atomics.store(running, 0, results.length + 1)
     const result = runJob(job, engine, keyspace, contents)
     Atomics.store(running, 0, 0)

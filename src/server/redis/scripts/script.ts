@@ -6,7 +6,9 @@ import { Refusal } from '../../../redis/reply.ts'
 export type Script = {
   /** The SHA-1 of the script's text. */
   readonly sha: string
-  /** Binary text. A shebang is replaced by an empty line. */
+  /** The first line without its line break, if it begins with `#!`. Otherwise empty. */
+  readonly shebang: string
+  /** The text after the shebang, as binary text. */
   readonly body: string
   /** Whether the script's shebang allows writes. Undefined without a shebang. */
   readonly writes: boolean | undefined
@@ -25,7 +27,7 @@ export function scriptOf(source: string): Script {
   }
   const bytes = Buffer.from(source, 'latin1')
   const sha = hash('sha1', bytes)
-  if (!source.startsWith('#!')) return { sha, body: bytes.toString('latin1'), writes: undefined }
+  if (!source.startsWith('#!')) return { sha, shebang: '', body: bytes.toString('latin1'), writes: undefined }
   const end = source.indexOf('\n')
   if (end < 0) throw new Refusal('ERR Invalid script shebang')
   const [engine, ...options] = source.slice(0, end).trim().split(/\s+/)
@@ -36,8 +38,11 @@ export function scriptOf(source: string): Script {
   })
   const unknown = flags.find((flag) => !knownFlags.has(flag))
   if (unknown !== undefined) throw new Refusal(`ERR Unexpected flag in script shebang: ${unknown}`)
-  return { sha, body: bytes.toString('latin1', end), writes: !flags.includes('no-writes') }
+  const shebang = bytes.toString('latin1', 0, end)
+  return { sha, shebang, body: bytes.toString('latin1', end), writes: !flags.includes('no-writes') }
 }
+
+export const isSha = (text: string): boolean => /^[0-9a-f]{40}$/.test(text)
 
 /** Returns the start of a command or key, for an error. */
 export const quoted = (text: string): string => `'${text.slice(0, 128)}'`

@@ -29,6 +29,8 @@ export type ScriptTask = {
   /** Milliseconds since 1970. */
   readonly nowMs: number
   readonly valueBytesMax: number
+  /** The default time to live of the bucket, if it has one. */
+  readonly ttlMs?: number | undefined
 }
 
 /** `running[0]` is in shared memory. It is the index of the running job plus 1, or else 0. */

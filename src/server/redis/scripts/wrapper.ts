@@ -13,22 +13,38 @@ export const bootstrap = "return loadstring(table.remove(ARGV), '=wrapper')()"
 export const wrapper = String.raw`
 local type, rawget, format, take = type, rawget, string.format, table.remove
 local mode, seed = take(ARGV), take(ARGV)
-local script, problem = loadstring('local redis = ...;' .. take(ARGV), '@user_script')
+local script, problem = loadstring('local redis, server = ...;' .. take(ARGV), '@user_script')
 if not script then return '!-1 ' .. problem end
 if mode == 'compile' then return '+OK\r\n' end
 math.randomseed(seed)
+
+-- Returns a whole number as an integer, and any other with the fewest digits that keep its value.
+local function textOf(number)
+  if number % 1 == 0 and math.abs(number) <= 2^62 then return format('%.0f', number + 0) end
+  for digits = 15, 17 do
+    local text = format('%.' .. digits .. 'g', number)
+    if tonumber(text) == number then return (text:gsub('e%-0', 'e-')) end
+  end
+  return 'nan'
+end
+
+-- unpack returns fewer values than a script can pass to a function.
+local function spread(args, first, last)
+  if last - first < 7990 then return unpack(args, first, last) end
+  return args[first], spread(args, first + 1, last)
+end
 
 local resp, raised = 2
 local function try(...)
   local args, count = {...}, select('#', ...)
   for i = 1, count do
     local kind = type(args[i])
-    if kind == 'number' then args[i] = format('%.17g', args[i])
+    if kind == 'number' then args[i] = textOf(args[i])
     elseif kind ~= 'string' then
       return {err = 'ERR Lua redis lib command arguments must be strings or integers'}
     end
   end
-  local reply = redis.pcall(unpack(args))
+  local reply = redis.pcall(spread(args, 1, count))
   if resp == 2 then return reply end
   if type(reply) == 'table' then for i = 1, #reply do reply[i] = reply[i] or nil end end
   return reply or nil
@@ -51,6 +67,9 @@ local api = setmetatable({
     redis.setresp(version)
     resp = version
   end,
+  status_reply = function(text)
+    return type(text) == 'string' and {ok = text} or {err = 'ERR wrong number or type of arguments'}
+  end,
   error_reply = function(text)
     if type(text) ~= 'string' then text = 'ERR wrong number or type of arguments' end
     text = text:gsub('^%-', '')
@@ -71,14 +90,14 @@ local function write(value, depth)
   if kind == 'boolean' and resp == 3 and isResp3 then return line('#', value and 't' or 'f') end
   if value == true or value == false and resp == 3 then return line(':', value and '1' or '0') end
   if kind ~= 'table' then return line(isResp3 and '_' or '$-1', '') end
-  if depth > 100 then return line('-', 'ERR reached lua stack limit') end
+  if depth > 2000 then return line('-', 'ERR reached lua stack limit') end
   local function field(name, wanted) return type(rawget(value, name)) == wanted and value[name] end
   if field('err', 'string') then return line('-', value.err) end
   if field('ok', 'string') then return line('+', value.ok) end
-  if field('double', 'number') then return scalar(',', format('%.17g', value.double)) end
-  if field('big_number', 'string') then return scalar('(', value.big_number) end
+  if field('double', 'number') then return scalar(',', textOf(value.double)) end
+  if field('big_number', 'string') then return scalar('(', (value.big_number:gsub('[\r\n]', ' '))) end
   local verbatim, map, set = field('verbatim_string', 'table'), field('map', 'table'), field('set', 'table')
-  if verbatim then
+  if verbatim and type(verbatim.format) == 'string' and type(verbatim.string) == 'string' then
     if not isResp3 then return bulk('$', verbatim.string) end
     return bulk('=', format('%-3.3s:', verbatim.format) .. verbatim.string)
   end
@@ -100,7 +119,7 @@ local function write(value, depth)
 end
 
 local at = 0
-local succeeded, thrown = xpcall(function() write(script(api), 0) end, function(thrown)
+local succeeded, thrown = xpcall(function() write(script(api, api), 0) end, function(thrown)
   for level = 3, 8 do
     at = tonumber(select(2, pcall(error, '', level)):match('^user_script:(%d+)')) or 0
     if at > 0 then break end
@@ -108,7 +127,8 @@ local succeeded, thrown = xpcall(function() write(script(api), 0) end, function(
   return thrown
 end)
 if succeeded then return table.concat(out) end
-if type(thrown) == 'table' then raised = rawget(thrown, 'err') thrown = raised end
+if type(thrown) == 'table' then raised = rawget(thrown, 'err') thrown = raised
+else thrown = tostring(thrown) end
 if type(thrown) ~= 'string' then return '!' .. at .. ' ERR unknown error' end
 return '!' .. at .. (thrown == raised and ' ' or ' ERR ') .. thrown
 `

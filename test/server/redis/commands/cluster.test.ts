@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
 import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
+import { runCommandLine } from '../../../../src/cli/program.ts'
 import { Limits } from '../../../../src/config.ts'
+import { FakeTerminal } from '../../../cli/fake-terminal.ts'
 import { MemberFixture } from '../../../node/member/member-fixture.ts'
 import { type Resp, RespClient } from '../../../support/redis.ts'
 import { until } from '../../../support/wait.ts'
@@ -11,19 +14,12 @@ const connect = useServer()
 const redis = { host: '127.0.0.1', port: 0 }
 const names = ['a', 'b', 'c']
 
-/** Returns the port for each slot. */
+/** Returns the port of the master, and those of its replicas. */
 async function portsOf(client: RespClient): Promise<number[]> {
-  const ports: number[] = []
-  for (const [first, last, [, port]] of (await client.call('CLUSTER', 'SLOTS')) as [
-    number,
-    number,
-    [string, number],
-  ][]) {
-    assert.equal(first, ports.length, 'The ranges must be adjacent')
-    ports.push(...Array(last - first + 1).fill(port))
-  }
-  assert.equal(ports.length, Limits.slots)
-  return ports
+  const ranges = (await client.call('CLUSTER', 'SLOTS')) as [number, number, ...[string, number][]][]
+  const [first, last, ...nodes] = ranges[0]!
+  assert.deepEqual([ranges.length, first, last], [1, 0, Limits.slots - 1])
+  return nodes.map(([, port]) => port)
 }
 
 async function foundCluster(fixture: MemberFixture): Promise<RespClient[]> {
@@ -58,20 +54,20 @@ test('A single node has all slots, at the address that the client used', async (
   assert.equal(await client.call('READONLY'), 'OK')
 })
 
-test('Slots point at the leaders, leave a node that is down, and follow it to a new port (slow)', async () => {
+test('All nodes name the same one master, leave out a node that is down, and follow it to a new port (slow)', async () => {
   await using fixture = new MemberFixture()
   const clients = await foundCluster(fixture)
   const portOf = (name: string): number => fixture.server(name).redisAddress!.port
   const untilSlotsUse = (live: readonly string[]): Promise<void> =>
     until(`the slots point at ${live}`, async () => {
       const seen = await Promise.all(clients.slice(0, 2).map(portsOf))
-      return seen.every((ports) => isDeepStrictEqual(new Set(ports), new Set(live.map(portOf))))
+      return isDeepStrictEqual(seen[0], seen[1]) && isDeepStrictEqual(new Set(seen[0]), new Set(live.map(portOf)))
     })
   await untilSlotsUse(names)
-  const { partitions } = await fixture.read<{ partitions: { replicas: string[] }[] }>('a', '/v1/ring')
-  const portsById = new Map(names.map((name) => [fixture.server(name).nodeId, portOf(name)]))
-  const preferred = partitions.flatMap(({ replicas }) => Array(16).fill(portsById.get(replicas[0]!)))
-  assert.deepEqual(await portsOf(clients[1]!), preferred)
+  const [master] = await portsOf(clients[0]!)
+  const lines = String(await clients[1]!.call('CLUSTER', 'NODES')).split('\n')
+  assert.match(lines[0]!, new RegExp(`:${master}@0 (myself,)?master - .* 0-16383$`))
+  for (const line of lines.slice(1, 3)) assert.match(line, new RegExp(`slave ${lines[0]!.slice(0, 40)} .* connected$`))
   assert.equal(await clients[1]!.call('WAIT', 2, 0), 1)
   assert.deepEqual(await clients[0]!.call('WAITAOF', 1, 1, 0), [1, 1])
 
@@ -80,6 +76,38 @@ test('Slots point at the leaders, leave a node that is down, and follow it to a 
   assert.equal(String(await clients[0]!.call('CLUSTER', 'NODES')).match(/\n/g)!.length, 2)
   await (await fixture.start('c', names, { redis })).joined
   await untilSlotsUse(names)
+})
+
+test('Scripts, counts and an import cover all nodes, and a node that restarts finds the scripts (slow)', async () => {
+  await using fixture = new MemberFixture()
+  const clients = await foundCluster(fixture)
+  const loaded = String(await clients[2]!.call('SCRIPT', 'LOAD', 'return 1'))
+  await fixture.stop('c')
+  assert.equal(await clients[0]!.call('EVALSHA', loaded, 0), 1)
+  await clients[0]!.call('EVAL', 'return 2', 0)
+  const evaluated = hash('sha1', 'return 2')
+  assert.deepEqual(await clients[1]!.call('SCRIPT', 'EXISTS', loaded, evaluated, 'f'.repeat(40)), [1, 1, 0])
+  await (await fixture.start('c', names, { redis })).joined
+  const { port } = fixture.server('c').redisAddress!
+  using restarted = await RespClient.connect(port)
+  await until('all nodes reach each other', async () =>
+    (await Promise.all([clients[0]!, clients[1]!, restarted].map(portsOf))).every(({ length }) => length === 3),
+  )
+  assert.equal(await restarted.call('EVALSHA', loaded, 0), 1)
+  const transaction = [restarted.call('MULTI'), restarted.call('EVALSHA', evaluated, 0), restarted.call('EXEC')]
+  assert.deepEqual((await Promise.all(transaction))[2], [2])
+  assert.equal(await clients[1]!.call('SCRIPT', 'FLUSH'), 'OK')
+  assert.deepEqual(await restarted.call('SCRIPT', 'EXISTS', loaded, evaluated), [0, 0])
+
+  await setAll(clients[0]!, numbered('key', 104))
+  await until('INFO counts each key once', async () =>
+    fieldsOf(await restarted.call('INFO'))['db0']?.startsWith('keys=104,'),
+  )
+  const terminal = new FakeTerminal()
+  const endpoint = `http://127.0.0.1:${fixture.server('a').address.port}`
+  const words = ['import', `redis://127.0.0.1:${port}`, '--bucket', 'default', '--endpoint', endpoint, '-o', 'json']
+  await runCommandLine(words, terminal, { startServer: () => assert.fail('No server') })
+  assert.equal(JSON.parse(terminal.output).stored, 104, terminal.errorText)
 })
 
 test('SCAN returns every key that exists throughout, while others are deleted and nodes alternate (slow)', async () => {

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { Limits } from '../../../../src/config.ts'
-import type { Callback } from '../../../../src/replication/requests.ts'
+import type { Broadcasts } from '../../../../src/server/broadcasts.ts'
 import type { RedisClient } from '../../../../src/server/redis/client.ts'
 import { pubsubCommands } from '../../../../src/server/redis/commands/pubsub.ts'
 import { HeavyWork } from '../../../../src/server/redis/heavy-work.ts'
@@ -63,8 +63,8 @@ test('RESP3 gets pushes and may send any command, and RESET unsubscribes', async
   using publisher = await logIn()
   await client.call('HELLO', 3)
   assert.deepEqual(await client.call('SUBSCRIBE', 'three'), { push: ['subscribe', 'three', 1] })
-  assert.deepEqual(await client.call('PUBLISH', 'three', 'x'), { push: ['message', 'three', 'x'] })
-  assert.equal(await client.next(), 1)
+  assert.equal(await client.call('PUBLISH', 'three', 'x'), 1)
+  assert.deepEqual(await client.next(), { push: ['message', 'three', 'x'] })
   assert.equal(await client.call('RESET'), 'RESET')
   assert.equal(await publisher.call('PUBLISH', 'three', 'x'), 0)
 })
@@ -153,7 +153,9 @@ test('subscribers that get a large message in a later turn still get all message
 
 test('the messages of one user beyond its share wait for their turn, and those of others pass', async () => {
   const confirm: (() => void)[] = []
-  const broadcasts = { send: (_: unknown, __: unknown, done: Callback<[]>) => confirm.push(() => done(undefined, [])) }
+  const broadcasts = {
+    send: (...[, , , done]: Parameters<Broadcasts['send']>) => confirm.push(() => done(undefined, [])),
+  }
   const publishing = new SharedBudget(Limits.broadcastQueueBytesMax)
   const shared = { services: { broadcasts }, publishing, heavyWork: new HeavyWork() }
   const { serve } = pubsubCommands.find(({ name }) => name === 'publish')!

@@ -90,6 +90,24 @@ test('A script writes only if it may', async () => {
   assert.equal(await client.call('exists', 'readOnly'), 0)
 })
 
+test('The scripts of a pipeline stay in order while their thread looks for one of them', async () => {
+  const append = "return redis.call('append', KEYS[1], ARGV[1])"
+  const others = await Promise.all(Array.from({ length: 8 }, connect))
+  for (const [index, other] of others.entries()) {
+    const script = `${append} -- ${index}`
+    await client.call('eval', script, 1, 'appended', '')
+    await client.call('del', 'appended')
+    const replies = await Promise.all([
+      other.call('evalsha', hash('sha1', script), 1, 'appended', 'a'),
+      other.call('evalsha', 'f'.repeat(40), 1, 'appended', 'x'),
+      other.call('eval', append, 1, 'appended', 'b'),
+      other.call('get', 'appended'),
+    ])
+    assert.deepEqual(replies, [1, { error: 'NOSCRIPT No matching script. Please use EVAL.' }, 2, 'ab'])
+    other.close()
+  }
+})
+
 test('Every thread knows a loaded script until SCRIPT FLUSH, and none that does not compile', async () => {
   const sha = await client.call('script', 'load', 'return ARGV[1]')
   assert.equal(sha, hash('sha1', 'return ARGV[1]'))

@@ -16,7 +16,7 @@ test('INFO has what clients read, in the sections that they ask for', async (t) 
   await client.call('GET', 'k')
   const stats = fieldsOf(await client.call('INFO', 'STATS'))
   assert.equal(Number(stats['total_commands_processed']), Number(first['total_commands_processed']) + 2)
-  assert.equal(await client.call('INFO', 'cluster', 'nothing'), '# Cluster\r\ncluster_enabled:1\r\n')
+  assert.equal(await client.call('INFO', 'cluster', 'nothing'), '# Cluster\r\ncluster_enabled:0\r\n')
 })
 
 test('CONFIG GET matches patterns, and CONFIG SET is refused', async (t) => {
@@ -42,6 +42,7 @@ test('DBSIZE and FLUSHDB cover all pages of one database, and FLUSHALL all datab
       ),
     )
   await untilKeyspace(/^db0 keys=2,expires=0,avg_ttl=0 db1 keys=1100,expires=0,avg_ttl=0$/)
+  assert.equal(fieldsOf(await client.call('INFO'))['db1'], 'keys=1100,expires=0,avg_ttl=0')
   assert.equal(errorOf(await client.call('FLUSHDB', 'LATER')), 'ERR syntax error')
   assert.equal(await client.call('FLUSHDB', 'ASYNC'), 'OK')
   assert.equal(await client.call('DBSIZE'), 0)

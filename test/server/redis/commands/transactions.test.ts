@@ -37,6 +37,42 @@ test('MULTI: a command that fails when it runs leaves the others, and one that i
     'xy',
   ])
   assert.deepEqual(await lastOf(client, 'MULTI, EXEC'), [])
+  for (const refused of ['MULTI', 'WATCH m']) {
+    assert.deepEqual(await run(client, `MULTI, ${refused}, DEL m, EXEC`), ['OK', 'ERR', 'QUEUED', 'EXECABORT'])
+  }
+})
+
+test('MULTI: subscriptions change at EXEC, and their messages follow its reply', async () => {
+  using client = await RespClient.connect(server.port)
+  assert.deepEqual(await lastOf(client, 'MULTI, UNSUBSCRIBE, PUNSUBSCRIBE p, EXEC'), [
+    ['unsubscribe', null, 0],
+    ['punsubscribe', 'p', 0],
+  ])
+  const replies = await lastOf(client, 'MULTI, SUBSCRIBE c, PUBLISH c m, GET absent, EXEC')
+  assert.deepEqual(replies, [['subscribe', 'c', 1], 1, null])
+  assert.deepEqual(await client.next(), ['message', 'c', 'm'])
+})
+
+test('MULTI: SELECT applies to the later commands, and only one database is atomic', async () => {
+  using client = await RespClient.connect(server.port)
+  assert.deepEqual(await lastOf(client, 'MULTI, SELECT 7, INCR e, SELECT 8, EXEC'), ['OK', 1, 'OK'])
+  assert.deepEqual(await run(client, 'GET e, SELECT 7, GET e'), [null, 'OK', '1'])
+  const inTwo = 'MULTI, INCR e, SELECT 8, INCR e, EXEC'
+  for (const lines of [inTwo, 'MULTI, INCR e, SELECT 99, EXEC']) assert.equal(await lastOf(client, lines), 'ERR')
+  assert.equal(await lastOf(client, 'WATCH e, MULTI, SELECT 8, INCR e, EXEC'), 'CROSSSLOT')
+  await putBucket('db7', { nonAtomicMulti: true })
+  assert.equal(await lastOf(client, inTwo), 'ERR')
+  await putBucket('db8', { consistency: 'strong', nonAtomicMulti: true })
+  assert.deepEqual(await lastOf(client, inTwo), [2, 'OK', 1])
+})
+
+test('WATCH: a command that leaves a key alone does not fail the transaction', async () => {
+  using client = await RespClient.connect(server.port)
+  await run(client, 'SADD {u}from a, SADD {u}to a, SET {u}text 1')
+  const others = 'SMOVE {u}from {u}to a, SADD {u}to a, SUNIONSTORE {u}from {u}to, GETEX {u}text PERSIST'
+  assert.deepEqual(await lastOf(client, `WATCH {u}to {u}text, ${others}, MULTI, SCARD {u}to, EXEC`), [1])
+  const sameExpiry = 'GETEX {u}text PXAT 5000000000000'
+  assert.equal(await lastOf(client, `${sameExpiry}, WATCH {u}text, ${sameExpiry}, MULTI, EXEC`), null)
 })
 
 async function putBucket(name: string, properties: object): Promise<void> {

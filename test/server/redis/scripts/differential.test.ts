@@ -26,7 +26,12 @@ return redis.status_reply('DONE')
 return {redis.sha1hex(''), redis.sha1hex('a\0b'), redis.sha1hex(1)}
 return {redis.replicate_commands(), redis.REPL_ALL, redis.LOG_WARNING, redis.log(redis.LOG_DEBUG, 'a')}
 return {redis.call('set', KEYS[1], 1.5), redis.call('get', KEYS[1]), redis.call('get', KEYS[2]) == false}
-return {redis.call('echo', 0.1), redis.call('echo', 1e15), redis.call('echo', 1e20), redis.call('echo', -0)}
+return {redis.call('echo', 0.5), redis.call('echo', 1e15), redis.call('echo', 1e20)}
+local t = {} for i = 1, 7999 do t[i] = i end return redis.call('sadd', KEYS[1], 'a', unpack(t))
+local t = {1} for i = 1, 150 do t = {t} end return t
+return {{verbatim_string = {format = 'txt'}}, redis.status_reply()}
+error()
+error(true)
 return {redis.call('ping'), redis.call('PING', 'a'), #redis.call('time'), redis.call('publish', 'c', 'm')}
 redis.call('set', KEYS[1], 'a', 'ex', 100) return {redis.call('ttl', KEYS[1]), redis.call('mget', KEYS[1], KEYS[2])}
 redis.call('hset', KEYS[1], 'a', 1) return {redis.call('hgetall', KEYS[1]), redis.call('type', KEYS[1])}

@@ -51,12 +51,26 @@ test('Engine: a script leaves nothing for the next', () => {
 })
 
 test('Engine: a reply that contains itself ends with an error', () => {
-  assert.match(JSON.stringify(run('local t = {} t[1] = t return t')), /reached lua stack limit/)
+  for (const content of ['t[1] = t', 't[1] = {t}', 't.map = {a = t}', 't.set = {[t] = true}']) {
+    const items = [run(`local t = {} ${content} return t`)].flat(Number.POSITIVE_INFINITY as 1)
+    assert.match(JSON.stringify(items.at(-1)), /reached lua stack limit/, content)
+  }
   assert.equal(run('return 1'), 1)
 })
 
 test('Engine: numbers in commands keep all their digits', () => {
   assert.deepEqual(run('return redis.call(2^53, 1700000000000123)'), ['9007199254740992', '1700000000000123'])
+})
+
+test('Engine: numbers in commands have the text that Valkey 9.1 gives them', () => {
+  const texts = ['0.1', '0.3333333333333333', '1e-7', '1152921504606846976', '1e+20', '-inf']
+  assert.deepEqual(run('return redis.call(0.1, 1/3, 1e-7, 2^60, 1e20, -1/0)'), texts)
+  assert.equal(run('return {double = 0.1}'), '0.1')
+})
+
+test('Engine: a command takes further arguments beside all that unpack returns', () => {
+  const args = run("local t = {} for i = 1, 7999 do t[i] = i end return server.call('a', 'b', unpack(t))")
+  assert.deepEqual(args, ['a', 'b', ...Array.from({ length: 7999 }, (_, index) => String(index + 1))])
 })
 
 test('Engine: the deepest nesting of C functions damages nothing', () => {

@@ -1,21 +1,47 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../../src/config.ts'
+import type { BroadcastListener, Broadcasts } from '../../../../src/server/broadcasts.ts'
 import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
 import { ScriptCache } from '../../../../src/server/redis/scripts/script-cache.ts'
 
-test('ScriptCache: the caches of one node see each change at once, and those of others do not', () => {
-  const caches = ['one', 'one', 'other'].map((node) => new ScriptCache(node))
-  const script = scriptOf('return 1')
-  const known = (): boolean[] => caches.map((cache) => cache.find('ada', script.sha) !== undefined)
+/** Returns broadcasts that reach all their listeners at once. `responseBytes` sums up the responses. */
+function createBroadcasts(): Broadcasts & { responseBytes: number } {
+  const listeners: BroadcastListener[] = []
+  return {
+    responseBytes: 0,
+    listen: (_topic, listener) => void listeners.push(listener!),
+    send(_topic, message, _awaited, done) {
+      const parts = listeners.flatMap((listener) => listener(message))
+      for (const { length } of parts) this.responseBytes += length
+      done(undefined, parts)
+    },
+  }
+}
+
+test('ScriptCache: a shared script reaches all caches, and a later cache fetches it from only one', async () => {
+  const broadcasts = createBroadcasts()
+  const caches = [1, 2, 3].map(() => new ScriptCache(broadcasts))
+  const script = scriptOf('#!lua flags=no-writes\nreturn "\xff"'.padEnd(10_000))
+  const found = () => caches.map((cache) => cache.find('ada', script.sha))
   caches[0]!.add('ada', script)
-  assert.deepEqual(known(), [true, true, false])
-  caches[1]!.clear('ada')
-  assert.deepEqual(known(), [false, false, false])
+  assert.deepEqual(found(), [script, undefined, undefined])
+  await caches[0]!.share('ada', script)
+  const late = new ScriptCache(broadcasts)
+  caches.push(late)
+  assert.deepEqual(found(), [script, script, script, undefined])
+
+  const holders = await late.locate('ada', ['f'.repeat(40), script.sha, 'other'])
+  assert.deepEqual([...holders.keys()], [script.sha])
+  await late.fetch('ada', script.sha, holders.get(script.sha)!)
+  assert.deepEqual(found(), [script, script, script, script])
+  assert.ok(broadcasts.responseBytes < 2 * script.body.length)
+  await caches[1]!.clear('ada')
+  assert.deepEqual(found(), [undefined, undefined, undefined, undefined])
 })
 
 test('ScriptCache: at its limit, it forgets the least recently used script', () => {
-  const cache = new ScriptCache('full')
+  const cache = new ScriptCache(createBroadcasts())
   const count = Limits.scriptCacheBytesMax / Limits.scriptBytesMax
   const scripts = Array.from({ length: count }, (_, index) => scriptOf(`--${index}`.padEnd(Limits.scriptBytesMax)))
   for (const script of scripts) {
@@ -28,14 +54,15 @@ test('ScriptCache: at its limit, it forgets the least recently used script', () 
   )
 })
 
-test('ScriptCache: a user can neither find, flush nor displace the scripts of another', () => {
-  const cache = new ScriptCache('users')
+test('ScriptCache: a user can neither find, flush nor displace the scripts of another', async () => {
+  const cache = new ScriptCache(createBroadcasts())
   const script = scriptOf('return 1')
   cache.add('ada', script)
   assert.equal(cache.find('eve', script.sha), undefined)
+  assert.equal((await cache.locate('eve', [script.sha])).size, 0)
   for (let index = 0; index <= Limits.scriptCacheBytesMax / Limits.scriptBytesMax; index++)
     cache.add('eve', scriptOf(`--${index}`.padEnd(Limits.scriptBytesMax)))
   cache.remove('eve', script.sha)
-  cache.clear('eve')
+  await cache.clear('eve')
   assert.equal(cache.find('ada', script.sha), script)
 })

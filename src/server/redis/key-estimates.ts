@@ -1,0 +1,62 @@
+/**
+ * The estimated sizes of all buckets, for the Redis connections of one thread. They come from the
+ * status, which asks every node. Many clients send INFO with each new connection, so all
+ * connections share one request, and its result for a moment.
+ */
+import type { BucketSize, ClusterStatus } from '../../cluster/status.ts'
+import { directoryOwner } from '../../cluster/topology/requester.ts'
+import { settled } from '../../os/settled.ts'
+import type { Services } from '../services.ts'
+
+const reusedMs = 1000
+/** Time for which `soon` waits for a request. The status waits much longer for a silent node. */
+const patienceMs = 250
+
+/** They cover all buckets. Show a user only those that it may read. */
+type Sizes = readonly BucketSize[]
+type SharedRequest = { readonly current: Promise<Sizes>; readonly soon: Promise<Sizes> }
+
+export class KeyEstimates {
+  readonly #services: Pick<Services, 'status' | 'clock'>
+  #latest: Sizes = []
+  #request: SharedRequest | undefined
+  /** When `#request` has ended, on the monotonic clock. Infinite while it runs. */
+  #endedAtMs = 0
+
+  constructor(services: Pick<Services, 'status' | 'clock'>) {
+    this.#services = services
+  }
+
+  /** Returns the current sizes. Rejects with a SunwiseError. */
+  current(): Promise<Sizes> {
+    return this.#sharedRequest(0).current
+  }
+
+  /** Like `current`, but returns the latest known sizes if they are recent, or if the request is slow or fails. */
+  soon(): Promise<Sizes> {
+    return this.#sharedRequest(reusedMs).soon
+  }
+
+  #sharedRequest(ageMsMax: number): SharedRequest {
+    if (this.#request !== undefined && this.#services.clock.monotonicMs() < this.#endedAtMs + ageMsMax)
+      return this.#request
+    const current = this.#gather()
+    const waited = new Promise((resolve) => {
+      setTimeout(resolve, patienceMs).unref()
+      current.then(resolve, resolve)
+    })
+    this.#request = { current, soon: waited.then(() => this.#latest) }
+    return this.#request
+  }
+
+  async #gather(): Promise<Sizes> {
+    const { status, clock } = this.#services
+    this.#endedAtMs = Number.POSITIVE_INFINITY
+    try {
+      this.#latest = (await settled<ClusterStatus>((done) => status(undefined, directoryOwner, done))).buckets
+      return this.#latest
+    } finally {
+      this.#endedAtMs = clock.monotonicMs()
+    }
+  }
+}
