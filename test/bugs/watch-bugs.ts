@@ -63,7 +63,7 @@ export const bugs: readonly Bug[] = [
     patch: patchOf('replication/watch/member-notices.ts')('[...new Set(groups.flat(2))]', '[this.#options.self]'),
     test: {
       file: 'test/sim/cluster/watch-sim.test.ts',
-      name: 'Watchers show what a list shows once the faults have ended (slow)',
+      name: 'Watchers show what a list shows once the faults have ended',
     },
   },
 ]

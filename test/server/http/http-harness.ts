@@ -9,6 +9,7 @@ import { type IncomingHttpHeaders, request } from 'node:http'
 import { request as requestTls } from 'node:https'
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
+import { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { Admission } from '../../../src/server/admission.ts'
 import {
@@ -90,7 +91,12 @@ export class Harness {
     this.options = {
       admission: new Admission({ clock, limits, descriptorsMax: Number.POSITIVE_INFINITY }),
       lists: new ListQueue(options.router ?? this.router, 1),
-      watchers: { watch: () => assert.fail('No watch is expected') },
+      watchers: {
+        watch: (_bucket, _key, _isPrefix, consumer) => {
+          setImmediate(() => consumer.fail(new SunwiseError('CLOSED', 'This server has no watchers')))
+          return { resume: () => {}, close: () => {} }
+        },
+      },
       scheduler: new Scheduler(clock),
       descriptors: { isTooMany: () => false },
       authenticator: authenticatorOf(this.users),

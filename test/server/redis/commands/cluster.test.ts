@@ -101,7 +101,7 @@ test('Scripts, counts and an import cover all nodes, and a node that restarts fi
 
   await setAll(clients[0]!, numbered('key', 104))
   await until('INFO counts each key once', async () =>
-    fieldsOf(await restarted.call('INFO'))['db0']?.startsWith('keys=104,'),
+    /^keys=104,/.test(fieldsOf(await restarted.call('INFO'))['db0'] ?? ''),
   )
   const terminal = new FakeTerminal()
   const endpoint = `http://127.0.0.1:${fixture.server('a').address.port}`
