@@ -109,10 +109,14 @@ function problemOf(
   if (writes.some(({ mayExpire }) => mayExpire)) return undefined
   // A concurrent put may hide another one, but then the field has a value.
   const mayRemove = removals.filter(({ value }) => value === undefined)
+  const mayBeRemoved = (write: MergingWrite): boolean => mayRemove.some((removal) => mayHaveSeen(removal, write))
+  // One attempt of a put may replace a value on one side of a cut. A removal of another attempt removes both.
+  const repeatedPuts = removals.filter((put) => put.value !== undefined && put.unsettled > 1 && mayBeRemoved(put))
   for (const write of writes) {
     if ((write.digit ?? write.value) === undefined || !follows(read, write)) continue
     if (write.digit === undefined ? text !== undefined : isShown(write)) continue
-    if (!mayRemove.some((removal) => mayHaveSeen(removal, write))) return `${write.label} is lost`
+    const mayBeReplaced = repeatedPuts.some(({ attempts }) => attempts.at(-1)!.atMs >= write.beganMs)
+    if (!mayBeRemoved(write) && !mayBeReplaced) return `${write.label} is lost`
   }
   return undefined
 }

@@ -104,6 +104,8 @@ class SimWatcher {
     const [beganMs, endedMs] = [Math.max(this.#eventsMs.get(key) ?? 0, this.#connectedMs), events.nowMs]
     // The checkers order two reads only if one ends before the other begins.
     this.#eventsMs.set(key, endedMs + 1e-9)
+    // The history has no writes of the key that churns.
+    if (!this.#sim.keys.includes(key)) return
     if (strong !== undefined) {
       const value = response.values[0] === undefined ? null : decoder.decode(response.values[0].value)
       strong.history.requests.push({
@@ -116,7 +118,7 @@ class SimWatcher {
         response: { kind: 'ok', results: [{ value, etag: response.etag }] },
         endedAt: endedMs,
       })
-    } else if (merging === undefined && this.#sim.keys.includes(key)) {
+    } else if (merging === undefined) {
       const space = workload.spaceOf(bucket)
       const acks = response.receipt.degraded ? 1 : acksAt(bucket.r, space)
       const viewpoint = { beganMs: Math.min(beganMs, endedMs), endedMs, acks, site: sites.countedAt(at) }
