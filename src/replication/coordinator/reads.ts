@@ -337,7 +337,9 @@ class Read extends Operation {
     }
     // The leader waits for replicas that are not ready, and follows the topology meanwhile.
     if (this.#isStrong && isTransient) return this.#askLeader()
-    if ((isTransient && this.purpose !== 'prepare') || this.#mayDegrade || isStarting(this.#level, failure))
+    // A replica whose connection was lost may be back.
+    const mayRepeat = isTransient || (failure?.code === 'TIMEOUT' && this.#level === preferQuorumLevel)
+    if ((mayRepeat && this.purpose !== 'prepare') || this.#mayDegrade || isStarting(this.#level, failure))
       return this.#wait(this.#parts.clock.monotonicMs())
     const hasCause = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
     this.finish(hasCause ? withOutcome(failure, 'none') : this.#notMet(this.#responded))

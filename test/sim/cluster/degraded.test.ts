@@ -50,6 +50,27 @@ test('The last node of three serves degraded requests, also those that began as 
   assert.deepEqual(outcomesAt(three), thrice('quorum'))
 })
 
+test('A read asks a replica again that has lost its request and is back, when the other one fails too', () => {
+  const { sim, last, others } = threeNodes('lost twice')
+  const [back, gone] = others as [SimNode, SimNode]
+  let outcome: string | undefined
+  for (const node of others) sim.network.cut(last.name, node.name)
+  last.act(({ router }) =>
+    router.get(sim.bucket, Buffer.from('key'), {}, (error, response) => {
+      outcome = error?.code ?? `${response!.receipt.acks} acks`
+    }),
+  )
+  sim.pass(400)
+  sim.network.mend()
+  last.act((member) => member.lost(back.name))
+  sim.pass(400)
+  assert.deepEqual([outcome, last.node.isAlive(back.nodeId)], [undefined, true])
+  gone.kill()
+  last.act((member) => member.lost(gone.name))
+  sim.pass(1000)
+  assert.equal(outcome, '2 acks')
+})
+
 test('An explicit quorum, all or a number never degrades', () => {
   const three = threeNodes('strict')
   for (const node of three.others) node.kill()
