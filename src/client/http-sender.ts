@@ -40,7 +40,7 @@ import { errorOfResponse, numberIn, parseJson } from './http-response.ts'
 import { LinkedList } from './linked-list.ts'
 import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
-import { connectionLimitMs, LEAST_STALL_MS, STUCK_FACTOR, StallLimit } from './stall-limit.ts'
+import { connectionLimitMs, LEAST_STALL_MS, SENT_WRITE_MS, STUCK_FACTOR, StallLimit } from './stall-limit.ts'
 import { WriteNumbers } from './write-numbers.ts'
 
 export type { HttpCall, HttpCallOptions }
@@ -623,7 +623,8 @@ export class HttpSender {
     // to the load of a slow server.
     if (attempt.outcome !== 'none' && (attempt !== connection.oldest || connection.hasRepeats)) return false
     const stallMs = this.#stallLimit.limitMs(call.latencyClass ?? 'list', request.bytes, request.moves)
-    return nowMs - attempt.progressAtMs >= connectionLimitMs(stallMs, request.deadlineMs - request.startedAtMs)
+    const limitMs = connectionLimitMs(stallMs, request.deadlineMs - request.startedAtMs)
+    return nowMs - attempt.progressAtMs >= Math.max(limitMs, attempt.outcome === 'none' ? 0 : SENT_WRITE_MS)
   }
 
   /** Gives up an attempt at a server that has stalled, and starts the next one elsewhere. */

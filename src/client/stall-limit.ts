@@ -36,6 +36,12 @@ export function connectionLimitMs(stallMs: number, timeoutMs: number): number {
   return Math.max(stallMs, Math.min(LAST_MOVE_MS, timeoutMs / 4))
 }
 
+/**
+ * A write that was sent stays on its connection at least this long. A server may wait a second for
+ * its replicas before it refuses a write, and a move would turn that refusal into an unknown outcome.
+ */
+export const SENT_WRITE_MS = 2000
+
 export class StallLimit {
   /** Moving averages over all servers. 0 until the first success. */
   readonly #usualMs: Record<LatencyClass, number> = { get: 0, write: 0, batch: 0, list: 0 }
