@@ -197,6 +197,7 @@ export class NoticeSubscriber<Peer> implements NoticeSource {
   }
 
   readonly #flush = (): void => {
+    // Closing asks for a flush, so it comes while this one still counts as due.
     for (const session of this.#sessions.values()) {
       if (session.topics.size === 0) this.#close(session)
     }

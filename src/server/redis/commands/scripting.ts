@@ -41,7 +41,7 @@ async function fetchScripts(client: RedisClient, commands: readonly Args[]): Pro
     await heavyWork.run(client, () => scriptCache.fetch(user, sha, holder))
 }
 
-/** Returns a holder for each script that has one. Every thread looks up each SHA-1, so many are heavy work. */
+/** Finds a cache that has each script. Every thread looks up each SHA-1, so a long list counts as heavy work. */
 function locate(client: RedisClient, shas: readonly string[]): Promise<ReadonlyMap<string, string>> {
   const { scriptCache, heavyWork } = client.server
   const ask = () => scriptCache.locate(userOf(client), shas)
