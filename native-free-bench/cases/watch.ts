@@ -60,17 +60,19 @@ function idleMemory(settings: Settings): Promise<System> {
     await node.ready()
     const sockets: Socket[] = []
     const count = scaled(idleWatchers, settings)
-    const watchAll = async (): Promise<void> => {
+    const watchUpTo = async (total: number): Promise<void> => {
       const next = () => Array.from({ length: 50 }, (_, at) => watchOverHttp(node.port, `user:${sockets.length + at}`))
-      while (sockets.length < count) sockets.push(...(await Promise.all(next())))
+      while (sockets.length < total) sockets.push(...(await Promise.all(next())))
     }
     /** V8 returns the memory of a burst after some seconds. */
     const usageAtRest = () => delay(40 * settings.roundMs).then(() => readUsage(node))
     const run = async () => {
-      // The first watch of each thread loads the code of the routes.
-      for (let index = 0; index < 20; index++) (await watchOverHttp(node.port, 'first')).destroy()
+      const unused = await readUsage(node)
+      // A server grows under its first load of any kind: it compiles code, and enlarges its young heaps.
+      // These watchers stay, so that the measured ones cannot reuse their memory.
+      await watchUpTo(0.4 * count)
       const before = await usageAtRest()
-      await watchAll()
+      await watchUpTo(sockets.length + count)
       const [busy, startMs] = [await readUsage(node), performance.now()]
       const after = await usageAtRest()
       const cpuPercent = (100_000 * (after.cpuSeconds - busy.cpuSeconds)) / (performance.now() - startMs)
@@ -78,7 +80,10 @@ function idleMemory(settings: Settings): Promise<System> {
       const megabytesOf = ({ residentBytes }: typeof after): number => (residentBytes - before.residentBytes) / 1e6
       // In a smoke run, the server may have freed more than the watchers take.
       const value = settings.isSmoke ? after.residentBytes / 1e6 : megabytesOf(after)
-      return { value, metrics: { 'MB right after connecting': megabytesOf(busy), '% of a core': cpuPercent } }
+      return {
+        value,
+        metrics: { 'MB for the first 4,000, with the warm-up': -megabytesOf(unused), '% of a core': cpuPercent },
+      }
     }
     const close = (): Promise<void> => {
       for (const socket of sockets) socket.destroy()
@@ -103,9 +108,10 @@ export const watchCases: readonly Case[] = [
     name: 'watch-idle',
     title: 'One server: memory of 10,000 idle watchers',
     setup:
-      'Each has its own key and its own HTTP connection. Growth of the resident memory, 20 s after they connected.',
+      'Each has its own key and its own HTTP connection. Growth of the resident memory, 20 s after they connected. ' +
+      'The server already has 4,000 watchers, which have warmed it up.',
     unit: 'MB',
-    estimatedSeconds: 50,
+    estimatedSeconds: 55,
     startsEmpty: true,
     runsOnce: true,
     limit: 50,

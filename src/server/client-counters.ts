@@ -57,6 +57,7 @@ export const Counter = {
   handedOver: 8,
   /** Threads that serve the protocol. */
   threads: 9,
+  watchers: 10,
 } as const
 
 /** Upper bounds of the duration buckets. One more bucket has all longer times. */
@@ -112,7 +113,7 @@ export class ClientCounters {
   constructor(memory: CounterMemory, protocol: string, thread = 0) {
     this.#values = blockOf(memory, protocol, thread)
     this.#values[Counter.threads] = 1
-    this.#values[Counter.connections] = 0
+    this.#values[Counter.connections] = this.#values[Counter.watchers] = 0
     this.totals = () => new ClientTotals(memory, protocol)
   }
 

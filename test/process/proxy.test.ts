@@ -11,7 +11,7 @@ import { type Client, connect } from '../../src/client/connect.ts'
 import { Limits } from '../../src/config.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { until } from '../support/wait.ts'
+import { until, within } from '../support/wait.ts'
 import { foundCluster } from './found-cluster.ts'
 import { documentedProxy, programPath, startProxy } from './proxy-process.ts'
 import { problemOf, requestAt, type ServerProcess } from './server-process.ts'
@@ -121,6 +121,27 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
       }
       const foreign = await requestAt(proxy.port, false, 'GET', '/v1/buckets', undefined, { Host: 'evil.example' })
       assert.equal(problemOf(foreign).code, 'BAD_HOST')
+    })
+  }
+
+  for (const name of ['nginx', 'haproxy'] as const) {
+    test(`The documented ${name} passes on each event of a watch at once, and its end`, async () => {
+      await using proxy = await startProxy(name, root, documented(name))
+      const countWatchers = async (): Promise<number> => {
+        const responses = await Promise.all(servers.map((server) => server.request('GET', '/metrics')))
+        return responses.reduce((sum, { body }) => sum + Number(/^sunwise_watchers\S* (\d+)$/m.exec(`${body}`)![1]), 0)
+      }
+      await using client = clientOf(proxy.origin)
+      const key = `${name}/../watched`
+      await direct.put(key, 'first', { w: 'all' })
+      const events = client.watch({ key })
+      const nextText = async () => (await within('an event arrives', events.next())).value!.entry?.text()
+      assert.equal(await nextText(), 'first')
+      await direct.put(key, 'second')
+      assert.equal(await nextText(), 'second')
+      assert.equal(await countWatchers(), 1)
+      await client.close()
+      await until('the node has ended the watcher', async () => (await countWatchers()) === 0)
     })
   }
 

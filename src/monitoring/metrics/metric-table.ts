@@ -148,6 +148,7 @@ export const metricTable = {
       totals.of(Counter.handedOver),
     ),
     listener('sunwise_connections', 'Open connections of clients', (totals) => totals.of(Counter.connections)),
+    listener('sunwise_watchers', 'Connections that watch a key or a prefix', (totals) => totals.of(Counter.watchers)),
     listener('sunwise_connections_accepted_total', 'Connections accepted', (totals) =>
       totals.of(Counter.connectionsAccepted),
     ),

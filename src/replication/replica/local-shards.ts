@@ -344,7 +344,11 @@ export class LocalShards implements Service {
   #listInShard(request: ReplicaListRequest, timeoutMs: number, done: Callback<StoredPage>): void {
     const { count } = this.#options.shards
     const first = request.partitions[0]!
-    if (this.isResyncing(first)) return done(this.#refusal(first), undefined)
+    if (this.isResyncing(first)) {
+      // The list needs the others next. If each waited for its own refusal, they would be repaired one by one.
+      for (const other of request.partitions.slice(1)) if (this.isResyncing(other)) this.#options.refused?.(other)
+      return done(this.#refusal(first), undefined)
+    }
     const shard = shardOfPartition(first, count)
     const isOther = (partition: number): boolean =>
       shardOfPartition(partition, count) !== shard || this.isResyncing(partition)

@@ -1,8 +1,10 @@
-/** The notices of all shards of this node (notices/topic.ts). */
+/** The notices of this node's shards (notices/topic.ts). A key, or a prefix with a whole tag, needs only one shard. */
 import { FrameKind } from '../../batch/frame.ts'
+import { partitionOfSlot, shardOfPartition, slotOfKey, slotOfTag } from '../../cluster/slots.ts'
 import type { Shards } from '../../env.ts'
 import { frameBytesOf, writeNoticeFrame } from '../../notices/notice-messages.ts'
 import { NoticeSubscriber, type NoticeSubscriberOptions } from '../../notices/subscriber.ts'
+import { bytesOf } from '../../redis/binary-text.ts'
 
 /** Pass it the shards' frames of the kind `notice`. */
 export function subscriberOfShards(
@@ -10,9 +12,13 @@ export function subscriberOfShards(
   options: Pick<NoticeSubscriberOptions<number>, 'clock' | 'random' | 'later'>,
 ): NoticeSubscriber<number> {
   const all = Array.from({ length: shards.count }, (_, shard) => shard)
+  const single = all.map((shard) => [shard])
   return new NoticeSubscriber({
     ...options,
-    peersOf: () => all,
+    peersOf: ({ key, isPrefix }) => {
+      const slot = (isPrefix ? slotOfTag : slotOfKey)(bytesOf(key), 0, key.length)
+      return slot < 0 ? all : single[shardOfPartition(partitionOfSlot(slot), shards.count)]!
+    },
     isAlive: (shard) => shards.isUp(shard),
     send: (shard, message) => {
       const target = shards.isUp(shard) ? shards.begin(shard, frameBytesOf(message)) : undefined

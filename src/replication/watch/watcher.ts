@@ -47,6 +47,8 @@ export type WatchedBucket = {
   list(prefix: string, cursor: Uint8Array | undefined, done: Callback<ListPage>): void
   /** Returns the pause between two tests of whether a quorum has returned. */
   probeMs(): number
+  /** The watcher needs `tick` until that returns false. */
+  woke(watcher: Watcher): void
   closed(watcher: Watcher): void
 }
 
@@ -138,12 +140,21 @@ export class Watcher implements NoticeListener {
     this.#consumer.fail(error)
   }
 
-  tick(nowMs: number, wallMs: number): void {
+  /** Returns whether anything is left that waits for a time. */
+  tick(nowMs: number, wallMs: number): boolean {
     if (this.#recent.size > 0 && nowMs - this.#lastEventMs > recentMs) this.#recent.clear()
     if (wallMs >= this.#nextExpiryMs) this.#collectExpired(wallMs)
     if (wallMs >= this.#untrackedExpiryMs) this.#needsReset = true
     if (this.#probe !== undefined && nowMs >= this.#probeAtMs) this.#runProbe(this.#probe)
-    if (this.#needsReset || this.#listing !== undefined || this.#changed.size > 0) this.#advance()
+    if (this.#hasWork) this.#advance()
+    const expiryMs = Math.min(this.#nextExpiryMs, this.#untrackedExpiryMs)
+    return (
+      this.#hasWork || this.#reading.length + this.#recent.size > 0 || this.#probe !== undefined || expiryMs < never
+    )
+  }
+
+  get #hasWork(): boolean {
+    return this.#needsReset || this.#listing !== undefined || this.#changed.size > 0
   }
 
   #collect(key: string): void {
@@ -155,6 +166,7 @@ export class Watcher implements NoticeListener {
   /** Starts what can start now. */
   #advance(): void {
     if (!this.#mayEmit) return
+    this.#bucket.woke(this)
     const nowMs = this.#bucket.clock.monotonicMs()
     if (nowMs < this.#retriesFromMs) return
     if (this.#listing !== undefined) this.#continueList(this.#listing, nowMs)

@@ -47,6 +47,8 @@ export class Watchers {
   readonly #reads: SharedRequests<ReadResponse>
   readonly #lists: SharedRequests<ListPage>
   readonly #buckets = new Map<number, BucketWatchers>()
+  /** The watchers that need ticks. An idle one takes no CPU time. */
+  readonly #awake = new Set<Watcher>()
   #nextTickMs = 0
 
   constructor(options: WatchersOptions) {
@@ -92,17 +94,15 @@ export class Watchers {
     const wallMs = this.#clock.epochMs()
     for (const watched of this.#buckets.values()) {
       const bucket = this.#options.current(watched.bucket)
-      watched.bucket = bucket ?? watched.bucket
-      for (const watcher of watched.watchers.keys()) {
-        if (bucket !== undefined) watcher.tick(nowMs, wallMs)
-        else watcher.fail(new SunwiseError('BUCKET_NOT_FOUND', `The bucket "${watched.bucket.name}" was deleted`))
-      }
+      if (bucket !== undefined) watched.bucket = bucket
+      else failEach(watched, new SunwiseError('BUCKET_NOT_FOUND', `The bucket "${watched.bucket.name}" was deleted`))
     }
+    for (const watcher of this.#awake) if (!watcher.tick(nowMs, wallMs)) this.#awake.delete(watcher)
   }
 
   /** Ends all watchers, because the store is closing or has failed. */
   failAll(error: SunwiseError): void {
-    for (const { watchers } of this.#buckets.values()) for (const watcher of watchers.keys()) watcher.fail(error)
+    for (const watched of this.#buckets.values()) failEach(watched, error)
   }
 
   #open(bucket: ResolvedBucket): BucketWatchers {
@@ -126,7 +126,9 @@ export class Watchers {
       },
       // At most a thousand probes a second.
       probeMs: () => Math.max(1000, this.count),
+      woke: (watcher) => this.#awake.add(watcher),
       closed: (watcher) => {
+        this.#awake.delete(watcher)
         if (watched.watchers.get(watcher) === true) notices.unsubscribe(watcher.topic, watcher)
         watched.watchers.delete(watcher)
         if (watched.watchers.size === 0) this.#buckets.delete(id)
@@ -140,3 +142,7 @@ export class Watchers {
 
 /** `watchers` says for each whether it has subscribed. */
 type BucketWatchers = WatchedBucket & { bucket: ResolvedBucket; readonly watchers: Map<Watcher, boolean> }
+
+function failEach({ watchers }: BucketWatchers, error: SunwiseError): void {
+  for (const watcher of watchers.keys()) watcher.fail(error)
+}

@@ -9,7 +9,7 @@ import { stackOf } from '../../base/events.ts'
 import { type ListenAddress, Listener, type ListenerOptions, type ListenOptions } from '../listener.ts'
 import type { ServerCertificate } from '../tls-acceptor.ts'
 import type { App } from './app.ts'
-import { HttpServerConnection, HttpTimeoutDefaults, type HttpTimeouts, refusalOf } from './connection.ts'
+import { HttpTimeoutDefaults, type HttpTimeouts, httpProtocol, refusalOf } from './connection.ts'
 import { createNodeServer } from './handover.ts'
 import { HttpContext, type HttpContextOptions } from './http-context.ts'
 import type { NodeHttpRequest } from './node-request.ts'
@@ -29,17 +29,13 @@ export class HttpServer {
   constructor(options: HttpServerOptions) {
     const timeouts = { ...HttpTimeoutDefaults, ...options.timeouts }
     const nodeServer = createNodeServer(timeouts.keepAliveMs, (request) => this.#serve(request))
-    this.#listener = new Listener(
-      options,
-      (socket, permit) => new HttpServerConnection(this.#httpContext, timeouts, nodeServer, socket, permit),
-      timeouts.checkMs,
-      {
-        alpn: 'http/1.1',
-        refusePlain: () =>
-          refusalOf(this.#httpContext, 'BAD_REQUEST', 'This port accepts only TLS. Use https://, not http://'),
-      },
-    )
+    this.#listener = new Listener(options, (socket, permit) => protocol(socket, permit), timeouts.checkMs, {
+      alpn: 'http/1.1',
+      refusePlain: () =>
+        refusalOf(this.#httpContext, 'BAD_REQUEST', 'This port accepts only TLS. Use https://, not http://'),
+    })
     this.#httpContext = new HttpContext(options, this.#listener)
+    const protocol = httpProtocol(this.#httpContext, timeouts, nodeServer)
   }
 
   /** Number of open connections. */

@@ -10,6 +10,7 @@ import { Limits } from '../../config.ts'
 import { bytesOf } from '../../redis/binary-text.ts'
 import type { WatchConsumer, WatcherEvent } from '../../replication/watch/watcher.ts'
 import type { Watch } from '../../replication/watch/watchers.ts'
+import { Counter } from '../client-counters.ts'
 import { forbidden } from './access.ts'
 import type { HttpContext } from './http-context.ts'
 import type { ConnectionStream, RequestConnection } from './http-request.ts'
@@ -78,6 +79,7 @@ class WatchStream implements WatchConsumer, ConnectionStream {
     this.#hasValues = query.values === true
     this.#hasReceipts = query.receipt
     this.#watch = start(this)
+    this.#httpContext.counters.add(Counter.watchers)
   }
 
   take(event: WatcherEvent): boolean {
@@ -93,7 +95,9 @@ class WatchStream implements WatchConsumer, ConnectionStream {
   }
 
   close(): void {
+    if (this.#isEnded) return
     this.#isEnded = true
+    this.#httpContext.counters.add(Counter.watchers, -1)
     this.#unsent = ''
     this.#watch.close()
   }
