@@ -106,12 +106,14 @@ export class Items {
 
   /**
    * Calls `onChange` for each later change by any process. Resolves when it is watching, to a function that
-   * stops it. After that it outlasts any outage, and reports a lasting error as a warning of the process.
+   * stops it, as `disposed` does. After that it outlasts any outage, and reports other errors as warnings
+   * of the process.
    */
-  async watch(onChange: (key: string, hasValue: boolean) => void): Promise<() => void> {
+  async watch(onChange: (key: string, hasValue: boolean) => void, disposed: AbortSignal): Promise<() => void> {
     // The watch itself never gives up, so this read fails for it if the store cannot be reached.
     await this.has('watch')
     const controller = new AbortController()
+    const signal = AbortSignal.any([controller.signal, disposed])
     const ready = Promise.withResolvers<void>()
     let isReady = false
     const onReady = (): void => {
@@ -119,10 +121,17 @@ export class Items {
       ready.resolve()
     }
     const report = async (): Promise<void> => {
-      for await (const [key, hasValue] of this.#changes(controller.signal, onReady))
-        if (isReady) onChange(key, hasValue)
+      for await (const [key, hasValue] of this.#changes(signal, onReady)) {
+        try {
+          if (isReady) onChange(key, hasValue)
+        } catch (error) {
+          process.emitWarning(`A listener of a watch has failed for "${key}": ${error}`)
+        }
+      }
     }
-    report().then(ready.resolve, (error) => (isReady ? process.emitWarning(error) : ready.reject(error)))
+    const onError = (error: unknown): void =>
+      isReady ? process.emitWarning(`A watch has ended, and must be started again: ${error}`) : ready.reject(error)
+    report().then(ready.resolve, onError)
     await ready.promise
     return () => controller.abort()
   }

@@ -12,10 +12,11 @@ import { type AdapterOptions, keySpaceOf } from './key-space.ts'
 /** `ttl` is in seconds. */
 type ItemOptions = { readonly ttl?: number | undefined }
 
-/** Returns a driver. `storage.dispose()` leaves the store open. */
+/** Returns a driver. `storage.dispose()` stops its watch, and leaves the store open. */
 export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
   const keys = keySpaceOf(store, options, { bucket: 'default', prefix: 'unstorage:' })
   const items = new Items(keys)
+  let disposal = new AbortController()
   const setItem = (key: string, value: Value, options?: ItemOptions) => items.set(newItemOf(key, value, options))
   return {
     name: 'sunwise',
@@ -58,7 +59,12 @@ export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
     getKeys: (base = '') => items.keys(base),
     clear: (base = '') => items.clear(base),
     watch: (callback: (event: 'update' | 'remove', key: string) => void) =>
-      items.watch((key, hasValue) => callback(hasValue ? 'update' : 'remove', key)),
+      items.watch((key, hasValue) => callback(hasValue ? 'update' : 'remove', key), disposal.signal),
+
+    dispose() {
+      disposal.abort()
+      disposal = new AbortController()
+    },
   }
 }
 

@@ -642,11 +642,13 @@ export type WatchOptions = {
   /** Watches the keys that begin with this. Default: all keys. */
   readonly prefix?: Key | undefined
   /** Watches one key, instead of a prefix. If it has no value, the first event is a delete. */
-  readonly key?: Key
+  readonly key?: Key | undefined
   /** Whether events have entries. Default: true. */
   readonly values?: boolean | undefined
   /** Called once, when the loop has handled the events of all present values. */
   readonly onReady?: (() => void) | undefined
+  /** Called for each degraded read or list, also if it gives no event. The watcher may then miss changes. */
+  readonly onDegraded?: (() => void) | undefined
   /** Ends the loop, without an error. */
   readonly signal?: AbortSignal | undefined
   /**

@@ -86,6 +86,8 @@ export type WatchRequest = {
   readonly isPrefix: boolean
   readonly values: boolean
   readonly signal: AbortSignal | undefined
+  /** How long to stay with a node whose list was degraded, if there may be others. */
+  readonly degradedMsMax: number
 }
 
 /** The state of a key. `siblings` is 0 if it has no value. `found` is undefined then, or without `values`. */
@@ -96,6 +98,8 @@ export type KeyChange = {
   readonly siblings: number
   readonly isDegraded: boolean
   readonly found: FoundValues | undefined
+  /** When the key will have no value left, if nothing changes. */
+  readonly expiresAtMs?: number | undefined
 }
 
 /** See `WatcherEvent` in replication/watch/watcher.ts. */
@@ -124,7 +128,10 @@ export interface Transport {
   /** If an operation fails, the error has its index as `extra.operation`. */
   transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed>
   list(request: PageRequest): Promise<Page>
-  /** Yields the events of one stream. It ends only with an error, also when its signal aborts. */
+  /**
+   * Yields the events of one stream. It ends if a new stream may do better. Otherwise it ends only with an
+   * error, also when its signal aborts. @throws SunwiseError `CLOSED` at once
+   */
   watch(request: WatchRequest): AsyncIterable<StreamEvent>
 }
 

@@ -13,6 +13,7 @@ const unsure = '?'
 export class WatchedKeys {
   /** By binary text. */
   readonly #states = new Map<string, string>()
+  readonly #expiries = new Map<string, number>()
   /** The keys that the latest list has not shown yet. */
   #missing = new Set<string>()
 
@@ -21,24 +22,30 @@ export class WatchedKeys {
     if (key !== undefined) this.#states.set(keyText(key), unsure)
   }
 
-  /** Returns the changes that follow from an event. */
-  take(event: StreamEvent): readonly KeyChange[] {
+  /**
+   * Returns the changes that follow from an event. A degraded list proves nothing of the keys that it lacks. Only
+   * those that have expired by the wall time `nowMs` are reported.
+   */
+  take(event: StreamEvent, nowMs = 0): readonly KeyChange[] {
     if (event.type === 'change') return this.#isNew(event) ? [event] : []
     const missing = this.#missing
     this.#missing = new Set(event.type === 'reset' ? this.#states.keys() : [])
-    if (event.type === 'reset' || event.isDegraded) return []
-    return Array.from(missing, (key) => {
-      this.#states.delete(key)
-      const bytes = Uint8Array.from(key, (character) => character.charCodeAt(0))
-      return { type: 'change', key: bytes, etag: undefined, siblings: 0, isDegraded: false, found: undefined }
+    if (event.type === 'reset') return []
+    const { isDegraded } = event
+    const gone = [...missing].filter((key) => !isDegraded || this.#expiries.get(key)! <= nowMs)
+    return gone.flatMap((text) => {
+      const key = Uint8Array.from(text, (character) => character.charCodeAt(0))
+      return this.take({ type: 'change', key, etag: undefined, siblings: 0, isDegraded, found: undefined })
     })
   }
 
-  #isNew({ key: bytes, etag, siblings, isDegraded }: KeyChange): boolean {
+  #isNew({ key: bytes, etag, siblings, isDegraded, expiresAtMs }: KeyChange): boolean {
     const key = keyText(bytes)
     const state = keyStateOf(etag, siblings)
     const known = this.#states.get(key) ?? deleted
     this.#missing.delete(key)
+    if (expiresAtMs === undefined) this.#expiries.delete(key)
+    else this.#expiries.set(key, expiresAtMs)
     if (known === state || (isDegraded && known === state + unsure)) return false
     if (state === deleted && !isDegraded) this.#states.delete(key)
     else this.#states.set(key, isDegraded ? state + unsure : state)

@@ -2,15 +2,20 @@
 import type { Readable } from 'node:stream'
 import type { StreamEvent, WatchRequest } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { lastExpiryOf } from '../base/key-state.ts'
 import { keyJsonBytesMax, Limits } from '../config.ts'
-import { clearTimeout, setTimeout } from '../os/real-time.ts'
+import { clearTimeout, setTimeout, type Timer } from '../os/real-time.ts'
 import { bytesIn, entryIn, errorOfProblem, isObject } from './http-response.ts'
 
 /** A server that has sent nothing for this long is gone. */
 const silentMsMax = 3 * Limits.watchHeartbeatMs
 
-/** Yields the events in a body, and ends with an error. It destroys the body. */
-export async function* eventsIn(body: Readable, { values, signal }: WatchRequest): AsyncGenerator<StreamEvent> {
+/**
+ * Yields the events in a body, and destroys it. It ends with an error, except where a new request may do
+ * better: another node may have a quorum, and the file with the token may have a new one.
+ */
+export async function* eventsIn(body: Readable, request: WatchRequest): AsyncGenerator<StreamEvent> {
+  const { values, signal, degradedMsMax } = request
   const end = (code: SunwiseError['code'], message: string) => () =>
     body.destroy(new SunwiseError(code, message, { outcome: 'none' }))
   const onAbort = end('ABORTED', 'The caller aborted the watch')
@@ -18,6 +23,12 @@ export async function* eventsIn(body: Readable, { values, signal }: WatchRequest
   signal?.addEventListener('abort', onAbort)
   if (signal?.aborted) onAbort()
   let timer = setTimeout(onSilence, silentMsMax)
+  let leaveTimer: Timer | undefined
+  let hasLeft = false
+  const leave = (): void => {
+    hasLeft = true
+    body.destroy()
+  }
   let rest = ''
   try {
     for await (const text of body.setEncoding('utf8') as AsyncIterable<string>) {
@@ -27,12 +38,21 @@ export async function* eventsIn(body: Readable, { values, signal }: WatchRequest
       const blocks = hasEnd ? (rest + text).split('\n\n') : [rest + text]
       rest = blocks.pop()!
       if (rest.length > keyJsonBytesMax) throw unreadable()
-      for (const block of blocks) if (!block.startsWith(':')) yield eventOf(block, values)
+      for (const block of blocks) {
+        if (block.startsWith(':')) continue
+        const event = eventOf(block, values)
+        if (event.type === 'reset') clearTimeout(leaveTimer)
+        if (event.type === 'ready' && event.isDegraded) leaveTimer = setTimeout(leave, degradedMsMax)
+        yield event
+      }
       timer = setTimeout(onSilence, silentMsMax)
     }
     throw new SunwiseError('NOT_READY', 'The connection of a watch has ended', { outcome: 'none' })
+  } catch (error) {
+    if (!hasLeft && (error as SunwiseError).code !== 'UNAUTHENTICATED') throw error
   } finally {
     clearTimeout(timer)
+    clearTimeout(leaveTimer)
     signal?.removeEventListener('abort', onAbort)
   }
 }
@@ -53,7 +73,9 @@ function eventOf(block: string, hasValues: boolean): StreamEvent {
   if (key === undefined || (name !== 'put' && name !== 'delete')) throw unreadable()
   const found = entryIn(data, name === 'put' ? 1 : 0)
   const { etag, siblings } = found
-  return { type: 'change', key, etag, siblings, isDegraded, found: hasValues && siblings > 0 ? found : undefined }
+  const expiresAtMs = lastExpiryOf(hasValues ? found.values : [found])
+  const change = { type: 'change', key, etag, siblings, isDegraded, expiresAtMs } as const
+  return { ...change, found: hasValues && siblings > 0 ? found : undefined }
 }
 
 const unreadable = (): SunwiseError =>

@@ -271,6 +271,11 @@ export class HttpSender {
     return new Promise((resolve, reject) => this.#admit(call, resolve, reject))
   }
 
+  /** @throws SunwiseError `CLOSED` */
+  checkOpen(): void {
+    if (this.#isClosed) throw new SunwiseError('CLOSED', 'The client is closed')
+  }
+
   /** Closes all connections. Requests in progress fail with `CLOSED`. */
   close(): void {
     this.#isClosed = true
@@ -286,7 +291,7 @@ export class HttpSender {
     checkTimeout(timeoutMs)
     checkSignal(signal)
     if (signal?.aborted) throw new SunwiseError('ABORTED', abortMessage, { outcome: 'none', cause: signal.reason })
-    if (this.#isClosed) throw new SunwiseError('CLOSED', 'The client is closed')
+    this.checkOpen()
     const bytes = call.body?.length ?? 0
     if (
       this.#pending >= this.#options.pendingMax ||

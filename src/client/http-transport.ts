@@ -202,7 +202,12 @@ export class HttpTransport implements Transport {
     return { keys, cursor: stringIn(content, 'cursor'), receipt: { degraded: content['degraded'] === true } }
   }
 
-  async *watch(request: WatchRequest): AsyncGenerator<StreamEvent> {
+  watch(request: WatchRequest): AsyncIterable<StreamEvent> {
+    this.#sender.checkOpen()
+    return this.#events(request)
+  }
+
+  async *#events(request: WatchRequest): AsyncGenerator<StreamEvent> {
     const { key, isPrefix, values, signal } = request
     const query = queryOf('watch', { values, ...(isPrefix ? { prefix: key.length > 0 ? key : undefined } : { key }) })
     const { stream } = await this.#sender.call({

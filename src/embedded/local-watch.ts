@@ -1,6 +1,8 @@
 /** The events of a watcher on this thread, as an asynchronous iterator. */
 import type { StreamEvent, WatchRequest } from '../api/transport.ts'
+import { copyOf } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { lastExpiryOf } from '../base/key-state.ts'
 import { bytesOf } from '../redis/binary-text.ts'
 import type { WatchConsumer, WatcherEvent } from '../replication/watch/watcher.ts'
 import type { Watch } from '../replication/watch/watchers.ts'
@@ -67,8 +69,10 @@ export class LocalWatch implements WatchConsumer, AsyncIterableIterator<StreamEv
 
   #changeOf({ key, response }: Extract<WatcherEvent, { type: 'change' }>): StreamEvent {
     const { etag, values, receipt } = response
-    const found = this.#request.values && values.length > 0 ? response : undefined
-    for (const { value } of found?.values ?? []) this.#bytes += value.length
+    // Other watchers get the same response, and an application may change the bytes of its entry.
+    const copies = this.#request.values ? values.map((each) => ({ ...each, value: copyOf(each.value) })) : []
+    const found = copies.length > 0 ? { values: copies, etag, context: response.context, receipt } : undefined
+    for (const { value } of copies) this.#bytes += value.length
     return {
       type: 'change',
       key: bytesOf(key).slice(),
@@ -76,6 +80,7 @@ export class LocalWatch implements WatchConsumer, AsyncIterableIterator<StreamEv
       siblings: values.length,
       isDegraded: receipt.degraded,
       found,
+      expiresAtMs: lastExpiryOf(values),
     }
   }
 }

@@ -287,7 +287,8 @@ function checkTtl({ ttlMs, expiresAtMs }: WriteRequestOptions): SunwiseError | u
     return new SunwiseError('BAD_TTL', 'Cannot use both ttl and expiresAtMs; give one of them')
   }
   if (expiresAtMs !== undefined && !isExpiryMs(expiresAtMs)) {
-    return new SunwiseError('BAD_TTL', `Cannot use the expiry ${expiresAtMs}: it must be whole milliseconds since 1970`)
+    const rule = 'it must be whole milliseconds since 1970, for a time between the years 1973 and 2286'
+    return new SunwiseError('BAD_TTL', `Cannot use the expiry ${expiresAtMs}: ${rule}`)
   }
   if (ttlMs === undefined || ttlMs === Infinity || isDuration(ttlMs, Limits.ttlMsMax)) return undefined
   return new SunwiseError(

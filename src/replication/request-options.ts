@@ -49,7 +49,7 @@ const table = {
   // Replicas.
   r: { type: 'quorum', ...callsAndRoutes('get', 'merge', 'batch', 'list', 'clear') },
   w: { type: 'quorum', ...ofQuorumWrites },
-  onDegraded: { type: 'callback', calls: ['get', 'merge', 'batch', 'list', 'clear'] },
+  onDegraded: { type: 'callback', calls: ['get', 'merge', 'batch', 'list', 'clear', 'watch'] },
   durability: { type: 'durability', ...ofQuorumWrites },
 
   // Contexts and conditions.

@@ -18,6 +18,7 @@ const leaveMs = 500
 const leaveCheckMs = 10
 /** A paused socket stops reading once it holds this much. */
 const socketBufferBytes = 4096
+const ignore = (): void => {}
 
 export type ListenerOptions = {
   readonly clock: Clock
@@ -190,7 +191,7 @@ export class Listener {
     this.pauses.accepted()
     counters.add(Counter.connections)
     counters.add(Counter.connectionsAccepted)
-    socket.on('error', () => {})
+    socket.on('error', ignore)
     socket.on('close', () => {
       this.#connections.delete(socket)
       permit.release()

@@ -83,6 +83,20 @@ async function testWatch(t: TestContext, store: Store): Promise<void> {
     assert.equal(missing.size, 0)
   })
 
+  await t.test('gives each watcher of a key its own bytes', async () => {
+    const value = 'v'.repeat(100_000)
+    const watchers = [0, 1].map(() => store.watch({ key: 'shared' }))
+    await Promise.all(watchers.map((events) => events.next()))
+    await store.put('shared', value)
+    for (const events of watchers) {
+      const { entry } = (await events.next()).value!
+      assert.equal(entry!.text(), value)
+      entry!.value.fill(0)
+      await events.return()
+    }
+    await store.delete('shared')
+  })
+
   await t.test('checks values with the schema of its bucket', async () => {
     const validate = (value: unknown) =>
       typeof value === 'number' ? { value } : { issues: [{ message: 'no number' }] }
@@ -110,9 +124,9 @@ async function testWatch(t: TestContext, store: Store): Promise<void> {
   await t.test('ends when its store closes', async () => {
     const events = store.watch({ key: 'last' })
     await events.next()
-    const last = events.next()
+    const lasts = [events.next(), store.watch({ key: undefined, prefix: 'starting' }).next()]
     await store.close()
-    assert.equal((await within('the end', last)).done, true)
+    for (const last of lasts) assert.equal((await within('the end', last)).done, true)
     await assert.rejects(store.watch().next(), { code: 'CLOSED' })
   })
 }
@@ -162,4 +176,28 @@ test('Watch over HTTP sends events and heartbeats, and ends when its user is rem
     ],
   )
   assert.match(problem!, /^event: problem\ndata: .*"code":"UNAUTHENTICATED"/)
+})
+
+test('A watcher goes on with a replaced token, and ends with a revoked one (slow)', async () => {
+  const root = temporaryDirectory()
+  const [adminFile, tokenFile] = [join(root, 'admin'), join(root, 'token')]
+  writeFileSync(adminFile, 'root:open sesame')
+  await using store = await open({ dir: join(root, 'data'), ...small, adminFile })
+  await using admin = new HttpClient({ endpoint: store.url!, credentials: { user: 'root', password: 'open sesame' } })
+  const logInAs = async (user: string): Promise<void> => {
+    await admin.admin('PUT', `users/${user}`, { role: 'read', password: 'only reading' })
+    const { document } = await admin.admin('POST', 'tokens', { user })
+    writeFileSync(tokenFile, String(document['token']))
+  }
+  await logInAs('old')
+  await using client = connect({ endpoints: [store.url!], tokenFile })
+  const events = client.watch({ key: 'a' })
+  assert.deepEqual(await nextLines(events), ['delete a'])
+  await logInAs('new')
+  await admin.admin('DELETE', 'users/old')
+  await store.put('a', 'one')
+  assert.deepEqual(await nextLines(events), ['put a one'])
+  await admin.admin('DELETE', 'users/new')
+  await store.put('a', 'secret')
+  await assert.rejects(nextLines(events), { code: 'UNAUTHENTICATED' })
 })

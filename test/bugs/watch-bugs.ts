@@ -55,7 +55,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reports deletes after a degraded list',
-    patch: patchOf('api/watched-keys.ts')(' || event.isDegraded) return []', ') return []'),
+    patch: patchOf('api/watched-keys.ts')('(key) => !isDegraded ||', '(key) => true ||'),
     test: watchersTest(': a degraded list reports no deletes, and a reset follows when the quorum returns'),
   },
   {

@@ -60,6 +60,27 @@ test('Unstorage (slow)', { skip }, async (t) => {
       await unwatch()
       assert.deepEqual(calls.sort(), [`remove ${long}`, 'update {a}'])
     },
+    'watch outlasts a listener that throws, and ends with dispose': async (store) => {
+      const [storage, other] = [0, 1].map(() => createStorage({ driver: unstorageDriver(store, { prefix: 'w/' }) }))
+      const calls: string[] = []
+      await storage!.watch((_event, key) => {
+        calls.push(key)
+        if (key === 'first') throw new Error('Expected by the test')
+      })
+      const seen = new Set<string>()
+      await other!.watch((_event, key) => seen.add(key))
+      for (const key of ['first', 'second']) {
+        await other!.setItem(key, 1)
+        await until(`${key} is reported`, () => calls.includes(key))
+      }
+      await storage!.dispose()
+      for (const key of ['late', 'later']) {
+        await other!.setItem(key, 1)
+        await until('the other storage has it', () => seen.has(key))
+      }
+      await other!.dispose()
+      assert.deepEqual(calls, ['first', 'second'])
+    },
     'a mount clears only its own keys, and leaves the store open': async (store) => {
       const storage = createStorage()
       for (const name of ['a', 'b']) storage.mount(name, unstorageDriver(store, { prefix: `${name}/` }))

@@ -5,6 +5,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
+import { nextLines } from '../support/watch.ts'
 import { TorturedCluster, type TorturedNode } from '../torture/tortured-cluster.ts'
 
 test('Watchers follow a cluster through the loss of two nodes, and say what is degraded (slow)', async () => {
@@ -57,4 +58,30 @@ test('Watchers follow a cluster through the loss of two nodes, and say what is d
   }
   assert.match(command.stdout, /^put\tkept\told\n.*^delete\tdeleted\n.*^put\tadded\ttwo\n/ms)
   assert.match(command.stderr, /^warning: degraded/)
+})
+
+test('A watcher leaves a node that is cut off, and one that cannot leave is told (slow)', async () => {
+  await using cluster = new TorturedCluster({ random: new SeededRandom('cut'), hasHook: false, log: () => {} })
+  await cluster.begin(3)
+  const endpoints = cluster.nodes.map(({ server }) => server!.ready.http)
+  await using writer = connect({ endpoints: [endpoints[1]!] })
+  await writer.put('flag', 'old', { w: 'all' })
+  // The first request of a client goes to its first endpoint.
+  await using free = connect({ endpoints })
+  await using bound = connect({ endpoints: [endpoints[0]!] })
+  const degraded = Promise.withResolvers<void>()
+  const watchers = [free.watch({ key: 'flag' }), bound.watch({ key: 'flag', onDegraded: degraded.resolve })] as const
+  for (const events of watchers) assert.deepEqual(await nextLines(events), ['put flag old'])
+  for (const other of ['n2', 'n3']) {
+    cluster.links.cut('n1', other)
+    cluster.links.cut(other, 'n1')
+  }
+  await writer.put('flag', 'new', { w: 'quorum', timeoutMs: 30_000 })
+  const stale = nextLines(watchers[1])
+  assert.deepEqual(await nextLines(watchers[0]), ['put flag new'])
+  await within('the other watcher is told', degraded.promise)
+  // A strong bucket has no degraded reads, so a watcher cannot even start.
+  await assert.rejects(within('the start fails', bound.bucket('strong').watch().next()), { retryable: true })
+  cluster.links.heal()
+  assert.match((await stale)[0]!, /^put flag new/)
 })

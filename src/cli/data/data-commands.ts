@@ -338,11 +338,11 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
 /** Prints `put` or `delete` and the key, until it is interrupted. With `--values`, the winning value follows. */
 export async function watchCommand(context: CommandContext, argument = ''): Promise<void> {
   const key = keyOf(context, argument)
-  const warn = degradedWarner(context, 'read')
   await using client = clientOf(context)
   const events: AsyncIterable<Omit<WatchEvent, 'entry'> & Partial<WatchEvent>> = client.bucket().watch({
     ...(context.options['key'] === true ? { key } : { prefix: key }),
     values: context.options['values'] === true,
+    onDegraded: degradedWarner(context, 'read'),
   })
   for await (const { type, keyBytes, entry, degraded } of events) {
     const winner = entry?.values[0]
@@ -351,7 +351,6 @@ export async function watchCommand(context: CommandContext, argument = ''): Prom
       const stored = winner && { ...valueMembers(winner), etag: entry!.etag, siblings: entry!.values.length }
       line = jsonText({ type, ...keyMember(keyBytes), ...stored, degraded })
     }
-    if (degraded) warn()
     await print(context.terminal.stdout, `${line}\n`)
   }
 }

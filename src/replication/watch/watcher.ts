@@ -28,6 +28,8 @@ export type WatcherEvent =
   | { readonly type: 'ready'; readonly isDegraded: boolean }
 
 export type WatchConsumer = {
+  /** Returns an error if there is no memory for the event of a read. It counts as a failure of that read. */
+  refusalOf?(response: ReadResponse): SunwiseError | undefined
   /** Returns false to get no further event until it calls `resume`. */
   take(event: WatcherEvent): boolean
   /** The watcher has failed, and is closed. */
@@ -250,7 +252,8 @@ export class Watcher implements NoticeListener {
       this.#reading.splice(this.#reading.indexOf(key), 1)
       if (listing !== undefined) listing.requests--
       if (this.#isClosed) return
-      if (response === undefined || this.#isPaused) {
+      if (response !== undefined && !this.#isPaused) error = this.#consumer.refusalOf?.(response)
+      if (response === undefined || error !== undefined || this.#isPaused) {
         if (listing === undefined) this.#collect(key)
         else listing.keys.push(key)
         this.#window = 1
@@ -309,8 +312,8 @@ export class Watcher implements NoticeListener {
   #onDegraded(request: (done: Callback<Pick<ListPage, 'receipt'>>) => void, listing: Listing | undefined): void {
     if (listing !== undefined) listing.isDegraded = true
     if (this.#probe === undefined) this.#probeAtMs = this.#bucket.clock.monotonicMs() + this.#bucket.probeMs()
-    this.#probe = (done) =>
-      request((error, response) => done(error !== undefined || response!.receipt?.degraded === true))
+    // After an error, the reset shows whether the watcher can still read at all.
+    this.#probe = (done) => request((_error, response) => done(response?.receipt?.degraded === true))
   }
 
   #runProbe(probe: (done: (isDegraded: boolean) => void) => void): void {

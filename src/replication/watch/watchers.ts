@@ -34,7 +34,8 @@ export type WatchersOptions = {
 /** Controls a watcher. */
 export type Watch = Pick<Watcher, 'resume' | 'close'>
 
-const runningMax = { reads: 256, lists: 4 }
+/** Requests in flight. Each read may hold the largest value. */
+const runningMax = { reads: 64, lists: 4 }
 const pageKeys = 256
 const tickMs = 100
 /** Approximate memory of an idle watcher and its subscription, beside the bytes of its key. */

@@ -17,6 +17,7 @@ import type { HealthSource, RequestServices, ServerLimits } from '../services.ts
 import { BudgetQueue } from './budget-queue.ts'
 import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
+import { WatchEvents } from './watch-events.ts'
 
 /** A body that has arrived only in part. */
 export type ArrivingBody = {
@@ -54,6 +55,7 @@ export class HttpContext {
   readonly router: DataRequests
   readonly lists: ListQueue
   readonly watchers: RequestServices['watchers']
+  readonly watchEvents: WatchEvents
   readonly buckets: BucketAdmin
   readonly users: UserAdmin
   readonly cluster: ClusterRequests | undefined
@@ -90,6 +92,7 @@ export class HttpContext {
     this.router = withJsonCollections(options.router)
     this.lists = options.lists
     this.watchers = options.watchers
+    this.watchEvents = new WatchEvents(options.admission.responses)
     this.buckets = options.buckets
     this.users = options.users
     this.cluster = options.cluster

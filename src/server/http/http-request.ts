@@ -55,8 +55,8 @@ export type RequestConnection = Connection<PipelinedRequest> & {
   refuse(code: ErrorCode, detail: string, requestId?: string): void
   /** Sends the head of a response, and gives the connection to its stream. */
   beginStream(head: string, stream: ConnectionStream): void
-  /** Calls `sent` when the operating system has taken the text, or never. */
-  writeStream(text: string, sent: () => void): void
+  /** Calls `sent` when the operating system has taken the bytes, or never. */
+  writeStream(bytes: Uint8Array, sent: () => void): void
   endStream(lastText: string): void
 }
 

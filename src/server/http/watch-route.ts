@@ -6,25 +6,26 @@
  * The stream takes its connection over, so that an idle watcher keeps none of the objects of a request.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { anonymous } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
-import { bytesOf } from '../../redis/binary-text.ts'
+import type { ReadResponse } from '../../replication/requests.ts'
 import type { WatchConsumer, WatcherEvent } from '../../replication/watch/watcher.ts'
 import type { Watch } from '../../replication/watch/watchers.ts'
 import { Counter } from '../client-counters.ts'
 import { forbidden } from './access.ts'
 import type { HttpContext } from './http-context.ts'
-import type { ConnectionStream, RequestConnection } from './http-request.ts'
+import { type ConnectionStream, type RequestConnection, slowClientsDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { problemOfError } from './problem.ts'
 import { parametersOf, type Query } from './query.ts'
 import { type Route, readErrors } from './route.ts'
 import { text } from './schemas.ts'
-import { keyMember, readMembers, receiptMembers } from './stored-value.ts'
+import { type EncodedEvent, type EventForm, eventText, formOf, heartbeat } from './watch-events.ts'
 
 const eventsType = 'text/event-stream'
-/** The watcher pauses when this much text waits for the client. */
-const unsentCharactersMax = 16 * 1024
+/** The watcher pauses when this much waits for the client. It is also the most that one write takes. */
+const unsentBytesMax = 16 * 1024
 
 export const watchRoute: Route = {
   operationId: 'watchKeys',
@@ -63,11 +64,13 @@ class WatchStream implements WatchConsumer, ConnectionStream {
   readonly #connection: RequestConnection
   readonly #authorization: string | undefined
   readonly #bucket: string
-  readonly #hasValues: boolean
-  readonly #hasReceipts: boolean
+  readonly #form: EventForm
   readonly #watch: Watch
-  #unsent = ''
-  /** Whether text waits for its turn, for the check of the credentials, or for the client. */
+  readonly #queue: EncodedEvent[] = []
+  #unsentBytes = 0
+  /** How much of the first event in the queue is sent. */
+  #sentBytes = 0
+  /** Whether an event waits for its turn, for the check of the credentials, or for the client. */
   #isSending = false
   #isEnded = false
 
@@ -76,40 +79,54 @@ class WatchStream implements WatchConsumer, ConnectionStream {
     this.#connection = request.connection
     this.#authorization = request.fields.authorization
     this.#bucket = bucket
-    this.#hasValues = query.values === true
-    this.#hasReceipts = query.receipt
+    this.#form = formOf(query.values === true, query.receipt)
     this.#watch = start(this)
     this.#httpContext.counters.add(Counter.watchers)
   }
 
+  refusalOf(response: ReadResponse): SunwiseError | undefined {
+    if (this.#httpContext.watchEvents.hasSpaceFor(response, this.#form, this.#user)) return undefined
+    return new SunwiseError('OVERLOADED', slowClientsDetail)
+  }
+
   take(event: WatcherEvent): boolean {
-    this.#send(this.#textOf(event))
-    return this.#unsent.length < unsentCharactersMax
+    this.#send(this.#httpContext.watchEvents.encode(event, this.#form))
+    return this.#unsentBytes < unsentBytesMax
   }
 
   fail(error: SunwiseError): void {
     if (this.#isEnded) return
     this.close()
     this.#httpContext.counters.error(error.code)
-    this.#connection.endStream(eventText('problem', JSON.stringify(problemOfError(error))))
+    // A client drops an event that breaks off. It learns of the error when it connects again.
+    this.#connection.endStream(this.#sentBytes > 0 ? '' : eventText('problem', JSON.stringify(problemOfError(error))))
   }
 
   close(): void {
     if (this.#isEnded) return
     this.#isEnded = true
     this.#httpContext.counters.add(Counter.watchers, -1)
-    this.#unsent = ''
+    for (const event of this.#queue.splice(0)) this.#httpContext.watchEvents.release(event)
     this.#watch.close()
   }
 
   /** The comment shows clients and proxies that the stream lives. Sending it also checks the credentials. */
   tick(silentMs: number): void {
-    if (silentMs >= Limits.watchHeartbeatMs && !this.#isSending) this.#send(':\n\n')
+    if (silentMs >= Limits.watchHeartbeatMs && !this.#isSending) this.#send(heartbeat)
   }
 
-  #send(text: string): void {
-    this.#unsent += text
-    if (this.#isSending) return
+  get #user(): string {
+    return this.#connection.user ?? anonymous.name
+  }
+
+  #send(event: EncodedEvent): void {
+    this.#httpContext.watchEvents.hold(event, this.#user)
+    this.#queue.push(event)
+    this.#unsentBytes += event.bytes.length
+    if (!this.#isSending) this.#flushLater()
+  }
+
+  #flushLater(): void {
     this.#isSending = true
     this.#httpContext.scheduler.defer(this.#connection, () => this.#flushIfAllowed())
   }
@@ -119,27 +136,26 @@ class WatchStream implements WatchConsumer, ConnectionStream {
       if (this.#isEnded) return
       if (caller?.may('read', this.#bucket) !== true)
         return this.fail(error ?? forbidden(caller!, 'read', this.#bucket))
-      const text = this.#unsent
-      this.#unsent = ''
-      this.#connection.writeStream(text, () => {
+      this.#connection.writeStream(this.#takePiece(), () => {
         this.#isSending = false
-        if (this.#unsent !== '') this.#send('')
-        if (this.#unsent.length < unsentCharactersMax) this.#watch.resume()
+        if (this.#queue.length > 0) this.#flushLater()
+        if (this.#unsentBytes < unsentBytesMax) this.#watch.resume()
       })
     })
   }
 
-  #textOf(event: WatcherEvent): string {
-    if (event.type === 'reset') return eventText('reset', '{}')
-    if (event.type === 'ready') return eventText('ready', event.isDegraded ? '{"degraded":true}' : '{}')
-    const { response } = event
-    const { values, etag, receipt } = response
-    let state = ''
-    if (values.length > 0 && this.#hasValues) state = readMembers(response)
-    else if (values.length > 0) state = `,"etag":"${etag}"${values.length > 1 ? `,"siblings":${values.length}` : ''}`
-    const data = `{${keyMember(bytesOf(event.key))}${state}${receiptMembers(receipt, this.#hasReceipts)}}`
-    return eventText(values.length > 0 ? 'put' : 'delete', data)
+  /** Takes the bytes of the next write from the queue. A large event goes in pieces, so that no socket holds a copy. */
+  #takePiece(): Buffer {
+    const parts: Buffer[] = []
+    for (let left = unsentBytesMax; left > 0 && this.#queue.length > 0; ) {
+      const { bytes } = this.#queue[0]!
+      const part = bytes.subarray(this.#sentBytes, this.#sentBytes + left)
+      parts.push(part)
+      left -= part.length
+      this.#unsentBytes -= part.length
+      this.#sentBytes = (this.#sentBytes + part.length) % bytes.length
+      if (this.#sentBytes === 0) this.#httpContext.watchEvents.release(this.#queue.shift()!)
+    }
+    return parts.length === 1 ? parts[0]! : Buffer.concat(parts)
   }
 }
-
-const eventText = (name: string, data: string): string => `event: ${name}\ndata: ${data}\n\n`

@@ -28,6 +28,7 @@ class Fixture {
   isDeleted = false
   /** Returns the error for a key, or for a list. */
   failureOf = (_key: string | undefined): SunwiseError | undefined => undefined
+  refusal: SunwiseError | undefined = undefined
   #version = 0
 
   constructor(bytesMax: number = Limits.watchBytesMax) {
@@ -103,6 +104,7 @@ class Fixture {
     const keys = new WatchedKeys(undefined)
     const client = { key, lines: [] as string[], shown: new Map<string, number>(), takesMore: (): boolean => true }
     const watch = this.watchers.watch(bucket, bytesOf(key), isPrefix, {
+      refusalOf: () => this.refusal,
       take: (event) => {
         const { etag, values = [], receipt } = event.type === 'change' ? event.response : ({} as Partial<ReadResponse>)
         const isDegraded = event.type === 'ready' ? event.isDegraded : receipt?.degraded === true
@@ -231,6 +233,48 @@ test('Watchers: a key that cannot be read ends the watcher, even while others ca
   assert.ok(client.lines.includes('put b'))
   assert.equal(client.lines.at(-1), 'QUORUM_NOT_MET')
   assert.ok(fixture.table.isEmpty)
+})
+
+test('Watchers: a degraded watcher whose reads then fail ends', () => {
+  const fixture = new Fixture()
+  fixture.isDegraded = true
+  const client = fixture.watch('')
+  fixture.pass(3000)
+  fixture.failureOf = () => new SunwiseError('QUORUM_NOT_MET', 'Too few')
+  fixture.pass(10_000)
+  assert.deepEqual(client.lines, ['reset', 'ready?', 'reset', 'QUORUM_NOT_MET'])
+})
+
+test('Watchers: an event that finds no memory is read again, but not for ever', () => {
+  const fixture = new Fixture()
+  const client = fixture.watch('')
+  for (const [key, refusedMs] of [
+    ['a', 1000],
+    ['b', 6000],
+  ] as const) {
+    fixture.pass(100)
+    fixture.refusal = new SunwiseError('OVERLOADED', 'Full')
+    fixture.write(key)
+    fixture.pass(refusedMs)
+    assert.ok(!client.shown.has(key))
+    fixture.refusal = undefined
+    fixture.pass(300)
+  }
+  assert.deepEqual(client.lines, ['reset', 'ready', 'put a', 'OVERLOADED'])
+})
+
+test('Watchers: a key that a degraded list lacks is reported only if it has expired', () => {
+  const keys = new WatchedKeys(undefined)
+  const put = { type: 'change', etag: '1', siblings: 1, isDegraded: false, found: undefined } as const
+  for (const [key, expiresAtMs] of [['past', 5], ['future', 50], ['lasting']] as const)
+    keys.take({ ...put, key: bytesOf(key), expiresAtMs })
+  const goneAfterList = (isDegraded: boolean): string[] => {
+    keys.take({ type: 'reset' })
+    return keys.take({ type: 'ready', isDegraded }, 10).map((each) => keyText(each.key) + (each.isDegraded ? '?' : ''))
+  }
+  assert.deepEqual(goneAfterList(true), ['past?'])
+  assert.deepEqual(goneAfterList(true), [])
+  assert.deepEqual(goneAfterList(false), ['past', 'future', 'lasting'])
 })
 
 test('Watchers end with their bucket, and are refused beyond their memory', () => {
