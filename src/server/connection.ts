@@ -193,6 +193,16 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
   /** When a tick last found that bytes were sent, and since when unsent ones may have waited. */
   #sentAtMs = 0
   #stalledSinceMs: number
+  #isDetached = false
+  readonly #handlers = {
+    data: (chunk: Buffer) => this.#receive(chunk),
+    end: () => this.onEnd(),
+    // A reset is reported as an error one iteration before the socket closes.
+    error: () => {
+      this.signal.aborted = true
+    },
+    close: () => this.onClose(),
+  }
 
   constructor(options: ConnectionOptions, socket: Socket, permit: Permit) {
     this.#options = options
@@ -200,13 +210,7 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
     this.permit = permit
     this.#replyMemory = new Reservation(options.admission.responses)
     this.activeAtMs = this.#tickedAtMs = this.#stalledSinceMs = options.clock.monotonicMs()
-    socket.on('data', (chunk: Buffer) => this.#receive(chunk))
-    socket.on('end', () => this.onEnd())
-    // A reset is reported as an error one iteration before the socket closes.
-    socket.on('error', () => {
-      this.signal.aborted = true
-    })
-    socket.on('close', () => this.onClose())
+    for (const [event, handler] of Object.entries(this.#handlers)) socket.on(event, handler)
   }
 
   // What a protocol supplies.
@@ -249,6 +253,15 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
     this.input.clear()
     freeUnread(this.socket)
     this.#dropRequests()
+  }
+
+  /** Leaves the socket and the permit to another object. All replies must have been written to the socket. */
+  protected detach(): void {
+    for (const [event, handler] of Object.entries(this.#handlers)) this.socket.off(event, handler)
+    this.#isDetached = true
+    this.input.clear()
+    this.#replyMemory.release()
+    this.#dropSpare()
   }
 
   // Input.
@@ -324,7 +337,8 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
 
   get #mayStart(): boolean {
     // A login must not wait: the connections that arrive meanwhile would displace it (admission.ts).
-    return !(this.isCatchingUp && this.user !== undefined) && !this.socket.destroyed && this.#lingerBytes < 0
+    if (this.isCatchingUp && this.user !== undefined) return false
+    return !this.socket.destroyed && !this.#isDetached && this.#lingerBytes < 0
   }
 
   /** Whether the replies to all requests are in the output, or have left. */
@@ -602,7 +616,7 @@ export abstract class Connection<Request extends PipelinedRequest> implements Pr
    * counts all other memory, and what does not fit there. It may close the connection.
    */
   protected countMemory(): void {
-    if (this.socket.destroyed) return
+    if (this.socket.destroyed || this.#isDetached) return
     const unsentBytes = this.#unsentBytes
     const memory = this.#replyMemory
     this.#largeBytes = Math.min(this.#largeBytes, unsentBytes)

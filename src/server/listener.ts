@@ -67,7 +67,7 @@ export class Listener {
   readonly #tlsProfile: TlsProfile
   #tls: TlsAcceptor | undefined
   readonly #server: Server
-  readonly #connections = new Map<Socket, { readonly connection: ProtocolConnection; readonly permit: Permit }>()
+  readonly #connections = new Map<Permit, { readonly socket: Socket; connection: ProtocolConnection }>()
   #ticker: NodeJS.Timeout | undefined
 
   constructor(options: ListenerOptions, protocol: Protocol, tickMs: number, tlsProfile: TlsProfile) {
@@ -102,6 +102,12 @@ export class Listener {
     }
   }
 
+  /** Lets another object serve the socket of a permit. */
+  replace(permit: Permit, connection: ProtocolConnection): void {
+    const served = this.#connections.get(permit)
+    if (served !== undefined) served.connection = connection
+  }
+
   /** Uses another certificate for new connections. */
   setCertificate(certificate: ServerCertificate): void {
     this.#tls?.setCertificate(certificate)
@@ -122,7 +128,7 @@ export class Listener {
       const closed = new Promise((resolve) => this.#server.close(resolve))
       const closeSome = (): void => {
         for (const { connection } of this.#connections.values()) connection.closeIfIdle()
-        if (performance.now() >= cutAtMs) for (const socket of this.#connections.keys()) socket.destroy()
+        if (performance.now() >= cutAtMs) for (const { socket } of this.#connections.values()) socket.destroy()
       }
       const timer = setInterval(closeSome, leaveCheckMs)
       closeSome()
@@ -171,7 +177,7 @@ export class Listener {
     this.pauses.poll()
     if (this.pauses.isCatchingUp) return
     const nowMs = this.#options.clock.monotonicMs()
-    for (const { connection, permit } of this.#connections.values()) {
+    for (const [permit, { connection }] of this.#connections) {
       connection.tick(nowMs)
       permit.tick(nowMs)
     }
@@ -193,12 +199,12 @@ export class Listener {
     counters.add(Counter.connectionsAccepted)
     socket.on('error', ignore)
     socket.on('close', () => {
-      this.#connections.delete(socket)
+      this.#connections.delete(permit)
       permit.release()
       counters.add(Counter.connections, -1)
     })
     const connection = this.#tls?.accept(socket, permit) ?? this.#protocol(socket, permit)
-    this.#connections.set(socket, { connection, permit })
+    this.#connections.set(permit, { socket, connection })
   }
 
   readonly #countDropped = (): void => this.#options.counters.add(Counter.connectionsDropped)

@@ -18,6 +18,7 @@ import type { HttpContext } from './http-context.ts'
 import { errorOf, type ProblemFields, problemOf, problemType, retryAfterSeconds } from './problem.ts'
 import type { RequestFields } from './request-fields.ts'
 import { noFields } from './request-parser.ts'
+import type { ResponseSource, StreamConnection } from './stream-connection.ts'
 
 /** Responses up to this size need no reservation of memory. */
 export const smallResponseBytesMax = smallBufferBytes
@@ -36,16 +37,6 @@ export const writeFields = ['Cache-Control', 'no-cache']
  */
 export const readFields = [...writeFields, 'Cross-Origin-Resource-Policy', 'same-origin', 'X-Frame-Options', 'DENY']
 
-/** A response without an end, which has taken its connection over. */
-export type ConnectionStream = {
-  /** Called every few seconds, with the time since the connection last had traffic. */
-  tick(silentMs: number): void
-  /** Ends the stream with an error. */
-  fail(error: SunwiseError): void
-  /** The connection has closed. */
-  close(): void
-}
-
 /** What a request needs from its connection. See connection.ts. */
 export type RequestConnection = Connection<PipelinedRequest> & {
   readonly keepAliveEnd: Buffer
@@ -53,11 +44,8 @@ export type RequestConnection = Connection<PipelinedRequest> & {
   refusedToken: { readonly authorization: string; readonly error: SunwiseError } | undefined
   isClosing(): boolean
   refuse(code: ErrorCode, detail: string, requestId?: string): void
-  /** Sends the head of a response, and gives the connection to its stream. */
-  beginStream(head: string, stream: ConnectionStream): void
-  /** Calls `sent` when the operating system has taken the bytes, or never. */
-  writeStream(bytes: Uint8Array, sent: () => void): void
-  endStream(lastText: string): void
+  /** Sends the head of a response without an end, and gives the socket up. */
+  beginStream(head: string, source: ResponseSource): StreamConnection
 }
 
 export abstract class HttpRequest {

@@ -10,15 +10,9 @@ import type { Output } from '../output.ts'
 import { bufferOf } from './base64.ts'
 import { linesOf, takeFields } from './header-lines.ts'
 import type { HttpContext } from './http-context.ts'
-import {
-  type ConnectionStream,
-  HttpRequest,
-  type RequestConnection,
-  readFields,
-  smallResponseBytesMax,
-  writeFields,
-} from './http-request.ts'
+import { HttpRequest, type RequestConnection, readFields, smallResponseBytesMax, writeFields } from './http-request.ts'
 import { RequestFields } from './request-fields.ts'
+import type { ResponseSource, StreamConnection } from './stream-connection.ts'
 
 /**
  * If at most this much of a refused body is missing, the server reads the rest and keeps the
@@ -123,12 +117,15 @@ export class NodeHttpRequest extends HttpRequest {
     this.respond(status, takeFields(lines), body && body.length <= scratchBytesMax ? Buffer.from(body) : body)
   }
 
-  /** Responds with status 200 and a body that lasts as long as the connection. The request ends with this call. */
-  stream(headers: string[], stream: ConnectionStream): void {
+  /**
+   * Responds with status 200 and a body that lasts as long as the connection. The request ends with this call.
+   * Returns undefined if the client has gone.
+   */
+  stream(headers: string[], source: ResponseSource): StreamConnection | undefined {
     this.connection.dismiss()
-    if (!this.begin(headers)) return stream.close()
+    if (!this.begin(headers)) return undefined
     this.settle(200, 0)
-    this.connection.beginStream(`HTTP/1.1 200 OK\r\n${linesOf(headers)}\r\n`, stream)
+    return this.connection.beginStream(`HTTP/1.1 200 OK\r\n${linesOf(headers)}\r\n`, source)
   }
 
   /** Like `mayRespond`, and adds the headers that all responses have. */

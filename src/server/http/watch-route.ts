@@ -2,8 +2,6 @@
  * `GET /v1/watch/{bucket}`: the events of a watcher (replication/watch/watcher.ts) as server-sent events
  * (https://html.spec.whatwg.org/multipage/server-sent-events.html). A stream has no ids, because a new
  * connection to any node starts with a reset.
- *
- * The stream takes its connection over, so that an idle watcher keeps none of the objects of a request.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
@@ -14,13 +12,14 @@ import type { Watch } from '../../replication/watch/watchers.ts'
 import { Counter } from '../client-counters.ts'
 import { forbidden } from './access.ts'
 import type { HttpContext } from './http-context.ts'
-import { type ConnectionStream, type RequestConnection, slowClientsDetail } from './http-request.ts'
+import { slowClientsDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { problemOfError } from './problem.ts'
 import { parametersOf, type Query } from './query.ts'
 import { type Route, readErrors } from './route.ts'
 import { text } from './schemas.ts'
+import type { ResponseSource, StreamConnection } from './stream-connection.ts'
 import { type EncodedEvent, type EventForm, eventText, formOf, heartbeat } from './watch-events.ts'
 
 const eventsType = 'text/event-stream'
@@ -55,13 +54,14 @@ export const watchRoute: Route = {
     const stream = new WatchStream(request, bucket.name, query, (consumer) =>
       request.httpContext.watchers.watch(bucket, key, query.key === undefined, consumer),
     )
-    request.stream(headers, stream)
+    stream.begin(request.stream(headers, stream))
   },
 }
 
-class WatchStream implements WatchConsumer, ConnectionStream {
+class WatchStream implements WatchConsumer, ResponseSource {
   readonly #httpContext: HttpContext
-  readonly #connection: RequestConnection
+  #connection!: StreamConnection
+  readonly #remoteAddress: string | undefined
   readonly #authorization: string | undefined
   readonly #bucket: string
   readonly #form: EventForm
@@ -76,12 +76,18 @@ class WatchStream implements WatchConsumer, ConnectionStream {
 
   constructor(request: NodeHttpRequest, bucket: string, query: Query, start: (consumer: WatchConsumer) => Watch) {
     this.#httpContext = request.httpContext
-    this.#connection = request.connection
+    this.#remoteAddress = request.remoteAddress
     this.#authorization = request.fields.authorization
     this.#bucket = bucket
     this.#form = formOf(query.values === true, query.receipt)
     this.#watch = start(this)
     this.#httpContext.counters.add(Counter.watchers)
+  }
+
+  /** Call this before the first event. Undefined means that the client has gone. */
+  begin(connection: StreamConnection | undefined): void {
+    if (connection === undefined) this.close()
+    else this.#connection = connection
   }
 
   refusalOf(response: ReadResponse): SunwiseError | undefined {
@@ -99,7 +105,12 @@ class WatchStream implements WatchConsumer, ConnectionStream {
     this.close()
     this.#httpContext.counters.error(error.code)
     // A client drops an event that breaks off. It learns of the error when it connects again.
-    this.#connection.endStream(this.#sentBytes > 0 ? '' : eventText('problem', JSON.stringify(problemOfError(error))))
+    const last = this.#sentBytes > 0 ? '' : eventText('problem', JSON.stringify(problemOfError(error)))
+    this.#connection.end(Buffer.from(last))
+  }
+
+  stop(): void {
+    this.fail(new SunwiseError('NOT_READY', 'The node is stopping'))
   }
 
   close(): void {
@@ -112,7 +123,7 @@ class WatchStream implements WatchConsumer, ConnectionStream {
 
   /** The comment shows clients and proxies that the stream lives. Sending it also checks the credentials. */
   tick(silentMs: number): void {
-    if (silentMs >= Limits.watchHeartbeatMs && !this.#isSending) this.#send(heartbeat)
+    if (silentMs >= Limits.watchHeartbeatMs && !this.#isSending && !this.#isEnded) this.#send(heartbeat)
   }
 
   get #user(): string {
@@ -132,11 +143,11 @@ class WatchStream implements WatchConsumer, ConnectionStream {
   }
 
   #flushIfAllowed(): void {
-    this.#httpContext.credentials.verify(this.#authorization, this.#connection.remoteAddress, (error, caller) => {
+    this.#httpContext.credentials.verify(this.#authorization, this.#remoteAddress, (error, caller) => {
       if (this.#isEnded) return
       if (caller?.may('read', this.#bucket) !== true)
         return this.fail(error ?? forbidden(caller!, 'read', this.#bucket))
-      this.#connection.writeStream(this.#takePiece(), () => {
+      this.#connection.write(this.#takePiece(), () => {
         this.#isSending = false
         if (this.#queue.length > 0) this.#flushLater()
         if (this.#unsentBytes < unsentBytesMax) this.#watch.resume()
