@@ -127,6 +127,20 @@ test('Every serving thread takes a renewed certificate, and so does one that res
   assert.equal((await workers.stop()).code, 0)
 })
 
+test('A watch works over TLS, and its server stops without waiting for it (slow)', async () => {
+  const files = await createCertificate(certs, 'watch')
+  await using server = await ServerProcess.start(join(root, 'watch'), { flags: [...small, ...tlsFlags(files)] })
+  await using client = connect({ endpoints: [server.ready.http], ca: pemOf(files).ca })
+  const events = client.watch({ key: 'large', timeoutMs: 1 })
+  assert.equal((await events.next()).value?.type, 'delete')
+  const value = 'v'.repeat(300_000)
+  await client.put('large', value)
+  assert.equal((await events.next()).value?.entry?.text(), value)
+  const ended = assert.rejects(events.next(), { code: 'NOT_READY' })
+  assert.equal((await server.stop()).code, 0)
+  await ended
+})
+
 test('curl, doctor and the documented proxies accept the certificates of sunwise cert (slow)', async (t) => {
   const missing = ['curl', 'nginx', 'haproxy'].find((name) => programPath(name) === undefined)
   if (missing !== undefined) return t.skip(`${missing} is not installed`)
