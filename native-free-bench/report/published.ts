@@ -45,12 +45,13 @@ export function comparisonsOf({ unit, sunwise, baselines }: CaseResult): Compari
   })
 }
 
-/** Returns the README's cases, each compared with its strongest baseline. */
+/** Returns the README's cases, each compared with the strongest other store. */
 export function headlines(results: readonly CaseResult[]): (Comparison & { readonly result: CaseResult })[] {
   return readmeCases.flatMap(({ name }) => {
     const result = results.find((each) => each.name === name)
     if (result === undefined) return []
-    const [strongest] = comparisonsOf(result).sort((left, right) => left.ratio - right.ratio)
+    const others = comparisonsOf(result).filter(({ baseline }) => baseline.name !== 'Sunwise')
+    const [strongest] = others.sort((left, right) => left.ratio - right.ratio)
     return [{ result, ...strongest! }]
   })
 }

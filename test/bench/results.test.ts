@@ -61,6 +61,12 @@ test("Ratios follow the direction of the unit, and the README shows a case's str
   assert.match(resultsTable([rates]), /\| 2x \| 2x \| 0 % \|\n.*\| 0\.25x \| 2x, missed \| 0 % \|$/)
 })
 
+test('The README compares Sunwise only with other stores', async () => {
+  const itself = { ...baseline('strong bucket', fakeSystem('b', [1, 400])), name: 'Sunwise' }
+  const result = await run('op/s', 1, fakeSystem('a', [1, 100]), itself, baseline('', fakeSystem('c', [1, 50])))
+  assert.match(summaryTable([result]), /\| other: 50 op\/s \| 2x \|$/)
+})
+
 test('A limit of a metric has its own row, which says whether it is missed', () => {
   const sunwise = { value: 900, metrics: { 'messages/op': 0.5 } }
   const limits = { limit: 1000, metricLimits: { 'messages/op': 0.4 } }
