@@ -190,8 +190,13 @@ export const Limits = {
   mergingValueBytesMax: 128 * 1024,
   /** Size of a value that a put may store there. It is higher, so that merged values can be restored. */
   mergingPutBytesMax: 512 * 1024,
-  /** Unconfirmed writes that a key of a merging bucket remembers, to count their repeats once. */
-  recentWritesMax: 256,
+  /**
+   * Size of the unconfirmed writes that a key of a merging bucket remembers, to count their repeats once.
+   * An increment takes 32 bytes. Above it, the key refuses writes that a client has numbered.
+   */
+  recentWritesBytesMax: 32 * KiB,
+  /** Above this size of those writes, nodes stop hedging the writes of the key, which then add nothing to it. */
+  hedgedWritesBytesMax: 128 * KiB,
   /** Waiting writes to such a key that a node sends together. */
   editsPerRoundMax: 255,
   /** Buckets of a cluster. Creating one more is 409 TOO_MANY_BUCKETS. */

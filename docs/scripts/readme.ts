@@ -263,8 +263,10 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   mergingValueBytesMax:
     'Size to which edits may grow a value of a merging bucket: its names and values, and 16 bytes for each field. Above it: `VALUE_TOO_LARGE`',
   mergingPutBytesMax: 'The same for a put, so that values which merges have made larger can be restored',
-  recentWritesMax:
-    'Unconfirmed writes that a key of a merging bucket remembers. Above it, a repeat of the oldest counts twice',
+  recentWritesBytesMax:
+    'Unconfirmed writes that a key of a merging bucket remembers, at 32 bytes for an increment. Above it, a write with a `writeId`: `TOO_MANY_WRITERS`',
+  hedgedWritesBytesMax:
+    'Above this size of those writes, a node no longer asks a second replica if the first is silent',
   editsPerRoundMax: undefined,
   expiryGraceMs: 'Time after which an expired value becomes a deletion. It is invisible at once',
   bucketsMax: 'Buckets of a cluster. Above it: `TOO_MANY_BUCKETS`',

@@ -86,6 +86,13 @@ export const ErrorTable = {
     4,
   ),
   TOO_MANY_BUCKETS: row(409, 'The cluster has the maximum number of buckets', 'none', false, 4),
+  TOO_MANY_WRITERS: row(
+    429,
+    'The key cannot remember another numbered write; send it without a write id',
+    'none',
+    true,
+    5,
+  ),
   TOO_MANY_LOGINS: row(429, 'Too many passwords wait for a check', 'none', true, 5),
   OVERLOADED: row(503, 'A queue of this node is full', 'none', true, 5),
   SHARD_UNAVAILABLE: row(503, 'The shard that owns the key is restarting, or its node is down', 'none', true, 5),

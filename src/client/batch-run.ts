@@ -8,7 +8,7 @@ import type { Committed, OperationOrCheck, OperationResult, StoreOperation } fro
 import { SunwiseError } from '../base/errors.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import { decodeIncrement } from '../versions/counter.ts'
-import { type HttpCall, type Remainder, unsure } from './call.ts'
+import { type HttpCall, needsNoNumber, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
 import { withOptions } from './option-formats.ts'
 import type { HttpResponse } from './response-parser.ts'
@@ -16,7 +16,8 @@ import type { WriteNumber, WriteNumbers } from './write-numbers.ts'
 
 type Part = {
   readonly operation: StoreOperation
-  readonly number: WriteNumber | undefined
+  /** Undefined for a read, and once the key has refused to remember the write. */
+  number: WriteNumber | undefined
   result: OperationResult | undefined
 }
 
@@ -67,7 +68,7 @@ export class BatchRun {
       method: 'POST',
       body: Buffer.from(JSON.stringify(open.map(numberedRowOf))),
       isRead: !open.some(isWrite),
-      isRepeatable: true,
+      isRepeatable: open.every(isRepeatable),
       key: open[0] && bytesOfKey(open[0].operation.key),
       latencyClass: 'batch',
       accepted: [200],
@@ -103,8 +104,15 @@ export class BatchRun {
     const again = partsToRepeat(open)
     if (again.length === 0) return undefined
     this.#open = again
-    const errors = again.map((part) => errorOf(part)!)
+    const errors = again.flatMap((part) => errorOf(part) ?? [])
+    if (errors.every(({ outcome }) => outcome === 'none')) for (const part of again) this.#dropRefusedNumber(part)
     return { call: this.call(), error: errors.find(({ outcome }) => outcome !== 'none') ?? errors[0]! }
+  }
+
+  #dropRefusedNumber(part: Part): void {
+    if (!isRefusedNumber(part)) return
+    this.#numbers.close(part.number!)
+    part.number = undefined
   }
 }
 
@@ -115,24 +123,40 @@ const errorOf = ({ result }: Part): SunwiseError | undefined => (result && 'erro
 const mayHaveDuplicate = (result: OperationResult): boolean =>
   'error' in result ? result.error.outcome !== 'none' : result.op !== 'get' && result.response.isHedged === true
 
+const isRepeatable = (part: Part): boolean => !isWrite(part) || part.number !== undefined
+
+function isRefusedNumber(part: Part): boolean {
+  const error = errorOf(part)
+  return error !== undefined && needsNoNumber(error) && part.number !== undefined
+}
+
 function mayRepeat(part: Part): boolean {
   const error = errorOf(part)
-  return error !== undefined && (error.status === 503 || error.status === 504) && error.code !== 'OVERLOADED'
+  if (error === undefined || (error.outcome !== 'none' && !isRepeatable(part))) return false
+  return isRefusedNumber(part) || ((error.status === 503 || error.status === 504) && error.code !== 'OVERLOADED')
 }
 
 /**
  * Returns the operations to send again. An operation is not repeated once a later operation on its
- * key has ended, because that would reorder the two.
+ * key has ended, because that would reorder the two. But a write that is sent again without its number
+ * takes the later reads of its key along.
  */
 function partsToRepeat(parts: readonly Part[]): Part[] {
   if (!parts.some(mayRepeat)) return []
+  const nameOf = ({ operation }: Part): string => Buffer.from(bytesOfKey(operation.key)).toString('latin1')
+  const refused = new Set<string>()
+  const wanted = new Set<Part>()
+  for (const part of parts) {
+    if (isRefusedNumber(part)) refused.add(nameOf(part))
+    if (mayRepeat(part) || (!isWrite(part) && refused.has(nameOf(part)))) wanted.add(part)
+  }
   const ended = new Set<string>()
   const isRepeated = (part: Part): boolean => {
-    const name = Buffer.from(bytesOfKey(part.operation.key)).toString('latin1')
-    if (!mayRepeat(part)) ended.add(name)
-    return !ended.has(name)
+    if (!wanted.has(part)) ended.add(nameOf(part))
+    return !ended.has(nameOf(part))
   }
-  return parts.toReversed().filter(isRepeated).reverse()
+  const again = parts.toReversed().filter(isRepeated).reverse()
+  return again.some(mayRepeat) ? again : []
 }
 
 function numberedRowOf({ operation, number }: Part): object {

@@ -44,7 +44,7 @@ export type HttpCall = {
   readonly accepted: readonly number[]
   readonly options: HttpCallOptions
   /** The number of a write. The sender marks it if an attempt other than the last may have been applied. */
-  readonly number?: { mayHaveDuplicate: boolean }
+  readonly number?: { mayHaveDuplicate: boolean; readonly parameters: string }
   /**
    * Reads an accepted response, and returns what has to be sent again. `isUnsure` says that an
    * earlier attempt may have been applied. @throws SunwiseError if the response is unreadable
@@ -66,6 +66,15 @@ export function unsure(error: SunwiseError): SunwiseError {
   const { code, message, extra, cause } = error
   const text = `${message} (an earlier attempt of this request may have been applied)`
   return new SunwiseError(code, text, { outcome: 'unknown', cause, extra })
+}
+
+/** Whether a key of a merging bucket has no space to remember a write, which is certain to have changed nothing. */
+export const needsNoNumber = ({ code, outcome }: SunwiseError): boolean =>
+  code === 'TOO_MANY_WRITERS' && outcome === 'none'
+
+/** Returns a write of one key without its number. Nothing would recognize a repeat, so there must be none. */
+export function withoutNumber({ number, path, ...call }: HttpCall): HttpCall {
+  return { ...call, path: path.replace(number!.parameters, ''), isRepeatable: false }
 }
 
 /**

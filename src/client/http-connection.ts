@@ -259,7 +259,7 @@ export class HttpConnection {
     if (!this.isAwaited && (this.hasAbandonedWrite || this.isConnecting || !attempt.call.isPipelined)) this.close()
   }
 
-  /** Resets the connection, so that the server drops its requests. All of them must be repeatable. */
+  /** Resets the connection, so that the server drops its requests. */
   reset(): void {
     for (const attempt of this.close()) if (!attempt.isCancelled) attempt.displaced(attempt.outcome)
   }

@@ -7,8 +7,8 @@
  * A key in a merging bucket forgets those writes, too. It could then not recognize a duplicate that
  * another replica has made. So after a write that may have one, its slot goes on with a new id.
  *
- * It does so too when a write stalls. The writes that overtake it cannot be confirmed, and would push it
- * out of the few that such a key remembers.
+ * It does so too when a write stalls. The writes that overtake it cannot be confirmed, and would soon
+ * be more than such a key can remember.
  */
 import { slotOfKey } from '../cluster/slots.ts'
 import { dateNow } from '../os/real-time.ts'

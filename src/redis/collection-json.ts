@@ -75,6 +75,31 @@ export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkM
   return isWhole ? items : undefined
 }
 
+/**
+ * Returns the members of a JSON object: the name as binary text, and a view of the value's JSON. So a number
+ * keeps all its digits. The caller must know that the bytes are a well-formed object, and limit their size.
+ * Returns undefined if a name is no valid item.
+ */
+export function membersOf(bytes: Uint8Array, work: WorkMeter): [name: string, json: Uint8Array][] | undefined {
+  const members: [string, Uint8Array][] = []
+  for (let at = skipSpace(bytes, skipSpace(bytes, 0) + 1); bytes[at] === quote; at = skipSpace(bytes, at + 1)) {
+    const nameEnd = closingQuoteAt(bytes, at + 1)
+    const name = decodeString(textOf(bytes.subarray(at + 1, nameEnd)), work)
+    if (name === undefined) return undefined
+    const start = skipSpace(bytes, skipSpace(bytes, nameEnd + 1) + 1)
+    let end = start
+    let depth = 0
+    for (at = start; at < bytes.length; at = skipSpace(bytes, end)) {
+      const character = String.fromCharCode(bytes[at]!)
+      if (depth === 0 && ',}'.includes(character)) break
+      depth += Number('{['.includes(character)) - Number('}]'.includes(character))
+      end = 1 + (character === '"' ? closingQuoteAt(bytes, at + 1) : at)
+    }
+    members.push([name, bytes.subarray(start, end)])
+  }
+  return members
+}
+
 /** Returns the position of the first unescaped quote from `start` on, or one after the last byte. */
 export function closingQuoteAt(bytes: Uint8Array, start: number): number {
   let at = start

@@ -11,7 +11,7 @@ import { decodeSet, encodeSet } from '../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../storage/record.ts'
 import { mergingContentType } from '../versions/content-types.ts'
 import { addsFields } from '../versions/merging/edit.ts'
-import { decodeEdits, type EditRound, encodeOutcomes } from '../versions/merging/edit-codec.ts'
+import { decodeEdits, type EditOperand, encodeOutcomes } from '../versions/merging/edit-codec.ts'
 import { StateEditor } from '../versions/merging/editor.ts'
 import { actorNameOf, encodeState, stateOf } from '../versions/merging/state-codec.ts'
 import { versionOf } from '../versions/mutation.ts'
@@ -26,11 +26,9 @@ const noDigest = { low: 0, high: 0 }
 
 export class MergingWrites {
   readonly #writer: EntryWriter
-  readonly #counts: { forgottenWrites: number }
 
-  constructor(writer: EntryWriter, counts: { forgottenWrites: number }) {
+  constructor(writer: EntryWriter) {
     this.#writer = writer
-    this.#counts = counts
   }
 
   readonly #indexOf = (low: number, high: number): number => this.#writer.store.actors.indexOf(low, high)
@@ -62,7 +60,8 @@ export class MergingWrites {
     )
   }
 
-  #apply({ writes, valueBytesMax }: EditRound, set: VersionSet, readStampUs: number): Obstacle {
+  #apply(edits: EditOperand, set: VersionSet, readStampUs: number): Obstacle {
+    const { writes, valueBytesMax } = edits
     const writer = this.#writer
     const { store, entry, result } = writer
     const { actors, actor } = store
@@ -76,20 +75,21 @@ export class MergingWrites {
     const state = stateOf(set, nowMs)
     if (state === undefined || Math.max(readStampUs, state.stampUs, state.expiry.stampUs) > 2 ** 52)
       return malformed('stored value')
+    const stableMs = store.partitions.stableMsOf(partition)
     const editor = new StateEditor(state, {
       dot: { actor: actorNameOf(actors.lowOf(actor), actors.highOf(actor)), counter: countersPerDot * dot.counter },
       readStampUs,
       nowMs,
       closedMs,
-      horizonMs: store.partitions.stableMsOf(partition) ?? closedMs,
+      horizonMs: stableMs ?? closedMs,
+      isReplicated: stableMs !== undefined,
       valueBytesMax,
     })
-    const outcomes = writes.map((write) => editor.apply(write))
+    const outcomes = editor.apply(edits)
     if (outcomes.every((outcome) => typeof outcome === 'string')) {
       result.createWith(0, encodeOutcomes(outcomes, noDigest, noBytes))
       return writer.respond(0, false, false)
     }
-    const forgotten = editor.limitRecentWrites()
     // A tombstone would not say what was deleted, so a concurrent sibling could bring all of it back.
     const content = {
       expiresAtMs: editor.hasValue ? state.expiry.atMs : nowMs,
@@ -106,7 +106,6 @@ export class MergingWrites {
     const sync = writer.mustSync()
     if (!writer.stage(next, bytes, growth, growth <= 0 || isRemoval, sync)) return 'space'
     store.useCounter(partition, dot.counter)
-    this.#counts.forgottenWrites += forgotten
     const record = entry.has(EntryFlag.replicated) ? encodeSet(next, actors) : noBytes
     result.createWith(0, encodeOutcomes(outcomes, digest(next, actors), record))
     return writer.respond(0, sync, true)
@@ -115,7 +114,7 @@ export class MergingWrites {
 
 function tooLarge(bytes: number): SunwiseError {
   const message =
-    `Cannot store ${bytes} bytes for the key. It remembers removed counters until all replicas know of them; ` +
-    'bring back the replicas that are away, replace its value with a smaller one, or use another key'
+    `Cannot store ${bytes} bytes for the key. It remembers removed counters and expired values until all replicas ` +
+    'know of them; bring back the replicas that are away, replace its value with a smaller one, or use another key'
   return new SunwiseError('VERSION_SET_TOO_LARGE', message)
 }

@@ -1,7 +1,8 @@
 /** Deliberate bugs in merging buckets: one for each rule. */
 import { WriteNumbers } from '../../src/client/write-numbers.ts'
 import { Edits } from '../../src/replication/coordinator/edits.ts'
-import { forEachSurplus, removeField } from '../../src/versions/merging/state.ts'
+import { forEachSurplus } from '../../src/versions/merging/recent-writes.ts'
+import { removeField } from '../../src/versions/merging/state.ts'
 import { stableOf } from '../../src/versions/stability.ts'
 import type { Bug } from './bug.ts'
 import { wrap, wrapFunction } from './inject.ts'
@@ -14,7 +15,10 @@ const expiries = stateTest('the expiry of the later write applies to the whole k
 const late = stateTest('a late write replaces no value and no expiry of a later one')
 
 const patchOf = (file: string) => (find: string, replace: string) => ({ file: `src/${file}`, find, replace })
-const inState = patchOf('versions/merging/state.ts')
+const inJoin = patchOf('versions/merging/join.ts')
+const inWrites = patchOf('versions/merging/recent-writes.ts')
+const inExpiry = patchOf('versions/merging/expiry.ts')
+const inEdit = patchOf('versions/merging/edit.ts')
 const inEditor = patchOf('versions/merging/editor.ts')
 const inShard = patchOf('shard/merging-writes.ts')
 
@@ -23,27 +27,27 @@ export const bugs: readonly Bug[] = [
   { name: 'counts each duplicate of an increment', plant: () => wrapFunction(forEachSurplus, () => {}), test: model },
   {
     name: 'counts the duplicate of an increment that was removed',
-    patch: inState('included.length === duplicates.length ? 1 : 0', '1'),
+    patch: inWrites('counted.length === all.length ? 1 : 0', '1'),
     test: model,
   },
   {
     name: 'keeps the duplicate of an item that was removed',
-    patch: inState('if (repeated.length === 0) return', 'return'),
+    patch: inWrites('if (repeated.length === 0) return', 'return'),
     test: model,
   },
   {
     name: 'applies an edit again that the key remembers',
-    patch: inEditor('if (writer !== 0 && state.recentWrites', 'if (false && state.recentWrites'),
+    patch: inEditor('if (known !== undefined) {', 'if (false) {'),
     test: model,
   },
   {
     name: 'forgets a recent write without subtracting its duplicates',
-    patch: inEditor('if (isOld(write)) forEachSurplus', 'if (false) forEachSurplus'),
+    patch: inWrites('!isOld(write) || !removeSurplus(state, write)', '!isOld(write)'),
     test: model,
   },
   {
     name: 'prefers a removal that lacks the duplicates',
-    patch: inState('a.removed.count - b.removed.count', 'b.removed.count - a.removed.count'),
+    patch: inJoin('a.count - b.count', 'b.count - a.count'),
     test: model,
   },
   {
@@ -57,9 +61,34 @@ export const bugs: readonly Bug[] = [
     test: stateTest('a hot counter does not grow without a horizon, whatever its writers do'),
   },
   {
-    name: 'forgets a write with known duplicates at the limit',
-    patch: inEditor('({ duplicates }) => duplicates.length === 1', '() => true'),
-    test: stateTest('beyond the limit, a key forgets only writes without a known duplicate'),
+    name: 'forgets the oldest write at the limit',
+    patch: inEditor("return ['TOO_MANY_WRITERS']", 'state.recentWrites = state.recentWrites.slice(1)'),
+    test: model,
+  },
+  {
+    name: 'forgets the oldest write at the limit, in a cluster',
+    patch: inEditor("return ['TOO_MANY_WRITERS']", 'state.recentWrites = []'),
+    test: simTest('random runs with many writers and tiny limits keep all guarantees (slow)'),
+  },
+  {
+    name: 'hedges a round that the key does not remember',
+    patch: patchOf('replication/coordinator/replicated-write.ts')('return this.mayDuplicate ||', 'return true ||'),
+    test: simTest('a key that remembers too many hedged rounds stops growing, and refuses no plain write'),
+  },
+  {
+    name: 'gives a removal the identity of the increments around it',
+    patch: inEdit(' && !removesValues(write.edit)', ''),
+    test: stateTest('the increments of a round are one recent write, and count once'),
+  },
+  {
+    name: 'counts the duplicate that lacks a part of its round',
+    patch: inWrites('b.edits - a.edits || ', ''),
+    test: stateTest('if one replica refuses a part of a round, the whole duplicate counts'),
+  },
+  {
+    name: 'acknowledges a hedged round of which a part was refused',
+    patch: patchOf('replication/router/key-edits.ts')('outcome.isPartial && isHedged', 'false'),
+    test: simTest('a hedged round is not acknowledged if its replica has refused a part of it'),
   },
   {
     name: 'lets a receiver confirm a hedged write',
@@ -76,15 +105,15 @@ export const bugs: readonly Bug[] = [
   // Removals.
   {
     name: 'removes an item that the removal has not seen',
-    patch: inState(
-      '...ofB.filter((part) => !hasSeen(a, part))]',
-      '...ofB.filter((part) => ofA.length > 0 && !hasSeen(a, part))]',
+    patch: inJoin(
+      'ofB.filter((part) => !hasSeen(a, part))',
+      'ofB.filter((part) => ofA.length > 0 && !hasSeen(a, part))',
     ),
     test: model,
   },
   {
     name: 'brings a removed item back',
-    patch: inState('!hasSeen(b, part) || isInB(part)', 'true'),
+    patch: inJoin('else if (!hasSeen(b, part))', 'else'),
     test: model,
   },
   {
@@ -145,25 +174,52 @@ export const bugs: readonly Bug[] = [
   // Types and expiry.
   {
     name: 'keeps the values of a hidden type',
-    patch: inEditor(
-      'if (typeOfField(key) !== type) removeField(state, key, Number',
-      'if (type === undefined) removeField(state, key, Number',
-    ),
+    patch: inEditor('if (isHidden) removeField', 'if (false) removeField'),
     test: stateTest('a hash hides a set and a set hides a string, until the next write removes them'),
   },
   {
     name: 'brings a purged value back when its key is created again',
-    patch: inState('state.createdAtMs < createdAtMs && isExpired', 'false && isExpired'),
+    patch: inJoin('state.createdAtMs < createdAtMs && isExpired', 'false && isExpired'),
     test: modelWithExpiries,
   },
   {
     name: 'takes the expiry of a deleted sibling',
-    patch: inState('withValues.length > 0 ? withValues : siblings', 'siblings'),
+    patch: inJoin('states.filter(hasValues)', 'states'),
     test: expiries,
   },
   {
     name: 'lets a key that is created without an expiry undo a concurrent one',
     patch: inEditor('setsExpiry || atMs !== 0 ?', 'true ?'),
     test: expiries,
+  },
+  {
+    name: 'deletes what has expired in one site, although another has kept it alive',
+    patch: inEditor('if (!isReplicated) removeExpiredBefore', 'removeExpiredBefore'),
+    test: modelWithExpiries,
+  },
+  {
+    name: 'lets the expiry of a new key end the values that were revived',
+    patch: inJoin('endOf(kept) > endOf(joined.expiry)', 'false'),
+    test: modelWithExpiries,
+  },
+  {
+    name: 'revives values that no write has extended',
+    patch: inExpiry('live.expiryDots.every((dot) => hasSeen(state, dot))', 'false'),
+    test: stateTest('a write that leaves the expiry alone revives nothing'),
+  },
+  {
+    name: 'revives values that have expired in both sites',
+    patch: inExpiry('itemOf(live, key, item)?.expiredAtMs ? item', 'false ? item'),
+    test: stateTest('what was removed, or had expired in both sites, stays gone when a key is revived'),
+  },
+  {
+    name: 'forgets the duplicates of increments that can be revived',
+    patch: inExpiry('write.timeMs < atMs && ', 'false && '),
+    test: stateTest('a duplicate counts once if its key expires and is revived'),
+  },
+  {
+    name: 'lets an increment expire with an earlier one of its round',
+    patch: inEdit('write.edit.expiresAtMs !== 0', 'false'),
+    test: stateTest('an increment does not expire with one of its round that had expired before it arrived'),
   },
 ]

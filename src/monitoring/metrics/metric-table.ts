@@ -224,11 +224,6 @@ export const metricTable = {
       ({ counts }) => counts.siblingWarnings,
     ),
     shard(
-      'sunwise_shard_forgotten_writes_total',
-      'Unconfirmed writes that keys of merging buckets had to forget. A repeat of one would count twice',
-      ({ counts }) => counts.forgottenWrites,
-    ),
-    shard(
       'sunwise_shard_thread_reads_total',
       'Reads that had to query the shard thread',
       ({ counts }) => counts.shardThreadReads,

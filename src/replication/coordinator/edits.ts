@@ -9,7 +9,11 @@
  *
  * This node is the writer of the edits that their clients have not numbered. Each of its rounds confirms
  * the earlier ones, so that the key can forget them (versions/merging/editor.ts). It must never confirm a
- * write that may have a duplicate. So it takes a new id after a round that was hedged or has failed.
+ * write that may have a duplicate. So it takes a new id after a round that was hedged, or whose outcome
+ * is unknown.
+ *
+ * The key remembers such a round until the horizon passes it, which takes as long as any replica is away. If
+ * it remembers too many, this node sends its rounds without an id, and to one replica only.
  */
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -19,8 +23,11 @@ import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
+import { decodeSet } from '../../storage/portable-record.ts'
 import { Span } from '../../storage/record-cursor.ts'
-import { editsStart, hasWriter, joinEdits, outcomeEnd, setWriter } from '../../versions/merging/edit-codec.ts'
+import { type EditIdentity, noIdentity } from '../../versions/merging/edit.ts'
+import { editsStart, joinEdits, outcomeEnd } from '../../versions/merging/edit-codec.ts'
+import { hasTooManyWrites } from '../../versions/merging/state-codec.ts'
 import { bareMutation } from '../../versions/mutation.ts'
 import { MutationAt, mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
@@ -108,8 +115,11 @@ class Round extends ReplicatedWrite {
       request.isSent = true
       return request.write
     })
-    this.#writer = edits.number(entry, writes)
-    const mutation = bareMutation('edit', joinEdits(this.bucket.valueBytesMax, this.#assigned.body, writes))
+    const record = this.#assigned.body
+    this.mayDuplicate = !isFull(record)
+    const receiver = this.mayDuplicate ? edits.number(entry, writes.length) : noIdentity
+    this.#writer = receiver.writer
+    const mutation = bareMutation('edit', joinEdits(this.bucket.valueBytesMax, receiver, record, writes))
     writeMutation(entry.resizeBody(mutationBytes(mutation)).u8, entry.bodyStart, mutation)
     this.hold(entry.capacity)
     this.assignDot(nowMs)
@@ -123,7 +133,10 @@ class Round extends ReplicatedWrite {
   }
 
   protected onDotAssigned(result: Result, replica: string): void {
-    if (this.outcome !== 'none') this.#flags |= ResultFlag.hedged
+    if (this.outcome !== 'none') {
+      this.#flags |= ResultFlag.hedged
+      this.#edits.retire(this.entry, this.#writer)
+    }
     const { u8, i32, bodyStart, bodyBytes } = this.#assigned.copy(result)
     const recordStart = this.queue.sent.reduce((start) => outcomeEnd(u8, start), bodyStart)
     const recordBytes = bodyStart + bodyBytes - recordStart
@@ -140,7 +153,6 @@ class Round extends ReplicatedWrite {
   protected onReplicated(replicated: Result | undefined): void {
     const { u8, bodyStart } = this.#assigned
     const { result, span } = this.#edits
-    if (this.#flags & ResultFlag.hedged) this.#edits.retire(this.entry, this.#writer)
     let start = bodyStart
     for (const request of this.queue.sent) {
       const end = outcomeEnd(u8, start)
@@ -153,18 +165,26 @@ class Round extends ReplicatedWrite {
 
   protected override finish(result: Result | SunwiseError): void {
     if (result instanceof SunwiseError) {
-      if (result.outcome !== 'none') this.#edits.retire(this.entry, this.#writer)
+      if (result.outcome === 'unknown') this.#edits.retire(this.entry, this.#writer)
       for (const request of this.queue.sent) this.#edits.respond(request, result)
     }
     super.finish(result)
   }
 }
 
+/** Whether a portable record has no space for further recent writes. */
+function isFull(record: Uint8Array): boolean {
+  if (record.length <= Limits.hedgedWritesBytesMax) return false
+  let actors = 0
+  const set = decodeSet(record, 0, record.length, () => actors++)
+  return typeof set !== 'string' && set.versions.some(hasTooManyWrites)
+}
+
 const aborted = (): SunwiseError =>
   new SunwiseError('ABORTED', 'The client stopped waiting for the write', { outcome: 'none' })
 
-/** The rounds of one key follow each other only within such a group. So each group needs its own writer. */
-const groupOf = ({ partition, level, durability }: KeyEntry): number => (partition << 8) | (durability << 4) | level
+/** The rounds of one key follow each other only if they agree in these. So each lane needs its own writer. */
+const laneOf = ({ partition, level, durability }: KeyEntry): number => (partition << 8) | (durability << 4) | level
 
 export class Edits implements Service, WriteServices {
   readonly reads: WriteServices['reads']
@@ -176,7 +196,7 @@ export class Edits implements Service, WriteServices {
   readonly #rounds: OperationPool<Round>
   /** The keys that have a round. The budget counts their writes. */
   readonly #queues = new Map<string, Queue>()
-  /** This node's ids as a writer, by `groupOf`. */
+  /** This node's ids as a writer, by `laneOf`. */
   readonly #writers = new Map<number, number>()
   #lastSequence = 0
 
@@ -190,7 +210,7 @@ export class Edits implements Service, WriteServices {
   /** Runs a `write` entry with one edit, in a bucket that exists. The result is its outcome. */
   submit(entry: KeyEntry, handler: Handler, token: number): void {
     const request = new Request(entry, handler, token, this.#parts.clock.monotonicMs())
-    const name = `${entry.bucketId} ${groupOf(entry)} ${keyText(entry.key)}`
+    const name = `${entry.bucketId} ${laneOf(entry)} ${keyText(entry.key)}`
     const queue = this.#queues.get(name)
     this.#parts.budget.enter(request.entry.capacity)
     if (queue !== undefined) queue.waiting.push(request)
@@ -232,19 +252,19 @@ export class Edits implements Service, WriteServices {
     handler.onResult(result, request.token)
   }
 
-  /** For `Round` only. Makes this node the writer of the encoded writes that have none, and returns its id. */
-  number(entry: KeyEntry, writes: readonly Uint8Array[]): number {
+  /** For `Round` only. Returns this node's identity in a round, and reserves `count` sequences. */
+  number(entry: KeyEntry, count: number): EditIdentity {
     const { random } = this.#parts
-    const id = this.#writers.get(groupOf(entry)) ?? (idOfHash({ low: random.u32(), high: random.u32() }) || 1)
-    const openFrom = this.#lastSequence + 1
-    this.#writers.set(groupOf(entry), id)
-    for (const write of writes) if (!hasWriter(write)) setWriter(write, id, ++this.#lastSequence, openFrom)
-    return id
+    const writer = this.#writers.get(laneOf(entry)) ?? (idOfHash({ low: random.u32(), high: random.u32() }) || 1)
+    const sequence = this.#lastSequence + 1
+    this.#writers.set(laneOf(entry), writer)
+    this.#lastSequence += count
+    return { writer, sequence, openFrom: sequence }
   }
 
   /** For `Round` only. */
   retire(entry: KeyEntry, writer: number): void {
-    if (this.#writers.get(groupOf(entry)) === writer) this.#writers.delete(groupOf(entry))
+    if (this.#writers.get(laneOf(entry)) === writer) this.#writers.delete(laneOf(entry))
   }
 
   tick(nowMs: number): void {

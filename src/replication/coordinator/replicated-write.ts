@@ -60,6 +60,8 @@ export abstract class ReplicatedWrite extends Operation {
   protected readonly parts: CoordinatorParts
   /** The least time that another node gets to assign the dot, before the next one is asked too. */
   protected abstract readonly hedgeMsMin: number
+  /** Whether the key recognizes duplicates of the write. If not, at most one replica may get to apply it. */
+  protected mayDuplicate = true
   protected bucket!: ResolvedBucket
   #phase: 'waiting' | 'reading' | 'assigning' | 'replicating' = 'waiting'
   /** Continues the write after waiting, or after a read. */
@@ -234,10 +236,14 @@ export abstract class ReplicatedWrite extends Operation {
     this.#askNext(nowMs, this.#primary === undefined ? -1 : route.nodes.indexOf(this.#primary))
   }
 
+  get #mayAskAgain(): boolean {
+    return this.mayDuplicate || (this.#waitingCount === 0 && this.outcome === 'none')
+  }
+
   #askNext(nowMs: number, preferred = -1): void {
     const { routes, replicas } = this.parts
     const route = this.#route
-    const untried = nowMs < this.deadlineMs ? this.#untried : 0
+    const untried = nowMs < this.deadlineMs && this.#mayAskAgain ? this.#untried : 0
     const position =
       preferred >= 0 && (untried >>> preferred) & 1
         ? preferred
@@ -285,7 +291,7 @@ export abstract class ReplicatedWrite extends Operation {
       if (this.deadlineMs - nowMs < 1) this.fail(error)
       else this.assignDot(nowMs)
     }
-    if (!isTransient(error) || !this.#postpone(again)) this.fail(error)
+    if (!isTransient(error) || !this.#mayAskAgain || !this.#postpone(again)) this.fail(error)
   }
 
   #onAssigned(result: Result, position: number): void {

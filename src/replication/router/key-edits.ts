@@ -23,10 +23,9 @@ const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
     'values, such as plain JSON, take no edit. Use another key, or delete this one',
   INTEGER_OVERFLOW:
     'The total would exceed 2^59, the limit in a merging bucket, or would not fit into a JavaScript number',
-  VALUE_TOO_LARGE:
-    `The value would exceed the limit of its bucket, the ${Limits.mergingPutBytesMax} bytes of a put, or the ` +
-    `${Limits.mergingValueBytesMax} bytes to which edits may grow it. ` +
-    'Remove a part of it, or spread it over several keys',
+  TOO_MANY_WRITERS:
+    'The key remembers too many numbered writes to take another one. Send the write without a writeId, and do not ' +
+    'repeat it. Or keep one writeId, and confirm earlier writes with sequence and openFrom',
   TIMEOUT:
     'The write began more than a minute ago by the clock of its replica, which no longer knows whether it has ' +
     'applied it. Check the clocks',
@@ -34,10 +33,25 @@ const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
 
 const fieldIsNoInteger = 'A field that the edit increments is not an integer; set it to one, or remove it'
 
+const unevenHedge =
+  'Two replicas got the write, and may disagree on it because one has refused other writes of the key. Read the key'
+
+/** Names the limit that the editor has applied (versions/merging/editor.ts). */
+function tooLarge(isPut: boolean, { name, valueBytesMax }: ResolvedBucket): { message: string; limit: number } {
+  const ofMerging = isPut ? Limits.mergingPutBytesMax : Limits.mergingValueBytesMax
+  const limit = Math.min(ofMerging, valueBytesMax)
+  const merging = isPut ? 'for a put in a merging bucket' : 'to which edits may grow a value of a merging bucket'
+  const message =
+    `The value would exceed ${limit} bytes, the limit ${limit < ofMerging ? `of the bucket "${name}"` : merging}. ` +
+    'Each member or field counts 16 bytes more than its text. Remove some, or spread them over several keys'
+  return { message, limit }
+}
+
 class KeyEdit extends ClientEntry<WriteResponse> {
   /** The names of the fields that are incremented. Undefined if the key is no hash. */
   #counters: string[] | undefined = undefined
   #isRepeat = false
+  #isPut = false
 
   edit(
     bucket: ResolvedBucket,
@@ -55,6 +69,7 @@ class KeyEdit extends ClientEntry<WriteResponse> {
     entry.durability = DurabilityNumber[options.durability ?? bucket.durability ?? durability]
     if (member !== undefined) entry.flags = EntryFlag.replicated
     this.#isRepeat = write.isRepeat
+    this.#isPut = edit.clears
     this.#counters =
       edit.type === 'hash'
         ? [...edit.fields].flatMap(([name, { amount }]) => (amount === undefined ? [] : name))
@@ -67,14 +82,8 @@ class KeyEdit extends ClientEntry<WriteResponse> {
     const { responses, sharedRouting, onDegraded } = this.parts
     const isHedged = result.has(ResultFlag.hedged)
     const outcome = decodeOutcome(result.u8, result.bodyStart, result.bodyStart + result.bodyBytes)
-    if (typeof outcome !== 'object') {
-      const code = outcome ?? 'INTERNAL'
-      // Another replica may have had another value, and accepted the write.
-      const mayHaveApplied = outcome === undefined || isHedged || this.#isRepeat
-      const isOfField = outcome === 'NOT_AN_INTEGER' && this.#counters !== undefined
-      const message = isOfField ? fieldIsNoInteger : ((outcome && refusalTexts[outcome]) ?? messageOf(code))
-      return this.deliver(new SunwiseError(code, message, { outcome: mayHaveApplied ? 'unknown' : 'none' }), undefined)
-    }
+    if (typeof outcome !== 'object') return this.deliver(this.#errorOf(outcome, isHedged), undefined)
+    if (outcome.isPartial && isHedged) return this.deliver(new SunwiseError('TIMEOUT', unevenHedge), undefined)
     const { existed, exists, digest, totals } = outcome
     const siblings = exists ? 1 : 0
     const confirmation = responses.confirmationOf(result, sharedRouting.at(this.entry.partition))
@@ -94,6 +103,20 @@ class KeyEdit extends ClientEntry<WriteResponse> {
       totals,
       isHedged,
     })
+  }
+
+  /** `refusal` is undefined if the result is malformed. */
+  #errorOf(refusal: EditRefusal | undefined, isHedged: boolean): SunwiseError {
+    if (refusal === undefined) return new SunwiseError('INTERNAL', messageOf('INTERNAL'))
+    // Another replica may have had another value, and accepted the write.
+    const outcome = isHedged || this.#isRepeat ? 'unknown' : 'none'
+    if (refusal === 'VALUE_TOO_LARGE') {
+      const { message, limit } = tooLarge(this.#isPut, this.bucket)
+      return new SunwiseError(refusal, message, { outcome, extra: { limit } })
+    }
+    const isOfField = refusal === 'NOT_AN_INTEGER' && this.#counters !== undefined
+    const message = isOfField ? fieldIsNoInteger : (refusalTexts[refusal] ?? messageOf(refusal))
+    return new SunwiseError(refusal, message, { outcome })
   }
 }
 

@@ -65,6 +65,6 @@ export const versionMembers = {
 export const editParts = {
   add: { ...listOf(text), description: 'Members to add to a set' },
   remove: { ...listOf(text), description: 'Members or fields to remove' },
-  set: { type: 'object', additionalProperties: text, description: 'The new values of fields of a map' },
+  set: { type: 'object', description: 'The new values of fields of a map: any JSON values' },
   increment: { type: 'object', additionalProperties: { type: 'integer' }, description: 'Integers by field of a map' },
 } as const

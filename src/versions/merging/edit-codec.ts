@@ -2,48 +2,65 @@
  * The operand of the mutation `edit`, and the body of its result. The version of a batch covers both.
  * varint.ts has the forms of numbers and texts.
  *
- *     operand   u32 valueBytesMax | u32 size, the portable record that the receiver has read, if any
- *               | for each write: identity | edit
- *     identity  u64 writer, sequence, openFrom, at fixed places so that the receiver can fill them in
+ *     operand   u32 valueBytesMax | identity of the receiver | u32 size, the portable record that the receiver
+ *               has read, if any | for each write: identity | edit
+ *     identity  uint writer, sequence, openFrom
  *     edit      uint timeUs, firstMs, expiresAtMs | u8 type: 0 or 1 + its index | u8 flags | text contentType
  *               | uint count x { text name, u8 field flags, bytes value if flagged, int amount if flagged }
- *     flags     1 clears, 2 setsExpiry, 4 needsSafeTotals, 8 isRepeat. Of a field: 1 removes, 2 value, 4 amount
+ *     flags     1 clears, 2 setsExpiry, 4 needsSafeTotals, 8 isRepeat
+ *               of a field: 1 removes, 2 value, 4 amount, 8 isJson
  *
  *     result    for each write { u32 size, outcome padded to 4 } | the key's record, for a receiver in a cluster
- *     outcome   u8 0, or 1 + the index of its refusal | u8 1 existed, 2 exists | u32 x 2 digest of the key
- *               | uint expiresAtMs, modifiedAtMs | uint count x int total
+ *     outcome   u8 0, or 1 + the index of its refusal | u8 1 existed, 2 exists, 4 isPartial
+ *               | u32 x 2 digest of the key | uint expiresAtMs, modifiedAtMs | uint count x int total
  */
-import { noBytes, pad4, putU32, putU64, u32At, u64At } from '../../base/bytes.ts'
+import { noBytes, pad4, putU32, u32At } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Digest } from '../version-set.ts'
-import { type Edited, type EditRefusal, type EditWrite, editRefusals, type FieldEdit } from './edit.ts'
+import {
+  type Edited,
+  type EditIdentity,
+  type EditRefusal,
+  type EditRound,
+  type EditWrite,
+  editRefusals,
+  type FieldEdit,
+  noIdentity,
+} from './edit.ts'
 import { mergingTypes } from './state.ts'
 import { VarintReader, VarintWriter } from './varint.ts'
 
 const Flag = { clears: 1, setsExpiry: 2, needsSafeTotals: 4, isRepeat: 8 } as const
-const FieldFlag = { removes: 1, value: 2, amount: 4 } as const
-/** Where the writes begin in an operand without a record. */
-export const editsStart = 8
+const FieldFlag = { removes: 1, value: 2, amount: 4, isJson: 8 } as const
+/** Where the writes begin in an operand of `encodeEdit`. */
+export const editsStart = 11
 const writerBytesKept = 64 * 1024
 const writer = new VarintWriter()
 
-/** The writes of one key that a replica applies together, in their order. */
-export type EditRound = {
+export type EditOperand = EditRound & {
   readonly valueBytesMax: number
-  /** What their receiver has read of the key. Empty on a single node. */
+  /** What the receiver has read of the key. Empty on a single node. */
   readonly record: Uint8Array
-  readonly writes: readonly EditWrite[]
+}
+
+function writeIdentity({ writer: id, sequence, openFrom }: EditIdentity): void {
+  writer.uint(id)
+  writer.uint(sequence)
+  writer.uint(openFrom)
+}
+
+function beginOperand(valueBytesMax: number, receiver: EditIdentity, record: Uint8Array): void {
+  writer.clear(writerBytesKept)
+  writer.u32(valueBytesMax)
+  writeIdentity(receiver)
+  writer.bytes(record)
 }
 
 /** Returns the operand for one write without a record. It is valid until the next call in this file. */
 export function encodeEdit(write: EditWrite, valueBytesMax: number): Uint8Array {
   const { type, clears, fields, contentType, expiresAtMs, setsExpiry, needsSafeTotals } = write.edit
-  writer.clear(writerBytesKept)
-  writer.u32(valueBytesMax)
-  writer.u32(0)
-  writer.u64(write.writer)
-  writer.u64(write.sequence)
-  writer.u64(write.openFrom)
+  beginOperand(valueBytesMax, noIdentity, noBytes)
+  writeIdentity(write)
   writer.uint(write.timeUs)
   writer.uint(write.firstMs)
   writer.uint(expiresAtMs)
@@ -56,12 +73,13 @@ export function encodeEdit(write: EditWrite, valueBytesMax: number): Uint8Array 
   )
   writer.shortText(contentType)
   writer.uint(fields.size)
-  for (const [name, { removes, value, amount }] of fields) {
+  for (const [name, { removes, value, isJson, amount }] of fields) {
     writer.shortText(name)
     writer.u8(
       (removes ? FieldFlag.removes : 0) |
         (value === undefined ? 0 : FieldFlag.value) |
-        (amount === undefined ? 0 : FieldFlag.amount),
+        (amount === undefined ? 0 : FieldFlag.amount) |
+        (isJson ? FieldFlag.isJson : 0),
     )
     if (value !== undefined) writer.shortBytes(value)
     if (amount !== undefined) writer.int(amount)
@@ -70,39 +88,37 @@ export function encodeEdit(write: EditWrite, valueBytesMax: number): Uint8Array 
 }
 
 /** Returns the operand for a record and encoded writes. It is valid until the next call in this file. */
-export function joinEdits(valueBytesMax: number, record: Uint8Array, writes: readonly Uint8Array[]): Uint8Array {
-  writer.clear(writerBytesKept)
-  writer.u32(valueBytesMax)
-  writer.bytes(record)
+export function joinEdits(
+  valueBytesMax: number,
+  receiver: EditIdentity,
+  record: Uint8Array,
+  writes: readonly Uint8Array[],
+): Uint8Array {
+  beginOperand(valueBytesMax, receiver, record)
   for (const write of writes) writer.raw(write)
   return writer.written
 }
 
-export const hasWriter = (write: Uint8Array): boolean => u64At(write, 0) !== 0
-
-/** Fills in the identity of an encoded write. */
-export function setWriter(write: Uint8Array, id: number, sequence: number, openFrom: number): void {
-  putU64(write, 0, id)
-  putU64(write, 8, sequence)
-  putU64(write, 16, openFrom)
-}
-
 /** Returns undefined if the operand is malformed, and never throws. The result has views of `operand`. */
-export function decodeEdits(operand: Uint8Array): EditRound | undefined {
+export function decodeEdits(operand: Uint8Array): EditOperand | undefined {
   const reader = new VarintReader(operand)
   const valueBytesMax = reader.u32()
+  const receiver = { writer: reader.uint(), sequence: reader.uint(), openFrom: reader.uint() }
+  if (receiver.sequence > 2 ** 52) reader.fail()
   const recordBytes = reader.u32()
   const record = recordBytes === 0 ? noBytes : reader.view(recordBytes)
   const writes: EditWrite[] = []
   while (reader.remaining > 0 && !reader.failed && writes.length < Limits.editsPerRoundMax)
     writes.push(readWrite(reader))
-  return reader.failed || reader.remaining > 0 || writes.length === 0 ? undefined : { valueBytesMax, record, writes }
+  return reader.failed || reader.remaining > 0 || writes.length === 0
+    ? undefined
+    : { valueBytesMax, receiver, record, writes }
 }
 
 function readWrite(reader: VarintReader): EditWrite {
-  const id = reader.u64()
-  const sequence = reader.u64()
-  const openFrom = reader.u64()
+  const id = reader.uint()
+  const sequence = reader.uint()
+  const openFrom = reader.uint()
   const timeUs = reader.uint()
   const firstMs = reader.uint()
   const expiresAtMs = reader.uint()
@@ -120,7 +136,7 @@ function readWrite(reader: VarintReader): EditWrite {
     const isValid = removes || (value === undefined && amount !== undefined)
     if (!isValid || (type === 'string' && name !== '') || (type === undefined && own !== FieldFlag.removes))
       reader.fail()
-    fields.set(name, { removes, value, amount })
+    fields.set(name, { removes, value, isJson: (own & FieldFlag.isJson) !== 0, amount })
   }
   // Later stamps must still be safe integers.
   if (typeCode > mergingTypes.length || timeUs > 2 ** 52) reader.fail()
@@ -150,7 +166,7 @@ export function encodeOutcomes(
     if (typeof outcome === 'string') writer.u8(1 + editRefusals.indexOf(outcome))
     else {
       writer.u8(0)
-      writer.u8(Number(outcome.existed) | (Number(outcome.exists) << 1))
+      writer.u8(Number(outcome.existed) | (Number(outcome.exists) << 1) | (Number(outcome.isPartial) << 2))
       writer.u32(digest.low)
       writer.u32(digest.high)
       writer.uint(outcome.expiresAtMs)
@@ -185,6 +201,7 @@ export function decodeOutcome(
   const outcome = {
     existed: (flags & 1) !== 0,
     exists: (flags & 2) !== 0,
+    isPartial: (flags & 4) !== 0,
     digest: { low: reader.u32(), high: reader.u32() },
     expiresAtMs: reader.uint(),
     modifiedAtMs: reader.uint(),

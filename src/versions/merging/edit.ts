@@ -6,6 +6,8 @@ export type FieldEdit = {
   /** Removes what the field has. Set if there is a `value`. */
   readonly removes: boolean
   readonly value: Uint8Array | undefined
+  /** In a map: `value` is JSON text, and not the bytes of a string. */
+  readonly isJson: boolean
   readonly amount: bigint | undefined
 }
 
@@ -25,14 +27,18 @@ export type Edit = {
   readonly needsSafeTotals: boolean
 }
 
-/** One attempt of a client's edit. */
-export type EditWrite = {
-  readonly edit: Edit
-  /** The client if it numbers its writes, and else the node that received the write. 0: none yet. */
+/** Identifies a write in all its attempts. */
+export type EditIdentity = {
+  /** The id of the client or receiver that may send the write again. 0: the write is sent only once. */
   readonly writer: number
   readonly sequence: number
   /** The writer's writes with lower sequences were applied once at most, and will not arrive again. */
   readonly openFrom: number
+}
+
+/** One attempt of a client's edit, with the identity that the client gave it. */
+export type EditWrite = EditIdentity & {
+  readonly edit: Edit
   /** When the receiver got this attempt, in microseconds since 1970. */
   readonly timeUs: number
   /** No attempt has an earlier time than this one, in milliseconds since 1970. */
@@ -40,7 +46,21 @@ export type EditWrite = {
   readonly isRepeat: boolean
 }
 
-export const editRefusals = ['WRONG_TYPE', 'NOT_AN_INTEGER', 'INTEGER_OVERFLOW', 'VALUE_TOO_LARGE', 'TIMEOUT'] as const
+/** The writes of one key that a replica applies together, in their order. */
+export type EditRound = {
+  /** The receiver is the writer of those that no client has numbered. It has reserved a sequence for each. */
+  readonly receiver: EditIdentity
+  readonly writes: readonly EditWrite[]
+}
+
+export const editRefusals = [
+  'WRONG_TYPE',
+  'NOT_AN_INTEGER',
+  'INTEGER_OVERFLOW',
+  'VALUE_TOO_LARGE',
+  'TIMEOUT',
+  'TOO_MANY_WRITERS',
+] as const
 /** Why an edit changed nothing. `TIMEOUT`: it is so old that an earlier attempt may be forgotten. */
 export type EditRefusal = (typeof editRefusals)[number]
 
@@ -52,6 +72,11 @@ export type Edited = {
   readonly modifiedAtMs: number
   /** One for each field with an `amount`, in their order. */
   readonly totals: readonly bigint[]
+  /**
+   * The edit shares its identity with others, of which the replica has refused some. If a second replica
+   * got them too, its duplicate may be the one that counts, and it may lack this edit.
+   */
+  readonly isPartial: boolean
 }
 
 /** An edit that changes nothing. Others are made from it, so that all have one shape. */
@@ -65,9 +90,16 @@ export const noEdit: Edit = {
   needsSafeTotals: false,
 }
 
-export const fieldRemoval: FieldEdit = { removes: true, value: undefined, amount: undefined }
-export const fieldPut = (value: Uint8Array): FieldEdit => ({ removes: true, value, amount: undefined })
-export const fieldIncrement = (amount: bigint): FieldEdit => ({ removes: false, value: undefined, amount })
+export const noIdentity: EditIdentity = { writer: 0, sequence: 0, openFrom: 0 }
+
+export const fieldRemoval: FieldEdit = { removes: true, value: undefined, isJson: false, amount: undefined }
+export const fieldPut = (value: Uint8Array, isJson = false): FieldEdit => ({ ...fieldRemoval, value, isJson })
+export const fieldIncrement = (amount: bigint): FieldEdit => ({
+  removes: false,
+  value: undefined,
+  isJson: false,
+  amount,
+})
 
 /** Whether an edit can give a field a value. Other edits are accepted while the disk is full. */
 export function addsFields({ fields }: Edit): boolean {
@@ -76,5 +108,33 @@ export function addsFields({ fields }: Edit): boolean {
 }
 
 /** Whether an edit removes or replaces the values that it finds. */
-export const removesValues = ({ clears, fields }: Edit): boolean =>
-  clears || [...fields.values()].some(({ removes }) => removes)
+export function removesValues({ clears, fields }: Edit): boolean {
+  for (const { removes } of fields.values()) if (removes) return true
+  return clears
+}
+
+/** Edits that have one identity, and are therefore one recent write (recent-writes.ts). */
+export type EditGroup = { readonly identity: EditIdentity; readonly writes: EditWrite[] }
+
+/**
+ * Splits a round into groups. Consecutive increments of the receiver form one group, so that a hot counter
+ * needs one recent write per round, however many clients it has. Every replica must find the same groups,
+ * so they do not depend on the state or on the clock.
+ */
+export function groupsOf({ receiver, writes }: EditRound): EditGroup[] {
+  const groups: EditGroup[] = []
+  // A group is applied as of one moment. So it takes only writes that arrived before any of its expiries.
+  let openUntilUs = 0
+  for (const write of writes) {
+    const mayShare = write.writer === 0 && !removesValues(write.edit)
+    if (mayShare && write.timeUs < openUntilUs) groups.at(-1)!.writes.push(write)
+    else {
+      const { writer, sequence, openFrom } = receiver
+      const identity = write.writer === 0 ? { writer, sequence: sequence + groups.length, openFrom } : write
+      groups.push({ identity, writes: [write] })
+      openUntilUs = mayShare ? Number.POSITIVE_INFINITY : 0
+    }
+    if (write.edit.expiresAtMs !== 0) openUntilUs = Math.min(openUntilUs, 1000 * write.edit.expiresAtMs)
+  }
+  return groups
+}

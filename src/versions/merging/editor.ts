@@ -4,14 +4,24 @@
  */
 import { Limits } from '../../config.ts'
 import { counterOf } from '../counter.ts'
-import { addsFields, type Edit, type Edited, type EditRefusal, type EditWrite, type FieldEdit } from './edit.ts'
 import {
-  addTo,
+  addsFields,
+  type Edit,
+  type Edited,
+  type EditGroup,
+  type EditRefusal,
+  type EditRound,
+  type EditWrite,
+  type FieldEdit,
+  groupsOf,
+} from './edit.ts'
+import { expireAll, isExpired, removeExpiredBefore } from './expiry.ts'
+import { forgetWritesBefore, recentWriteBytes } from './recent-writes.ts'
+import {
+  addTallies,
   type EditDot,
   emptyField,
   fieldKeyOf,
-  forEachSurplus,
-  isExpired,
   type MergingState,
   type MergingType,
   noIncrements,
@@ -19,6 +29,7 @@ import {
   removeField,
   type Subtotal,
   setField,
+  type Tally,
   typeOfField,
 } from './state.ts'
 import { StateView, totalOf } from './view.ts'
@@ -33,6 +44,8 @@ export type EditorOptions = {
   readonly closedMs: number
   /** The state has every write before this time, and every write that was concurrent with one of them. */
   readonly horizonMs: number
+  /** Whether the key has other replicas, which may have extended it. */
+  readonly isReplicated: boolean
   /** The bucket's limit. Those of merging buckets apply too. */
   readonly valueBytesMax: number
 }
@@ -56,13 +69,17 @@ export class StateEditor {
   /** The key's type and size. A key without a value has no type. */
   #type: MergingType | undefined
   #bytes = 0
+  #recentWritesBytes = 0
 
   constructor(state: MergingState, options: EditorOptions) {
     this.#state = state
     this.#options = options
     this.#counter = options.dot.counter
     this.#stampUs = options.readStampUs
-    forgetBefore(state, options.horizonMs)
+    removeExpiredBefore(state, options.horizonMs)
+    forgetWritesBefore(state, options.horizonMs)
+    forgetSubtotalsBefore(state, options.horizonMs)
+    for (const write of state.recentWrites) this.#recentWritesBytes += recentWriteBytes(write)
     this.#measure()
   }
 
@@ -70,53 +87,86 @@ export class StateEditor {
     return this.#type !== undefined
   }
 
-  /** Removes what has expired, or is hidden by another type. Then finds the type and the size. */
+  /** Marks what has expired, and removes what another type hides. Then finds the type and the size. */
   #measure(): void {
     const state = this.#state
-    const { nowMs } = this.#options
-    const type = isExpired(state, nowMs) ? undefined : new StateView(state).type
-    for (const key of state.fields.keys())
-      if (typeOfField(key) !== type) removeField(state, key, Number.POSITIVE_INFINITY, nowMs)
+    const { nowMs, isReplicated } = this.#options
+    if (isExpired(state, nowMs)) {
+      expireAll(state, nowMs)
+      if (!isReplicated) removeExpiredBefore(state, Number.POSITIVE_INFINITY)
+    }
+    const view = new StateView(state)
+    const { type } = view
+    for (const key of state.fields.keys()) {
+      const isHidden = typeOfField(key) !== type && view.valueOf(key) !== undefined
+      if (isHidden) removeField(state, key, Number.POSITIVE_INFINITY, nowMs)
+    }
     this.#view = new StateView(state)
     this.#type = type
     this.#bytes = 0
     for (const key of state.fields.keys()) this.#bytes += sizeOf(key, this.#view.valueOf(key))
   }
 
-  apply(write: EditWrite): Edited | EditRefusal {
+  /** Returns one outcome for each write. */
+  apply(round: EditRound): (Edited | EditRefusal)[] {
+    const outcomes: (Edited | EditRefusal)[] = []
+    for (const group of groupsOf(round)) outcomes.push(...this.#applyGroup(group))
+    return outcomes
+  }
+
+  #applyGroup({ identity, writes }: EditGroup): (Edited | EditRefusal)[] {
     const state = this.#state
-    const { edit, writer, sequence, openFrom } = write
-    const existed = this.hasValue
-    const type = edit.type ?? this.#type ?? 'set'
-    if (writer !== 0 && state.recentWrites.some((each) => each.writer === writer && each.sequence === sequence))
-      return this.#resultOf(edit, type, existed)
-    const refusal = write.firstMs < this.#options.closedMs ? 'TIMEOUT' : this.#refusalOf(edit, type)
-    if (refusal !== undefined) return refusal
+    const { writer, sequence, openFrom } = identity
+    const known = state.recentWrites.find((each) => each.writer === writer && each.sequence === sequence)
+    if (known !== undefined) {
+      const isPartial = known.duplicates[0]!.edits < writes.length
+      return writes.map(({ edit }) => ({ ...this.#resultOf(edit, this.#typeFor(edit), this.hasValue), isPartial }))
+    }
+    const isConfirmed = (each: RecentWrite): boolean =>
+      each.writer === writer && each.sequence < openFrom && each.duplicates.length === 1
+    let keptBytes = this.#recentWritesBytes
+    for (const each of state.recentWrites) if (isConfirmed(each)) keptBytes -= recentWriteBytes(each)
+    // The limit is for clients. A receiver stops numbering its rounds by itself, at a higher one.
+    if (writes[0]!.writer !== 0 && keptBytes >= Limits.recentWritesBytesMax) return ['TOO_MANY_WRITERS']
 
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }
+    const amounts = new Map<string, Tally>()
+    let outcomes = writes.map((write) => this.#applyEdit(write, dot, amounts))
+    const edits = outcomes.filter((outcome) => typeof outcome !== 'string').length
+    if (edits === 0) return outcomes
+    if (edits < writes.length) outcomes = amended(outcomes, { isPartial: true })
+    if (writer !== 0) {
+      let timeMs = 0
+      for (const { firstMs, timeUs } of writes) timeMs = Math.max(timeMs, firstMs, Math.floor(timeUs / 1000))
+      const duplicates = [{ actor: dot.actor, counter: dot.counter, edits, amounts: [...amounts] }]
+      const recent = { writer, sequence, timeMs, duplicates }
+      state.recentWrites = [...state.recentWrites.filter((each) => !isConfirmed(each)), recent]
+      this.#recentWritesBytes = keptBytes + recentWriteBytes(recent)
+    }
+    if (!isExpired(state, this.#options.nowMs)) return outcomes
+    this.#measure()
+    return amended(outcomes, { exists: false, expiresAtMs: 0 })
+  }
+
+  #typeFor({ type }: Edit): MergingType {
+    return type ?? this.#type ?? 'set'
+  }
+
+  /** Adds the increments of the edit to `amounts`, by field. */
+  #applyEdit(write: EditWrite, dot: EditDot, amounts: Map<string, Tally>): Edited | EditRefusal {
+    const state = this.#state
+    const { edit } = write
+    const existed = this.hasValue
+    const type = this.#typeFor(edit)
+    const refusal = write.firstMs < this.#options.closedMs ? 'TIMEOUT' : this.#refusalOf(edit, type)
+    if (refusal !== undefined) return refusal
     // A write that arrives late keeps its stamp, so it replaces no item that was put after it.
     this.#stampUs = Math.max(this.#stampUs + 1, write.timeUs)
     state.vector.set(dot.actor, dot.counter)
     state.stampUs = Math.max(state.stampUs, this.#stampUs)
-    this.#setExpiry(edit)
-    const amounts = this.#editFields(write, type, dot)
-    if (writer !== 0) {
-      const isConfirmed = (each: RecentWrite): boolean =>
-        each.writer === writer && each.sequence < openFrom && each.duplicates.length === 1
-      if (state.recentWrites.some(isConfirmed))
-        state.recentWrites = state.recentWrites.filter((each) => !isConfirmed(each))
-      const timeMs = Math.max(write.firstMs, Math.floor(write.timeUs / 1000))
-      state.recentWrites.push({
-        writer,
-        sequence,
-        timeMs,
-        duplicates: [{ actor: dot.actor, counter: dot.counter, amounts }],
-      })
-    }
-    const result = this.#resultOf(edit, type, existed)
-    if (!isExpired(state, this.#options.nowMs)) return result
-    this.#measure()
-    return { ...result, exists: false, expiresAtMs: 0 }
+    this.#setExpiry(edit, dot)
+    this.#editFields(write, type, dot, amounts)
+    return this.#resultOf(edit, type, existed)
   }
 
   #refusalOf(edit: Edit, type: MergingType): EditRefusal | undefined {
@@ -142,32 +192,33 @@ export class StateEditor {
     return isTooLarge && bytes > this.#bytes ? 'VALUE_TOO_LARGE' : undefined
   }
 
-  #setExpiry(edit: Edit): void {
+  #setExpiry(edit: Edit, dot: EditDot): void {
     const state = this.#state
     const { expiresAtMs: atMs, setsExpiry } = edit
     if (this.hasValue) {
-      if (setsExpiry && this.#stampUs > state.expiry.stampUs) state.expiry = { atMs, stampUs: this.#stampUs }
-    } else if (addsFields(edit)) {
+      if (!setsExpiry || this.#stampUs <= state.expiry.stampUs) return
+      state.expiry = { atMs, stampUs: this.#stampUs }
+    } else {
+      if (!addsFields(edit)) return
       // A key that is created without an expiry must not undo one that a concurrent write sets.
       const stampUs = Math.max(state.expiry.stampUs + 1, setsExpiry || atMs !== 0 ? this.#stampUs : 0)
       state.expiry = { atMs, stampUs }
       state.createdAtMs = Math.max(state.createdAtMs, this.#options.nowMs)
     }
+    state.expiryDots = [dot]
   }
 
-  /** Returns the increments by field. */
-  #editFields({ edit, isRepeat }: EditWrite, type: MergingType, dot: EditDot): [string, bigint][] {
+  #editFields({ edit, isRepeat }: EditWrite, type: MergingType, dot: EditDot, amounts: Map<string, Tally>): void {
     const state = this.#state
     const { nowMs } = this.#options
     const { clears, fields, contentType } = edit
     const stampUs = this.#stampUs
-    const amounts: [string, bigint][] = []
     let hasRemovedIncrements = false
     if (clears) {
       for (const key of state.fields.keys())
         if (typeOfField(key) !== type || !fields.has(key.slice(1))) removeField(state, key, stampUs, nowMs)
     }
-    for (const [name, { removes, value, amount }] of fields) {
+    for (const [name, { removes, value, isJson, amount }] of fields) {
       const key = fieldKeyOf(type, name)
       this.#bytes -= sizeOf(key, this.#view.valueOf(key))
       if (removes || clears) {
@@ -178,17 +229,20 @@ export class StateEditor {
       }
       let { items, subtotals } = state.fields.get(key) ?? emptyField
       if (value !== undefined)
-        items = [...items, { actor: dot.actor, counter: dot.counter, stampUs, value, contentType }]
+        items = [
+          ...items,
+          { actor: dot.actor, counter: dot.counter, stampUs, value, isJson, contentType, expiredAtMs: 0 },
+        ]
       if (amount !== undefined) {
-        subtotals = incremented(subtotals, dot, amount)
-        amounts.push([key, amount])
+        const tally = { count: 1, sum: amount }
+        subtotals = incremented(subtotals, dot, tally)
+        amounts.set(key, addTallies(amounts.get(key) ?? noIncrements, tally))
       }
       setField(state, key, { items, subtotals })
       this.#bytes += sizeOf(key, this.#view.valueOf(key))
     }
     if (clears || hasRemovedIncrements) this.#measure()
     else this.#type = this.#bytes === 0 ? undefined : type
-    return amounts
   }
 
   #resultOf({ fields }: Edit, type: MergingType, existed: boolean): Edited {
@@ -198,53 +252,25 @@ export class StateEditor {
     }
     const { expiry, stampUs } = this.#state
     const exists = this.hasValue
-    return { existed, exists, expiresAtMs: exists ? expiry.atMs : 0, modifiedAtMs: Math.floor(stampUs / 1000), totals }
-  }
-
-  /**
-   * Call this after the last edit. Forgets the oldest recent writes beyond the limit, and returns their
-   * number: a repeat of them would count again. Writes with known duplicates stay, and displace no others.
-   */
-  limitRecentWrites(): number {
-    const state = this.#state
-    if (state.recentWrites.length <= Limits.recentWritesMax) return 0
-    const single = state.recentWrites.filter(({ duplicates }) => duplicates.length === 1)
-    const excess = Math.max(0, single.length - Limits.recentWritesMax)
-    const forgotten = new Set(single.sort((a, b) => a.timeMs - b.timeMs).slice(0, excess))
-    state.recentWrites = state.recentWrites.filter((write) => !forgotten.has(write))
-    return forgotten.size
+    const modifiedAtMs = Math.floor(stampUs / 1000)
+    return { existed, exists, expiresAtMs: exists ? expiry.atMs : 0, modifiedAtMs, totals, isPartial: false }
   }
 }
 
-function incremented(subtotals: readonly Subtotal[], { actor, counter }: EditDot, amount: bigint): Subtotal[] {
+function amended(outcomes: readonly (Edited | EditRefusal)[], changes: Partial<Edited>): (Edited | EditRefusal)[] {
+  return outcomes.map((outcome) => (typeof outcome === 'string' ? outcome : { ...outcome, ...changes }))
+}
+
+function incremented(subtotals: readonly Subtotal[], { actor, counter }: EditDot, amount: Tally): Subtotal[] {
   const own = subtotals.find((subtotal) => subtotal.actor === actor)
   // Another replica may still have an earlier subtotal of this actor, which was removed and forgotten here.
   const removed = own?.removed ?? { count: 0, sum: 0n, upTo: counter - 1, atMs: 0 }
-  const next = { actor, counter, added: addTo(own?.added ?? noIncrements, amount), removed }
+  const next = { actor, counter, added: addTallies(own?.added ?? noIncrements, amount), removed, expired: own?.expired }
   return own === undefined ? [...subtotals, next] : subtotals.map((subtotal) => (subtotal === own ? next : subtotal))
 }
 
-/**
- * Forgets the recent writes before the horizon, and the subtotals that were removed before it. Their
- * duplicates are all known by now, so every replica finds the same surplus. It becomes a part of the removal.
- */
-function forgetBefore(state: MergingState, horizonMs: number): void {
-  const isOld = ({ timeMs }: RecentWrite): boolean => timeMs < horizonMs
-  if (state.recentWrites.some(isOld)) {
-    const remove = (key: string, actor: string, amount: bigint): void => {
-      const { items, subtotals } = state.fields.get(key)!
-      const corrected = (subtotal: Subtotal): Subtotal => ({
-        ...subtotal,
-        removed: { ...subtotal.removed, ...addTo(subtotal.removed, amount) },
-      })
-      setField(state, key, {
-        items,
-        subtotals: subtotals.map((each) => (each.actor === actor ? corrected(each) : each)),
-      })
-    }
-    for (const write of state.recentWrites) if (isOld(write)) forEachSurplus(state, write, remove)
-    state.recentWrites = state.recentWrites.filter((write) => !isOld(write))
-  }
+/** Forgets the subtotals that were wholly removed before the horizon. */
+function forgetSubtotalsBefore(state: MergingState, horizonMs: number): void {
   const isGone = ({ counter, removed }: Subtotal): boolean => removed.upTo >= counter && removed.atMs < horizonMs
   for (const [key, { items, subtotals }] of state.fields)
     if (subtotals.some(isGone)) setField(state, key, { items, subtotals: subtotals.filter((each) => !isGone(each)) })

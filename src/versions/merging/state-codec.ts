@@ -1,33 +1,42 @@
 /**
  * The stored form of a state (state.ts): the value of a version with `mergingContentType`. varint.ts has
- * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 1:
+ * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 2:
  *
- *     u8 version | u8 1: no field has a value | uint stampUs, expiry.atMs, expiry.stampUs, createdAtMs
+ *     u8 version | u8 1: no field has a value, 2: the writes exceed `Limits.hedgedWritesBytesMax`
+ *     uint stampUs, expiry.atMs, expiry.stampUs, createdAtMs
  *     list of actors   u64 id, uint counter
+ *     list of dots     the writes that have set the expiry
  *     list of fields   text key | list of items | list of subtotals
- *       item           dot, uint how much earlier its stamp is, text contentType, bytes value
- *       subtotal       dot, uint count, int sum | uint how much lower `upTo` is, uint count, int sum, uint atMs
- *     list of writes   uint writer, sequence, timeMs | list of { dot | list of { text key, int amount } }
+ *       item           dot, uint how much earlier its stamp is, uint 2 * expiredAtMs + isJson,
+ *                      text contentType, bytes value
+ *       subtotal       dot, tally | watermark removed | u8 1 if a watermark expired follows
+ *     list of writes   uint writer, sequence, timeMs | list of { dot, uint edits, list of { text key, tally } }
  *
  *     dot              uint index of the actor, uint how much lower the counter is than the actor's
+ *     tally            uint count, int sum
+ *     watermark        uint how much lower `upTo` is than the subtotal's counter, tally, uint atMs
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { Limits } from '../../config.ts'
 import { mergingContentType } from '../content-types.ts'
 import type { Version } from '../version-set.ts'
+import { joinStates } from './join.ts'
 import {
   type Duplicate,
   type EditDot,
   fieldKeyOf,
   type Item,
-  joinStates,
   type MergingState,
   mergingTypes,
   type RecentWrite,
   type Subtotal,
+  type Tally,
+  type Watermark,
 } from './state.ts'
 import { VarintReader, VarintWriter } from './varint.ts'
 
-const version = 1
+const version = 2
+const Flag = { isEmpty: 1, hasTooManyWrites: 2 } as const
 const counterKey = fieldKeyOf('string', '')
 const writerBytesKept = 64 * 1024
 const writer = new VarintWriter()
@@ -35,6 +44,17 @@ const writer = new VarintWriter()
 /** Returns an actor's id as states name it. */
 export const actorNameOf = (low: number, high: number): string =>
   String.fromCharCode(low & 0xffff, low >>> 16, high & 0xffff, high >>> 16)
+
+function writeTally({ count, sum }: Tally): void {
+  writer.uint(count)
+  writer.int(sum)
+}
+
+function writeWatermark(watermark: Watermark, counter: number): void {
+  writer.uint(counter - watermark.upTo)
+  writeTally(watermark)
+  writer.uint(watermark.atMs)
+}
 
 /** Returns pooled memory. */
 export function encodeState(state: MergingState, hasValue: boolean): Uint8Array {
@@ -46,7 +66,7 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
   }
   writer.clear(writerBytesKept)
   writer.u8(version)
-  writer.u8(hasValue ? 0 : 1)
+  writer.u8(hasValue ? 0 : Flag.isEmpty)
   writer.uint(stampUs)
   writer.uint(expiry.atMs)
   writer.uint(expiry.stampUs)
@@ -56,6 +76,8 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
     for (let index = 0; index < 4; index++) writer.u16(actor.charCodeAt(index))
     writer.uint(counter)
   }
+  writer.uint(state.expiryDots.length)
+  for (const dot of state.expiryDots) writeDot(dot)
   writer.uint(fields.size)
   for (const [key, { items, subtotals }] of fields) {
     writer.shortText(key)
@@ -63,21 +85,21 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
     for (const item of items) {
       writeDot(item)
       writer.uint(stampUs - item.stampUs)
+      writer.uint(2 * item.expiredAtMs + Number(item.isJson))
       writer.shortText(item.contentType)
       writer.shortBytes(item.value)
     }
     writer.uint(subtotals.length)
     for (const subtotal of subtotals) {
-      const { counter, added, removed } = subtotal
+      const { counter, added, removed, expired } = subtotal
       writeDot(subtotal)
-      writer.uint(added.count)
-      writer.int(added.sum)
-      writer.uint(counter - removed.upTo)
-      writer.uint(removed.count)
-      writer.int(removed.sum)
-      writer.uint(removed.atMs)
+      writeTally(added)
+      writeWatermark(removed, counter)
+      writer.u8(Number(expired !== undefined))
+      if (expired !== undefined) writeWatermark(expired, counter)
     }
   }
+  const writesStart = writer.length
   writer.uint(recentWrites.length)
   for (const write of recentWrites) {
     writer.uint(write.writer)
@@ -86,14 +108,17 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
     writer.uint(write.duplicates.length)
     for (const duplicate of write.duplicates) {
       writeDot(duplicate)
+      writer.uint(duplicate.edits)
       writer.uint(duplicate.amounts.length)
       for (const [key, amount] of duplicate.amounts) {
         writer.shortText(key)
-        writer.int(amount)
+        writeTally(amount)
       }
     }
   }
-  return pooledCopyOf(writer.written)
+  const bytes = pooledCopyOf(writer.written)
+  if (bytes.length - writesStart > Limits.hedgedWritesBytesMax) bytes[1]! |= Flag.hasTooManyWrites
+  return bytes
 }
 
 class StateReader extends VarintReader {
@@ -106,7 +131,15 @@ class StateReader extends VarintReader {
     const stampUs = this.uint()
     const expiry = { atMs: this.uint(), stampUs: this.uint() }
     const createdAtMs = this.uint()
-    const state: MergingState = { vector: new Map(), fields: new Map(), recentWrites: [], expiry, createdAtMs, stampUs }
+    const state: MergingState = {
+      vector: new Map(),
+      fields: new Map(),
+      recentWrites: [],
+      expiry,
+      expiryDots: [],
+      createdAtMs,
+      stampUs,
+    }
     this.#stampUs = stampUs
     for (let left = this.uint(); left > 0 && !this.failed; left--) {
       const dot = { actor: actorNameOf(this.u32(), this.u32()), counter: this.uint() }
@@ -114,6 +147,10 @@ class StateReader extends VarintReader {
       this.#actors.push(dot)
       state.vector.set(dot.actor, dot.counter)
     }
+    state.expiryDots = this.list(() => {
+      const counter = this.#dot()
+      return { actor: this.#actor, counter }
+    })
     for (let left = this.uint(); left > 0 && !this.failed; left--) {
       const key = this.shortText()
       if (!(key >= '0' && key < String(mergingTypes.length))) this.fail()
@@ -129,6 +166,7 @@ class StateReader extends VarintReader {
     const expiresAtMs = this.uint()
     this.#skipNumbers(2)
     for (let left = this.uint(); left > 0 && this.skip(8); left--) this.#skipNumbers(1)
+    for (let left = this.uint(); left > 0 && !this.failed; left--) this.#skipNumbers(2)
     if (this.uint() !== 1 || this.shortText() !== counterKey || this.uint() !== 0) return undefined
     let count = 0
     let sum = 0n
@@ -136,16 +174,23 @@ class StateReader extends VarintReader {
       this.#skipNumbers(2)
       count += this.uint()
       sum += this.int()
-      this.#skipNumbers(1)
-      count -= this.uint()
-      sum -= this.int()
-      this.#skipNumbers(1)
+      let goneCount = 0
+      let goneSum = 0n
+      // The second watermark, if there is one, includes the first.
+      for (let index = 0; index === 0 || (index === 1 && this.u8() !== 0); index++) {
+        this.#skipNumbers(1)
+        goneCount = this.uint()
+        goneSum = this.int()
+        this.#skipNumbers(1)
+      }
+      count -= goneCount
+      sum -= goneSum
     }
     for (let left = this.uint(); left > 0 && !this.failed; left--) {
       this.#skipNumbers(3)
       if (this.uint() !== 1) return undefined
-      this.#skipNumbers(2)
-      for (let amounts = this.uint(); amounts > 0 && this.skip(this.uint()); amounts--) this.#skipNumbers(1)
+      this.#skipNumbers(3)
+      for (let amounts = this.uint(); amounts > 0 && this.skip(this.uint()); amounts--) this.#skipNumbers(2)
     }
     if (this.failed || this.remaining !== 0 || count <= 0) return undefined
     return { total: BigInt.asIntN(64, sum), expiresAtMs, stampUs }
@@ -172,20 +217,28 @@ class StateReader extends VarintReader {
   #item(): Item {
     const counter = this.#dot()
     const stampUs = this.#below(this.#stampUs)
+    const marks = this.uint()
     const contentType = this.shortText()
-    return { actor: this.#actor, counter, stampUs, value: this.shortBytes(), contentType }
+    const value = this.shortBytes()
+    const expiredAtMs = Math.floor(marks / 2)
+    return { actor: this.#actor, counter, stampUs, value, isJson: marks % 2 === 1, contentType, expiredAtMs }
+  }
+
+  #tally(): Tally {
+    return { count: this.uint(), sum: this.int() }
+  }
+
+  #watermark(counter: number): Watermark {
+    const upTo = this.#below(counter)
+    return { count: this.uint(), sum: this.int(), upTo, atMs: this.uint() }
   }
 
   #subtotal(): Subtotal {
     const counter = this.#dot()
-    const added = { count: this.uint(), sum: this.int() }
-    const upTo = this.#below(counter)
-    return {
-      actor: this.#actor,
-      counter,
-      added,
-      removed: { count: this.uint(), sum: this.int(), upTo, atMs: this.uint() },
-    }
+    const added = this.#tally()
+    const removed = this.#watermark(counter)
+    const expired = this.u8() === 0 ? undefined : this.#watermark(counter)
+    return { actor: this.#actor, counter, added, removed, expired }
   }
 
   #recentWrite(): RecentWrite {
@@ -201,7 +254,8 @@ class StateReader extends VarintReader {
 
   #duplicate(): Duplicate {
     const counter = this.#dot()
-    return { actor: this.#actor, counter, amounts: this.list(() => [this.shortText(), this.int()] as const) }
+    const edits = this.uint()
+    return { actor: this.#actor, counter, edits, amounts: this.list(() => [this.shortText(), this.#tally()] as const) }
   }
 }
 
@@ -240,4 +294,7 @@ export function stateOf({ versions }: Siblings, nowMs: number): MergingState | u
 
 /** Whether a version is what a delete leaves in a merging bucket. It looks like a value that has expired. */
 export const isEmptyState = ({ contentType, value }: Version): boolean =>
-  contentType === mergingContentType && value[1] === 1
+  contentType === mergingContentType && (value[1]! & Flag.isEmpty) !== 0
+
+/** Whether the recent writes of a version exceed `Limits.hedgedWritesBytesMax`. */
+export const hasTooManyWrites = ({ value }: Version): boolean => (value[1]! & Flag.hasTooManyWrites) !== 0

@@ -1,10 +1,10 @@
 /** What readers see of a state (state.ts). */
 import { counterOf, encodeCounter } from '../counter.ts'
+import { forEachSurplus } from './recent-writes.ts'
 import {
-  addTo,
+  addTallies,
   compareEditDots,
   emptyField,
-  forEachSurplus,
   type Item,
   type MergingState,
   type MergingType,
@@ -12,6 +12,7 @@ import {
   noIncrements,
   type Tally,
   typeOfField,
+  watermarkOf,
 } from './state.ts'
 
 /** The value of a field: an item as it was put, or the total of a counter. */
@@ -36,7 +37,10 @@ function totalWith(base: bigint, sum: bigint): bigint {
 
 const noSurplus: ReadonlyMap<string, Tally> = new Map()
 
-/** Ignores the expiry. It stays valid while increments and items are added, but not after a removal. */
+/**
+ * Hides what is marked as expired, but reads no clock. It stays valid while increments and items are
+ * added, but not after a removal.
+ */
 export class StateView {
   readonly #state: MergingState
   /** By field: the increments that are duplicates. */
@@ -44,9 +48,9 @@ export class StateView {
 
   constructor(state: MergingState) {
     let surplus: Map<string, Tally> | undefined
-    const add = (key: string, _actor: string, amount: bigint): void => {
+    const add = (key: string, _actor: string, amount: Tally): void => {
       surplus ??= new Map()
-      surplus.set(key, addTo(surplus.get(key) ?? noIncrements, amount))
+      surplus.set(key, addTallies(surplus.get(key) ?? noIncrements, amount))
     }
     for (const write of state.recentWrites) forEachSurplus(state, write, add)
     this.#state = state
@@ -56,14 +60,16 @@ export class StateView {
   /** Returns the latest item of a field. If that is an integer or missing, the increments are added to it. */
   valueOf(key: string): FieldValue | undefined {
     const { items, subtotals } = this.#state.fields.get(key) ?? emptyField
-    const item = items.length <= 1 ? items[0] : items.reduce(laterItem)
+    let item: Item | undefined
+    for (const each of items) if (each.expiredAtMs === 0) item = item === undefined ? each : laterItem(item, each)
     if (subtotals.length === 0) return item
     const surplus = this.#surplus.get(key) ?? noIncrements
     let count = -surplus.count
     let sum = -surplus.sum
-    for (const { added, removed } of subtotals) {
-      count += added.count - removed.count
-      sum += added.sum - removed.sum
+    for (const subtotal of subtotals) {
+      const gone = watermarkOf(subtotal)
+      count += subtotal.added.count - gone.count
+      sum += subtotal.added.sum - gone.sum
     }
     const base = count > 0 ? totalOf(item) : undefined
     return base === undefined ? item : totalWith(base, sum)

@@ -36,6 +36,7 @@ import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { join, returnedVersions, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/transition-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
+import { lowerLimits } from '../../support/limits.ts'
 import { acksAt } from './acks.ts'
 import { Ambushes, type ambushKinds } from './ambushes.ts'
 import { hasKind, splitBatch } from './batches.ts'
@@ -176,6 +177,8 @@ export type ClusterSimOptions = {
   readonly w?: 'one' | 'quorum'
   /** With `merge`, the clients are those of merging-workload.ts. Default: siblings. */
   readonly conflict?: 'siblings' | 'lww' | 'merge'
+  /** Lower limits on the recent writes of a key in a merging bucket. Requests may then fail. */
+  readonly mergingLimits?: { readonly recentWritesBytesMax: number; readonly hedgedWritesBytesMax: number }
   /** Clients use hundreds of keys, with many times more data than fits into memory. */
   readonly hasManyKeys?: boolean
   /** Lets small data be compacted like large data (TablesOptions). */
@@ -411,6 +414,7 @@ export class ClusterSim {
   /** Runs both phases and all checks. */
   run(): ClusterSimResult {
     const beganMs = performance.now()
+    using _ = lowerLimits(this.options.mergingLimits ?? {})
     try {
       this.start()
       this.passUntilNoticed()

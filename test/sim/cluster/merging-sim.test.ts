@@ -7,6 +7,7 @@ import { Limits } from '../../../src/config.ts'
 import { isPartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { WriteOperation, WriteRequestOptions } from '../../../src/replication/requests.ts'
+import { lowerLimits } from '../../support/limits.ts'
 import { scale, seed } from '../../tier.ts'
 import { hasKind } from './batches.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
@@ -106,6 +107,80 @@ test('Merging: a hedged increment counts once, also after later ones of its writ
   assert.deepEqual(cluster.client.values(first, key, 'one'), ['1'])
   sim.network.deliver = deliver
   assert.deepEqual(cluster.client.values(first, key, 'all'), ['11'])
+})
+
+/** Makes the first replica apply each round that it gets, while the others learn nothing from it. */
+function muteFirstReplica({ sim, replicas: [first] }: Cluster): () => void {
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    const isCutOff = from === first.name || (to === first.name && !hasKind(bytes, FrameKind.write))
+    if (!isCutOff || bytes[0] !== Channel.data) deliver(from, to, bytes)
+  }
+  return () => {
+    sim.network.deliver = deliver
+  }
+}
+
+test('Merging: the hedged increments of many clients count once', () => {
+  using cluster = new Cluster('many', { exchangePauseMs: 1e9 })
+  const [, second, third] = cluster.replicas
+  const unmute = muteFirstReplica(cluster)
+  cluster.totalsOf(
+    Array.from({ length: 1200 }, (_, index) => cluster.begin(index % 2 ? second : third, 'increment', '1')),
+  )
+  unmute()
+  assert.deepEqual(cluster.client.values(second, key, 'all'), ['1200'])
+})
+
+test('Merging: a key that remembers too many hedged rounds stops growing, and refuses no plain write', () => {
+  using _ = lowerLimits({ recentWritesBytesMax: 64, hedgedWritesBytesMax: 100 })
+  using cluster = new Cluster('hedges', { exchangePauseMs: 1e9 })
+  const { sim } = cluster
+  const [first, , receiver] = cluster.replicas
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    const isLate = to === first.name && hasKind(bytes, FrameKind.write)
+    sim.events.after(isLate ? 700 : 0, () => deliver(from, to, bytes))
+  }
+  const hedged = Array.from({ length: 20 }, () => {
+    const attempt = cluster.begin(receiver, 'increment', '1')
+    cluster.totalsOf([attempt])
+    sim.pass(300)
+    return attempt.response!.isHedged
+  })
+  assert.deepEqual([hedged[0], hedged.slice(8).includes(true)], [true, false])
+  assert.ok(sim.held(receiver, key).length < 500)
+  const numbered = cluster.begin(receiver, 'increment', '1', { identity: { id: 7 } })
+  sim.passUntil(() => numbered.isDone, 5000)
+  assert.deepEqual([numbered.error?.code, numbered.error?.outcome], ['TOO_MANY_WRITERS', 'none'])
+  assert.deepEqual(cluster.client.values(receiver, key, 'all'), ['20'])
+})
+
+test('Merging: a hedged round is not acknowledged if its replica has refused a part of it', () => {
+  using cluster = new Cluster('partial', { exchangePauseMs: 1e9 })
+  const [, , receiver] = cluster.replicas
+  muteFirstReplica(cluster)
+  const attempts = ['1', '1', String(2n ** 60n)].map((by) => cluster.begin(receiver, 'increment', by))
+  assert.ok(cluster.sim.passUntil(() => attempts.every(({ isDone }) => isDone), 20_000))
+  assert.deepEqual(
+    attempts.map(({ error }) => error && `${error.code} ${error.outcome}`),
+    [undefined, 'TIMEOUT unknown', 'INTEGER_OVERFLOW unknown'],
+  )
+})
+
+test('Merging: a counter that one site has kept alive survives a write after its expiry in the other', () => {
+  using cluster = new Cluster('alive', { nodes: 6, sites: [3, 3] })
+  const { sim } = cluster
+  const [[east], [west]] = [sim.sites.nodesIn('east') as [SimNode], sim.sites.nodesIn('west') as [SimNode]]
+  cluster.write(east, 'increment', '100', { w: 'each', ttlMs: 7000 })
+  sim.sites.cutOff('east')
+  cluster.write(east, 'touch', '', { ttlMs: Number.POSITIVE_INFINITY })
+  sim.pass(8000)
+  assert.equal(cluster.write(west, 'increment', '1'), 1)
+  sim.network.mend()
+  cluster.assertEverywhere(['101'])
+  cluster.leap()
+  assert.equal(cluster.write(west, 'increment', '1'), 102)
 })
 
 test('Merging: an increment is not hedged while its replica is only busy', () => {
@@ -210,11 +285,23 @@ test('Merging: a replica that has lost data applies no edit', () => {
 const isComparison = (bytes: Uint8Array): boolean =>
   bytes[0] === Channel.data && isPartitionMessage(bytes[dataBodyStart])
 
+function assertNoViolations(options: ClusterSimOptions): void {
+  const sim = new ClusterSim(options)
+  const result = sim.run()
+  sim.dispose()
+  assert.deepEqual(result.violations, [], `npm run sim -- --seed ${result.seed} --ops 200`)
+}
+
+/** Returns the first runs from the suite's seed on that have tiny limits, or that do not. */
+function profilesOf(count: number, hasTinyLimits: boolean): ClusterSimOptions[] {
+  const all = Array.from({ length: 20 * count }, (_, index) => profileOf(`${mergingPrefix}${seed + index}`, 200))
+  return all.filter(({ mergingLimits }) => (mergingLimits !== undefined) === hasTinyLimits).slice(0, count)
+}
+
 test('Merging: random runs keep all guarantees (slow)', () => {
-  for (let index = 0; index < 12 * scale; index++) {
-    const sim = new ClusterSim(profileOf(`${mergingPrefix}${seed + index}`, 200))
-    const result = sim.run()
-    sim.dispose()
-    assert.deepEqual(result.violations, [], `npm run sim -- --seed ${result.seed} --ops 200`)
-  }
+  for (const profile of profilesOf(8 * scale, false)) assertNoViolations(profile)
+})
+
+test('Merging: random runs with many writers and tiny limits keep all guarantees (slow)', () => {
+  for (const profile of profilesOf(8 * scale, true)) assertNoViolations(profile)
 })

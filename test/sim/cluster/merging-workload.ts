@@ -1,6 +1,7 @@
 /** The clients of a merging bucket. merging-history.ts checks what they see. */
 import assert from 'node:assert/strict'
 import { SunwiseError } from '../../../src/base/errors.ts'
+import { needsNoNumber } from '../../../src/client/call.ts'
 import { type WriteNumber, WriteNumbers } from '../../../src/client/write-numbers.ts'
 import { mergedVersions } from '../../../src/replication/merging-values.ts'
 import type { QuorumLevel, Receipt, ResponseValue, WriteOperation } from '../../../src/replication/requests.ts'
@@ -137,7 +138,7 @@ export class MergingWorkload {
       unsettled: 0,
     }
     this.history.writes.push(write)
-    const number = library?.open(key)
+    let number = library?.open(key)
     const { clock, offsetMs } = sim.nodes[0]!
     const issuedAtMs = Math.floor(clock.epochMs() - offsetMs)
     const w = this.#drawLevel() ?? (sim.bucket.w === 'one' ? 'one' : undefined)
@@ -156,7 +157,7 @@ export class MergingWorkload {
       const isRepeat = write.unsettled > 0
       attempts++
       if (at === undefined) return events.after(50, () => end(false))
-      const mustServe = sim.mustServe(at) && w === undefined && !sim.isHealed
+      const mustServe = sim.mustServe(at) && w === undefined && !sim.isHealed && !sim.options.mergingLimits
       const timeoutMs = mustServe ? timeoutsMs.at(-1)! : random.pick(timeoutsMs)
       const signal = { aborted: false }
       const giveUp = (): void => {
@@ -178,6 +179,12 @@ export class MergingWorkload {
           if (error?.outcome === 'none') write.unsettled--
           if (response !== undefined) sent.site = this.#siteOf(at, w, response.receipt)
           if (signal.aborted) return
+          if (error !== undefined && needsNoNumber(error) && write.unsettled === 0) {
+            signal.aborted = true
+            library!.close(number!)
+            number = undefined
+            return attempt(sim.anyServing())
+          }
           if (error !== undefined && mustServe) sim.recordFailure(at, write.label, error.code)
           // Some responses are lost on their way to the client.
           if (response === undefined || (number !== undefined && random.chance(1, 8))) return giveUp()

@@ -147,7 +147,13 @@ function mergingProfileOf(seed: string, operations: number): ClusterSimOptions {
     const mayLeap = profile.faults.some((kind) => kind !== 'offset' && !mustServeKinds.includes(kind))
     const leaps = mayLeap && random.chance(1, 3) ? ({ exchangePauseMs: 100 } as const) : undefined
     const faults: readonly FaultKind[] = leaps === undefined ? profile.faults : [...profile.faults, 'leap']
-    return { ...profile, ...leaps, seed, conflict: 'merge', keys: mergingKeys, listers: 0, features, faults }
+    // Many clients meet on keys that remember only a few writes.
+    const mergingLimits = {
+      recentWritesBytesMax: random.pick([32, 100]),
+      hedgedWritesBytesMax: random.pick([60, 1000]),
+    }
+    const crowd = random.chance(1, 3) ? { mergingLimits, clients: random.pick([12, 40]) } : undefined
+    return { ...profile, ...leaps, ...crowd, seed, conflict: 'merge', keys: mergingKeys, listers: 0, features, faults }
   }
 }
 

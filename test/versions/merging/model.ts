@@ -2,6 +2,8 @@
  * The replicas of one key of a merging bucket, beside a model that forgets nothing. Writes are hedged and
  * repeated, records arrive in any order, and replicas forget and purge as soon as the horizon allows.
  * After every step, each replica must show what the model says.
+ *
+ * A receiver's rounds have several edits. The key has space for the writes of only a few clients.
  */
 import assert from 'node:assert/strict'
 import { noBytes } from '../../../src/base/bytes.ts'
@@ -10,25 +12,38 @@ import { Limits } from '../../../src/config.ts'
 import { mergingContentType } from '../../../src/versions/content-types.ts'
 import {
   type Edit,
+  type EditIdentity,
   type EditWrite,
   fieldIncrement,
   fieldPut,
   fieldRemoval,
   noEdit,
+  noIdentity,
 } from '../../../src/versions/merging/edit.ts'
 import { StateEditor } from '../../../src/versions/merging/editor.ts'
-import { isExpired } from '../../../src/versions/merging/state.ts'
+import { isExpired } from '../../../src/versions/merging/expiry.ts'
 import { actorNameOf, encodeState, stateOf } from '../../../src/versions/merging/state-codec.ts'
 import { StateView } from '../../../src/versions/merging/view.ts'
 import { versionOf } from '../../../src/versions/mutation.ts'
 import { nothingStable, type PendingHorizon, stableOf } from '../../../src/versions/stability.ts'
 import { add, covers, emptyVersionSet, joinWithDotSet, type VersionSet } from '../../../src/versions/version-set.ts'
+import { lowerLimits } from '../../support/limits.ts'
 
 /** An increment of the field `a` or `b`, or a put of the field `m`. Each is one application of a write. */
 type Effect = { readonly write: number; readonly field: string; readonly amount: bigint; readonly stampUs: number }
 
 /** All applications that a replica has heard of, and the writes among them that were removed. */
 type History = { readonly applied: Set<number>; readonly effects: Set<Effect>; readonly removed: Set<number> }
+
+/** One application of a write that has set the expiry. */
+type ExpiryWrite = {
+  readonly write: number
+  readonly atMs: number
+  readonly stampUs: number
+  /** The writes that its replica showed, and those that had expired there. */
+  readonly alive: ReadonlySet<number>
+  readonly expired: ReadonlySet<number>
+}
 
 class Replica {
   set: VersionSet = emptyVersionSet
@@ -64,7 +79,8 @@ class Replica {
   }
 }
 
-type Attempt = EditWrite & { readonly id: number }
+type Write = EditWrite & { readonly id: number }
+type Attempt = { readonly receiver: EditIdentity; readonly writes: readonly Write[] }
 
 export class KeyModel {
   readonly #random: SeededRandom
@@ -72,16 +88,20 @@ export class KeyModel {
   readonly #replicas: Replica[]
   readonly #messages: Pick<Replica, 'set' | 'history'>[] = []
   readonly #attempts: Attempt[] = []
-  readonly #writers = [1, 2].map((id) => ({ id, sequence: 0 }))
+  /** The first is a receiver, and the others are clients. */
+  readonly #writers = [1, 2, 3, 4, 5, 6].map((id) => ({ id, sequence: 0 }))
+  readonly #expiryWrites: ExpiryWrite[] = []
+  /** The writes that two replicas have applied. */
+  readonly #duplicated = new Set<number>()
   readonly #increments = new Map<string, number>()
   /** The writes of records that were purged. */
   readonly #purged = new Set<number>()
   #pending: PendingHorizon | undefined
   #nowMs = 1_700_000_000_000
   #writes = 0
-  readonly counts = { purges: 0, duplicates: 0 }
+  readonly counts = { purges: 0, duplicates: 0, refusals: 0, revivals: 0 }
 
-  /** With expiries, the model knows only what must not be shown. */
+  /** With expiries, the model knows what must not be shown, and what has been kept alive. */
   constructor(seed: string, withExpiry: boolean) {
     this.#random = new SeededRandom(seed)
     this.#withExpiry = withExpiry
@@ -90,13 +110,14 @@ export class KeyModel {
   }
 
   run(steps: number): void {
+    using _ = lowerLimits({ recentWritesBytesMax: 128 })
     const random = this.#random
     for (let step = 0; step < steps; step++) {
       const replica = random.pick(this.#replicas)
       const draw = random.below(20)
       this.#nowMs += random.chance(1, 8) ? 45_000 : 1
       // Pauses of the writers let the horizon catch up.
-      if (draw < (step % 50 < 25 ? 5 : 0)) this.#write(replica, this.#drawEdit())
+      if (draw < (step % 50 < 25 ? 5 : 0)) this.#write(replica)
       else if (step % 50 === 25 + (draw % 8)) this.#write(replica, { ...noEdit, clears: true })
       else if (draw < 7 && this.#attempts.length > 0) this.#apply(replica, this.#attempts.shift()!)
       else if (draw < 9 && this.#messages.length > 0) replica.merge(random.pick(this.#messages))
@@ -110,41 +131,53 @@ export class KeyModel {
   #drawEdit(): Edit {
     const random = this.#random
     const field = random.pick(['a', 'a', 'b', 'm'])
-    const expiry = this.#withExpiry ? { expiresAtMs: this.#nowMs + random.pick([5, 50_000]) } : {}
+    const expiry = this.#withExpiry ? { expiresAtMs: this.#nowMs + random.pick([5, 50_000, 500_000]) } : {}
     const edit = { ...noEdit, ...expiry, type: 'hash' } as const
     const digit = this.#increments.get(field) ?? 0
-    if (random.chance(1, 4)) return { ...noEdit, clears: true }
-    if (this.#withExpiry && random.chance(1, 6)) return { ...noEdit, ...expiry, setsExpiry: true }
+    if (random.chance(1, this.#withExpiry ? 12 : 5)) return { ...noEdit, clears: true }
+    if (this.#withExpiry && random.chance(1, 4)) return { ...noEdit, ...expiry, setsExpiry: true }
     if (random.chance(1, 5) || digit === 29) return { ...edit, fields: new Map([[field, fieldRemoval]]) }
     if (field === 'm') return { ...edit, fields: new Map([[field, fieldPut(noBytes)]]) }
     this.#increments.set(field, digit + 1)
     return { ...edit, fields: new Map([[field, fieldIncrement(4n ** BigInt(digit))]]) }
   }
 
-  #write(replica: Replica, edit: Edit): void {
+  #write(replica: Replica, only?: Edit): void {
     const random = this.#random
-    const writer = random.pick(this.#writers)
-    const sequence = ++writer.sequence
-    const attempt = {
+    const isOfReceiver = random.chance(1, 3)
+    const writer = isOfReceiver ? this.#writers[0]! : random.pick(this.#writers.slice(1))
+    const identity = { writer: writer.id, sequence: writer.sequence + 1, openFrom: writer.sequence + 1 }
+    const edits = only
+      ? [only]
+      : Array.from({ length: isOfReceiver ? random.between(1, 3) : 1 }, () => this.#drawEdit())
+    const writes = edits.map((edit, index) => ({
+      ...(isOfReceiver ? noIdentity : identity),
       id: ++this.#writes,
       edit,
-      writer: writer.id,
-      sequence,
-      openFrom: sequence,
-      timeUs: 1000 * this.#nowMs,
+      timeUs: 1000 * this.#nowMs + index,
       firstMs: this.#nowMs,
       isRepeat: false,
+    }))
+    writer.sequence += writes.length
+    const attempt = { receiver: isOfReceiver ? identity : noIdentity, writes }
+    if (!this.#apply(replica, attempt)) {
+      this.counts.refusals++
+      this.#apply(replica, { receiver: noIdentity, writes: [{ ...writes[0]!, ...noIdentity }] })
+      return
     }
-    this.#apply(replica, attempt)
     if (random.chance(2, 3)) return
-    this.#attempts.push(random.chance(1, 2) ? attempt : { ...attempt, timeUs: attempt.timeUs + 500, isRepeat: true })
+    const repeat = { ...writes[0]!, timeUs: writes[0]!.timeUs + 500, isRepeat: true }
+    this.#attempts.push(isOfReceiver || random.chance(1, 2) ? attempt : { receiver: noIdentity, writes: [repeat] })
     writer.id += this.#writers.length
   }
 
-  #apply(replica: Replica, attempt: Attempt): void {
+  /** Returns false if the replica has refused the writes. */
+  #apply(replica: Replica, attempt: Attempt): boolean {
     const nowMs = this.#nowMs
     const actor = this.#replicas.indexOf(replica)
     const dot = { actor, counter: replica.dots[actor]!.size + 1 }
+    const alive = this.#shownWrites(replica)
+    const expired = new Set(this.#left(replica.history).map(({ write }) => write)).difference(alive)
     const state = stateOf(replica.set, nowMs)!
     const editor = new StateEditor(state, {
       dot: { actor: actorNameOf(actor, 0), counter: 256 * dot.counter },
@@ -152,19 +185,28 @@ export class KeyModel {
       nowMs,
       closedMs: nowMs - Limits.stampAgeMsMax,
       horizonMs: replica.stable.horizonMs,
+      isReplicated: true,
       valueBytesMax: 1000,
     })
-    if (typeof editor.apply(attempt) === 'string') return
+    const expiryBefore = state.expiry
+    if (editor.apply(attempt).every((outcome) => typeof outcome === 'string')) return false
     const value = encodeState(state, editor.hasValue).slice()
     const content = { value, contentType: mergingContentType, expiresAtMs: editor.hasValue ? state.expiry.atMs : nowMs }
     replica.set = add({ ...replica.set, versions: [] }, versionOf(content, dot, undefined, false))
     replica.dots[actor]!.add(dot.counter)
-    if (!replica.history.applied.has(attempt.id)) replica.history = this.#after(replica.history, attempt)
+    for (const write of attempt.writes)
+      if (!replica.history.applied.has(write.id)) replica.history = this.#after(replica.history, write)
+    if (state.expiry !== expiryBefore)
+      this.#expiryWrites.push({ write: attempt.writes.at(-1)!.id, ...state.expiry, alive, expired })
     this.#messages.push({ set: replica.set, history: replica.history })
+    return true
   }
 
-  #after(history: History, { id, edit, timeUs, isRepeat }: Attempt): History {
-    if (this.#replicas.some((each) => each.history.applied.has(id))) this.counts.duplicates++
+  #after(history: History, { id, edit, timeUs, isRepeat }: Write): History {
+    if (this.#replicas.some((each) => each.history.applied.has(id))) {
+      this.counts.duplicates++
+      this.#duplicated.add(id)
+    }
     const [effects, removed] = [new Set(history.effects), new Set(history.removed)]
     for (const { write, field, stampUs } of history.effects) {
       const own = edit.fields.get(field)
@@ -199,16 +241,56 @@ export class KeyModel {
     this.counts.purges++
   }
 
-  #check({ set, history }: Replica): void {
+  /** Returns the totals by field. The field `m` has the total 0. */
+  #shown({ set }: Replica): Map<string, bigint> {
     const state = stateOf(set, this.#nowMs)!
     const fields = isExpired(state, this.#nowMs) ? [] : new StateView(state).fieldsOf('hash')
-    const shown = new Map(fields.map(([name, value]) => [name, typeof value === 'bigint' ? value : 0n]))
-    const left = [...history.effects].filter(({ write }) => !history.removed.has(write) && !this.#purged.has(write))
+    return new Map(fields.map(([name, value]) => [name, typeof value === 'bigint' ? value : 0n]))
+  }
+
+  /** Returns the increments that a replica shows. */
+  #shownWrites(replica: Replica): Set<number> {
+    const shown = this.#shown(replica)
+    const effects = [...replica.history.effects].filter(({ field, amount }) => (shown.get(field) ?? 0n) & amount)
+    return new Set(effects.map(({ write }) => write))
+  }
+
+  #left({ effects, removed }: History): Effect[] {
+    return [...effects].filter(({ write }) => !removed.has(write) && !this.#purged.has(write))
+  }
+
+  #check(replica: Replica): void {
+    const shown = this.#shown(replica)
     const expected = new Map<string, bigint>()
-    for (const { field, amount } of left) expected.set(field, (expected.get(field) ?? 0n) | amount)
+    for (const { field, amount } of this.#left(replica.history))
+      expected.set(field, (expected.get(field) ?? 0n) | amount)
     if (!this.#withExpiry) return assert.deepEqual(shown, expected)
     for (const [field, total] of shown)
       assert.ok(expected.has(field) && (total & ~expected.get(field)!) === 0n, `${field} shows ${total.toString(4)}`)
-    assert.ok(shown.size === 0 || state.expiry.atMs !== 0, 'The key has lost its expiry')
+    assert.ok(shown.size === 0 || stateOf(replica.set, this.#nowMs)!.expiry.atMs !== 0, 'The key has lost its expiry')
+    this.#checkKeptAlive(replica)
+  }
+
+  /**
+   * An increment must be shown if a replica has extended the key while it showed that increment. Only a later
+   * expiry can end it earlier, and not one from a replica where the increment had already expired.
+   */
+  #checkKeptAlive(replica: Replica): void {
+    const { history } = replica
+    const shown = this.#shownWrites(replica)
+    const known = this.#expiryWrites.filter(({ write }) => history.applied.has(write))
+    for (const { write, amount } of this.#left(history)) {
+      // Of a write with duplicates, none counts once one has expired.
+      if (amount === 0n || this.#duplicated.has(write)) continue
+      const ends = (extension: ExpiryWrite, { atMs, stampUs, expired }: ExpiryWrite): boolean =>
+        stampUs >= extension.stampUs && atMs <= this.#nowMs && !expired.has(write)
+      const keeps = (extension: ExpiryWrite): boolean =>
+        extension.alive.has(write) &&
+        !this.#duplicated.has(extension.write) &&
+        !known.some((each) => ends(extension, each))
+      if (!known.some(keeps)) continue
+      assert.ok(shown.has(write), `The increment ${amount.toString(4)} was kept alive, but is gone`)
+      if (known.some(({ expired }) => expired.has(write))) this.counts.revivals++
+    }
   }
 }

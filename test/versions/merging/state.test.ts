@@ -1,19 +1,21 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { afterEach, test } from 'node:test'
 import { noBytes } from '../../../src/base/bytes.ts'
 import { type WriteNumber, WriteNumbers } from '../../../src/client/write-numbers.ts'
 import { Limits } from '../../../src/config.ts'
 import {
   type Edit,
+  type EditRound,
   type EditWrite,
   fieldIncrement,
   fieldPut,
   fieldRemoval,
   noEdit,
+  noIdentity,
 } from '../../../src/versions/merging/edit.ts'
 import { decodeEdits, decodeOutcome, encodeEdit, encodeOutcomes } from '../../../src/versions/merging/edit-codec.ts'
 import { StateEditor } from '../../../src/versions/merging/editor.ts'
-import { isExpired } from '../../../src/versions/merging/state.ts'
+import { expireAll, isExpired } from '../../../src/versions/merging/expiry.ts'
 import {
   actorNameOf,
   decodeState,
@@ -22,21 +24,25 @@ import {
   stateOf,
 } from '../../../src/versions/merging/state-codec.ts'
 import { bytesOfValue, StateView } from '../../../src/versions/merging/view.ts'
+import { lowerLimits } from '../../support/limits.ts'
 import { fc } from '../../support/property.ts'
 import { scale, seed } from '../../tier.ts'
 import { KeyModel } from './model.ts'
 
 for (const withExpiry of [false, true]) {
   test(`Merging: replicas show what a model says, ${withExpiry ? 'with' : 'without'} expiries`, () => {
-    const counts = { purges: 0, duplicates: 0 }
+    const counts = { purges: 0, duplicates: 0, refusals: 0, revivals: 0 }
     for (let run = 0; run < 150 * scale; run++) {
       const name = `${seed} ${run}`
       const model = new KeyModel(name, withExpiry)
       assert.doesNotThrow(() => model.run(150), `The seed is "${name}"`)
-      counts.purges += model.counts.purges
-      counts.duplicates += model.counts.duplicates
+      for (const name of ['purges', 'duplicates', 'refusals', 'revivals'] as const) counts[name] += model.counts[name]
     }
-    assert.ok(counts.purges > 20 && counts.duplicates > 20, JSON.stringify(counts))
+    const { revivals, ...others } = counts
+    assert.ok(
+      Object.values(withExpiry ? counts : others).every((count) => count > 20),
+      JSON.stringify(counts),
+    )
   })
 }
 
@@ -45,31 +51,35 @@ type Key = readonly Uint8Array[]
 const siblingsOf = (key: Key) => ({ versions: key.map((value) => ({ tombstone: false, value })) })
 let lastMs = 1000
 
-/** Applies an edit a millisecond after the last one. Returns the key, or why the edit was refused. */
-function attempt(key: Key, actor: number, edit: Partial<Edit>, write: Partial<EditWrite> = {}): Key | string {
+let horizonMs = 0
+afterEach(() => {
+  horizonMs = 0
+})
+
+const writeOf = (edit: Partial<Edit>, write: Partial<EditWrite> = {}): EditWrite => ({
+  edit: { ...noEdit, ...edit },
+  ...noIdentity,
+  isRepeat: false,
+  timeUs: 1000 * (lastMs + 1),
+  firstMs: lastMs + 1,
+  ...write,
+})
+
+/** Applies a round a millisecond after the last one. */
+function applied(key: Key, actor: number, round: EditRound) {
   const nowMs = ++lastMs
   const state = stateOf(siblingsOf(key), nowMs)!
   const dot = { actor: actorNameOf(actor, 0), counter: 256 * nowMs }
-  const editor = new StateEditor(state, {
-    dot,
-    readStampUs: 0,
-    nowMs,
-    closedMs: 5,
-    horizonMs: 0,
-    valueBytesMax: 2 ** 20,
-  })
-  const times = { timeUs: 1000 * nowMs, firstMs: nowMs }
-  const outcome = editor.apply({
-    edit: { ...noEdit, ...edit },
-    writer: 0,
-    sequence: 0,
-    openFrom: 0,
-    isRepeat: false,
-    ...times,
-    ...write,
-  })
-  editor.limitRecentWrites()
-  return typeof outcome === 'string' ? outcome : [encodeState(state, editor.hasValue).slice()]
+  const options = { dot, readStampUs: 0, nowMs, closedMs: 5, horizonMs, isReplicated: true, valueBytesMax: 2 ** 20 }
+  const editor = new StateEditor(state, options)
+  const outcomes = editor.apply(round)
+  return { outcomes, key: [encodeState(state, editor.hasValue).slice()] }
+}
+
+/** Returns the key after one edit, or why the edit was refused. */
+function attempt(key: Key, actor: number, edit: Partial<Edit>, write: Partial<EditWrite> = {}): Key | string {
+  const { outcomes, key: next } = applied(key, actor, { receiver: noIdentity, writes: [writeOf(edit, write)] })
+  return typeof outcomes[0] === 'string' ? outcomes[0] : next
 }
 
 function edited(...args: Parameters<typeof attempt>): Key {
@@ -156,6 +166,86 @@ test('Merging: a value that had expired when its key was created again stays gon
   assert.equal(shown(window, edited([], 2, next)), 'string =1 expires')
 })
 
+const persisting = { setsExpiry: true, expiresAtMs: 0 }
+
+/** Returns a key whose expiry is about to pass, as both sites have it when their link is cut. */
+const expiringSoon = (edit: Partial<Edit>): Key => edited(edited([], 1, edit), 1, touching(100))
+
+test('Merging: a write to an expired key deletes nothing that another site has kept alive', () => {
+  for (const keep of [() => persisting, () => touching(10_000)]) {
+    const [session, counter] = [expiringSoon(setting('user', 'ada')), expiringSoon(plus(100n))]
+    const [eastSession, eastCounter] = [edited(session, 1, keep()), edited(counter, 1, keep())]
+    const unseen = edited(counter, 2, plus(20n))
+    lastMs += 200
+    const [westSession, westCounter] = [edited(session, 2, setting('seen', '1')), edited(unseen, 2, plus(1n))]
+    const expires = keep() === persisting ? '' : ' expires'
+    assert.deepEqual([shown(westSession), shown(westCounter)], ['hash seen=1', 'string =1'])
+    assert.equal(shown(eastSession, westSession), `hash seen=1,user=ada${expires}`)
+    assert.equal(shown(eastCounter, westCounter), `string =121${expires}`)
+    // The west goes on writing while the first join travels.
+    const joined = edited([...eastCounter, ...westCounter], 1, plus(1000n))
+    assert.equal(shown(joined, edited(westCounter, 2, plus(1n))), `string =1122${expires}`)
+    for (const idle of [removing('other'), touching(50)])
+      assert.equal(shown(eastSession, edited(session, 2, idle)), `hash user=ada${expires}`)
+  }
+})
+
+test('Merging: the expiry of a key that was created again does not end what another site has kept alive', () => {
+  const counter = expiringSoon(plus(100n))
+  const east = edited(counter, 1, persisting)
+  let west = counter
+  for (let window = 0; window < 500; window++) {
+    lastMs += 200
+    west = edited(west, 2, { ...plus(1n), expiresAtMs: lastMs + 100 })
+  }
+  assert.equal(shown(west), 'string =1 expires')
+  assert.ok(west[0]!.length < 150, 'The windows of a counter must not pile up')
+  lastMs += 200
+  assert.equal(shown(east, west), 'string =600')
+})
+
+test('Merging: what was removed, or had expired in both sites, stays gone when a key is revived', () => {
+  const old = expiringSoon(adding('old'))
+  lastMs += 200
+  const set = edited(edited(old, 1, adding('a', 'b', 'c')), 1, touching(100))
+  const east = edited(set, 1, persisting)
+  const west = edited(set, 2, removing('a'))
+  lastMs += 200
+  assert.equal(shown(east, edited(edited(west, 2, removing('b')), 2, adding('d'))), 'set c=,d=')
+  assert.equal(shown(east, edited(west, 2, deleting)), 'absent')
+  assert.equal(shown(east, edited(west, 2, put('new'))), 'string =new')
+})
+
+test('Merging: a write that leaves the expiry alone revives nothing', () => {
+  const counter = edited([], 1, plus(100n))
+  const expiring = edited(counter, 2, touching(100))
+  lastMs += 200
+  assert.equal(shown(edited(counter, 1, plus(5n)), edited(expiring, 2, plus(1n))), 'string =6')
+})
+
+test('Merging: a duplicate counts once if its key expires and is revived', () => {
+  const first = expiringSoon(plus(7n))
+  lastMs += 200
+  const second = edited(first, 1, { ...plus(100n), expiresAtMs: lastMs + 100 })
+  const duplicates = [1, 2].flatMap((actor) => edited(second, actor, plus(1n), { writer: 1 }))
+  const both = edited(duplicates, 1, plus(10n))
+  const cutMs = lastMs
+  const east = edited(both, 1, persisting)
+  lastMs += 200
+  const west = edited(both, 2, plus(1000n))
+  horizonMs = cutMs
+  assert.equal(shown(east, edited(west, 2, plus(0n))), 'string =1111')
+})
+
+test('Merging: expired values are dropped once the horizon has passed their expiry', () => {
+  const expired = expiringSoon(setting('large', 'v'.repeat(10_000)))
+  lastMs += 200
+  const next = edited(expired, 1, setting('f', '1'))
+  assert.ok(next[0]!.length > 10_000)
+  horizonMs = lastMs + 1
+  assert.ok(edited(next, 1, setting('f', '2'))[0]!.length < 100)
+})
+
 test('Merging: a late write replaces no value and no expiry of a later one', () => {
   const late = { timeUs: 1000 * lastMs }
   const key = edited([], 1, put('later'))
@@ -172,32 +262,61 @@ test('Merging: two puts stay although each was repeated after the other', () => 
 })
 
 test('Merging: a hot counter does not grow without a horizon, whatever its writers do', () => {
-  const sizeAfter = (writes: number, writeOf: (index: number) => Partial<EditWrite>, edits = [plus(1n)]): number => {
+  const sizeAfter = (writes: number, identityOf: (index: number) => Partial<EditWrite>, edits = [plus(1n)]): number => {
     let key: Key = []
     for (let index = 1; index <= writes; index++)
-      key = edited(key, index % 3, edits[index % edits.length]!, writeOf(index))
+      key = edited(key, index % 3, edits[index % edits.length]!, identityOf(index))
     return key[0]!.length
   }
   const confirming = (index: number) => ({ writer: 1, sequence: index, openFrom: index })
   assert.ok(sizeAfter(3000, confirming) < 150)
   assert.ok(sizeAfter(3000, confirming, [plus(1n), deleting]) < 150)
-  assert.ok(sizeAfter(1000, (index) => ({ writer: index })) < 30 * Limits.recentWritesMax)
 })
 
-test('Merging: beyond the limit, a key forgets only writes without a known duplicate', () => {
-  let key = [1, 2].flatMap((actor) => edited([], actor, plus(1000n), { writer: 1 }))
-  for (let writer = 2; writer <= 301; writer++) key = [...edited(key, 1, plus(1n), { writer })]
-  assert.equal(shown(key), 'string =1300')
-  assert.equal(decodeState(key[0]!)!.recentWrites.length, Limits.recentWritesMax + 1)
-})
-
-test('Merging: writes with known duplicates do not make a key forget the latest write', () => {
+test('Merging: at its limit, a key refuses further numbered writes and forgets none', () => {
+  using _ = lowerLimits({ recentWritesBytesMax: 100 * 32 })
   let key: Key = []
-  for (let writer = 1; writer <= 300; writer++) {
-    const before = key
-    key = [1, 2].flatMap((actor) => edited(before, actor, plus(1n), { writer }))
-  }
-  assert.equal(shown(key), 'string =300')
+  for (let writer = 1; writer <= 100; writer++) key = edited(key, 1, plus(1n), { writer, sequence: 1 })
+  assert.equal(attempt(key, 1, plus(1n), { writer: 101 }), 'TOO_MANY_WRITERS')
+  assert.ok(key[0]!.length <= Limits.recentWritesBytesMax)
+  // A repeat and a write that confirms another one need no space.
+  key = edited(key, 1, plus(1n), { writer: 1, sequence: 1, isRepeat: true })
+  key = edited(key, 1, plus(1n), { writer: 2, sequence: 2, openFrom: 2 })
+  key = applied(key, 1, { receiver: { writer: 200, sequence: 1, openFrom: 1 }, writes: [writeOf(plus(1n))] }).key
+  assert.equal(shown(key, edited([], 2, plus(1n), { writer: 1, sequence: 1 })), 'string =102')
+  horizonMs = lastMs + 1
+  assert.equal(shown(edited(key, 1, plus(1n), { writer: 101 })), 'string =103')
+})
+
+const roundOf = (...edits: Partial<Edit>[]): EditRound => ({
+  receiver: { writer: 9, sequence: 1, openFrom: 1 },
+  writes: edits.map((edit) => writeOf(edit)),
+})
+
+test('Merging: the increments of a round are one recent write, and count once', () => {
+  const round = roundOf(...Array.from({ length: Limits.editsPerRoundMax }, () => plus(2n)))
+  const [first, second] = [applied([], 1, round).key, applied([], 2, round).key]
+  assert.equal(decodeState(first[0]!)!.recentWrites.length, 1)
+  assert.equal(shown(first, second), `string =${2 * Limits.editsPerRoundMax}`)
+  const reset = roundOf(plus(1n), plus(1n), deleting, plus(10n), plus(10n))
+  assert.equal(shown(applied([], 1, reset).key, applied([], 2, reset).key), 'string =20')
+})
+
+test('Merging: an increment does not expire with one of its round that had expired before it arrived', () => {
+  const round = roundOf({ ...plus(1n), expiresAtMs: lastMs }, plus(10n))
+  assert.equal(shown(applied([], 1, round).key), 'string =10')
+})
+
+test('Merging: if one replica refuses a part of a round, the whole duplicate counts', () => {
+  const high = edited([], 3, plus(2n ** 59n - 15n))
+  const round = roundOf(plus(10n), plus(20n))
+  const [partial, whole] = [applied(high, 1, round), applied([], 2, round)]
+  const flagsOf = ({ outcomes }: typeof whole) =>
+    outcomes.map((each) => (typeof each === 'string' ? each : each.isPartial))
+  assert.deepEqual(flagsOf(partial), [true, 'INTEGER_OVERFLOW'])
+  assert.deepEqual(flagsOf(whole), [false, false])
+  assert.deepEqual(flagsOf(applied(partial.key, 2, round)), [true, true])
+  assert.equal(shown(partial.key, whole.key), `string =${2n ** 59n + 15n}`)
 })
 
 test('Merging: a client does not confirm a write that it has repeated', () => {
@@ -257,7 +376,7 @@ const write: EditWrite = {
     ...noEdit,
     type: 'hash',
     fields: new Map([
-      ['f', fieldPut(Uint8Array.of(0x78))],
+      ['f', fieldPut(Uint8Array.of(0x37), true)],
       ['n', fieldIncrement(-(2n ** 58n))],
       ['r', fieldRemoval],
     ]),
@@ -275,23 +394,25 @@ const write: EditWrite = {
 test('Merging: states are stored, and edits travel between nodes: their bytes never change', () => {
   const state = stateOf({ versions: [] }, 0)!
   const dot = { actor: actorNameOf(0x0102_0304, 5), counter: 256 }
-  const outcome = new StateEditor(state, {
+  const [outcome] = new StateEditor(state, {
     dot,
     readStampUs: 0,
     nowMs: 200,
     closedMs: 0,
     horizonMs: 0,
+    isReplicated: true,
     valueBytesMax: 99,
-  }).apply(write)
+  }).apply({ receiver: noIdentity, writes: [write] })
+  expireAll(state, 300)
   const digest = { low: 1, high: 2 }
   const [stored, operand] = [encodeState(state, true).slice(), encodeEdit(write, 99).slice()]
-  const result = encodeOutcomes([outcome], digest, noBytes).slice()
+  const result = encodeOutcomes([outcome!], digest, noBytes).slice()
   assert.deepEqual(decodeState(stored), state)
-  assert.deepEqual(decodeEdits(operand), { valueBytesMax: 99, record: noBytes, writes: [write] })
+  assert.deepEqual(decodeEdits(operand), { valueBytesMax: 99, receiver: noIdentity, record: noBytes, writes: [write] })
   assert.deepEqual(decodeOutcome(result, 0, result.length), { ...(outcome as object), digest })
   assert.deepEqual([stored, operand, result].map(hexOf), [
-    '0100c09a0c8407c09a0cc801010403020105000000810202023066010000000001780002306e0001000001ffffffffffffffff0701000000010703c8010100000102306effffffffffffffff07',
-    '6300000000000000070000000000000003000000000000000200000000000000c09a0c648407010a00030166030178016e04ffffffffffffffff07017201',
+    '0200c09a0c8407c09a0cc80101040302010500000081020100000202306601000000d9040001370002306e0001000001ffffffffffffffff0701000000010001ffffffffffffffff07ac02010703ac02010000010102306e01ffffffffffffffff07',
+    '6300000000000000000000070302c09a0c648407010a000301660b0137016e04ffffffffffffffff07017201',
     '18000000000201000000020000008407c80101ffffffffffffffff07',
   ])
 })
@@ -310,6 +431,9 @@ test('Merging: a counter is read without its state, unless it has a put or a dup
       }
     }),
   )
+  const window = expiringSoon(plus(5n))
+  lastMs += 200
+  assert.equal(plainCounterOf(edited(window, 1, plus(1n))[0]!)?.total, 1n)
   assert.equal(plainCounterOf(edited(edited([], 1, put('5')), 1, plus(1n))[0]!), undefined)
   const duplicates = [1, 2].flatMap((actor) => edited([], actor, plus(1n), { writer: 1 }))
   assert.equal(plainCounterOf(edited(duplicates, 1, plus(1n), { writer: 2 })[0]!), undefined)

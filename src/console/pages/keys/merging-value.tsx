@@ -83,7 +83,11 @@ function Rows({ target, change, value, kind, mayWrite }: RowsProps) {
   const [showsAll, setShowsAll] = useState(false)
   const rows = useMemo((): Row[] => {
     const json = JSON.parse(decodeUtf8(value.bytes)!)
-    const all: Row[] = kind === 'set' ? json.map((member: string) => [member]) : Object.entries(json)
+    const textOf = (field: unknown): string => (typeof field === 'string' ? field : JSON.stringify(field))
+    const all: Row[] =
+      kind === 'set'
+        ? json.map((member: string) => [member])
+        : Object.entries(json).map(([name, field]) => [name, textOf(field)])
     const { compare } = new Intl.Collator('en', { numeric: true })
     return all.sort(([a], [b]) => compare(a, b))
   }, [value])

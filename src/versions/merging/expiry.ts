@@ -1,0 +1,97 @@
+/**
+ * What happens to the values of a key that expires. Say a session expires in the west during a network
+ * partition, while the east has extended it. A write in the west must then start an empty session, but it
+ * must not delete the old values, because they are alive in the east.
+ *
+ * So an expiry only marks items and increments as **expired**, which hides them from readers. When the
+ * east's state arrives, the join **revives** them. Once the horizon has passed a mark, no such state can
+ * arrive any more, and the marked values are removed.
+ */
+import { isCounted } from './recent-writes.ts'
+import {
+  compareEditDots,
+  type Duplicate,
+  type Field,
+  hasSeen,
+  type Item,
+  type MergingState,
+  type Subtotal,
+  setField,
+  subtotalOf,
+  watermarkOf,
+  wholeOf,
+} from './state.ts'
+
+export const isExpired = ({ expiry }: MergingState, nowMs: number): boolean => expiry.atMs !== 0 && expiry.atMs <= nowMs
+
+/** Marks all values of a state as expired. */
+export function expireAll(state: MergingState, atMs: number): void {
+  // Until the marks are final, these increments can be revived, and so can their duplicates.
+  const expires = (duplicate: Duplicate): boolean => duplicate.amounts.some(([key]) => isCounted(state, key, duplicate))
+  state.recentWrites = state.recentWrites.map((write) =>
+    write.timeMs < atMs && write.duplicates.some(expires) ? { ...write, timeMs: atMs } : write,
+  )
+  for (const [key, { items, subtotals }] of state.fields) {
+    state.fields.set(key, {
+      items: items.map((item) => (item.expiredAtMs === 0 ? { ...item, expiredAtMs: atMs } : item)),
+      subtotals: subtotals.map((subtotal) =>
+        watermarkOf(subtotal).upTo < subtotal.counter ? { ...subtotal, expired: wholeOf(subtotal, atMs) } : subtotal,
+      ),
+    })
+  }
+}
+
+/** Removes the values that were marked as expired before a time. */
+export function removeExpiredBefore(state: MergingState, timeMs: number): void {
+  const isOldItem = ({ expiredAtMs }: Item): boolean => expiredAtMs !== 0 && expiredAtMs < timeMs
+  const isOldSubtotal = ({ expired }: Subtotal): boolean => expired !== undefined && expired.atMs < timeMs
+  for (const [key, { items, subtotals }] of state.fields) {
+    if (!items.some(isOldItem) && !subtotals.some(isOldSubtotal)) continue
+    setField(state, key, {
+      items: items.filter((item) => !isOldItem(item)),
+      subtotals: subtotals.map((each) =>
+        isOldSubtotal(each) ? { ...each, removed: each.expired!, expired: undefined } : each,
+      ),
+    })
+  }
+}
+
+const itemOf = ({ fields }: MergingState, key: string, item: Item): Item | undefined =>
+  fields.get(key)?.items.find((other) => compareEditDots(item, other) === 0)
+
+/** Whether `live` has kept a value alive that has expired in `state`, by an expiry that `state` has not seen. */
+export function keepsAlive(live: MergingState, state: MergingState): boolean {
+  if (live.expiryDots.every((dot) => hasSeen(state, dot))) return false
+  for (const [key, { items, subtotals }] of state.fields) {
+    if (items.some((item) => item.expiredAtMs !== 0 && itemOf(live, key, item)?.expiredAtMs === 0)) return true
+    for (const { actor, removed, expired } of subtotals) {
+      const other = expired && subtotalOf(live, key, actor)
+      if (other && Math.max(watermarkOf(other).upTo, removed.upTo) < Math.min(other.counter, expired.upTo)) return true
+    }
+  }
+  return false
+}
+
+/**
+ * Returns a copy of `state` in which only those values have expired that have also expired in `live`.
+ * The key never expired there, so the writes that `live` has not seen are revived too.
+ */
+export function revived(state: MergingState, live: MergingState): MergingState {
+  const fields = new Map<string, Field>()
+  for (const [key, { items, subtotals }] of state.fields) {
+    const revivedSubtotal = (subtotal: Subtotal): Subtotal => {
+      const { actor, removed, expired } = subtotal
+      const other = subtotalOf(live, key, actor)
+      // `live` has forgotten the older increments of this subtotal, so it cannot say where they end.
+      if (other === undefined && hasSeen(live, { actor, counter: removed.upTo + 1 })) return subtotal
+      const earlier = other?.expired
+      if (expired === undefined || (earlier?.upTo ?? 0) >= expired.upTo) return subtotal
+      return { ...subtotal, expired: earlier !== undefined && earlier.upTo > removed.upTo ? earlier : undefined }
+    }
+    fields.set(key, {
+      items: items.map((item) => (itemOf(live, key, item)?.expiredAtMs ? item : { ...item, expiredAtMs: 0 })),
+      subtotals: subtotals.map(revivedSubtotal),
+    })
+  }
+  return { ...state, fields }
+}

@@ -1,0 +1,125 @@
+/** Joins the states of a key's siblings (state.ts). */
+import { expireAll, isExpired, keepsAlive, revived } from './expiry.ts'
+import { compareDuplicates, removeDuplicatesOfRemovedItems } from './recent-writes.ts'
+import {
+  compareEditDots,
+  type EditDot,
+  type Expiry,
+  emptyField,
+  emptyState,
+  hasSeen,
+  type Item,
+  type MergingState,
+  type RecentWrite,
+  type Subtotal,
+  setField,
+  type Watermark,
+  watermarkOf,
+} from './state.ts'
+
+/**
+ * Returns the join of the states of a key's siblings, and may change them. The order of the siblings
+ * does not matter. `nowMs` becomes the time of the marks that the join makes.
+ */
+export function joinStates(siblings: readonly MergingState[], nowMs: number): MergingState {
+  if (siblings.length <= 1) return siblings[0] ?? emptyState()
+  const createdAtMs = Math.max(...siblings.map((state) => state.createdAtMs))
+  // The write that created the key again would have marked these values as expired, had it seen them.
+  // It may have run on a replica that had already purged them.
+  for (const state of siblings)
+    if (state.createdAtMs < createdAtMs && isExpired(state, createdAtMs)) expireAll(state, nowMs)
+  const states = siblings.map((state) => siblings.filter((live) => keepsAlive(live, state)).reduce(revived, state))
+  const joined = states.reduce(joinTwo)
+  const withValues = states.filter(hasValues)
+  const notRevived = withValues.filter((state) => siblings.includes(state))
+  joined.expiry = latestExpiryOf(withValues.length > 0 ? withValues : states)
+  // A sibling that took the key for expired has chosen its expiry for a new key. That must not cut short
+  // the life of the old values.
+  const kept = notRevived.length > 0 ? latestExpiryOf(notRevived) : joined.expiry
+  if (endOf(kept) > endOf(joined.expiry)) joined.expiry = kept
+  joined.createdAtMs = createdAtMs
+  removeDuplicatesOfRemovedItems(joined)
+  return joined
+}
+
+function hasValues({ fields }: MergingState): boolean {
+  for (const { items, subtotals } of fields.values()) {
+    if (items.some(({ expiredAtMs }) => expiredAtMs === 0)) return true
+    if (subtotals.some((subtotal) => subtotal.added.count > watermarkOf(subtotal).count)) return true
+  }
+  return false
+}
+
+const endOf = ({ atMs }: Expiry): number => atMs || Number.POSITIVE_INFINITY
+
+function latestExpiryOf(states: readonly MergingState[]): Expiry {
+  return states.map(({ expiry }) => expiry).reduce((a, b) => ((a.stampUs - b.stampUs || a.atMs - b.atMs) >= 0 ? a : b))
+}
+
+function joinTwo(a: MergingState, b: MergingState): MergingState {
+  /** Keeps what both states have, and what one has and the other has not seen. */
+  function joinByDots<Part extends EditDot>(
+    ofA: readonly Part[],
+    ofB: readonly Part[],
+    joinSame: (first: Part, second: Part) => Part = (first) => first,
+  ): Part[] {
+    const joined = ofB.filter((part) => !hasSeen(a, part))
+    for (const part of ofA) {
+      const same = ofB.find((other) => compareEditDots(part, other) === 0)
+      if (same !== undefined) joined.push(joinSame(part, same))
+      else if (!hasSeen(b, part)) joined.push(part)
+    }
+    return joined
+  }
+
+  function joinSubtotals(ofA: readonly Subtotal[], ofB: readonly Subtotal[]): Subtotal[] {
+    const joined = ofB.filter((subtotal) => !hasSeen(a, subtotal) && !ofA.some(({ actor }) => actor === subtotal.actor))
+    for (const subtotal of ofA) {
+      const other = ofB.find(({ actor }) => actor === subtotal.actor)
+      if (other !== undefined) joined.push(laterSubtotal(subtotal, other))
+      else if (!hasSeen(b, subtotal)) joined.push(subtotal)
+    }
+    return joined
+  }
+
+  const joined = emptyState()
+  joined.stampUs = Math.max(a.stampUs, b.stampUs)
+  joined.expiryDots = joinByDots(a.expiryDots, b.expiryDots)
+  for (const [actor, counter] of [...a.vector, ...b.vector])
+    joined.vector.set(actor, Math.max(counter, joined.vector.get(actor) ?? 0))
+  for (const key of new Set([...a.fields.keys(), ...b.fields.keys()])) {
+    const first = a.fields.get(key) ?? emptyField
+    const second = b.fields.get(key) ?? emptyField
+    setField(joined, key, {
+      items: joinByDots(first.items, second.items, laterExpiredItem),
+      subtotals: joinSubtotals(first.subtotals, second.subtotals),
+    })
+  }
+  const [writesOfA, writesOfB] = [byIdentity(a.recentWrites), byIdentity(b.recentWrites)]
+  const recentWrites: RecentWrite[] = []
+  for (const [identity, { writer, sequence }] of new Map([...writesOfA, ...writesOfB])) {
+    const [first, second] = [writesOfA.get(identity), writesOfB.get(identity)]
+    const duplicates = joinByDots(first?.duplicates ?? [], second?.duplicates ?? []).sort(compareDuplicates)
+    const timeMs = Math.max(first?.timeMs ?? 0, second?.timeMs ?? 0)
+    if (duplicates.length > 0) recentWrites.push({ writer, sequence, timeMs, duplicates })
+  }
+  joined.recentWrites = recentWrites
+  return joined
+}
+
+function byIdentity(writes: readonly RecentWrite[]): Map<string, RecentWrite> {
+  return new Map(writes.map((write) => [`${write.writer} ${write.sequence}`, write]))
+}
+
+const laterExpiredItem = (a: Item, b: Item): Item => (a.expiredAtMs >= b.expiredAtMs ? a : b)
+
+function laterWatermark(a: Watermark, b: Watermark): Watermark {
+  return (a.upTo - b.upTo || a.count - b.count || a.atMs - b.atMs) >= 0 ? a : b
+}
+
+function laterSubtotal(a: Subtotal, b: Subtotal): Subtotal {
+  const { actor, counter, added } = a.counter >= b.counter ? a : b
+  const removed = laterWatermark(a.removed, b.removed)
+  const highest = laterWatermark(watermarkOf(a), watermarkOf(b))
+  return { actor, counter, added, removed, expired: highest.upTo > removed.upTo ? highest : undefined }
+}
