@@ -404,3 +404,17 @@ test('a checkpoint fails if a table is missing or truncated, and reports the tab
   renameSync(join(data, 'gone'), join(data, 'tables', table))
   await createCheckpoint(data, target)
 })
+
+test('Stores that continue from the same checkpoint give their next writes different ETags', async () => {
+  const [source, copy] = [temporaryPath(), temporaryPath()]
+  const etagAfterPut = async (dir: string): Promise<string> => {
+    await using store = await openStore(dir)
+    return (await store.bucket('strong').put('key', dir)).etag!
+  }
+  const first = await etagAfterPut(source)
+  await createCheckpoint(source, copy)
+  // After a start, ETags are ahead of the clock, so the time of a write does not tell them apart.
+  const later = [await etagAfterPut(source), await etagAfterPut(copy)]
+  assert.notEqual(later[0], later[1])
+  for (const etag of later) assert.ok(etag > first)
+})

@@ -44,6 +44,15 @@ export class LoggedTimes {
     this.current = joinTimes(this.current, { ...noTimes, horizonMs })
   }
 
+  /**
+   * Returns the sequence at which the ETags of a run begin, in microseconds. Copies of a directory have
+   * the same times but different actors. So `actorWord` selects a place within the next step, and the
+   * copies do not issue the same ETags for different values.
+   */
+  firstSequence(actorWord: number): number {
+    return 1000 * this.current.etagsUntilMs + ((actorWord >>> 0) % (1000 * stepMs))
+  }
+
   /** Keeps `etagsUntilMs` above `timeMs`. Call before logging a record whose ETag has that time. */
   recordETag(timeMs: number): void {
     if (timeMs < this.current.etagsUntilMs) return
