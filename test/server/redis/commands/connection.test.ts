@@ -42,6 +42,12 @@ test('Writes that follow a failed SELECT reach no database', async (t) => {
   assert.equal(await client.call('GET', 'stray'), null)
 })
 
+test('SELECT with the name of a bucket says how to reach a bucket', async (t) => {
+  const client = await connect(t)
+  assert.match(errorOf(await client.call('SELECT', 'flags')), /number from 0 to 15.*--redis-bucket/)
+  assert.match(errorOf(await client.call('GET', 'key')), /no database is selected/)
+})
+
 test('RESET ends a transaction, and restores the version, the database and the name', async (t) => {
   const client = await connect(t)
   await client.call('HELLO', 3, 'SETNAME', 'app')
