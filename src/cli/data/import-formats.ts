@@ -11,10 +11,12 @@
  * The first record decides for the whole input, so no later one is read in another way by accident.
  */
 
+import { quote } from '../../base/suggestion.ts'
 import { formatCount } from '../quantity.ts'
 import { DynamoDbItems, isDynamoDbItem } from './dynamodb-items.ts'
 import {
   decodeBase64,
+  isExpiryName,
   type JsonRecord,
   keyedBy,
   keyProblem,
@@ -38,6 +40,7 @@ export class ImportFormat {
   readonly envelope: string | undefined
   readonly #keyFields: readonly string[] | undefined
   #convert: Converter | undefined
+  #expiryField: string | undefined
   /** The numbers of records that have lost a property. */
   readonly #losses = new Map<string, number>()
 
@@ -50,7 +53,7 @@ export class ImportFormat {
     if (etcd !== null && keyFields === undefined) this.#convert = ({ members }) => this.#etcdRecordOf(members)
     if (scan !== null) {
       const items = new DynamoDbItems(keyFields)
-      this.#convert = ({ members }) => items.recordOf(members)
+      this.#convert = ({ members }) => this.#whole(members, items.recordOf(members))
     }
   }
 
@@ -83,12 +86,25 @@ export class ImportFormat {
     const keyFields = this.#keyFields
     if (Object.keys(first).length === 1 && isDynamoDbItem(first['Item'])) {
       const items = new DynamoDbItems(keyFields)
-      return ({ members }) => items.recordOf(members['Item'])
+      return ({ members }) => this.#whole(members['Item'], items.recordOf(members['Item']))
     }
-    if (keyFields !== undefined) return ({ text, members }) => keyedBy(keyFields, text, members)
+    if (keyFields !== undefined) return ({ text, members }) => this.#whole(members, keyedBy(keyFields, text, members))
     const pair = consulPairOf(first)
     if (pair === undefined) return (record) => nativeRecordOf(record, Date.now())
     return ({ members }) => this.#consulRecordOf(members, pair.namespace)
+  }
+
+  /** Returns a record that is stored whole, and counts it if a field looks like its expiry. */
+  #whole(fields: unknown, parsed: ParsedRecord): ParsedRecord {
+    if (parsed.kind !== 'record') return parsed
+    const name = Object.keys(fields as Members).find(isExpiryName)
+    if (name === undefined) return parsed
+    // One example keeps the table of losses bounded.
+    this.#expiryField ??= name
+    this.#lose(
+      `records in which a field such as ${quote(this.#expiryField)} is only a part of the value, and sets no expiry`,
+    )
+    return parsed
   }
 
   #consulRecordOf(members: Members, namespace: string): ParsedRecord {

@@ -200,13 +200,28 @@ export function parseImportRecord(bytes: Uint8Array, nowMs: number): ParsedRecor
   return typeof record === 'string' ? problem(record) : nativeRecordOf(record, nowMs)
 }
 
+export const keyFieldAdvice = '--key-field NAME stores each whole record as the value, and no field sets an expiry'
+
+/** Returns whether the name of a field suggests an expiry, such as `ttl`, `cacheTtl` or `expiration_ttl`. */
+export const isExpiryName = (name: string): boolean => /expir/i.test(name) || /(^|[_-])ttl|Ttl|TTL/.test(name)
+
+/**
+ * Says what to do about an unknown field. A record with a key and a value is probably an entry of
+ * another store, and --key-field would store its wrapping as the value.
+ */
+function adviceFor(name: string, members: Members): string {
+  const has = (pattern: RegExp): boolean => Object.keys(members).some((other) => pattern.test(other))
+  if (!has(/^key(64)?$/i) || !has(/^value(64)?$/i)) return suggestionFor(name, MEMBERS) || `; ${keyFieldAdvice}`
+  if (isExpiryName(name)) return '; write an expiry like "ttl":"3600s", or as "expiresAtMs" in milliseconds since 1970'
+  if (/base64|encoding/i.test(name)) return '; remove it, and write a value that is in base64 as "value64"'
+  return suggestionFor(name, MEMBERS) || `. Rename or remove it: a record has only ${MEMBERS.join(', ')}`
+}
+
 /** Reads a record in the format of `export`. */
 export function nativeRecordOf({ text, members }: JsonRecord, nowMs: number): ParsedRecord {
   for (const name of Object.keys(members)) {
-    if (!MEMBERS.includes(name)) {
-      const suggestion = suggestionFor(name, MEMBERS) || '; use --key-field to store whole records'
-      return problem(`has an unknown field ${JSON.stringify(name.slice(0, 40))}${suggestion}`)
-    }
+    if (!MEMBERS.includes(name))
+      return problem(`has an unknown field ${JSON.stringify(name.slice(0, 40))}${adviceFor(name, members)}`)
   }
   const { key, key64, siblings = [] } = members
   if ((key === undefined) === (key64 === undefined)) return problem('needs either key or key64')

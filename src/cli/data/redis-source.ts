@@ -26,17 +26,19 @@ import { isWrongType, RedisConnection, type RedisSourceServer } from './redis-co
 const pageCount = 256
 const windowBytes = 256 * 1024 ** 2
 
+const urlForm = 'redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]'
+
 /** The errors do not show the URL, because it may have a password. */
 function parseUrl(text: string, passwordDefault: string | undefined): { server: RedisSourceServer; database: number } {
+  const scheme = /^[a-z][a-z\d+.-]*:/i.exec(text)?.[0].toLowerCase()
+  if (scheme !== undefined && !/^rediss?:$/.test(scheme)) {
+    const advice = `Pipe a remote file in: COMMAND | sunwise import -. For Redis, write it as ${urlForm}`
+    const message = `Cannot import from "${scheme}": the source must be a local path or a URL of Redis. ${advice}`
+    throw new SunwiseError('BAD_CONFIG', message)
+  }
   try {
     const url = new URL(text)
-    if (
-      !/^rediss?:$/.test(url.protocol) ||
-      url.hostname === '' ||
-      url.search !== '' ||
-      url.hash !== '' ||
-      !/^(\/\d{0,9})?$/.test(url.pathname)
-    )
+    if (url.hostname === '' || url.search !== '' || url.hash !== '' || !/^(\/\d{0,9})?$/.test(url.pathname))
       throw new TypeError('Invalid URL')
     const host = url.hostname.replace(/^\[|\]$/g, '')
     const server = {
@@ -48,8 +50,7 @@ function parseUrl(text: string, passwordDefault: string | undefined): { server: 
     }
     return { server, database: Number(url.pathname.slice(1)) }
   } catch {
-    const form = 'redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]'
-    throw new SunwiseError('BAD_CONFIG', `Cannot read the URL of Redis: write it as ${form}, with percent escapes`)
+    throw new SunwiseError('BAD_CONFIG', `Cannot read the URL of Redis: write it as ${urlForm}, with percent escapes`)
   }
 }
 

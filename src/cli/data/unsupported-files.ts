@@ -4,13 +4,15 @@
 import { basename, dirname } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
+import { keyFieldAdvice } from './import-record.ts'
 
 /** `signature` matches the first bytes as Latin-1. `advice` gets the path of the file. */
 type Row = { readonly signature: RegExp; readonly name: string; readonly advice: (path: string) => string }
 
 const piped = (command: string) => (path: string) => `Run: ${command} ${shellWord(path)} | sunwise import -`
 const unpack = () => 'Unpack it, and import the files in it'
-const convert = () => 'Convert it to one JSON object per line, and import that with --key-field'
+const convert = () =>
+  `Convert it to one JSON object per line, such as {"key":"a","value":"b","ttl":"1h"}. For other fields, ${keyFieldAdvice}`
 const fromEtcd = "etcdctl get '' --prefix -w json | sunwise import -"
 const fromDynamoDb = (data: string) => `cat ${shellWord(data)}/*.json.gz | sunwise import - --key-field NAME`
 

@@ -182,3 +182,18 @@ test('import names a file that it cannot read, says what works, and stores nothi
   for (const start of ['a bad, first line\n', '\0\n', '\t\t'])
     assert.deepEqual((await run(start + record)).stored, { a: 'b' })
 })
+
+test('import says what --key-field would store, and does not advise it for a key with a value', async () => {
+  const pairs = '[{"key":"w1","value":"v","expiration_ttl":3600}]'
+  const refused = await run(pairs)
+  assert.deepEqual([refused.code, refused.stored], [1, {}])
+  assert.match(refused.errors, /"expiration_ttl".*"ttl":"3600s".*"expiresAtMs"/)
+  assert.doesNotMatch(refused.errors, /--key-field/)
+  assert.match((await run(lines({ key: 'a', value: 'dg==', base64: true }))).errors, /"base64".*"value64"/)
+  for (const input of [lines({ id: 'a', name: 'b' }), 'id,name\na,b\n'])
+    assert.match((await run(input)).errors, /--key-field NAME.* whole record as the value.* no field sets an expiry/)
+
+  const whole = await assertImports(pairs, { w1: pairs.slice(1, -1) }, '- --key-field key')
+  assert.match(whole, /warning: .*field such as 'expiration_ttl' .* sets no expiry: 1/)
+  assert.doesNotMatch((await run(lines({ id: 'a', title: 'b', settled: 1 }), '- --key-field id')).errors, /warning/)
+})

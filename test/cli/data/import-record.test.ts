@@ -142,7 +142,7 @@ test('parseImportRecord() refuses hostile lines and says why', () => {
     ['{"key64":"YQ==","value64":"YR=="}', /value64 is not base64/],
     ['{"key":"a","value64":7}', /value64 is not base64/],
     ['{"key":"a","vlaue":"b"}', /unknown field "vlaue"; did you mean 'value'\?/],
-    ['{"key":"a","value":"b","color":1}', /unknown field "color".*--key-field/],
+    ['{"key":"a","value":"b","color":1}', /unknown field "color".*Rename or remove it/],
     ['{"__proto__":{"key":"a"},"value":"b"}', /unknown field "__proto__"/],
     ['{"key":"a","value":"b","ttl":5}', /such as 5s/],
     ['{"key":"a","value":"b","ttl":"0s"}', /ttl/],
