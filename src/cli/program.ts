@@ -16,6 +16,7 @@ import type { StartServer } from './node/start-command.ts'
 import {
   CONFIG_VARIABLE,
   type OutputFormat,
+  refuseUrlAsPath,
   resolveSettings,
   type SettingName,
   SettingTable,
@@ -127,6 +128,7 @@ function contextOf(
   fallbacks: Partial<Record<SettingName, string>>,
 ): CommandContext {
   const configPath = options['config'] ?? terminal.environment[CONFIG_VARIABLE]?.trimEnd()
+  refuseUrlAsPath('The configuration file', '<file>', configPath)
   const file = readConfig(typeof configPath === 'string' ? configPath : undefined)
   const { values, warnings } = resolveSettings({ flags: options, environment: terminal.environment, file, fallbacks })
   for (const warning of warnings) note(terminal, `warning: ${warning}`)
@@ -134,6 +136,14 @@ function contextOf(
     note(terminal, 'warning: other users can see a password in --endpoint; use --user with --password-file')
   }
   return { terminal, settings: values, output: values.output, options }
+}
+
+/** Checks the operands and flags of a command whose help calls them a file or a directory. */
+function refuseUrlsAsPaths(command: Command): void {
+  for (const [index, operand] of command.registeredArguments.entries())
+    refuseUrlAsPath(`The ${operand.name()}`, `<${operand.name()}>`, command.processedArgs[index])
+  for (const option of command.options)
+    refuseUrlAsPath(`--${option.name()}`, option.flags, command.getOptionValue(option.attributeName()))
 }
 
 /** Builds the command tree. Calls `done` with the exit code of the command that ran. */
@@ -169,6 +179,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
         try {
           const context = contextOf(terminal, options, fallbacks)
           output = context.output
+          refuseUrlsAsPaths(command)
           done(await action(context, ...operands))
         } catch (error) {
           reportFailure(terminal, error, output)
@@ -292,7 +303,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--concurrency <count>', 'batches in progress at a time (default: 8)')
   const oneSite = [
     '--one-site',
-    'read a majority in one site only. Recent writes of other sites may be missing',
+    'read a majority in one site only. Recent writes of other sites may be missing, also in strong buckets',
   ] as const
   addData(
     'export <file>',

@@ -427,6 +427,21 @@ function quoted(value: unknown): string {
   return text.length > 80 ? `${text.slice(0, 77)}...` : text
 }
 
+/**
+ * Refuses a URL as the value of an argument such as `<file>` or `[directory]`. It would be a valid
+ * relative path, so a backup to `s3://bucket` would stay on this machine. Shows only the scheme,
+ * because the rest may hold a password.
+ *
+ * @throws SunwiseError `BAD_CONFIG`
+ */
+export function refuseUrlAsPath(source: string, argument: string | undefined, value: unknown): void {
+  if (typeof value !== 'string' || !/[<[](file|directory)[>\]]$/.test(argument ?? '')) return
+  const scheme = /^([a-z][a-z\d+.-]+:(?=\/)|(s3|gs|b2|azure|sftp|rclone|file):)/i.exec(value)?.[0]
+  if (scheme === undefined) return
+  const advice = 'Copy from or to other storage with its own tool. If you mean that name, put "./" before it'
+  throw new SunwiseError('BAD_CONFIG', `${source} is a URL ("${scheme}"), but must be a local path. ${advice}`)
+}
+
 /** Returns the variables that name a setting, and a warning for each unknown one. */
 function ownVariablesOf(environment: SettingSources['environment']): {
   readonly variables: Readonly<Record<string, string>>
@@ -487,6 +502,7 @@ export function resolveSettings(sources: SettingSources): ResolvedSettings {
     const found = candidates.find(([, , raw]) => raw !== undefined)
     origins[name] = found?.[0] ?? 'default'
     if (found === undefined) continue
+    refuseUrlAsPath(found[1], setting.argument, found[2])
     const text = textOf(found[2], setting.isList === true)
     const value = text === undefined ? undefined : setting.parse(text)
     if (value === undefined) {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -764,4 +764,28 @@ test('dev --nodes refuses to start if the peer ports are unknown or in use', asy
   } finally {
     for (const server of servers) server.close()
   }
+})
+
+test('Every command refuses a URL where it needs a path, and does not show its password', async () => {
+  await using server = await FakeServer.start()
+  const before = readdirSync('.')
+  const lines = [
+    ...['create', 'list', 'verify', 'restore'].map((command) => `backup ${command} URL`),
+    ...['start', 'dev --nodes 3', 'doctor', 'verify', 'status', 'checkpoint copy'].map((it) => `${it} --data-dir URL`),
+    ...['export', 'checkpoint', 'transaction', 'put key --file', 'cert host --dir'].map((it) => `${it} URL`),
+    ...['--config', '--ca', '--token-file'].map((flag) => `get key ${flag} URL`),
+  ]
+  const refuses = async (line: string, url: string, environment = {}): Promise<void> => {
+    const words = line.replace('URL', url).split(' ')
+    const { code, errors } = await run(server, words, (terminal) => Object.assign(terminal.environment, environment))
+    assert.equal(code, 2, `${line}: ${errors}`)
+    assert.match(errors, /is a URL .* local path/, line)
+    assert.doesNotMatch(errors, /secret/, line)
+  }
+  for (const line of lines) await refuses(line, 's3://me:secret@bucket/x')
+  for (const url of ['GS://bucket', 'file:/backups', 's3:host/bucket']) await refuses('backup create URL', url)
+  for (const name of ['SUNWISE_DATA_DIR', 'SUNWISE_CONFIG']) await refuses('verify', '', { [name]: 's3://bucket' })
+  assert.match((await run(server, ['import', 's3://me:secret@bucket/x'])).errors, /"s3:".* \| sunwise import -/)
+  assert.deepEqual([readdirSync('.'), server.requests], [before, []])
+  for (const path of ['./s3:', 'at-12:30']) assert.equal((await run(server, ['export', path])).code, 0, path)
 })
