@@ -13,6 +13,12 @@ export type EventFields = Readonly<Record<string, string | number | boolean | un
   readonly [Name in 'time' | 'level' | 'event' | 'node' | 'message']?: never
 }
 
+/** What to do with a node that was removed. The log and the status both say it. */
+export const removedAdvice = {
+  handingOver: 'keep it running until it reports that it has handed over all data',
+  handedOver: 'this node has handed over all data: stop it, or run "sunwise cluster add" at this node to rejoin',
+} as const
+
 type Traits = {
   /**
    * The event can repeat quickly, so its repeats are summed up. A change of state is never summed
@@ -156,13 +162,9 @@ export const EventTable = {
   'node.removed': warn(
     'the node is no longer a member',
     (_: None) =>
-      'this node is no longer a member of its cluster and only forwards requests; ' +
-      'keep it running until it reports that it has handed over all data',
+      `this node is no longer a member of its cluster and only forwards requests; ${removedAdvice.handingOver}`,
   ),
-  'node.handedOver': info(
-    'a removed node can be stopped',
-    (_: None) => 'this node has handed over all data: stop it, or run "sunwise cluster add" at this node to rejoin',
-  ),
+  'node.handedOver': info('a removed node can be stopped', (_: None) => removedAdvice.handedOver),
   'node.error': error(
     'work in the background failed',
     (f: Failure & { what: string }) => `${f.what}: ${f.error}`,

@@ -1,4 +1,5 @@
 /** The words for everything that can be wrong. The status, `/readyz` and the log all use them. */
+import { removedAdvice } from '../../base/events.ts'
 import type { Problem } from '../../cluster/status.ts'
 
 type Wording = {
@@ -123,7 +124,10 @@ const wordings = {
   removed: {
     severity: 'warning',
     message: ({ who }) => `${who} is no longer a member of its cluster`,
-    advice: 'Send clients to other nodes, and stop it',
+    advice: (_, detail) =>
+      detail === 'handedOver'
+        ? removedAdvice.handedOver
+        : `Send clients to other nodes, but ${removedAdvice.handingOver}`,
   },
   unknown: {
     severity: 'warning',

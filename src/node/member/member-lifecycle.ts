@@ -105,7 +105,7 @@ export class MemberLifecycle {
   /** The topology has this node's current address and name. */
   #isSettled = false
   /** The node was removed and has handed over all its data. */
-  #isEmpty = false
+  hasHandedOver = false
   #isChangeUnderWay = false
   #nextChangeMs = 0
   /**
@@ -151,7 +151,7 @@ export class MemberLifecycle {
     if (topology === undefined) return
     const own = this.ownIn(topology)
     if (own !== undefined) return this.#enter(member, own, nowMs)
-    if (this.status === 'removed') return this.#isEmpty ? undefined : this.#handOver(member, nowMs)
+    if (this.status === 'removed') return this.hasHandedOver ? undefined : this.#handOver(member, nowMs)
     if (join.length === 0 || this.#wasMember) return this.#onRemoved()
     this.#join(member, topology, nowMs)
   }
@@ -391,7 +391,7 @@ export class MemberLifecycle {
   #onRemoved(): void {
     this.#admittedMs = undefined
     this.#othersEpoch = undefined
-    this.#isEmpty = false
+    this.hasHandedOver = false
     this.#options.logger.emit('node.removed', {})
     this.#setStatus('removed')
   }
@@ -408,7 +408,7 @@ export class MemberLifecycle {
       this.#report(nowMs, `this node still has ${has} to hand over to members of its cluster`)
       return
     }
-    this.#isEmpty = true
+    this.hasHandedOver = true
     this.#options.logger.emit('node.handedOver', {})
   }
 

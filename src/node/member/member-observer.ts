@@ -23,6 +23,8 @@ export type MemberObserverOptions = {
   readonly member: () => ClusterMember | undefined
   readonly memberStatus: () => MemberStatus
   readonly waitsFor: () => string
+  /** Whether a removed node has handed over all its data. */
+  readonly hasHandedOver: () => boolean
   /** Whether another node has a different topology for the current epoch. */
   readonly isForked: () => boolean
 }
@@ -104,7 +106,8 @@ export class MemberObserver implements MemberView {
     const member = this.#options.member()
     const memberStatus = this.#options.memberStatus()
     const { name } = this
-    if (memberStatus === 'removed') return [{ kind: 'removed', node: name }]
+    if (memberStatus === 'removed')
+      return [{ kind: 'removed', node: name, detail: this.#options.hasHandedOver() ? 'handedOver' : '' }]
     if (member === undefined || this.#own === undefined)
       return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.waitsFor()}` }]
     const own: readonly (Finding | false)[] = [

@@ -315,6 +315,7 @@ export class MemberRunner {
       member: () => (this.topology !== undefined && this.#hasClusterUsers ? this.#member : undefined),
       memberStatus: () => this.memberStatus,
       waitsFor: () => this.waitsFor,
+      hasHandedOver: () => this.#lifecycle.hasHandedOver,
       isForked: () => this.#forkedEpoch === this.topology?.epoch,
     })
     node.status.member = observer

@@ -24,3 +24,10 @@ test('A site whose nodes are all down is one finding', () => {
   assert.deepEqual(findingsWith(0), [{ kind: 'siteDown', site: 'west' }])
   assert.deepEqual(findingsWith(0, 1), [{ kind: 'down', node: idOf(2), detail: '' }])
 })
+
+test('The status advises to stop a removed node only after it has handed over all data', () => {
+  const adviceFor = (detail: string): string => problemOf({ kind: 'removed', node: 'n1', detail, sinceMs: 0 }).advice
+  assert.match(adviceFor(''), /keep it running until .* handed over all data/)
+  assert.doesNotMatch(adviceFor(''), /stop it/)
+  assert.match(adviceFor('handedOver'), /has handed over all data: stop it/)
+})
