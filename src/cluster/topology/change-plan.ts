@@ -72,8 +72,27 @@ export function planOf(
 ): ChangePlan | TopologyRefusal {
   const before = withMovesEnded(changedFrom(topology, changes))
   const after = changeMembers(before, changes)
-  return 'refused' in after ? after : planBetween(before, after, isAlive)
+  if ('refused' in after) return after
+  const plan = planBetween(before, after, isAlive)
+  return { ...plan, risks: [...unsentRisks(changes, isAlive), ...plan.risks] }
 }
+
+/** Returns a risk for each node that leaves while it is unreachable, because it cannot hand over its writes. */
+function unsentRisks(changes: readonly MemberChange[], isAlive: (nodeId: string) => boolean): readonly Risk[] {
+  return changes.flatMap((change): Risk[] => {
+    const nodeId = change.type === 'leave' ? change.nodeId : change.type === 'replace' ? change.leaver : undefined
+    if (nodeId === undefined || isAlive(nodeId)) return []
+    const writes = 'acknowledged writes that no other node has: degraded ones, or those with w below a majority'
+    return [{ risk: 'DATA_LOSS', why: `${nodeId} does not respond, and may have ${writes}. ${howToSave([nodeId])}` }]
+  })
+}
+
+const howToSave = (nodeIds: readonly string[]): string =>
+  nodeIds.length === 1
+    ? `To save the writes of ${nodeIds[0]} in available buckets, keep its data directory. Run it where it ` +
+      'reaches the cluster, also after the removal, until its status says that it has handed over all data'
+    : 'To save the writes of these nodes in available buckets, keep their data directories. Run them where they ' +
+      'reach the cluster, also after the removal, until the status of each says that it has handed over all data'
 
 /** Returns the effect of another replication factor, or why it is refused. */
 export function planOfReplicationFactor(
@@ -175,7 +194,7 @@ export function forceRisks(topology: Topology, ...nodeIds: readonly string[]): r
   ].filter((text) => text !== undefined)
   const isAlone = nodeIds.length === 1
   if (texts.length === 0) texts.push(`Writes that only ${names} ${isAlone ? 'has' : 'have'} are lost`)
-  return texts.map((why) => ({ risk: 'DATA_LOSS', why }))
+  return [...texts, howToSave(nodeIds)].map((why) => ({ risk: 'DATA_LOSS', why }))
 }
 
 /**

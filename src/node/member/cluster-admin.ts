@@ -17,6 +17,7 @@ import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { hasCredentials, type Requester } from '../../cluster/topology/requester.ts'
+import { whyNoMajority } from '../../cluster/topology/silent-voters.ts'
 import {
   errorOfRefusal,
   isRefusal,
@@ -47,7 +48,7 @@ import {
   sitePlanDocument,
 } from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, ringDocument } from './cluster-report.ts'
-import { memberChangesOf, membersToRemove } from './member-change.ts'
+import { homeRefusalOf, memberChangesOf, membersToRemove } from './member-change.ts'
 import type { OwnEntry } from './member-lifecycle.ts'
 
 export type ClusterAdminOptions = {
@@ -116,13 +117,23 @@ export class ClusterAdmin {
     return { epoch, nodes, leaders, replicas: Math.min(...candidates.map(({ length }) => length)) }
   }
 
-  /** Responds with the effects of a change, once the nodes have reported their sizes. */
-  #plan(member: ClusterMember, documentOf: (context: PlanContext) => unknown, done: Callback<unknown>): void {
+  /**
+   * Responds with the effects of a change, once the nodes have reported their sizes. Fails if the voters
+   * could not decide the change, so that nobody is asked to accept its risks in vain.
+   */
+  #plan(
+    member: ClusterMember,
+    documentOf: (context: PlanContext) => Record<string, unknown>,
+    done: Callback<unknown>,
+  ): void {
     const { bytesPerSecond } = member.repairBudget
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
     const respond = (reports: GatheredReports): void => {
       const topology = member.topology!
-      done(undefined, documentOf({ topology, reports, isAlive, bytesPerSecond }))
+      const plan = documentOf({ topology, reports, isAlive, bytesPerSecond })
+      const why = plan['isPossible'] === true ? whyNoMajority(topology, isAlive) : undefined
+      if (why === undefined) done(undefined, plan)
+      else done(new SunwiseError('QUORUM_NOT_MET', why, { outcome: 'none' }), undefined)
     }
     // The waiting nodes receive most of the data, so their disks matter most.
     member.gather({}, respond, member.topology!.waiting)
@@ -172,6 +183,8 @@ export class ClusterAdmin {
       }
       case 'home': {
         const { site, spans, mode } = change
+        const unreachable = homeRefusalOf(topology, site, isAlive)
+        if (unreachable !== undefined) return done(errorOfRefusal(unreachable), undefined)
         if (mode === 'now') return propose((before) => changeHome(before, site, spans))
         return this.#plan(
           member,

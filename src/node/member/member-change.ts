@@ -2,9 +2,12 @@
 
 import type { MemberIntent } from '../../cluster/admin-requests.ts'
 import { defaultSiteName } from '../../cluster/names.ts'
-import { siteNamesOf } from '../../cluster/topology/sites.ts'
+import { majorityOf } from '../../cluster/topology/paxos.ts'
+import { readGroups } from '../../cluster/topology/replica-sets.ts'
+import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import {
   isRefusal,
+  type PartitionState,
   placedMembers,
   refusal,
   type Topology,
@@ -32,6 +35,28 @@ export function membersToRemove(topology: Topology, site: string): readonly Topo
   if (members.length === 0)
     return refusal('BAD_SITE', `${cannot}: the cluster has only ${siteNamesOf(topology).join(', ')}`)
   return members.length === topology.members.length ? refusal('BAD_SITE', `${cannot}: it is the only one`) : members
+}
+
+/** Refuses a move of the home that could not even begin, because a site that it needs is unreachable. */
+export function homeRefusalOf(
+  topology: Topology,
+  site: string,
+  isAlive: (nodeId: string) => boolean,
+): TopologyRefusal | undefined {
+  const { members, partitions, home } = topology
+  if (!hasSite(topology, site)) return undefined
+  const cannot = `Cannot make "${site}" the home`
+  if (!members.some((member) => member.site === site && isAlive(member.nodeId)))
+    return refusal('BAD_SITE', `${cannot}: it is unreachable. Check the link and its nodes`)
+  const hasMajority = (partition: PartitionState): boolean =>
+    readGroups(partition, strongScope, siteLookupOf(topology)).every(
+      (group) => group.filter(isAlive).length >= majorityOf(group.length),
+    )
+  if (partitions.some(hasMajority)) return undefined
+  const where = topology.spans ? 'all sites' : `their home "${home}"`
+  const why = `the strong buckets need a majority of their replicas in ${where} to move, and have none`
+  const advice = `If a site is lost for good, its removal moves the home: sunwise cluster remove --site ${topology.spans ? 'SITE' : home} --force`
+  return refusal('FORCE_NEEDED', `${cannot}: ${why}. Check the link and the nodes. ${advice}`)
 }
 
 /** Returns the changes to make in one epoch. A forced removal does not come here. */

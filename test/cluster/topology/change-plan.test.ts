@@ -84,14 +84,25 @@ test('planOf() reports the risks of a change', () => {
   const plan = planned(four, [leave(1)], isAlive)
   assert.deepEqual(risksOf(plan), ['NODE_DOWN', 'MOVES_BLOCKED'])
   assert.match(plan.risks[0]!.why, new RegExp(idOf(2)))
-  assert.deepEqual(risksOf(planned(four, [leave(2)], isAlive)), [], 'Removing a node that is down is no risk')
   const without = (nodeId: string): boolean => nodeId !== idOf(1) && nodeId !== idOf(2)
-  assert.deepEqual(risksOf(planned(four, [leave(2)], without)), ['NODE_DOWN', 'MOVES_BLOCKED'])
+  assert.deepEqual(risksOf(planned(four, [leave(2)], without)), ['DATA_LOSS', 'NODE_DOWN', 'MOVES_BLOCKED'])
   assert.deepEqual(
     risksOf(planned(created(), [joinOf(1)], (nodeId) => nodeId === idOf(0))),
     [],
     'The joining node was never seen alive',
   )
+})
+
+test('The removal or replacement of an unreachable node warns of writes that only it has', () => {
+  const four = clusterOf(4)
+  const isAlive = (nodeId: string): boolean => nodeId !== idOf(2)
+  for (const change of [leave(2), { type: 'replace', leaver: idOf(2), isDown: true, joiner: memberOf(5) } as const]) {
+    const plan = planned(four, [change], isAlive)
+    assert.deepEqual(risksOf(plan), ['DATA_LOSS'])
+    assert.match(plan.risks[0]!.why, new RegExp(`^${idOf(2)} .*degraded.*keep its data directory`))
+    assert.deepEqual(risksOf(planned(four, [change])), [])
+  }
+  assert.match(forceRisks(four, idOf(2)).at(-1)!.why, /keep its data directory/)
 })
 
 test('planOfReplicationFactor() counts the new replicas, and reports the risks', () => {

@@ -162,9 +162,9 @@ test('forceRisks() names the strong buckets exactly if they may lose acknowledge
       .map(({ why }) => why)
       .join('\n')
   const two = inSites(3, 3)
-  assert.equal(
+  assert.match(
     risksOf(two, nodesIn(two, 'west')),
-    'Writes that the site "west" had not yet sent to another site are lost',
+    /^Writes that the site "west" had not yet sent to another site are lost\nTo save the writes [^\n]*$/,
   )
   assert.match(
     risksOf(two, nodesIn(two, 'east')),

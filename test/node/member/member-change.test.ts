@@ -3,10 +3,10 @@ import { test } from 'node:test'
 import type { MemberIntent } from '../../../src/cluster/admin-requests.ts'
 import { movesLeft } from '../../../src/cluster/topology/moves.ts'
 import { isRefusal, type Topology, type TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
-import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
+import { changeHome, changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { addWaiting, dropWaiting, type JoinChange } from '../../../src/cluster/topology/waiting-nodes.ts'
 import { Limits } from '../../../src/config.ts'
-import { memberChangesOf } from '../../../src/node/member/member-change.ts'
+import { homeRefusalOf, memberChangesOf } from '../../../src/node/member/member-change.ts'
 import { clusterOf, given, idOf, memberOf, settled } from '../../cluster/topology/topology-fixture.ts'
 import { clusterIn } from './site-fixture.ts'
 
@@ -71,4 +71,15 @@ test('A site leaves with all its nodes, unless it is unknown, unreachable or the
   )
   const cutOff = memberChangesOf(before, removal('west'), { own: memberOf(0), isAlive: (nodeId) => nodeId === idOf(0) })
   assert.match(JSON.stringify(cutOff), /FORCE_NEEDED.*--force/)
+})
+
+test('The home moves neither from nor to a site that is unreachable, but a move can be taken back', () => {
+  const topology = clusterIn('east', 'west', 'north')
+  const without = (node: number) => (nodeId: string) => nodeId !== idOf(node)
+  const whyNot = (before: Topology, site: string, down: number) => homeRefusalOf(before, site, without(down))?.why
+  assert.match(whyNot(topology, 'west', 0)!, /majority .* "east".*remove --site east --force/)
+  assert.match(whyNot(topology, 'west', 1)!, /"west" the home: it is unreachable/)
+  assert.equal(whyNot(topology, 'west', 2), undefined)
+  assert.equal(whyNot(given(changeHome(topology, 'west', false)), 'east', 1), undefined)
+  assert.equal(whyNot(settled(given(changeHome(topology, 'east', true))), 'west', 0), undefined)
 })
