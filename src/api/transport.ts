@@ -69,6 +69,7 @@ export type PageRequest = Checked<Omit<ListOptions, keyof KeyRange> & Record<key
   readonly wholePartitions?: boolean
   /** See `ListOptions` in replication/requests.ts. Only over HTTP. */
   readonly wholeTransactions?: boolean
+  readonly localFallback?: boolean
   /** From the previous page of the same transport. */
   readonly cursor?: Page['cursor']
 }

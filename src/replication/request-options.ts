@@ -86,6 +86,7 @@ const table = {
   limit: { type: 'limit', ...callsAndRoutes('list') },
   values: { type: 'boolean', calls: ['list', 'watch'], routes: ['get', 'list', 'watch'] },
   wholeTransactions: { type: 'boolean', routes: ['list'] },
+  localFallback: { type: 'flag', routes: ['list'] },
   cursor: { type: 'cursor', routes: ['list', 'clear'] },
 
   // The form of HTTP requests and responses.

@@ -3,6 +3,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { backupsKeptDefault } from '../../config.ts'
 import { type CommandContext, parsedOption } from '../command-context.ts'
+import { staleWarning } from '../data/exporter.ts'
 import { show } from '../document.ts'
 import type { ExitCode } from '../failure.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
@@ -36,16 +37,25 @@ function summaryOf(number: number, manifest: Manifest) {
   const { createdMs, buckets, users } = manifest
   const { records: keys, bytes } = totalsOf(manifest)
   const read = lowestLevelOf(manifest)
+  const stale = staleBucketsOf(manifest)
   const created = new Date(createdMs).toISOString()
   const parts = [counted(buckets.length, 'bucket'), counted(keys, 'key'), counted(users.length, 'user')]
   return {
-    fields: { number, created, buckets: buckets.length, keys, users: users.length, bytes, read },
+    fields: { number, created, buckets: buckets.length, keys, users: users.length, bytes, read, stale },
     text: `${parts.join(', ')}, ${formatBytes(bytes)}`,
   }
 }
 
 const lowestLevelOf = ({ buckets }: Manifest): ReadLevel =>
   readLevels.findLast((level) => buckets.some(({ read }) => read === level)) ?? 'all'
+
+const staleBucketsOf = ({ buckets }: Manifest): string[] =>
+  buckets.flatMap(({ isStale, settings }) => (isStale ? settings.name : []))
+
+function warnIfStale({ terminal }: CommandContext, manifest: Manifest): void {
+  const stale = staleBucketsOf(manifest)
+  if (stale.length > 0) note(terminal, staleWarning(stale))
+}
 
 /** Returns what a backup may lack because a replica was not read, or undefined. */
 function warningOf(manifest: Manifest): string | undefined {
@@ -84,6 +94,7 @@ export async function backupCreateCommand(context: CommandContext, directory: st
     const { number, manifest } = await createBackup(context, directory, keep, aborting.signal)
     const warning = warningOf(manifest)
     if (warning !== undefined) note(terminal, warning)
+    warnIfStale(context, manifest)
     const { fields, text } = summaryOf(number, manifest)
     await report(context, fields, `backup ${number}: ${text}`, startedMs)
   } finally {
@@ -101,7 +112,8 @@ export async function backupListCommand(context: CommandContext, directory: stri
         ? { fields: { number, error: backup.error.message, code: backup.error.code }, text: backup.error.message }
         : summaryOf(number, backup.manifest)
     const line = 'created' in fields ? `${fields.created}  ${text}  read from ${replicasText[fields.read]}` : text
-    await show(context, fields, () => `${number}  ${line}\n`)
+    const mark = 'stale' in fields && fields.stale.length > 0 ? '; strong buckets may be old' : ''
+    await show(context, fields, () => `${number}  ${line}${mark}\n`)
   }
   return backups.some((backup) => 'error' in backup) ? 1 : 0
 }
@@ -116,7 +128,9 @@ const replicasText: Readonly<Record<ReadLevel, string>> = {
 export async function backupVerifyCommand(context: CommandContext, directory: string): Promise<ExitCode> {
   const number = numberOf(context, directory)
   const startedMs = performance.now()
-  const findings = (await verifyBackup(context, readBackup(directory, number))).map(({ message }) => message)
+  const backup = readBackup(directory, number)
+  warnIfStale(context, backup.manifest)
+  const findings = (await verifyBackup(context, backup)).map(({ message }) => message)
   const ok = findings.length === 0
   if (context.output !== 'json') for (const finding of findings) await print(context.terminal.stdout, `${finding}\n`)
   await report(context, { number, ok, findings }, `backup ${number} is ${ok ? 'intact' : 'damaged'}; read`, startedMs)
@@ -128,6 +142,7 @@ export async function backupRestoreCommand(context: CommandContext, directory: s
   const number = numberOf(context, directory)
   const startedMs = performance.now()
   const backup = readBackup(directory, number)
+  warnIfStale(context, backup.manifest)
   const counts = await restoreBackup(context, backup)
   const { created, buckets } = summaryOf(number, backup.manifest).fields
   const parts = [counted(buckets, 'bucket'), counted(counts.stored, 'key')]

@@ -7,7 +7,7 @@
  *       1-<bucket>.ndjson     one export per bucket (import-record.ts), in the manifest's order
  *     <16 hex digits>.part/   a backup that is being written or removed
  *
- *   line 1   JSON: `format` (2), and the fields of `manifestShape`
+ *   line 1   JSON: `format`, and the fields of `manifestShape`
  *   line 2   SHA-256 of line 1 without its newline, in hex
  *
  * A backup gets its number by one rename, when all its files are on stable storage. It loses its
@@ -26,7 +26,7 @@ import { existsReadable } from '../../data-directory/directory-access.ts'
 import { existingParent, makeDirectories, syncDirectory } from '../../os/make-directory.ts'
 import { openFileSink } from '../data/exporter.ts'
 
-const formatVersion = 4
+const formatVersion = 5
 const manifestName = 'manifest.json'
 const backupPattern = /^backup-(\d{6,9})$/
 const partPattern = /^[0-9a-f]{16}\.part$/
@@ -55,6 +55,8 @@ const bucketShape = v.object({
   }),
   /** The lowest level at which keys were read. `quorum` counts one site. */
   read: oneOf(readLevels),
+  /** Whether a strong bucket had no majority, so that its copy in one site was read. */
+  isStale: flag,
   records: uint,
   largestValueBytes: uint,
   /** Length and checksum of the file. */

@@ -57,11 +57,11 @@ export async function createBackup(
         try {
           const file = join(part, bucketFileName(buckets.length, name))
           const sha256 = await writeBucket(reader, name, file, current.counts)
-          const { records, largestValueBytes, bytes } = current.counts
+          const { isStale, records, largestValueBytes, bytes } = current.counts
           // With at most two replicas, a majority is all of them.
           const isAll = reader.level === 'each' && Math.min(store.replicationFactor, store.nodes) <= 2
           const read = isAll ? 'all' : reader.level
-          buckets.push({ settings, read, records, largestValueBytes, bytes, sha256 })
+          buckets.push({ settings, read, isStale, records, largestValueBytes, bytes, sha256 })
         } catch (error) {
           if (!(error instanceof SunwiseError) || error.code !== 'BUCKET_NOT_FOUND') throw error
           progress.note(`bucket ${name} was deleted meanwhile, and is not in the backup`)

@@ -4,7 +4,8 @@
  *
  * Lists read all replicas, so they see even a write that only one replica has acknowledged. Once that
  * fails, they read a majority in each site, which has every write that a majority has acknowledged.
- * They never degrade. With --one-site they read a majority in the site of the first node.
+ * With --one-site they read a majority in the site of the first node. That holds for a strong bucket
+ * too, but only while it has no majority of its own.
  */
 
 import { setTimeout as delay } from 'node:timers/promises'
@@ -116,7 +117,8 @@ export class StoreReader implements Disposable {
     return this.read((client, failures) => {
       // Lower the level only at the second failure, because a single one may be transient.
       if (failures >= 2) this.#acceptMajorities()
-      return client.transport(bucket).list({ ...request, r: this.level, signal: this.#signal })
+      const localFallback = isOneSite(this.#context)
+      return client.transport(bucket).list({ ...request, r: this.level, localFallback, signal: this.#signal })
     }).catch(withSiteAdvice)
   }
 

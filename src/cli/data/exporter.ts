@@ -29,11 +29,18 @@ export class ExportCounts {
   bytes = 0
   withSiblings = 0
   largestValueBytes = 0
+  /** Whether keys of a strong bucket came from the copy in this site, because it had no majority. */
+  isStale = false
   lastKey: Uint8Array | undefined
 }
 
 /** Whether the user accepts a majority of one site, instead of a majority in each. */
 export const isOneSite = ({ options }: CommandContext): boolean => options['oneSite'] === true
+
+/** Returns the warning for strong buckets that were read from the copy in one site. */
+export const staleWarning = (buckets: readonly string[]): string =>
+  'warning: strong buckets had no majority, so their copy in one site was read. ' +
+  `It may be old, and may have parts of transactions: ${buckets.join(', ')}`
 
 /** Throws the error of a list. If a site is missing, adds how to go on without it. */
 export function withSiteAdvice(error: unknown): never {
@@ -65,7 +72,7 @@ export async function openFileSink(file: string): Promise<Sink> {
 
 /**
  * Writes all pages of a list, and ends the sink. The server limits the bytes of a page. The keys of a
- * strong bucket show whole transactions only.
+ * strong bucket show whole transactions only, unless `counts.isStale` is set.
  */
 export async function exportRecords(
   list: (request: PageRequest) => Promise<Page>,
@@ -76,6 +83,7 @@ export async function exportRecords(
   const pageAt = async (cursor: Page['cursor']): Promise<Page> => {
     try {
       const page = await list({ cursor, values: true, limit: Limits.listLimitDefault, wholeTransactions: true })
+      counts.isStale ||= page.receipt?.degraded === true
       return { keys: held.exchange(page), cursor: page.cursor }
     } catch (error) {
       return { keys: [], cursor: held.restart(error) }

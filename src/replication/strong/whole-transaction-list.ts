@@ -11,11 +11,14 @@
  * If a page ends within a partition, its cursor has the token of that log. If the log is lost, the
  * list fails with LIST_INTERRUPTED, and a cursor at the start of the partition.
  *
+ * Without a majority there is no leader, for example while the home site is lost. With `localFallback`,
+ * the page then is an ordinary list of this site's replicas. Both kinds of pages share their cursors.
+ *
  *   key of the cursor (cursor.ts)   u8 window | within a partition: bytes token, bytes key
  */
 
 import { AssertionError } from '../../base/assert.ts'
-import { ByteReader, ByteWriter, copyOf, keyText } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, copyOf, keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey, partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
@@ -42,6 +45,7 @@ export type WholeTransactionListOptions = {
   /** Implemented by coordinator/quorum-list.ts. */
   readonly lists: {
     readonly actors: ActorTable
+    hasStrongMajority(partition: number): boolean
     list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, endPartition: number): void
   }
   /** Implemented by router/strong-requests.ts. */
@@ -116,7 +120,8 @@ export class WholeTransactionList {
     const start = cursor === undefined ? this.#start : this.#startOf(cursor)
     if (start === undefined) return this.#done(badCursor(), undefined)
     this.#start = start
-    const { random } = this.#options
+    const { random, lists } = this.#options
+    if (this.#request.localFallback === true && !lists.hasStrongMajority(start.partition)) return this.#listLocalCopy()
     const nonce = new Uint8Array(Uint32Array.of(random.u32(), random.u32()).buffer)
     const open = { kind: UndoKind.open, token: nonce }
     const count = Math.min(start.window, this.#endPartition - start.partition)
@@ -128,6 +133,26 @@ export class WholeTransactionList {
       if (failed === 0) this.#fail(results[0])
       else this.#list(start.partition + (failed < 0 ? count : failed))
     })
+  }
+
+  #listLocalCopy(): void {
+    const { lists, responses } = this.#options
+    const { prefix, limit, values, timeoutMs } = this.#request
+    const listed: Callback<FoundPage> = (error, found) => {
+      if (found === undefined) return this.#fail(error)
+      const page = responses.ofPage(this.#bucket, found, lists.actors)
+      // No undo log has the empty token. So if the majority returns, the partition is listed again.
+      const next = { ...found.end, token: noBytes, window: firstWindow }
+      const cursor = next.partition < this.#endPartition ? this.#cursorOf(next) : undefined
+      this.#done(undefined, { ...page, cursor, receipt: page.receipt && { ...page.receipt, degraded: true } })
+    }
+    lists.list(
+      // In an available bucket, `quorum` counts the replicas of this site.
+      { ...this.#bucket, consistency: 'available' },
+      { prefix, limit, values, timeoutMs, r: 'quorum', start: this.#start },
+      (error, found) => this.#continue(() => listed(error, found)),
+      this.#endPartition,
+    )
   }
 
   #list(endPartition: number): void {

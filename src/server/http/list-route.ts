@@ -136,6 +136,7 @@ export function listOptionsOf(
     cursor,
     limit,
     wholeTransactions: query.wholeTransactions === true,
+    localFallback: query.localFallback === true,
     values: query.values === true,
     r,
     timeoutMs,

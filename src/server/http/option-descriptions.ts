@@ -41,6 +41,7 @@ export const optionDescriptions: Readonly<
   limit: `Maximum number of keys; the default is ${Limits.listLimitDefault} for a page, and unlimited for a stream`,
   values: 'With 1, a list or a watch also returns values, etags and contexts. With 0, a read returns only its headers',
   wholeTransactions: 'With 1, a list shows each transaction with all its keys or with none',
+  localFallback: 'With 1, such a list reads the copy in this site while the strong bucket has no majority',
   cursor: 'Cursor of the previous page. Repeat the other parameters with it',
   siblings: 'winner returns only the deterministic winner among siblings; all always returns a list, with status 200',
   key64: 'The key in the path is base64url. Use it for keys that a client or a proxy may rewrite',

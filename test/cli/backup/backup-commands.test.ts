@@ -79,11 +79,11 @@ test('A backup has a fixed format, and only its owner can read it', async (t) =>
     files.map((name) => readFileSync(join(backup, name), 'utf8')),
     [
       '{"key":"k0","value":"v","contentType":"a/b"}\n',
-      `{"format":4,"createdMs":1790000000000,"storeId":"c1","replicationFactor":3,` +
+      `{"format":5,"createdMs":1790000000000,"storeId":"c1","replicationFactor":3,` +
         `"buckets":[{"settings":${JSON.stringify(settings)},` +
-        '"read":"all","records":1,"largestValueBytes":1,"bytes":45,' +
+        '"read":"all","isStale":false,"records":1,"largestValueBytes":1,"bytes":45,' +
         '"sha256":"35ed4bcaac608a421d212dbbb245b5d6d34a484083a2e70e85962693967c01b8"}],"users":[],"tokens":[]}\n' +
-        'df4cf9b794430a17a45664b71863aafa866d6cd681a0401f5d41ec730a7018a7\n',
+        '939698c684a4c51dca79ca16e4f847b9a0a67e0d4a6d969eb1e458bfca8da7f7\n',
     ],
   )
   const paths = [directory, backup, ...files.map((name) => join(backup, name))]
