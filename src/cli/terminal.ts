@@ -45,10 +45,16 @@ export function jsonText(value: unknown, indent = 0): string {
   return escapeCommands(JSON.stringify(value, undefined, indent))
 }
 
-/** Writes to `stream`. Resolves when the data is written, and rejects if the reader has gone. */
-export function print(stream: Writable, data: string | Uint8Array): Promise<void> {
+/** Returns whether a write failed because the reader has gone, as `head` does after its lines. */
+export const isClosedPipe = ({ code }: NodeJS.ErrnoException): boolean => code === 'EPIPE' || code === 'ECONNRESET'
+
+/**
+ * Writes to `stream`, and resolves when the data is written. Resolves to false if the reader has gone.
+ * That is no error: a command that only prints should stop, and any other should finish its work.
+ */
+export function print(stream: Writable, data: string | Uint8Array): Promise<boolean> {
   return new Promise((resolve, reject) => {
-    stream.write(data, (error) => (error ? reject(error) : resolve()))
+    stream.write(data, (error) => (error && !isClosedPipe(error) ? reject(error) : resolve(!error)))
   })
 }
 

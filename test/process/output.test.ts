@@ -1,7 +1,7 @@
-/** Tests that a server keeps serving if its output cannot be written, or if its terminal closes. */
+/** Tests servers and commands whose output cannot be written, or whose terminal closes. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { closeSync, constants, openSync, writeSync } from 'node:fs'
+import { closeSync, constants, openSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -9,6 +9,7 @@ import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { program, TestProcess } from '../support/test-process.ts'
 import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
+import { ServerProcess } from './server-process.ts'
 
 async function isServing(server: TestProcess, port: number): Promise<boolean> {
   assert.equal(server.child.exitCode, null, 'The server must keep running')
@@ -93,4 +94,29 @@ test('a server keeps serving after its output pipe and its terminal close (slow)
     // Simulates a closing terminal, for a server that was started with nohup.
     server.signal('SIGHUP')
   })
+})
+
+test('a closed pipe ends a command quietly and keeps its exit code, but a full disk is an error (slow)', {
+  skip: process.platform === 'linux' ? false : 'only Linux has /dev/full',
+}, async (t) => {
+  await using server = await ServerProcess.start(temporaryDirectory(t))
+  for (const key of ['a', 'b']) await server.request('PUT', `/v1/kv/default/${key}`, 'value')
+  const path = join(temporaryDirectory(t), 'pipe')
+  execFileSync('mkfifo', [path])
+  const reader = openSync(path, constants.O_RDWR)
+  const [closed, full] = [openSync(path, 'w'), openSync('/dev/full', 'w')]
+  closeSync(reader)
+  t.after(() => [closed, full].map(closeSync))
+  const run = async (line: string, output: number) => {
+    const words = [process.execPath, program, ...line.split(' '), '--endpoint', server.ready.http]
+    await using command = new TestProcess(words, { stdio: ['ignore', output, 'pipe'] })
+    const { code, stderr } = await command.end()
+    return { code, stderr }
+  }
+  for (const line of ['watch', 'list', 'export -', 'status --watch', 'get a', 'get --help'])
+    assert.deepEqual(await run(line, closed), { code: 0, stderr: '' }, line)
+  const input = join(temporaryDirectory(t), 'records')
+  writeFileSync(input, '{"key":"without a value"}\n')
+  assert.equal((await run(`import ${input} -o json`, closed)).code, 1)
+  for (const line of ['export -', 'get a', 'get --help']) assert.equal((await run(line, full)).code, 1, line)
 })

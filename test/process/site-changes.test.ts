@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
 import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
+import { succeed } from '../cli/run-command.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { foundCluster } from './found-cluster.ts'
@@ -145,6 +146,9 @@ test('A site that is lost with all voters lags, and its removal first says what 
   )
   assert.match(await run(west, 'cluster remove --site east --yes', 4), /add --force/)
   assert.match(await run(west, 'bucket create late', 5), /"sunwise cluster remove --site east --force"/)
+  for (const flags of ['', ' --yes', ' --dry-run'])
+    assert.match(await run(west, `cluster home west${flags}`, 4), /^error: .*"east".*remove --site east --force/)
+  assert.match(await run(west, 'cluster replicas 1', 5), /^error: .*needs \d of \d voters/)
   assert.match(await run(west, 'cluster remove east1 --force', 2), /"strong"/)
   const said = await run(west, 'cluster remove --site east --force', 2)
   assert.match(said, /"strong".*unreachable since .* the lag in its last report.*Nothing was changed/s)
@@ -152,4 +156,61 @@ test('A site that is lost with all voters lags, and its removal first says what 
   await rest(west)
   assert.equal(await run(west, 'cluster home'), 'west\n')
   await run(west, 'put key value --bucket strong')
+})
+
+test('A backup of one site saves its copy of the strong buckets while their home is lost (slow)', async () => {
+  await using held = new AsyncDisposableStack()
+  const [east, west] = await foundCluster(held, [nodeOf('backup', 'east1'), nodeOf('backup', 'west1')])
+  const directory = join(root, 'backup', 'backups')
+  // More keys than fit into a page, and all in one partition.
+  const keys = Array.from({ length: 1100 }, (_, index) => `{a}${index}`).concat('b', 'c')
+  const records = keys.map((key) => `${JSON.stringify({ key, value: 'v' })}\n`).join('')
+  await succeed('import - --bucket strong --timeout 60s', records, { SUNWISE_ENDPOINT: east.ready.http })
+  await until('west has all keys', async () => {
+    return (await run(west, 'list --bucket strong --r one')).trim().split('\n').length === keys.length
+  })
+  assert.doesNotMatch(await run(west, 'export - --bucket strong --one-site --prefix {a}'), /may be old/)
+  await east.kill()
+  await untilUnreachable(west)
+
+  assert.match(await run(west, `backup create ${directory} --one-site`), /may be old.*: strong\n.* 1,102 keys/)
+  assert.match((await succeed(`backup list ${directory}`)).output, /strong buckets may be old/)
+  assert.match((await succeed(`backup verify ${directory}`)).errors, /may be old.*is intact/s)
+  assert.match(await run(west, 'export - --bucket strong --one-site'), /may be old.*1,102 records/s)
+  assert.match(await run(west, 'export - --bucket strong --timeout 1s', 5), /--one-site/)
+
+  await using server = await ServerProcess.start(join(root, 'backup', 'restored'))
+  assert.match(await run(server, `backup restore ${directory}`), /may be old.*restored/s)
+  assert.deepEqual((await run(server, 'list --bucket strong')).trim().split('\n').sort(), keys.sort())
+})
+
+test('A site that starts after its forced removal hands over its writes, and says when to stop it (slow)', async () => {
+  await using held = new AsyncDisposableStack()
+  const [eastNode, westNode] = [nodeOf('returns', 'east1'), nodeOf('returns', 'west1')]
+  const [east, west] = await foundCluster(held, [eastNode, westNode])
+  await rest(west)
+  const { members } = await read(west, '/v1/cluster')
+  const start = async ({ directory, flags }: typeof eastNode): Promise<ServerProcess> => {
+    const { address } = members.find(({ name }: { name: string }) => flags.includes(name))
+    return held.use(await ServerProcess.start(directory, { flags: [...flags, '--peer', address] }))
+  }
+  await west.stop()
+  for (const key of ['unsent', 'both'])
+    for (const bucket of ['default', 'strong']) await run(east, `put ${key} east --bucket ${bucket}`)
+  await east.stop()
+  const survivor = await start(westNode)
+  await untilUnreachable(survivor)
+  assert.match(await run(survivor, 'cluster remove --site east --force --yes'), /keep its data directory/)
+  await rest(survivor)
+  for (const bucket of ['default', 'strong']) await run(survivor, `put both west --bucket ${bucket}`)
+
+  const returned = await start(eastNode)
+  const adviceOf = async (): Promise<string> =>
+    (await statusAt(returned)).problems.find(({ kind }) => kind === 'removed')?.advice ?? ''
+  await until('the status allows to stop it', async () => /has handed over all data: stop it/.test(await adviceOf()))
+  assert.match(returned.stderr, /keep it running.*has handed over all data: stop it/s)
+  await returned.stop()
+  assert.equal(await run(survivor, 'get unsent'), 'east')
+  assert.match(await run(survivor, 'get unsent --bucket strong', 3), /NOT_FOUND/)
+  for (const bucket of ['default', 'strong']) assert.equal(await run(survivor, `get both --bucket ${bucket}`), 'west')
 })

@@ -76,7 +76,10 @@ async function watch(context: CommandContext, client: HttpClient): Promise<ExitC
       if (signal.aborted || (!redraws && gist === shown)) continue
       if (redraws) await print(terminal.stdout, clearScreen)
       if (status instanceof SunwiseError) reportFailure(terminal, status, output)
-      else await show(context, status, () => `${statusText(terminal, status)}${redraws ? '' : '\n'}`)
+      else {
+        const text = output === 'json' ? JSON.stringify(status) : statusText(terminal, status)
+        if (!(await print(terminal.stdout, redraws ? text : `${text}\n`))) break
+      }
       shown = gist
     }
   } catch (error) {

@@ -328,7 +328,7 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
     if (context.output === 'json') {
       line = jsonText({ ...keyMember(key), ...(winner && valueMembers(winner)), etag, siblings: stored?.length })
     } else if (winner !== undefined) line += `\t${lineText(winner.value)}`
-    await print(context.terminal.stdout, `${line}\n`)
+    if (!(await print(context.terminal.stdout, `${line}\n`))) return
     if (context.output === 'text' && stored !== undefined && stored.length > 1) {
       note(context.terminal, `${lineText(key)} has ${stored.length} siblings; this is the winner, get --all shows all`)
     }
@@ -351,6 +351,6 @@ export async function watchCommand(context: CommandContext, argument = ''): Prom
       const stored = winner && { ...valueMembers(winner), etag: entry!.etag, siblings: entry!.values.length }
       line = jsonText({ type, ...keyMember(keyBytes), ...stored, degraded })
     }
-    await print(context.terminal.stdout, `${line}\n`)
+    if (!(await print(context.terminal.stdout, `${line}\n`))) return
   }
 }

@@ -2,19 +2,33 @@
  * `export FILE|-` writes every key of a bucket as a line of NDJSON, which `import` can read. The
  * output goes to `FILE.part`, which is renamed to `FILE` when it is complete and on stable storage.
  * The export is not a snapshot: concurrent writes may or may not be included. A transaction is
- * included with all its keys or with none. It never degrades: it reads a majority in each site, or fails.
+ * included with all its keys or with none. It reads a majority in each site, or fails, unless it has --one-site.
  */
 import { ownBytesOfKey } from '../../base/to-bytes.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
 import { ProgressBar } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { note, print } from '../terminal.ts'
-import { ExportCounts, exportRecords, isOneSite, openFileSink, type Sink, withSiteAdvice } from './exporter.ts'
+import {
+  ExportCounts,
+  exportRecords,
+  isOneSite,
+  openFileSink,
+  type Sink,
+  staleWarning,
+  withSiteAdvice,
+} from './exporter.ts'
+
+/** Ends an export whose reader has gone. */
+const closedPipe = new Error('The reader of the export has gone')
 
 async function openSink(context: CommandContext, file: string): Promise<Sink> {
   if (file !== '-') return await openFileSink(file)
   const nothing = async (): Promise<void> => {}
-  return { write: (bytes) => print(context.terminal.stdout, bytes), complete: nothing, abandon: nothing }
+  const write = async (bytes: Uint8Array): Promise<void> => {
+    if (!(await print(context.terminal.stdout, bytes))) throw closedPipe
+  }
+  return { write, complete: nothing, abandon: nothing }
 }
 
 /** Exports all keys, or those with the prefix, and prints a summary on stderr. */
@@ -34,11 +48,16 @@ export async function exportCommand(context: CommandContext, file: string): Prom
   }))
   try {
     const transport = client.transport()
-    const r = isOneSite(context) ? 'quorum' : 'each'
-    await exportRecords((request) => transport.list({ ...request, prefix, r }).catch(withSiteAdvice), sink, counts)
+    const localFallback = isOneSite(context)
+    const options = { prefix, r: localFallback ? 'quorum' : 'each', localFallback } as const
+    await exportRecords((request) => transport.list({ ...request, ...options }).catch(withSiteAdvice), sink, counts)
+  } catch (error) {
+    if (error === closedPipe) return
+    throw error
   } finally {
     progress.stop()
   }
+  if (counts.isStale) note(terminal, staleWarning([context.settings.bucket]))
   const elapsedMs = performance.now() - started
   const { records, bytes, withSiblings } = counts
   if (output === 'json') {
