@@ -97,6 +97,8 @@ export const ErrorTable = {
   OVERLOADED: row(503, 'A queue of this node is full', 'none', true, 5),
   SHARD_UNAVAILABLE: row(503, 'The shard that owns the key is restarting, or its node is down', 'none', true, 5),
   QUORUM_NOT_MET: row(503, 'Too few replicas responded', 'unknown', true, 5),
+  // No other error has the status 502, so that a proxy can safely send exactly these requests on.
+  NO_QUORUM: row(502, 'The node lacks a quorum, and the request has Sunwise-Quorum: required', 'none', true, 5),
   NOT_READY: row(503, 'The node is not ready for this request', 'none', true, 5),
   WRONG_EPOCH: row(503, 'The nodes do not agree yet on where the key is stored', 'none', true, 5),
   NOT_LEADER: row(503, 'The replicas do not agree yet on the leader of the key', 'none', true, 5),

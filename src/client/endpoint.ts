@@ -16,8 +16,9 @@
  * server has said that it runs them concurrently, in headers that proxies remove.
  */
 import { SunwiseError } from '../base/errors.ts'
+import { partitionOfKey } from '../cluster/slots.ts'
 import { performance, setImmediate } from '../os/real-time.ts'
-import type { LatencyClass } from './call.ts'
+import type { HttpCall, LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'
 import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'
 import { type Attempt, HttpConnection, PIPELINED_BODY_BYTES_MAX, type Target, type Tunnel } from './http-connection.ts'
@@ -35,6 +36,8 @@ const PIPELINE_MAX = { requests: 256, bytes: 256 * 1024 } as const
 const FIRST_CONNECTIONS_MAX = 2
 /** A connection that was idle for longer is not used, because the server may be closing it. */
 const IDLE_MS_MAX = 25_000
+/** Time for which a server is believed to lack a quorum. The next request then finds out again. */
+const NO_QUORUM_MS = 1000
 
 /** The pool for one kind of request, with the requests that wait for a connection. */
 class Pool {
@@ -68,6 +71,9 @@ export class Endpoint {
   depth: number | undefined = undefined
   /** When the server is asked for `depth` again. */
   depthDueAtMs = 0
+  /** Until when the server is believed to lack a quorum, and for which partitions. Undefined means all. */
+  #noQuorumUntilMs = 0
+  #noQuorumIn: ReadonlySet<unknown> | undefined
   readonly #target: Target
   readonly #readCredentials: () => { readonly commonLines: string; readonly ca: string | undefined }
   #ca: string | undefined
@@ -209,6 +215,18 @@ export class Endpoint {
 
   #isSuspect(connection: HttpConnection): boolean {
     return connection.usedAtMs <= this.#silentSinceMs
+  }
+
+  /** Call this when the server has shown that it lacks a quorum. `partitions` is its list of them, if any. */
+  recordNoQuorum(partitions: unknown, nowMs: number): void {
+    this.#noQuorumUntilMs = nowMs + NO_QUORUM_MS
+    this.#noQuorumIn = Array.isArray(partitions) ? new Set(partitions) : undefined
+  }
+
+  /** Whether the server is believed to lack a quorum: for the key of `call` if it has only one, else for any. */
+  lacksQuorum(nowMs: number, call?: HttpCall): boolean {
+    if (nowMs >= this.#noQuorumUntilMs) return false
+    return !call?.isPipelined || call.key === undefined || this.#noQuorumIn?.has(partitionOfKey(call.key)) !== false
   }
 
   /** Whether the server is healthy, and has finished a request since `sinceMs` or has none to finish. */

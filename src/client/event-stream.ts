@@ -49,7 +49,8 @@ export async function* eventsIn(body: Readable, request: WatchRequest): AsyncGen
     }
     throw new SunwiseError('NOT_READY', 'The connection of a watch has ended', { outcome: 'none' })
   } catch (error) {
-    if (!hasLeft && (error as SunwiseError).code !== 'UNAUTHENTICATED') throw error
+    const { code } = error as SunwiseError
+    if (!hasLeft && code !== 'UNAUTHENTICATED' && code !== 'NO_QUORUM') throw error
   } finally {
     clearTimeout(timer)
     clearTimeout(leaveTimer)

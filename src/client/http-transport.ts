@@ -80,8 +80,8 @@ export class HttpTransport implements Transport {
       headers: headersOf(request, noHeaders),
       isRead: true,
       isPipelined: true,
-      // The bytes are only needed to find the key in a ring.
-      key: this.#sender.ringEpoch === undefined ? undefined : bytesOfKey(key),
+      // The bytes are only needed to choose a server.
+      key: this.#sender.hasSeveralServers ? bytesOfKey(key) : undefined,
       latencyClass: 'get',
       accepted: accepted.get,
       sendsTimeout: true,

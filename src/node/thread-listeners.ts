@@ -141,7 +141,13 @@ function servicesOf(
     broadcasts: runtime.broadcasts,
     limits: serving.limits,
     logger,
-    health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings, shedsClients },
+    health: {
+      liveProblems: () => [],
+      readyProblems: unready,
+      readyWarnings: warnings,
+      shedsClients,
+      partitionsWithoutQuorum: sharedStatus && (() => sharedStatus.partitionsWithoutQuorum),
+    },
     status: (sinceMs, requester, done) => runtime.adminCalls.send({ op: 'status', sinceMs, requester }, done),
     metrics: () => runtime.metrics(),
     setDevLink: serving.hasDevLink

@@ -177,6 +177,27 @@ export function quorumNotMet(
   return new SunwiseError('QUORUM_NOT_MET', message, { outcome, extra })
 }
 
+/**
+ * Returns `error` with advice, if it is about `replicas` in another site that is gone as a whole. Its
+ * member `siteUnreachable` tells clients that a quick retry will not help.
+ */
+export function withSiteAdvice(
+  error: SunwiseError,
+  routing: Routing,
+  replicas: readonly string[],
+  isStrong: boolean,
+): SunwiseError {
+  const site = error.extra?.['site']
+  if (typeof site !== 'string' || routing.isSiteAlive(site) || !replicas.every((node) => routing.isGone(node)))
+    return error
+  const message = isStrong
+    ? `Cannot reach the site "${site}", which is the home of the strong buckets. Read with r=one to accept an old ` +
+      `value. If the site is lost for good, run "sunwise cluster remove --site ${site} --force"`
+    : `Cannot reach the site "${site}", but the request needs every site. Use the level quorum to stay in this site`
+  const { code, outcome, extra } = error
+  return new SunwiseError(code, message, { outcome, extra: { ...extra, siteUnreachable: true } })
+}
+
 /** Moves the nodes with stalled disks to the end. Returns the same array if there are none. */
 export function stalledLast<Nodes extends readonly string[]>(nodes: Nodes, routing: Routing): Nodes | string[] {
   for (const node of nodes) {

@@ -93,14 +93,14 @@ export function groupChangesOf(partition: PartitionState, siteOf: SiteOf): reado
   return changes
 }
 
-/** Returns the number of partitions without a majority of a site's replicas that respond. */
-export function quorumsMissing(topology: Topology, isResponsive: (nodeId: string) => boolean, site: string): number {
+/** Returns the partitions without a majority of a site's replicas that respond. */
+export function quorumsMissing(topology: Topology, isResponsive: (nodeId: string) => boolean, site: string): number[] {
   const siteOf = siteLookupOf(topology)
   const hasQuorum = (partition: PartitionState): boolean =>
     ackGroups(partition, { kind: 'site', site }, siteOf).every(
       (group) => group.filter(isResponsive).length * 2 > group.length,
     )
-  return topology.partitions.filter((partition) => !hasQuorum(partition)).length
+  return topology.partitions.flatMap((partition, id) => (hasQuorum(partition) ? [] : id))
 }
 
 /**

@@ -298,7 +298,8 @@ export class MemberLifecycle {
     if (this.status === 'member') return
     this.#admittedMs ??= nowMs
     const canServe =
-      this.#isCurrent(member) && quorumsMissing(member.topology!, (nodeId) => member.isAlive(nodeId), own.site) === 0
+      this.#isCurrent(member) &&
+      quorumsMissing(member.topology!, (nodeId) => member.isAlive(nodeId), own.site).length === 0
     if (!canServe && nowMs < this.#admittedMs + reachMs) return
     const { logger, recordMember } = this.#options
     this.#warnOfPlacement(own)

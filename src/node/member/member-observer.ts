@@ -207,7 +207,7 @@ export class MemberObserver implements MemberView {
     topology: Topology = member.topology!,
   ): Finding[] {
     const down = downFindings(topology, isUp)
-    const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp, this.site)
+    const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp, this.site).length
     const names = topology.members.flatMap(({ nodeId, name = nodeId, site }) =>
       site === this.site && !isUp(nodeId) ? name : [],
     )

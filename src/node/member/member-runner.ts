@@ -709,6 +709,7 @@ export class MemberRunner {
     this.#checkPeerPort()
     this.#admission?.tick(nowMs)
     this.#member?.tick()
+    if (this.#member !== undefined) this.#sharedStatus.updateQuorums(this.#member, this.#options.node.identity.nodeId)
     this.#gateOf()?.tick(nowMs)
     this.#sharedStatus.currentUntilMs = this.#gate?.sync.currentUntilMs ?? 0
     // Both are undefined until `#begin`. Before that, `start` reads certificates and checks that no

@@ -3,8 +3,10 @@
  * writes. Readers never wait for it. While it is busy, they get slightly stale values.
  *
  * The array holds 64-bit floats, in the order of the getters. On 64-bit machines a number is never
- * half written.
+ * half written. One byte for each partition follows, which is 1 while the node lacks its quorum.
  */
+import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
+import { Limits } from '../../config.ts'
 import type { ClusterMember } from '../../replication/member.ts'
 
 /**
@@ -14,17 +16,22 @@ import type { ClusterMember } from '../../replication/member.ts'
 export const memberStatuses = ['waiting', 'member', 'removed', 'noCluster'] as const
 export type MemberStatus = (typeof memberStatuses)[number]
 
-const valueCount = 3
+const valueCount = 4
+const noPartitions: readonly number[] = []
 
 export class SharedStatus {
   readonly #values: Float64Array
+  readonly #lacksQuorum: Uint8Array
+  /** The epoch and the unreachable members of the latest `updateQuorums`. */
+  #quorumInputs = ''
 
   static create(): SharedArrayBuffer {
-    return new SharedArrayBuffer(8 * valueCount)
+    return new SharedArrayBuffer(8 * valueCount + Limits.partitions)
   }
 
   constructor(memory: SharedArrayBuffer) {
     this.#values = new Float64Array(memory, 0, valueCount)
+    this.#lacksQuorum = new Uint8Array(memory, 8 * valueCount)
   }
 
   get memberStatus(): MemberStatus {
@@ -49,7 +56,29 @@ export class SharedStatus {
     return this.#values[2] === 1
   }
 
-  /** Updates all values. */
+  /** The partitions of which the node cannot reach a majority of the replicas in its site. */
+  get partitionsWithoutQuorum(): readonly number[] {
+    if (this.#values[3] === 0) return noPartitions
+    return [...this.#lacksQuorum.keys()].filter((partition) => this.#lacksQuorum[partition] === 1)
+  }
+
+  /** Call this after each tick of the member, so that all threads know before new requests degrade. */
+  updateQuorums(member: ClusterMember, self: string): void {
+    const { topology } = member
+    if (topology === undefined) return
+    let inputs = String(topology.epoch)
+    for (const { nodeId } of topology.members) if (!member.isAlive(nodeId)) inputs += ` ${nodeId}`
+    if (inputs === this.#quorumInputs) return
+    this.#quorumInputs = inputs
+    const site = topology.members.find(({ nodeId }) => nodeId === self)?.site
+    const missing = new Set(
+      site === undefined ? [] : quorumsMissing(topology, (nodeId) => member.isAlive(nodeId), site),
+    )
+    this.#lacksQuorum.set(this.#lacksQuorum.map((_, partition) => Number(missing.has(partition))))
+    this.#values[3] = missing.size
+  }
+
+  /** Updates `shedsClients`. */
   update(member: ClusterMember): void {
     this.#values[2] = Number(member.stalledDisks.shedsClients)
   }

@@ -16,6 +16,7 @@ import {
   type ReplicaRefusal,
   shortGroups,
   verdict,
+  withSiteAdvice,
 } from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
 import type { ReceiptNode } from '../requests.ts'
@@ -291,7 +292,7 @@ export class Routes {
     const group = groups.find((each) => shortGroups([each], level, acks) !== 0) ?? groups[0]!
     const [site, ...others] = new Set(nodesIn(nodes, group).map((node) => routing.siteOf(node)))
     const where = others.length === 0 && site !== routing.siteOf(this.#self) ? site : undefined
-    return quorumNotMet(
+    const error = quorumNotMet(
       acksOfLevel(level, countOf(group)),
       countOf(group & acks),
       countOf(group),
@@ -299,6 +300,8 @@ export class Routes {
       refusals,
       where,
     )
+    // At the other levels, only a strong bucket needs another site.
+    return withSiteAdvice(error, routing, nodesIn(nodes, group), level < eachLevel)
   }
 
   /**

@@ -39,7 +39,7 @@ export type Routing = {
   isSiteAlive(site: string): boolean
   /** Returns whether a node has been unresponsive long enough for requests to degrade. */
   isGone(node: string): boolean
-  /** Returns whether a node cannot be reached now, but is not known to be down. */
+  /** Returns whether a node cannot be reached now, but neither it nor its whole site is known to be down. */
   isSuspect(node: string): boolean
   /** Returns whether the disk of a node hangs or is very slow. Requests use that node only if they must. */
   isStalled(node: string): boolean

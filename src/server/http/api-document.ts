@@ -40,7 +40,8 @@ function parametersOf(route: Route) {
     Object.entries(schemas).map(([name, { description, ...schema }]) => {
       return { name, in: place, required: place === 'path', description, schema }
     })
-  const headers = (route.headers ?? []).map((name) => [name, { ...text, description: requestHeaders[name] }])
+  const names = [...(route.headers ?? []), ...(route.errors?.includes('NO_QUORUM') ? ['Sunwise-Quorum' as const] : [])]
+  const headers = names.map((name) => [name, { ...text, description: requestHeaders[name] }])
   return [
     ...parametersIn('query', querystring?.properties),
     ...parametersIn('path', params.properties),

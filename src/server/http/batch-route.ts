@@ -211,6 +211,7 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
     )
   }
   const run = (): void => {
+    if (request.failWithoutQuorum()) return
     if (plan.operations.length === 0) {
       writeResults(request, outLines, query.receipt, plan.merge([]))
       return

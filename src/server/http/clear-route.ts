@@ -44,7 +44,7 @@ export const clearRoute: Route = {
       const message = 'The request names no key. Add /KEY for one key, ?prefix=TEXT for many, or ?prefix= for all'
       throw new SunwiseError('BAD_REQUEST', message)
     }
-    clear(request, bucket, query)
+    if (!request.failWithoutQuorum()) clear(request, bucket, query)
   },
 }
 

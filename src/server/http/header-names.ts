@@ -9,6 +9,8 @@ export const requestHeaders = {
     'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value, and needs a strong bucket',
   'Idempotency-Key':
     'For 10 minutes, an equal request with this text gets the first response, and any other to the same tag or key gets 422. 1 to 255 visible ASCII characters. Needs a strong bucket',
+  'Sunwise-Quorum':
+    'With the value required, a node that lacks a quorum for any key refuses the request with NO_QUORUM, and changes nothing',
   'Content-Type': 'Content type of the value; it is stored, and returned by reads',
   Prefer: 'return=representation makes a write return the value',
   Accept: 'application/x-ndjson returns one JSON object per line',

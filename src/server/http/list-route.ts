@@ -114,6 +114,7 @@ export const listRoute: Route = {
     request.operation = Operation.list
     const bucket = findBucket(request.httpContext, params.bucket)
     checkQuorum('r', query.r, bucket)
+    if (request.failWithoutQuorum()) return
     if (!acceptsLines(request.fields.accept)) respondWithPage(request, bucket, query)
     else if (request.method === 'HEAD') request.respond(200, ['Content-Type', 'application/x-ndjson'], undefined)
     else streamKeys(request, bucket, query)

@@ -2,7 +2,7 @@
 
 import { Limits, transactionBytesMax } from '../../config.ts'
 import { pipelineDepthMax } from '../connection.ts'
-import { reasonsNotReady } from '../services.ts'
+import { missingQuorum, reasonsNotReady } from '../services.ts'
 import { documents } from './cluster-schemas.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { parametersOf } from './query.ts'
@@ -57,6 +57,16 @@ export const nodeRoutes: readonly Route[] = [
         request.httpContext.health.readyWarnings?.(),
         headers,
       )
+    },
+  },
+  {
+    ...healthCheck,
+    operationId: 'getQuorumReadiness',
+    path: '/readyz/quorum',
+    summary: 'Returns 200 if the node is ready, and reaches a quorum for all keys',
+    handle(request) {
+      const missing = missingQuorum(request.httpContext.health)
+      respondWithHealth(request, [...reasonsNotReady(request.httpContext), ...(missing ? [missing.message] : [])])
     },
   },
   {

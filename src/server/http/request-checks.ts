@@ -46,5 +46,8 @@ export function checkRequest(request: HttpRequest): void {
   if (fields.expect !== undefined && fields.expect.toLowerCase() !== '100-continue') {
     throw new SunwiseError('BAD_REQUEST', 'The Expect header supports only 100-continue')
   }
+  if (fields.quorum !== undefined && fields.quorum !== 'required') {
+    throw new SunwiseError('BAD_REQUEST', 'The Sunwise-Quorum header supports only required')
+  }
   checkUnknownFields(fields, request.safe)
 }

@@ -31,6 +31,7 @@ export class RequestFields {
   transferEncoding: string | undefined = undefined
   context: string | undefined = undefined
   idempotencyKey: string | undefined = undefined
+  quorum: string | undefined = undefined
   /** Name of a field that was repeated but must not be. */
   repeated: string | undefined = undefined
   /** Name of a field that is meant for Sunwise, but is not one of the above. */
@@ -116,6 +117,10 @@ export class RequestFields {
       case 'sunwise-context':
         if (this.context !== undefined) this.repeated = name
         this.context = value
+        break
+      case 'sunwise-quorum':
+        if (this.quorum !== undefined) this.repeated = name
+        this.quorum = value
         break
       case 'idempotency-key':
         if (this.idempotencyKey !== undefined) this.repeated = name

@@ -95,6 +95,7 @@ export const readErrors: readonly ErrorCode[] = [
   'SHARD_UNAVAILABLE',
   'RESYNCING',
   'QUORUM_NOT_MET',
+  'NO_QUORUM',
   'TIMEOUT',
 ]
 

@@ -73,6 +73,7 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
       new SunwiseError(code, message, { outcome: 'none', extra: { ...extra, operation: operations.length } }),
     )
   const run = (): void => {
+    if (request.failWithoutQuorum()) return
     const options = {
       identity,
       idempotencyKey,

@@ -10,6 +10,7 @@ import type { ReadResponse } from '../../replication/requests.ts'
 import type { WatchConsumer, WatcherEvent } from '../../replication/watch/watcher.ts'
 import type { Watch } from '../../replication/watch/watchers.ts'
 import { Counter } from '../client-counters.ts'
+import { missingQuorum } from '../services.ts'
 import { forbidden } from './access.ts'
 import type { HttpContext } from './http-context.ts'
 import { slowClientsDetail } from './http-request.ts'
@@ -47,6 +48,7 @@ export const watchRoute: Route = {
     if (query.key !== undefined && query.prefix !== undefined)
       throw new SunwiseError('BAD_REQUEST', 'The request has both ?key= and ?prefix=; give one of them')
     if (request.hasBody) throw new SunwiseError('BAD_REQUEST', 'A watch takes no body')
+    if (request.failWithoutQuorum()) return
     // nginx would otherwise collect the events.
     const headers = ['Content-Type', eventsType, 'X-Accel-Buffering', 'no']
     if (request.method === 'HEAD') return request.respond(200, headers, undefined)
@@ -63,6 +65,7 @@ class WatchStream implements WatchConsumer, ResponseSource {
   #connection!: StreamConnection
   readonly #remoteAddress: string | undefined
   readonly #authorization: string | undefined
+  readonly #requiresQuorum: boolean
   readonly #bucket: string
   readonly #form: EventForm
   readonly #watch: Watch
@@ -78,6 +81,7 @@ class WatchStream implements WatchConsumer, ResponseSource {
     this.#httpContext = request.httpContext
     this.#remoteAddress = request.remoteAddress
     this.#authorization = request.fields.authorization
+    this.#requiresQuorum = request.fields.quorum !== undefined
     this.#bucket = bucket
     this.#form = formOf(query.values === true, query.receipt)
     this.#watch = start(this)
@@ -96,6 +100,13 @@ class WatchStream implements WatchConsumer, ResponseSource {
   }
 
   take(event: WatcherEvent): boolean {
+    const isDegraded =
+      event.type === 'change' ? event.response.receipt.degraded : event.type === 'ready' && event.isDegraded
+    const missing = isDegraded && this.#requiresQuorum ? missingQuorum(this.#httpContext.health) : undefined
+    if (missing !== undefined) {
+      this.fail(missing)
+      return false
+    }
     this.#send(this.#httpContext.watchEvents.encode(event, this.#form))
     return this.#unsentBytes < unsentBytesMax
   }

@@ -33,7 +33,7 @@ function createBuckets({ buckets }: Harness): void {
  * `admin` unless it is listed here. The requests for users and tokens concern another user.
  */
 const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> = {
-  public: 'getLiveness getReadiness getConsole getConsoleScript getConsoleStyles getConsoleIcon',
+  public: 'getLiveness getReadiness getQuorumReadiness getConsole getConsoleScript getConsoleStyles getConsoleIcon',
   monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket listTokens getMe
     getCluster getRing getStatus`,
   read: 'getKey headKey listKeys watchKeys batch transaction explainKey',
