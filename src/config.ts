@@ -181,8 +181,8 @@ export const Limits = {
    * not wait much longer for late writes (versions/stability.ts). At most `expiryGraceMs`.
    */
   stampAgeMsMax: 60_000,
-  /** Dedup ids of one key. Beyond this number, the key drops the ids that expire first. */
-  dedupIdsMax: 256,
+  /** Dedup ids of one key. At this number, the key refuses writes with a context. */
+  dedupIdsMax: 1024,
   /**
    * Size up to which edits may grow a value of a merging bucket. Each write sends the whole value. A
    * merge of concurrent writes can exceed it.

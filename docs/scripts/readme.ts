@@ -259,7 +259,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   joinTimeoutMsDefault: undefined,
   ttlMsMax: 'Time to live. Above it: `BAD_TTL`',
   stampAgeMsMax: undefined,
-  dedupIdsMax: undefined,
+  dedupIdsMax:
+    'Writes with a context that were sent twice, and that a key still remembers. At it, a write with a context: `TOO_MANY_WRITERS`',
   mergingValueBytesMax:
     'Size to which edits may grow a value of a merging bucket: its names and values, and 16 bytes for each field. Above it: `VALUE_TOO_LARGE`',
   mergingPutBytesMax: 'The same for a put, so that values which merges have made larger can be restored',

@@ -88,7 +88,7 @@ export const ErrorTable = {
   TOO_MANY_BUCKETS: row(409, 'The cluster has the maximum number of buckets', 'none', false, 4),
   TOO_MANY_WRITERS: row(
     429,
-    'The key cannot remember another numbered write; send it without a write id',
+    'The key cannot remember another write that may be sent twice',
     'none',
     true,
     5,

@@ -286,14 +286,9 @@ export function addDedupId(set: VersionSet, stamp: Stamp): VersionSet {
   return dedupIds === set.dedupIds ? set : { ...set, dedupIds }
 }
 
-/**
- * Returns the set without the dedup ids that expire before `beforeUs`. Keeps at most the latest
- * `countMax` of the other ids.
- */
-export function forgetDedupIds(set: VersionSet, beforeUs: number, countMax: number): VersionSet {
-  if (set.dedupIds.length === 0) return set
-  const latest = set.dedupIds.toSorted((a, b) => b.expiresAtUs - a.expiresAtUs || b.id - a.id).slice(0, countMax)
-  const dedupIds = latest.filter(({ expiresAtUs }) => expiresAtUs >= beforeUs).sort((a, b) => a.id - b.id)
+/** Returns the set without the dedup ids that expire before `beforeUs`. */
+export function forgetDedupIds(set: VersionSet, beforeUs: number): VersionSet {
+  const dedupIds = set.dedupIds.filter(({ expiresAtUs }) => expiresAtUs >= beforeUs)
   return dedupIds.length === set.dedupIds.length ? set : { ...set, dedupIds }
 }
 

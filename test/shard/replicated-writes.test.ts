@@ -18,6 +18,7 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { mergeEntry, writeEntry } from '../support/entries.ts'
+import { lowerLimits } from '../support/limits.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
 import { dedupIdOf } from '../versions/sets.ts'
 
@@ -208,17 +209,21 @@ test('Shard: a merge stores a dedup id even if all versions of the key were purg
   )
 })
 
-test('Shard: the ids of repeated writes are bounded, never refuse a write, and go with the horizon', () => {
+test('Shard: a key forgets no id of a repeated write before the horizon, and refuses further ones at its limit', () => {
+  using _ = lowerLimits({ dedupIdsMax: 20 })
   const replica = new Replica()
   const nowMs = replica.clock.epochMs()
   const ahead = dedupIdOf(stampAt(nowMs + 600_000, 0))
-  const repeats = Array.from({ length: Limits.dedupIdsMax + 10 }, (_, index) =>
-    dedupIdOf(stampAt(nowMs - index, 1000 + index)),
-  )
+  const repeats = Array.from({ length: 30 }, (_, index) => dedupIdOf(stampAt(nowMs - index, 1000 + index)))
   replica.merge({ ...setOf(0, 'value'), dedupIds: [ahead, ...repeats] })
-  assert.deepEqual(replica.held.dedupIds, [ahead, ...repeats.slice(0, Limits.dedupIdsMax - 1)], 'The latest ids stay')
-  for (const id of [1, 2, 3]) replica.write({ stamp: stampAt(nowMs, id), needsDedupId: true })
-  assert.equal(replica.held.dedupIds.length, Limits.dedupIdsMax + 1)
+  const context = { vector: [], lastBlindStamp: undefined, dot: undefined }
+  const withContext = (id: number) => ({ stamp: stampAt(nowMs, id), isBlind: false, context })
+  const { error } = replica.fixture.run(writeEntry(key, nowMs, withContext(1)))
+  assert.deepEqual([error?.code, error?.outcome], ['TOO_MANY_WRITERS', 'none'])
+  replica.write(withContext(1029))
+  assert.equal(replica.held.versions.length, 1, 'The oldest id still stops its duplicate')
+  replica.write({})
+  assert.deepEqual(replica.held.dedupIds, [ahead, ...repeats])
   replica.clock.advance(2 * Limits.expiryGraceMs)
   replica.joinStable(nowMs + 1)
   replica.write({})

@@ -161,9 +161,8 @@ test('Dedup ids merge to the later time, and the earliest are forgotten first', 
     ['1@30', '2@20', '3@40'],
   )
   assert.equal(join(set, keeping([1, 30], [2, 1])), set)
-  assert.equal(forgetDedupIds(set, 20, 3), set)
-  assert.deepEqual(forgetDedupIds(set, 31, 3), keeping([3, 40]))
-  assert.deepEqual(forgetDedupIds(set, 0, 2), keeping([1, 30], [3, 40]))
+  assert.equal(forgetDedupIds(set, 20), set)
+  assert.deepEqual(forgetDedupIds(set, 31), keeping([3, 40]))
 })
 
 test('returnedToWriter() shows the whole set if there are only duplicates of the write, and tombstones', () => {
