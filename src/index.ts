@@ -13,7 +13,7 @@ import { settled } from './os/settled.ts'
 import './os/require-node.ts'
 import type { StoreState } from './api/bucket.ts'
 import { propertiesOfBucket } from './api/option-checks.ts'
-import type { BucketInfo, BucketOptions, BucketProperties, InputOf, Store } from './api/store.ts'
+import type { Bucket, BucketInfo, BucketOptions, BucketProperties, InputOf, Store } from './api/store.ts'
 import { Updates } from './api/updates.ts'
 import { roundMs } from './base/duration.ts'
 import { SunwiseError } from './base/errors.ts'
@@ -47,7 +47,7 @@ export type { HttpOptions } from './embedded/embedded-http.ts'
 export type { MemberOptions } from './embedded/embedded-member.ts'
 export type { ApplicationLogger, OpenOptions } from './embedded/open-options.ts'
 export type { QuorumLevel, Receipt } from './replication/requests.ts'
-export { LocalBucket, SunwiseError }
+export { SunwiseError }
 
 /**
  * Opens the store in a directory, or a temporary one. Rejects with DIRECTORY_LOCKED if another process
@@ -94,7 +94,7 @@ async function openIn(directory: string, options: OpenOptions, isTemporary: bool
     lockTimeoutMs: timeLimitOf('lockTimeoutMs', options.lockTimeoutMs ?? 0),
     joinTimeoutMs: timeLimitOf('joinTimeoutMs', options.joinTimeoutMs ?? Limits.joinTimeoutMsDefault),
   }
-  return new LocalStore(await EmbeddedStore.open(config, eventWriterOf(options.logger), memberOf(options), start))
+  return new InProcessStore(await EmbeddedStore.open(config, eventWriterOf(options.logger), memberOf(options), start))
 }
 
 /** A node of the cluster, as seen by this node. */
@@ -111,15 +111,19 @@ export type Member = {
   readonly partitions: number
 }
 
+/** The methods that the buckets of a store in this process have in addition. */
+export type SyncReads = Pick<LocalBucket, 'getSync' | 'getInto'>
+
 /**
  * A store in this process. It can also read on the calling thread, make checkpoints, and be a
  * member of a cluster.
  */
-export class LocalStore extends LocalBucket implements Store {
+export interface LocalStore extends Store<SyncReads>, Omit<InProcessStore, keyof Store | keyof Bucket> {}
+
+class InProcessStore extends LocalBucket implements Store<SyncReads> {
   readonly #embedded: EmbeddedStore
   readonly #state: StoreState<LocalTransport>
 
-  /** @internal Use `open` instead. */
   constructor(embedded: EmbeddedStore) {
     const transportOf = (name: string) => new LocalTransport(embedded, name)
     const state = { transportOf, timeoutMs: Limits.timeoutMsDefault, updates: new Updates(), limit: undefined }
@@ -144,17 +148,18 @@ export class LocalStore extends LocalBucket implements Store {
     return new LocalBucket(this.#state, name, options)
   }
 
-  putBucket(name: string, properties: BucketProperties = {}): Promise<BucketInfo> {
-    return new Promise((resolve, reject) => {
-      if (this.#embedded.failure !== undefined) throw this.#embedded.failure
-      propertiesOfBucket.check(properties as BucketInfo)
-      const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
-      const whole = ttlMs === undefined ? others : { ...others, ttlMs: ttlMs === null ? null : roundMs(ttlMs) }
-      this.#embedded.runtime.buckets.put(name, whole, undefined, (error, result) => {
-        if (error === undefined) resolve(infoOf(result!.bucket))
-        else reject(error)
-      })
-    })
+  async putBucket<Content, Input>(
+    name: string,
+    properties: BucketProperties = {},
+    options?: BucketOptions<Content, Input>,
+  ): Promise<LocalBucket<Content, Input>> {
+    if (this.#embedded.failure !== undefined) throw this.#embedded.failure
+    const bucket = this.bucket(name, options)
+    propertiesOfBucket.check(properties as BucketInfo)
+    const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
+    const whole = ttlMs === undefined ? others : { ...others, ttlMs: ttlMs === null ? null : roundMs(ttlMs) }
+    await settled<unknown>((done) => this.#embedded.runtime.buckets.put(name, whole, undefined, done))
+    return bucket
   }
 
   deleteBucket(name: string): Promise<void> {

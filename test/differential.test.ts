@@ -13,7 +13,7 @@ import { test } from 'node:test'
 import { open as openLmdb } from 'lmdb'
 import { SeededRandom } from '../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../src/cluster/slots.ts'
-import { type BatchOperation, type LocalBucket, type LocalStore, open } from '../src/index.ts'
+import { type BatchOperation, type LocalStore, open } from '../src/index.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { scale, seed } from './tier.ts'
 
@@ -60,7 +60,7 @@ test('A store larger than its memory agrees with a map and LMDB after random ope
     // Some partitions hold many keys, most hold few.
     return Buffer.from(index % 2 === 0 ? `{${index % 7}}key ${index}` : `key ${index}`)
   }
-  const bucketOf = (bucket: number): LocalBucket => store.bucket(bucketNames[bucket]!)
+  const bucketOf = (bucket: number) => store.bucket(bucketNames[bucket]!)
 
   const writeGroup = async (): Promise<void> => {
     const bucket = random.below(bucketNames.length)

@@ -2,6 +2,7 @@
  * The library as an application uses it, with real threads and files. Most tests share one store,
  * each with its own keys. Tests of opening and closing have their own directories.
  */
+
 import assert from 'node:assert/strict'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,14 +11,17 @@ import { runInNewContext } from 'node:vm'
 import { bytesOfKey } from '../src/base/to-bytes.ts'
 import { partitionOfKey } from '../src/cluster/slots.ts'
 import {
+  type AvailableBucket,
   type BatchOperation,
   type Entry,
   type Key,
-  type LocalBucket,
   type LocalStore,
   type OpenOptions,
   open,
+  type StrongBucket,
+  type SyncReads,
 } from '../src/index.ts'
+import { propertiesOf } from './support/buckets.ts'
 import { bytesOf, textOf } from './support/bytes.ts'
 import { hasCode, rejectsWith } from './support/errors.ts'
 import { fc } from './support/property.ts'
@@ -32,7 +36,7 @@ const openAt = (dir: string, options: Partial<OpenOptions> = {}): Promise<LocalS
   open({ dir, shards: 1, memoryBytes: 288 * MiB, ...options })
 
 let store: LocalStore
-let strong: LocalBucket
+let strong: StrongBucket & SyncReads
 
 before(async () => {
   store = await openAt(temporaryPath(), { shards: 2 })
@@ -45,7 +49,7 @@ after(async () => {
 
 const textsOf = (entry: Entry | undefined): string[] => (entry?.values ?? []).map((value) => value.text()).sort()
 
-async function keysOf(bucket: LocalBucket, prefix?: Key): Promise<string[]> {
+async function keysOf(bucket: AvailableBucket, prefix?: Key): Promise<string[]> {
   const keys: string[] = []
   for await (const { key } of bucket.list(prefix === undefined ? {} : { prefix })) keys.push(key)
   return keys.sort()
@@ -230,7 +234,8 @@ test('Durations may be fractional but must be numbers', async () => {
   const { expiresAtMs } = await store.put('computed', 'value', { timeoutMs, ttlMs })
   assert.ok(Number.isInteger(expiresAtMs))
   assert.equal(textOf((await store.get('computed', { timeoutMs }))?.value), 'value')
-  assert.equal((await store.putBucket('computed', { ttlMs })).ttlMs, Math.round(ttlMs))
+  await store.putBucket('computed', { ttlMs })
+  assert.equal((await propertiesOf(store, 'computed')).ttlMs, Math.round(ttlMs))
   await rejectsWith(store.get('computed', { timeoutMs: '5000' as never }), 'BAD_TIMEOUT')
   await rejectsWith(store.put('computed', 'other', { ttlMs: '5000' as never }), 'BAD_TTL')
   const signal = new AbortController() as unknown as AbortSignal
@@ -724,16 +729,16 @@ test('Store.list() returns every key once across pages, with or without values',
 
 test('Buckets are isolated, and deleting a bucket deletes its keys', async () => {
   assert.ok((await store.buckets()).some(({ name }) => name === 'default'))
-  const created = await store.putBucket('apart', { conflict: 'lww', durability: 'os', valueBytesMax: 10 })
-  assert.equal(created.conflict, 'lww')
-  const bucket = store.bucket('apart')
+  const bucket = await store.putBucket('apart', { conflict: 'lww', durability: 'os', valueBytesMax: 10 })
+  assert.equal((await propertiesOf(store, 'apart')).conflict, 'lww')
   await store.put('same key', 'of default')
   await bucket.put('same key', 'of apart')
   assert.equal(textOf(store.getSync('same key')), 'of default')
   assert.equal(textOf(bucket.getSync('same key')), 'of apart')
   assert.equal(textOf((await bucket.get('same key'))!.value), 'of apart')
   await rejectsWith(bucket.put('same key', 'eleven byte'), 'VALUE_TOO_LARGE')
-  assert.equal((await store.putBucket('apart', { valueBytesMax: 11, nonAtomicMulti: true })).nonAtomicMulti, true)
+  await store.putBucket('apart', { valueBytesMax: 11, nonAtomicMulti: true })
+  assert.equal((await propertiesOf(store, 'apart')).nonAtomicMulti, true)
   await bucket.put('same key', 'eleven byte')
   await rejectsWith(store.putBucket('apart', { conflict: 'siblings' }), 'CONFLICT')
   await rejectsWith(store.putBucket('no good name'), 'BAD_BUCKET')
@@ -1001,7 +1006,7 @@ class Modelled {
   }
 
   async #write(
-    bucket: LocalBucket,
+    bucket: AvailableBucket & SyncReads,
     index: number,
     op: 'put' | 'delete',
     which: number | undefined,
@@ -1043,7 +1048,7 @@ class Modelled {
     if (context !== undefined) model.contexts.push({ upTo: this.#writes, except, token: context })
   }
 
-  async #check(bucket: LocalBucket, index: number): Promise<void> {
+  async #check(bucket: AvailableBucket & SyncReads, index: number): Promise<void> {
     const key = modelKeys[index]!
     const model = this.#keys[index]!
     const entry = await bucket.get(key)
@@ -1052,7 +1057,7 @@ class Modelled {
     if (entry?.context !== undefined) model.contexts.push({ upTo: this.#writes, except: [], token: entry.context })
   }
 
-  async #list(bucket: LocalBucket, prefix: Key): Promise<void> {
+  async #list(bucket: AvailableBucket & SyncReads, prefix: Key): Promise<void> {
     const expected = this.#keys.flatMap((model, index) => {
       const key = Buffer.from(bytesOfKey(modelKeys[index]!))
       const start = bytesOfKey(prefix)

@@ -28,10 +28,11 @@ import { readPublished } from '../native-free-bench/report/published.ts'
 import { StoreBucket } from '../src/api/bucket.ts'
 import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'
-import { Client, connect } from '../src/client/connect.ts'
+import { connect } from '../src/client/connect.ts'
 import { SECRET_VARIABLES } from '../src/client/credentials.ts'
 import { Limits } from '../src/config.ts'
-import { LocalBucket, LocalStore, open } from '../src/index.ts'
+import { LocalBucket } from '../src/embedded/local-bucket.ts'
+import { open } from '../src/index.ts'
 import { allMetrics } from '../src/monitoring/metrics/metric-table.ts'
 import { problemOf } from '../src/server/http/problem.ts'
 import { routes } from '../src/server/http/routes.ts'
@@ -206,10 +207,13 @@ test('The TypeScript examples of each page compile and print the output that the
   }
 })
 
-test('The library pages document exactly the methods and properties of a store', () => {
+test('The library pages document exactly the methods and properties of a store', async () => {
+  await using store = await open({ temporary: true })
   const tables = ['docs/library.md', 'docs/application-cluster.md'].flatMap((path) => pageOf(path).match(/^\|.*$/gm)!)
   const documented = [...tables.join('\n').matchAll(/`store\.(\w+)/g)].map((match) => match[1]!)
-  const existing = [StoreBucket, LocalBucket, LocalStore].flatMap((type) => Object.getOwnPropertyNames(type.prototype))
+  const existing = [StoreBucket, LocalBucket, store.constructor].flatMap((type) =>
+    Object.getOwnPropertyNames(type.prototype),
+  )
   assert.deepEqual([...new Set(documented)].sort(), existing.filter((name) => name !== 'constructor').sort())
 })
 
@@ -237,8 +241,10 @@ test('docs/errors.md shows an error as the server sends it', () => {
   assert.equal(JSON.stringify(shown), JSON.stringify(problemOf({ code, detail, requestId, target: instance })))
 })
 
-test('docs/client.md documents every client method that the library does not have', () => {
-  const extra = Object.getOwnPropertyNames(Client.prototype).filter((name) => !(name in LocalStore.prototype))
+test('docs/client.md documents every client method that the library does not have', async () => {
+  await using store = await open({ temporary: true })
+  await using client = connect({ endpoints: ['http://127.0.0.1:9'] })
+  const extra = Object.getOwnPropertyNames(Object.getPrototypeOf(client)).filter((name) => !(name in store))
   const page = pageOf('docs/client.md')
   assert.deepEqual(
     extra.filter((name) => !page.includes(`store.${name}`)),

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { type BatchOperation, type LocalBucket, type LocalStore, open } from '../../src/index.ts'
+import { type AvailableBucket, type BatchOperation, type LocalStore, open, type SyncReads } from '../../src/index.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { dropPageCache } from '../harness/data-directory.ts'
 import { bytesWritten } from '../harness/machine.ts'
@@ -21,7 +21,12 @@ import type {
 } from './library-options.ts'
 
 type InBucket = { readonly bucket?: string }
-type Opened = { readonly store: LocalStore; readonly bucket: LocalBucket; readonly data: Dataset; readonly dir: string }
+type Opened = {
+  readonly store: LocalStore
+  readonly bucket: AvailableBucket & SyncReads
+  readonly data: Dataset
+  readonly dir: string
+}
 
 /** Compaction counts as finished when the process writes less than `idleBytes` in `idleMs`. */
 const idleMs = 1500
@@ -161,7 +166,7 @@ async function openLoaded(options: OpenOptions): Promise<Opened> {
   return opened
 }
 
-async function putAll(bucket: LocalBucket, data: Dataset, indexes: readonly number[]): Promise<void> {
+async function putAll(bucket: AvailableBucket, data: Dataset, indexes: readonly number[]): Promise<void> {
   const puts = indexes.map((index): BatchOperation => ({ op: 'put', key: keyBuffer(index), value: data.value(index) }))
   for (const { error } of await bucket.batch(puts)) if (error !== undefined) throw error
 }

@@ -464,7 +464,13 @@ export type BucketInfo = { readonly name: string } & {
   readonly [Name in keyof BucketProperties]-?: Exclude<BucketProperties[Name], undefined>
 }
 
-/** The keys of one bucket. Reads give values of the type `Content`, and writes take `Input`. */
+/** A bucket whose values have no declared type, or one that includes numbers. */
+type BucketOfNumbers = { put(key: Key, value: number): unknown }
+
+/**
+ * The keys of one bucket, with the methods of all kinds of buckets. Reads give values of the type
+ * `Content`, and writes take `Input`.
+ */
 export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   readonly name: string
 
@@ -510,7 +516,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * bound fails with OUT_OF_BOUNDS. A total that is already outside the bounds may move towards
    * them. A failed increment changes nothing, and does not create the key.
    */
-  increment(key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
+  increment(this: BucketOfNumbers, key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
 
   /**
    * Changes members of a set or fields of a map, atomically. It needs a merging bucket. `get` returns a
@@ -669,11 +675,23 @@ export type KeyEvent = ListedKey & {
 export type WatchEvent<Content = unknown> = KeyEvent &
   ({ readonly type: 'put'; readonly entry: Entry<Content> } | { readonly type: 'delete'; readonly entry: undefined })
 
-/** A store. Its own methods use the keys of the bucket `default`. */
-export interface Store extends Bucket, AsyncDisposable {
+/** A bucket that keeps siblings or the last write, such as `default`. */
+export interface AvailableBucket<Content = unknown, Input = InputOf<Content>>
+  extends Omit<Bucket<Content, Input>, 'touch' | 'increment' | 'edit' | 'update' | 'transaction'> {}
+
+/** A bucket with `consistency: 'strong'`, such as `strong`. */
+export interface StrongBucket<Content = unknown, Input = InputOf<Content>>
+  extends Omit<Bucket<Content, Input>, 'edit'> {}
+
+/** A bucket with `conflict: 'merge'`. */
+export interface MergingBucket<Content = unknown, Input = InputOf<Content>>
+  extends Omit<Bucket<Content, Input>, 'update' | 'merge' | 'transaction'> {}
+
+/** A store. Its own methods use the keys of the bucket `default`. All its buckets also have `Extra`. */
+export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable {
   /**
-   * Returns another bucket. Create it first with `putBucket`. A type argument gives its values a type.
-   * A schema does that too, and checks them.
+   * Returns a bucket that exists. A type argument gives its values a type. A schema does that too, and
+   * checks them. The compiler knows the kind of a built-in bucket, and allows all methods for any other.
    *
    * ```ts
    * const users = store.bucket<User>('users')
@@ -683,14 +701,40 @@ export interface Store extends Bucket, AsyncDisposable {
    * @throws BAD_REQUEST if an option is unknown, or `schema` is no schema
    */
   bucket<Content = unknown, Input = InputOf<Content>>(
+    name: 'strong',
+    options?: BucketOptions<Content, Input>,
+  ): StrongBucket<Content, Input> & Extra
+  bucket<Content = unknown, Input = InputOf<Content>>(
+    name: 'default',
+    options?: BucketOptions<Content, Input>,
+  ): AvailableBucket<Content, Input> & Extra
+  bucket<Content = unknown, Input = InputOf<Content>>(
     name: string,
     options?: BucketOptions<Content, Input>,
-  ): Bucket<Content, Input>
+  ): Bucket<Content, Input> & Extra
 
+  /** Returns all buckets with their properties. */
   buckets(): Promise<readonly BucketInfo[]>
 
-  /** Creates a bucket, or changes its properties. */
-  putBucket(name: string, properties?: BucketProperties): Promise<BucketInfo>
+  /**
+   * Creates a bucket, or changes its properties. Returns it as `bucket` does, but with only the methods
+   * of the kind that `properties` names.
+   */
+  putBucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    properties: BucketProperties & { readonly consistency: 'strong' },
+    options?: BucketOptions<Content, Input>,
+  ): Promise<StrongBucket<Content, Input> & Extra>
+  putBucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    properties: BucketProperties & { readonly conflict: 'merge' },
+    options?: BucketOptions<Content, Input>,
+  ): Promise<MergingBucket<Content, Input> & Extra>
+  putBucket<Content = unknown, Input = InputOf<Content>>(
+    name: string,
+    properties?: BucketProperties,
+    options?: BucketOptions<Content, Input>,
+  ): Promise<AvailableBucket<Content, Input> & Extra>
 
   /** Deletes a bucket with all its keys. */
   deleteBucket(name: string): Promise<void>

@@ -103,7 +103,7 @@ export function connect(options: ConnectOptions): Client {
     // `OperationLimit` counts operations, and there are never more requests than operations.
     pendingMax: operationsMax,
   })
-  return new Client(http, operationsMax)
+  return new HttpStore(http, operationsMax)
 }
 
 /** A bucket as the server describes it. */
@@ -114,11 +114,15 @@ function infoOf({ ttl, ...others }: BucketJson): BucketInfo {
 }
 
 /** A store behind HTTP. */
-export class Client extends StoreBucket implements Store {
+export interface Client extends Store {
+  /** Epoch of the ring used to route keys. Undefined if none is known yet, or with a single endpoint. */
+  readonly ringEpoch: number | undefined
+}
+
+class HttpStore extends StoreBucket implements Client {
   readonly #http: HttpClient
   readonly #state: StoreState
 
-  /** @internal Use `connect` instead. */
   constructor(http: HttpClient, operationsMax: number) {
     const state = { ...http.state, limit: new OperationLimit(operationsMax) }
     super(state, 'default')
@@ -126,10 +130,6 @@ export class Client extends StoreBucket implements Store {
     this.#state = state
   }
 
-  /**
-   * Epoch of the ring used to route keys. Undefined if none is known yet, or with a single
-   * endpoint.
-   */
   get ringEpoch(): number | undefined {
     return this.#http.ringEpoch
   }
@@ -146,12 +146,17 @@ export class Client extends StoreBucket implements Store {
     return buckets.map(infoOf)
   }
 
-  async putBucket(name: string, properties: BucketProperties = {}): Promise<BucketInfo> {
+  async putBucket<Content, Input>(
+    name: string,
+    properties: BucketProperties = {},
+    options?: BucketOptions<Content, Input>,
+  ): Promise<Bucket<Content, Input>> {
+    const bucket = this.bucket(name, options)
     propertiesOfBucket.check(properties as BucketInfo)
     const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
     const ttl = typeof ttlMs === 'number' ? `${roundMs(ttlMs)}ms` : ttlMs
-    const { bucket } = await this.#http.putBucket(name, ttl === undefined ? others : { ...others, ttl })
-    return infoOf(bucket as BucketJson)
+    await this.#http.putBucket(name, ttl === undefined ? others : { ...others, ttl })
+    return bucket
   }
 
   deleteBucket(name: string): Promise<void> {

@@ -94,18 +94,50 @@ export async function noTypeArgument(): Promise<void> {
   typeOf((await store.bucket('b').get('a'))?.json<User>()).is<User | undefined>()
   // @ts-expect-error: undefined is no value
   await store.bucket('b').put('a', undefined)
-  typeOf(await store.update<number>('a', (n = 0) => n + 1)).is<Entry>()
-  typeOf(await store.update('a', () => ({ a: 1 }))).is<Entry>()
-  typeOf(await store.update('a', async () => [1])).is<Entry>()
-  typeOf(await store.update('a', async () => undefined)).is<Entry | undefined>()
-  typeOf(await store.update('a', () => Promise.resolve(undefined))).is<Entry | undefined>()
+  const strong = store.bucket('strong')
+  typeOf(await strong.update<number>('a', (n = 0) => n + 1)).is<Entry>()
+  typeOf(await strong.update('a', () => ({ a: 1 }))).is<Entry>()
+  typeOf(await strong.update('a', async () => [1])).is<Entry>()
+  typeOf(await strong.update('a', async () => undefined)).is<Entry | undefined>()
+  typeOf(await strong.update('a', () => Promise.resolve(undefined))).is<Entry | undefined>()
   typeOf(await store.merge('a', async () => null)).is<Entry | undefined>()
+}
+
+export async function kinds(): Promise<void> {
+  for (const available of [store, local, client, store.bucket('default'), await local.putBucket('b')] as const) {
+    await available.merge('a', () => 1)
+  }
+  type Lacks<Handle> = Exclude<keyof Bucket, keyof Handle>
+  type OfOtherKinds = 'touch' | 'increment' | 'edit' | 'update' | 'transaction'
+  const lacks = <Handle>(_handle: Handle) => typeOf(undefined as unknown as Lacks<Handle>)
+  lacks(store).is<OfOtherKinds>()
+  lacks(local).is<OfOtherKinds>()
+  lacks(client).is<OfOtherKinds>()
+  lacks(client.bucket<User>('default')).is<OfOtherKinds>()
+  lacks(await local.putBucket('b', { conflict: 'lww' })).is<OfOtherKinds>()
+  lacks(local.bucket('strong')).is<'edit'>()
+  lacks(await client.putBucket<User>('b', { consistency: 'strong', ttlMs: 1 })).is<'edit'>()
+  lacks(await store.putBucket('b', { conflict: 'merge' })).is<'update' | 'merge' | 'transaction'>()
+  lacks(store.bucket('b')).is<never>()
+
+  const counters = await local.putBucket('b', { consistency: 'strong' }, { schema: v.number() })
+  typeOf((await counters.get('a'))?.content).is<number | undefined>()
+  typeOf(counters.getSync('a')).is<Uint8Array | undefined>()
+  await counters.increment('a')
+  await store.bucket<number | User>('b').increment('a')
+  await (await store.putBucket<{ calls: number }>('b', { conflict: 'merge' })).edit('a', { increment: { calls: 2 } })
+  // @ts-expect-error: the values are no numbers
+  await store.bucket<User>('b').increment('a')
+  // @ts-expect-error: the values are no numbers
+  await local.bucket<string>('strong').increment('a')
+  // @ts-expect-error: the values are no numbers
+  await (await client.putBucket('b', { conflict: 'merge' }, { schema: v.object({ a: v.number() }) })).increment('a')
 }
 
 export async function presentResults(): Promise<void> {
   const users = store.bucket<User>('users')
   typeOf((await users.put('a', ada)).etag).is<string>()
-  typeOf((await store.increment('a')).etag).is<string>()
+  typeOf((await store.bucket('strong').increment('a')).etag).is<string>()
   typeOf((await users.delete('a')).etag).is<string | undefined>()
   typeOf(await users.update('a', (user = ada) => ({ ...user, role: 'guest' }))).is<Entry<User>>()
   typeOf(await users.update('a', async () => ada)).is<Entry<User>>()

@@ -9,6 +9,7 @@ import { type Client, type ConnectOptions, connect } from '../../src/client/conn
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
 import { performance } from '../../src/os/real-time.ts'
+import { ofAnyKind } from '../support/buckets.ts'
 import { textOf } from '../support/bytes.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { until } from '../support/wait.ts'
@@ -481,12 +482,14 @@ test('Client.update() retries after conflicting writes until its deadline (slow)
   await using fixture = await Fixture.startStrong(2)
   const { client } = fixture
   await client.put('counter', '0')
-  const increments = Array.from({ length: 8 }, () => client.update('counter', (held) => String(Number(held) + 1)))
+  const increments = Array.from({ length: 8 }, () =>
+    ofAnyKind(client).update('counter', (held) => String(Number(held) + 1)),
+  )
   await Promise.all(increments)
   assert.equal(textOf((await client.get('counter'))?.value), '8', 'nothing was lost')
   let merges = 0
   const disturbed = (times: number, timeoutMs: number) =>
-    client.update(
+    ofAnyKind(client).update(
       'counter',
       async () => {
         if (merges < times) fixture.set('counter', `other ${++merges}`)
@@ -532,7 +535,7 @@ test('Waiting updates of one key share their requests, and all start again after
     }
     return false
   })
-  const add = () => fixture.client.update('counter', (count = 0) => Number(count) + 1)
+  const add = () => ofAnyKind(fixture.client).update('counter', (count = 0) => Number(count) + 1)
   const entries = await Promise.all(Array.from({ length: 300 }, add))
   assert.deepEqual([entries[0]!.json(), entries[1]!.json(), entries.at(-1)!.json()], [1, 1001, 1299])
   assert.ok(fixture.requests < 60, `${fixture.requests} requests`)
@@ -547,7 +550,7 @@ test('Updates that share a write whose outcome is unknown all fail, and none is 
     return true
   })
   let calls = 0
-  const add = () => fixture.client.update('counter', () => ++calls)
+  const add = () => ofAnyKind(fixture.client).update('counter', () => ++calls)
   await Promise.all([add(), ...[add(), add()].map((update) => rejectsWith(update, 'NOT_READY', 'unknown'))])
   assert.equal(calls, 3)
 })
@@ -565,7 +568,7 @@ test('Concurrent updates of one key by many clients all succeed on a saturated s
   const options = { endpoints: [fixture.servers[0]!.origin], timeoutMs: 60_000 }
   const increment = async (): Promise<void> => {
     await using client = connect(options)
-    const each = () => client.update<number>('counter', (held = 0) => held + 1)
+    const each = () => ofAnyKind(client).update<number>('counter', (held = 0) => held + 1)
     await Promise.all(Array.from({ length: updates }, each))
   }
   await Promise.all(Array.from({ length: clients }, increment))
@@ -620,7 +623,7 @@ test('Client.update() does not retry a write whose outcome is unknown (slow)', a
     return true
   })
   await rejectsWith(
-    fixture.client.update('counter', () => `${++merges}`),
+    ofAnyKind(fixture.client).update('counter', () => `${++merges}`),
     'NOT_READY',
     'unknown',
   )

@@ -1,4 +1,5 @@
 /** How the client leaves a server that fails or stalls, and what it tells the next one. */
+
 import assert from 'node:assert/strict'
 import type { ServerResponse } from 'node:http'
 import { test } from 'node:test'
@@ -7,6 +8,7 @@ import type { ErrorCode } from '../../src/base/errors.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
 import { StallLimit } from '../../src/client/stall-limit.ts'
 import { pauseMsMin } from '../../src/replication/pause-guard.ts'
+import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { until } from '../support/wait.ts'
 import { type FakeRequest, FakeServer } from './fake-server.ts'
@@ -58,8 +60,8 @@ for (const [name, fault] of Object.entries(faults)) {
       (client: Client) => client.put('k', 'v', { ifNoneMatch: '*', idempotencyKey: 'once' }),
       (client: Client) => client.batch([{ op: 'put', key: 'k', value: 'v' }]),
       (client: Client) => client.put('k', 'v', { ifNoneMatch: '*' }),
-      (client: Client) => client.touch('k', 1000),
-      (client: Client) => client.transaction([], [{ op: 'put', key: 'k', value: 'v' }]),
+      (client: Client) => ofAnyKind(client).touch('k', 1000),
+      (client: Client) => ofAnyKind(client).transaction([], [{ op: 'put', key: 'k', value: 'v' }]),
     ]
     const run = async (write: (client: Client) => Promise<unknown>): Promise<number> => {
       await using pair = await Pair.start()
@@ -89,7 +91,7 @@ test('Client numbers its writes, and tells each key from which number on it stil
   await client.put('{a}2', 'v')
   await client.put('{b}', 'v')
   await rejectsWith(client.delete('{b}', { ifMatch: 'other' }), 'PRECONDITION_FAILED')
-  await client.transaction([], [{ op: 'delete', key: '{b}' }])
+  await ofAnyKind(client).transaction([], [{ op: 'delete', key: '{b}' }])
   release.resolve(false)
   await slow
   await client.batch(['{a}1', '{b}', '{a}2'].map((key) => ({ op: 'delete', key })))

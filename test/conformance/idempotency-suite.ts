@@ -1,7 +1,7 @@
 /** Tests of idempotency keys. The library and the client must both pass. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Bucket, Store, TransactionOperation } from '../../src/api/store.ts'
+import type { Store, StrongBucket, TransactionOperation } from '../../src/api/store.ts'
 import { slotOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
 import { rejectsWith } from '../support/errors.ts'
@@ -9,7 +9,7 @@ import { rejectsWith } from '../support/errors.ts'
 const refusesReuse = (call: Promise<unknown>) => rejectsWith(call, 'IDEMPOTENCY_KEY_REUSED', 'none', /use a new/)
 
 export function idempotencySuite(name: string, open: () => Promise<Store>): void {
-  const strongTest = (title: string, run: (strong: Bucket, store: Store) => Promise<void>): void => {
+  const strongTest = (title: string, run: (strong: StrongBucket, store: Store) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
       const store = await open()
       await run(store.bucket('strong'), store)

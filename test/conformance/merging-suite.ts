@@ -1,7 +1,9 @@
 /** Tests of merging buckets through the `Store` interface. The library and the client must both pass. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Bucket, Store } from '../../src/api/store.ts'
+import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
 
 const mapType = 'application/vnd.sunwise.hash+json'
@@ -179,7 +181,7 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
     await rejectsWith(shop.update(text, String), 'NEEDS_STRONG_BUCKET', 'none', /^Cannot update .*increment or edit/)
     await rejectsWith(edit({ increment: { note: 1 } }), 'NOT_AN_INTEGER', 'none', /^A field .* remove it/)
     await rejectsWith(shop.edit(text, { set: { a: 'b' } }), 'WRONG_TYPE', 'none', /plain JSON, take no edit/)
-    for (const bucket of [store, store.bucket('strong')]) {
+    for (const bucket of [store, store.bucket('strong')].map(ofAnyKind)) {
       await rejectsWith(bucket.edit(map, { add: ['red'] }), 'NEEDS_MERGING_BUCKET', 'none')
       assert.equal(await bucket.get(map), undefined)
     }

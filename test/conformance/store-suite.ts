@@ -1,10 +1,12 @@
 /**
  * Tests of the `Store` interface in `src/api/store.ts`. The library and the client must both pass.
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
-import type { Bucket, Entry, Store } from '../../src/api/store.ts'
+import type { AvailableBucket, Entry, Store } from '../../src/api/store.ts'
+import { ofAnyKind, propertiesOf } from '../support/buckets.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { rejectsWith } from '../support/errors.ts'
 
@@ -17,7 +19,7 @@ const untyped = (value: unknown): never => value as never
  * `name`.
  */
 export function storeSuite(name: string, open: () => Promise<Store>): void {
-  const storeTest = (title: string, run: (store: Store, keys: Bucket) => Promise<void>): void => {
+  const storeTest = (title: string, run: (store: Store, keys: AvailableBucket) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
       const store = await open()
       await run(store, store)
@@ -179,22 +181,18 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
   })
 
   storeTest('buckets have keys and properties of their own', async (store) => {
-    const made = await store.putBucket('carts', { ttlMs: 3_600_000, durability: 'os' })
+    const carts = await store.putBucket('carts', { ttlMs: 3_600_000, durability: 'os' })
+    const made = await propertiesOf(store, 'carts')
     const { name, ttlMs, durability, conflict } = made
     assert.deepEqual([name, ttlMs, durability, conflict], ['carts', 3_600_000, 'os', 'siblings'])
-    const all = await store.buckets()
-    assert.deepEqual(
-      all.find((bucket) => bucket.name === 'carts'),
-      made,
-    )
-    const carts = store.bucket('carts')
     assert.equal(carts.name, 'carts')
     await carts.put('bucket/key', 'in carts')
     assert.equal(await store.get('bucket/key'), undefined)
     assert.ok((await carts.get('bucket/key'))!.expiresAtMs! > Date.now())
     await carts.put('bucket/key', 'for ever', { ttlMs: Number.POSITIVE_INFINITY })
     assert.equal((await carts.get('bucket/key'))!.expiresAtMs, undefined)
-    assert.equal((await store.putBucket('carts', { ...made, ttlMs: null })).ttlMs, null)
+    await store.putBucket('carts', { ...made, ttlMs: null })
+    assert.equal((await propertiesOf(store, 'carts')).ttlMs, null)
     await rejectsWith(store.putBucket('carts', { conflict: 'lww' }), 'CONFLICT', 'none')
     await store.deleteBucket('carts')
     await rejectsWith(carts.get('bucket/key'), 'BUCKET_NOT_FOUND', 'none')
@@ -205,8 +203,10 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.equal((await store.buckets()).find(({ name }) => name === 'strong')?.consistency, 'strong')
     await rejectsWith(store.deleteBucket('strong'), 'CONFLICT', 'none')
     await rejectsWith(store.putBucket('exact', { consistency: 'strong', w: 'one' }), 'BAD_BUCKET', 'none')
-    const made = await store.putBucket('exact', { consistency: 'strong' })
-    assert.deepEqual(await store.putBucket('exact', made), { ...made, consistency: 'strong', durability: 'sync' })
+    await store.putBucket('exact', { consistency: 'strong' })
+    const made = await propertiesOf(store, 'exact')
+    await store.putBucket('exact', made)
+    assert.deepEqual(await propertiesOf(store, 'exact'), { ...made, consistency: 'strong', durability: 'sync' })
     await rejectsWith(store.putBucket('exact', { consistency: 'available' }), 'CONFLICT', 'none')
     await store.deleteBucket('exact')
   })
@@ -285,10 +285,10 @@ export function closedStoreSuite(name: string, open: () => Promise<Store>): void
       store.get('key'),
       store.put('key', 'value'),
       store.delete('key'),
-      store.touch('key', 1),
-      store.increment('key'),
-      store.edit('key', { add: ['member'] }),
-      store.transaction([], [{ op: 'get', key: 'key' }]),
+      ofAnyKind(store).touch('key', 1),
+      ofAnyKind(store).increment('key'),
+      ofAnyKind(store).edit('key', { add: ['member'] }),
+      ofAnyKind(store).transaction([], [{ op: 'get', key: 'key' }]),
       store.bucket('strong').update('key', () => 'value'),
       store.merge('key', () => 'value'),
       store.batch([{ op: 'get', key: 'key' }]),

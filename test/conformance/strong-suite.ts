@@ -1,9 +1,11 @@
 /** Tests of the calls that need a strong bucket. The library and the client must both pass. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
-import type { Bucket, Store } from '../../src/api/store.ts'
+import type { Store, StrongBucket } from '../../src/api/store.ts'
 import { Limits } from '../../src/config.ts'
+import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { until } from '../support/wait.ts'
 
@@ -12,7 +14,7 @@ const untyped = (value: unknown): never => value as never
 const hourMs = 3_600_000
 
 export function strongSuite(name: string, open: () => Promise<Store>): void {
-  const strongTest = (title: string, run: (strong: Bucket, store: Store) => Promise<void>): void => {
+  const strongTest = (title: string, run: (strong: StrongBucket, store: Store) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
       const store = await open()
       await run(store.bucket('strong'), store)
@@ -29,9 +31,9 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
         store.delete('available', { ifMatch: '*' }),
         store.put('available', 2, { idempotencyKey: 'once' }),
         store.delete('available', { idempotencyKey: 'once' }),
-        store.touch('available', hourMs),
-        store.increment('available'),
-        store.transaction([], [{ op: 'get', key: 'available' }]),
+        ofAnyKind(store).touch('available', hourMs),
+        ofAnyKind(store).increment('available'),
+        ofAnyKind(store).transaction([], [{ op: 'get', key: 'available' }]),
       ]
       await Promise.all(calls.map((call) => rejectsWith(call, 'NEEDS_STRONG_BUCKET', 'none', /bucket "strong"/)))
       const results = await store.batch([

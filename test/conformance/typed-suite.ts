@@ -1,8 +1,10 @@
 /** Tests of typed buckets, schemas and the form of results. The library and the client must both pass. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as v from 'valibot'
 import type { SchemaIssue, StandardSchema, Store } from '../../src/api/store.ts'
+import { ofAnyKind, propertiesOf } from '../support/buckets.ts'
 import { hasCode, rejectsWith } from '../support/errors.ts'
 
 const fields = { name: v.pipe(v.string(), v.trim()), visits: v.optional(v.number(), 0) }
@@ -170,7 +172,7 @@ export function typedSuite(name: string, open: () => Store): void {
     const counters = store.bucket('strong', { schema: v.number() })
     for (const write of [
       () => counters.increment('unstable'),
-      () => counters.edit('unstable', { add: ['a'] }),
+      () => ofAnyKind(counters).edit('unstable', { add: ['a'] }),
       () => counters.batch([{ op: 'increment', key: 'unstable' }]),
       () => counters.transaction([], [{ op: 'increment', key: 'unstable' }]),
     ]) {
@@ -214,13 +216,13 @@ export function typedSuite(name: string, open: () => Store): void {
 
   typedTest('a result has each field that its type promises', async (store) => {
     await store.putBucket('typed-merging', { conflict: 'merge' })
-    for (const bucket of [store, store.bucket('strong'), store.bucket('typed-merging')]) {
+    for (const bucket of [store, store.bucket('strong'), store.bucket('typed-merging')].map(ofAnyKind)) {
       const key = 'promised'
       const results = [await bucket.put(key, 1, { expiresAtMs: Date.now() - hourMs }), await bucket.put(key, 1)]
       const [{ written, error }] = await bucket.batch([{ op: 'put', key, value: 1 }])
       assert.ifError(error)
       results.push(written!)
-      if (bucket !== store) {
+      if (bucket.name === 'strong') {
         results.push(await bucket.increment(key), (await bucket.touch(key, hourMs))!)
         results.push(await bucket.increment('promised, expired', 1, { expiresAtMs: Date.now() - hourMs }))
       }
@@ -276,8 +278,10 @@ export function typedSuite(name: string, open: () => Store): void {
     )
     const range = { prefix: '{undefined}', gt: undefined, limit: undefined, values: undefined, reverse: undefined }
     assert.deepEqual(await Array.fromAsync(strong.list(range), ({ content }) => content), [5])
-    const before = await store.putBucket('undefined', { ttlMs: hourMs, r: 'one', durability: 'os' })
+    await store.putBucket('undefined', { ttlMs: hourMs, r: 'one', durability: 'os' })
+    const before = await propertiesOf(store, 'undefined')
     const properties = { ttlMs: undefined, r: undefined, durability: undefined, conflict: undefined }
-    assert.deepEqual(await store.putBucket('undefined', properties), before)
+    await store.putBucket('undefined', properties)
+    assert.deepEqual(await propertiesOf(store, 'undefined'), before)
   })
 }

@@ -1,21 +1,23 @@
 /** Tests of `update`, `merge` and entries with siblings. The library and the client must both pass. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { inspect } from 'node:util'
-import type { Bucket, ListedEntry, Store, Update, UpdateOptions, Value } from '../../src/api/store.ts'
+import type { ListedEntry, Store, StrongBucket, Update, UpdateOptions, Value } from '../../src/api/store.ts'
+import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
 
 const hourMs = 3_600_000
 
 /** Leaves the key with one sibling for each value. */
-async function putSiblings(bucket: Bucket, key: string, ...values: readonly Value[]): Promise<void> {
+async function putSiblings(bucket: Store, key: string, ...values: readonly Value[]): Promise<void> {
   const { context } = await bucket.put(key, 'replaced')
   for (const value of values) await bucket.put(key, value, { context })
 }
 
 /** Returns what the function of an update gets for a key. */
-async function decoded(strong: Bucket, key: string): Promise<unknown> {
+async function decoded(strong: StrongBucket, key: string): Promise<unknown> {
   let given: unknown
   await strong.update(key, (value) => {
     given = value
@@ -25,7 +27,7 @@ async function decoded(strong: Bucket, key: string): Promise<unknown> {
 }
 
 export function updateSuite(name: string, open: () => Promise<Store>): void {
-  const updateTest = (title: string, run: (strong: Bucket, store: Store) => Promise<void>): void => {
+  const updateTest = (title: string, run: (strong: StrongBucket, store: Store) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
       const store = await open()
       await run(store.bucket('strong'), store)
@@ -36,7 +38,12 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
     await store.put('not strong', 1)
     const never = (): never => assert.fail('The function was called')
     for (const key of ['not strong', 'not strong and absent']) {
-      await rejectsWith(store.update(key, never), 'NEEDS_STRONG_BUCKET', 'none', /bucket\('strong'\), or merge\(/)
+      await rejectsWith(
+        ofAnyKind(store).update(key, never),
+        'NEEDS_STRONG_BUCKET',
+        'none',
+        /bucket\('strong'\), or merge\(/,
+      )
     }
     await rejectsWith(strong.update('not strong', 5 as never), 'BAD_REQUEST', 'none', /expected a function/)
     await rejectsWith(store.merge('not strong', 5 as never), 'BAD_REQUEST', 'none', /expected a function/)
@@ -115,7 +122,7 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
   })
 
   updateTest('update() starts again if the key has changed, and merge() leaves a sibling', async (strong, store) => {
-    const textsAfter = async (bucket: Bucket, call: 'update' | 'merge', disturb: () => Promise<unknown>) => {
+    const textsAfter = async (bucket: StrongBucket, call: 'update' | 'merge', disturb: () => Promise<unknown>) => {
       await bucket.put('raced', 'old')
       const next = async (value: unknown): Promise<string> => {
         if (value === 'old') await disturb()
@@ -128,8 +135,8 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
       assert.deepEqual(await textsAfter(strong, call, () => strong.put('raced', 'other')), ['other!'])
       assert.deepEqual(await textsAfter(strong, call, () => strong.delete('raced')), ['undefined!'])
     }
-    assert.deepEqual(await textsAfter(store, 'merge', () => store.put('raced', 'other')), ['old!', 'other'])
-    assert.deepEqual(await textsAfter(store, 'merge', () => store.delete('raced')), ['old!'])
+    assert.deepEqual(await textsAfter(ofAnyKind(store), 'merge', () => store.put('raced', 'other')), ['old!', 'other'])
+    assert.deepEqual(await textsAfter(ofAnyKind(store), 'merge', () => store.delete('raced')), ['old!'])
   })
 
   updateTest('concurrent updates apply in order, and each gets its own entry', async (strong) => {
@@ -211,7 +218,7 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
   })
 
   updateTest('merge() keeps the latest expiry of the siblings, and not that of the bucket', async (_, store) => {
-    const bucket = store.bucket((await store.putBucket('kept', { ttlMs: 60_000 })).name)
+    const bucket = await store.putBucket('kept', { ttlMs: 60_000 })
     const expiryAfter = async (options = {}): Promise<number | undefined> => {
       await bucket.merge('key', () => 'merged', options)
       return (await bucket.get('key'))!.expiresAtMs

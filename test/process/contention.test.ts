@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { Bucket } from '../../src/api/store.ts'
+import type { StrongBucket } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { type Founder, foundCluster } from './found-cluster.ts'
@@ -21,7 +21,7 @@ test('Clients of three nodes compete for the same keys (slow)', { timeout: 240_0
   const buckets = clients.map((client) => client.bucket('strong'))
 
   /** Lets 300 buyers take from a stock of 100 at once. `buy` returns how many are left. */
-  async function checkSale(buy: (bucket: Bucket) => Promise<number>, isRefusal: (error: Error) => boolean) {
+  async function checkSale(buy: (bucket: StrongBucket) => Promise<number>, isRefusal: (error: Error) => boolean) {
     await buckets[0]!.put('stock', 100)
     const sales = await Promise.allSettled(Array.from({ length: 300 }, (_, buyer) => buy(buckets[buyer % 3]!)))
     const left = sales.flatMap((sale) => (sale.status === 'fulfilled' ? sale.value : [])).sort((a, b) => a - b)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { Bucket } from '../../src/api/store.ts'
+import type { StrongBucket } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
 import { succeed } from '../cli/run-command.ts'
 import { rejectsWith } from '../support/errors.ts'
@@ -28,7 +28,7 @@ test('An idempotency key counts once per user, on all nodes, also when a node di
     tokens.push((await succeed(`token create ${user} ${local}`)).output.trim())
   }
   const endpoints = servers.map(({ ready }) => ready.http)
-  const bucketOf = (token: string, own = endpoints): Bucket =>
+  const bucketOf = (token: string, own = endpoints): StrongBucket =>
     held.use(connect({ endpoints: own, token, timeoutMs: 25_000 })).bucket('strong')
 
   // Each user sends the same idempotency key and the same write id to each node, on each route.
@@ -54,7 +54,12 @@ test('An idempotency key counts once per user, on all nodes, also when a node di
   // Each bank has its own partition, so the node that dies leads some of them.
   const banks = upTo(12)
   const [first, second] = [bucketOf(tokens[0]!), bucketOf(tokens[0]!, endpoints.toReversed())]
-  const transfer = async (bucket: Bucket, bank: number, payment: number, isReordered = false): Promise<unknown> => {
+  const transfer = async (
+    bucket: StrongBucket,
+    bank: number,
+    payment: number,
+    isReordered = false,
+  ): Promise<unknown> => {
     const operations = [
       { op: 'increment', key: `{${bank}}from`, by: -1 },
       { op: 'increment', key: `{${bank}}to`, by: 1 },

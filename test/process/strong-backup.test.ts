@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { type Bucket, connect, SunwiseError } from '../../src/client/connect.ts'
+import { connect, type StrongBucket, SunwiseError } from '../../src/client/connect.ts'
 import { succeed, sunwise } from '../cli/run-command.ts'
 import { Load } from '../support/load.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -37,7 +37,7 @@ async function startThree(held: AsyncDisposableStack, root: string): Promise<rea
  * Each writer moves money from the first page of the list to the last one. It also moves a coin
  * back, by deleting one key and creating another. The balances do not depend on earlier attempts.
  */
-function transfer(bank: Bucket, writer: number, count: number): Promise<unknown> {
+function transfer(bank: StrongBucket, writer: number, count: number): Promise<unknown> {
   const coins = [`{bank}-coin ${writer}`, `{bank}~coin ${writer}`]
   return bank.transaction(
     [],
@@ -105,7 +105,7 @@ test('Strong keys from a checkpoint stay writable, alone and in a new cluster, a
 }, async (t) => {
   const root = temporaryDirectory(t)
   await using held = new AsyncDisposableStack()
-  const strongAt = (server: ServerProcess): Bucket =>
+  const strongAt = (server: ServerProcess): StrongBucket =>
     held.use(connect({ endpoints: [endpointOf(server)], timeoutMs: 30_000 })).bucket('strong')
   const asMember = ['--peer', '127.0.0.1:0']
   const original = await startAlone(held, join(root, 'original'))
