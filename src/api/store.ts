@@ -70,6 +70,8 @@ export type BucketOptions<Content = unknown, Input = unknown> = {
   /**
    * Checks each value that this bucket object writes or reads. The server does not know the schema.
    *
+   * `update` and `merge` keep the stored fields that the schema drops.
+   *
    * A write stores the schema's output, or fails with INVALID_VALUE. A read gives the schema's output,
    * or fails with INVALID_STORED_VALUE. `increment` and `edit` are refused, because the server
    * computes their values. An asynchronous schema has `timeoutMs` for each check, in addition to the

@@ -23,8 +23,9 @@ import type {
   StoredValue,
   Value,
 } from './store.ts'
-import { decodeValue } from './value-decoding.ts'
-import { encodeReplacement } from './value-encoding.ts'
+import { isSameJson, keepUnseen } from './unseen-fields.ts'
+import { decodeValue, formOfStored } from './value-decoding.ts'
+import { encodeReplacement, encodeValue } from './value-encoding.ts'
 
 /** A message names at most this many issues, each with at most this many characters. */
 const shown = { issuesMax: 3, charactersMax: 200 } as const
@@ -93,6 +94,44 @@ export class ValueSchema {
         const advice =
           'A schema must accept its own output as JSON, in which a Date is a string, and leave it unchanged'
         throw refusal('INVALID_VALUE', key, read, what, advice)
+      })
+    })
+  }
+
+  /**
+   * Checks the result of the function of an update or a merge like `checkWrite`, and adds the fields of
+   * the `replaced` values that the schema has hidden from that function.
+   *
+   * @throws as `checkWrite` does
+   */
+  checkUpdate(
+    key: Key,
+    value: unknown,
+    options: PutOptions,
+    replaced: readonly StoredValue[],
+  ): MaybePromise<StoredValue> {
+    const olds = replaced.filter((old) => formOfStored(old) === 'json')
+    const refuse = (path: string): never => {
+      const what = `Cannot write ${quotedKey(key)}, because value${path} has stored fields that the schema drops`
+      const advice = 'They would be lost. Let the schema keep unknown fields, as looseObject does, or use put'
+      throw refusal('INVALID_VALUE', key, { issues: [] }, what, advice)
+    }
+    return andThen(this.checkWrite(key, value, options, replaced[0]), (checked) => {
+      if (formOfStored(checked) !== 'json') return checked
+      // The function may have changed its arguments, so the schema runs again.
+      const outputs = mapInOrder(olds, (old) => this.checkRead(key, old, options))
+      return andThen(outputs, (seen) => {
+        const [next, kept] = [checked.json(), checked.json<Value>()]
+        for (const [index, old] of olds.entries()) {
+          const path = keepUnseen(old.json(), JSON.parse(JSON.stringify(seen[index]) ?? 'null'), next, kept)
+          if (path !== undefined) refuse(path)
+        }
+        if (isSameJson(kept, next)) return checked
+        const whole = new ValueResult(key, { ...checked, value: encodeValue(kept) })
+        // A schema that renames a field may prefer the old name, which would undo the update.
+        return andThen(this.#validate(key, whole, options), (read) =>
+          read.issues === undefined && isSameJson(read.value, next) ? whole : refuse(''),
+        )
       })
     })
   }

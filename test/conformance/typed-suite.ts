@@ -125,6 +125,30 @@ export function typedSuite(name: string, open: () => Store): void {
       assert.equal(await users.clear({ prefix: key }), 1)
     })
 
+    typedTest(`update and merge keep the fields that a ${kind} schema drops`, async (store) => {
+      const key = `${prefix}newer`
+      const unseen = JSON.parse('{"plan":"pro","__proto__":{"a":1}}')
+      for (const [bucket, call] of [
+        ['strong', 'update'],
+        ['strong', 'merge'],
+        ['default', 'merge'],
+      ] as const) {
+        await store.bucket(bucket).put(key, { ...ada, ...unseen })
+        const entry = await store.bucket(bucket, { schema })[call as 'merge'](key, () => ({ ...ada, visits: 1 }))
+        assert.deepEqual(entry.content, { ...ada, visits: 1 })
+        assert.deepEqual((await store.bucket(bucket).get(key))?.content, { ...ada, visits: 1, ...unseen })
+      }
+      const merged = async (...siblings: object[]) => {
+        const { context } = await store.put(key, ada)
+        for (const fields of siblings) await store.put(key, { ...ada, ...fields }, { context })
+        await store.bucket('default', { schema }).merge(key, () => ada)
+        return (await store.get(key))?.content
+      }
+      assert.deepEqual(await merged({ plan: 'pro' }, { plan: 'pro', age: 36 }), { ...ada, plan: 'pro', age: 36 })
+      await rejectsWith(merged({ plan: 'pro' }, { plan: 'free' }), 'INVALID_VALUE', 'none', /value\.plan.*looseObject/)
+      assert.equal((await store.get(key))?.values.length, 2)
+    })
+
     typedTest(`a ${kind} schema checks each sibling`, async (store) => {
       const users = store.bucket('default', { schema })
       const key = `${prefix}siblings`
@@ -139,6 +163,45 @@ export function typedSuite(name: string, open: () => Store): void {
       await rejectsWith(users.get(key), 'INVALID_STORED_VALUE')
     })
   }
+
+  typedTest('an update keeps nested fields that its schema drops, or else fails', async (store) => {
+    const named = v.object({ name: v.string() })
+    const schema = v.object({ owner: v.optional(named), items: v.array(named) })
+    type Cart = v.InferOutput<typeof schema>
+    const [pear, plum, fig] = [{ name: 'pear', kg: 1 }, { name: 'plum', kg: 2 }, { name: 'fig' }]
+    const cart = { owner: { name: 'Ada', plan: 'pro' }, items: [pear, plum] }
+    const plain = store.bucket('strong')
+    const after = async (change: (cart: Cart) => unknown) => {
+      await plain.put('nested', cart)
+      await store.bucket('strong', { schema }).update('nested', (old) => {
+        change(old!)
+        return old
+      })
+      return (await plain.get('nested'))?.content
+    }
+    const renamed = await after((old) => Object.assign(old, { owner: { name: 'Bob' } }))
+    assert.deepEqual(renamed, { ...cart, owner: { name: 'Bob', plan: 'pro' } })
+    assert.deepEqual(await after((old) => delete old.owner), { items: cart.items })
+    assert.deepEqual(await after(({ items }) => items.reverse().push(fig)), { ...cart, items: [plum, pear, fig] })
+    assert.deepEqual(await after(({ items }) => items.shift()), { ...cart, items: [plum] })
+    await rejectsWith(
+      after(({ items }) => items.fill(fig, 1)),
+      'INVALID_VALUE',
+      'none',
+      /value\.items\[\]/,
+    )
+    assert.deepEqual((await plain.get('nested'))?.content, cart)
+
+    const renaming = schemaOf((old) => ({
+      value: { name: (old as { nick?: string }).nick ?? (old as typeof fig).name },
+    }))
+    await plain.put('nested', { nick: 'Ada' })
+    await rejectsWith(
+      store.bucket('strong', { schema: renaming }).update('nested', () => fig),
+      'INVALID_VALUE',
+      'none',
+    )
+  })
 
   typedTest('a schema works for strings, bytes and dates', async (store) => {
     const date = v.pipe(
