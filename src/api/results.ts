@@ -6,7 +6,7 @@ import { bytesOfKey } from '../base/to-bytes.ts'
 import type { Receipt } from '../replication/requests.ts'
 import { keyMember, quotedKey, textOfBytes } from './key-bytes.ts'
 import type { Entry, Key, KeyEvent, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'
-import { decodeValue, formOfStored } from './value-decoding.ts'
+import { decodeValue, formOfStored, parseStored } from './value-decoding.ts'
 
 /** Contexts are bytes in this process and text in HTTP requests. */
 type Context = Uint8Array | string | undefined
@@ -80,7 +80,7 @@ export class ValueResult implements StoredValue {
   }
 
   json<Result = unknown>(): Result {
-    return this.#isChecked ? (this.#content as Result) : JSON.parse(this.text())
+    return (this.#isChecked ? this.#content : parseStored(this, this.#key)) as Result
   }
 
   toJSON(): object {

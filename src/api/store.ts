@@ -250,7 +250,7 @@ export type StoredValue<Content = unknown> = {
   /**
    * Parses the value as JSON, whatever its content type. With a schema, returns `content`.
    *
-   * @throws SyntaxError if it is not JSON
+   * @throws CONFLICT if it is not JSON
    */
   json<Result extends JsonOf<Content> = JsonOf<Content>>(): Result
 }

@@ -26,14 +26,29 @@ export function decodeValue(stored: StoredValue, key: Key): unknown {
   if (form === 'bytes') return new Uint8Array(stored.value)
   const text = stored.text()
   if (form === 'text') return text
-  const failed = (): string => `Cannot decode the value of ${quotedKey(key)}`
   if (parseCounter(text) !== undefined && String(Number(text)) !== text) {
-    throw new SunwiseError('INTEGER_OVERFLOW', `${failed()}: a number would round ${text}. Read it with get and text()`)
+    throw new SunwiseError(
+      'INTEGER_OVERFLOW',
+      `${cannotDecode(key)}: a number would round ${text}. Read it with get and text()`,
+    )
   }
+  return parseStored(stored, key, text)
+}
+
+const cannotDecode = (key: Key): string => `Cannot decode the value of ${quotedKey(key)}`
+
+const cures = {
+  json: 'Replace it with put',
+  text: 'A string is stored without quotes, so read it with text() or content',
+  bytes: 'Read its bytes from value or content',
+} as const
+
+/** Parses the text of a value as JSON, whatever its content type. @throws CONFLICT */
+export function parseStored(stored: StoredValue, key: Key, text = stored.text()): unknown {
   try {
     return JSON.parse(text)
   } catch (cause) {
-    const message = `${failed()}: its type is ${stored.contentType}, but it is not JSON. Replace it with put`
+    const message = `${cannotDecode(key)}: its type is ${stored.contentType}, and it is not JSON. ${cures[formOfStored(stored)]}`
     throw new SunwiseError('CONFLICT', message, { cause })
   }
 }

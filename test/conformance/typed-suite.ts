@@ -203,6 +203,18 @@ export function typedSuite(name: string, open: () => Store): void {
     )
   })
 
+  typedTest('json() of a value that is not JSON names the key, the type and the cure', async (store) => {
+    for (const [value, contentType, message] of [
+      ['hello', undefined, /'no json'.*text\/plain.*text\(\)/],
+      [new Uint8Array([255]), undefined, /octet-stream.*bytes from value/],
+      ['{', 'application/json', /application\/json.*Replace it/],
+    ] as const) {
+      await store.put('no json', value, { contentType })
+      const entry = await store.get('no json')
+      assert.throws(() => entry?.json(), { code: 'CONFLICT', message })
+    }
+  })
+
   typedTest('a schema works for strings, bytes and dates', async (store) => {
     const date = v.pipe(
       v.union([v.date(), v.string()]),
