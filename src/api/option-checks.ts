@@ -21,6 +21,7 @@ import type {
   GetOptions,
   IncrementOptions,
   ListOptions,
+  ListPageOptions,
   MergeOptions,
   PutOptions,
   TouchOptions,
@@ -54,6 +55,7 @@ export const optionsOfTransaction = new OptionValidator<TransactionOptions>(name
 export const optionsOfClear = new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere)
 export const optionsOfWatch = new OptionValidator<WatchOptions>(namesOf('watch'), elsewhere)
 export const optionsOfList = new OptionValidator<ListOptions>(namesOf('list'), elsewhere)
+export const optionsOfListPage = new OptionValidator<ListPageOptions>({ ...namesOf('list'), cursor: true }, elsewhere)
 export const optionsOfBucket = new OptionValidator<BucketOptions>({ schema: true }, { validator: 'schema' })
 /**
  * Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed

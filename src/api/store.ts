@@ -220,6 +220,17 @@ export type ListOptions = GetOptions &
     readonly values?: boolean | undefined
   }
 
+export type ListPageOptions = ListOptions & {
+  /** The cursor of the previous page. Without one, the page is the first. */
+  readonly cursor?: string | null | undefined
+}
+
+export type EntryPage<Listed = ListedEntry> = {
+  readonly entries: readonly Listed[]
+  /** Where the next page starts, as text that is safe in a URL. Undefined on the last page. */
+  readonly cursor: string | undefined
+}
+
 /** `r` is for the list that finds the keys. */
 export type ClearOptions = BatchOptions & KeyRange
 
@@ -630,6 +641,14 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    */
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
   list(options?: ListOptions): AsyncGenerator<ListedEntry<Content>, void, undefined>
+
+  /**
+   * Returns one page of a list, with at most `limit` keys, and never more than 1,000. Only a missing
+   * cursor marks the end: a page may be shorter. A cursor fails with BAD_CURSOR if it was changed, or
+   * belongs to another bucket, prefix, range or `values`.
+   */
+  listPage(options: ListPageOptions & { readonly values: false }): Promise<EntryPage<ListedKey>>
+  listPage(options?: ListPageOptions): Promise<EntryPage<ListedEntry<Content>>>
 
   /**
    * Yields the present values of a key or a prefix, and then each change. The events converge to the

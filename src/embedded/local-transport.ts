@@ -119,7 +119,7 @@ export class LocalTransport implements Transport {
   list(request: PageRequest): Promise<Page> {
     return new Promise((resolve, reject) => {
       const { cursor, signal: _signal, ...others } = request
-      const options = { ...others, cursor: cursor as Uint8Array | undefined }
+      const options = { ...others, cursor: typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor }
       this.embedded.parts.router.list(
         this.bucket(),
         options,

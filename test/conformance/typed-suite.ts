@@ -215,6 +215,31 @@ export function typedSuite(name: string, open: () => Store): void {
     }
   })
 
+  typedTest('listPage() continues at its cursor, and refuses any other', async (store) => {
+    for (const prefix of ['{paged}:', 'paged:']) {
+      const keys = Array.from({ length: 45 }, (_, index) => `${prefix}${10 + index}`)
+      await store.batch(keys.map((key) => ({ op: 'put' as const, key, value: { name: 'Ada' } })))
+      const users = store.bucket('default', { schema: userSchemas.asynchronous })
+      const first = await users.listPage({ prefix, limit: 20, cursor: null })
+      const { cursor } = first
+      assert.match(cursor!, /^[\w-]+$/)
+      const second = await users.listPage({ prefix, limit: 20, cursor })
+      const last = await users.listPage({ prefix, cursor: second.cursor })
+      const pages = [first, second, last].map(({ entries }) => entries.map(({ key }) => key))
+      assert.deepEqual([pages.map(({ length }) => length), last.cursor], [[20, 20, 5], undefined])
+      assert.deepEqual(prefix === 'paged:' ? pages.flat().sort() : pages.flat(), keys)
+      assert.deepEqual(jsonOf(first).entries[0].value.name, 'Ada')
+      assert.deepEqual(last.entries[0]?.content, ada)
+      assert.deepEqual(jsonOf(await store.listPage({ prefix: keys[0], values: false })), {
+        entries: [{ key: keys[0] }],
+      })
+      await rejectsWith(users.listPage({ prefix: `${prefix}1`, cursor }), 'BAD_CURSOR', 'none')
+      for (const bad of ['', '&?', cursor!.slice(4), ['a'] as never]) {
+        await rejectsWith(users.listPage({ prefix, cursor: bad }), 'BAD_CURSOR', 'none')
+      }
+    }
+  })
+
   typedTest('a schema works for strings, bytes and dates', async (store) => {
     const date = v.pipe(
       v.union([v.date(), v.string()]),
