@@ -120,6 +120,19 @@ export function bucketInForce(
   }
 }
 
+/** Returns whether a request for these properties would leave a bucket as it is. */
+export function hasProperties(
+  { replicationFactor, ...bucket }: BucketInForce,
+  properties: RequestedBucketProperties,
+): boolean {
+  const after = withBucket(
+    { buckets: [bucket], nextBucketId: bucket.id + 1, replicationFactor },
+    bucket.name,
+    properties,
+  )
+  return isRefusal(after) && after.refused === 'NO_CHANGE'
+}
+
 /** Returns the bucket with the requested properties. */
 export function withProperties<Bucket extends object>(bucket: Bucket, properties: RequestedBucketProperties): Bucket {
   const requested = Object.entries(properties).filter(([, value]) => value !== undefined)

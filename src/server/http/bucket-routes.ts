@@ -3,9 +3,9 @@
  * thread checks that the values are consistent.
  */
 import { formatDurationMs } from '../../base/duration.ts'
-import type { RequestedBucketProperties } from '../../cluster/topology/buckets.ts'
+import { hasProperties, type RequestedBucketProperties } from '../../cluster/topology/buckets.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
-import { withCaller } from './access.ts'
+import { forbidden, withCaller } from './access.ts'
 import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
 import { parseTtlMs } from './query.ts'
@@ -77,8 +77,8 @@ const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl
   operationId: 'putBucket',
   method: 'PUT',
   path,
-  access: 'admin',
-  summary: 'Creates a bucket, or changes its properties',
+  access: 'monitor',
+  summary: 'Creates a bucket, or changes its properties. Needs the role admin, unless nothing changes',
   body: bodySchema(properties),
   responses: {
     200: jsonResponse('Changed', bucketSchema),
@@ -93,7 +93,15 @@ const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl
       const headers = created ? ['Location', `./${bucket.name}`] : []
       request.respondJson(created ? 201 : 200, headers, JSON.stringify(bucketJson(bucket)))
     }
-    request.httpContext.buckets.put(params.bucket, changed, request.requester, responding(request, respond))
+    const { buckets } = request.httpContext
+    withCaller(request, (caller) => {
+      if (caller.may('admin', params.bucket))
+        return buckets.put(params.bucket, changed, request.requester, responding(request, respond))
+      // Applications declare their buckets at every start. The response tells no more than a GET.
+      const bucket = buckets.find(params.bucket)
+      if (bucket === undefined || !hasProperties(bucket, changed)) throw forbidden(caller, 'admin', params.bucket)
+      respond({ created: false, bucket })
+    })
   },
 }
 

@@ -34,7 +34,7 @@ function createBuckets({ buckets }: Harness): void {
  */
 const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> = {
   public: 'getLiveness getReadiness getQuorumReadiness getConsole getConsoleScript getConsoleStyles getConsoleIcon',
-  monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket listTokens getMe
+  monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket putBucket listTokens getMe
     getCluster getRing getStatus`,
   read: 'getKey headKey listKeys watchKeys batch transaction explainKey',
   write: 'putKey changeKey editKey deleteKey clearKeys',
@@ -59,9 +59,11 @@ test('Every route admits exactly the roles and buckets that it should', async ()
     for (const limit of [undefined, ['mine']]) {
       const headers = bearer(harness.users.add(`${role}-${limit ?? 'all'}`, role, limit))
       for (const route of routes) {
-        const lowest = lowestRoleOf(route)
         const hasBucket = route.path.includes('{bucket}')
         for (const bucket of hasBucket ? ['mine', 'theirs', 'absent'] : ['']) {
+          // The request has no properties, so it changes only a bucket that is absent.
+          const creates = route.operationId === 'putBucket' && bucket === 'absent' && limit === undefined
+          const lowest = creates ? 'admin' : lowestRoleOf(route)
           const isInScope = limit === undefined || (hasBucket ? bucket === 'mine' : lowest === 'monitor')
           const isAllowed = lowest === 'public' || (isInScope && rank >= roles.indexOf(lowest as Role))
           for (const method of methodsOf(route)) {
@@ -77,6 +79,28 @@ test('Every route admits exactly the roles and buckets that it should', async ()
       }
     }
   }
+})
+
+test('A user who is no admin may put a bucket only if that changes nothing', async () => {
+  await using harness = await start()
+  const properties = { consistency: 'strong', ttlMs: 60_000 } as const
+  harness.buckets.put('exact', properties, undefined, (error) => assert.ifError(error))
+  const headers = { ...bearer(harness.users.add('app', 'write', ['exact', 'new'])), ...json }
+  const present = await harness.json('GET', '/v1/buckets/exact', { headers })
+  const { name: _, ...all } = present
+  for (const [name, body, status] of [
+    ['exact', { consistency: 'strong' }, 200],
+    ['exact', { ttl: '60000ms', durability: null }, 200],
+    ['exact', all, 200],
+    ['exact', { ttl: null }, 403],
+    ['exact', { consistency: 'available' }, 403],
+    ['new', {}, 403],
+    ['theirs', {}, 403],
+  ] as const) {
+    const response = await harness.call('PUT', `/v1/buckets/${name}`, { headers, body: JSON.stringify(body) })
+    assert.equal(response.status, status, `${name} ${JSON.stringify(body)}`)
+  }
+  assert.deepEqual(await harness.json('GET', '/v1/buckets', { headers }), { buckets: [present] })
 })
 
 test('Without valid credentials, every route but the health checks responds with 401', async () => {
