@@ -167,7 +167,6 @@ export class SunwiseError extends Error {
 
 /** Returns the message for an error that a shard or another node reported by its code alone. */
 export function messageOf(code: ErrorCode): string {
-  if (code === 'PRECONDITION_FAILED') return 'The key has changed, or it has a value already; read it again'
   if (code === 'OUT_OF_BOUNDS') return `${ErrorTable[code].title}; the key is unchanged. Read it to see its total`
   if (code === 'TABLE_CORRUPT')
     return (

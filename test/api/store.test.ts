@@ -156,6 +156,8 @@ test('The commands incr, touch and transaction work in a strong bucket', async (
   const failed = await sunwise('transaction', input, environment)
   assert.deepEqual([failed.code, /Operation 0 failed/.test(failed.errors)], [4, true])
   assert.equal((await sunwise('transaction', '[{"op":"get"}]', environment)).code, 2)
+  const exists = await sunwise('put {cli}text other --if-none-match', '', environment)
+  assert.deepEqual([exists.code, /has a value already, and the condition/.test(exists.errors)], [4, true])
   assert.equal((await sunwise('incr {cli}text', '', environment)).code, 4)
   assert.match((await sunwise('incr n --bucket default', '', environment)).errors, /bucket "strong"/)
 })

@@ -21,6 +21,26 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     })
   }
 
+  strongTest('a failed condition says whether the key exists, has changed or is absent', async (strong) => {
+    const { etag } = await strong.put('{why}a', 1)
+    await strong.put('{why}a', 2)
+    for (const [key, condition, message] of [
+      ['{why}a', { ifNoneMatch: '*' }, /has a value already.*another key/],
+      ['{why}a', { ifMatch: etag }, /has changed since.*Read it again/],
+      ['{why}b', { ifMatch: etag }, /has no value.*create it/],
+      ['{why}b', { ifMatch: '*' }, /has no value.*create it/],
+    ] as const) {
+      await rejectsWith(strong.put(key, 3, condition), 'PRECONDITION_FAILED', 'none', message)
+      const checks = [
+        { key: '{why}c', ifNoneMatch: '*' },
+        { key, ...condition },
+      ] as const
+      await rejectsWith(strong.transaction(checks, []), 'PRECONDITION_FAILED', 'none', message)
+      const [{ error }] = await strong.batch([{ op: 'put', key, value: 3, ...condition }])
+      assert.match(error!.message, message)
+    }
+  })
+
   strongTest(
     'an available bucket refuses conditions, touch, increment, transactions and idempotency keys',
     async (_, store) => {

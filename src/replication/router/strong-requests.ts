@@ -12,7 +12,7 @@ import { OperationPool } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
-import { bareMutation, type Mutation, MutationKinds } from '../../versions/mutation.ts'
+import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import {
   encodeRequestTail,
   requestBytes,
@@ -60,6 +60,8 @@ class StrongRequest extends ClientEntry<unknown> {
   #withValue = none
   /** For each operation that puts a value with an expiry: that time on the monotonic clock. */
   #expiries = none
+  /** The conditions of the operations, to explain a failure. Undefined if none has one. */
+  #conditions: (Condition | undefined)[] | undefined = undefined
   #isRepeat = false
 
   send(bucket: ResolvedBucket, request: StepRequest, options: TransactRequestOptions, done: Callback<never>): void {
@@ -70,8 +72,13 @@ class StrongRequest extends ClientEntry<unknown> {
     writeRequest(entry.u8, entry.bodyStart, request, tail)
     let expiries: number[] | undefined
     this.#withValue = none
+    this.#conditions = undefined
     for (let index = 0; index < operations.length; index++) {
-      const { kind, expiresAtMs } = operations[index]!.mutation
+      const { kind, expiresAtMs, condition } = operations[index]!.mutation
+      if (condition !== undefined) {
+        this.#conditions ??= []
+        this.#conditions[index] = condition
+      }
       const { isRead, returnsValue, mayGrow } = MutationKinds[kind]
       if (isRead === true) continue
       entry.flags |= EntryFlag.changes | (mayGrow === true && !this.neverGrows ? EntryFlag.mayGrow : 0)
@@ -106,7 +113,7 @@ class StrongRequest extends ClientEntry<unknown> {
     // Only a failure starts with another byte.
     if (this.build === undefined && !setsExpiry && result.u8[result.bodyStart] === 0)
       return this.deliver(undefined, undefined)
-    const results = resultsIn(result, this.#isRepeat, this.isSingle)
+    const results = resultsIn(result, this.#isRepeat, this.isSingle, this.#conditions)
     if (results instanceof SunwiseError) this.deliver(results, undefined)
     else if (!this.#fits(results)) this.deliver(reusedId(), undefined)
     else if (setsExpiry && this.#expiredEarly(results)) this.deliver(timeJumped(), undefined)

@@ -1,6 +1,7 @@
 /** Decodes the result of an `apply` entry, and turns a failure in it into an error for the client. */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { type Result, ResultFlag } from '../../batch/result.ts'
+import type { Condition } from '../../versions/mutation.ts'
 import { etagText } from '../../versions/strong/key-metadata.ts'
 import {
   decodeResponse,
@@ -18,17 +19,26 @@ const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
   OVERLOADED: 'Too many writes to the key wait for their responses; try again',
 }
 
+function conditionText(condition: Condition | undefined, hasValue: boolean): string {
+  if (condition?.ifNoneMatch === true && (hasValue || condition.ifMatch === undefined))
+    return 'The key has a value already, and the condition requires none. Use another key, or write without the condition'
+  return hasValue
+    ? 'The key has changed since the given ETag. Read it again, and use its new ETag'
+    : 'The key has no value, and the condition requires one. It may have been deleted or expired, so create it again'
+}
+
 const single = [new ResultCursor()] as const
 
 /**
  * Returns the results of the operations. They are views of `result`, and valid until the next call.
  * `isRepeat`: the client has sent the request before. `isSingle`: the index of the failed operation
- * would mislead, as within a batch.
+ * would mislead, as within a batch. `conditions` are those of the operations.
  */
 export function resultsIn(
   result: Result,
   isRepeat: boolean,
   isSingle: boolean,
+  conditions?: readonly (Condition | undefined)[],
 ): readonly StrongOperationResult[] | SunwiseError {
   const { u8, bodyStart } = result
   const end = bodyStart + result.bodyBytes
@@ -40,7 +50,9 @@ export function resultsIn(
   const { code, isFinal, operation, etag, closedMs } = response
   if (isFinal) {
     const extra = { ...(!isSingle && { operation }), ...(etag && { etag: etagText(etag) }) }
-    return new SunwiseError(code, messageOf(code), { outcome: 'none', extra })
+    const message =
+      code === 'PRECONDITION_FAILED' ? conditionText(conditions?.[operation], etag !== undefined) : messageOf(code)
+    return new SunwiseError(code, message, { outcome: 'none', extra })
   }
   if (code === 'RESPONSE_LIMIT') {
     const message =
