@@ -152,16 +152,13 @@ function shareSocket(path: string): void {
 }
 
 function locked(directory: string, holder: string): SunwiseError {
-  const who =
-    holder === unknownHolder
-      ? 'another process'
-      : holder === String(process.pid)
-        ? `this process (${holder})`
-        : `process ${holder}`
-  return new SunwiseError(
-    'DIRECTORY_LOCKED',
-    `The data directory "${directory}" is in use by ${who}; stop that process first`,
-  )
+  const who = holder === unknownHolder ? 'another process' : `process ${holder}`
+  const problem =
+    holder === String(process.pid)
+      ? `this process (${holder}). Close its store first. If a dev server reloads the module, keep one store: ` +
+        'await (globalThis.sunwiseStore ??= open({ dir }))'
+      : `${who}; stop that process first`
+  return new SunwiseError('DIRECTORY_LOCKED', `The data directory "${directory}" is in use by ${problem}`)
 }
 
 /** Returns the highest number in use, or 0 if there is none. */
