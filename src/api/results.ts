@@ -1,7 +1,9 @@
 /**
  * The results of a store, as objects that compute keys, contexts and texts only when they are read.
  */
+
 import { SunwiseError } from '../base/errors.ts'
+import { TextDecoder } from '../base/text-codecs.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import type { Receipt } from '../replication/requests.ts'
 import { keyMember, quotedKey, textOfBytes } from './key-bytes.ts'
@@ -40,7 +42,7 @@ const inspect = Symbol.for('nodejs.util.inspect.custom')
 
 /** Encodes a context as text, in the same form as the `Sunwise-Context` header. */
 export function textOfContext(context: Context): string | undefined {
-  if (!(context instanceof Uint8Array)) return context
+  if (typeof context !== 'object') return context
   return Buffer.from(context.buffer, context.byteOffset, context.length).toString('base64url')
 }
 

@@ -2,8 +2,10 @@
  * Finds the credentials of a client: in its options, in the URL of an endpoint, or else in the
  * environment. No error shows a secret.
  */
+
 import { readFileSync } from 'node:fs'
 import { SunwiseError } from '../base/errors.ts'
+import { TextDecoder } from '../base/text-codecs.ts'
 
 export type Credentials = {
   /** A token from `sunwise token create`. Default: `SUNWISE_TOKEN`. */
@@ -34,6 +36,17 @@ const refusal = (message: string): SunwiseError => new SunwiseError('BAD_CONFIG'
 
 /** Files and variables often end in a line break that is not part of the secret. */
 const withoutLineEnd = (text: string): string => text.replace(/[\r\n]+$/, '')
+
+/** Copies the variables that a client reads. Deno may deny the access to some, which then count as unset. */
+export function processEnvironment(): Environment {
+  const copy: Record<string, string | undefined> = {}
+  for (const name of ['TOKEN', 'TOKEN_FILE', 'USER', 'PASSWORD', 'PASSWORD_FILE', 'CA']) {
+    try {
+      copy[`SUNWISE_${name}`] = process.env[`SUNWISE_${name}`]
+    } catch {}
+  }
+  return copy
+}
 
 /** An empty variable counts as unset. */
 const variableOf = (environment: Environment, name: string): string | undefined =>
@@ -117,7 +130,7 @@ export function authorityOf(url: URL, given: Credentials, environment: Environme
   }
   const ca = given.ca ?? variableOf(environment, 'SUNWISE_CA')
   if (ca === undefined) return undefined
-  let pem = ca instanceof Uint8Array ? new TextDecoder().decode(ca) : String(ca)
+  let pem = ArrayBuffer.isView(ca) ? new TextDecoder().decode(ca) : String(ca)
   if (typeof ca === 'string' && !ca.includes(PEM_START)) pem = textIn(ca, 'certificate authority')!
   if (pem.includes(`${PEM_START}CERTIFICATE`)) return pem
   throw refusal('The certificate authority holds no certificate; give the PEM file of the authority, such as ca.pem')

@@ -8,6 +8,7 @@ import type { FoundValues, PlainValue, TransportWriteResponse } from '../api/res
 import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
+import { TextEncoder } from '../base/text-codecs.ts'
 import type { Receipt } from '../replication/requests.ts'
 import type { HttpResponse } from './response-parser.ts'
 

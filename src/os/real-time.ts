@@ -20,11 +20,14 @@ export type Timer = {
   close(): unknown
 }
 
-/** A spy replaces the method of the object, and not that of its prototype. */
-export const performance: { now(): number } = { now: Object.getPrototypeOf(nodePerformance).now.bind(nodePerformance) }
+/** A spy replaces the method of the object, and not that of its prototype. Bun has only the former. */
+export const performance: { now(): number } = {
+  now: (Object.getPrototypeOf(nodePerformance).now ?? nodePerformance.now).bind(nodePerformance),
+}
 
-/** `Date.now`. The clone of a date belongs to the real class, even if `Date` is a fake. */
-export const dateNow: () => number = (structuredClone(new Date()).constructor as DateConstructor).now
+/** `Date.now`. The clone of a date belongs to the real class, even if `Date` is a fake. jsdom cannot clone. */
+export const dateNow: () => number = ((globalThis.structuredClone?.(new Date()).constructor ?? Date) as DateConstructor)
+  .now
 
 const resolved = Promise.resolve()
 
@@ -82,7 +85,7 @@ class FallbackTimer implements Timer {
   #updateHold(): this {
     if (this.#isReferenced && this.#wait !== undefined) holders.add(this)
     else holders.delete(this)
-    holdingPort ??= new MessageChannel().port1 as unknown as MessagePort
+    holdingPort ??= new (process.getBuiltinModule('node:worker_threads').MessageChannel)().port1
     if (holders.size > 0) holdingPort.ref()
     else holdingPort.unref()
     return this
