@@ -8,7 +8,7 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { runInNewContext } from 'node:vm'
-import { bytesOfKey } from '../src/base/to-bytes.ts'
+import { bytesOfKey } from '../src/api/to-bytes.ts'
 import { partitionOfKey } from '../src/cluster/slots.ts'
 import {
   type AvailableBucket,

@@ -6,9 +6,9 @@ import { isUtf8 } from 'node:buffer'
 import { isPlainText } from '../base/control-characters.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { quote } from '../base/suggestion.ts'
-import { type BytesLike, bytesOfKey as bytesOfAnyKey } from '../base/to-bytes.ts'
 import { bucketNameRule, isBucketName } from '../cluster/names.ts'
 import { Limits } from '../config.ts'
+import { type BytesLike, bytesOfKey as bytesOfAnyKey } from './to-bytes.ts'
 
 /**
  * Decodes `bytes` if they are UTF-8, else returns undefined. `Buffer.from(text)` restores `bytes`.

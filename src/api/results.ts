@@ -3,11 +3,11 @@
  */
 
 import { SunwiseError } from '../base/errors.ts'
-import { TextDecoder } from '../base/text-codecs.ts'
-import { bytesOfKey } from '../base/to-bytes.ts'
 import type { Receipt } from '../replication/requests.ts'
 import { keyMember, quotedKey, textOfBytes } from './key-bytes.ts'
 import type { Entry, Key, KeyEvent, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'
+import { TextDecoder } from './text-codecs.ts'
+import { bytesOfKey } from './to-bytes.ts'
 import { decodeValue, formOfStored, parseStored } from './value-decoding.ts'
 
 /** Contexts are bytes in this process and text in HTTP requests. */

@@ -16,9 +16,9 @@
  * their names end in `Ms`.
  */
 import type { SunwiseError } from '../base/errors.ts'
-import type { BytesLike } from '../base/to-bytes.ts'
 import type { Durability } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
+import type { BytesLike } from './to-bytes.ts'
 
 /**
  * A key of 1 to 2,048 bytes. A string is encoded as UTF-8. A buffer or a view contributes the bytes

@@ -6,7 +6,6 @@
  * Each check is synchronous if the schema is. It throws or rejects only with a SunwiseError.
  */
 import { reasonOf, SunwiseError } from '../base/errors.ts'
-import { bytesOfKey } from '../base/to-bytes.ts'
 import { clearTimeout, setTimeout } from '../os/real-time.ts'
 import { quotedKey } from './key-bytes.ts'
 import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
@@ -23,6 +22,7 @@ import type {
   StoredValue,
   Value,
 } from './store.ts'
+import { bytesOfKey } from './to-bytes.ts'
 import { isSameJson, keepUnseen } from './unseen-fields.ts'
 import { decodeValue, formOfStored } from './value-decoding.ts'
 import { encodeReplacement, encodeValue } from './value-encoding.ts'

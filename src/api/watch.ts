@@ -1,10 +1,10 @@
 /** `watch` of a bucket: it opens streams of events, one after the other, and reports their differences. */
 import { SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
-import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { dateNow, performance, sleep } from '../os/real-time.ts'
 import { degradedReporterOf, optionsOfWatch } from './option-checks.ts'
 import type { WatchOptions } from './store.ts'
+import { ownBytesOfKey } from './to-bytes.ts'
 import type { KeyChange, Transport, WatchRequest } from './transport.ts'
 import { WatchedKeys } from './watched-keys.ts'
 

@@ -4,9 +4,9 @@
  */
 
 import { keyMember, valueMember } from '../api/key-bytes.ts'
+import { bytesOfKey } from '../api/to-bytes.ts'
 import type { Committed, OperationOrCheck, OperationResult, StoreOperation } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { bytesOfKey } from '../base/to-bytes.ts'
 import { decodeIncrement } from '../versions/counter.ts'
 import { type HttpCall, needsNoNumber, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'

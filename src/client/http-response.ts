@@ -5,10 +5,10 @@
 
 import { textOfBytes } from '../api/key-bytes.ts'
 import type { FoundValues, PlainValue, TransportWriteResponse } from '../api/results.ts'
+import { TextEncoder } from '../api/text-codecs.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
-import { TextEncoder } from '../base/text-codecs.ts'
 import type { Receipt } from '../replication/requests.ts'
 import type { HttpResponse } from './response-parser.ts'
 

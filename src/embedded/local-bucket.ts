@@ -1,8 +1,8 @@
 /** A bucket of an embedded store. It adds the reads on the calling thread to the common calls. */
 import { StoreBucket, type StoreState } from '../api/bucket.ts'
 import type { BucketOptions, InputOf, Key } from '../api/store.ts'
+import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText } from '../api/to-bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
 import { Operation } from '../server/client-counters.ts'
 import type { EmbeddedStore } from './embedded-store.ts'

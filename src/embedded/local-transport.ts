@@ -1,6 +1,7 @@
 /** Passes the requests of a bucket to the router of this thread. */
 import type { FoundValues, TransportWriteResponse } from '../api/results.ts'
 import type { Key } from '../api/store.ts'
+import { bytesOfKey } from '../api/to-bytes.ts'
 import {
   type BatchRequest,
   type Committed,
@@ -21,7 +22,6 @@ import {
   type WriteRequest,
 } from '../api/transport.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
-import { bytesOfKey } from '../base/to-bytes.ts'
 import { isBucketName } from '../cluster/names.ts'
 import { checkQuorum } from '../replication/quorum.ts'
 import type {

@@ -4,7 +4,7 @@
  * The export is not a snapshot: concurrent writes may or may not be included. A transaction is
  * included with all its keys or with none. It reads a majority in each site, or fails, unless it has --one-site.
  */
-import { ownBytesOfKey } from '../../base/to-bytes.ts'
+import { ownBytesOfKey } from '../../api/to-bytes.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
 import { ProgressBar } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'

@@ -4,8 +4,8 @@
  * Anything else is refused.
  */
 
-import { copyOf } from './bytes.ts'
-import { type ErrorCode, SunwiseError } from './errors.ts'
+import { copyOf } from '../base/bytes.ts'
+import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { TextEncoder } from './text-codecs.ts'
 
 /** Any typed array, DataView, Buffer or ArrayBuffer. */
