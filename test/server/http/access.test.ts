@@ -83,7 +83,7 @@ test('Every route admits exactly the roles and buckets that it should', async ()
 
 test('A user who is no admin may put a bucket only if that changes nothing', async () => {
   await using harness = await start()
-  const properties = { consistency: 'strong', ttlMs: 60_000 } as const
+  const properties = { consistency: 'strong', r: 'quorum', w: 'quorum', durability: 'sync', ttlMs: 60_000 } as const
   harness.buckets.put('exact', properties, undefined, (error) => assert.ifError(error))
   const headers = { ...bearer(harness.users.add('app', 'write', ['exact', 'new'])), ...json }
   const present = await harness.json('GET', '/v1/buckets/exact', { headers })
@@ -195,7 +195,7 @@ test('No odd target, and no earlier request of an admin, leads into another buck
 test('A refused request gets no 100 Continue', async () => {
   await using harness = await start()
   const reader = `Authorization: ${bearer(harness.users.add('ada', 'read')).Authorization}\r\n`
-  for (const line of ['PUT /v1/kv/mine/k', 'PUT /v1/buckets/mine', 'POST /v1/cluster/leave']) {
+  for (const line of ['PUT /v1/kv/mine/k', 'PUT /v1/users/other', 'POST /v1/cluster/leave']) {
     for (const [header, status] of [
       ['', 401],
       [reader, 403],
