@@ -86,13 +86,7 @@ export const ErrorTable = {
     4,
   ),
   TOO_MANY_BUCKETS: row(409, 'The cluster has the maximum number of buckets', 'none', false, 4),
-  TOO_MANY_WRITERS: row(
-    429,
-    'The key cannot remember another write that may be sent twice',
-    'none',
-    true,
-    5,
-  ),
+  TOO_MANY_WRITERS: row(429, 'The key cannot remember another write that may be sent twice', 'none', true, 5),
   TOO_MANY_LOGINS: row(429, 'Too many passwords wait for a check', 'none', true, 5),
   OVERLOADED: row(503, 'A queue of this node is full', 'none', true, 5),
   SHARD_UNAVAILABLE: row(503, 'The shard that owns the key is restarting, or its node is down', 'none', true, 5),
@@ -168,6 +162,8 @@ export class SunwiseError extends Error {
 /** Returns the message for an error that a shard or another node reported by its code alone. */
 export function messageOf(code: ErrorCode): string {
   if (code === 'OUT_OF_BOUNDS') return `${ErrorTable[code].title}; the key is unchanged. Read it to see its total`
+  if (code === 'TOO_MANY_WRITERS')
+    return `${ErrorTable[code].title}. Bring back the replicas that are away, try again in a minute, or write without a context`
   if (code === 'TABLE_CORRUPT')
     return (
       'A table file is damaged; "sunwise verify" shows which. A cluster repairs it from other replicas. ' +

@@ -100,7 +100,7 @@ export class MergingWrites {
     const bytes = recordBytesOf(next, entry.keyBytes)
     // Each replica may use only its share of a record, so that the siblings of all can be merged.
     if (bytes > (editor.hasValue ? Math.min(entry.bytesMax, store.recordBytesMax) : store.recordBytesMax))
-      return tooLarge(bytes)
+      return new SunwiseError('VERSION_SET_TOO_LARGE', `Cannot store ${bytes} bytes for the key`)
     const growth = bytes - writer.oldMemoryBytes
     const isRemoval = store.found.bytes > 0 && !writes.some(({ edit }) => addsFields(edit))
     const sync = writer.mustSync()
@@ -110,11 +110,4 @@ export class MergingWrites {
     result.createWith(0, encodeOutcomes(outcomes, digest(next, actors), record))
     return writer.respond(0, sync, true)
   }
-}
-
-function tooLarge(bytes: number): SunwiseError {
-  const message =
-    `Cannot store ${bytes} bytes for the key. It remembers removed counters and expired values until all replicas ` +
-    'know of them; bring back the replicas that are away, replace its value with a smaller one, or use another key'
-  return new SunwiseError('VERSION_SET_TOO_LARGE', message)
 }

@@ -222,7 +222,7 @@ test('Shard: a key forgets no id of a repeated write before the horizon, and ref
   assert.deepEqual([error?.code, error?.outcome], ['TOO_MANY_WRITERS', 'none'])
   replica.write(withContext(1029))
   assert.equal(replica.held.versions.length, 1, 'The oldest id still stops its duplicate')
-  replica.write({})
+  replica.write({ isBlind: true })
   assert.deepEqual(replica.held.dedupIds, [ahead, ...repeats])
   replica.clock.advance(2 * Limits.expiryGraceMs)
   replica.joinStable(nowMs + 1)

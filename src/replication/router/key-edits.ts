@@ -33,6 +33,9 @@ const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
 
 const fieldIsNoInteger = 'A field that the edit increments is not an integer; set it to one, or remove it'
 
+const recordTooLarge =
+  'The key is too large with the removed counters and expired values that it keeps until all replicas know of ' +
+  'them. Bring back the replicas that are away, replace or delete its value, or use another key'
 const unevenHedge =
   'Two replicas got the write, and may disagree on it because one has refused other writes of the key. Read the key'
 
@@ -78,7 +81,11 @@ class KeyEdit extends ClientEntry<WriteResponse> {
   }
 
   protected receive(result: Result | SunwiseError): void {
-    if (!(result instanceof Result)) return this.deliver(result, undefined)
+    if (!(result instanceof Result)) {
+      const { code, outcome } = result
+      const error = code === 'VERSION_SET_TOO_LARGE' ? new SunwiseError(code, recordTooLarge, { outcome }) : result
+      return this.deliver(error, undefined)
+    }
     const { responses, sharedRouting, onDegraded } = this.parts
     const isHedged = result.has(ResultFlag.hedged)
     const outcome = decodeOutcome(result.u8, result.bodyStart, result.bodyStart + result.bodyBytes)
