@@ -25,8 +25,8 @@ export function shopOf(store: Store) {
   }
 
   async function cart() {
-    const counts = (await shop.get('cart:ada'))?.json<Record<string, string>>() ?? {}
-    const lines = Object.entries(counts).map(([item, count]) => ({ item, count, cost: Number(count) * prices[item]! }))
+    const counts = (await shop.get('cart:ada'))?.json<Record<string, number>>() ?? {}
+    const lines = Object.entries(counts).map(([item, count]) => ({ item, count, cost: count * prices[item]! }))
     return { lines, total: lines.reduce((sum, { cost }) => sum + cost, 0) }
   }
 

@@ -73,8 +73,8 @@ export type BucketOptions<Content = unknown, Input = unknown> = {
    * `update` and `merge` keep the stored fields that the schema drops.
    *
    * A write stores the schema's output, or fails with INVALID_VALUE. A read gives the schema's output,
-   * or fails with INVALID_STORED_VALUE. `increment` and `edit` are refused, because the server
-   * computes their values. An asynchronous schema has `timeoutMs` for each check, in addition to the
+   * or fails with INVALID_STORED_VALUE. The server computes the results of `increment` and `edit`, so
+   * only the next read checks them. An asynchronous schema has `timeoutMs` for each check, in addition to the
    * time of the request.
    */
   readonly schema?: StandardSchema<Input, Content> | undefined
@@ -172,18 +172,30 @@ export type IncrementOptions = TouchOptions &
 
 /**
  * The changes of an `edit`. A set takes `add` and `remove`, and a map takes `set`, `increment` and
- * `remove`. A name may be in only one part.
+ * `remove`. A name may be in only one part. `Content` is the type of the map, if it has one.
  */
-export type Changes = {
+export type Changes<Content = unknown> = {
   /** Members to add. Each stays if it is removed concurrently, even if the set had it already. */
   readonly add?: readonly string[] | undefined
   /** Members or fields to remove. */
   readonly remove?: readonly string[] | undefined
-  /** The new values of fields. Of concurrent values, the later one stays. */
-  readonly set?: Readonly<Record<string, string>> | undefined
+  /** The new values of fields, which may be any JSON values. Of concurrent values, the later one stays. */
+  readonly set?: Readonly<Partial<FieldsOf<Content>>> | undefined
   /** Safe integers to add to fields. A missing field counts as 0. */
-  readonly increment?: Readonly<Record<string, number>> | undefined
+  readonly increment?: CountersOf<FieldsOf<Content>> | undefined
 }
+
+/** The fields of the maps among the values of a bucket. Without a declared type, a map may have any. */
+type FieldsOf<Content> = unknown extends Content
+  ? Record<string, Value>
+  : object extends Content
+    ? Record<string, Value>
+    : Exclude<Extract<Content, object>, readonly unknown[] | BytesLike>
+
+/** The fields that can hold a number. */
+type CountersOf<Fields> = Fields extends unknown
+  ? { readonly [Name in keyof Fields]?: number extends Fields[Name] ? number : never }
+  : never
 
 /** An expiry applies to the whole key. Without one, the key keeps its own. */
 export type EditOptions = WriteOptions & Omit<ValueOptions, 'contentType'>
@@ -351,7 +363,7 @@ export type BatchOperation<Input = Value> =
       IncrementOptions,
       keyof WriteOptions
     >)
-  | ({ readonly op: 'edit'; readonly key: Key } & Changes & Omit<EditOptions, keyof WriteOptions>)
+  | ({ readonly op: 'edit'; readonly key: Key } & Changes<Input> & Omit<EditOptions, keyof WriteOptions>)
 
 /**
  * A condition of a transaction. With `ifMatch`, the key must have this etag, one of these, or (`*`)
@@ -533,7 +545,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
 
   /**
    * Changes members of a set or fields of a map, atomically. It needs a merging bucket. `get` returns a
-   * set as a JSON array and a map as a JSON object, both of strings. A key that becomes empty is deleted.
+   * set as a JSON array of strings, and a map as a JSON object in which counters are numbers. A key that
+   * becomes empty is deleted.
    *
    * A key of another type fails with WRONG_TYPE, a field that is no integer with NOT_AN_INTEGER, and a
    * value that would grow beyond 128 KiB with VALUE_TOO_LARGE. A failed edit changes nothing.
@@ -543,7 +556,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * await carts.edit('cart:ada', { set: { note: 'gift' }, increment: { pear: 2 } })
    * ```
    */
-  edit(key: Key, changes: Changes, options?: EditOptions): Promise<EditResult>
+  edit(key: Key, changes: Changes<Input>, options?: EditOptions): Promise<EditResult>
 
   /**
    * Changes a value exactly: reads it, calls `next`, and writes the result unless the key has changed

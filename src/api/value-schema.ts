@@ -136,12 +136,6 @@ export class ValueSchema {
     })
   }
 
-  /** Refuses a write whose value the server computes. @throws BAD_REQUEST */
-  refuse(op: 'increment' | 'edit', key: Key): never {
-    const why = 'the server computes the value, so the schema cannot check it'
-    throw new SunwiseError('BAD_REQUEST', `Cannot ${op} ${quotedKey(key)}: ${why}. Use the bucket without the schema`)
-  }
-
   /** Runs the schema on a value, or on what a stored value decodes to. @throws TIMEOUT, ABORTED */
   #validate(key: Key, value: unknown, { timeoutMs = this.#timeoutMs, signal }: CallOptions): MaybePromise<Verdict> {
     checkTimeout(timeoutMs)

@@ -180,7 +180,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'brings a purged value back when its key is created again',
     patch: inJoin('state.createdAtMs < createdAtMs && isExpired', 'false && isExpired'),
-    test: modelWithExpiries,
+    test: stateTest('a value that had expired when its key was created again stays gone'),
   },
   {
     name: 'takes the expiry of a deleted sibling',
@@ -210,7 +210,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'revives values that have expired in both sites',
     patch: inExpiry('itemOf(live, key, item)?.expiredAtMs ? item', 'false ? item'),
-    test: stateTest('what was removed, or had expired in both sites, stays gone when a key is revived'),
+    test: stateTest('two sites that revive values for each other leave expired what has expired in both'),
   },
   {
     name: 'forgets the duplicates of increments that can be revived',

@@ -276,6 +276,67 @@ function respondWithRows(response: ServerResponse, codes: readonly (ErrorCode | 
   response.end(JSON.stringify(rows))
 }
 
+test('Client sends a write without its number if the key cannot remember it, and then never repeats it', async () => {
+  for (const [name, fault] of Object.entries(faults).slice(0, 2)) {
+    await using pair = await Pair.start()
+    pair.script = (count, response) =>
+      count === 1 ? FakeServer.problem(response, 'TOO_MANY_WRITERS') : fault(response)
+    await assert.rejects(pair.client.bucket('likes').increment('k'), { outcome: 'unknown' }, name)
+    assert.deepEqual(
+      pair.seen.map(({ query }) => query.has('writeId')),
+      [true, false],
+    )
+  }
+})
+
+test('Client keeps the number of a write whose earlier attempt may have been applied', async () => {
+  await using pair = await Pair.start()
+  pair.script = (count, response) =>
+    count <= 2 && FakeServer.problem(response, count === 1 ? 'QUORUM_NOT_MET' : 'TOO_MANY_WRITERS')
+  await pair.client.put('k', 'v')
+  assert.deepEqual(
+    pair.seen.map(({ query }) => query.has('writeId')),
+    [true, true, true],
+  )
+})
+
+test('Client repeats no write without a number when it resets their connection for another one', async () => {
+  await using server = await ScriptedServer.start()
+  await using client = connect({ endpoints: [server.origin], connectionsMax: 1, timeoutMs: 60_000 })
+  await Promise.all([client.put('warm', 'v'), client.put('up', 'v')])
+  server.onRequest = (request) => {
+    if (request.key === 'k' && parametersOf(request).has('writeId')) request.refuse('TOO_MANY_WRITERS')
+  }
+  const attempts = () => server.requests.filter(({ key }) => key === 'k')
+  const plain = assert.rejects(client.put('k', 'v'), { outcome: 'unknown' })
+  await until('the write is sent without its number', () => attempts().length === 2)
+  const controller = new AbortController()
+  const aborted = rejectsWith(client.put('other', 'v', { signal: controller.signal }), 'ABORTED')
+  await until('the other write is sent', () => server.requests.some(({ key }) => key === 'other'))
+  controller.abort()
+  await Promise.all([aborted, plain])
+  assert.equal(attempts().length, 2)
+})
+
+test('Client sends the writes of a batch that a key cannot remember without numbers, with the reads behind them', async () => {
+  await using pair = await Pair.start()
+  pair.script = (count, response) =>
+    respondWithRows(
+      response,
+      count === 1 ? [undefined, 'TOO_MANY_WRITERS', 'NOT_FOUND'] : ['QUORUM_NOT_MET', 'NOT_FOUND'],
+    )
+  const put = (key: string) => ({ op: 'put', key, value: 'v' }) as const
+  const results = await pair.client.batch([put('done'), put('full'), { op: 'get', key: 'full' }])
+  assert.deepEqual(
+    pair.seen.map((request) => rowsOf(request).map(({ key, writeId }) => `${key} ${writeId !== undefined}`)),
+    [
+      ['done true', 'full true', 'full false'],
+      ['full false', 'full false'],
+    ],
+  )
+  assert.equal(results[1].error?.outcome, 'unknown')
+})
+
 test('Client repeats only the failed operations of a batch, and none behind a later one of its key', async () => {
   await using pair = await Pair.start()
   const unknown = 'QUORUM_NOT_MET'

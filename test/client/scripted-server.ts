@@ -2,10 +2,13 @@
  * A server on raw sockets for tests of pipelining. It responds to `/readyz` itself. Each other
  * request waits until the test or `onRequest` responds, and responses leave in order.
  */
+
 import { createServer, type Server, type Socket } from 'node:net'
 import { createServer as createTlsServer } from 'node:tls'
+import type { ErrorCode } from '../../src/base/errors.ts'
 import type { PemPair } from '../../src/cli/node/certificate-authority.ts'
 import { listen } from '../support/listen.ts'
+import { FakeServer } from './fake-server.ts'
 
 export type ScriptedRequest = {
   readonly method: string
@@ -16,6 +19,8 @@ export type ScriptedRequest = {
   readonly socket: Socket
   /** Responds with the key as the value. `lines` are further headers. */
   respond(lines?: string): void
+  /** Responds with the problem document of an error. */
+  refuse(code: ErrorCode): void
 }
 
 export class ScriptedServer implements AsyncDisposable {
@@ -80,12 +85,19 @@ export class ScriptedServer implements AsyncDisposable {
           response.text = `HTTP/1.1 200 OK\r\n${lines}Content-Length: ${key.length}\r\n\r\n${key}`
           send()
         }
+        const refuse = (code: ErrorCode): void => {
+          const problem = FakeServer.problemOf(code)
+          const text = JSON.stringify(problem)
+          const headers = `Content-Type: application/problem+json\r\nContent-Length: ${text.length}\r\n`
+          response.text = `HTTP/1.1 ${problem['status']} Refused\r\n${headers}\r\n${text}`
+          send()
+        }
         if (key === 'readyz' || key === 'cluster') {
           if (key === 'readyz') this.probes++
           respond(this.readyLines)
           continue
         }
-        this.requests.push({ method, key, head, body, socket, respond })
+        this.requests.push({ method, key, head, body, socket, respond, refuse })
         this.onRequest(this.requests.at(-1)!)
       }
       if (this.requests.length > before) this.requestsPerRead.push(this.requests.length - before)

@@ -1,6 +1,7 @@
 /** Tests of merging buckets through the `Store` interface. The library and the client must both pass. */
 
 import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
 import { test } from 'node:test'
 import type { Bucket, Store } from '../../src/api/store.ts'
 import { ofAnyKind } from '../support/buckets.ts'
@@ -58,7 +59,41 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
     const next = await shop.edit('cart', { remove: ['note'], increment: { pear: -3, plum: 1, ['__proto__']: 1 } })
     assert.deepEqual(next.totals, { pear: -1, plum: 5, ['__proto__']: 1 })
     const entry = (await shop.get('cart'))!
-    assert.deepEqual([entry.json(), entry.contentType], [{ pear: '-1', plum: '5', ['__proto__']: '1' }, mapType])
+    assert.deepEqual([entry.json(), entry.contentType], [{ pear: -1, plum: 5, ['__proto__']: 1 }, mapType])
+  })
+
+  mergingTest('a field keeps its JSON value, and a counter is a number', async (shop, store) => {
+    const usage = store.bucket<{ calls: number }>('merging')
+    await usage.edit('usage', { increment: { calls: 2 } })
+    assert.equal((await usage.get('usage'))!.content.calls + 1, 3)
+    const set = { five: 5, half: 0.5, list: [1, '],"}', { é: null }], no: false, nothing: null, text: '5' }
+    await shop.batch([{ op: 'edit', key: 'json', set }])
+    assert.deepEqual(await jsonOf(shop, 'json'), set)
+    await shop.put('json copy', (await shop.get('json'))!)
+    await shop.edit('json copy', { increment: { five: 1 }, set: { no: { deep: [true] } } })
+    assert.deepEqual(await jsonOf(shop, 'json copy'), { ...set, five: 6, no: { deep: [true] } })
+    for (const name of ['half', 'list', 'no', 'nothing'])
+      await rejectsWith(shop.edit('json', { increment: { [name]: 1 } }), 'NOT_AN_INTEGER', 'none')
+  })
+
+  mergingTest('an error names the limit that a value has reached', async (shop, store) => {
+    const members = (count: number): string[] => Array.from({ length: count }, () => randomUUID())
+    await shop.edit('full set', { add: members(2520) })
+    await rejectsWith(shop.edit('full set', { add: members(1) }), 'VALUE_TOO_LARGE', 'none', /131072 bytes, .* edits/)
+    const large = shop.put('full set', members(11_000), { contentType: setType })
+    await rejectsWith(large, 'VALUE_TOO_LARGE', 'none', /524288 bytes, the limit for a put/)
+    await store.putBucket('small-merging', { conflict: 'merge', valueBytesMax: 1024 })
+    const small = store.bucket('small-merging').edit('full set', { add: members(21) })
+    await rejectsWith(small, 'VALUE_TOO_LARGE', 'none', /1024 bytes, the limit of the bucket "small-merging"/)
+  })
+
+  mergingTest('more increments at once than a key remembers count once each', async (shop) => {
+    const increments = Array.from({ length: 1000 }, () => ({ op: 'increment', key: 'burst' }) as const)
+    const singles = Array.from({ length: 1200 }, () => shop.increment('burst'))
+    await Promise.all(singles)
+    const batches = await Promise.all([1, 2].map(() => shop.batch(increments)))
+    for (const { error } of batches.flat()) assert.ifError(error)
+    assert.equal(await jsonOf(shop, 'burst'), 3200)
   })
 
   mergingTest('put() replaces any type, and stores a map or a set by its content type', async (shop) => {
@@ -116,7 +151,7 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
     ])
     assert.deepEqual([first!.totals, second!.totals, counted!.total], [{ pear: 2 }, { pear: 5 }, 4])
     assert.deepEqual([refused!.error!.code, refused!.error!.outcome], ['WRONG_TYPE', 'none'])
-    assert.deepEqual(read!.entry!.json(), { pear: '5' })
+    assert.deepEqual(read!.entry!.json(), { pear: 5 })
     for (const { expiresAtMs } of [touched!.written!, read!.entry!]) assert.ok(expiresAtMs! > Date.now())
   })
 
@@ -159,13 +194,13 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
       ['VALUE_TOO_LARGE', () => edit({ set: { a: 'x'.repeat(128 * 1024) } })],
       ['VALUE_TOO_LARGE', () => shop.put(text, large)],
       ['VALUE_TOO_LARGE', () => shop.put(map, { large }, { contentType: mapType })],
-      ['BAD_REQUEST', () => edit({ set: { a: 1 } })],
+      ['BAD_REQUEST', () => edit({ set: ['a'] })],
       ['BAD_REQUEST', () => edit({ increment: { a: 0.5 } })],
       ['BAD_REQUEST', () => edit({ set: { a: 'b' }, remove: ['a'] })],
       ['BAD_REQUEST', () => edit({ set: { a: 'b' }, add: ['c'] })],
       ['BAD_REQUEST', () => edit({ delete: ['note'] })],
       ['BAD_REQUEST', () => edit('note')],
-      ['BAD_REQUEST', () => shop.put(map, { a: 1 }, { contentType: mapType })],
+      ['BAD_REQUEST', () => shop.put(map, ['a'], { contentType: mapType })],
       ['BAD_CONTEXT', () => shop.put(text, 'other', { context })],
       ['NEEDS_STRONG_BUCKET', () => shop.put(text, 'other', { ifMatch: '*' })],
       ['NEEDS_STRONG_BUCKET', () => shop.delete(text, { idempotencyKey: 'once' })],

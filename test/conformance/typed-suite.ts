@@ -269,16 +269,24 @@ export function typedSuite(name: string, open: () => Store): void {
     await rejectsWith(put(v.object({ at: v.date() }), { at: new Date() }), 'INVALID_VALUE', 'none', /refuse.*at: /)
     await rejectsWith(put(v.number(), 1, 'text/plain'), 'INVALID_VALUE', 'none', /would refuse/)
     await rejectsWith(put(v.set(v.number()), new Set([1])), 'BAD_REQUEST', 'none', /of type Set/)
-    const counters = store.bucket('strong', { schema: v.number() })
-    for (const write of [
-      () => counters.increment('unstable'),
-      () => ofAnyKind(counters).edit('unstable', { add: ['a'] }),
-      () => counters.batch([{ op: 'increment', key: 'unstable' }]),
-      () => counters.transaction([], [{ op: 'increment', key: 'unstable' }]),
-    ]) {
-      await rejectsWith(write(), 'BAD_REQUEST', 'none', /without the schema/)
-    }
-    assert.deepEqual([await store.has('unstable'), await counters.has('unstable')], [false, false])
+    assert.equal(await store.has('unstable'), false)
+  })
+
+  typedTest('increment() and edit() work with a schema, which checks what is read', async (store) => {
+    const counters = store.bucket('strong', { schema: v.pipe(v.number(), v.maxValue(2)) })
+    await counters.batch([{ op: 'increment', key: 'checked counter', by: 2 }])
+    assert.equal((await counters.get('checked counter'))!.content, 2)
+    await counters.increment('checked counter')
+    await rejectsWith(counters.get('checked counter'), 'INVALID_STORED_VALUE', 'none')
+
+    await store.putBucket('checked-usage', { conflict: 'merge' })
+    const schema = v.object({ calls: v.number(), plan: v.optional(v.string(), 'free') })
+    const usage = store.bucket('checked-usage', { schema })
+    await usage.edit('ada', { increment: { calls: 2 } })
+    assert.deepEqual((await usage.get('ada'))!.content, { calls: 2, plan: 'free' })
+    // @ts-expect-error A string is no counter.
+    await usage.edit('ada', { increment: { plan: 1 } })
+    await rejectsWith(usage.get('ada'), 'INVALID_STORED_VALUE', 'none', /plan/)
   })
 
   typedTest('a schema that hangs or throws ends the call with a coded error', async (store) => {

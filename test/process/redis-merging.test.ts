@@ -98,7 +98,17 @@ describe('Redis with --redis-bucket', () => {
     )
     for (const client of clients) client[Symbol.dispose]()
     assert.equal(new Set(totals).size, 16)
-    assert.equal((await server.request('GET', '/v1/kv/likes/cart')).body.toString(), '{"pear":"16"}')
+    assert.equal((await server.request('GET', '/v1/kv/likes/cart')).body.toString(), '{"pear":16}')
+  })
+
+  test('HTTP sees the JSON values of a map with all their digits, and Redis sees strings', async () => {
+    const edit = '{"set":{ "id" : 12345678901234567890 , "tags":["a"],"on":true},"increment":{"n":2}}'
+    await server.request('PATCH', '/v1/kv/likes/json', edit, { 'content-type': 'application/json' })
+    await merging.call('HSET', 'json', 'text', '7')
+    const values = await merging.call('HMGET', 'json', 'id', 'n', 'on', 'tags', 'text')
+    assert.deepEqual(values, ['12345678901234567890', '2', 'true', '["a"]', '7'])
+    const { body } = await server.request('GET', '/v1/kv/likes/json')
+    assert.equal(body.toString(), '{"id":12345678901234567890,"n":2,"on":true,"tags":["a"],"text":"7"}')
   })
 
   test('a command that needs one order is refused, says what to do, and changes nothing', async () => {

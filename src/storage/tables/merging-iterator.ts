@@ -192,7 +192,7 @@ export class MergingIterator {
     const stable = replicated?.get(this.partition)
     if (recordDedupIdCount(u8, at) > 0) {
       const set = decodeRecord(u8, i32, at)
-      const after = forgetDedupIds(set, 1000 * (stable?.horizonMs ?? nowMs), set.dedupIds.length)
+      const after = forgetDedupIds(set, 1000 * (stable?.horizonMs ?? nowMs))
       if (after !== set) this.#show(after)
       ;({ u8, i32, at } = this)
     }

@@ -40,7 +40,7 @@ test('edit, incr, touch, put, get, list and delete work in a merging bucket', as
   assert.equal(JSON.parse(await run(`touch {s}likes --ttl 1h ${levels}`)).receipt.durable, true)
   assert.ok((await shop.get('{s}likes'))!.expiresAtMs! > Date.now())
   await run('delete {s}tags')
-  assert.equal(await run('list {s} --values'), '{s}cart\t{"note":"a=b","pear":"-3"}\n{s}likes\t42\n')
+  assert.equal(await run('list {s} --values'), '{s}cart\t{"note":"a=b","pear":-3}\n{s}likes\t42\n')
 })
 
 test('edit explains its mistakes, and changes nothing', async () => {

@@ -549,6 +549,6 @@ testEveryPath('PATCH edits a key of a merging bucket, and a refused one changes 
   const read = await harness.call('GET', path)
   assert.deepEqual(
     [String(read.body), read.headers['content-type'], read.headers['sunwise-context']],
-    ['{"note":"gift","pear":"3"}', 'application/vnd.sunwise.hash+json', undefined],
+    ['{"note":"gift","pear":3}', 'application/vnd.sunwise.hash+json', undefined],
   )
 })

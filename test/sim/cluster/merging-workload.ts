@@ -304,5 +304,12 @@ const identityOf = ({ writeId, sequence, openFrom }: WriteNumber) => ({ id: writ
 function fieldsOf(stored: Pick<ResponseValue, 'value' | 'contentType'> | undefined): Map<string, string> {
   if (stored === undefined) return new Map()
   const text = Buffer.from(stored.value).toString()
-  return new Map(stored.contentType === hashContentType ? Object.entries(JSON.parse(text)) : [['', text]])
+  return new Map(
+    stored.contentType === hashContentType ? Object.entries(JSON.parse(text, withAllDigits)) : [['', text]],
+  )
+}
+
+/** A total can be too large for a number. */
+function withAllDigits(_name: string, value: unknown, context?: { source: string }): unknown {
+  return typeof value === 'number' ? context!.source : value
 }

@@ -216,6 +216,22 @@ test('Merging: what was removed, or had expired in both sites, stays gone when a
   assert.equal(shown(east, edited(west, 2, put('new'))), 'string =new')
 })
 
+test('Merging: two sites that revive values for each other leave expired what has expired in both', () => {
+  const old = expiringSoon(adding('old'))
+  const createdLater = (actor: number, member: string): Key => {
+    lastMs += 200
+    return edited(old, actor, { ...adding(member), expiresAtMs: lastMs + 100 })
+  }
+  const a = createdLater(1, 'a')
+  const keptA = edited(a, 4, persisting)
+  const b = createdLater(2, 'b')
+  const keptB = edited(b, 5, persisting)
+  const east = edited([...keptA, ...b, ...createdLater(3, 'c')], 4, adding('d'))
+  const west = edited([...a, ...keptB], 5, adding('e'))
+  assert.deepEqual([shown(east), shown(west)], ['set a=,c=,d= expires', 'set b=,e='])
+  assert.equal(shown(east, west), 'set a=,b=,c=,d=,e= expires')
+})
+
 test('Merging: a write that leaves the expiry alone revives nothing', () => {
   const counter = edited([], 1, plus(100n))
   const expiring = edited(counter, 2, touching(100))
