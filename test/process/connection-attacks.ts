@@ -27,7 +27,7 @@ export const connectionAttacks: readonly Attack[] = [
     run: (attacker) =>
       Promise.all([
         attacker.flood('redis', 600, '\n'.repeat(200_000)),
-        attacker.flood('redis', 2500, 'a\n'.repeat(8000)),
+        attacker.flood('redis', 2500, commandText(['a']).repeat(1400)),
         attacker.flood('http', 16, '\n'.repeat(4_000_000)),
       ]),
   },

@@ -159,6 +159,7 @@ test('PeerTransport: invalid bytes close their connection and leave others open'
     Buffer.concat([helloFrame(), encodeFrame(protocolVersions.highest, FrameType.messages, payload)])
   const cases = [
     ['magic', Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n')],
+    ['magic', Buffer.concat([Buffer.from('\x16\x03\x01\r\n'), helloFrame()])],
     ['checksum', damaged],
     ['length', tooLong],
     ['type', encodeFrame(0, 9, new Uint8Array(4))],

@@ -27,6 +27,12 @@ export function callOf(client: RedisClient, args: Args): CommandCall | Refusal {
   return permissionRefusal(client, command) ?? longKeyRefusal(keys) ?? { command, args, keys }
 }
 
+/** Returns whether the arguments begin with the name of a command of Redis, supported or not. */
+export function namesCommand(client: RedisClient, args: Args): boolean {
+  if (!(commandOf(client, args) instanceof Refusal)) return true
+  return unsupportedRefusalOf(args[0]!.toLowerCase(), args[1]?.toLowerCase()) !== undefined
+}
+
 /**
  * Refuses keys that are too long. The store would refuse them too, but only after they were put
  * into a hash table, which is slow for very long keys (redis/work.ts).
