@@ -532,6 +532,8 @@ export const Limits = {
   /** Length of a new password. Others are 400 BAD_USER. */
   passwordCharactersMin: 8,
   passwordBytesMax: 256,
+  /** Lifetime of a session, such as a login to the console. After it, requests get 401 UNAUTHENTICATED. */
+  sessionMs: 12 * 3_600_000,
   /** A longer Authorization header cannot hold valid credentials. It is 401 UNAUTHENTICATED. */
   authorizationCharactersMax: 512,
   /** Memory that the parameters of a stored hash may ask for. A node computes one hash at a time. */

@@ -368,6 +368,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   passwordCharactersMin: 'Shortest password, in characters. Below it: `BAD_USER`',
   passwordBytesMax: 'Longest password. Above it: `BAD_USER`',
   authorizationCharactersMax: 'Length of the `Authorization` header. Above it: `UNAUTHENTICATED`',
+  sessionMs: 'Lifetime of a session, such as a login to the console. After it: `UNAUTHENTICATED`',
   passwordHashBytesMax: undefined,
   passwordHashesWaitingMax: undefined,
   loginsWaitingMax: 'Different passwords that wait for a check on one thread. Above it: `TOO_MANY_LOGINS`',

@@ -76,9 +76,20 @@ export async function getJson<Result>(path: string, options?: RequestOptions): P
   return (await request('GET', path, options)).json().catch(() => failUnreachable('GET'))
 }
 
-/** Sends a change, with `document` as its body. An empty response gives undefined. */
-export async function sendJson<Result>(method: string, path: string, document?: object): Promise<Result> {
-  const content = document && { body: JSON.stringify(document), headers: { 'Content-Type': 'application/json' } }
+/**
+ * Sends a change, with `document` as its body. An empty response gives undefined. `authorization`
+ * replaces the session for this request.
+ */
+export async function sendJson<Result>(
+  method: string,
+  path: string,
+  document?: object,
+  authorization?: string,
+): Promise<Result> {
+  const headers: Record<string, string> = authorization === undefined ? {} : { Authorization: authorization }
+  const content = document
+    ? { body: JSON.stringify(document), headers: { ...headers, 'Content-Type': 'application/json' } }
+    : { headers }
   const text = await (await request(method, path, content)).text().catch(() => failUnreachable(method))
   return text === '' ? (undefined as Result) : JSON.parse(text)
 }

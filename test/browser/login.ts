@@ -1,10 +1,17 @@
 /** The console has the users and the roles of the API. */
 import assert from 'node:assert/strict'
+import type { Page } from 'playwright-core'
 import { submitLogin } from './browser.ts'
 import { browserTest } from './browser-test.ts'
 import { admin } from './console-cluster.ts'
 
-browserTest('Console: a login outlasts a reload, but not a logout (slow)', async ({ node, page }) => {
+async function assertKeepsOnlySession(page: Page): Promise<string> {
+  const kept = await page.evaluate<string[]>('Object.values(sessionStorage)')
+  assert.match(kept.join(' '), /^Bearer sunwise_session\.\S+$/)
+  return kept[0]!
+}
+
+browserTest('Console: a login outlasts a reload, but not a logout (slow)', async ({ cluster, node, page }) => {
   const form = page.getByRole('heading', { name: 'Log in' })
   const ring = page.getByRole('heading', { name: 'Ring', level: 1 })
   await page.goto(`${node.origin}/#/ring`)
@@ -16,6 +23,9 @@ browserTest('Console: a login outlasts a reload, but not a logout (slow)', async
   await ring.waitFor()
   await page.reload()
   await ring.waitFor()
+  const authorization = await assertKeepsOnlySession(page)
+  // A load balancer may send each request to another node.
+  for (const each of cluster.nodes) await each.json('GET', '/v1/me', undefined, { authorization })
   // Cookies would go to other ports of the host, and local storage outlasts the tab.
   assert.deepEqual(await page.context().storageState(), { cookies: [], origins: [] })
   assert.equal(page.url(), `${node.origin}/#/ring`)
@@ -36,6 +46,7 @@ browserTest('Console: a monitor sees no keys, and is logged out with its token (
   await page.locator('input[name=token]').fill(token)
   await page.keyboard.press('Enter')
   await page.getByText('Your role does not allow this page').waitFor()
+  await assertKeepsOnlySession(page)
   const navigation = page.getByRole('navigation')
   assert.equal(await navigation.getByRole('link', { name: 'Keys' }).count(), 0)
   await navigation.getByRole('link', { name: 'Members' }).click()

@@ -97,7 +97,7 @@ export const userShape = v.object({
   role: oneOf(roles),
   /** Names of the buckets that the role is limited to. They need not exist. Undefined: all. */
   buckets: maybe(v.pipe(list(bucketName, Limits.userBucketsMax), v.minLength(1, 'it must name a bucket'))),
-  /** The scrypt hash with its salt and parameters, as one text. server/auth/ defines the format. */
+  /** The scrypt hash and the secret of the user's sessions, as one text. server/auth/ defines the format. */
   passwordHash: text(1, 160),
 })
 

@@ -1,9 +1,9 @@
 /**
- * The user of the console. Each request has the credentials, so a login changes nothing in the
- * cluster and needs no majority. They are kept in the storage of the tab, to outlast a reload.
+ * The user of the console. A login exchanges the password or token for a session, which expires. The
+ * session is kept in the storage of the tab, to outlast a reload.
  */
 import { type Role, roles } from '../../cluster/names.ts'
-import { ApiError, getJson, setCredentials } from '../api.ts'
+import { ApiError, getJson, sendJson, setCredentials } from '../api.ts'
 import { Shared } from './shared.ts'
 
 /** The response of `/v1/me`. A store without users is open, and its caller is an admin. */
@@ -28,13 +28,21 @@ export function basicAuthorization(name: string, password: string): string {
 }
 
 /**
- * Logs in with the value of an `Authorization` header, which is empty for an open store. Call it
- * again after the user has changed its own password.
+ * Logs in with the value of an `Authorization` header, and does not keep it. Call it again after the
+ * user has changed its own password.
  * @throws ApiError
  */
 export async function logIn(authorization: string): Promise<void> {
+  const created = await sendJson<{ session: string }>('POST', '/v1/sessions', undefined, authorization)
+  await enter(`Bearer ${created.session}`)
+}
+
+/** `authorization` has a session, or is empty for an open store. */
+async function enter(authorization: string): Promise<void> {
   const user = await getJson<SessionUser>('/v1/me', { headers: authorization ? { Authorization: authorization } : {} })
-  const reason = user.isOpen ? 'This store has users now.' : 'Your password or token is no longer valid.'
+  const reason = user.isOpen
+    ? 'This store has users now.'
+    : 'Your session has expired, or your password or token is no longer valid.'
   setCredentials({ authorization, onRefused: () => logOut(reason) })
   if (!user.isOpen) sessionStorage.setItem(storageKey, authorization)
   session.set({ state: 'loggedIn', user })
@@ -46,9 +54,9 @@ export function logOut(reason?: string): void {
   session.set({ state: 'loggedOut', ...(reason ? { reason } : {}) })
 }
 
-/** Logs in with the credentials of this tab, or without any. */
+/** Continues the session of this tab, or tries without one. */
 export function resumeSession(): void {
-  logIn(sessionStorage.getItem(storageKey) ?? '').catch((error) => {
+  enter(sessionStorage.getItem(storageKey) ?? '').catch((error) => {
     if (error instanceof ApiError && error.status === 401) logOut()
     else session.set({ state: 'failed', error })
   })

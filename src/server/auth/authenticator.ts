@@ -1,9 +1,9 @@
 /**
  * Turns credentials into a `Caller`, for one serving thread and any protocol.
  *
- * `known` accepts tokens, and passwords that the same source has already proved. `verify` sends all
- * other passwords through a queue. If `known` accepted a password from any source, its quick
- * response would let an attacker test guesses without waiting in that queue.
+ * `known` accepts tokens, sessions, and passwords that the same source has already proved. `verify`
+ * sends all other passwords through a queue. If `known` accepted a password from any source, its
+ * quick response would let an attacker test guesses without waiting in that queue.
  *
  * Both look up the user at each call, so a change of users needs no invalidation here.
  */
@@ -13,13 +13,15 @@ import { Limits } from '../../config.ts'
 import { Caller } from './caller.ts'
 import { LoginQueue, type QueuedLogin, sourceOf } from './login-queue.ts'
 import { decoyHash, matchesHash, shareHashLock, withHashLock } from './passwords.ts'
+import { signSession, verifySession } from './sessions.ts'
 import { createToken, matchesTokenHash, tokenIdOf } from './tokens.ts'
 import { VerifiedPasswords } from './verified-passwords.ts'
 
 export type UserLookup = Pick<UserAdmin, 'version' | 'isOpen' | 'find' | 'findToken'>
 
 type Password = { readonly type: 'password'; readonly name: string; readonly password: string }
-export type Secret = Password | { readonly type: 'token'; readonly token: string }
+/** Only HTTP takes a session, because a Redis connection would stay logged in after its expiry. */
+export type Secret = Password | { readonly type: 'token' | 'session'; readonly token: string }
 
 export type VerifyCallback = (error: SunwiseError | undefined, caller: Caller | undefined) => void
 
@@ -31,7 +33,7 @@ export type AuthenticatorOptions = {
   readonly soleCaller?: Caller | undefined
   /** From `createLoginMemory`. All threads of a node share it. */
   readonly memory: SharedArrayBuffer
-  readonly clock: { monotonicMs(): number }
+  readonly clock: { monotonicMs(): number; epochMs(): number }
   /** Called for each request with wrong credentials. */
   readonly onFailure: () => void
 }
@@ -42,6 +44,11 @@ type Attempt = QueuedLogin & {
   /** The user's hash when the attempt arrived. */
   readonly hash: string
   readonly waiters: VerifyCallback[]
+}
+
+const refusals = {
+  token: 'The token is wrong or was revoked. Use a valid one',
+  session: 'The session has expired, or its password or token is no longer valid. Log in again',
 }
 
 export class Authenticator {
@@ -95,13 +102,32 @@ export class Authenticator {
 
   /** Returns the caller if no scrypt is needed. Otherwise the request must go to `verify`. */
   known(secret: Secret, remoteAddress: string | undefined): Caller | undefined {
-    if (secret.type === 'token') {
+    if (secret.type !== 'password') {
+      if (secret.type === 'session') return this.#callerOfSession(secret.token)
       const token = this.#users.findToken(tokenIdOf(secret.token) ?? '')
       return token !== undefined && matchesTokenHash(secret.token, token.hash) ? this.#ownerOf(token.id) : undefined
     }
     const user = this.#users.find(secret.name)
     const proof = this.#fingerprintOf(secret, user?.passwordHash ?? decoyHash, sourceOf(remoteAddress))
     return this.#verified.has(proof) && user !== undefined ? new Caller(user) : undefined
+  }
+
+  /** Returns a session with the caller's rights. Undefined if the caller is no user. */
+  createSession(caller: Caller): { readonly session: string; readonly expiresAtMs: number } | undefined {
+    const { name, tokenId } = caller.requester
+    const user = this.#users.find(name)
+    const expiresAtMs = Math.floor(this.#options.clock.epochMs()) + Limits.sessionMs
+    return user && { session: signSession({ name, tokenId, expiresAtMs }, user.passwordHash), expiresAtMs }
+  }
+
+  #callerOfSession(session: string): Caller | undefined {
+    const claims = verifySession(session, (name) => this.#users.find(name)?.passwordHash ?? decoyHash)
+    const user = claims && this.#users.find(claims.name)
+    if (claims === undefined || user === undefined) return undefined
+    if (claims.expiresAtMs <= this.#options.clock.epochMs()) return undefined
+    if (claims.tokenId === undefined) return new Caller(user)
+    const owner = this.#ownerOf(claims.tokenId)
+    return owner?.name === user.name ? owner : undefined
   }
 
   /** Returns the present rights of an earlier caller. Undefined if its token or password is no longer valid. */
@@ -125,9 +151,9 @@ export class Authenticator {
     const caller = this.known(secret, remoteAddress)
     if (caller !== undefined) return done(undefined, caller)
     const source = sourceOf(remoteAddress)
-    if (secret.type === 'token') {
+    if (secret.type !== 'password') {
       const id = this.#verified.fingerprintOf(secret.token).toString('base64')
-      const error = new SunwiseError('UNAUTHENTICATED', 'The token is wrong or was revoked. Use a valid one')
+      const error = new SunwiseError('UNAUTHENTICATED', refusals[secret.type])
       this.#options.onFailure()
       return this.#refuse(done, error, this.#queue.fail({ id, source, nameId: '' }))
     }

@@ -4,6 +4,9 @@
  *
  *     $scrypt$ln=15,r=8,p=1$SALT$KEY      N = 2^ln; SALT (16 bytes) and KEY (32 bytes) in base64
  *
+ * A node stores it with `$SECRET` appended, 32 random bytes that sign the user's sessions
+ * (sessions.ts). Backups leave the secret out, so that their readers cannot forge a session.
+ *
  * scrypt runs in libuv's thread pool, which also syncs the log and reads tables. So all threads of
  * a node share one lock, and hashes never occupy more than one thread of that pool.
  */
@@ -74,8 +77,12 @@ export async function hashPassword(password: string): Promise<string> {
   newHashes++
   const key = lastNewHash.then(() => withHashLock(() => deriveKey(password, salt, currentCost)))
   lastNewHash = Promise.allSettled([key]).then(() => newHashes--)
-  return formatHash(salt, await key)
+  return withSessionSecret(formatHash(salt, await key))
 }
+
+export const withSessionSecret = (hash: string): string => `${hash}$${base64Of(randomBytes(keyBytes))}`
+
+export const withoutSessionSecret = (hash: string): string => hash.split('$', 5).join('$')
 
 /**
  * @throws SunwiseError `BAD_USER` if the password is too short, too long or has control characters
@@ -96,7 +103,7 @@ export const decoyHash = formatHash(Buffer.alloc(saltBytes), Buffer.alloc(keyByt
 
 /** Returns whether a password has this hash. Call it inside `withHashLock`. */
 export async function matchesHash(password: string, hash: string): Promise<boolean> {
-  const [, ln, r, p, salt, key] = hashPattern.exec(hash) ?? []
+  const [, ln, r, p, salt, key] = hashPattern.exec(withoutSessionSecret(hash)) ?? []
   if (salt === undefined || key === undefined) throw new Error('A stored password hash has an unknown format')
   const derived = await deriveKey(password, Buffer.from(salt, 'base64'), { ln: Number(ln), r: Number(r), p: Number(p) })
   return timingSafeEqual(derived, Buffer.from(key, 'base64'))
@@ -111,8 +118,11 @@ export function isPasswordHash(hash: string): boolean {
 
 function formatHash(salt: Buffer, key: Buffer): string {
   const { ln, r, p } = currentCost
-  const text = (bytes: Buffer): string => bytes.toString('base64').replaceAll('=', '')
-  return `$scrypt$ln=${ln},r=${r},p=${p}$${text(salt)}$${text(key)}`
+  return `$scrypt$ln=${ln},r=${r},p=${p}$${base64Of(salt)}$${base64Of(key)}`
+}
+
+function base64Of(bytes: Buffer): string {
+  return bytes.toString('base64').replaceAll('=', '')
 }
 
 function deriveKey(password: string, salt: Buffer, { ln, r, p }: Cost): Promise<Buffer> {

@@ -4,13 +4,14 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Authenticator, Secret, VerifyCallback } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
+import { sessionPrefix } from '../auth/sessions.ts'
 
 /** The `WWW-Authenticate` header of a response with status 401. */
 export const challenge = 'Basic realm="Sunwise", charset="UTF-8", Bearer realm="Sunwise"'
 
 /**
  * An accepted header. `addresses` are the addresses from which its password was verified. Undefined
- * for a token, which is valid from any address.
+ * for a token or a session, which is valid from any address.
  */
 type Accepted = { readonly caller: Caller; readonly addresses: Set<string | undefined> | undefined }
 
@@ -69,7 +70,8 @@ export class HttpCredentials {
     if (secret === undefined || caller === undefined) return undefined
     if (this.#entries >= Limits.acceptedHeadersMax) this.#clear()
     this.#entries++
-    const addresses = secret.type === 'token' ? undefined : (this.#accepted.get(authorization)?.addresses ?? new Set())
+    const addresses =
+      secret.type !== 'password' ? undefined : (this.#accepted.get(authorization)?.addresses ?? new Set())
     addresses?.add(remoteAddress)
     // A copy, because a substring would keep the whole request alive.
     this.#accepted.set(structuredClone(authorization), { caller, addresses })
@@ -90,11 +92,12 @@ export class HttpCredentials {
  * Returns the credentials in a header, or undefined if it is malformed. It uses no regular
  * expression, because the engine keeps the text of the latest match.
  */
-function secretOf(authorization: string): Secret | undefined {
+export function secretOf(authorization: string): Secret | undefined {
   if (authorization.length > Limits.authorizationCharactersMax) return undefined
   const [scheme = '', value, more] = authorization.split(' ').filter((part) => part !== '')
   if (value === undefined || more !== undefined) return undefined
-  if (scheme.toLowerCase() === 'bearer') return { type: 'token', token: value }
+  if (scheme.toLowerCase() === 'bearer')
+    return { type: value.startsWith(sessionPrefix) ? 'session' : 'token', token: value }
   if (scheme.toLowerCase() !== 'basic') return undefined
   const bytes = Buffer.from(value, 'base64')
   const colon = bytes.indexOf(':')

@@ -51,6 +51,7 @@ export class HttpContext {
   readonly version: string
   readonly nodeId: string
   readonly hosts: HostList
+  readonly authenticator: RequestServices['authenticator']
   readonly credentials: HttpCredentials
   readonly router: DataRequests
   readonly lists: ListQueue
@@ -88,6 +89,7 @@ export class HttpContext {
     this.version = options.version
     this.nodeId = options.nodeId
     this.hosts = new HostList(options.allowedHosts)
+    this.authenticator = options.authenticator
     this.credentials = new HttpCredentials(options.authenticator)
     this.router = withJsonCollections(options.router)
     this.lists = options.lists

@@ -1,5 +1,5 @@
 /**
- * Users and their tokens. An admin of all buckets manages all of them. Other users manage only their
+ * Users, their tokens and sessions. An admin of all buckets manages all of them. Other users manage only their
  * own password and tokens. Only the routes for backups have hashes, and only the response that
  * creates a token has its secret.
  */
@@ -14,9 +14,10 @@ import {
 } from '../../cluster/topology/users.ts'
 import { Limits } from '../../config.ts'
 import { Caller } from '../auth/caller.ts'
-import { hashPassword, isPasswordHash } from '../auth/passwords.ts'
+import { hashPassword, isPasswordHash, withoutSessionSecret, withSessionSecret } from '../auth/passwords.ts'
 import { createToken } from '../auth/tokens.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
+import { secretOf } from './credentials.ts'
 import { bodySchema } from './json-body.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
@@ -57,6 +58,8 @@ function change(request: NodeHttpRequest, change: UserChange, document: object =
   request.httpContext.users.change(change, request.requester, responding(request, respond))
 }
 
+const credentialTypeOf = (request: NodeHttpRequest) => secretOf(request.fields.authorization ?? '')?.type
+
 /**
  * Checks that the caller may give a user a new password or token. A user needs its password for
  * that. Otherwise a stolen token could create credentials that outlast its revocation.
@@ -65,7 +68,7 @@ function change(request: NodeHttpRequest, change: UserChange, document: object =
 function checkMayIssue(request: NodeHttpRequest, caller: Caller, user: string): void {
   if (caller.may('admin')) return
   if (caller.name !== user) throw forbidden(caller, 'admin', undefined)
-  if (/^basic /i.test(request.fields.authorization ?? '')) return
+  if (credentialTypeOf(request) === 'password') return
   const detail = 'Only the token of an admin can set a password or create a token. Log in with your password'
   throw new SunwiseError('FORBIDDEN', detail)
 }
@@ -96,6 +99,27 @@ const getMe: Route = {
     withCaller(request, (caller) =>
       respondWith(request, { ...describeUser(caller.requester), isOpen: caller === Caller.anonymous }),
     ),
+}
+
+const postSession: Route = {
+  operationId: 'createSession',
+  method: 'POST',
+  path: '/v1/sessions',
+  access: 'monitor',
+  summary: 'Exchanges your password or token for a session, which expires',
+  responses: {
+    201: jsonResponse('Created. Send it as `Bearer SESSION`', whole({ session: text, expiresAtMs: integer })),
+  },
+  errors: ['USER_NOT_FOUND'],
+  handle: (request) =>
+    withCaller(request, (caller) => {
+      if (credentialTypeOf(request) === 'session')
+        throw new SunwiseError('FORBIDDEN', 'A session cannot be extended. Log in with your password or token')
+      const created = request.httpContext.authenticator.createSession(caller)
+      if (created === undefined)
+        throw new SunwiseError('USER_NOT_FOUND', 'Cannot create a session: requests need no login here')
+      request.respondJson(201, ['Cache-Control', 'no-store'], JSON.stringify(created))
+    }),
 }
 
 const listUsers: Route = {
@@ -242,7 +266,7 @@ const backUpUsers: Route = {
   handle(request) {
     const users = request.httpContext.users
       .all()
-      .map((user) => ({ ...describeUser(user), passwordHash: user.passwordHash }))
+      .map((user) => ({ ...describeUser(user), passwordHash: withoutSessionSecret(user.passwordHash) }))
     const tokens = request.httpContext.users.tokens().map((token) => ({ ...describeToken(token), hash: token.hash }))
     request.respondJson(200, ['Cache-Control', 'no-store'], JSON.stringify({ users, tokens }))
   },
@@ -260,7 +284,8 @@ const restoreUser: Route<{ readonly role: Role; readonly buckets?: string[] | nu
   handle(request, { params: { name }, body: { role, buckets, passwordHash } }) {
     if (!isPasswordHash(passwordHash))
       throw new SunwiseError('BAD_USER', 'Cannot restore the user: the hash of its password has an unknown format')
-    change(request, { type: 'putUser', name, role, buckets: buckets ?? undefined, passwordHash })
+    const user = { name, role, buckets: buckets ?? undefined, passwordHash: withSessionSecret(passwordHash) }
+    change(request, { type: 'putUser', ...user })
   },
 }
 
@@ -287,6 +312,7 @@ const restoreToken: Route<Pick<Token, 'user' | 'createdAtMs' | 'hash'> & { reado
 
 export const userRoutes: readonly Route[] = [
   getMe,
+  postSession,
   listUsers,
   putUser,
   deleteUser,

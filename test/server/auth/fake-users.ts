@@ -45,7 +45,7 @@ export class FakeUsers implements UserAdmin {
 }
 
 export function authenticatorOf(users: UserLookup, options: Partial<AuthenticatorOptions> = {}): Authenticator {
-  const clock = { monotonicMs: () => performance.now() }
+  const clock = { monotonicMs: () => performance.now(), epochMs: Date.now }
   const memory = createLoginMemory()
   return new Authenticator({ users, allowsOpenStore: true, memory, clock, onFailure: () => {}, ...options })
 }

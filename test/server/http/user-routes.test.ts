@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
+import { signSession } from '../../../src/server/auth/sessions.ts'
 import { basic } from '../auth/fake-users.ts'
 import { Harness } from './http-harness.ts'
 
@@ -87,4 +88,55 @@ test('Invalid users are refused, and no refusal repeats a password or a token', 
     for (const hidden of [password, secret]) assert.ok(!JSON.stringify(problem).includes(hidden), String(detail))
   }
   assert.equal(harness.users.all().length, 1)
+})
+
+/** Starts a server with the admin `root`, and `ada`, who has a token and a password. */
+async function startWithAda(t: TestContext) {
+  const harness = await Harness.start()
+  t.after(() => harness[Symbol.asyncDispose]())
+  const root = clientOf(harness, `Bearer ${harness.users.add('root', 'admin').secret}`)
+  const token = harness.users.add('ada', 'read')
+  await root('PUT', '/v1/users/ada/password', { password })
+  const logIn = async (authorization: string) =>
+    clientOf(harness, `Bearer ${(await clientOf(harness, authorization)('POST', '/v1/sessions'))['session']}`)
+  return { harness, root, token, logIn }
+}
+
+test('A session follows the rights of its user, and ends with the credentials that created it', async (t) => {
+  const { root, token, logIn } = await startWithAda(t)
+  const sessions = [await logIn(basic('ada', password)), await logIn(`Bearer ${token.secret}`)]
+  const rolesOf = () =>
+    Promise.all(sessions.map((session) => session('GET', '/v1/me').then(({ role, code }) => role ?? code)))
+  assert.deepEqual(await rolesOf(), ['read', 'read'])
+  await root('PUT', '/v1/users/ada', { role: 'write' })
+  assert.deepEqual(await rolesOf(), ['write', 'write'])
+  await root('DELETE', `/v1/tokens/${token.id}`)
+  assert.deepEqual(await rolesOf(), ['write', 'UNAUTHENTICATED'])
+  await root('PUT', '/v1/users/ada/password', { password })
+  assert.deepEqual(await rolesOf(), ['UNAUTHENTICATED', 'UNAUTHENTICATED'])
+})
+
+test('A session creates no credentials that outlast it', async (t) => {
+  const session = await (await startWithAda(t)).logIn(basic('ada', password))
+  assert.equal((await session('POST', '/v1/sessions'))['code'], 'FORBIDDEN')
+  assert.equal((await session('POST', '/v1/tokens'))['code'], 'FORBIDDEN')
+  assert.equal((await session('PUT', '/v1/users/ada/password', { password }))['code'], 'FORBIDDEN')
+})
+
+test('The hashes of a backup cannot sign a session, also after a restore', async (t) => {
+  const { harness, root } = await startWithAda(t)
+  const [{ passwordHash }] = (await root('GET', '/v1/backup/users'))['users'] as [{ passwordHash: string }]
+  const claims = { name: 'ada', tokenId: undefined, expiresAtMs: Number.MAX_SAFE_INTEGER }
+  const statusWith = async (hash: string) =>
+    (await clientOf(harness, `Bearer ${signSession(claims, hash)}`)('GET', '/v1/me'))['httpStatus']
+  assert.equal(await statusWith(harness.users.find('ada')!.passwordHash), 200)
+  assert.equal(await statusWith(passwordHash), 401)
+  assert.equal((await root('PUT', '/v1/backup/users/ada', { role: 'read', passwordHash }))['httpStatus'], 200)
+  assert.equal(await statusWith(passwordHash), 401)
+  assert.equal((await clientOf(harness, basic('ada', password))('GET', '/v1/me'))['httpStatus'], 200)
+})
+
+test('A store without users creates no session', async () => {
+  await using harness = await Harness.start()
+  assert.equal((await harness.json('POST', '/v1/sessions'))['code'], 'USER_NOT_FOUND')
 })

@@ -10,7 +10,7 @@ import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { toast } from '../../components/toast.tsx'
 import { plural } from '../../format.ts'
 import { useAction, useLoad } from '../../state/requests.ts'
-import { basicAuthorization, currentUser, logIn, resumeSession } from '../../state/session.ts'
+import { basicAuthorization, currentUser, logIn, may, resumeSession } from '../../state/session.ts'
 import { listBuckets } from '../buckets/bucket-api.ts'
 
 export type UserJson = { readonly name: string; readonly role: Role; readonly buckets: readonly string[] | null }
@@ -59,6 +59,23 @@ function PasswordField({ label, onInput }: { label: string; onInput(password: st
       />
     </Field>
   )
+}
+
+/** Asks for the user's own password, which all but admins need to create further credentials. */
+function useOwnPassword() {
+  const [password, setPassword] = useState('')
+  if (may('admin')) return { authorization: undefined, field: null }
+  const field = (
+    <Field label="Your current password">
+      <input
+        required
+        type="password"
+        autocomplete="current-password"
+        onInput={({ currentTarget }) => setPassword(currentTarget.value)}
+      />
+    </Field>
+  )
+  return { authorization: basicAuthorization(currentUser()?.name ?? '', password), field }
 }
 
 export function UserDialog({
@@ -155,16 +172,26 @@ export function UserDialog({
 
 export function PasswordDialog({ name, onClose }: UserDialogProps & { name: string }) {
   const [password, setPassword] = useState('')
+  const own = useOwnPassword()
   const save = async (): Promise<void> => {
     const wasSelf = isSelf(name)
-    await change(`The password of ${name} is changed.`, 'PUT', `${pathOf(name)}/password`, { password })
+    await change(
+      `The password of ${name} is changed.`,
+      'PUT',
+      `${pathOf(name)}/password`,
+      { password },
+      own.authorization,
+    )
     if (wasSelf) await logIn(basicAuthorization(name, password))
     onClose()
   }
   return (
     <Dialog title={`Set the password of ${name}`} submitLabel="Set password" onSubmit={save} onClose={onClose}>
+      {own.field}
       <PasswordField label="New password" onInput={setPassword} />
-      <p class="outcome">Clients with the old password are refused from then on. Tokens stay valid.</p>
+      <p class="outcome">
+        Clients with the old password are refused from then on, and sessions end. Tokens stay valid.
+      </p>
     </Dialog>
   )
 }
@@ -202,9 +229,17 @@ export function TokenDialog({ users, onChanged, onClose }: UserDialogProps & { u
   const [user, setUser] = useState(currentUser()!.name)
   const [description, setDescription] = useState('')
   const [secret, setSecret] = useState<string>()
+  const own = useOwnPassword()
   const create = async (): Promise<void> => {
     const body = { user, description: description || undefined }
-    setSecret((await change<{ token: string }>('The token is created.', 'POST', '/v1/tokens', body)).token)
+    const created = await change<{ token: string }>(
+      'The token is created.',
+      'POST',
+      '/v1/tokens',
+      body,
+      own.authorization,
+    )
+    setSecret(created.token)
     onChanged()
   }
   if (secret !== undefined) return <SecretDialog user={user} secret={secret} onClose={onClose} />
@@ -220,6 +255,7 @@ export function TokenDialog({ users, onChanged, onClose }: UserDialogProps & { u
           ))}
         </select>
       </Field>
+      {own.field}
       <p class="outcome">Until it is revoked, the token may {rightsOf(users.find(({ name }) => name === user)!)}.</p>
     </Dialog>
   )
