@@ -30,16 +30,21 @@ export function shopServerOf(store: Store) {
   server.post('/pay', () =>
     shop.pay().then(
       () => ({ message: 'Paid. Thank you!' }),
-      (error) => ({ message: refusalOf(error), isRefused: true }),
+      (error) => ({ ...refusalOf(error), isRefused: true }),
     ),
   )
+  server.get('/can-pay', shop.canPay)
   return server
 }
 
-function refusalOf(error: unknown): string {
+/** The page replaces `message` by `afterHeal` once the site can take payments again. */
+function refusalOf(error: unknown): { message: string; afterHeal?: string } {
   if (!(error instanceof SunwiseError)) throw error
-  if (error.code === 'OUT_OF_BOUNDS') return 'Your balance is too low. Nothing was charged.'
+  if (error.code === 'OUT_OF_BOUNDS') return { message: 'Your balance is too low. Nothing was charged.' }
   if (error.code !== 'QUORUM_NOT_MET' && error.code !== 'TIMEOUT') throw error
   const advice = error.outcome === 'none' ? 'Nothing was charged.' : 'Check it before you pay again.'
-  return `This site cannot reach the home of your balance. ${advice}`
+  return {
+    message: `This site cannot reach the home of your balance. ${advice}`,
+    afterHeal: `This site reaches the home of your balance again. ${advice}`,
+  }
 }

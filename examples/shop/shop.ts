@@ -33,6 +33,12 @@ export function shopOf(store: Store) {
   const likes = async (item: string) => (await shop.get(`likes:${item}`))?.json<number>() ?? 0
   // `r: 'one'` reads this site's copy. It may be old, which is good enough for showing it.
   const balance = async () => (await accounts.get('balance:ada', { r: 'one' }))?.json<number>()
+  // Without it, the read needs the home of the balance, as a payment does.
+  const canPay = () =>
+    accounts.get('balance:ada').then(
+      () => true,
+      () => false,
+    )
 
-  return { like, add, remove, pay, cart, likes, balance }
+  return { like, add, remove, pay, cart, likes, balance, canPay }
 }

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { globSync } from 'node:fs'
 import { test } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { until } from '../support/wait.ts'
 import { chromiumPath, launchBrowser } from './browser.ts'
 import { cutLink, openShop, startShop } from './shop.ts'
 
@@ -36,7 +35,8 @@ test('Shop: likes and cart add up after a cut, and only the home takes payments 
 
   await page.getByRole('button', { name: 'Heal the link' }).click()
   await bothShow('4 1 0 | 2 × pear, 1 × plum | €28')
-  await until('the west reaches the home again', async () => (await west.pay()) !== refusal)
+  await west.says('This site reaches the home of your balance again. Nothing was charged.')
+  assert.equal(await west.pay(), 'Paid. Thank you!')
   await bothShow('4 1 0 | empty | €18')
 
   await east.click('Add apple', ...new Array<string>(5).fill('Add pear'))
@@ -45,6 +45,16 @@ test('Shop: likes and cart add up after a cut, and only the home takes payments 
   await east.shows('4 1 0 | 5 × pear | €18')
   assert.equal(await east.pay(), 'Your balance is too low. Nothing was charged.')
   await bothShow('4 1 0 | 5 × pear | €18')
+
+  for (const width of [390, 1120]) {
+    await page.setViewportSize({ width, height: 800 })
+    for (const name of ['East', 'West']) {
+      const label = (await page.getByRole('heading', { name: new RegExp(`^${name}`) }).boundingBox())!
+      const frame = (await page.getByTitle(name).boundingBox())!
+      const gap = frame.y - label.y - label.height
+      assert.ok(label.x === frame.x && gap >= 0 && gap < 30, `${name} is named above its shop at ${width} px`)
+    }
+  }
   assert.deepEqual(errors, [])
 
   assert.equal((await shop.stop()).code, 0, shop.stderr)

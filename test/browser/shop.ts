@@ -59,6 +59,11 @@ export class ShopFrame {
     return this.#frame.locator('#message:not(.busy, :empty)').innerText()
   }
 
+  /** Waits for a message that is no error. */
+  says(text: string): Promise<void> {
+    return this.#frame.locator('#message:not(.refused)', { hasText: text }).waitFor()
+  }
+
   /** Waits for the likes of apple, pear and plum, the cart and the balance: `1 0 0 | 2 × pear | €30`. */
   async shows(expected: string): Promise<void> {
     const textsOf = (selector: string) => this.#frame.locator(selector).allInnerTexts()
