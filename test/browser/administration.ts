@@ -53,6 +53,13 @@ browserTest(
     await page.keyboard.press('Enter')
     await page.getByRole('region', { name: 'exact' }).getByText('strong', { exact: true }).waitFor()
     await node.json('DELETE', '/v1/buckets/exact')
+
+    await node.json('PUT', '/v1/buckets/merged', { conflict: 'merge' })
+    await page.reload()
+    const merged = page.getByRole('region', { name: 'merged' })
+    await merged.getByText('values up to 128 KiB').waitFor()
+    await merged.getByText('a put up to 512 KiB').waitFor()
+    await node.json('DELETE', '/v1/buckets/merged')
   },
 )
 

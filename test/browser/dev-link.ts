@@ -36,6 +36,12 @@ browserTest('Console: only dev --sites has a button that cuts and heals the link
   await panel.getByRole('button', { name: 'Heal the link' }).click()
   await page.locator('[data-node=n2][data-liveness=up]').waitFor()
   await until('the write arrives', async () => (await dev.request(1, 'GET', 'key')).status === 200)
+
+  await page.goto(`${http}/#/ring?partition=0`)
+  await page.getByText('in west, ').waitFor()
+  const sites = await page.locator('.lane-site').allInnerTexts()
+  assert.deepEqual(sites, ['Site east home of strong buckets', 'Site west'])
+  assert.deepEqual(await page.locator('.ring-name').allTextContents(), ['east · n1', 'west · n2'])
   await page.close()
   // The fixture knows only the nodes of the shared cluster.
   const others = faults.splice(0).filter((fault) => !fault.startsWith(`The page requested ${http}/`))

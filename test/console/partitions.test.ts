@@ -58,3 +58,10 @@ test('Ring: a full disk degrades a partition, and a new order of its replicas is
   assert.match(describe('stable', 'abc', full, [0]), /^unavailable/)
   assert.match(describe('stable', 'bac'), /^healthy/)
 })
+
+test('Ring: the replicas of a site are on neighbouring tracks', () => {
+  const inSites = nodes().map((node, index) => ({ ...node, site: index % 2 === 0 ? 'east' : 'west' }))
+  const ring = { epoch: 1, partitions: [{ partition: 0, stage: 'stable', replicas: [...'dcba'] }] }
+  const { replicas } = partitionsOf(ring, inSites, new Set())[0]!
+  assert.equal(replicas.map(({ node }) => node.name).join(''), 'cadb')
+})

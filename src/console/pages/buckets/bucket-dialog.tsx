@@ -6,6 +6,7 @@ import { Limits } from '../../../config.ts'
 import { request, sendJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field } from '../../components/field.tsx'
+import { formatBytes } from '../../format.ts'
 import { useStatus } from '../../state/status.ts'
 import { GuaranteeList } from './guarantee-list.tsx'
 import type { BucketJson } from './guarantees.ts'
@@ -25,6 +26,8 @@ const defaults: BucketJson = {
 /** A strong bucket allows no other values of these properties, except `r: 'one'`. */
 const strong = { r: 'quorum', w: 'quorum', conflict: 'siblings', durability: 'sync' } as const
 const immutable: readonly (keyof BucketJson)[] = ['consistency', 'conflict']
+
+const mergingSizes = `Edits stop at ${formatBytes(Limits.mergingValueBytesMax)}, and puts at ${formatBytes(Limits.mergingPutBytesMax)}.`
 
 type Props = { before: BucketJson | undefined; onDone(text: string): void; onClose(): void }
 
@@ -107,7 +110,7 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
             onInput={({ currentTarget }) => setBucket({ ...chosen, ttl: currentTarget.value.trim() || null })}
           />
         </Field>
-        <Field label="Largest value, in bytes">
+        <Field label="Largest value, in bytes" {...(bucket.conflict === 'merge' && { hint: mergingSizes })}>
           <input
             type="number"
             min={1}

@@ -17,7 +17,7 @@ import { useStatus } from '../../state/status.ts'
 import { listBuckets } from './bucket-api.ts'
 import { BucketDialog } from './bucket-dialog.tsx'
 import { GuaranteeList } from './guarantee-list.tsx'
-import type { BucketJson } from './guarantees.ts'
+import { type BucketJson, sizeLimitsOf } from './guarantees.ts'
 
 type Opened =
   | { readonly dialog: 'edit'; readonly bucket?: BucketJson }
@@ -55,7 +55,9 @@ export function BucketsPage() {
 }
 
 function BucketCard({ bucket, open }: { bucket: BucketJson; open(opened: Opened): void }) {
-  const { name, consistency, r, w, conflict, valueBytesMax, nonAtomicMulti } = bucket
+  const { name, consistency, r, w, conflict, nonAtomicMulti } = bucket
+  const { put, edit } = sizeLimitsOf(bucket)
+  const sizes = [`values up to ${formatBytes(edit)}`, ...(put > edit ? [`a put up to ${formatBytes(put)}`] : [])]
   const writes = consistency === 'strong' ? [] : [`w = ${w}`, conflict]
   const properties = [consistency, `r = ${r}`, ...writes, ...(nonAtomicMulti ? ['non-atomic MULTI'] : [])]
   return (
@@ -79,7 +81,7 @@ function BucketCard({ bucket, open }: { bucket: BucketJson; open(opened: Opened)
       <div class="card-body stack">
         <BucketSize name={name} />
         <div class="row">
-          {[...properties, `values up to ${formatBytes(valueBytesMax)}`].map((text) => (
+          {[...properties, ...sizes].map((text) => (
             <Badge key={text}>{text}</Badge>
           ))}
         </div>

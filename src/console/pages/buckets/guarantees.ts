@@ -1,5 +1,6 @@
 /** Says in words what the properties of a bucket guarantee. docs/consistency.md is the reference. */
 import type { levelNames } from '../../../cluster/names.ts'
+import { Limits } from '../../../config.ts'
 
 export type Level = (typeof levelNames)[number] | number
 
@@ -14,6 +15,15 @@ export type BucketJson = {
   readonly ttl: string | null
   readonly valueBytesMax: number
   readonly nonAtomicMulti: boolean
+}
+
+/** Returns the size up to which a put stores a value, and up to which edits grow it. */
+export function sizeLimitsOf({ conflict, valueBytesMax }: BucketJson): { readonly put: number; readonly edit: number } {
+  if (conflict !== 'merge') return { put: valueBytesMax, edit: valueBytesMax }
+  return {
+    put: Math.min(valueBytesMax, Limits.mergingPutBytesMax),
+    edit: Math.min(valueBytesMax, Limits.mergingValueBytesMax),
+  }
 }
 
 export type Guarantee = {

@@ -1,6 +1,6 @@
 /** Requests for keys. Keys always travel as `key64`, because a browser resolves `..` in a path. */
 import { ApiError, errorOf, getJson, request } from '../../api.ts'
-import type { BucketJson } from '../buckets/guarantees.ts'
+import { type BucketJson, sizeLimitsOf } from '../buckets/guarantees.ts'
 import { type Bytes, decodeBase64, formatKey, key64Of, parseKey, utf8Of } from './bytes.ts'
 
 /** `key` is in the notation of `formatKey`. */
@@ -97,8 +97,9 @@ export async function writeKey(target: KeyTarget, read: VersionJson | undefined,
   const { ttl = expiresAtMs === undefined ? 'none' : undefined } = value
   if (ttl === undefined && expiresAtMs! <= Date.now())
     throw new Error('The value has expired meanwhile. Choose a new expiry to save it')
-  if (bytes.length > target.bucket.valueBytesMax)
-    throw new Error(`The value has ${bytes.length} bytes, and this bucket takes at most ${target.bucket.valueBytesMax}`)
+  const bytesMax = sizeLimitsOf(target.bucket).put
+  if (bytes.length > bytesMax)
+    throw new Error(`The value has ${bytes.length} bytes, and this bucket takes at most ${bytesMax}`)
   const response = await request('PUT', pathOf(target), {
     query: { key64: 1, ...(ttl === undefined ? { expiresAtMs } : { ttl: ttl || undefined }) },
     headers: { ...(read && conditionsOf(target, read)), ...(contentType && { 'Content-Type': contentType }) },

@@ -6,6 +6,7 @@ import { Field } from '../../components/field.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { formatBytes, formatDateTime } from '../../format.ts'
 import { useAction } from '../../state/requests.ts'
+import { sizeLimitsOf } from '../buckets/guarantees.ts'
 import type { Bytes } from './bytes.ts'
 import { draftOf, editableBytesMax, editFormatsOf, type Format, parseDraft } from './formats.ts'
 import {
@@ -177,7 +178,7 @@ export function ValueEditor(props: KeyProps & { onCancel(): void }) {
   const bytesOf = (): Bytes | string => (draft ? parseDraft(draft.text, draft.format, source) : source)
   const convert = useAction(async (input: Format | File) => {
     if (input instanceof File) {
-      const { valueBytesMax } = props.target.bucket
+      const valueBytesMax = sizeLimitsOf(props.target.bucket).put
       if (input.size > valueBytesMax) throw new Error(`This bucket takes at most ${formatBytes(valueBytesMax)}`)
       const bytes = new Uint8Array(await input.arrayBuffer())
       setSource(bytes)

@@ -13,14 +13,14 @@ const replicaTexts: Readonly<Record<RingReplicaState, string>> = {
   down: 'is down',
 }
 
-export function PartitionDetails({ partition }: { partition: Partition | undefined }) {
+export function PartitionDetails({ partition, hasSites }: { partition: Partition | undefined; hasSites: boolean }) {
   if (partition === undefined) {
     return (
       <Card title="How to read the ring">
         <p class="muted ring-help">
           A partition is a thin wedge. Each track is one of its replicas, in the colour of its node, and the rim is its
           state. Faint replicas have yet to be copied, and hatched ones are down. Point at a partition, or use the arrow
-          keys, to see its replicas.
+          keys, to see its replicas.{hasSites && ' The tracks of a site lie together.'}
         </p>
       </Card>
     )
@@ -33,6 +33,7 @@ export function PartitionDetails({ partition }: { partition: Partition | undefin
           <li key={node.nodeId} class="row spread">
             <NodeName node={node} />
             <small class="muted">
+              {hasSites && node.site && `in ${node.site}, `}
               {replicaTexts[state]}
               {node.condition && ` (${node.condition.text})`}
             </small>

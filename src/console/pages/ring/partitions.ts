@@ -12,6 +12,7 @@ export type RingDocument = {
 }
 
 export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness' | 'condition'> & {
+  readonly site?: string
   /**
    * Whether the node is still receiving writes that it missed. The status does not say in which
    * partitions.
@@ -31,7 +32,7 @@ export type RingPartitionState = 'healthy' | 'moving' | 'recovering' | 'degraded
 export type Partition = {
   readonly id: number
   readonly state: RingPartitionState
-  /** The replicas after all moves, preferred first. */
+  /** The replicas after all moves, site by site, and within a site the preferred one first. */
   readonly replicas: readonly RingReplica[]
   /** The replicas that a move takes away. */
   readonly leaving: readonly RingReplica[]
@@ -62,7 +63,11 @@ export function partitionsOf(
   const orderOf = (nodeIds: readonly string[]): string =>
     String.fromCharCode(...nodeIds.map((id) => ranks.get(id) ?? -1))
 
-  const entries = ring.partitions.map(({ partition: id, stage, replicas, planned = replicas }) => {
+  const sites = nodes.map(({ site }) => site)
+  const siteRankOf = (nodeId: string): number => sites.indexOf(nodeOf(nodeId).site)
+
+  const entries = ring.partitions.map(({ partition: id, stage, replicas, planned: unsorted = replicas }) => {
+    const planned = unsorted.toSorted((a, b) => siteRankOf(a) - siteRankOf(b))
     const holders = copiedStages.includes(stage) ? planned : replicas
     const arriving = stage === 'stable' ? 'planned' : 'copying'
     const leaving = replicas.filter((nodeId) => !planned.includes(nodeId))

@@ -39,6 +39,7 @@ function Ring({ status }: { status: ClusterStatus }) {
   const [pointedId, setPointedId] = useState<number>()
   const shownId = pointedId ?? Number(params['partition'])
   const chosen = status.nodes.find(({ name }) => name === params['node'])
+  const hasSites = status.sites.length > 1
   const select = (id: number | undefined): void =>
     navigate(linkTo('ring', { ...params, partition: id?.toString() }), { replace: true })
   return (
@@ -51,6 +52,7 @@ function Ring({ status }: { status: ClusterStatus }) {
               <RingPicture
                 partitions={partitions}
                 shown={shown}
+                hasSites={hasSites}
                 chosenNodeId={chosen?.nodeId}
                 onPoint={setPointedId}
                 onSelect={select}
@@ -58,9 +60,9 @@ function Ring({ status }: { status: ClusterStatus }) {
               <StateLegend partitions={partitions} />
             </section>
             <div class="stack">
-              <NodeLanes nodes={status.nodes} partitions={partitions} chosen={chosen} />
+              <NodeLanes status={status} partitions={partitions} chosen={chosen} />
               <TaskList tasks={status.tasks} />
-              <PartitionDetails partition={shown} />
+              <PartitionDetails partition={shown} hasSites={hasSites} />
             </div>
           </div>
         )

@@ -24,13 +24,14 @@ const keySteps: Readonly<Record<string, number>> = {
 type Props = {
   partitions: readonly Partition[]
   shown: Partition | undefined
+  hasSites: boolean
   /** The highlighted node. The replicas of other nodes fade. */
   chosenNodeId: string | undefined
   onPoint(id: number | undefined): void
   onSelect(id: number | undefined): void
 }
 
-export function RingPicture({ partitions, shown, chosenNodeId, onPoint, onSelect }: Props) {
+export function RingPicture({ partitions, shown, hasSites, chosenNodeId, onPoint, onSelect }: Props) {
   const count = partitions.length
   const position = shown ? partitions.indexOf(shown) : -1
   const idAt = (event: MouseEvent): number | undefined => {
@@ -48,8 +49,8 @@ export function RingPicture({ partitions, shown, chosenNodeId, onPoint, onSelect
   }
   // Moving the pointer must not draw the tracks again.
   const tracks = useMemo(
-    () => <Tracks partitions={partitions} chosenNodeId={chosenNodeId} />,
-    [partitions, chosenNodeId],
+    () => <Tracks partitions={partitions} hasSites={hasSites} chosenNodeId={chosenNodeId} />,
+    [partitions, hasSites, chosenNodeId],
   )
   return (
     <div
@@ -85,7 +86,7 @@ export function RingPicture({ partitions, shown, chosenNodeId, onPoint, onSelect
   )
 }
 
-function Tracks({ partitions, chosenNodeId }: Pick<Props, 'partitions' | 'chosenNodeId'>) {
+function Tracks({ partitions, hasSites, chosenNodeId }: Pick<Props, 'partitions' | 'hasSites' | 'chosenNodeId'>) {
   const count = partitions.length
   const depth = Math.max(...partitions.map(({ replicas }) => replicas.length))
   const width = (radii.tracks - radii.hole + trackGap) / depth
@@ -99,6 +100,7 @@ function Tracks({ partitions, chosenNodeId }: Pick<Props, 'partitions' | 'chosen
             key={`${track} ${run.start}`}
             run={run}
             replicas={replicas}
+            hasSites={hasSites}
             inner={inner}
             outer={inner + width - trackGap}
             isFaded={chosenNodeId !== undefined && chosenNodeId !== run.item.node.nodeId}
@@ -120,19 +122,22 @@ function Tracks({ partitions, chosenNodeId }: Pick<Props, 'partitions' | 'chosen
 type NodeArcProps = {
   run: ItemRun<RingReplica>
   replicas: (RingReplica | undefined)[]
+  hasSites: boolean
   inner: number
   outer: number
   isFaded: boolean
 }
 
 /** Neighbouring replicas on one node, with its name if that fits. */
-function NodeArc({ run: { item, start, end }, replicas, inner, outer, isFaded }: NodeArcProps) {
+function NodeArc({ run: { item, start, end }, replicas, hasSites, inner, outer, isFaded }: NodeArcProps) {
   const count = replicas.length
   const arc = (from: number, to: number): string => arcPath(inner, outer, from / count, to / count)
   const parts = runsOf(replicas.slice(start, end), ({ state }) => state)
   const radius = (inner + outer) / 2
   const length = ((end - start) / count) * 2 * Math.PI * radius
-  const name = item.node.name.length > 14 ? `…${item.node.name.slice(-13)}` : item.node.name
+  const nodeName = item.node.name.length > 14 ? `…${item.node.name.slice(-13)}` : item.node.name
+  const names = hasSites && item.node.site ? [`${item.node.site} · ${nodeName}`, nodeName] : [nodeName]
+  const name = names.find((each) => length > each.length * letterWidth + 12)
   const turn = (start + end) / 2 / count
   const edge = (at: number): string => `M${pointAt(inner - 1, at / count)}L${pointAt(outer + 1, at / count)}`
   const degrees = turn * 360 + (turn > 0.25 && turn < 0.75 ? 180 : 0)
@@ -142,7 +147,7 @@ function NodeArc({ run: { item, start, end }, replicas, inner, outer, isFaded }:
         <path key={part.start} class={`replica ${part.item.state}`} d={arc(start + part.start, start + part.end)} />
       ))}
       {length > 12 && end - start < count && <path class="ring-gap" d={edge(start) + edge(end)} />}
-      {length > name.length * letterWidth + 12 && (
+      {name && (
         <text
           class={`ring-name ${item.node.liveness}`}
           transform={`translate(${pointAt(radius, turn)}) rotate(${degrees})`}

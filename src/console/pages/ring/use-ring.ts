@@ -13,6 +13,7 @@ export function useRing({ atMs, epoch, nodes, tasks, impacts }: ClusterStatus): 
   const ringNodes = nodes.map(({ nodeId, name, site, liveness, condition }) => ({
     nodeId,
     name,
+    site,
     liveness,
     condition,
     isBehind: tasks.some(
