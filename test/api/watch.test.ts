@@ -8,7 +8,7 @@ import { connect } from '../../src/client/connect.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
 import { open } from '../../src/index.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { within } from '../support/wait.ts'
+import { patient, within } from '../support/wait.ts'
 import { nextLines } from '../support/watch.ts'
 
 const small = { memoryBytes: 192 * 2 ** 20, durability: 'os', http: '127.0.0.1:0', shards: 2 } as const
@@ -75,7 +75,10 @@ async function testWatch(t: TestContext, store: Store): Promise<void> {
     await events.next()
     const keys = Array.from({ length: 300 }, (_, index) => `k${index}`)
     for (const fill of ['x', 'y'])
-      await bucket.batch(keys.map((key, index) => ({ op: 'put', key, value: fill.repeat(index % 50 ? 1 : 500_000) })))
+      await bucket.batch(
+        keys.map((key, index) => ({ op: 'put', key, value: fill.repeat(index % 50 ? 1 : 500_000) })),
+        patient,
+      )
     const missing = new Set(keys)
     for await (const { key, entry } of events)
       if (entry?.text()[0] === 'y' && missing.delete(key) && !missing.size) break
@@ -138,7 +141,7 @@ for (const [kind, options] of [
   describe(`Watch on ${kind}`, () => {
     test('in the client and the library', async (t) => {
       await using store = await open({ dir: temporaryDirectory(), ...small, ...options })
-      await using client = connect({ endpoints: [store.url!] })
+      await using client = connect({ endpoints: [store.url!], ...patient })
       await testWatch(t, client)
       await testWatch(t, store)
     })

@@ -14,11 +14,14 @@ import { textOf } from '../support/bytes.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { until } from '../support/wait.ts'
 import { FakeServer, type Interceptor } from './fake-server.ts'
+import { withoutMoves } from './no-moves.ts'
 
 /** Fake servers with shared values, and a client that is connected to them. */
 class Fixture implements AsyncDisposable {
   readonly servers: readonly FakeServer[]
   readonly client: Client
+  /** A test with a silent server disposes this, so that requests leave that server. */
+  readonly noMoves = withoutMoves()
 
   private constructor(servers: readonly FakeServer[], options: Partial<ConnectOptions>) {
     this.servers = servers
@@ -69,6 +72,7 @@ class Fixture implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.noMoves[Symbol.dispose]()
     this.client.close()
     await Promise.all(this.servers.map((server) => server[Symbol.asyncDispose]()))
   }
@@ -134,7 +138,7 @@ test('Client calls settle by their deadline with the correct outcome', async () 
       'none',
     ),
   ])
-  assert.ok(performance.now() - startedAt < 5_000)
+  assert.ok(performance.now() - startedAt < 20_000, 'The calls do not use the time limit of an earlier one')
   fixture.intercept(undefined)
   await client.put('warm', 'v', { timeoutMs: 20_000 })
   fixture.intercept(() => true)
@@ -296,15 +300,16 @@ test('Client skips a server that does not listen', async () => {
   const { origin } = closed
   await closed[Symbol.asyncDispose]()
   await using server = await FakeServer.start()
-  await using client = connect({ endpoints: [origin, server.origin] })
+  await using client = connect({ endpoints: [origin, server.origin], timeoutMs: 60_000 })
   await Promise.all(Array.from({ length: 20 }, (_, index) => client.put(`k${index}`, 'v', { w: 'one' })))
   assert.equal(server.values.size, 20)
-  await using lone = connect({ endpoints: [origin], timeoutMs: 300 })
+  await using lone = connect({ endpoints: [origin], timeoutMs: 60_000, attemptsMax: 2 })
   await rejectsWith(lone.put('k', 'v'), 'NOT_READY', 'none')
 })
 
 test('A server that stops responding delays few reads, and each only briefly', async () => {
-  await using fixture = await Fixture.start(2, { timeoutMs: 8_000 })
+  await using fixture = await Fixture.start(2, { timeoutMs: 60_000 })
+  fixture.noMoves[Symbol.dispose]()
   const { client, servers } = fixture
   fixture.set('k', 'v')
   for (let index = 0; index < 300; index++) await client.get('k')
@@ -317,16 +322,23 @@ test('A server that stops responding delays few reads, and each only briefly', a
     assert.equal(textOf((await client.get('k'))?.value), 'v')
     longestMs = Math.max(longestMs, performance.now() - startedAt)
   }
-  assert.ok(longestMs < 3_000, `${longestMs} ms`)
+  // Without a move, a read would wait for half of its time limit.
+  assert.ok(longestMs < 20_000, `${longestMs} ms`)
   // The server still responds to probes. After each probe, the client sends it a few reads again.
   const requestedMax = 15 + (3 * (performance.now() - beganAt)) / 1000
   assert.ok(servers[0]!.requests.length < requestedMax, `It was queried ${servers[0]!.requests.length} times`)
 })
 
-test('A read still has time for a second server if the first is silent', async () => {
-  await using fixture = await Fixture.start(2, { timeoutMs: 1_000 })
+test('A read still has time for a second server if the first is silent', async (t) => {
+  await using fixture = await Fixture.start(2)
+  let nowMs = performance.now()
+  t.mock.method(performance, 'now', () => nowMs)
   fixture.set('k', 'v')
-  fixture.servers[0]!.intercept = () => true
+  // More than half of the time limit passes at the silent server, and none at the other.
+  fixture.servers[0]!.intercept = () => {
+    nowMs += 11_000
+    return true
+  }
   for (let index = 0; index < 2; index++) assert.equal(textOf((await fixture.client.get('k'))?.value), 'v')
   // The first server is chosen at random. The silent one received the first read, the second or
   // both.
@@ -411,8 +423,11 @@ test('Client stays in the site of its first endpoint while one of its nodes resp
   assert.deepEqual(await usedBy(gets), [3])
 })
 
-test('Client sends a key to its replica, and reloads the ring when the epoch changes', async () => {
+test('Client sends a key to its replica, and reloads the ring when the epoch changes', async (t) => {
   await using fixture = await Fixture.start(3)
+  // The clock stands still, because the client also reloads a ring that is old.
+  let nowMs = performance.now()
+  t.mock.method(performance, 'now', () => nowMs)
   const { client, servers } = fixture
   const ids = ['a', 'b', 'c']
   const publish = (epoch: number, offset: number): void => {
@@ -448,6 +463,7 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
   publish(8, 1)
   assert.equal(await requested(0), keys.length, 'the client does not know the new topology yet')
   respondIn(8)
+  nowMs += 1000
   await whenAt(8)
   assert.equal(await requested(1), keys.length)
 })

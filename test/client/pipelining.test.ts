@@ -8,6 +8,7 @@ import { rejectsWith } from '../support/errors.ts'
 import { runProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
 import { FakeServer } from './fake-server.ts'
+import { withoutMoves } from './no-moves.ts'
 import { type ScriptedRequest, ScriptedServer } from './scripted-server.ts'
 
 const keysOf = (count: number, prefix = 'k'): string[] => Array.from({ length: count }, (_, index) => prefix + index)
@@ -40,6 +41,7 @@ const arrival = (server: ScriptedServer, count: number): Promise<void> =>
   until(`${count} requests have arrived`, () => server.requests.length >= count)
 
 test('Client sends the gets of one iteration in one write, and the writes in another', async () => {
+  using _ = withoutMoves()
   await using server = await ScriptedServer.start()
   await using client = await clientOf(server)
   await Promise.all([
@@ -51,6 +53,7 @@ test('Client sends the gets of one iteration in one write, and the writes in ano
 })
 
 test('Client gives each request its own connection through a proxy', async () => {
+  using _ = withoutMoves()
   // What nginx and haproxy leave of the server's headers.
   for (const readyLines of ['Connection: keep-alive\r\n', 'keep-alive: pipeline=256\r\n']) {
     await using server = await ScriptedServer.start()
@@ -152,6 +155,7 @@ test('Requests behind a response that closes the connection are sent again, in o
 })
 
 test('Writes of one key that start together arrive in order, whatever their size and route', async () => {
+  using _ = withoutMoves()
   for (const isProxy of [false, true]) {
     await using server = await ScriptedServer.start()
     await using other = await ScriptedServer.start()

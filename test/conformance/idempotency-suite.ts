@@ -1,10 +1,12 @@
 /** Tests of idempotency keys. The library and the client must both pass. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Store, StrongBucket, TransactionOperation } from '../../src/api/store.ts'
 import { slotOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
 import { rejectsWith } from '../support/errors.ts'
+import { patient } from '../support/wait.ts'
 
 const refusesReuse = (call: Promise<unknown>) => rejectsWith(call, 'IDEMPOTENCY_KEY_REUSED', 'none', /use a new/)
 
@@ -93,7 +95,9 @@ export function idempotencySuite(name: string, open: () => Promise<Store>): void
     const stock = store.bucket('stock')
     const orders = Array.from({ length: 3 * Limits.transactionOperationsMax }, (_, index) => `order-${index}`)
     const sell = () =>
-      Promise.all(orders.map(async (idempotencyKey) => (await stock.increment('sold', 1, { idempotencyKey })).total))
+      Promise.all(
+        orders.map(async (idempotencyKey) => (await stock.increment('sold', 1, { idempotencyKey, ...patient })).total),
+      )
     const totals = await sell()
     assert.equal(new Set(totals).size, orders.length)
     assert.deepEqual(await sell(), totals)

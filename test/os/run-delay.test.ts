@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { runDelayMs } from '../../src/os/run-delay.ts'
 
@@ -20,8 +19,9 @@ test('runDelayMs() grows while threads compete for processors, but not while thi
   } finally {
     await Promise.all(busy.map((worker) => worker.terminate()))
   }
+  const startMs = performance.now()
   const before = runDelayMs()
   assert.ok(before > 0 && runDelayMs(-1) === 0)
-  await sleep(200)
-  assert.ok(runDelayMs() - before < 100)
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200)
+  assert.ok(runDelayMs() - before < performance.now() - startMs - 100, 'The sleep does not count')
 })

@@ -5,6 +5,12 @@ const usualLimitMs = 120_000
 const ticks = 20
 const pauseMsMax = 100
 
+/**
+ * Options for a client or a call whose test is not about time. On a busy machine the default time
+ * limit is too short for much work, and for the first request, which makes a node load its routes.
+ */
+export const patient = { timeoutMs: 60_000 } as const
+
 // Tests may replace the global timers with simulated ones.
 const { setTimeout, setInterval, clearInterval } = globalThis
 

@@ -16,7 +16,12 @@ import { clusterId, helloFrame, idOf, listening, pair, rawConnection, textOf, wa
 
 for (const [way, optionsOf] of ways) {
   test(`PeerTransport ${way}: who is alive is heard past all that waits to be sent`, async (t) => {
-    const [a, b] = await pair(t, [optionsOf(1), optionsOf(2)])
+    // The clock stands still, so that no connection is closed as idle or dead on a busy machine.
+    const clock = new SimClock()
+    const [a, b] = await pair(t, [
+      { ...optionsOf(1), clock },
+      { ...optionsOf(2), clock },
+    ])
     const { address } = b.transport
     a.transport.send(address, textOf('bulk'), 'bulk')
     a.transport.send(address, textOf('probe'), 'probe')

@@ -7,6 +7,7 @@ import { Importer, type ImporterOptions } from '../../../src/cli/data/importer.t
 import { HttpClient } from '../../../src/client/http-client.ts'
 import { FakeServer } from '../../client/fake-server.ts'
 import { fc } from '../../support/property.ts'
+import { patient } from '../../support/wait.ts'
 
 const recordOf = (key: string, value: string): ImportRecord => ({
   key: Buffer.from(key),
@@ -27,7 +28,7 @@ const numbered = (count: number): ImportRecord[] =>
 
 test('Importer keeps the order of records of the same key with several batches in flight', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin })
+  await using client = new HttpClient({ endpoint: server.origin, ...patient })
   // Responses arrive in any order. Each batch is applied just before its response.
   server.intercept = async () => {
     await sleep(Math.random() * 4)
@@ -54,7 +55,7 @@ test('Importer keeps the order of records of the same key with several batches i
 
 test('Importer sends batches concurrently, up to its limit', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin })
+  await using client = new HttpClient({ endpoint: server.origin, ...patient })
   let waiting: (() => void)[] = []
   server.intercept = () =>
     new Promise<boolean>((resolve) => {
@@ -71,7 +72,7 @@ test('Importer sends batches concurrently, up to its limit', async () => {
 
 test('Importer retries only records that were not written and are retryable', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin })
+  await using client = new HttpClient({ endpoint: server.origin, ...patient })
   const problems = new Map([
     ['k1', 'OVERLOADED'],
     ['k2', 'DISK_FAILED'],
@@ -111,7 +112,7 @@ test('Importer retries only records that were not written and are retryable', as
 
 test('Importer stops when the server fails as a whole, and reports where to resume', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin, attemptsMax: 1 })
+  await using client = new HttpClient({ endpoint: server.origin, attemptsMax: 1, ...patient })
   let batches = 0
   server.intercept = (_, response) => {
     if (++batches <= 3) return false
@@ -128,7 +129,7 @@ test('Importer stops when the server fails as a whole, and reports where to resu
 
 test('Importer stops at the first batch that its user may not write', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin })
+  await using client = new HttpClient({ endpoint: server.origin, ...patient })
   let batches = 0
   server.intercept = (_, response) => {
     batches++
@@ -144,7 +145,7 @@ test('Importer stops at the first batch that its user may not write', async () =
 
 test('Importer counts a batch without a response as unknown when the client gives up', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin })
+  await using client = new HttpClient({ endpoint: server.origin, ...patient })
   server.intercept = (_, response) => {
     response.socket!.destroy()
     return true
@@ -158,7 +159,7 @@ test('Importer counts a batch without a response as unknown when the client give
 
 test('Importer repeats a batch without a response in a restore, and asks for a synced majority', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin, attemptsMax: 1 })
+  await using client = new HttpClient({ endpoint: server.origin, attemptsMax: 1, ...patient })
   server.intercept = (_, response) => {
     if (server.requests.length > 1) return false
     response.socket!.destroy()
@@ -172,7 +173,7 @@ test('Importer repeats a batch without a response in a restore, and asks for a s
 
 test('Importer does not retry a record after a later one of the same key was stored', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin })
+  await using client = new HttpClient({ endpoint: server.origin, ...patient })
   const sent: string[][] = []
   server.intercept = (request, response) => {
     const operations = JSON.parse(request.body.toString()) as { value: string }[]
@@ -195,7 +196,7 @@ test('Importer does not retry a record after a later one of the same key was sto
 
 test('Importer aborts when the server refuses records for too long', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin })
+  await using client = new HttpClient({ endpoint: server.origin, ...patient })
   server.intercept = (request, response) => {
     const count = (JSON.parse(request.body.toString()) as unknown[]).length
     response.end(JSON.stringify(Array(count).fill({ status: 503, problem: FakeServer.problemOf('OVERLOADED') })))
@@ -208,7 +209,7 @@ test('Importer aborts when the server refuses records for too long', async () =>
 
 test('Importer sends large values in their own requests, and a refused one fails alone', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin })
+  await using client = new HttpClient({ endpoint: server.origin, ...patient })
   server.intercept = (request, response) => {
     if (!request.path.endsWith('/huge')) return false
     FakeServer.problem(response, 'VALUE_TOO_LARGE')

@@ -15,7 +15,7 @@ import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { hashPassword } from '../../../src/server/auth/passwords.ts'
 import type { AdminRequest } from '../../../src/threads/messages.ts'
 import { requestAt } from '../../process/server-process.ts'
-import { until } from '../../support/wait.ts'
+import { patient, until } from '../../support/wait.ts'
 import { MemberFixture } from './member-fixture.ts'
 
 // With two shards, the workers serve HTTP.
@@ -200,7 +200,11 @@ test('Changes that are requested at a member without a majority (slow)', async (
     }
     // The reason must arrive within the default time limit of a command.
     const endpoint = `http://127.0.0.1:${fixture.server('c').address.port}`
-    await using client = new HttpClient({ endpoint, credentials: { user: 'root', password: 'open sesame' } })
+    await using client = new HttpClient({
+      endpoint,
+      credentials: { user: 'root', password: 'open sesame' },
+      ...patient,
+    })
     await assert.rejects(client.admin('POST', 'tokens', {}), /needs 2 of 3 voters/)
   })
 
