@@ -86,7 +86,7 @@ test('A user who is no admin may put a bucket only if that changes nothing', asy
   const properties = { consistency: 'strong', r: 'quorum', w: 'quorum', durability: 'sync', ttlMs: 60_000 } as const
   harness.buckets.put('exact', properties, undefined, (error) => assert.ifError(error))
   const headers = { ...bearer(harness.users.add('app', 'write', ['exact', 'new'])), ...json }
-  const present = await harness.json('GET', '/v1/buckets/exact', { headers })
+  const { httpStatus, ...present } = await harness.json('GET', '/v1/buckets/exact', { headers })
   const { name: _, ...all } = present
   for (const [name, body, status] of [
     ['exact', { consistency: 'strong' }, 200],
@@ -100,7 +100,7 @@ test('A user who is no admin may put a bucket only if that changes nothing', asy
     const response = await harness.call('PUT', `/v1/buckets/${name}`, { headers, body: JSON.stringify(body) })
     assert.equal(response.status, status, `${name} ${JSON.stringify(body)}`)
   }
-  assert.deepEqual(await harness.json('GET', '/v1/buckets', { headers }), { buckets: [present] })
+  assert.deepEqual(await harness.json('GET', '/v1/buckets', { headers }), { httpStatus, buckets: [present] })
 })
 
 test('Without valid credentials, every route but the health checks responds with 401', async () => {
