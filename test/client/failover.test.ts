@@ -382,3 +382,37 @@ test('An operation of a batch that fails in a repeat has an unknown outcome', as
     )
   }
 })
+
+const respondDegraded = (response: ServerResponse) => response.writeHead(202, { 'sunwise-degraded': '1' }).end()
+
+test('Client repeats all writes that degrade in progress at another server, with their ids', async () => {
+  await using pair = await Pair.start()
+  pair.script = (count, response) => pair.seen[count - 1]!.server === pair.servers[0] && respondDegraded(response)
+  const keys = ['a', 'b', 'c', 'd']
+  const results = await Promise.all(keys.map((key) => pair.client.put(key, 'v')))
+  assert.ok(results.every(({ receipt }) => receipt.acks === 1))
+  const [degraded, others] = pair.servers.map(({ requests }) => requests)
+  assert.ok(degraded!.length > 1)
+  for (const { path, query } of degraded!) {
+    const repeat = others!.find((other) => other.path === path)!.query
+    for (const name of ['writeId', 'sequence']) assert.equal(repeat.get(name), query.get(name))
+    assert.equal(repeat.get('repeat'), '1')
+  }
+})
+
+test('Client takes a write that degrades back to a server that it has left, if that one works again', async () => {
+  await using pair = await Pair.start()
+  const [first] = pair.servers as [FakeServer]
+  const held = Promise.withResolvers<ServerResponse>()
+  pair.script = (count, response) =>
+    count === 1 ? FakeServer.problem(response, 'QUORUM_NOT_MET') : count === 2 && held.resolve(response)
+  const write = pair.client.batch([{ op: 'put', key: 'moved', value: 'v' }])
+  const response = await held.promise
+  await until('the first server works again', async () => {
+    await pair.client.batch([{ op: 'put', key: 'other', value: 'v' }])
+    return first.values.has('other')
+  })
+  response.writeHead(200, { 'sunwise-degraded': '1' }).end('[{"status":202}]')
+  await write
+  assert.ok(first.values.has('moved'))
+})
