@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { copyFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { redisProxyConfiguration } from '../process/proxy-process.ts'
 import { forEachConcurrently } from '../support/concurrency.ts'
 import { Load } from '../support/load.ts'
 import { linkCompatPackages } from '../support/sources.ts'
@@ -10,7 +11,7 @@ import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
 import { Browser } from './browser.ts'
-import { proxyConfiguration, clusterSkip as skip, startRedisCluster } from './redis-cluster.ts'
+import { clusterSkip as skip, startRedisCluster } from './redis-cluster.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const reportsPerUser = 3
@@ -20,7 +21,7 @@ type User = { readonly name: string; readonly browser: Browser; reports: number;
 
 test('Redis application: "Move from Redis" shows the configuration of its proxy', () => {
   const page = readFileSync(join(root, 'docs', 'from-redis.md'), 'utf8')
-  assert.equal(/^```haproxy\n([^`]*)```$/m.exec(page)?.[1], proxyConfiguration)
+  assert.equal(/^```haproxy\n([^`]*)```$/m.exec(page)?.[1], redisProxyConfiguration)
 })
 
 test('Redis application: no session or count is lost while each node is killed in turn (slow)', { skip }, async (t) => {

@@ -1,17 +1,11 @@
 /** Three nodes with Redis ports, and the haproxy of examples/redis-app in front of them. */
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { foundCluster } from '../process/found-cluster.ts'
-import { programPath, startProxy } from '../process/proxy-process.ts'
+import { documentedRedisProxy, programPath, startProxy } from '../process/proxy-process.ts'
 import { ServerProcess } from '../process/server-process.ts'
 import { RespClient } from '../support/redis.ts'
 import { compatSkip } from '../support/sources.ts'
 import { unusedPort } from '../support/unused-port.ts'
-
-export const proxyConfiguration = readFileSync(
-  join(import.meta.dirname, '..', '..', 'examples', 'redis-app', 'haproxy.cfg'),
-  'utf8',
-)
 
 /** The option `skip` of a test that needs the cluster. */
 export const clusterSkip = compatSkip || (programPath('haproxy') === undefined && 'haproxy is not installed')
@@ -31,11 +25,11 @@ export function redisFlags(port: number): string[] {
   return ['--shards', '1', '--memory', '256mb', '--redis', `127.0.0.1:${port}`]
 }
 
-/** Only the ports of `configuration` are replaced. `held` ends the processes. */
+/** `balance` is haproxy's way to choose a node. `held` ends the processes. */
 export async function startRedisCluster(
   held: AsyncDisposableStack,
   root: string,
-  configuration = proxyConfiguration,
+  balance = 'roundrobin',
 ): Promise<RedisCluster> {
   const ports = [await unusedPort(), await unusedPort(), await unusedPort()]
   const founders = await Promise.all(
@@ -50,7 +44,8 @@ export async function startRedisCluster(
   const [[, , [, masterPort]]] = (await client.call('CLUSTER', 'SLOTS')) as [[number, number, [string, number]]]
   const master = ports.indexOf(masterPort)
   for (const list of [ports, founders, nodes] as unknown[][]) list.push(...list.splice(0, master))
-  const local = configuration.replaceAll(/(server node(\d) \S+:)\d+/g, (_, start, number) => start + ports[number - 1])
+  const httpPorts = nodes.map(({ ready }) => ready.port)
+  const local = `defaults\n balance ${balance}\n${documentedRedisProxy(ports, httpPorts)}`
   const proxy = held.use(await startProxy('haproxy', root, local))
   return {
     nodes,

@@ -11,7 +11,7 @@ import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { runProcess } from '../support/test-process.ts'
 import { unusedPort } from '../support/unused-port.ts'
 import { within } from '../support/wait.ts'
-import { clusterSkip, proxyConfiguration, redisFlags, startRedisCluster } from './redis-cluster.ts'
+import { clusterSkip, redisFlags, startRedisCluster } from './redis-cluster.ts'
 import { packageChecks } from './redis-packages.ts'
 import { runVitest } from './vitest.ts'
 
@@ -95,7 +95,7 @@ test('Redis clients work on one node (slow)', { skip: compatSkip, concurrency: t
 test('Redis clients go on when their node is killed (slow)', { skip: clusterSkip, concurrency: true }, async (t) => {
   await using held = new AsyncDisposableStack()
   // The proxy sends every client to the first node, as long as that one lives.
-  const cluster = await startRedisCluster(held, temporaryDirectory(t), `${proxyConfiguration}    balance first\n`)
+  const cluster = await startRedisCluster(held, temporaryDirectory(t), 'first')
   await allowBatches(cluster.nodes[0]!)
   await runPackages(t, cluster.proxyPort, cluster.ports, async () => {
     await cluster.kill(0)

@@ -24,6 +24,19 @@ export function documentedProxy(name: 'nginx' | 'haproxy', ports: readonly numbe
   )
 }
 
+/** The haproxy configuration for Redis clients that docs/from-redis.md shows. */
+export const redisProxyConfiguration = readFileSync(
+  join(import.meta.dirname, '..', '..', 'examples', 'redis-app', 'haproxy.cfg'),
+  'utf8',
+)
+
+/** Returns `redisProxyConfiguration` with the ports of three local nodes. */
+export function documentedRedisProxy(redisPorts: readonly number[], httpPorts: readonly number[]): string {
+  return redisProxyConfiguration
+    .replaceAll(/(server \w+(\d) \S+:)\d+/g, (_, start, number) => start + redisPorts[number - 1])
+    .replaceAll(/(server \w+(\d) .* port )\d+/g, (_, start, number) => start + httpPorts[number - 1])
+}
+
 /** Wraps the contents of an `http` block. Without a master process, one signal ends nginx. */
 function nginxFile(http: string): string {
   const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`)
@@ -31,7 +44,7 @@ function nginxFile(http: string): string {
     http { access_log off; ${temporary.join(' ')}\n${http}\n}\n`
 }
 
-/** Starts a proxy on a free port, instead of the one in `configuration`. */
+/** Starts a proxy on free ports, instead of those in `configuration`. */
 export async function startProxy(
   name: 'nginx' | 'haproxy',
   root: string,
@@ -39,7 +52,9 @@ export async function startProxy(
 ): Promise<ProxyProcess> {
   const directory = mkdtempSync(join(root, name))
   const port = await unusedPort()
-  const text = configuration.replace(/(listen|bind) [\d.]*:?\d+/, `$1 127.0.0.1:${port}`)
+  const text = configuration
+    .replace(/(listen|bind) [\d.]*:?(8080|6400)/, `$1 127.0.0.1:${port}`)
+    .replaceAll('127.0.0.1:8081', `127.0.0.1:${await unusedPort()}`)
   const file = join(directory, 'proxy.conf')
   writeFileSync(file, name === 'nginx' ? nginxFile(text) : `global\n maxconn 256\n${text}\n`)
   const words = name === 'nginx' ? ['-p', directory, '-c', file] : ['-db', '-f', file]

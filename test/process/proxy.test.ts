@@ -153,7 +153,7 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
       await using proxy = await startProxy(
         name,
         root,
-        documentedProxy(name, [server.ready.port]).replace(/ check$/m, ''),
+        documentedProxy(name, [server.ready.port]).replaceAll(/ (check|track \S+)$/gm, ''),
       )
       const pool = new Agent({ keepAlive: true, maxSockets: 4 })
       const counts = async (): Promise<number[]> => {

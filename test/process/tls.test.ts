@@ -169,7 +169,7 @@ test('curl, doctor and the documented proxies accept the certificates of sunwise
   for (const name of ['nginx', 'haproxy'] as const) {
     let text = page.split(`\`\`\`${name}\n`)[1]!.split('```')[0]!
     const changes = [...page.matchAll(new RegExp(`^\\| ${name} \\| \`(.*?)\` \\| \`(.*?)\` \\|$`, 'gm'))]
-    assert.equal(changes.length, 2)
+    assert.equal(changes.length, name === 'nginx' ? 3 : 2)
     for (const [, before, after] of changes) text = text.replaceAll(before!, after!)
     text = text.replaceAll(/10\.0\.0\.1\d:7070/g, `127.0.0.1:${port}`).replaceAll('/etc/sunwise', proxyDirectory)
     await using proxy = await startProxy(name, root, text)

@@ -71,6 +71,8 @@ export type ClusterOptions = {
   readonly hasHook: boolean
   /** Time of a round trip between two sites. Default: 0. */
   readonly roundTripMs?: number
+  /** Further flags of every node. */
+  readonly flags?: readonly string[]
   readonly log: (line: string) => void
 }
 
@@ -138,6 +140,7 @@ export class TorturedCluster implements AsyncDisposable {
       hasOwnSession: true,
       flags: [
         ...node.flags,
+        ...(this.#options.flags ?? []),
         ...['--shards', '1', '--memory', '96mb', '--durability', 'interval', '--drain-timeout', '3s'],
         ...(seeds === '' ? [] : ['--join', seeds]),
         ...flags,
