@@ -134,6 +134,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Not /readyz/quorum: the service would have no pod while no node has a quorum.
           readinessProbe:
             httpGet: { scheme: HTTPS, port: https, path: /readyz }
             periodSeconds: 2
