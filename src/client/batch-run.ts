@@ -136,10 +136,15 @@ function mayRepeat(part: Part): boolean {
   return isRefusedNumber(part) || ((error.status === 503 || error.status === 504) && error.code !== 'OVERLOADED')
 }
 
+/** Whether an operation does nothing but add to counters, so that its order among such ones does not matter. */
+function onlyIncrements({ operation: { op, value } }: Part): boolean {
+  return op === 'increment' || (op === 'edit' && Object.keys(parseJson(value!) as object).join() === 'increment')
+}
+
 /**
  * Returns the operations to send again. An operation is not repeated once a later operation on its
  * key has ended, because that would reorder the two. But a write that is sent again without its number
- * takes the later reads of its key along.
+ * takes the later reads of its key along, and such an increment may follow later increments.
  */
 function partsToRepeat(parts: readonly Part[]): Part[] {
   if (!parts.some(mayRepeat)) return []
@@ -150,10 +155,13 @@ function partsToRepeat(parts: readonly Part[]): Part[] {
     if (isRefusedNumber(part)) refused.add(nameOf(part))
     if (mayRepeat(part) || (!isWrite(part) && refused.has(nameOf(part)))) wanted.add(part)
   }
-  const ended = new Set<string>()
+  /** By key on which a later operation has ended: whether all of those were increments. */
+  const ended = new Map<string, boolean>()
   const isRepeated = (part: Part): boolean => {
-    if (!wanted.has(part)) ended.add(nameOf(part))
-    return !ended.has(nameOf(part))
+    const name = nameOf(part)
+    if (wanted.has(part)) return !ended.has(name) || (ended.get(name)! && isRefusedNumber(part) && onlyIncrements(part))
+    ended.set(name, ended.get(name) !== false && onlyIncrements(part))
+    return false
   }
   const again = parts.toReversed().filter(isRepeated).reverse()
   return again.some(mayRepeat) ? again : []

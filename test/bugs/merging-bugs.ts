@@ -68,7 +68,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'forgets the oldest write at the limit, in a cluster',
     patch: inEditor("return ['TOO_MANY_WRITERS']", 'state.recentWrites = []'),
-    test: simTest('random runs with many writers and tiny limits keep all guarantees (slow)'),
+    test: simTest('random runs with many writers and tiny limits keep all guarantees'),
   },
   {
     name: 'hedges a round that the key does not remember',

@@ -73,6 +73,12 @@ const checks: Readonly<Record<string, (applications: readonly Application[]) => 
     const read = await atOnce(keyvs.toReversed(), values.length + 1, (each, index) => each['get']!(`keyv${index}`))
     assert.deepEqual(read, [...values, undefined])
   },
+  'large-set.md': async (applications) => {
+    const memberOf = (index: number): string => `member${1000 + index}`
+    await atOnce(applications, 300, (each, index) => each['add']!('bob', memberOf(index)))
+    await atOnce(applications, 298, (each, index) => each['remove']!('bob', memberOf(index + 1)))
+    for (const each of applications) assert.deepEqual(await each['membersOf']!('bob'), [0, 299].map(memberOf))
+  },
   'rate-limiter.md': async (applications) => {
     const passed = async (call: string, nameOf: (index: number) => string) => {
       const results = await atOnce(applications, 150, (each, index) => each[call]!(nameOf(index)))

@@ -105,13 +105,13 @@ test('import names the records that a merging bucket cannot hold', async () => {
   const bucket = await createBucket('refusing')
   const records = [
     { key: 'siblings', value: 'first', siblings: [{ value: 'second' }] },
-    { key: 'map', value: { pear: 2 }, contentType: 'application/vnd.sunwise.hash+json' },
+    { key: 'map', value: ['pear'], contentType: 'application/vnd.sunwise.hash+json' },
     { key: 'large', value: 'x'.repeat(600_000) },
     { key: 'valid', value: 7 },
   ]
   const input = records.map((record) => JSON.stringify(record)).join('\n')
   const { code, errors } = await sunwise(`import - --bucket refusing ${connection}`, input)
-  for (const message of [/merging bucket: it has only the first value/, /JSON object of strings/, /VALUE_TOO_LARGE/])
+  for (const message of [/merging bucket: it has only the first value/, /must be a JSON object/, /VALUE_TOO_LARGE/])
     assert.match(errors, message)
   assert.equal(code, 6)
   const entries = await bucket.getMany(records.map(({ key }) => key))
