@@ -34,6 +34,7 @@ import { Limits } from '../src/config.ts'
 import { LocalBucket } from '../src/embedded/local-bucket.ts'
 import { open } from '../src/index.ts'
 import { allMetrics } from '../src/monitoring/metrics/metric-table.ts'
+import { requestHeadersOf } from '../src/server/http/api-document.ts'
 import { problemOf } from '../src/server/http/problem.ts'
 import { routes } from '../src/server/http/routes.ts'
 import { ServerProcess } from './process/server-process.ts'
@@ -342,9 +343,9 @@ test('Every documented command line uses only flags of its command', async () =>
 })
 
 test('Every documented error code and header exists, and no prose mentions reserved codes', () => {
-  const fields = routes.flatMap(({ headers = [], responses }) => [
-    ...headers,
-    ...Object.values(responses).flatMap((response) => response.headers ?? []),
+  const fields = routes.flatMap((route) => [
+    ...requestHeadersOf(route),
+    ...Object.values(route.responses).flatMap((response) => response.headers ?? []),
   ])
   const known = [...fields, 'Sunwise-Request-Id']
   for (const [field] of text.matchAll(/\bSunwise-[A-Z][A-Za-z-]+/g)) assert.ok(known.includes(field), field)

@@ -40,8 +40,7 @@ function parametersOf(route: Route) {
     Object.entries(schemas).map(([name, { description, ...schema }]) => {
       return { name, in: place, required: place === 'path', description, schema }
     })
-  const names = [...(route.headers ?? []), ...(route.errors?.includes('NO_QUORUM') ? ['Sunwise-Quorum' as const] : [])]
-  const headers = names.map((name) => [name, { ...text, description: requestHeaders[name] }])
+  const headers = requestHeadersOf(route).map((name) => [name, { ...text, description: requestHeaders[name] }])
   return [
     ...parametersIn('query', querystring?.properties),
     ...parametersIn('path', params.properties),
@@ -108,4 +107,9 @@ export function apiDocument(routes: Readonly<Record<string, readonly Route[]>>, 
       schemas,
     },
   }
+}
+
+/** Returns the names of the request headers that a route reads. */
+export function requestHeadersOf({ headers = [], errors }: Route) {
+  return errors?.includes('NO_QUORUM') ? [...headers, 'Sunwise-Quorum' as const] : headers
 }
