@@ -78,9 +78,13 @@ export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkM
 /**
  * Returns the members of a JSON object: the name as binary text, and a view of the value's JSON. So a number
  * keeps all its digits. The caller must know that the bytes are a well-formed object, and limit their size.
- * Returns undefined if a name is no valid item.
+ * Returns undefined if a name is no valid item, or if a value is nested more than `depthMax` deep.
  */
-export function membersOf(bytes: Uint8Array, work: WorkMeter): [name: string, json: Uint8Array][] | undefined {
+export function membersOf(
+  bytes: Uint8Array,
+  depthMax: number,
+  work: WorkMeter,
+): [name: string, json: Uint8Array][] | undefined {
   const members: [string, Uint8Array][] = []
   for (let at = skipSpace(bytes, skipSpace(bytes, 0) + 1); bytes[at] === quote; at = skipSpace(bytes, at + 1)) {
     const nameEnd = closingQuoteAt(bytes, at + 1)
@@ -93,6 +97,7 @@ export function membersOf(bytes: Uint8Array, work: WorkMeter): [name: string, js
       const character = String.fromCharCode(bytes[at]!)
       if (depth === 0 && ',}'.includes(character)) break
       depth += Number('{['.includes(character)) - Number('}]'.includes(character))
+      if (depth > depthMax) return undefined
       end = 1 + (character === '"' ? closingQuoteAt(bytes, at + 1) : at)
     }
     members.push([name, bytes.subarray(start, end)])

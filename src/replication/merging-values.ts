@@ -34,6 +34,7 @@ const unlimited = (): WorkMeter => new WorkMeter(Number.POSITIVE_INFINITY)
 /** In JSON, one byte can take this many as an escape, and each string has two quotes and a separator. */
 const escapeBytes = 6
 const punctuationBytes = 3
+const notTooDeep = `of at most ${Limits.jsonDepthMax} levels`
 const quoteByte = 0x22
 const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
@@ -109,7 +110,10 @@ export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseEr
   if (type === 'string') return { ...put, contentType, fields: new Map([['', fieldPut(operand)]]) }
   const fields = type === 'hash' ? fieldPutsOf(content) : memberPutsOf(content)
   if (fields === undefined) {
-    const form = type === 'hash' ? 'a map, it must be a JSON object' : 'a set, it must be a JSON array of strings'
+    const form =
+      type === 'hash'
+        ? `a map, it must be a JSON object with values ${notTooDeep}`
+        : 'a set, it must be a JSON array of strings'
     return badEdit(`Cannot put the value: with the content type of ${form}`)
   }
   let bytes = 0
@@ -125,7 +129,7 @@ function memberPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
 /** Returns a put for each member of a JSON object, or undefined if it is none. The puts may have views of `json`. */
 function fieldPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
   const work = unlimited()
-  const members = isObject(parsed(json)) ? membersOf(json, work) : undefined
+  const members = isObject(parsed(json)) ? membersOf(json, Limits.jsonDepthMax, work) : undefined
   if (members === undefined) return undefined
   const fields = new Map<string, FieldEdit>()
   for (const [name, value] of members) {
@@ -198,7 +202,7 @@ function removalsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
 const parts: Readonly<Record<string, { form: string; of(json: Uint8Array): Map<string, FieldEdit> | undefined }>> = {
   add: { form: 'an array of strings', of: memberPutsOf },
   remove: { form: 'an array of strings', of: removalsOf },
-  set: { form: 'an object of JSON values', of: fieldPutsOf },
+  set: { form: `an object of JSON values ${notTooDeep}`, of: fieldPutsOf },
   increment: { form: 'an object of safe integers', of: incrementsOf },
 }
 
@@ -206,7 +210,7 @@ function parseEdit(json: Uint8Array): Edit | SunwiseError {
   const example = 'such as {"add":["red"]} or {"increment":{"pear":2}}'
   const given = parsed(json)
   if (given === undefined) return badEdit(`The edit is not JSON; expected an object ${example}`)
-  const members = isObject(given) ? membersOf(json, unlimited()) : undefined
+  const members = isObject(given) ? membersOf(json, Number.POSITIVE_INFINITY, unlimited()) : undefined
   if (members === undefined) return badEdit(`The edit is no object; expected one ${example}`)
   const fields = new Map<string, FieldEdit>()
   const used = new Set<string>()

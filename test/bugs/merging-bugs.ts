@@ -199,12 +199,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'lets the expiry of a new key end the values that were revived',
-    patch: inJoin('endOf(kept) > endOf(joined.expiry)', 'false'),
+    patch: inJoin('endOf(latestExpiryOf(right)) > endOf(joined.expiry)', 'false'),
     test: modelWithExpiries,
   },
   {
     name: 'revives values that no write has extended',
-    patch: inExpiry('live.expiryDots.every((dot) => hasSeen(state, dot))', 'false'),
+    patch: inExpiry('if (!hasUnseenExpiry(live, state))', 'if (false)'),
     test: stateTest('a write that leaves the expiry alone revives nothing'),
   },
   {

@@ -104,6 +104,14 @@ describe('Redis with --redis-bucket', () => {
   test('HTTP sees the JSON values of a map with all their digits, and Redis sees strings', async () => {
     const edit = '{"set":{ "id" : 12345678901234567890 , "tags":["a"],"on":true},"increment":{"n":2}}'
     await server.request('PATCH', '/v1/kv/likes/json', edit, { 'content-type': 'application/json' })
+    for (const [method, path, body] of [
+      ['POST', '/v1/batch/likes', '[{"op":"edit","key":"json","set":{"id":12345678901234567891}}]'],
+      ['POST', '/v1/batch/likes', '[{"op":"edit","key":"json","set":{"id":[1e999]}}]'],
+      ['PATCH', '/v1/kv/likes/json', `{"set":{"id":${'['.repeat(33)}${']'.repeat(33)}}}`],
+    ] as const) {
+      const response = await server.request(method, path, body, { 'content-type': 'application/json' })
+      assert.match(response.body.toString(), /to stay exact|at most 32 levels/)
+    }
     await merging.call('HSET', 'json', 'text', '7')
     const values = await merging.call('HMGET', 'json', 'id', 'n', 'on', 'tags', 'text')
     assert.deepEqual(values, ['12345678901234567890', '2', 'true', '["a"]', '7'])

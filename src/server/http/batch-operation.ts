@@ -153,7 +153,15 @@ function putValueOf(object: Readonly<Record<string, unknown>>, valueBytesMax: nu
 
 /** Returns the operand of an edit, which the router checks. */
 function editOf(object: Readonly<Record<string, unknown>>): Uint8Array {
-  return Buffer.from(JSON.stringify(Object.fromEntries(editParts.map((part) => [part, object[part]]))))
+  return Buffer.from(JSON.stringify(Object.fromEntries(editParts.map((part) => [part, object[part]])), exactNumbers))
+}
+
+/** The batch has been parsed to doubles, so a longer number has lost digits. From 1e21 on, doubles have an exponent. */
+function exactNumbers(name: string, value: unknown): unknown {
+  const magnitude = typeof value === 'number' ? Math.abs(value) : 0
+  if (magnitude <= Number.MAX_SAFE_INTEGER || (magnitude >= 1e21 && Number.isFinite(magnitude))) return value
+  const advice = 'Send it as a string, or send this edit with PATCH'
+  throw new SunwiseError('BAD_REQUEST', `The number of ${quote(name)} is too large to stay exact in a batch. ${advice}`)
 }
 
 /**

@@ -202,6 +202,7 @@ export class StateEditor {
       if (!addsFields(edit)) return
       // A key that is created without an expiry must not undo one that a concurrent write sets.
       const stampUs = Math.max(state.expiry.stampUs + 1, setsExpiry || atMs !== 0 ? this.#stampUs : 0)
+      state.expiredAtMs = isExpired(state, this.#options.nowMs) ? state.expiry.atMs : 0
       state.expiry = { atMs, stampUs }
       state.createdAtMs = Math.max(state.createdAtMs, this.#options.nowMs)
     }

@@ -7,7 +7,7 @@
  * east's state arrives, the join **revives** them. Once the horizon has passed a mark, no such state can
  * arrive any more, and the marked values are removed.
  */
-import { isCounted } from './recent-writes.ts'
+import { isCounted, knowsWrite } from './recent-writes.ts'
 import {
   compareEditDots,
   type Duplicate,
@@ -21,6 +21,7 @@ import {
   watermarkOf,
   wholeOf,
 } from './state.ts'
+import { StateView } from './view.ts'
 
 export const isExpired = ({ expiry }: MergingState, nowMs: number): boolean => expiry.atMs !== 0 && expiry.atMs <= nowMs
 
@@ -59,9 +60,30 @@ export function removeExpiredBefore(state: MergingState, timeMs: number): void {
 const itemOf = ({ fields }: MergingState, key: string, item: Item): Item | undefined =>
   fields.get(key)?.items.find((other) => compareEditDots(item, other) === 0)
 
+const hasUnseenExpiry = (live: MergingState, state: MergingState): boolean =>
+  live.expiryDots.some((dot) => !knowsWrite(state, live, dot))
+
+/** Whether `state` was created after an expiry that `live` has put off, by a write that `state` has not seen. */
+export function outlives(live: MergingState, state: MergingState): boolean {
+  return live.createdAtMs < state.expiredAtMs && hasUnseenExpiry(live, state)
+}
+
+/** Whether readers of `joined` see a value of `state`. */
+export function showsValueOf(joined: MergingState, state: MergingState): boolean {
+  const view = new StateView(joined)
+  for (const [key, { items, subtotals }] of state.fields) {
+    const shown = view.valueOf(key)
+    const isShown = (item: Item): boolean =>
+      typeof shown === 'object' ? compareEditDots(item, shown) === 0 : itemOf(joined, key, item)?.expiredAtMs === 0
+    if (items.some(isShown)) return true
+    if (typeof shown === 'bigint' && subtotals.some((subtotal) => isCounted(joined, key, subtotal))) return true
+  }
+  return false
+}
+
 /** Whether `live` has kept a value alive that has expired in `state`, by an expiry that `state` has not seen. */
 export function keepsAlive(live: MergingState, state: MergingState): boolean {
-  if (live.expiryDots.every((dot) => hasSeen(state, dot))) return false
+  if (!hasUnseenExpiry(live, state)) return false
   for (const [key, { items, subtotals }] of state.fields) {
     if (items.some((item) => item.expiredAtMs !== 0 && itemOf(live, key, item)?.expiredAtMs === 0)) return true
     for (const { actor, removed, expired } of subtotals) {

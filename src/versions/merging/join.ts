@@ -1,6 +1,6 @@
 /** Joins the states of a key's siblings (state.ts). */
-import { expireAll, isExpired, keepsAlive, revived } from './expiry.ts'
-import { compareDuplicates, removeDuplicatesOfRemovedItems } from './recent-writes.ts'
+import { expireAll, isExpired, keepsAlive, outlives, revived, showsValueOf } from './expiry.ts'
+import { alignDuplicateItems, compareDuplicates } from './recent-writes.ts'
 import {
   compareEditDots,
   type EditDot,
@@ -30,16 +30,24 @@ export function joinStates(siblings: readonly MergingState[], nowMs: number): Me
     if (state.createdAtMs < createdAtMs && isExpired(state, createdAtMs)) expireAll(state, nowMs)
   const states = siblings.map((state) => siblings.filter((live) => keepsAlive(live, state)).reduce(revived, state))
   const joined = states.reduce(joinTwo)
+  alignDuplicateItems(joined)
   const withValues = states.filter(hasValues)
-  const notRevived = withValues.filter((state) => siblings.includes(state))
   joined.expiry = latestExpiryOf(withValues.length > 0 ? withValues : states)
-  // A sibling that took the key for expired has chosen its expiry for a new key. That must not cut short
-  // the life of the old values.
-  const kept = notRevived.length > 0 ? latestExpiryOf(notRevived) : joined.expiry
-  if (endOf(kept) > endOf(joined.expiry)) joined.expiry = kept
-  joined.createdAtMs = createdAtMs
-  removeDuplicatesOfRemovedItems(joined)
+  // A sibling that wrongly took the key for expired has chosen its expiry for a new key. That must not cut
+  // short the life of the old one, which continues.
+  const isMistaken = (state: MergingState): boolean =>
+    !siblings.includes(state) || withValues.some((live) => outlives(live, state))
+  const right = withValues.filter((state) => !isMistaken(state))
+  const continues = right.length < withValues.length && right.some((state) => showsValueOf(joined, state))
+  if (continues && endOf(latestExpiryOf(right)) > endOf(joined.expiry)) joined.expiry = latestExpiryOf(right)
+  const newest = (continues ? right : siblings).reduce(laterCreated)
+  joined.createdAtMs = newest.createdAtMs
+  joined.expiredAtMs = newest.expiredAtMs
   return joined
+}
+
+function laterCreated(a: MergingState, b: MergingState): MergingState {
+  return (a.createdAtMs - b.createdAtMs || a.expiredAtMs - b.expiredAtMs) >= 0 ? a : b
 }
 
 function hasValues({ fields }: MergingState): boolean {

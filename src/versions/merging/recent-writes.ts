@@ -12,6 +12,8 @@ import {
   compareEditDots,
   type Duplicate,
   type EditDot,
+  hasSeen,
+  type Item,
   type MergingState,
   type RecentWrite,
   type Subtotal,
@@ -57,16 +59,33 @@ export function forEachSurplus(
   }
 }
 
-/** All duplicates of a write have put the same fields. So if one lacks an item, that was removed. */
-export function removeDuplicatesOfRemovedItems(state: MergingState): void {
+/** Whether `state` has applied the write that has this dot in `other`, by this or by another duplicate. */
+export function knowsWrite(state: MergingState, other: MergingState, dot: EditDot): boolean {
+  if (hasSeen(state, dot)) return true
+  const write = other.recentWrites.find(({ duplicates }) => duplicates.some((each) => compareEditDots(each, dot) === 0))
+  return state.recentWrites.some(({ writer, sequence }) => writer === write?.writer && sequence === write.sequence)
+}
+
+/**
+ * All duplicates of a write have put the same fields. So if one lacks an item, that was removed. And if
+ * the item of one has expired, then all have.
+ */
+export function alignDuplicateItems(state: MergingState): void {
   const nameOf = ({ actor, counter }: EditDot): string => actor + counter
   const repeated = state.recentWrites.filter(({ duplicates }) => duplicates.length > 1)
   if (repeated.length === 0) return
   const duplicatesOf = new Map(repeated.flatMap(({ duplicates }) => duplicates.map((dot) => [nameOf(dot), duplicates])))
   for (const [key, { items, subtotals }] of state.fields) {
-    const hasItem = (dot: EditDot): boolean => items.some((item) => compareEditDots(item, dot) === 0)
-    const left = items.filter((item) => duplicatesOf.get(nameOf(item))?.every(hasItem) !== false)
-    if (left.length < items.length) setField(state, key, { items: left, subtotals })
+    const aligned = (item: Item): Item[] => {
+      let { expiredAtMs } = item
+      for (const dot of duplicatesOf.get(nameOf(item)) ?? []) {
+        const duplicate = items.find((each) => compareEditDots(each, dot) === 0)
+        if (duplicate === undefined) return []
+        expiredAtMs ||= duplicate.expiredAtMs
+      }
+      return [{ ...item, expiredAtMs }]
+    }
+    setField(state, key, { items: items.flatMap(aligned), subtotals })
   }
 }
 

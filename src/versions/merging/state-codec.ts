@@ -3,7 +3,7 @@
  * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 2:
  *
  *     u8 version | u8 1: no field has a value, 2: the writes exceed `Limits.hedgedWritesBytesMax`
- *     uint stampUs, expiry.atMs, expiry.stampUs, createdAtMs
+ *     uint stampUs, expiry.atMs, expiry.stampUs, createdAtMs, expiredAtMs
  *     list of actors   u64 id, uint counter
  *     list of dots     the writes that have set the expiry
  *     list of fields   text key | list of items | list of subtotals
@@ -24,6 +24,7 @@ import { joinStates } from './join.ts'
 import {
   type Duplicate,
   type EditDot,
+  emptyState,
   fieldKeyOf,
   type Item,
   type MergingState,
@@ -71,6 +72,7 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
   writer.uint(expiry.atMs)
   writer.uint(expiry.stampUs)
   writer.uint(state.createdAtMs)
+  writer.uint(state.expiredAtMs)
   writer.uint(vector.size)
   for (const [actor, counter] of vector) {
     for (let index = 0; index < 4; index++) writer.u16(actor.charCodeAt(index))
@@ -128,19 +130,11 @@ class StateReader extends VarintReader {
   #actor = ''
 
   state(): MergingState {
-    const stampUs = this.uint()
-    const expiry = { atMs: this.uint(), stampUs: this.uint() }
-    const createdAtMs = this.uint()
-    const state: MergingState = {
-      vector: new Map(),
-      fields: new Map(),
-      recentWrites: [],
-      expiry,
-      expiryDots: [],
-      createdAtMs,
-      stampUs,
-    }
-    this.#stampUs = stampUs
+    const state = emptyState()
+    state.stampUs = this.#stampUs = this.uint()
+    state.expiry = { atMs: this.uint(), stampUs: this.uint() }
+    state.createdAtMs = this.uint()
+    state.expiredAtMs = this.uint()
     for (let left = this.uint(); left > 0 && !this.failed; left--) {
       const dot = { actor: actorNameOf(this.u32(), this.u32()), counter: this.uint() }
       if (state.vector.has(dot.actor)) this.fail()
@@ -164,7 +158,7 @@ class StateReader extends VarintReader {
   plainCounter(): PlainCounter | undefined {
     const stampUs = this.uint()
     const expiresAtMs = this.uint()
-    this.#skipNumbers(2)
+    this.#skipNumbers(3)
     for (let left = this.uint(); left > 0 && this.skip(8); left--) this.#skipNumbers(1)
     for (let left = this.uint(); left > 0 && !this.failed; left--) this.#skipNumbers(2)
     if (this.uint() !== 1 || this.shortText() !== counterKey || this.uint() !== 0) return undefined

@@ -83,6 +83,8 @@ export type MergingState = {
   expiryDots: readonly EditDot[]
   /** When a write last found the key without a value, in milliseconds since 1970. */
   createdAtMs: number
+  /** If the key had no value then because it had expired: the time of that expiry. Otherwise 0. */
+  expiredAtMs: number
   /** The latest stamp of all its writes. */
   stampUs: number
 }
@@ -99,7 +101,16 @@ export const typeOfField = (key: string): MergingType => mergingTypes[key.charCo
 
 export function emptyState(): MergingState {
   const expiry = { atMs: 0, stampUs: 0 }
-  return { vector: new Map(), fields: new Map(), recentWrites: [], expiry, expiryDots: [], createdAtMs: 0, stampUs: 0 }
+  return {
+    vector: new Map(),
+    fields: new Map(),
+    recentWrites: [],
+    expiry,
+    expiryDots: [],
+    createdAtMs: 0,
+    expiredAtMs: 0,
+    stampUs: 0,
+  }
 }
 
 export const addTallies = (a: Tally, b: Tally): Tally => ({

@@ -204,6 +204,38 @@ test('Merging: the expiry of a key that was created again does not end what anot
   assert.equal(shown(east, west), 'string =600')
 })
 
+test('Merging: the expiry of a new key ends nothing of the old one, also if it has replaced what it knew', () => {
+  const [session, counter] = [expiringSoon(setting('user', 'ada')), expiringSoon(plus(7n))]
+  const eastSession = edited(session, 1, { ...setting('cart', '3'), ...touching(100_000) })
+  const [eastCounter, eastPersisted] = [edited(counter, 1, put('100')), edited(counter, 1, persisting)]
+  lastMs += 200
+  const westSession = edited(session, 2, { ...setting('user', 'bob'), ...touching(100) })
+  const westCounter = edited(counter, 2, { ...plus(1n), expiresAtMs: lastMs + 100 })
+  const westPut = edited(counter, 2, { ...put('new'), expiresAtMs: lastMs + 100 })
+  const joined = edited([...eastSession, ...westSession], 1, setting('cart', '4'))
+  const westAgain = edited(westSession, 2, touching(100))
+  lastMs += 200
+  assert.equal(shown(eastSession, westSession), 'hash cart=3,user=bob expires')
+  assert.equal(shown(joined, westAgain), 'hash cart=4,user=bob expires')
+  assert.equal(shown(eastCounter, westCounter), 'string =101')
+  for (const east of [eastCounter, eastPersisted])
+    assert.equal(shown(east, westPut), 'absent', 'A put has its own expiry')
+})
+
+test('Merging: the duplicate of a write revives nothing that has expired since', () => {
+  for (const [first, next, expected] of [
+    [setting('user', 'ada'), setting('guest', '1'), 'hash guest=1'],
+    [plus(100n), plus(1n), 'string =1'],
+  ] as const) {
+    const before = edited([], 1, first.type === 'hash' ? setting('seen', '2') : first)
+    const [extension, identity] = [{ ...first, ...touching(100_000) }, { writer: 7 }]
+    const duplicate = edited(before, 2, extension, identity)
+    const shortened = edited(edited(before, 1, extension, identity), 1, touching(100))
+    lastMs += 200
+    assert.equal(shown(edited(shortened, 1, next), duplicate), expected)
+  }
+})
+
 test('Merging: what was removed, or had expired in both sites, stays gone when a key is revived', () => {
   const old = expiringSoon(adding('old'))
   lastMs += 200
@@ -427,7 +459,7 @@ test('Merging: states are stored, and edits travel between nodes: their bytes ne
   assert.deepEqual(decodeEdits(operand), { valueBytesMax: 99, receiver: noIdentity, record: noBytes, writes: [write] })
   assert.deepEqual(decodeOutcome(result, 0, result.length), { ...(outcome as object), digest })
   assert.deepEqual([stored, operand, result].map(hexOf), [
-    '0200c09a0c8407c09a0cc80101040302010500000081020100000202306601000000d9040001370002306e0001000001ffffffffffffffff0701000000010001ffffffffffffffff07ac02010703ac02010000010102306e01ffffffffffffffff07',
+    '0200c09a0c8407c09a0cc8010001040302010500000081020100000202306601000000d9040001370002306e0001000001ffffffffffffffff0701000000010001ffffffffffffffff07ac02010703ac02010000010102306e01ffffffffffffffff07',
     '6300000000000000000000070302c09a0c648407010a000301660b0137016e04ffffffffffffffff07017201',
     '18000000000201000000020000008407c80101ffffffffffffffff07',
   ])
