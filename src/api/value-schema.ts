@@ -7,6 +7,7 @@
  */
 import { reasonOf, SunwiseError } from '../base/errors.ts'
 import { clearTimeout, setTimeout } from '../os/real-time.ts'
+import { isCollectionType } from '../versions/collection-format.ts'
 import { quotedKey } from './key-bytes.ts'
 import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
 import { checkTimeout } from './option-checks.ts'
@@ -65,7 +66,11 @@ export class ValueSchema {
     return andThen(this.#validate(key, stored, limits), (verdict) => {
       if (verdict.issues === undefined) return verdict.value
       const what = `The stored value of ${quotedKey(key)} (${stored.contentType}) does not match the schema`
-      throw refusal('INVALID_STORED_VALUE', key, verdict, what, 'Replace it with put, or read it without the schema')
+      // A plain put would turn a map or a set into a value that takes no edit.
+      const cure = isCollectionType(stored.contentType)
+        ? 'Correct it with edit or Redis commands'
+        : 'Replace it with put'
+      throw refusal('INVALID_STORED_VALUE', key, verdict, what, `${cure}, or read it without the schema`)
     })
   }
 

@@ -286,7 +286,7 @@ export function typedSuite(name: string, open: () => Store): void {
     assert.deepEqual((await usage.get('ada'))!.content, { calls: 2, plan: 'free' })
     // @ts-expect-error A string is no counter.
     await usage.edit('ada', { increment: { plan: 1 } })
-    await rejectsWith(usage.get('ada'), 'INVALID_STORED_VALUE', 'none', /plan/)
+    await rejectsWith(usage.get('ada'), 'INVALID_STORED_VALUE', 'none', /plan.*Correct it with edit/)
   })
 
   typedTest('a schema that hangs or throws ends the call with a coded error', async (store) => {
