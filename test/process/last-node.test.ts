@@ -100,7 +100,7 @@ test('A site that is cut off stays ready and is not degraded, and an export name
   const environment = { SUNWISE_ENDPOINT: west.server!.ready.http }
   const refused = await sunwise('export -', '', environment)
   assert.notEqual(refused.code, 0)
-  assert.match(refused.errors, /in the site "east".*--one-site/)
+  assert.match(refused.errors, /Cannot reach the site "east".*--one-site/)
   assert.equal(JSON.parse((await sunwise('export - --one-site', '', environment)).output).key, west.name)
 
   await cluster.kill(west)
