@@ -179,7 +179,7 @@ browserTest(
     await node.json('PATCH', pathOf('merging', 'cart'), { increment: { pear: 4 } })
     await button(page, 'Add 1 to pear').click()
     await cell('7').waitFor()
-    assert.deepEqual(await stored('cart'), { note: 'gift', pear: '7' })
+    assert.deepEqual(await stored('cart'), { note: 'gift', pear: 7 })
 
     await button(page, 'Replace').click()
     await editor(page).fill('{"plum":"1"}')
