@@ -103,9 +103,10 @@ testEveryPath(
     assert.equal((await harness.call('PUT', '/v1/kv/large/large', { body: Buffer.alloc(large) })).status, 204)
     await harness.call('PUT', '/v1/kv/default/key', { body: Buffer.alloc(valueBytes, 'x') })
     // More than the socket buffers hold.
-    const socket = await pipeline(harness, ['GET /v1/kv/large/large'])
+    const socket = await pipeline(harness, ['GET /v1/kv/large/large?timeout=30s'])
     // A small read that overtook the large one would make the large one fail.
     await within('the first bytes of the large response', once(socket, 'readable'))
+    assert.equal(String(socket.read(12)), 'HTTP/1.1 200')
     const isFull = async (): Promise<boolean> => (await harness.call('GET', '/v1/kv/default/key')).status === 503
     await until('the budget is full', isFull)
     const operations = [
