@@ -32,6 +32,7 @@ import {
   listsTest,
   ownReads,
   ownReadsOfLosses,
+  randomSweep,
   responses,
   scenario,
   slowRepair,
@@ -97,6 +98,15 @@ export const bugs: readonly Bug[] = [
       stubIf(() => submitting()?.[0].has(EntryFlag.hasDigest), LocalShards, 'isResyncing', false)
     },
     test: batchesTest('a replica that lost its disk does not confirm that a key is absent'),
+  },
+  {
+    name: 'ends a read that races a write without an agreeing quorum',
+    patch: {
+      file: 'src/replication/coordinator/reads.ts',
+      find: 'this.#shortOf(agreeing) !== 0',
+      replace: 'agreeing === 0',
+    },
+    test: randomSweep,
   },
   {
     name: 'skips read repair',

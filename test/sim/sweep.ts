@@ -21,6 +21,7 @@ import { parseArgs } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 import { sourceUnderTest } from '../source-under-test.ts'
+import { type Counts, sumOfCounts } from '../support/counts.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
 import { mergingPrefix, profileOf, watchPrefix } from './cluster/profile.ts'
 import { sitesPrefix } from './cluster/sites-profile.ts'
@@ -76,14 +77,21 @@ function work(plan: Plan): void {
   })
 }
 
-type Sums = { seeds: number; ops: number; acked: number; faults: Record<string, number>; simulatedSeconds: number }
+type Sums = {
+  seeds: number
+  ops: number
+  acked: number
+  faults: Counts
+  settledReads: Counts
+  simulatedSeconds: number
+}
 
 async function sweep(seeds: number, plan: Plan, first: number, threads: number, minutes: number): Promise<number> {
   const { operations, only } = plan
   // Read before the run, since the working tree may change during it.
   const source = sourceUnderTest()
   const beganMs = performance.now()
-  const sums: Sums = { seeds: 0, ops: 0, acked: 0, faults: {}, simulatedSeconds: 0 }
+  const sums: Sums = { seeds: 0, ops: 0, acked: 0, faults: {}, settledReads: {}, simulatedSeconds: 0 }
   const failed: string[] = []
   let next = first
   const reported = (seed: string, what: string): void => {
@@ -96,7 +104,8 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
     sums.ops += result.ops
     sums.acked += result.acked
     sums.simulatedSeconds += result.simulatedSeconds
-    for (const [kind, count] of Object.entries(result.faults)) sums.faults[kind] = (sums.faults[kind] ?? 0) + count
+    sums.faults = sumOfCounts([sums.faults, result.faults])
+    sums.settledReads = sumOfCounts([sums.settledReads, result.settledReads])
     if (result.violations.length > 0) reported(result.seed, result.violations[0]!)
     if (sums.seeds % 100 === 0 || sums.seeds === seeds) showProgress(sums, seeds, failed.length, beganMs)
   }

@@ -13,6 +13,7 @@ import { movesLeft } from '../../cluster/topology/moves.ts'
 import { siteNamesOf } from '../../cluster/topology/sites.ts'
 import { residentBytes } from '../../os/resident-memory.ts'
 import { version } from '../../os/version.ts'
+import { readSettlements } from '../../replication/coordinator/reads.ts'
 import type { ClusterMember } from '../../replication/member.ts'
 import { repairKinds } from '../../replication/repair/repair-budget.ts'
 import type { SiteLag } from '../../replication/repair/reports.ts'
@@ -367,6 +368,12 @@ export const metricTable = {
       'sunwise_clock_offset_seconds',
       'How far the clocks of the other nodes are ahead of this node',
       (member) => member.clockSync.offsetMs / 1000,
+    ),
+    cluster(
+      'sunwise_reads_settled_total',
+      'Reads whose first replicas differed or had the record of an earlier leader, by what settled them',
+      (member, { by }) => member.coordinator.settledReads[by],
+      { by: readSettlements },
     ),
     cluster(
       'sunwise_exchanges_total',

@@ -83,3 +83,53 @@ test('Reads: a failed read has the outcome none, whatever a replica reports', ()
   for (const node of ['a', 'b']) reads.respond(node, failure('OVERLOADED', 'unknown'))
   assert.deepEqual(results, ['OVERLOADED none'])
 })
+
+/** Returns the result of a replica that has one blind write, which is `ageMs` old. */
+function blindOf({ clock }: CoordinatorFixture, ageMs: number): Result {
+  const actors = new ActorRegistry()
+  const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: new Uint8Array(1) }
+  const stamp = { timeUs: 1000 * Math.floor(clock.epochMs() - ageMs), id: ageMs }
+  const version = { actor: actors.indexOf(ageMs, 1), counter: 1, stamp, isBlind: true, ...value }
+  return resultOf(ResultFlag.durable, encodeSet(add(emptyVersionSet, version), actors))
+}
+
+/** Starts a read, to which a, b and c respond in turn with writes of these ages. */
+function raceOf(...agesMs: readonly number[]): CoordinatorFixture {
+  const fixture = new CoordinatorFixture('elsewhere').get()
+  for (const [at, ageMs] of agesMs.entries()) fixture.reads.respond('abc'[at]!, blindOf(fixture, ageMs))
+  return fixture
+}
+
+test('Reads: a read that races a write takes the quorum that agrees, and repairs nothing', () => {
+  for (const [expected, agesMs] of Object.entries({ ac: [20, 10, 20], bc: [20, 10, 10] })) {
+    const fixture = raceOf(...agesMs)
+    assert.deepEqual([fixture.results, fixture.merges.nodes], [[expected], []])
+    assert.deepEqual(fixture.coordinator.settledReads, { ...fixture.coordinator.settledReads, quorum: 1, repair: 0 })
+    fixture.assertReleased()
+  }
+})
+
+test('Reads: replicas are repaired if they lack an old write, if all differ, or if the third is slow or fails', () => {
+  const [old, different, slow, failing] = [raceOf(5000, 6000), raceOf(10, 20, 30), raceOf(10, 20), raceOf(10, 20)]
+  assert.deepEqual([old.reads.nodes, slow.reads.nodes, slow.merges.nodes], [[], ['c'], []])
+  slow.pass(50)
+  failing.reads.respond('c', failure('OVERLOADED'))
+  for (const fixture of [old, different, slow, failing]) {
+    assert.ok(fixture.merges.nodes.includes('b'))
+    assert.deepEqual(fixture.results, [])
+    fixture.ackAll()
+    assert.deepEqual(fixture.results, ['ab'])
+  }
+})
+
+test('Reads: the wait for the third replica grows with the age of the read, but leaves time for a repair', () => {
+  for (const [timeoutMs, expectedMs] of [[5000, 200] as const, [600, 100] as const]) {
+    const fixture = new CoordinatorFixture('elsewhere').get({ timeoutMs })
+    fixture.clock.advance(200)
+    fixture.reads.respond('a', blindOf(fixture, 10))
+    fixture.reads.respond('b', blindOf(fixture, 20))
+    let waitedMs = 0
+    for (; fixture.merges.nodes.length === 0; waitedMs += 10) fixture.pass(10)
+    assert.equal(waitedMs, expectedMs)
+  }
+})

@@ -36,6 +36,7 @@ import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { join, returnedVersions, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/transition-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
+import { type Counts, sumOfCounts } from '../../support/counts.ts'
 import { lowerLimits } from '../../support/limits.ts'
 import { acksAt } from './acks.ts'
 import { Ambushes, type ambushKinds } from './ambushes.ts'
@@ -243,7 +244,9 @@ export type ClusterSimResult = {
   readonly nodes: number
   readonly ops: number
   readonly acked: number
-  readonly faults: Readonly<Record<string, number>>
+  readonly faults: Counts
+  /** Shows how often the run used each rule for reads (src/replication/coordinator/reads.ts). */
+  readonly settledReads: Counts
   readonly hash: string
   readonly violations: readonly string[]
   readonly simulatedSeconds: number
@@ -439,6 +442,7 @@ export class ClusterSim {
       ops: this.#clients.finished,
       acked: this.#clients.acked,
       faults: this.faultCounts,
+      settledReads: sumOfCounts(this.nodes.map(({ settledReads }) => settledReads)),
       hash: this.#hash.hex,
       violations: this.violations,
       simulatedSeconds: Math.round(this.events.nowMs) / 1000,

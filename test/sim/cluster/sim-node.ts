@@ -33,6 +33,7 @@ import { ShardReader } from '../../../src/storage/shard-reader.ts'
 import type { ShardStoreOptions } from '../../../src/storage/store.ts'
 import { commitTables, loadTables, strayFiles } from '../../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
+import { type Counts, sumOfCounts } from '../../support/counts.ts'
 import { plainLogger } from '../../support/event-log.ts'
 import { crc32, logSecret, tableJobs } from '../../support/sim-store.ts'
 import { SimCatalog, type SimCatalogImage } from '../sim-catalog.ts'
@@ -147,6 +148,7 @@ export class SimNode {
   #needsNewActor = false
   /** Whether the node has started with its present disk before. */
   #hasStarted = false
+  #settledBefore: Counts = {}
   #run: Run | undefined
   #catalog: SimCatalog
   /** The location of the data directory. It changes when a copy is restored. */
@@ -208,6 +210,11 @@ export class SimNode {
     const acceptor = acceptorCodec.encode({ id: options.acceptor, directoryId: this.#directoryId })
     this.#catalog.commit([{ op: 'put', key: 'topology/acceptor', value: acceptor }], () => {})
     this.#actor = this.#newActor()
+  }
+
+  /** Number of reads in all runs of the node that their first quorum could not settle, by what settled them. */
+  get settledReads(): Counts {
+    return sumOfCounts([this.#settledBefore, this.#run?.node.coordinator.settledReads ?? {}])
   }
 
   get isUp(): boolean {
@@ -876,6 +883,7 @@ export class SimNode {
     const { thread } = this.#run
     const { shard, memory } = thread
     if (shard !== undefined) this.#checkTrees(shard)
+    this.#settledBefore = this.settledReads
     this.#run = undefined
     this.shardStops++
     giveMemory(memoryPlan, memory, shard?.store.index.chunksTaken ?? Number.POSITIVE_INFINITY)
