@@ -23,7 +23,7 @@ const program = join(dist, 'main.js')
 function isUpToDate(): boolean {
   if (!existsSync(program)) return false
   const builtMs = statSync(program).mtimeMs
-  const sources = globSync(['src/**/*.*', 'package.json', 'deploy/build*.ts'], { cwd: root })
+  const sources = globSync(['src/**/*.*', 'package.json', 'deploy/*.ts'], { cwd: root })
   return sources.every((file) => statSync(join(root, file)).mtimeMs < builtMs)
 }
 
