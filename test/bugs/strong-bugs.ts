@@ -18,6 +18,7 @@ import { hasLeader, nextTerm, positionOf } from '../../src/replication/strong/te
 import { Terms } from '../../src/replication/strong/terms.ts'
 import { isReservedKey } from '../../src/shard/strong/reserved-keys.ts'
 import { StepKind } from '../../src/shard/strong/strong-writes.ts'
+import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { isInTransactionAt } from '../../src/versions/strong/key-metadata.ts'
@@ -147,6 +148,15 @@ const leadershipTest = (name: string) => ({
   file: 'test/replication/strong/leadership.test.ts',
   name: `Leadership: ${name}`,
 })
+const chosenTest = (name: string) => ({
+  file: 'test/sim/cluster/chosen-records.test.ts',
+  name: `Chosen records: ${name}`,
+})
+const proofOfRead = {
+  file: 'test/replication/coordinator/reads.test.ts',
+  name: 'Reads: a strong record of an earlier term needs the proof of an agreeing replica, and no later stage',
+}
+const chosenRecords = 'src/replication/strong/chosen-records.ts'
 const reads = 'src/replication/coordinator/reads.ts'
 const run = 'src/replication/strong/run.ts'
 
@@ -190,6 +200,50 @@ export const bugs: readonly Bug[] = [
     name: 'reads a record of an earlier term without the leader',
     patch: { file: reads, find: 'this.#promisedMax <= term', replace: 'true' },
     test: runTest('a record that all replicas have is not read while an intent will replace it'),
+  },
+  {
+    name: 'proves a record chosen before its rivals are everywhere',
+    patch: { file: chosenRecords, find: 'descends(now.everywhere, spread.anywhere)', replace: 'true' },
+    test: chosenTest('a record that a majority has is not chosen while one replica has a rival'),
+  },
+  {
+    name: 'proves a record chosen although a replica has a gap',
+    plant: () => wrap(PartitionDotSets, 'hasGap', () => false),
+    test: chosenTest('a rival counts even if no replica can attest its dot'),
+  },
+  {
+    name: 'proves a record chosen although an intent is open',
+    plant: () => wrapGetter(KeyRecord, 'hasValue', () => false),
+    test: chosenTest('a record that all replicas have is not chosen while an intent will replace it'),
+  },
+  {
+    name: 'applies a proof to records that it does not cover',
+    plant: () => wrap(KeyRecord, 'isCoveredBy', () => true),
+    test: chosenTest('a record that a majority has is not chosen while one replica has a rival'),
+  },
+  {
+    name: 'leaves the proof out of a read that the shard serves',
+    patch: {
+      file: 'src/replication/replica/local-shards.ts',
+      find: 'this.#resultOfRecord(entry, proof, result.has',
+      replace: 'this.#resultOfRecord(entry, undefined, result.has',
+    },
+    test: chosenTest('a read that a shard serves carries the proof, too'),
+  },
+  {
+    name: 'takes the proof of a replica that has another record',
+    patch: { file: reads, find: '(this.#chosen & this.#responded)', replace: 'this.#chosen' },
+    test: proofOfRead,
+  },
+  {
+    name: 'trusts a proof after a promise of a later stage',
+    patch: { file: reads, find: 'epochOf(this.#promisedMax) <= this.#stage', replace: 'true' },
+    test: proofOfRead,
+  },
+  {
+    name: 'ends a strong read that races a write without an agreeing majority',
+    patch: { file: reads, find: 'this.#shortOf(agreeing) !== 0', replace: 'agreeing === 0' },
+    test: strongSweep,
   },
   {
     name: 'takes a majority for all replicas',

@@ -45,7 +45,7 @@ test('stableOf() returns the lowest base per actor and omits actors unknown to a
 
 /** Returns replicas that have the dots of actor 0 up to `counters`. */
 function replicasAt(nowMs: number, ...counters: number[]): Attested[] {
-  return counters.map((counter) => ({ vector: vectorOf(counter === 0 ? [] : [[0, counter]]), nowMs }))
+  return counters.map((counter) => ({ vector: vectorOf(counter === 0 ? [] : [[0, counter]]), nowMs, hasGap: false }))
 }
 
 test('stableOf() takes the horizon from the slowest clock, minus the grace period', () => {
@@ -102,7 +102,8 @@ test('decodeStable() and decodeAttested() restore encoded values and never throw
     const expected = end % 16 === 8 ? { ...stable, vector: stable.vector.slice(0, end >> 4) } : 'length'
     assert.deepEqual(decodeStable(bytes.slice(0, end), actors.indexOf), expected)
   }
-  const attested = { vector: stable.vector, nowMs: 5 }
+  const attested = { vector: stable.vector, nowMs: 5, hasGap: true }
+  assert.equal(decodeAttested(Uint8Array.of(2, ...bytes), actors.indexOf), 'form')
   assert.deepEqual(decodeAttested(encodeAttested(attested, actors), actors.indexOf), attested)
   fc.assert(fc.property(fc.uint8Array({ maxLength: 60 }), (noise) => void decodeAttested(noise, actors.indexOf)))
 })
@@ -112,5 +113,6 @@ test('encodeStable() and encodeAttested() travel between nodes: their bytes neve
   const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
   const stable = encodeStable({ vector: [{ actor: 0, counter: 6 }], horizonMs: 7 }, table)
   assert.equal(hexOf(stable), '0700000000000000 04030201 05000000 0600000000000000'.replaceAll(' ', ''))
-  assert.equal(hexOf(encodeAttested({ vector: [{ actor: 0, counter: 6 }], nowMs: 7 }, table)), hexOf(stable))
+  const attested = { vector: [{ actor: 0, counter: 6 }], nowMs: 7, hasGap: true }
+  assert.equal(hexOf(encodeAttested(attested, table)), `01${hexOf(stable)}`)
 })

@@ -24,6 +24,9 @@ class Fixture {
     compare: (_verb: number, partition: number, bytes: Uint8Array) =>
       this.stable.set(partition, decodeStable(bytes, this.#actors.indexOf) as Stable),
   }
+  /** The partitions whose attestations went into a proof. */
+  readonly proving = new Set<number>()
+  readonly chosenRecords = { misses: 0, onAttested: (partition: number) => void this.proving.add(partition) }
   readonly #rounds = new StabilityRounds({
     self: 'self',
     clock: this.#clock,
@@ -41,6 +44,7 @@ class Fixture {
     members: () => [...this.holders, 'former'],
     changedAt: () => this.changedAt,
     isAlive: () => true,
+    chosenRecords: this.chosenRecords,
     pauseMs: { busy: 200, idle: 2000 },
     onGap: (_partition, peer) => this.gaps.add(peer),
   })
@@ -49,7 +53,7 @@ class Fixture {
     const counter = this.counters[node]
     if (counter === undefined) return new Uint8Array(0)
     const vector = [{ actor: this.#actors.indexOf(1, 1), counter }]
-    return encodeAttested({ vector, nowMs: this.#clock.epochMs() }, this.#actors)
+    return encodeAttested({ vector, nowMs: this.#clock.epochMs(), hasGap: false }, this.#actors)
   }
 
   run(rounds: number, deletesPerRound = 1): void {
@@ -70,12 +74,15 @@ test('StabilityRounds: sixteen requests to each node cover all partitions', () =
   assert.ok(fixture.stable.values().every(({ vector, horizonMs }) => vector[0]!.counter === 5 && horizonMs > 0))
 })
 
-test('StabilityRounds: runs seldom while the node writes nothing that it must purge', () => {
+test('StabilityRounds: runs seldom while the node writes nothing that it must purge, and reads have proofs', () => {
   const fixture = new Fixture()
   fixture.run(20, 0)
   assert.equal(fixture.stable.size, 2 * 64)
   fixture.run(2)
   assert.equal(fixture.stable.size, 4 * 64)
+  fixture.chosenRecords.misses++
+  fixture.run(2, 0)
+  assert.equal(fixture.stable.size, 5 * 64, 'A read without a proof brings the next round forward')
 })
 
 test('StabilityRounds: nothing becomes stable without every replica, including one that is new', () => {
@@ -105,9 +112,11 @@ test('StabilityRounds: after a move, the horizon waits until every other member 
   fixture.handedOver['former'] = 4
   fixture.run(32)
   assert.ok(fixture.stable.values().every(({ vector, horizonMs }) => vector[0]!.counter === 5 && horizonMs === 0))
+  assert.equal(fixture.proving.size, 0, 'That member may have a rival of a strong record')
   fixture.handedOver['former'] = 5
   fixture.run(17)
   assert.ok(fixture.stable.values().every(({ horizonMs }) => horizonMs > 0))
+  assert.equal(fixture.proving.size, Limits.partitions)
   let requests = 0
   fixture.onRequest = () => requests++
   fixture.run(1)

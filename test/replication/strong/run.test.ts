@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { keyText } from '../../../src/base/bytes.ts'
-import type { SunwiseError } from '../../../src/base/errors.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { nextOf, type PartitionState } from '../../../src/cluster/topology/topology.ts'
@@ -13,8 +12,8 @@ import { StepKind } from '../../../src/shard/strong/strong-writes.ts'
 import { tapData } from '../../sim/cluster/message-tap.ts'
 import { diskFull, refuseEntries, requestChange, type SimClient } from '../../sim/cluster/sim-client.ts'
 import type { SimNode } from '../../sim/cluster/sim-node.ts'
-import { key, simCluster } from '../../sim/cluster/strong-cluster.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { key, refuseRecords, simCluster, spread, transact, withStranded } from '../../sim/cluster/strong-cluster.ts'
+import { bytesOf } from '../../support/bytes.ts'
 
 const [a, b] = ['{key}a', '{key}b']
 const termAt = ({ node }: SimNode): number => node.promises.of(partitionOfKey(bytesOf(key)))
@@ -25,63 +24,11 @@ const put = (name: string, value: string): TransactOperation => ({
   value: bytesOf(value),
 })
 
-/** Begins a transaction. It ends with an error, or with the values that it read. */
-function transact({ sim }: SimClient, at: SimNode, ...operations: TransactOperation[]) {
-  const attempt: { error?: SunwiseError | undefined; read?: string[] | undefined } = {}
-  at.act(({ router }) =>
-    router.transact(sim.bucket, operations, { timeoutMs: 2000 }, (error, response) => {
-      attempt.error = error
-      attempt.read = response?.results.flatMap((result) =>
-        result.op === 'get' ? result.response.values.map(({ value }) => textOf(value)).join() : [],
-      )
-    }),
-  )
-  return attempt
-}
-
-/** Makes nodes refuse the records of a key, also from repair. Returns a function that ends this. */
-function refuseRecords(name: string, ...nodes: SimNode[]): () => void {
-  const ends = nodes.map((node) =>
-    refuseEntries(node, (entry) =>
-      entry.kind === FrameKind.replicate && keyText(entry.key) === name ? diskFull : undefined,
-    ),
-  )
-  return () => {
-    for (const end of ends) end()
-  }
-}
-
-/** Copies the record of a key to other nodes, as repair does. */
-function spread({ sim }: SimClient, name: string, from: SimNode, ...nodes: SimNode[]): void {
-  const request = {
-    bucketId: sim.bucket.id,
-    key: bytesOf(name),
-    set: sim.held(from, name),
-    durability: 'sync',
-  } as const
-  for (const node of nodes)
-    node.act(({ replicas }) => replicas.own.merge(request, { purpose: 'repair', timeoutMs: 1000 }, assert.ifError))
-  sim.pass(50)
-}
-
 function restart({ sim }: SimClient, node: SimNode): void {
   node.kill()
   node.start()
   sim.passUntilNoticed()
   sim.pass(2000)
-}
-
-/** Returns a cluster in which only the leader has the value 'stranded' of `a`. */
-function withStranded(seed: string, before: string | undefined) {
-  const cluster = simCluster(seed)
-  const { sim, client, leader, second, third } = cluster
-  if (before !== undefined) client.put(leader, a, before)
-  sim.pass(100)
-  const identity = { id: 7, sequence: 1, openFrom: 1, issuedAtMs: Math.floor(leader.clock.epochMs()), isRepeat: false }
-  const accept = refuseRecords(a, second, third)
-  const { error } = client.attempt(leader, a, 'stranded', { identity })
-  assert.deepEqual([error?.outcome, client.held(leader, a)], ['unknown', 'stranded'])
-  return { ...cluster, accept, identity }
 }
 
 test('Run: a record that misses its majority fails only its own requests, and the term goes on', () => {

@@ -224,6 +224,8 @@ export type ClusterSimOptions = {
   readonly absenceMsMax?: number
   /** Milliseconds between two exchanges of a node. */
   readonly exchangePauseMs?: number
+  /** Milliseconds between two stability rounds of a node. Default: twice that between exchanges. */
+  readonly stabilityPauseMs?: number
   /**
    * Limits of all repair traffic (hints, exchanges, moves) and of hints. Default: as in production.
    */
@@ -401,6 +403,7 @@ export class ClusterSim {
     for (const node of this.nodes) {
       this.#byName.set(node.name, node)
       node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
+      node.stabilityPauseMs = options.stabilityPauseMs
     }
     this.network.asksForDot = (bytes) => hasKind(bytes, FrameKind.write, FrameKind.apply)
     if (options.lagsOnlyMerges === true) this.network.canLag = (bytes) => hasKind(bytes, FrameKind.replicate)

@@ -196,6 +196,8 @@ export class SimNode {
   versionSetBytesMax = Math.floor(recordBytesMaxOf(memoryPlan.segmentBytes) / 3)
   /** Milliseconds between two exchanges. Changes apply at the next start. */
   exchangePauseMs = 100
+  /** Default: twice the pause between exchanges. */
+  stabilityPauseMs: number | undefined
 
   constructor(options: SimNodeOptions) {
     this.#options = options
@@ -301,6 +303,7 @@ export class SimNode {
       hashSeed,
       durability: this.#options.durability,
     }
+    const { stabilityPauseMs = 2 * this.exchangePauseMs } = this
     const node: ClusterMember = new ClusterMember({
       ...common,
       crc32,
@@ -323,7 +326,7 @@ export class SimNode {
       seeds,
       clusterKey,
       exchangePauseMs: this.exchangePauseMs,
-      stabilityPauseMs: { busy: 2 * this.exchangePauseMs, idle: 2 * this.exchangePauseMs },
+      stabilityPauseMs: { busy: stabilityPauseMs, idle: stabilityPauseMs },
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,
       leadershipWaitMs: this.#options.leadershipWaitMs,

@@ -1,6 +1,7 @@
 /** Derives a run with several sites, or with requests that degrade, from a seed like `sites-42`. */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ClusterSimOptions, type FaultKind, faultKinds } from './cluster-sim.ts'
+import { stabilityPauseMsOf } from './strong-profile.ts'
 import { taskKinds } from './strong-tasks.ts'
 import { type Feature, featureKinds } from './workload.ts'
 
@@ -153,7 +154,7 @@ export function sitesProfileOf(seed: string, operations: number): ClusterSimOpti
     listers: random.chance(1, 6) ? 1 : 0,
     exchangePauseMs: random.pick([1000, seldomMs]),
     ...(themed.consistency === 'strong'
-      ? {}
+      ? { stabilityPauseMs: stabilityPauseMsOf(number) }
       : { keys: Array.from({ length: 8 }, (_, at) => `{tag${at % 2}}key${at}`) }),
     ...themed,
     faults: offsetMsMax > 0 ? [...faults, 'offset'] : faults,

@@ -126,6 +126,9 @@ const redisOneIn = 3
  */
 const shortWaitMs = 300
 
+/** Rounds prove records chosen. Mostly they are so frequent that the next fault meets a fresh proof. */
+export const stabilityPauseMsOf = (seedNumber: number): number => (seedNumber % 7 === 0 ? 2000 : 100)
+
 /** Returns one of the seeds whose clocks jump. */
 export function clockSeedOf(index: number): string {
   return strongPrefix + (index * clocksOneIn + 21)
@@ -145,6 +148,7 @@ export function strongProfileOf(seed: string, operations: number): ClusterSimOpt
     clients: random.between(6, 12),
     thinkMsMax: random.pick([300, 600]),
     exchangePauseMs: random.pick([1000, seldomMs]),
+    stabilityPauseMs: stabilityPauseMsOf(number),
     commitMsMax: random.pick([1, 5, 30]),
     features: [
       ...random.shuffle([...taskKinds]).slice(0, random.between(1, 2)),
