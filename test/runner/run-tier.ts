@@ -126,13 +126,19 @@ export async function runTier(options: TierOptions): Promise<TierResult> {
   const startMs = performance.now()
   const tests: TestResult[] = []
   const flaky: TestResult[] = []
+  const toRepeat = new Map<readonly string[], readonly TestResult[]>()
   await forEachConcurrently(batchesOf(options), 2, async (files) => {
     const first = await runBatch(options, files)
     const mayRepeat = options.tier === 'slow' && files.every((file) => realProcesses.test(file))
-    // The whole file repeats, because its tests may build on each other.
-    const last = mayRepeat && first.some(isFailed) ? await runBatch(options, files) : first
+    if (mayRepeat && first.some(isFailed)) toRepeat.set(files, first)
+    else tests.push(...first)
+  })
+  // A file repeats alone, because its neighbour may be what delayed it. It repeats as a whole, because
+  // its tests may build on each other.
+  for (const [files, first] of toRepeat) {
+    const last = await runBatch(options, files)
     if (!last.some(isFailed)) flaky.push(...first.filter(isFailed))
     tests.push(...last)
-  })
+  }
   return { tests, flaky, durationMs: performance.now() - startMs }
 }
