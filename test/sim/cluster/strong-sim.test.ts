@@ -10,6 +10,7 @@ import { encodeCommandSequence } from '../../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../../src/redis/data-commands.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { ReadResponse, TransactionResponse, TransactOperation } from '../../../src/replication/requests.ts'
+import { type Counts, sumOfCounts } from '../../support/counts.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
 import { entriesIn, splitBatch } from './batches.ts'
 import { ClusterSim } from './cluster-sim.ts'
@@ -21,22 +22,30 @@ import { strongPrefix } from './strong-profile.ts'
 
 const sweepOperations = 200
 
-function sweep(first: number, count: number): void {
+/** Returns how often the seeds used each rule for reads. */
+function sweep(first: number, count: number): Counts {
+  const used: Counts[] = []
   for (let number = first; number < first + count; number++) {
     const sim = new ClusterSim(profileOf(strongPrefix + number, sweepOperations))
-    assert.deepEqual(sim.run().violations, [], `npm run sim -- --seed ${sim.options.seed} --ops ${sweepOperations}`)
+    const { violations, settledReads } = sim.run()
+    assert.deepEqual(violations, [], `npm run sim -- --seed ${sim.options.seed} --ops ${sweepOperations}`)
     assert.ok(sim.strong!.acked > 0, `${sim.options.seed} wrote something`)
+    used.push(settledReads)
     sim.dispose()
   }
+  return sumOfCounts(used)
 }
 
 function textOf({ values }: ReadResponse): string {
   return Buffer.from(values[0]!.value).toString()
 }
 
-test('Strong buckets: a few seeds of the sweep are linearizable', () => sweep(firstSeed + 40 * scale, 3 * scale))
+test('Strong buckets: a few seeds of the sweep are linearizable', () => void sweep(firstSeed + 40 * scale, 3 * scale))
 
-test('Strong buckets: seeds of the sweep are linearizable (slow)', () => sweep(firstSeed, 40 * scale))
+test('Strong buckets: seeds of the sweep are linearizable (slow)', () => {
+  const used = sweep(firstSeed, 40 * scale)
+  for (const rule of ['quorum', 'proof', 'leader']) assert.ok(used[rule]! > 0, `Some read was settled by: ${rule}`)
+})
 
 test('Strong buckets: seeds with Redis clients send every kind of command, and are linearizable', () => {
   const sent = new Set<string>()
