@@ -32,13 +32,14 @@ import {
   listsTest,
   ownReads,
   ownReadsOfLosses,
-  randomSweep,
   responses,
   scenario,
   slowRepair,
   topologyRegression,
 } from './catchers.ts'
 import { during, overriding, stubIf, withArguments, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+
+const hotKeys = clusterSimTest('reads of hot keys that race writes are never stale, and never go back')
 
 export const bugs: readonly Bug[] = [
   {
@@ -106,7 +107,17 @@ export const bugs: readonly Bug[] = [
       find: 'this.#shortOf(agreeing) !== 0',
       replace: 'agreeing === 0',
     },
-    test: randomSweep,
+    test: hotKeys,
+  },
+  {
+    name: 'takes the latest of three versions for their median',
+    patch: { file: 'src/replication/coordinator/reads.ts', find: 'latest.at(-1)!', replace: 'latest[0]' },
+    test: hotKeys,
+  },
+  {
+    name: 'takes the earliest of three versions for their median',
+    patch: { file: 'src/replication/coordinator/reads.ts', find: 'latest.at(-1)!', replace: 'responses.at(-1)' },
+    test: hotKeys,
   },
   {
     name: 'skips read repair',

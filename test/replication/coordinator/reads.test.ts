@@ -9,7 +9,7 @@ import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { emptyKeyMetadata, encodeKeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
 import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
-import { ack, CoordinatorFixture, failure, resultOf } from './coordinator-fixture.ts'
+import { ack, CoordinatorFixture, failure, nodesIn, resultOf } from './coordinator-fixture.ts'
 
 /** Returns the result of a replica that has the write with this counter. */
 function recordOf(counter: number, valueBytes = 1): Result {
@@ -86,12 +86,12 @@ test('Reads: a failed read has the outcome none, whatever a replica reports', ()
   assert.deepEqual(results, ['OVERLOADED none'])
 })
 
-/** Returns the result of a replica that has one blind write, which is `ageMs` old. */
-function blindOf({ clock }: CoordinatorFixture, ageMs: number): Result {
+/** Returns the result of a replica that has one write, which is `ageMs` old. */
+function blindOf({ clock }: CoordinatorFixture, ageMs: number, isBlind = true): Result {
   const actors = new ActorRegistry()
-  const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: new Uint8Array(1) }
+  const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: Uint8Array.of(ageMs) }
   const stamp = { timeUs: 1000 * Math.floor(clock.epochMs() - ageMs), id: ageMs }
-  const version = { actor: actors.indexOf(ageMs, 1), counter: 1, stamp, isBlind: true, ...value }
+  const version = { actor: actors.indexOf(ageMs, 1), counter: 1, stamp, isBlind, ...value }
   return resultOf(ResultFlag.durable, encodeSet(add(emptyVersionSet, version), actors))
 }
 
@@ -111,9 +111,23 @@ test('Reads: a read that races a write takes the quorum that agrees, and repairs
   }
 })
 
-test('Reads: replicas are repaired if they lack an old write, if all differ, or if the third is slow or fails', () => {
-  const [old, different, slow, failing] = [raceOf(5000, 6000), raceOf(10, 20, 30), raceOf(10, 20), raceOf(10, 20)]
+test('Reads: of three blind versions, the median is the response, and the two later ones vouch for it', () => {
+  for (const [expected, agesMs] of Object.entries({ ab: [20, 10, 30], bc: [30, 20, 10], ac: [10, 30, 20] })) {
+    const fixture = new CoordinatorFixture('elsewhere')
+    let read = ''
+    fixture.router.get(fixture.bucket, fixture.key, {}, (_error, response) => {
+      read = `${response!.values[0]!.value[0]} ${nodesIn(response!.receipt)}`
+    })
+    for (const [at, ageMs] of agesMs.entries()) fixture.reads.respond('abc'[at]!, blindOf(fixture, ageMs))
+    assert.deepEqual([read, fixture.merges.nodes], [`20 ${expected}`, []])
+    fixture.assertReleased()
+  }
+})
+
+test('Reads: replicas are repaired if they lack an old write, or the third has a rival, is slow or fails', () => {
+  const [old, different, slow, failing] = [raceOf(5000, 6000), raceOf(10, 20), raceOf(10, 20), raceOf(10, 20)]
   assert.deepEqual([old.reads.nodes, slow.reads.nodes, slow.merges.nodes], [[], ['c'], []])
+  different.reads.respond('c', blindOf(different, 30, false))
   slow.pass(50)
   failing.reads.respond('c', failure('OVERLOADED'))
   for (const fixture of [old, different, slow, failing]) {

@@ -4,11 +4,12 @@ import { FrameKind } from '../../../src/batch/frame.ts'
 import { dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { sumOfCounts } from '../../support/counts.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
 import { framesIn } from './batches.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds, losingKinds } from './cluster-sim.ts'
 import { Channel, tap, tapData } from './message-tap.ts'
-import { clientsOf, profileOf } from './profile.ts'
+import { clientsOf, hotKeySeedOf, profileOf } from './profile.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -70,6 +71,18 @@ test('ClusterSim: seeds of the sweep break no promise (slow)', () => sweep(first
 test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + 260 * scale, 4 * scale))
 
 test('ClusterSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 40 * scale, 60 * scale))
+
+test('ClusterSim: reads of hot keys that race writes are never stale, and never go back (slow)', () => {
+  const results = Array.from({ length: 10 * scale }, (_, index) => {
+    const sim = new ClusterSim(profileOf(hotKeySeedOf(firstSeed + index), sweepOperations))
+    const { violations, settledReads } = sim.run()
+    assert.deepEqual(violations, [], `npm run sim -- --seed ${sim.options.seed} --ops ${sweepOperations}`)
+    sim.dispose()
+    return settledReads
+  })
+  const used = sumOfCounts(results)
+  for (const rule of ['quorum', 'median']) assert.ok(used[rule]! > 0, `Some read was settled by: ${rule}`)
+})
 
 test('ClusterSim: clusters with one or two replicas break no promise under all faults (slow)', () => {
   for (let seed = firstSeed; seed < firstSeed + 8 * scale; seed++)

@@ -117,6 +117,26 @@ const crowded = {
   keys: ['{tag0}key0'],
 } satisfies Partial<ClusterSimOptions>
 
+/** Reads meet several blind writes on their way, so that all replicas of the key differ. */
+const hotKey = {
+  nodes: 3,
+  faults: ['lag'],
+  faultRate: 100,
+  lagOneIn: 2,
+  lagsOnlyMerges: true,
+  hasNoContexts: true,
+  clients: 8,
+  thinkMsMax: 100,
+  deletePercent: 5,
+  valueBytes: 10,
+  exchangePauseMs: seldomMs,
+  keys: ['{tag0}key0'],
+} satisfies Partial<ClusterSimOptions>
+const hotKeyOneIn = 20
+
+/** Returns one of the seeds with a hot key. */
+export const hotKeySeedOf = (index: number): string => String(index * hotKeyOneIn + 15)
+
 type Theme = 'mixed' | 'order' | 'conflicts' | 'streaks' | 'purges' | 'oneFault'
 /** Themes of the seeds, in turn. */
 const themes: readonly Theme[] = [
@@ -175,6 +195,7 @@ export function profileOf(seed: string, operations: number): ClusterSimOptions {
   if (seed.startsWith(mergingPrefix)) return mergingProfileOf(seed, operations)
   if (seed.startsWith(sitesPrefix)) return sitesProfileOf(seed, operations)
   if (seed.startsWith(strongPrefix)) return strongProfileOf(seed, operations)
+  if (seed === hotKeySeedOf(Math.floor(Number(seed) / hotKeyOneIn))) return { seed, operations, ...hotKey }
   const random = new SeededRandom(`theme ${seed}`)
   const theme = themes[Number(seed) % themes.length] ?? random.pick(themes)
   if (theme === 'conflicts')
