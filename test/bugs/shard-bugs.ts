@@ -23,6 +23,7 @@ import { Purger } from '../../src/storage/space/purger.ts'
 import { ShardStore } from '../../src/storage/store.ts'
 import { PageReads } from '../../src/storage/tables/page-reads.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
+import { TableReads } from '../../src/storage/tables/table-reads.ts'
 import { apply, MutationKinds } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import { writeNextMetadata } from '../../src/versions/strong/responses.ts'
@@ -31,6 +32,7 @@ import type { Bug } from './bug.ts'
 import {
   beyondMemory,
   coldKeys,
+  fetchingLists,
   hintRecord,
   hintStoreTest,
   largeLists,
@@ -210,6 +212,26 @@ export const bugs: readonly Bug[] = [
       replace: '$& this.#fetched.size > 0 ||',
     },
     test: largeLists('Lists do not block on reads of a slow disk'),
+  },
+  {
+    name: 'skips a partition whose keys are only in tables',
+    plant: () => wrap(TableReads, 'mayHaveKeys', () => false),
+    test: fetchingLists('A list on a slow disk fetches the matches of many partitions together'),
+  },
+  {
+    name: 'fetches one partition at a time',
+    patch: { file: 'src/shard/lists.ts', find: '++started >= limit', replace: '++started >= 1' },
+    test: fetchingLists('A list on a slow disk fetches the matches of many partitions together'),
+  },
+  {
+    name: 'fetches partitions after a full page',
+    patch: { file: 'src/shard/lists.ts', find: '!size.isComplete', replace: 'false' },
+    test: fetchingLists('A list on a slow disk fetches no partition after the one that fills its page'),
+  },
+  {
+    name: 'fetches blocks beyond the limit of a list',
+    patch: { file: 'src/storage/tables/table-reads.ts', find: 'end - first <= blocksMax', replace: 'true' },
+    test: fetchingLists('A list on a slow disk fetches only the blocks that its limit and its bounds need'),
   },
   {
     name: 'loses a key when a leaf splits',

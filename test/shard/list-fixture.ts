@@ -20,10 +20,12 @@ import { tableJobs } from '../support/sim-store.ts'
 
 const segmentBytes = 65536
 
-/** Counts the synchronous reads of tables. */
+/** Counts the reads of tables: those that block, and fetches. */
 class WatchedDisk extends SimDisk {
   readsNow = 0
   bytesReadNow = 0
+  fetches = 0
+  bytesFetched = 0
 
   override openNow(path: string): DiskFile {
     const file = super.openNow(path)
@@ -33,6 +35,12 @@ class WatchedDisk extends SimDisk {
       this.readsNow++
       this.bytesReadNow += end - start
       return readNow(buffer, start, end, at)
+    }
+    const read = file.read.bind(file)
+    file.read = (buffer, start, end, at, done) => {
+      this.fetches++
+      this.bytesFetched += end - start
+      read(buffer, start, end, at, done)
     }
     return file
   }

@@ -29,7 +29,7 @@ import type { Crc32, Disk, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { createSlabs } from '../memory/arena.ts'
 import { createSharedCacheMemory, SharedCache, type SharedCacheMemory } from '../memory/shared-cache.ts'
-import { blockBytesWanted, MetaWord, type TableId } from './sstable.ts'
+import { blockBytesWanted, type TableId } from './sstable.ts'
 import { loadMeta, metaActors, readActorCount, readTableFoot, tableCorrupt } from './sstable-meta.ts'
 
 /** Maximum number of tables per partition. Writers are stopped well before this limit. */
@@ -110,6 +110,8 @@ export type OpenTable = Readonly<SlabArea> & {
   /** Undefined: the table keeps its place in the runs, and every read of it throws TABLE_CORRUPT. */
   readonly file: DiskFile | undefined
   readonly slot: number
+  /** A view of the table's meta (sstable.ts). Empty if the table has no `file`. */
+  readonly meta: Int32Array
   readonly actors: readonly ActorId[]
   /** Number of reads in progress for pages of lists. The file stays open until they end. */
   reads: number
@@ -220,7 +222,8 @@ export class TableView {
       this.#slots[at + SlotWord.tableIdLow] = tableId.low
       this.#slots[at + SlotWord.actorIndices] = indicesWord
       this.#slots[at + SlotWord.opening] = ++this.#openings
-      return { tableId, file, slot, ...memory, actors, reads: 0 }
+      const meta = i32.subarray(base, base + foot.metaBytes / 4)
+      return { tableId, file, slot, ...memory, meta, actors, reads: 0 }
     } catch (error) {
       file.close()
       if (memory !== undefined) this.#give(memory)
@@ -241,7 +244,17 @@ export class TableView {
     this.#slots[at + SlotWord.handle] = noHandle
     this.#slots[at + SlotWord.tableIdLow] = tableId.low
     this.#slots[at + SlotWord.opening] = ++this.#openings
-    return { tableId, file: undefined, slot, slab: 0, start: 0, bytes: 0, actors: [], reads: 0 }
+    return {
+      tableId,
+      file: undefined,
+      slot,
+      slab: 0,
+      start: 0,
+      bytes: 0,
+      meta: new Int32Array(0),
+      actors: [],
+      reads: 0,
+    }
   }
 
   #takeSlot(path: string): number {
@@ -259,13 +272,6 @@ export class TableView {
   /** Low half of the id of the last table in which damage was found. */
   get damagedTable(): number {
     return Atomics.load(this.#control, ViewWord.damagedTable)
-  }
-
-  /** Returns the meta of an open table. */
-  metaOf(table: OpenTable): Int32Array {
-    const i32 = this.#i32[table.slab]!
-    const word = table.start >>> 2
-    return i32.subarray(word, word + i32[word + MetaWord.bytes]! / 4)
   }
 
   /** Publishes new runs to readers. `runsOf` returns the tables of a partition, newest first. */

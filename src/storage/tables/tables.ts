@@ -422,7 +422,7 @@ export class Tables {
           endPartition,
           actorIndices: indicesOf(own, actors),
           opened: this.health.isWholly(text)
-            ? { handle: file.handle, meta: this.view.metaOf(table).slice(), probePath: this.#newTable().path }
+            ? { handle: file.handle, meta: table.meta.slice(), probePath: this.#newTable().path }
             : undefined,
         }
       }),

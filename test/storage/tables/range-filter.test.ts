@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nativeCrc32 } from '../../../src/os/native-codecs.ts'
 import { endOfPrefix, successorOf } from '../../../src/shard/key-range.ts'
-import { mayHaveKeysIn } from '../../../src/storage/tables/range-filter.ts'
+import { RangeProbe } from '../../../src/storage/tables/range-filter.ts'
 import { readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
@@ -14,7 +14,7 @@ const anyKey = fc
   .map((bytes) => Uint8Array.from(bytes))
 const anyEntry = fc.record({ partition: fc.nat(2), bucketId: fc.constantFrom(1, 0xffff_fff0), key: anyKey })
 
-test('mayHaveKeysIn() is true for every range that contains a key of the table', () => {
+test('RangeProbe: mayBeIn() is true for every range that contains a key of the table', () => {
   const set = valueSet(new Uint8Array(0), { tombstone: true })
   fc.assert(
     fc.property(fc.array(anyEntry, { minLength: 1, maxLength: 30, size: 'max' }), fc.array(anyKey), (drawn, others) => {
@@ -31,7 +31,7 @@ test('mayHaveKeysIn() is true for every range that contains a key of the table',
           ...others.filter((other) => Buffer.compare(other, key) > 0),
         ]
         for (const low of lows)
-          for (const high of highs) assert.ok(mayHaveKeysIn(meta, partition, bucketId, { low, high }))
+          for (const high of highs) assert.ok(new RangeProbe(bucketId, { low, high }).mayBeIn(meta, partition))
       }
     }),
     { numRuns: 150 * scale },
