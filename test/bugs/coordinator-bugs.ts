@@ -311,6 +311,23 @@ export const bugs: readonly Bug[] = [
     test: lists,
   },
   {
+    name: 'chooses the replicas of a list for each partition',
+    patch: { file: 'src/replication/coordinator/quorum-list.ts', find: 'if (mayShare)', replace: 'if (false)' },
+    test: {
+      file: 'test/replication/coordinator/quorum-list.test.ts',
+      name: 'QuorumList: chooses replicas once for each set of them, and sends each node one request',
+    },
+  },
+  {
+    name: 'lists the page of one partition for all with the same replicas',
+    patch: {
+      file: 'src/replication/coordinator/quorum-list.ts',
+      find: '(response) => response[partition]',
+      replace: '(response) => response[read.partition]',
+    },
+    test: lists,
+  },
+  {
     name: 'lists from one replica whatever r is',
     plant: () =>
       wrap(QuorumList, 'list', (original, bucket, options, done) => original(bucket, { ...options, r: 1 }, done)),

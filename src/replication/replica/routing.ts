@@ -21,7 +21,10 @@ export type Routing = {
   /** Epoch of the topology. Every message carries it. */
   readonly epoch: number
   siteOf(node: string): string
-  /** Returns the replicas that serve reads of a partition. Those in this node's site and zone come first. */
+  /**
+   * Returns the replicas that serve reads of a partition. Those in this node's site and zone come
+   * first. Equal results are the same array, so that a list can group partitions by it.
+   */
   readersOf(partition: number, scope: ScopeKind): readonly string[]
   /**
    * Returns groups of replicas. A write must reach its level in each group. While a partition

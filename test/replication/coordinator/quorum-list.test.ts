@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteWriter } from '../../../src/base/bytes.ts'
-import type { SunwiseError } from '../../../src/base/errors.ts'
+import { SunwiseError } from '../../../src/base/errors.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { leastReceipt, QuorumList } from '../../../src/replication/coordinator/quorum-list.ts'
 import type { FoundPage } from '../../../src/replication/found.ts'
@@ -73,6 +73,79 @@ test('QuorumList: the first page of a prefix reads all partitions in one round, 
   const first = listFrom('self', 10, keyOfPartition, { prefix })
   assert.deepEqual(first.rounds, [1024])
   assert.deepEqual(listFrom('self', 10, keyOfPartition, { prefix, cursor: first.found!.cursor! }).rounds, [64])
+})
+
+/** Partition N has the replicas `replicaSets[N % 3]`. */
+const replicaSets = [
+  ['a', 'b', 'c'],
+  ['b', 'c', 'd'],
+  ['c', 'd', 'a'],
+]
+const partitionsOf = (...sets: number[]): number[] =>
+  Array.from({ length: 1024 }, (_, partition) => partition).filter((partition) => sets.includes(partition % 3))
+
+/**
+ * Lists a prefix without keys from a quorum of `replicaSets`. `coveredBy` returns how many of the
+ * requested partitions a node responds for, or 0 if the node fails.
+ */
+function listFromSets(coveredBy: (node: string, partitions: readonly number[]) => number) {
+  const requests: [string, readonly number[]][] = []
+  const responses: (() => void)[] = []
+  const pageOf =
+    (node: string): Replica['page'] =>
+    ({ partitions }, _, done) => {
+      requests.push([node, partitions])
+      const covered = coveredBy(node, partitions)
+      const page = { entries: new Uint8Array(0), covered, end: undefined, isDurable: true }
+      responses.push(() =>
+        covered > 0 ? done(undefined, page) : done(new SunwiseError('DISK_FAILED', node), undefined),
+      )
+    }
+  let livenessChecks = 0
+  const routing: Partial<Routing> = {
+    epoch: 1,
+    readersOf: (partition) => replicaSets[partition % 3]!,
+    isAlive: () => ++livenessChecks > 0,
+    isStalled: () => false,
+  }
+  const result: { error?: SunwiseError | undefined; found?: FoundPage | undefined } = {}
+  new QuorumList({
+    self: 'self',
+    clock: new SimClock(),
+    replicas: { of: (node) => ({ page: pageOf(node) }) as Replica },
+    routing: () => routing as Routing,
+    clusterKey: new Uint8Array(16),
+  }).list(bucketOf(), { prefix: bytesOf('key'), limit: 10, values: false, r: 'quorum' }, (error, found) =>
+    Object.assign(result, { error, found }),
+  )
+  for (let index = 0; index < Math.min(responses.length, 100); index++) responses[index]!()
+  assert.equal(result.error, undefined)
+  assert.deepEqual([result.found!.cursor, result.found!.receipt!.acks], [undefined, 2])
+  return { requests, livenessChecks }
+}
+
+test('QuorumList: chooses replicas once for each set of them, and sends each node one request', () => {
+  const { requests, livenessChecks } = listFromSets((_, partitions) => partitions.length)
+  assert.deepEqual(requests, [
+    ['a', partitionsOf(0)],
+    ['b', partitionsOf(0, 1)],
+    ['c', partitionsOf(1, 2)],
+    ['d', partitionsOf(2)],
+  ])
+  assert.equal(livenessChecks, replicaSets.flat().length)
+})
+
+test('QuorumList: after a short response and a failure, other replicas are asked for the rest of the round', () => {
+  const { requests } = listFromSets((node, partitions) => {
+    if (node === 'b') return 0
+    return node === 'a' && partitions[0] === 0 ? 200 : partitions.length
+  })
+  const [early, late] = [(partition: number) => partition < 600, (partition: number) => partition >= 600]
+  assert.deepEqual(requests.slice(4, 7), [
+    ['c', partitionsOf(0).filter(early)],
+    ['d', partitionsOf(1).filter(early)],
+    ['a', partitionsOf(0).filter(late)],
+  ])
 })
 
 test('leastReceipt(): a page is only as durable as its least durable partition', () => {
