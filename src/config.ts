@@ -232,12 +232,12 @@ export const Limits = {
    */
   listWholeKeysMax: 1000,
   /**
-   * Share of a shard's memory budget for the key orders of lists. Beyond it, small partitions are
-   * scanned, and a large one drops the least recently used order. If a single order exceeds it, that
-   * order is truncated, and the list waits for a new order for the remaining keys.
+   * Share of a shard's memory budget for the key orders and the prefix filter of lists. Beyond it,
+   * small partitions are scanned, and a large one drops the least recently used order. If a single
+   * order exceeds it, that order is truncated, and the list waits for an order of the other keys.
    */
   listOrdersShare: 1 / 16,
-  /** A key order that no list has used for this long is dropped. */
+  /** A key order or prefix filter that no list has used for this long is dropped. */
   listOrderIdleMs: 60_000,
   /** List pages that a cluster member assembles at once. Further ones get 503 OVERLOADED. */
   listsPendingMax: 32,

@@ -17,6 +17,7 @@ export const coldKeys = {
   name: 'Shard: commands on a cold key stay in their order, while those on other keys overtake them',
 }
 export const fetchingLists = (name: string) => ({ file: 'test/shard/list-fetch.test.ts', name })
+export const filteredLists = (name: string) => ({ file: 'test/shard/prefix-filter.test.ts', name })
 export const largeLists = (name: string) => ({ file: 'test/shard/list-large.test.ts', name })
 export const beyondMemory = modelTest('data beyond memory, synced, equals the model')
 export const fullDisk = (name: string) => ({ file: 'test/storage/space/disk-full-recovery.test.ts', name })

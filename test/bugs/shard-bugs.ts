@@ -8,6 +8,7 @@ import { isSoleHolder } from '../../src/replication/replica/shared-routing.ts'
 import { KeyWrites } from '../../src/replication/router/key-writes.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
+import { PrefixFilter } from '../../src/shard/prefix-filter.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import { SortedKeysCache } from '../../src/shard/sorted-keys-cache.ts'
 import { WaitingCommands } from '../../src/shard/waiting-commands.ts'
@@ -33,6 +34,7 @@ import {
   beyondMemory,
   coldKeys,
   fetchingLists,
+  filteredLists,
   hintRecord,
   hintStoreTest,
   largeLists,
@@ -42,7 +44,11 @@ import {
   regression,
   synced,
 } from './catchers.ts'
-import { during, overriding, stubIf, withArguments, wrap, wrapFunction } from './inject.ts'
+import { during, overriding, stubIf, withArguments, wrap, wrapFunction, wrapGetter } from './inject.ts'
+
+const listsEqualModel = filteredLists(
+  'Lists by prefix equal a model while keys are written, deleted, flushed, ingested and recovered',
+)
 
 /** Returns a probe that gives the entry that a shard is handling, if it is of one of these kinds. */
 function handling(...kinds: number[]): () => KeyEntry | undefined {
@@ -217,6 +223,40 @@ export const bugs: readonly Bug[] = [
     name: 'skips a partition whose keys are only in tables',
     plant: () => wrap(TableReads, 'mayHaveKeys', () => false),
     test: fetchingLists('A list on a slow disk fetches the matches of many partitions together'),
+  },
+  {
+    name: 'does not add new keys to the filter of prefixes',
+    plant: () => stubIf(during(HashIndex, 'insert'), PrefixFilter, 'add', undefined),
+    test: listsEqualModel,
+  },
+  {
+    name: 'leaves the third prefix of a key out of the filter',
+    patch: { file: 'src/shard/prefix-filter.ts', find: 'delimiters = 0', replace: 'delimiters = 1' },
+    test: listsEqualModel,
+  },
+  {
+    name: 'stops updating the filter of prefixes when no key order is left',
+    patch: {
+      file: 'src/shard/sorted-keys-cache.ts',
+      find: 'this.#wanted.length === 0 && this.#filter === undefined',
+      replace: 'this.#wanted.length === 0',
+    },
+    test: filteredLists('The filter of prefixes shares the memory of key orders, and is dropped when unused'),
+  },
+  {
+    name: 'skips a partition that is not in the filter of prefixes',
+    patch: { file: 'src/shard/prefix-filter.ts', find: '=== 0) return true', replace: '=== 0) return false' },
+    test: filteredLists('A list finds a prefix in a partition that is too large to enter the filter'),
+  },
+  {
+    name: 'keeps a full filter of prefixes',
+    plant: () => wrapGetter(PrefixFilter, 'isFull', () => false),
+    test: filteredLists('A list replaces the filter of prefixes when it is full'),
+  },
+  {
+    name: 'searches every partition with keys in memory',
+    plant: () => wrap(PrefixFilter, 'mayHaveKeys', () => true),
+    test: filteredLists('A list by a delimited prefix searches only the partitions that may have a match'),
   },
   {
     name: 'fetches one partition at a time',

@@ -4,6 +4,7 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { DiskFile } from '../../src/env.ts'
 import type {
+  Callback,
   DataOperation,
   DataOperationResult,
   ListPage,
@@ -60,7 +61,7 @@ export type ListFixtureOptions = {
 export class ListFixture {
   readonly random: SeededRandom
   readonly disk: WatchedDisk
-  readonly fixture: ShardFixture
+  fixture: ShardFixture
   readonly #jobs: SimJobs
   #rounds = 0
 
@@ -88,6 +89,24 @@ export class ListFixture {
 
   get store(): ShardFixture['shards'][number]['store'] {
     return this.fixture.store
+  }
+
+  /** Closes the shard, and recovers it from its disk. */
+  restart(): void {
+    for (let round = 0; round < 100; round++) this.step()
+    this.fixture.close()
+    this.fixture = new ShardFixture(this.fixture.options).open()
+  }
+
+  /** Starts a request, and runs iterations and jobs until it succeeds. */
+  wait<Response>(start: (done: Callback<Response>) => void): Response {
+    const result = send(start)
+    for (let round = 0; result.calls === 0; round++) {
+      assert.ok(round < 5000, 'A request gets a response')
+      this.step()
+    }
+    if (result.error !== undefined) throw result.error
+    return result.response!
   }
 
   /** Runs an iteration and the next job, and a tick on every eighth call. */

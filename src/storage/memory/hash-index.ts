@@ -91,7 +91,7 @@ export class HashIndex {
   #foundSlab = 0
   #foundWord = 0
 
-  /** Called for each newly inserted key. Set only while keys are kept in order. */
+  /** Called for each newly inserted key. Set only while lists keep key orders or a filter. */
   added: ((partition: number, hash: number, address: number) => void) | undefined
 
   constructor(memory: IndexMemory, arena: Arena) {
