@@ -22,6 +22,11 @@ import type { Bug } from './bug.ts'
 import { beyondMemory, fullDisk, pinnedShards, tableFaults } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap, wrapFunction } from './inject.ts'
 
+const finderTest = (name: string) => ({
+  file: 'test/storage/tables/table-finder.test.ts',
+  name: `TableFinder: ${name}`,
+})
+
 export const bugs: readonly Bug[] = [
   {
     name: 'never releases the disk reserve',
@@ -165,6 +170,34 @@ export const bugs: readonly Bug[] = [
       file: 'test/storage/tables/table-view.test.ts',
       name: 'TableFinder: a new finder reads intact records from caches that another finder filled',
     },
+  },
+  {
+    name: 'returns the cached record of another key with the same hash',
+    patch: {
+      file: 'src/storage/tables/table-finder.ts',
+      find: 'compareRecordKey(cache.u8, i32, start, bucketId, key, keyStart, keyBytes) !== 0',
+      replace: 'false',
+    },
+    test: finderTest('keys with the same hash do not get the cached record of each other'),
+  },
+  {
+    name: 'returns the cached record of another table',
+    patch: {
+      file: 'src/storage/tables/table-finder.ts',
+      find: 'this.#findAlone(this.#blocks, opening,',
+      replace: 'this.#findAlone(this.#blocks, 1,',
+    },
+    test: finderTest('cached records equal a model while tables are added and replaced'),
+  },
+  {
+    name: 'does not translate the actors of a record from the block cache',
+    patch: { file: 'src/storage/tables/table-finder.ts', find: 'found = true', replace: 'return Seek.found' },
+    test: finderTest('cached records equal a model while tables are added and replaced'),
+  },
+  {
+    name: 'caches the whole block of a record of 1 KB',
+    patch: { file: 'src/storage/tables/table-finder.ts', find: 'else if (this.at >= 0', replace: 'else if (false' },
+    test: finderTest('a cached record of 1 KB takes one frame, also from a compressed table'),
   },
   {
     name: 'trusts a cache frame that was displaced during the read',

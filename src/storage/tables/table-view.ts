@@ -67,8 +67,8 @@ export const SlotWord = { handle: 0, slab: 1, meta: 2, tableIdLow: 3, actorIndic
 export const noHandle = -1
 const granuleBytes = 4096
 /**
- * Maximum size of a record in the record cache, in bytes. Larger records fill much of a block, so
- * the block cache serves them well enough.
+ * Maximum size of a record in the record cache, in bytes. Larger records fill much of a frame of
+ * the block cache, so that cache serves them well enough.
  */
 export const recordFrameBytes = 256
 /** Share of the cache memory for the record cache. It holds hot records from cold blocks. */
