@@ -7,6 +7,7 @@ import { formatDuration } from '../src/cli/quantity.ts'
 import { textTable } from '../src/cli/text-table.ts'
 import { allCases, readmeCases } from './cases/index.ts'
 import { addCases, positiveInteger, settingsOf } from './command-line.ts'
+import { withOwnBuild } from './harness/build.ts'
 import { type Case, debianPackages } from './harness/case.ts'
 import { resultsFolder, withDataDirectory } from './harness/data-directory.ts'
 import { describeEnvironment, root } from './harness/machine.ts'
@@ -69,7 +70,7 @@ async function main(named: readonly Case[], options: Options): Promise<void> {
   const chosen = options.all ? allCases : named.length > 0 ? named : readmeCases
   reportMissingPrograms(chosen)
   const cases = chosen.filter(isInstalled)
-  const results = await runCases(cases, options)
+  const results = await withOwnBuild(() => runCases(cases, options))
   if (results.length === 0) return
   console.log(`\n${terminalTable(results)}`)
   for (const [name, system, metrics] of metricRows(results)) console.log(`${name}, ${system}: ${metrics}`)

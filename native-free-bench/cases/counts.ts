@@ -13,9 +13,9 @@ export type CountCase = Case & { readonly startServers: StartCounted }
 
 const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings))
 
-const redisSets: StartCounted = async (settings, environment) => {
+const redisSets: StartCounted = async (settings, environment, program) => {
   const data = dataOf(settings)
-  const servers = await startRedisServer(settings.directory, data, environment)
+  const servers = await startRedisServer(settings.directory, data, environment, program)
   return { servers, members: [], ...setPipelines(data, 1, false) }
 }
 

@@ -1,6 +1,6 @@
 /** Whether a join moves steadily with more data than memory, and faster than puts wrote that data. */
 import { setTimeout as delay } from 'node:timers/promises'
-import { connect } from '../../src/client/connect.ts'
+import { connect } from '../harness/build.ts'
 import { type Case, type Measurement, type Settings, scaled } from '../harness/case.ts'
 import { closedLoop } from '../load/calls.ts'
 import { Dataset, keyText, mixValueBytes } from '../load/dataset.ts'

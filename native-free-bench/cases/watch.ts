@@ -1,7 +1,7 @@
 /** Watchers: how soon an event arrives, and what an idle watcher costs. */
 import { connect as connectSocket, type Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
-import { connect } from '../../src/client/connect.ts'
+import { connect } from '../harness/build.ts'
 import { type Case, type Settings, type System, scaled } from '../harness/case.ts'
 import { median } from '../harness/statistics.ts'
 import { readUsage } from '../systems/node-usage.ts'

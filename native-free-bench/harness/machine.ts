@@ -22,7 +22,7 @@ export function describeEnvironment(): string {
       .map((name) => `${name} ${programVersion(name)}`),
   ]
   return [
-    `commit ${currentCommit()}, ${new Date().toISOString().slice(0, 10)}`,
+    `build of commit ${currentCommit()}, ${new Date().toISOString().slice(0, 10)}`,
     `${availableParallelism()} x ${cpus()[0]?.model}, ${Math.round(totalmem() / 2 ** 30)} GiB, ${platform()} ${release()}`,
     versions.join(', '),
   ].join('; ')

@@ -4,8 +4,8 @@
  */
 import type { Store } from '../../src/api/store.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { connect } from '../../src/client/connect.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
+import { connect } from '../harness/build.ts'
 import { closedLoop } from '../load/calls.ts'
 import { Dataset, isWriteOfMix, keyBuffer, keyBytes, keyText, mixValueBytes } from '../load/dataset.ts'
 import { httpRequest } from '../load/http-requests.ts'

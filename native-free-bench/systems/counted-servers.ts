@@ -16,7 +16,7 @@ type Started = Pick<LoadOptions, 'requests' | 'createCounter'> & {
   readonly members: readonly SunwiseNode[]
 }
 
-/** Starts servers that have the variables of `environment`. `program` replaces the default one. */
+/** Starts servers that have the variables of `environment`. `program` replaces the built one. */
 export type StartCounted = (settings: Settings, environment: NodeJS.ProcessEnv, program?: string) => Promise<Started>
 
 /** Optimized code allocates less. V8 needs a number of calls to choose it, and time to compile it. */

@@ -1,8 +1,8 @@
 /** Sunwise servers, used through `sunwise/client`. */
 import { setTimeout as delay } from 'node:timers/promises'
-import { connect } from '../../src/client/connect.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { documentedProxy, startProxy } from '../../test/process/proxy-process.ts'
+import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { openLoop } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'

@@ -1,7 +1,7 @@
 /** Three Sunwise servers. In each round, all syncs of another one hang. */
 import { join } from 'node:path'
-import { connect } from '../../src/client/connect.ts'
 import { faultEnvironment, hangCalls } from '../../test/process/faults.ts'
+import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { closedLoop } from '../load/calls.ts'
 import { Dataset, keyText } from '../load/dataset.ts'

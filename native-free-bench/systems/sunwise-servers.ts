@@ -5,25 +5,13 @@ import { mkdtempSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { promisify } from 'node:util'
-import { type ConnectOptions, connect } from '../../src/client/connect.ts'
+import type { ConnectOptions } from '../../src/client/connect.ts'
 import { unusedPort } from '../../test/support/unused-port.ts'
-import { root } from '../harness/machine.ts'
+import { builtFile, connect } from '../harness/build.ts'
 import { type Dataset, keyText } from '../load/dataset.ts'
-import { Processes, profilerFlags, waitUntil, waitUntilOk } from './processes.ts'
+import { Processes, waitUntil, waitUntilOk } from './processes.ts'
 import { loadRecords } from './redis.ts'
 import type { Servers } from './server-under-load.ts'
-
-export const sources = join(root, 'src', 'main.ts')
-
-/**
- * Builds the program as the package has it, and returns its path. Use it to measure memory: from the
- * sources, each thread may also load Node's TypeScript compiler.
- */
-async function buildProgram(directory: string): Promise<string> {
-  const outdir = mkdtempSync(join(directory, 'program-'))
-  await promisify(execFile)(process.execPath, [join(root, 'deploy', 'build.ts'), '--program', `--outdir=${outdir}`])
-  return join(outdir, 'main.js')
-}
 
 export class SunwiseNode {
   readonly directory: string
@@ -46,7 +34,7 @@ export class SunwiseNode {
     directory: string,
     flags: readonly string[] = [],
     env?: NodeJS.ProcessEnv,
-    program = sources,
+    program = builtFile('main.js'),
   ): Promise<SunwiseNode> {
     const port = await unusedPort()
     const own = mkdtempSync(join(directory, 'sunwise-'))
@@ -88,7 +76,7 @@ export type Security = 'none' | 'token' | 'token and TLS'
 
 /** Runs a command of `sunwise`, and returns its output. */
 async function sunwise(args: readonly string[], input = ''): Promise<string> {
-  const result = promisify(execFile)(process.execPath, [sources, ...args])
+  const result = promisify(execFile)(process.execPath, [builtFile('main.js'), ...args])
   result.child.stdin!.end(input)
   return (await result).stdout
 }
@@ -131,10 +119,15 @@ export function startServer(directory: string, data: Dataset, security: Security
 export const redisFlag = (port: number): string => `--redis=127.0.0.1:${port}`
 
 /** Starts one server that is in no cluster, and loads `data`. Returns its Redis port. */
-export function startRedisServer(directory: string, data: Dataset, env?: NodeJS.ProcessEnv): Promise<Servers> {
+export function startRedisServer(
+  directory: string,
+  data: Dataset,
+  env?: NodeJS.ProcessEnv,
+  program?: string,
+): Promise<Servers> {
   return Processes.start(async (processes) => {
     const port = await unusedPort()
-    const node = await SunwiseNode.start(processes, directory, [redisFlag(port)], env)
+    const node = await SunwiseNode.start(processes, directory, [redisFlag(port)], env, program)
     await node.ready()
     await loadRecords(port, data)
     return { ports: [port], processes }
@@ -151,7 +144,7 @@ type ClusterOptions = {
   /** Returns flags that override the defaults of a node, given by its index. */
   readonly flagsOf?: (node: number) => readonly string[]
   readonly environmentOf?: (node: number) => NodeJS.ProcessEnv
-  /** The default is the built program, which starts twice as fast. Under a profiler it is `sources`. */
+  /** Replaces the built program. */
   readonly program?: string | undefined
   /** Runs when all nodes are ready. They are stopped if it fails. */
   readonly prepare?: () => Promise<void>
@@ -183,8 +176,7 @@ export class Cluster implements Servers {
   static found(directory: string, options: ClusterOptions = {}): Promise<Cluster> {
     return Processes.start(async (processes) => {
       const seeds = options.seeds ?? (await Promise.all(Array.from({ length: options.size ?? 3 }, peerAddress)))
-      const program = options.program ?? (profilerFlags.length > 0 ? sources : await buildProgram(directory))
-      const cluster = new Cluster(processes, directory, seeds, { ...options, program })
+      const cluster = new Cluster(processes, directory, seeds, options)
       for (const seed of seeds) await cluster.addNode(seed)
       // A node that misses the founding has to join, which takes far longer.
       for (const { origin } of cluster.nodes) await waitUntilOk(`${origin}/healthz`)

@@ -6,19 +6,24 @@
  * It profiles all threads of all nodes after the warm-up. The allocation profile has no buffers.
  * The CPU profile samples elapsed time, so it needs an idle machine.
  */
+
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Argument, Command } from 'commander'
 import { textTable } from '../../src/cli/text-table.ts'
 import { countCases } from '../cases/counts.ts'
 import { positiveInteger, settingsOf } from '../command-line.ts'
 import { numberText } from '../format/text.ts'
+import { withOwnBuild } from '../harness/build.ts'
 import { withDataDirectory } from '../harness/data-directory.ts'
 import { root } from '../harness/machine.ts'
 import { CountedServers } from '../systems/counted-servers.ts'
-import { sources } from '../systems/sunwise-servers.ts'
 import type { CallFrame, CpuProfile, HeapNode } from '../systems/thread-probe.ts'
 
 type Options = { cpu?: boolean; callers?: boolean; seconds: number; top: number; smoke?: boolean }
+
+/** The servers run from the sources, so that the profile names the file and line of each function. */
+const sources = join(root, 'src', 'main.ts')
 
 /** Converts a CPU profile to the tree of a heap profile, with samples in place of bytes. */
 function treeOf({ nodes, samples }: CpuProfile): HeapNode {
@@ -89,5 +94,5 @@ await new Command()
   .option('--seconds <count>', 'duration of the profile', positiveInteger, 3)
   .option('--top <count>', 'number of functions to show', positiveInteger, 50)
   .option('--smoke', 'skip the warm-up, only to check that the tool works')
-  .action(main)
+  .action((name: string, options: Options) => withOwnBuild(() => main(name, options)))
   .parseAsync()

@@ -1,15 +1,17 @@
-/** Neither the files nor the folders of the benchmark suite import each other in circles. */
+/** The benchmark suite has no circular imports, and does not run Sunwise from its sources. */
 import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 
-type Import = { readonly from: string; readonly to: string }
+type Import = { readonly from: string; readonly to: string; readonly isTypeOnly?: boolean }
 
 const root = join(import.meta.dirname, '../../native-free-bench')
 const imports = globSync('**/*.ts', { cwd: root }).flatMap((from): Import[] => {
-  const matches = readFileSync(join(root, from), 'utf8').matchAll(/(?:from |import |import\()'(\.[^']+)'/g)
-  return [...matches].map((match) => ({ from, to: join(dirname(from), match[1]!) }))
+  // Node also loads the file of `import { type A }`. Only `import type` is erased.
+  const pattern = /(import type [^']+)?(?:from |import |import\(|require\()'(\.[^']+)'/g
+  const matches = [...readFileSync(join(root, from), 'utf8').matchAll(pattern)]
+  return matches.map(([, type, path]) => ({ from, to: join(dirname(from), path!), isTypeOnly: type !== undefined }))
 })
 
 function assertNoCycle(edges: readonly Import[]): void {
@@ -28,4 +30,18 @@ test('Benchmarks: files do not import each other in circles', () => assertNoCycl
 test('Benchmarks: folders do not import each other in circles', () => {
   const ofFolders = imports.map(({ from, to }) => ({ from: dirname(from), to: dirname(to) }))
   assertNoCycle(ofFolders.filter(({ from, to }) => from !== to))
+})
+
+/** The parts of src/ that generate load or format results. No case measures them. */
+const helpers = [
+  ...['base/assert', 'base/seeded-random', 'client/response-parser', 'cluster/slots', 'config'],
+  ...['cli/node/peer-links', 'cli/quantity', 'cli/text-table'],
+].map((name) => `../src/${name}.ts`)
+
+test('Benchmarks: the library and the client come from the build, not from the sources', () => {
+  const ofSources = imports.filter(({ to, isTypeOnly }) => to.startsWith('../src/') && !isTypeOnly)
+  // micro.ts measures single functions, which the build does not export.
+  const measured = ofSources.filter(({ from, to }) => from !== 'tools/micro.ts' && !helpers.includes(to))
+  assert.ok(ofSources.length > 0)
+  assert.deepEqual(measured, [])
 })

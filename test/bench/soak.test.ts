@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { appendFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { withOwnBuild } from '../../native-free-bench/harness/build.ts'
 import { withDataDirectory } from '../../native-free-bench/harness/data-directory.ts'
 import { drawSoakChart } from '../../native-free-bench/soak/chart.ts'
 import { goalsOf, isMet } from '../../native-free-bench/soak/goals.ts'
@@ -15,7 +16,7 @@ test('Soak: in two minutes with little memory, no request fails and a node joins
   const sizes = { durationMs: 120_000, records: 135_000, shards: 1, memoryMiB: 64, peakMs: 3000, peakShare: 0.2 }
   const lines: string[] = []
   const recording = await withDataDirectory((directory) =>
-    runSoak({ ...sizes, directory, output: directory, print: (line) => lines.push(line) }),
+    withOwnBuild(() => runSoak({ ...sizes, directory, output: directory, print: (line) => lines.push(line) })),
   )
   const report = [...lines, soakReport(recording)].join('\n')
   t.diagnostic(report)
