@@ -2,6 +2,7 @@
 import { Agent, get, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
 import { type Case, type Settings, type Start, scaled } from '../harness/case.ts'
+import { closedLoop, type Throughput } from '../load/calls.ts'
 import { Dataset, keyText } from '../load/dataset.ts'
 import { serverCpu } from '../systems/server-under-load.ts'
 import { Cluster } from '../systems/sunwise-servers.ts'
@@ -27,14 +28,14 @@ function pages(prefixOf: (key: string) => string): Start {
       const page = (await json(response)) as { keys?: unknown[] }
       if (page.keys?.length !== pageKeys) throw new Error(`A page lacks keys: ${JSON.stringify(page).slice(0, 200)}`)
     }
+    const listFor = (durationMs: number): Promise<Throughput> => closedLoop({ durationMs }, 1, list)
     return {
       async run() {
-        const [startMs, startMicros] = [performance.now(), processes.cpuMicros()]
-        let count = 0
-        for (; count === 0 || performance.now() - startMs < 6 * settings.roundMs; count++) await list()
-        const value = (1000 * count) / (performance.now() - startMs)
-        return { value, metrics: { [serverCpu]: (processes.cpuMicros() - startMicros) / count } }
+        const before = processes.cpuMicros()
+        const { calls, perSecond } = await listFor(6 * settings.roundMs)
+        return { value: perSecond, metrics: { [serverCpu]: (processes.cpuMicros() - before) / calls } }
       },
+      work: async (durationMs) => (await listFor(durationMs)).calls,
       close() {
         agent.destroy()
         return processes.close()

@@ -30,6 +30,7 @@ function coldCase(name: string, title: string, inFlight: number, target: number)
     setup: `1M keys of 1 KB, 96 MiB of memory, ${inFlight} in flight. The page cache is dropped before each round of 10,000 reads.`,
     unit: 'op/s',
     estimatedSeconds: 60,
+    startsCold: true,
     sunwise: async (settings) => cold(settings, await inChild('sunwise-library', 'randomGet', optionsOf(settings))),
     baselines: [
       {

@@ -65,6 +65,13 @@ class MixLoad {
     }
   }
 
+  /** Returns the number of requests. */
+  async work(concurrency: Concurrency, durationMs: number): Promise<number> {
+    const sent = this.#sent
+    await this.send(concurrency, durationMs)
+    return this.#sent - sent
+  }
+
   /** Returns a round's duration. The first round is long, so that V8 can compile the servers. */
   durationMs(settings: Settings): number {
     return this.#sent === 0 ? this.#warmUpMs : timingOf(settings).roundMs
@@ -81,7 +88,7 @@ function cpuTime(start: (settings: Settings) => Promise<MixLoad>, concurrency: C
       const { all, perSecond } = await load.send(concurrency, load.durationMs(settings))
       return { value: all, metrics: { 'op/s': perSecond } }
     }
-    return { run, close: load.close }
+    return { run, work: (durationMs) => load.work(concurrency, durationMs), close: load.close }
   }
 }
 
@@ -136,7 +143,7 @@ export const mixFiveNodes: Case = {
       }
       return { value: deep.main, metrics }
     }
-    return { run, close: load.close }
+    return { run, work: (durationMs) => load.work(pipelined, durationMs), close: load.close }
   },
   baselines: [fastify(2.5)],
 }

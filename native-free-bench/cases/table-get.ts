@@ -36,6 +36,7 @@ export const tableGetCold: Case = {
     'As `table-get`, but the page cache is dropped before each round of 3,000 reads. Sunwise has up to 32 in flight, db_bench one.',
   unit: 'op/s',
   estimatedSeconds: 40,
+  startsCold: true,
   sunwise: (settings) =>
     inChild('sunwise-library', 'coldTableGet', { ...optionsOf(settings, coldReads), inFlight: 32 }),
   baselines: [

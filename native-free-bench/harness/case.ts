@@ -32,6 +32,11 @@ export type Measurement = {
 export type System = {
   /** Measures one round. */
   run(): Promise<Measurement> | Measurement
+  /**
+   * Applies the full load for about `durationMs` and does nothing else, so that the caller can measure
+   * its CPU time. Returns the number of operations. Only systems with a steady load have it.
+   */
+  work?(durationMs: number): Promise<number> | number
   /** Stops all processes and threads of the system. */
   close(): Promise<void> | void
 }
@@ -73,6 +78,8 @@ export type Case = {
   readonly estimatedSeconds: number
   /** Every round starts with an empty store, so there is no warm-up round. */
   readonly startsEmpty?: boolean
+  /** Every round starts with an empty page cache. */
+  readonly startsCold?: boolean
   /** The case takes so long that it has only one round. */
   readonly runsOnce?: boolean
   /** For a case without baselines: the worst value that the project is content with. */

@@ -2,7 +2,7 @@
  * Measures one case. The systems take turns in every round, so that a change in the machine's speed
  * affects all of them alike.
  */
-import type { Baseline, Case, Measurement, Metrics, Settings, Start, System, Unit } from './case.ts'
+import type { Baseline, Case, Measurement, Metrics, Settings, System, Unit } from './case.ts'
 import { busyCores, isOnPath } from './machine.ts'
 import { median, ratio, rounded, spread } from './statistics.ts'
 
@@ -85,7 +85,10 @@ export async function runCase(
 }
 
 /** Starts systems concurrently. If one fails, closes the others. */
-export async function startAll(starts: readonly Start[], settings: Settings): Promise<System[]> {
+export async function startAll<Started extends System>(
+  starts: readonly ((settings: Settings) => Promise<Started>)[],
+  settings: Settings,
+): Promise<Started[]> {
   const outcomes = await Promise.allSettled(starts.map((start) => start(settings)))
   const systems = outcomes.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []))
   const failure = outcomes.find((outcome) => outcome.status === 'rejected')

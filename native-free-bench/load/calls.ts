@@ -1,23 +1,46 @@
 /** The load generator for libraries and clients: loops that call a function. */
 import { setTimeout as delay } from 'node:timers/promises'
-import type { Measurement } from '../harness/case.ts'
+import type { Measurement, System } from '../harness/case.ts'
 import type { Histogram } from './histogram.ts'
 
 /** Reading the clock after every call would cost as much as a fast call. */
 const callsPerClockRead = 1000
 
-/** Repeats a synchronous call for `durationMs`. Returns the nanoseconds per call. */
-export function timeSyncCalls(durationMs: number, call: () => void): number {
+export type Throughput = { readonly calls: number; readonly perSecond: number }
+
+/** The rounds of a system that repeats one call. */
+export type Rounds = Required<Pick<System, 'run' | 'work'>>
+
+function repeatSync(durationMs: number, call: () => void): Throughput {
   const startMs = performance.now()
   let calls = 0
   do {
     for (let index = 0; index < callsPerClockRead; index++) call()
     calls += callsPerClockRead
   } while (performance.now() - startMs < durationMs)
-  return ((performance.now() - startMs) * 1e6) / calls
+  return { calls, perSecond: (calls * 1000) / (performance.now() - startMs) }
 }
 
-export type Throughput = { readonly calls: number; readonly perSecond: number }
+/** Returns rounds that repeat a synchronous call, and measure the nanoseconds per call. */
+export function nanosPerCall(roundMs: number, call: () => void): Rounds {
+  return {
+    run: () => ({ value: 1e9 / repeatSync(roundMs, call).perSecond }),
+    work: (durationMs) => repeatSync(durationMs, call).calls,
+  }
+}
+
+/** Returns rounds that keep `inFlight` calls running, and measure the operations per second. */
+export function operationsPerSecond(
+  { roundMs, inFlight }: { readonly roundMs: number; readonly inFlight: number },
+  call: (index: number) => unknown,
+  operationsPerCall = 1,
+): Rounds {
+  const loop = (durationMs: number): Promise<Throughput> => closedLoop({ durationMs }, inFlight, call)
+  return {
+    run: async () => ({ value: operationsPerCall * (await loop(roundMs)).perSecond }),
+    work: async (durationMs) => operationsPerCall * (await loop(durationMs)).calls,
+  }
+}
 
 /** Keeps `inFlight` calls running, until a time has passed or a number of calls has started. */
 export async function closedLoop(

@@ -4,8 +4,7 @@
  * because Sunwise has no key ranges.
  */
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { Measurement } from '../harness/case.ts'
-import { closedLoop } from './calls.ts'
+import { operationsPerSecond, type Rounds } from './calls.ts'
 import { type Dataset, keyText } from './dataset.ts'
 import { LatestChooser, ScrambledChooser } from './key-chooser.ts'
 
@@ -52,8 +51,8 @@ export type YcsbStore = {
 /** A key without its last two digits is the prefix of 100 keys. */
 const scanKeysMax = 100
 
-/** Returns a function that measures one round. The store must already contain `data`. */
-export function ycsbRound(store: YcsbStore, data: Dataset, options: YcsbOptions): () => Promise<Measurement> {
+/** Returns the rounds of a workload. The store must already contain `data`. */
+export function ycsbRounds(store: YcsbStore, data: Dataset, options: YcsbOptions): Rounds {
   const { share, first, second, prefersLatest }: Workload = workloads[options.workload]
   const random = new SeededRandom('ycsb')
   const chooser = new (prefersLatest ? LatestChooser : ScrambledChooser)(random, data.count)
@@ -89,7 +88,5 @@ export function ycsbRound(store: YcsbStore, data: Dataset, options: YcsbOptions)
     },
   }
   const operate = (): unknown => operations[random.fraction() < share ? first : second]()
-  return async () => ({
-    value: (await closedLoop({ durationMs: options.roundMs }, options.inFlight, operate)).perSecond,
-  })
+  return operationsPerSecond(options, operate)
 }

@@ -22,26 +22,40 @@ type Modules = {
 type OptionsOf<Start> = Start extends (options: infer Options) => unknown ? Options : never
 
 type Request =
-  | { readonly type: 'start'; readonly module: string; readonly name: string; readonly options: unknown }
+  | { readonly type: 'start'; readonly url: string; readonly name: string; readonly options: unknown }
+  | { readonly type: 'work'; readonly durationMs: number }
   | { readonly type: 'run' | 'close' }
 
-type Response = { readonly measurement?: Measurement; readonly error?: string }
+type Response = { readonly measurement?: Measurement; readonly operations?: number; readonly error?: string }
+
+export type ChildSystem = Required<System> & { readonly pid: number }
 
 const exitTimeoutMs = 20_000
 
 /** Calls the function `name` of `systems/MODULE.ts` in a new process. `options` is plain data. */
-export async function inChild<Module extends keyof Modules, Name extends keyof Modules[Module] & string>(
+export function inChild<Module extends keyof Modules, Name extends keyof Modules[Module] & string>(
   module: Module,
   name: Name,
   options: OptionsOf<Modules[Module][Name]>,
 ): Promise<System> {
-  const child = fork(import.meta.filename, { serialization: 'advanced', execArgv: profilerFlags })
+  return forkSystem(import.meta.resolve(`./${module}.ts`), name, options)
+}
+
+/** Calls the function `name` of the module at `url` in a new process, with further variables. */
+export async function forkSystem(
+  url: string,
+  name: string,
+  options: unknown,
+  variables: NodeJS.ProcessEnv = {},
+): Promise<ChildSystem> {
+  const env = { ...process.env, ...variables }
+  const child = fork(import.meta.filename, { serialization: 'advanced', execArgv: profilerFlags, env })
   const exited = once(child, 'exit')
   const call = async (request: Request): Promise<Response> => {
     // A failed send means that the process has ended, which `exited` reports.
     child.send(request, () => {})
     const [response] = (await Promise.race([once(child, 'message'), exited.then(() => [])])) as [Response?]
-    if (response === undefined) throw new Error(`The process of systems/${module}.ts ended unexpectedly`)
+    if (response === undefined) throw new Error(`The process of ${url} ended unexpectedly`)
     if (response.error !== undefined) throw new Error(response.error)
     return response
   }
@@ -53,13 +67,15 @@ export async function inChild<Module extends keyof Modules, Name extends keyof M
     clearTimeout(timer)
   }
   try {
-    await call({ type: 'start', module, name, options })
+    await call({ type: 'start', url, name, options })
   } catch (error) {
     await stop()
     throw error
   }
   return {
+    pid: child.pid!,
     run: async () => (await call({ type: 'run' })).measurement!,
+    work: async (durationMs) => (await call({ type: 'work', durationMs })).operations!,
     close: async () => void (await call({ type: 'close' }).finally(stop)),
   }
 }
@@ -68,8 +84,12 @@ function serve(): void {
   let system: System
   const handle = async (request: Request): Promise<Response> => {
     if (request.type === 'run') return { measurement: await system.run() }
+    if (request.type === 'work') {
+      if (system.work === undefined) throw new Error('The system has no steady load. Give it the method `work`')
+      return { operations: await system.work(request.durationMs) }
+    }
     if (request.type !== 'start') await system.close()
-    else system = await (await import(`./${request.module}.ts`))[request.name](request.options)
+    else system = await (await import(request.url))[request.name](request.options)
     return {}
   }
   process.on('message', async (request: Request) => {

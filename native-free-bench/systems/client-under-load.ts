@@ -36,9 +36,10 @@ export async function clientUnderLoad(client: Client, server: Processes, load: C
     const { calls, perSecond } = await closedLoop({ durationMs: roundMs }, inFlight, call)
     return { value: perSecond, metrics: { [serverCpu]: (server.cpuMicros() - before) / calls } }
   }
+  const work = async (durationMs: number): Promise<number> => (await closedLoop({ durationMs }, inFlight, call)).calls
   const close = async (): Promise<void> => {
     await client.close()
     await server.close()
   }
-  return { run, close }
+  return { run, work, close }
 }

@@ -3,9 +3,9 @@ import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { open, type RootDatabase } from 'lmdb'
 import type { System } from '../harness/case.ts'
-import { closedLoop, timeSyncCalls } from '../load/calls.ts'
+import { nanosPerCall, operationsPerSecond } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'
-import { ycsbRound } from '../load/ycsb.ts'
+import { ycsbRounds } from '../load/ycsb.ts'
 import type { LibraryOptions, LibraryYcsbOptions, PutOptions } from './library-options.ts'
 
 /** `getBinary` takes a string and returns a new buffer. */
@@ -13,7 +13,7 @@ export async function get(options: LibraryOptions): Promise<System> {
   const { database, data } = await openLoaded(options, 'text')
   const nextKey = data.textKeys()
   const read = (): void => data.checkLength(database.getBinary(nextKey())?.length)
-  return { run: () => ({ value: timeSyncCalls(options.roundMs, read) }), close: () => database.close() }
+  return { ...nanosPerCall(options.roundMs, read), close: () => database.close() }
 }
 
 /** `getBinaryFast` takes bytes and returns a buffer that the next call overwrites. */
@@ -21,23 +21,18 @@ export async function getFast(options: LibraryOptions): Promise<System> {
   const { database, data } = await openLoaded(options, 'binary')
   const nextKey = data.binaryKeys()
   const read = (): void => data.checkLength(database.getBinaryFast(nextKey())?.length)
-  return { run: () => ({ value: timeSyncCalls(options.roundMs, read) }), close: () => database.close() }
+  return { ...nanosPerCall(options.roundMs, read), close: () => database.close() }
 }
 
 export async function put(options: PutOptions): Promise<System> {
   const { database, data } = await openLoaded(options, 'binary')
   const write = (call: number): Promise<boolean> => database.put(keyBuffer(data.nextIndex()), data.value(call))
-  return {
-    run: async () => ({
-      value: (await closedLoop({ durationMs: options.roundMs }, options.inFlight, write)).perSecond,
-    }),
-    close: () => database.close(),
-  }
+  return { ...operationsPerSecond(options, write), close: () => database.close() }
 }
 
 export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
   const { database, data } = await openLoaded(options, 'text')
-  const run = ycsbRound(
+  const rounds = ycsbRounds(
     {
       get: (key) => database.getBinary(key),
       put: (key, value) => database.put(key, value),
@@ -46,7 +41,7 @@ export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
     data,
     options,
   )
-  return { run, close: () => database.close() }
+  return { ...rounds, close: () => database.close() }
 }
 
 async function openLoaded(

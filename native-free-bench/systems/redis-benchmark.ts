@@ -21,15 +21,19 @@ const timeoutMs = 120_000
 export function underRedisBenchmark({ ports, processes }: Servers, load: BenchmarkLoad): System {
   const { command, connections, depth, data } = load
   // The program has no built-in test with an expiry.
-  const work =
+  const commandFlags =
     command === 'set-ex' ? ['SET', 'key:__rand_int__', 'x'.repeat(data.valueBytes), 'EX', '3600'] : ['-t', command]
   let perSecond = 0
   // The program takes a number of requests, so the previous rate sets the duration.
-  const send = async (durationMs: number): Promise<Measurement> => {
+  const send = async (durationMs: number): Promise<Measurement & { requests: number }> => {
     const pipelines = Math.ceil(Math.max(requestsMin, (perSecond * durationMs) / 1000) / depth)
     const requests = depth * Math.max(connections, pipelines)
     const flags = { p: ports[0], c: connections, P: depth, n: requests, r: data.count, d: data.valueBytes }
-    const args = ['--csv', ...Object.entries(flags).flatMap(([name, value]) => [`-${name}`, String(value)]), ...work]
+    const args = [
+      '--csv',
+      ...Object.entries(flags).flatMap(([name, value]) => [`-${name}`, String(value)]),
+      ...commandFlags,
+    ]
     const before = processes.cpuMicros()
     const { stdout } = await promisify(execFile)('redis-benchmark', args, { timeout: timeoutMs })
     const serverMicros = processes.cpuMicros() - before
@@ -37,16 +41,20 @@ export function underRedisBenchmark({ ports, processes }: Servers, load: Benchma
     const column = (name: string): number => Number(row![names!.indexOf(name)])
     perSecond = column('rps')
     const latency = { 'p50 ms at full load': column('p50_latency_ms'), 'p99 ms at full load': column('p99_latency_ms') }
-    return { value: perSecond, metrics: { ...latency, [serverCpu]: serverMicros / requests } }
+    return { requests, value: perSecond, metrics: { ...latency, [serverCpu]: serverMicros / requests } }
+  }
+  // Several short runs keep to the duration even if the rate changes.
+  const work = async (durationMs: number): Promise<number> => {
+    const endMs = performance.now() + durationMs
+    let requests = 0
+    while (performance.now() < endMs) requests += (await send(load.roundMs / 3)).requests
+    return requests
   }
   const run = async (): Promise<Measurement> => {
-    if (perSecond === 0) {
-      const endMs = performance.now() + load.warmUpMs
-      while (performance.now() < endMs) await send(load.roundMs / 3)
-    }
-    const measurement = await send(load.roundMs)
+    if (perSecond === 0) await work(load.warmUpMs)
+    const { requests: _, ...measurement } = await send(load.roundMs)
     if (command === 'get') await checkNoMisses(ports[0]!)
     return measurement
   }
-  return { run, close: () => processes.close() }
+  return { run, work, close: () => processes.close() }
 }

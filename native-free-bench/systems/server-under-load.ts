@@ -56,5 +56,6 @@ export function underLoad({ ports, processes, ca }: Servers, load: ServerLoad): 
     }
     return { value: perSecond * operations, metrics }
   }
-  return { run, close: () => processes.close() }
+  const work = async (durationMs: number): Promise<number> => operations * (await send(durationMs)).responses
+  return { run, work, close: () => processes.close() }
 }

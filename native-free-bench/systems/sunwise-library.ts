@@ -8,9 +8,9 @@ import { open } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { dropPageCache } from '../harness/data-directory.ts'
 import { bytesWritten } from '../harness/machine.ts'
-import { closedLoop, measureReads, type Throughput, timeSyncCalls } from '../load/calls.ts'
+import { closedLoop, measureReads, nanosPerCall, operationsPerSecond, type Throughput } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyBytes } from '../load/dataset.ts'
-import { ycsbRound } from '../load/ycsb.ts'
+import { ycsbRounds } from '../load/ycsb.ts'
 import type {
   BatchOptions,
   ColdGetOptions,
@@ -41,7 +41,7 @@ export async function get(options: LibraryOptions): Promise<System> {
   const { store, data } = await openLoaded(options)
   const nextKey = data.textKeys()
   const read = (): void => data.checkLength(store.getSync(nextKey())?.length)
-  return { run: () => ({ value: timeSyncCalls(options.roundMs, read) }), close: () => store.close() }
+  return { ...nanosPerCall(options.roundMs, read), close: () => store.close() }
 }
 
 /** `getInto` takes bytes and copies the value into the caller's buffer. */
@@ -50,7 +50,7 @@ export async function getInto(options: LibraryOptions): Promise<System> {
   const nextKey = data.binaryKeys()
   const value = new Uint8Array(data.valueBytes)
   const read = (): void => data.checkLength(store.getInto(nextKey(), value))
-  return { run: () => ({ value: timeSyncCalls(options.roundMs, read) }), close: () => store.close() }
+  return { ...nanosPerCall(options.roundMs, read), close: () => store.close() }
 }
 
 /** `get` returns a promise of the value and its version. */
@@ -58,23 +58,13 @@ export async function getAsync(options: LibraryOptions & InBucket & { readonly i
   const { store, bucket, data } = await openLoaded(options)
   const nextKey = data.textKeys()
   const read = async (): Promise<void> => data.checkLength((await bucket.get(nextKey()))?.value.length)
-  return callsPerSecond(store, options, read)
+  return { ...operationsPerSecond(options, read), close: () => store.close() }
 }
 
 export async function put(options: PutOptions & InBucket): Promise<System> {
   const { store, bucket, data } = await openLoaded(options)
-  return callsPerSecond(store, options, (call) => bucket.put(keyBuffer(data.nextIndex()), data.value(call)))
-}
-
-function callsPerSecond(
-  store: LocalStore,
-  { roundMs, inFlight }: Pick<PutOptions, 'roundMs' | 'inFlight'>,
-  call: (call: number) => Promise<unknown>,
-): System {
-  return {
-    run: async () => ({ value: (await closedLoop({ durationMs: roundMs }, inFlight, call)).perSecond }),
-    close: () => store.close(),
-  }
+  const write = (call: number): Promise<unknown> => bucket.put(keyBuffer(data.nextIndex()), data.value(call))
+  return { ...operationsPerSecond(options, write), close: () => store.close() }
 }
 
 export async function batchPut(options: BatchOptions): Promise<System> {
@@ -82,15 +72,12 @@ export async function batchPut(options: BatchOptions): Promise<System> {
   const { store, data } = await openLoaded(options)
   const indexes = (): number[] => Array.from({ length: batchSize }, () => data.nextIndex())
   const write = (): Promise<void> => putAll(store, data, indexes())
-  return {
-    run: async () => ({ value: batchSize * (await closedLoop({ durationMs: roundMs }, 1, write)).perSecond }),
-    close: () => store.close(),
-  }
+  return { ...operationsPerSecond({ roundMs, inFlight: 1 }, write, batchSize), close: () => store.close() }
 }
 
 export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
   const { store, data } = await openLoaded(options)
-  const run = ycsbRound(
+  const rounds = ycsbRounds(
     {
       get: (key) => store.getSync(key),
       put: (key, value) => store.put(key, value),
@@ -99,7 +86,7 @@ export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
     data,
     options,
   )
-  return { run, close: () => store.close() }
+  return { ...rounds, close: () => store.close() }
 }
 
 /** Fills a new store in each round. The clock stops at the last acknowledgement. */
@@ -125,8 +112,10 @@ export async function tableGet(options: TableOptions): Promise<System> {
   const nextKey = opened.data.binaryKeys()
   const value = new Uint8Array(opened.data.valueBytes)
   const readLength = (): number => opened.store.getInto(nextKey(), value)
+  const read = (durationMs: number): Promise<Throughput> => readRandom(opened, readLength, 500, { durationMs })
   return {
-    run: () => readRandom(opened, readLength, 500, { durationMs: options.roundMs }),
+    run: async () => ({ value: (await read(options.roundMs)).perSecond }),
+    work: async (durationMs) => (await read(durationMs)).calls,
     close: () => opened.store.close(),
   }
 }
@@ -137,9 +126,10 @@ export async function coldTableGet(options: ColdGetOptions & { readonly inFlight
   const opened = await openCompacted(options)
   const nextKey = opened.data.binaryKeys()
   const readLength = async (): Promise<number> => (await opened.store.get(nextKey()))?.value.length ?? -1
-  const run = (): Promise<Measurement> => {
+  const run = async (): Promise<Measurement> => {
     dropPageCache(opened.dir)
-    return readRandom(opened, readLength, inFlight, { calls: Math.ceil(reads / inFlight) })
+    const { perSecond } = await readRandom(opened, readLength, inFlight, { calls: Math.ceil(reads / inFlight) })
+    return { value: perSecond }
   }
   return { run, close: () => opened.store.close() }
 }
@@ -202,7 +192,7 @@ async function readRandom(
   readLength: () => number | Promise<number>,
   groupSize: number,
   until: Parameters<typeof closedLoop>[0],
-): Promise<Measurement> {
+): Promise<Throughput> {
   let found = 0
   const count = (length: number): void => {
     if (length === -1) return
@@ -222,5 +212,5 @@ async function readRandom(
   if (Math.abs(share - shareWritten) > 0.08) {
     throw new Error(`Sunwise found ${Math.round(100 * share)} % of the keys, but the fill wrote 63 %`)
   }
-  return { value: perSecond * groupSize }
+  return { calls: calls * groupSize, perSecond: perSecond * groupSize }
 }
