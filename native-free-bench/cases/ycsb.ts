@@ -3,9 +3,10 @@ import { type Case, type Settings, scaled } from '../harness/case.ts'
 import { type WorkloadName, workloads } from '../load/ycsb.ts'
 import { inChild } from '../systems/child-process.ts'
 
+const inFlight = 64
+
 export const ycsb = (Object.keys(workloads) as WorkloadName[]).map((workload): Case => {
-  // A list by prefix seeks in every partition, so many lists at once would take very long.
-  const inFlight = workload === 'e' ? 1 : 64
+  const tags = workload === 'e' ? ' Each scan reads within a `{tag}` of 100 keys.' : ''
   const optionsOf = (settings: Settings) => ({
     ...settings,
     roundMs: 2 * settings.roundMs,
@@ -17,7 +18,7 @@ export const ycsb = (Object.keys(workloads) as WorkloadName[]).map((workload): C
   return {
     name: `ycsb-${workload}`,
     title: `YCSB ${workload.toUpperCase()}: ${workloads[workload].description}`,
-    setup: `In the process. 100K zipfian keys, values of 1,000 bytes, ${inFlight} in flight. Writes are not synced.`,
+    setup: `In the process. 100K zipfian keys, values of 1,000 bytes, ${inFlight} in flight. Writes are not synced.${tags}`,
     unit: 'op/s',
     estimatedSeconds: 18,
     sunwise: (settings) => inChild('sunwise-library', 'ycsb', optionsOf(settings)),

@@ -1,7 +1,7 @@
 /**
  * The core workloads of YCSB (Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", 2010).
- * They differ from the original in two ways: a record has one field, and a scan lists a prefix,
- * because Sunwise has no key ranges.
+ * They differ from the original in two ways: a record has one field, and a scan lists the keys of one
+ * `{tag}`, because Sunwise sorts keys only within a tag.
  */
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { operationsPerSecond, type Rounds } from './calls.ts'
@@ -48,16 +48,23 @@ export type YcsbStore = {
   list(prefix: string): AsyncIterable<{ readonly value: Uint8Array }> | Iterable<{ readonly value: Uint8Array }>
 }
 
-/** A key without its last two digits is the prefix of 100 keys. */
+/** A key without its last two digits is the tag of 100 keys. */
 const scanKeysMax = 100
+const taggedKey = (index: number): string => `{${keyText(index).slice(0, -2)}}${keyText(index).slice(-2)}`
 
-/** Returns the rounds of a workload. The store must already contain `data`. */
+/** Returns the function that names the records of a workload. Only scans need tags. */
+export function keysOf(workload: WorkloadName): (index: number) => string {
+  return workloads[workload].first === 'scan' ? taggedKey : keyText
+}
+
+/** Returns the rounds of a workload. The store must already contain `data`, under `keysOf`. */
 export function ycsbRounds(store: YcsbStore, data: Dataset, options: YcsbOptions): Rounds {
   const { share, first, second, prefersLatest }: Workload = workloads[options.workload]
   const random = new SeededRandom('ycsb')
   const chooser = new (prefersLatest ? LatestChooser : ScrambledChooser)(random, data.count)
-  const read = (index: number): void => data.checkLength(store.get(keyText(index))?.length)
-  const write = (index: number): Promise<unknown> => store.put(keyText(index), data.value(random.u32()))
+  const keyOf = keysOf(options.workload)
+  const read = (index: number): void => data.checkLength(store.get(keyOf(index))?.length)
+  const write = (index: number): Promise<unknown> => store.put(keyOf(index), data.value(random.u32()))
   // Inserts may complete out of order. A key can be chosen once all keys below it exist.
   const inserted = new Set<number>()
   let nextInsert = data.count
@@ -80,7 +87,7 @@ export function ycsbRounds(store: YcsbStore, data: Dataset, options: YcsbOptions
     scan: async () => {
       const wanted = 1 + random.below(scanKeysMax)
       let listed = 0
-      for await (const { value } of store.list(keyText(chooser.next()).slice(0, -2))) {
+      for await (const { value } of store.list(keyOf(chooser.next()).slice(0, -2))) {
         data.checkLength(value.length)
         if (++listed === wanted) break
       }

@@ -5,7 +5,7 @@ import { open, type RootDatabase } from 'lmdb'
 import type { System } from '../harness/case.ts'
 import { nanosPerCall, operationsPerSecond } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'
-import { ycsbRounds } from '../load/ycsb.ts'
+import { keysOf, ycsbRounds } from '../load/ycsb.ts'
 import type { LibraryOptions, LibraryYcsbOptions, PutOptions } from './library-options.ts'
 
 /** `getBinary` takes a string and returns a new buffer. */
@@ -31,7 +31,7 @@ export async function put(options: PutOptions): Promise<System> {
 }
 
 export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
-  const { database, data } = await openLoaded(options, 'text')
+  const { database, data } = await openLoaded(options, 'text', keysOf(options.workload))
   const rounds = ycsbRounds(
     {
       get: (key) => database.getBinary(key),
@@ -47,6 +47,7 @@ export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
 async function openLoaded(
   { directory, keys, valueBytes, isSynced }: LibraryOptions & { readonly isSynced?: boolean },
   keyType: 'text' | 'binary',
+  keyOf: (index: number) => Buffer | string = keyType === 'binary' ? keyBuffer : keyText,
 ): Promise<{ database: RootDatabase<Buffer, Buffer | string>; data: Dataset }> {
   const database = open<Buffer, Buffer | string>({
     path: mkdtempSync(join(directory, 'lmdb-')),
@@ -57,7 +58,6 @@ async function openLoaded(
     ...(isSynced ? { overlappingSync: false } : { noSync: true }),
   })
   const data = new Dataset(keys, valueBytes)
-  const keyOf = keyType === 'binary' ? keyBuffer : keyText
   await database.transaction(() => {
     for (let index = 0; index < keys; index++) database.putSync(keyOf(index), data.value(index))
   })

@@ -10,7 +10,7 @@ import { dropPageCache } from '../harness/data-directory.ts'
 import { bytesWritten } from '../harness/machine.ts'
 import { closedLoop, measureReads, nanosPerCall, operationsPerSecond, type Throughput } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyBytes } from '../load/dataset.ts'
-import { ycsbRounds } from '../load/ycsb.ts'
+import { keysOf, ycsbRounds } from '../load/ycsb.ts'
 import type {
   BatchOptions,
   ColdGetOptions,
@@ -22,6 +22,7 @@ import type {
 } from './library-options.ts'
 
 type InBucket = { readonly bucket?: string }
+type KeyOf = (index: number) => Buffer | string
 type Opened = {
   readonly store: LocalStore
   readonly bucket: AvailableBucket & SyncReads
@@ -76,7 +77,7 @@ export async function batchPut(options: BatchOptions): Promise<System> {
 }
 
 export async function ycsb(options: LibraryYcsbOptions): Promise<System> {
-  const { store, data } = await openLoaded(options)
+  const { store, data } = await openLoaded(options, keysOf(options.workload))
   const rounds = ycsbRounds(
     {
       get: (key) => store.getSync(key),
@@ -151,14 +152,19 @@ async function openEmpty(options: OpenOptions): Promise<Opened> {
   return { store, bucket: store.bucket(options.bucket ?? 'default'), data: new Dataset(keys, valueBytes), dir }
 }
 
-async function openLoaded(options: OpenOptions): Promise<Opened> {
+async function openLoaded(options: OpenOptions, keyOf: KeyOf = keyBuffer): Promise<Opened> {
   const opened = await openEmpty(options)
-  for (const indexes of opened.data.batches(1000)) await putAll(opened.bucket, opened.data, indexes)
+  for (const indexes of opened.data.batches(1000)) await putAll(opened.bucket, opened.data, indexes, keyOf)
   return opened
 }
 
-async function putAll(bucket: AvailableBucket, data: Dataset, indexes: readonly number[]): Promise<void> {
-  const puts = indexes.map((index): BatchOperation => ({ op: 'put', key: keyBuffer(index), value: data.value(index) }))
+async function putAll(
+  bucket: AvailableBucket,
+  data: Dataset,
+  indexes: readonly number[],
+  keyOf: KeyOf = keyBuffer,
+): Promise<void> {
+  const puts = indexes.map((index): BatchOperation => ({ op: 'put', key: keyOf(index), value: data.value(index) }))
   for (const { error } of await bucket.batch(puts)) if (error !== undefined) throw error
 }
 

@@ -1,9 +1,10 @@
 /** The figures that the benchmarks report are the figures that they measured. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { allCases } from '../../native-free-bench/cases/index.ts'
 import type { Baseline, Case, Start, Unit } from '../../native-free-bench/harness/case.ts'
 import { type CaseResult, runCase } from '../../native-free-bench/harness/run-case.ts'
-import { withNewResults } from '../../native-free-bench/report/published.ts'
+import { readPublished, withNewResults } from '../../native-free-bench/report/published.ts'
 import { machinesTable } from '../../native-free-bench/report/sizing.ts'
 import { resultsTable, summaryTable } from '../../native-free-bench/report/tables.ts'
 import { measurementOf } from '../../native-free-bench/systems/rocksdb.ts'
@@ -86,6 +87,14 @@ test('Publishing keeps the results of other cases, and of cases with a missing b
     merged.map(({ name, environment }) => `${name} ${environment}`),
     ['memory-get old', 'table-get old', 'http-get new'],
   )
+})
+
+test('Each published result describes its case as it is now', () => {
+  for (const { name, title, setup, unit } of readPublished()) {
+    const now = allCases.find((each) => each.name === name)
+    const advice = `Measure ${name} again with --publish, or remove its result from docs/evidence/bench.json`
+    assert.deepEqual([title, setup, unit], [now?.title, now?.setup, now?.unit], advice)
+  }
 })
 
 test('machinesTable() computes nodes and cores from the measured CPU times, once there are any', () => {
