@@ -3,6 +3,7 @@
  * (build-console.ts).
  *
  * With `--program` it builds only what the program needs, and only if the sources have changed.
+ * `--no-types` leaves out the types and the entries for `require`. The types take most of the time.
  * `--outdir=DIR` replaces `dist/`. DIR must be inside the package, and its content is deleted.
  */
 import { chmodSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
@@ -14,7 +15,9 @@ import { buildConsoleFile } from './build-console.ts'
 import { buildTypes } from './build-types.ts'
 
 const root = join(import.meta.dirname, '..')
-const { values: flags } = parseArgs({ options: { program: { type: 'boolean' }, outdir: { type: 'string' } } })
+const { values: flags } = parseArgs({
+  options: { program: { type: 'boolean' }, 'no-types': { type: 'boolean' }, outdir: { type: 'string' } },
+})
 const dist = resolve(root, flags.outdir ?? 'dist')
 const programThreads = ['main', 'node/shard-worker', 'threads/job-worker', 'server/redis/scripts/script-worker']
 const isProgramOnly = flags.program === true
@@ -30,7 +33,7 @@ function isUpToDate(): boolean {
 if (isProgramOnly && isUpToDate()) process.exit()
 
 rmSync(dist, { recursive: true, force: true })
-if (!isProgramOnly) buildTypes(dist)
+if (!isProgramOnly && !flags['no-types']) buildTypes(dist)
 const included = await Promise.all([
   buildThreads(dist, programThreads),
   ...(isProgramOnly ? [] : [buildLibrary(dist), buildThreads(dist, ['embedded/embedded-node'])]),

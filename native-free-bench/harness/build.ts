@@ -23,7 +23,13 @@ export function withBuildOf<Result>(checkout: string, use: (build: string) => Pr
     const build = join(directory, 'sunwise', 'dist')
     cpSync(resolve(checkout, 'package.json'), join(directory, 'sunwise', 'package.json'))
     symlinkSync(resolve(checkout, 'node_modules'), join(directory, 'node_modules'))
-    await promisify(execFile)(process.execPath, [resolve(checkout, 'deploy', 'build.ts'), `--outdir=${build}`])
+    // Another checkout may be too old to know this flag.
+    const flags = resolve(checkout) === root ? ['--no-types'] : []
+    await promisify(execFile)(process.execPath, [
+      resolve(checkout, 'deploy', 'build.ts'),
+      `--outdir=${build}`,
+      ...flags,
+    ])
     return use(build)
   })
 }
