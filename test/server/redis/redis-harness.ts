@@ -25,6 +25,7 @@ export const budgetBytes = 8 * 1024 * 1024
 
 export class RedisHarness implements AsyncDisposable {
   readonly contents = new Map<string, Content>()
+  readonly router: Pick<DataRequests, 'get' | 'mutate' | 'runCommandSequence'>
   readonly listener: Listener
   readonly admission: Admission
   /** Requests to write that have arrived. */
@@ -53,7 +54,7 @@ export class RedisHarness implements AsyncDisposable {
   }
 
   constructor() {
-    const router: Pick<DataRequests, 'get' | 'mutate' | 'runCommandSequence'> = {
+    this.router = {
       get: (_bucket, key, _options, done) => {
         const content = this.contents.get(textOf(key))
         this.offsetMs += this.readMs
@@ -84,7 +85,7 @@ export class RedisHarness implements AsyncDisposable {
     const services = {
       admission: this.admission,
       scheduler: new Scheduler(clock),
-      router,
+      router: this.router,
       buckets: { find: () => this.bucket },
       authenticator: this.authenticator,
       health: { readyProblems: () => [] },

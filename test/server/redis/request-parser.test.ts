@@ -20,7 +20,7 @@ function parsed(pieces: readonly string[], bytesMax = 1 << 20): (Args | string)[
       if (next instanceof Refusal) return [...found, next.text.replace('ERR Protocol error: ', '')]
       if (next !== undefined) input.skip(parser.inputBytes)
       else if (!input.join()) break
-      if (next?.length) found.push(next)
+      if (next?.count) found.push(next.toTexts())
     }
   }
   return found
