@@ -69,7 +69,7 @@ export class MergingWrites {
     const dot = { actor, counter: store.nextCounter(partition) }
     if (covers(set.vector, actor, dot.counter) || !Number.isSafeInteger(countersPerDot * (dot.counter + 1)))
       return 'actor'
-    const clockMs = Math.floor(writer.clock.epochMs())
+    const clockMs = Math.floor(writer.time.epochMs())
     const closedMs = writer.closedMs(clockMs)
     const nowMs = Math.max(clockMs, closedMs)
     const state = stateOf(set, nowMs)

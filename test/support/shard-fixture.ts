@@ -326,15 +326,19 @@ export class ShardFixture {
     let taken = 0
     for (const [index, shard] of this.shards.entries()) {
       const inbox = this.#inboxes[index]!
-      while (inbox.length > 0 && shard.canAccept) {
-        for (const frame of inbox.splice(0, framesPerPortion)) {
-          this.#queuedBytes[index]! -= frame.u8.length
-          shard.receive(frame.thread, frame.u8, frame.i32, 0, frame.u8.length)
-          // Ring buffer memory is reused at once.
-          frame.u8.fill(0xdb)
-          taken++
+      taken += shard.receiveBatches((beginBatch) => {
+        let frames = 0
+        while (inbox.length > 0 && beginBatch()) {
+          for (const frame of inbox.splice(0, framesPerPortion)) {
+            this.#queuedBytes[index]! -= frame.u8.length
+            shard.receive(frame.thread, frame.u8, frame.i32, 0, frame.u8.length)
+            // Ring buffer memory is reused at once.
+            frame.u8.fill(0xdb)
+            frames++
+          }
         }
-      }
+        return frames
+      })
       shard.commit()
       if (!shard.canAccept) shard.tick()
     }
