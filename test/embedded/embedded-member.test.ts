@@ -49,7 +49,10 @@ test('open() with `join` makes applications members: each serves all keys, and w
     const { receipt } = (await store.get('before', { r: 'all' }))!
     assert.equal(receipt.acks, 2)
     const listed = []
-    for await (const { key } of store.list({ prefix: 'key' })) listed.push(key)
+    for await (const { key, context } of store.list({ prefix: 'key' })) {
+      assert.equal(context, (await store.get(key))!.context, 'A context survives the copy from the node thread')
+      listed.push(key)
+    }
     assert.deepEqual(listed.sort(), [...keys].sort())
   }
   assert.equal(second.getSync('nothing'), undefined)

@@ -360,6 +360,18 @@ test('Router: a context is valid only for its own key and bucket', () => {
   }
 })
 
+test('Router: the context of a read stays valid after later reads, and when its key is reused', () => {
+  const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
+  const reused = bytesOf('one')
+  fixture.put(reused, value)
+  const response = fixture.get(reused)
+  reused.set(bytesOf('two'))
+  fixture.get(reused)
+  assert.deepEqual(response.context, response.context)
+  assert.equal(failureOf(fixture.put(reused, value, { context: response.context })), 'BAD_CONTEXT none')
+  assert.equal(fixture.put(bytesOf('one'), value, { context: response.context }).response?.siblings, 1)
+})
+
 // Batches.
 
 test('Router.batch() returns one result per operation after all have ended', () => {
