@@ -13,7 +13,7 @@ test('Output keeps its content through writes of any size, and moves between out
   })
   fc.assert(
     fc.property(fc.array(step, { maxLength: 30, size: 'max' }), (steps) => {
-      const outputs = [new Output(), new Output(), new Output()]
+      const outputs = [new Output(), new Output(), new Output({ isScratch: true })]
       const texts = ['', '', '']
       for (const [at, { index, kind, bytes }] of steps.entries()) {
         const output = outputs[index]!

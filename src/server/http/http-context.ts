@@ -73,6 +73,8 @@ export class HttpContext {
   batchReadBytes = 0
   /** A request id is this prefix and a decimal number. */
   readonly requestIdPrefix: string
+  /** The header line of a request id, up to that number. */
+  readonly requestIdLineStart: Buffer
   /** The number in the latest request id. */
   requests = 0
   /** Whether a client has requested a key. */
@@ -106,6 +108,7 @@ export class HttpContext {
     this.scheduler = options.scheduler
     this.admission = options.admission
     this.requestIdPrefix = options.requestIdPrefix
+    this.requestIdLineStart = Buffer.from(`Sunwise-Request-Id: ${options.requestIdPrefix}`)
   }
 
   /**
