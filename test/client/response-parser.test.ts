@@ -86,7 +86,8 @@ test('ResponseParser finds headers in any case, and stops after the last respons
 })
 
 test('HttpResponse reads the usual heads of a server as it reads all others', () => {
-  const asked = ['content-type', 'content-length', 'connection', 'transfer-encoding', 'sunwise-expires', 'etag']
+  const own = ['sunwise-modified', 'sunwise-expires', 'sunwise-hedged']
+  const asked = ['content-type', 'content-length', 'connection', 'transfer-encoding', 'etag', ...own]
   const name = fc.constantFrom(...asked, 'Content-Type', 'CONTENT-LENGTH', 'Connection', 'content-types', 'a b', '')
   const value = fc.constantFrom(' 1', ' 1', '2', ' 3 ', '\t4', ' a; b', ' \xe9', '', ' ', ' a\nb', ' a\rb', ' \0')
   const read = (head: string): unknown => {
