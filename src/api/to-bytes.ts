@@ -4,6 +4,7 @@
  * Anything else is refused.
  */
 
+import { pooledBytes } from '../base/byte-pool.ts'
 import { copyOf } from '../base/bytes.ts'
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { TextEncoder } from './text-codecs.ts'
@@ -14,6 +15,7 @@ export type BytesLike = ArrayBufferView | ArrayBufferLike
 const encoder = new TextEncoder()
 /** Strings up to this length are encoded in JavaScript, because calling TextEncoder costs more. */
 const shortTextMax = 64
+const pooledTextMax = 4096
 
 /** Returns the bytes of a key. Does not check the length. @throws BAD_KEY */
 export function bytesOfKey(key: string | BytesLike): Uint8Array {
@@ -30,12 +32,19 @@ export function ownBytesOfKey(key: string | BytesLike): Uint8Array {
 }
 
 /**
- * Returns the bytes of a value. Unless the value is a string, they are a view of the caller's
- * memory.
+ * Returns the bytes of a value. They are a view of the caller's memory, or for a string possibly of
+ * pooled memory (base/byte-pool.ts). So copy them before the application gets them.
  *
  * @throws BAD_REQUEST
  */
 export function bytesOfValue(value: string | BytesLike): Uint8Array {
+  // V8 keeps only short arrays on its heap. Allocating any other takes longer than the rest of a
+  // put.
+  if (typeof value === 'string' && value.length > shortTextMax && value.length <= pooledTextMax) {
+    const bytes = pooledBytes(value.length)
+    // Only ASCII fits.
+    if (encoder.encodeInto(value, bytes).read === value.length) return bytes
+  }
   return bytesOf(value, 'value', 'BAD_REQUEST')
 }
 

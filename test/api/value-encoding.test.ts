@@ -51,3 +51,15 @@ test('encodeValue() stores instances, results of toJSON, and objects of other re
   ]
   assert.equal(textOf(value), '[{"x":1},"1970-01-01T00:00:00.000Z","http://a/",{"a":[null]},{}]')
 })
+
+test('encodeValue() encodes texts of any length as UTF-8, and later values leave them unchanged', () => {
+  const texts = [0, 63, 64, 65, 4095, 4096, 4097].flatMap((length) =>
+    ['', 'é', '😀'].map((end) => 'x'.repeat(length) + end),
+  )
+  const encoded = texts.map((text) => [encodeValue(text), encodeValue([text])])
+  assert.deepEqual(
+    encoded.map((pair) => pair.map((bytes) => Buffer.from(bytes).toString())),
+    texts.map((text) => [text, JSON.stringify([text])]),
+  )
+  assert.throws(() => encodeValue(`${'x'.repeat(100)}\ud800`), { code: 'BAD_REQUEST' })
+})
