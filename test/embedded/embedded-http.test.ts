@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { cachedDataVersionTag } from 'node:v8'
 import { httpOf } from '../../src/embedded/embedded-http.ts'
 import { open } from '../../src/index.ts'
 import { succeed } from '../cli/run-command.ts'
@@ -19,6 +20,7 @@ for (const [kind, options] of [
     const root = temporaryDirectory()
     const [dir, adminFile] = [join(root, 'data'), join(root, 'admin')]
     writeFileSync(adminFile, 'root:open sesame')
+    const v8Flags = cachedDataVersionTag()
     await using store = await open({ dir, ...small, ...options, http: '127.0.0.1:0', adminFile })
     await store.put('a', 'b')
     // The socket in the directory needs no login. That must not open the address.
@@ -28,6 +30,7 @@ for (const [kind, options] of [
     const read = async (path: string): Promise<string> => (await fetch(`${store.url}${path}`, { headers })).text()
     assert.equal(await read('/v1/kv/default/a'), 'b')
     assert.match(await read('/metrics'), /^sunwise_requests_total/m)
+    assert.equal(cachedDataVersionTag(), v8Flags, 'The flags of V8 belong to the application')
     await store.close()
     await assert.rejects(read('/readyz'))
   })
