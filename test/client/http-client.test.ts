@@ -135,7 +135,7 @@ test('HttpClient.batch() returns one result per operation, in order', async () =
 test('HttpClient.list() reads all pages and respects prefix and limit', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
-  for (let index = 0; index < 100; index++) {
+  for (let index = 0; index < 200; index++) {
     const key = index % 2 === 0 ? `p+${index}` : `q\xff${index}`
     server.values.set(key, [{ value: Buffer.from(`v${index}`), contentType: 'x/y', etag: '1' }])
   }
@@ -150,11 +150,11 @@ test('HttpClient.list() reads all pages and respects prefix and limit', async ()
   assert.deepEqual((await read({})).sort(), [...server.values.keys()].sort())
   assert.deepEqual(
     server.requests.map(({ query }) => query.get('limit')),
-    ['16', '32', '64'],
+    ['64', '128', '256'],
     'pages grow while their values are small',
   )
-  assert.equal((await read({ prefix: 'p+' })).length, 50)
-  assert.equal((await read({ prefix: Buffer.from('q\xff', 'latin1'), values: false })).length, 50)
+  assert.equal((await read({ prefix: 'p+' })).length, 100)
+  assert.equal((await read({ prefix: Buffer.from('q\xff', 'latin1'), values: false })).length, 100)
   assert.equal((await read({ limit: 21 })).length, 21)
   assert.deepEqual(await read({ prefix: 'nothing' }), [])
 })
