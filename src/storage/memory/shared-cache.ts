@@ -107,8 +107,11 @@ export class SharedCache {
     return this.#setCount * (this.frameBytes + (setWords * 4) / waysMax)
   }
 
+  /**
+   * Exact on the shard thread, which alone changes it. Its memory budget reads it for every write.
+   */
   get ways(): number {
-    return Atomics.load(this.#control, ControlWord.ways)
+    return this.#control[ControlWord.ways]!
   }
 
   get isWhole(): boolean {
