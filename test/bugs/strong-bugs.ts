@@ -217,6 +217,15 @@ export const bugs: readonly Bug[] = [
     test: chosenTest('a record that all replicas have is not chosen while an intent will replace it'),
   },
   {
+    name: 'proves a record chosen although a former replica has not handed over',
+    patch: {
+      file: 'src/replication/repair/stability-rounds.ts',
+      find: 'if (isComplete) chosenRecords',
+      replace: 'chosenRecords',
+    },
+    test: chosenTest('a former replica that is away may have a rival'),
+  },
+  {
     name: 'applies a proof to records that it does not cover',
     plant: () => wrap(KeyRecord, 'isCoveredBy', () => true),
     test: chosenTest('a record that a majority has is not chosen while one replica has a rival'),

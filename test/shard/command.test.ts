@@ -208,8 +208,8 @@ test('Command: a list response contains version sets and the cursor to continue'
       // A sole replica leaves out the sets if only keys are listed.
       `${head(22, more)} ${bare(names[0]!)} ${bare(names[1]!)} a5a5 ${end(names[1]!)}`,
       `${head(51, more)} ${entry(names[0]!, 1, 'val')} a5 ${end(names[0]!)}`,
-      // A prefix is sought in all partitions, until the work limit of one response is reached.
-      head(0, 300),
+      // A prefix is sought in all partitions. Empty ones are skipped, so one response covers them all.
+      head(0, 1024),
       // All keys of a hash tag are in one partition.
       head(0, 1),
     ].map((fields) => hex(fields)),

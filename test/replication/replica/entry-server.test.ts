@@ -104,7 +104,7 @@ class Fixture {
   settle(): typeof this.results {
     this.catalog.drain()
     for (const command of this.commands.splice(0)) {
-      const result = new Result().create(0, 0)
+      const result = new Result().createWith(0, emptyRecord)
       result.id = command[1]!
       this.#shards.receive(result.u8, result.i32, 0)
     }

@@ -54,8 +54,12 @@ test('Run: a read or a repeat responds only once a majority has the record that 
     accept()
     for (const node of [second, third])
       refuseEntries(node, ({ kind, term }) => (kind === FrameKind.replicate && term === 0 ? diskFull : undefined))
-    if (request === 'read') assert.deepEqual(client.values(leader, a), ['stranded'])
-    else client.put(leader, a, 'stranded', { identity: { ...identity, isRepeat: true } })
+    if (request === 'read') {
+      // A plain read would take the majority that agrees, without the leader.
+      const attempt = transact(client, leader, get(a))
+      client.sim.passUntil(() => 'read' in attempt, 2000)
+      assert.deepEqual(attempt.read, ['stranded'])
+    } else client.put(leader, a, 'stranded', { identity: { ...identity, isRepeat: true } })
     leader.kill()
     assert.deepEqual(client.values(second, a), ['stranded'], request)
   }
