@@ -184,3 +184,11 @@ test('Reads: a strong record of an earlier term needs the proof of an agreeing r
     )
   }
 })
+
+test('Reads: a strong read goes to the leader if two replicas do not serve yet', () => {
+  const fixture = new CoordinatorFixture('elsewhere')
+  fixture.bucket = { ...fixture.bucket, consistency: 'strong' }
+  const { reads, writes, results } = fixture.get()
+  for (const node of ['a', 'b']) reads.respond(node, failure('SHARD_UNAVAILABLE'))
+  assert.deepEqual([results, writes.nodes], [[], ['a']])
+})
