@@ -371,7 +371,7 @@ export const metricTable = {
     ),
     cluster(
       'sunwise_reads_settled_total',
-      'Reads whose first replicas differed or had the record of an earlier leader, by what settled them',
+      'Times that a read needed more than its first replicas: another quorum, a median, a repair, a proof or the leader',
       (member, { by }) => member.coordinator.settledReads[by],
       { by: readSettlements },
     ),

@@ -55,8 +55,9 @@ export function resultsIn(
     return new SunwiseError(code, message, { outcome: 'none', extra })
   }
   if (code === 'RESPONSE_LIMIT') {
+    // Of Redis commands that run together, only the first ones may have run.
     const message =
-      'The transaction was applied, but its response was too large to store for this repeat; read its keys'
+      'An earlier attempt has run, but its response was too large to store; read the keys to see its effect'
     return new SunwiseError(code, message, { outcome: 'unknown' })
   }
   if (closedMs > 0 || code === 'ABORTED') {
