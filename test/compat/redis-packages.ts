@@ -188,8 +188,12 @@ export const packageChecks: Readonly<Record<string, Check>> = {
       return each
     })
     const keys = keysOf('key')
-    await keyv!.setMany(keys.map((key) => ({ key, value: { key }, ttl: 600_000 })))
-    await other!.set('key', 'stays')
+    // Keyv hides errors, such as a timeout while a slow machine elects the first leaders.
+    await until('the keys are set', async () => {
+      await keyv!.setMany(keys.map((key) => ({ key, value: { key }, ttl: 600_000 })))
+      await other!.set('key', 'stays')
+      return [...(await keyv!.getMany(keys)), await other!.get('key')].every((value) => value !== undefined)
+    })
     await failure()
     assert.deepEqual(
       await keyv!.getMany(keys),

@@ -6,11 +6,12 @@ import { type TestContext, test } from 'node:test'
 import { connect } from '../../src/client/connect.ts'
 import { programPath } from '../process/proxy-process.ts'
 import { ServerProcess } from '../process/server-process.ts'
+import { RespClient } from '../support/redis.ts'
 import { compatSkip } from '../support/sources.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { runProcess } from '../support/test-process.ts'
 import { unusedPort } from '../support/unused-port.ts'
-import { within } from '../support/wait.ts'
+import { until, within } from '../support/wait.ts'
 import { clusterSkip, redisFlags, startRedisCluster } from './redis-cluster.ts'
 import { packageChecks } from './redis-packages.ts'
 import { runVitest } from './vitest.ts'
@@ -22,6 +23,12 @@ const python = '/usr/bin/python3'
 async function allowBatches(server: ServerProcess): Promise<void> {
   await using client = connect({ endpoints: [server.ready.http] })
   for (const name of ['db1', 'db2']) await client.putBucket(name, { consistency: 'strong', nonAtomicMulti: true })
+}
+
+/** On a slow machine, loading Lua beside all the checks would take longer than the deadline of a script. */
+async function loadLua(port: number): Promise<void> {
+  using client = await RespClient.connect(port)
+  await until('a script has run', async () => (await client.call('EVAL', 'return 1', 0)) === 1)
 }
 
 /** Runs all checks at once. Calls `fail` when each has reached its `failure()`, or has ended. */
@@ -97,6 +104,7 @@ test('Redis clients go on when their node is killed (slow)', { skip: clusterSkip
   // The proxy sends every client to the first node, as long as that one lives.
   const cluster = await startRedisCluster(held, temporaryDirectory(t), 'first')
   await allowBatches(cluster.nodes[0]!)
+  await Promise.all(cluster.ports.map(loadLua))
   await runPackages(t, cluster.proxyPort, cluster.ports, async () => {
     await cluster.kill(0)
     // node-redis fails the commands that it sends before it has noticed the loss.
