@@ -376,6 +376,11 @@ export const Limits = {
    */
   purgeListBytesMax: 32 * KiB,
   /**
+   * Bytes that one step of building a hash tree reads from tables. A listing of leaves stops at four
+   * times as much. Repair waits for its budget between two steps.
+   */
+  repairStepBytes: 256 * KiB,
+  /**
    * Compare commands that can wait in a shard for a pass over their partition. Further ones get
    * OVERLOADED and are retried.
    */

@@ -331,6 +331,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   shardColdBytesMax: undefined,
   threadLoadBytesMax: undefined,
   purgeListBytesMax: undefined,
+  repairStepBytes: undefined,
   shardAttestsPendingMax: undefined,
   shardComparesPendingMax: undefined,
   shardResultBytesMax: undefined,

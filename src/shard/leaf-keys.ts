@@ -5,10 +5,12 @@
  * The response is bounded. If there are too many keys, the last leaves of the request are left out,
  * and the other replica must request them again.
  */
-import { ByteWriter } from '../base/bytes.ts'
+import { ByteWriter, noBytes } from '../base/bytes.ts'
+import type { SunwiseError } from '../base/errors.ts'
 import type { RecordCollector } from '../storage/partitions/partition-pass.ts'
 import type { RecordHasher } from '../storage/partitions/record-hasher.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
+import type { ShardStore } from '../storage/store.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 
 /** Maximum size of the keys in one response. */
@@ -18,7 +20,27 @@ const entryBytes = 16
 
 type LeafKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
 
-export class LeafKeys implements RecordCollector {
+/**
+ * Lists the keys in the first of these leaves, as they are at some moment after the call. `keys` is
+ * the encoded response. Errors: TABLE_CORRUPT, DISK_FAILED.
+ */
+export function listLeaves(
+  { passes, recordHasher }: ShardStore,
+  partition: number,
+  leaves: readonly number[],
+  done: (error: SunwiseError | undefined, keys: Uint8Array, bytesRead: number) => void,
+): void {
+  const keys = new LeafKeys(recordHasher, leaves)
+  const pass = passes.follow(partition, keys)
+  const stepped = (error: SunwiseError | undefined): void => {
+    if (error === undefined && !pass.isDone) return passes.step(pass, stepped)
+    passes.leave(pass)
+    done(error, error === undefined ? keys.encode() : noBytes, pass.bytesRead)
+  }
+  passes.step(pass, stepped)
+}
+
+class LeafKeys implements RecordCollector {
   readonly #recordHasher: RecordHasher
   readonly #leaves: readonly number[]
   /** Keys by leaf, in the order of the query. */

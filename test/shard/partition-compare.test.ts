@@ -103,7 +103,7 @@ test('PartitionCompare: the keys of leaves are a consistent snapshot despite con
   assert.deepEqual(reported, keysInLeaves(fixture, 100, 400))
 })
 
-test('PartitionCompare: a repeated request gets a response at once and includes newer writes', () => {
+test('PartitionCompare: a repeated request includes newer writes', () => {
   const fixture = fixtureWithKeys()
   const late = query(fixture, CompareVerb.leafKeys, numbers(0, 300))
   fixture.settle()
@@ -111,8 +111,7 @@ test('PartitionCompare: a repeated request gets a response at once and includes 
   for (let index = 0; index < 400; index++) write(fixture, `later${index}`)
   fixture.settle()
   const again = query(fixture, CompareVerb.leafKeys, numbers(0, 300))
-  fixture.iterate()
-  assert.equal(again.calls, 1, 'The second comparison needs no scan')
+  fixture.settle()
   assert.notDeepEqual(keysOf(again.response!), keysOf(late.response!))
   assert.deepEqual(keysOf(again.response!), keysInLeaves(fixture, 0, 300))
 })

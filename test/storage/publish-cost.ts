@@ -29,7 +29,7 @@ const partitions = Array.from({ length: Limits.partitions }, (_, partition) => p
 assert.ok(store.partitions.track(partitions, true))
 for (const partition of partitions) {
   store.partitions.trees.joinStable(partition, { vector: [{ actor: actors[0]!, counter: 1 }], horizonMs: nowMs })
-  store.partitions.trees.query(partition, assert.ifError)
+  store.partitions.trees.build(partition, assert.ifError)
   while (store.partitions.trees.isBuilding(partition)) store.passes.advance(() => {})
 }
 Atomics.store(new Int32Array(memory.control), ControlWord.state, ShardState.up)

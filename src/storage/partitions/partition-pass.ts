@@ -62,6 +62,8 @@ export class PartitionPass {
   #bucketId = 0
   /** Whether everything has been visited. */
   isDone = false
+  /** Size of the records that were read from tables. */
+  bytesRead = 0
   #iterator: MergingIterator | undefined
   #tablesVersion = -1
   #left = 0
@@ -133,6 +135,7 @@ export class PartitionPass {
       if (index.find(this.partition, this.#hash.low, bucketId, u8, keyStart, keyBytes) === 0) {
         this.collector.add(u8, i32, at)
       }
+      this.bytesRead += recordBytesAt(i32, at)
       this.#left -= 1 + (recordBytesAt(i32, at) >>> bytesPerCostBits)
       if (this.#left > 0) continue
       this.#bucketId = bucketId

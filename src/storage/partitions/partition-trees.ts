@@ -15,12 +15,11 @@ import { Limits } from '../../config.ts'
 import { type HashTree, treeWords } from '../../versions/hash-tree.ts'
 import { joinStable, nothingStable, type Stable } from '../../versions/stability.ts'
 import type { PartitionPass } from './partition-pass.ts'
-import type { PartitionPasses } from './partition-passes.ts'
+import type { PartitionPasses, StepDone } from './partition-passes.ts'
 import type { RecordHasher } from './record-hasher.ts'
 import { RecordTree } from './record-tree.ts'
 
-type Done = (error: SunwiseError | undefined, tree: HashTree) => void
-type PartitionTree = { readonly tree: RecordTree; readonly pass: PartitionPass; readonly waiting: Done[] }
+type PartitionTree = { readonly tree: RecordTree; readonly pass: PartitionPass }
 
 /** Pause between two checks. All trees of a node are checked within an hour and a half. */
 const checkPauseMs = 5_000
@@ -65,28 +64,27 @@ export class PartitionTrees {
     return bytes
   }
 
+  /** Whether a step of a build is waiting to run. */
   isBuilding(partition: number): boolean {
-    return this.#trees.get(partition)?.pass.isDone === false
+    const present = this.#trees.get(partition)
+    return present !== undefined && this.#passes.isWanted(present.pass)
   }
 
   /**
-   * Passes the tree of a partition's published records to `done`: at once, or when it is built.
-   * Errors: TABLE_CORRUPT, DISK_FAILED.
+   * Runs one step of building the tree of a partition. Call it until `treeOf` returns the tree.
+   * Nothing is read between two steps. Errors: TABLE_CORRUPT, DISK_FAILED.
    */
-  query(partition: number, done: Done): void {
-    const present = this.#trees.get(partition)
-    if (present?.pass.isDone === true) return done(undefined, present.tree.hashes)
-    if (present !== undefined) {
-      present.waiting.push(done)
-      return
+  build(partition: number, done: StepDone): void {
+    if (this.treeOf(partition) !== undefined) return done(undefined, 0)
+    if (!this.#trees.has(partition)) {
+      const tree = this.#emptyTree(partition)
+      this.#trees.set(partition, { tree, pass: this.#passes.follow(partition, tree) })
     }
-    const tree = this.#emptyTree(partition)
-    const waiting = [done]
-    const pass = this.#passes.begin(partition, tree, (error) => {
-      if (error !== undefined) this.#trees.delete(partition)
-      for (const each of waiting.splice(0)) each(error, tree.hashes)
+    const present = this.#trees.get(partition)!
+    this.#passes.step(present.pass, (error, bytesRead) => {
+      if (error !== undefined && this.#trees.get(partition) === present) this.#trees.delete(partition)
+      done(error, bytesRead)
     })
-    this.#trees.set(partition, { tree, pass, waiting })
   }
 
   #emptyTree(partition: number): RecordTree {
@@ -164,7 +162,7 @@ export class PartitionTrees {
       if (this.treeOf(partition) === undefined) continue
       this.#checkedLast = partition
       const tree = this.#emptyTree(partition)
-      this.#check = { tree, pass: this.#passes.follow(partition, tree), waiting: [] }
+      this.#check = { tree, pass: this.#passes.follow(partition, tree) }
       return
     }
   }

@@ -213,16 +213,13 @@ test('ShardStore.track(): a dropped partition restarts empty with a new actor, o
 test('ShardStore.track(): a hash tree requested before drop() has no data of the dropped partition', () => {
   const run = new DropRun('tree')
   run.fill(400)
-  run.store.partitions.trees.query(moved, () => {})
+  run.store.partitions.trees.build(moved, () => {})
   run.until('dropped', () => run.store.partitions.drop([moved]))
   run.until('It may begin', () => run.store.partitions.track([moved], true))
-  const requested: { halves: string | undefined } = { halves: undefined }
-  run.store.partitions.trees.query(moved, (error, tree) => {
-    assert.equal(error, undefined)
-    requested.halves = String(tree.children([0]))
-  })
-  run.until('The tree is there', () => requested.halves !== undefined)
-  assert.equal(requested.halves, String(treeFromScratch(run.store, hashSeed, moved).children([0])))
+  const { trees } = run.store.partitions
+  trees.build(moved, assert.ifError)
+  run.until('The tree is there', () => trees.treeOf(moved) !== undefined)
+  assert.ok(trees.treeOf(moved)!.equals(treeFromScratch(run.store, hashSeed, moved)))
 })
 
 test('Store: a dropped partition accepts writes again once its old data is gone', () => {

@@ -162,7 +162,7 @@ test('Store: table caches leave space for the hash trees of all partitions once 
   const hasCaches = (budgetMiB: number, hasTree: boolean): boolean => {
     run.fixture.close()
     run.start({ budgetBytes: budgetMiB * 2 ** 20 })
-    if (hasTree) run.store.partitions.trees.query(0, () => {})
+    if (hasTree) run.store.partitions.trees.build(0, () => {})
     for (let index = 0; index < 50; index++) run.fixture.get(bytesOf(`{one}${index}`))
     run.pass(600)
     return run.tables.view.cacheBytes > 0
