@@ -274,6 +274,12 @@ const compare = {
   of: 'children',
   numbers: none,
   stable: value,
+  isResyncing: false,
+} as const
+const summarize = {
+  ...request,
+  type: 'summarize',
+  requests: [{ partition: 9, stable: value, isResyncing: true }],
 } as const
 const attest = { ...request, type: 'attest', purpose: 'repair', partitions: [9, 1023] } as const
 const listed = {
@@ -288,7 +294,16 @@ const listed = {
 const list = { ...request, ...listed, type: 'list' } as const
 const bounds = { from: value, to: value, isReverse: true }
 const page = { ...response, type: 'listResponse', isDurable: true, covered: 2, end: undefined, entries: none } as const
-const tree = { dotSet: Uint8Array.of(0xaa), stable: Uint8Array.of(0xbb), result: value }
+const tree = { stable: Uint8Array.of(0xbb), bootId: 3 }
+const summary = {
+  ...tree,
+  partition: 9,
+  generation: 4,
+  root: value,
+  dotSet: Uint8Array.of(0xaa),
+  isResyncing: true,
+  promised: 2 ** 40,
+}
 const upTo = (length: number): number[] => Array.from({ length }, (_, at) => at)
 const partitionCodec = {
   encode: encodePartitionMessage,
@@ -303,8 +318,10 @@ format(
   'partition messages',
   partitionCodec,
   [
+    summarize,
+    { ...response, type: 'summarizeResponse', summaries: [summary] },
     compare,
-    { ...response, ...tree, type: 'compareResponse', bootId: 3, isResyncing: true, promised: 2 ** 40 },
+    { ...response, ...tree, type: 'compareResponse', result: value },
     attest,
     { ...response, type: 'attestResponse', attested: [value, none], handedOverEpoch: 7 },
     list,
@@ -315,6 +332,7 @@ format(
   ],
   [
     { ...compare, partition: Limits.partitions },
+    { ...response, type: 'summarizeResponse', summaries: [{ ...summary, root: new Uint8Array(9) }] },
     { ...compare, numbers: new Uint8Array(2 * comparedNodesMax + 1) },
     { ...attest, partitions: upTo(attestedPartitionsMax + 1) },
     { ...list, limit: 0 },
@@ -332,6 +350,7 @@ format(
 test('Format of partition messages: the largest ones are accepted, and a page is not copied', () => {
   for (const message of [
     { ...compare, numbers: new Uint8Array(2 * comparedNodesMax) },
+    { ...summarize, requests: upTo(Limits.partitions).map((partition) => ({ ...summarize.requests[0], partition })) },
     { ...attest, partitions: upTo(attestedPartitionsMax) },
     { ...list, partitions: upTo(Limits.partitions), bounds: { ...bounds, to: new Uint8Array(Limits.keyBytesMax + 1) } },
   ])

@@ -74,6 +74,11 @@ export class HashTree {
     return this.#words[2 * node + 1]!
   }
 
+  /** Returns both halves of the root's hash. */
+  root(): Int32Array {
+    return this.#words.slice(0, 2)
+  }
+
   /**
    * Returns the hash halves of all children of these inner nodes, in order, to be sent for
    * comparison.
@@ -97,6 +102,10 @@ export class HashTree {
 /** Whether a node is a leaf: below it there are only keys. */
 export function isLeaf(node: number): boolean {
   return node >= firstLeaf
+}
+
+export function parentOf(node: number): number {
+  return (node - 1) >>> 4
 }
 
 /** Returns the number of the leaf at this node. */

@@ -222,7 +222,11 @@ export const bugs: readonly Bug[] = [
     name: 'counts a resyncing replica for a move',
     plant: () =>
       wrapFunction(encodePartitionMessage, (original, message) =>
-        original(message.type === 'compareResponse' ? { ...message, isResyncing: false } : message),
+        original(
+          message.type === 'summarizeResponse'
+            ? { ...message, summaries: message.summaries.map((each) => ({ ...each, isResyncing: false })) }
+            : message,
+        ),
       ),
     test: lossTest('after a lost disk, a move waits until a majority has the acknowledged writes'),
   },

@@ -32,6 +32,15 @@ const restoredDisks = (name: string) => ({
   name: `Restored disks: ${name}`,
 })
 
+const searchTest = (name: string) => ({
+  file: 'test/replication/repair/tree-search.test.ts',
+  name: `TreeSearch: ${name}`,
+})
+const rootsTest = (name: string) => ({
+  file: 'test/replication/repair/root-comparison.test.ts',
+  name: `compareRoots(): ${name}`,
+})
+
 export const bugs: readonly Bug[] = [
   {
     name: 'ignores the log positions of other members',
@@ -148,13 +157,33 @@ export const bugs: readonly Bug[] = [
     test: exchangesTest('retries a dirty pair until it succeeds without blocking the others'),
   },
   {
-    name: 'starves routine exchanges',
+    name: 'lets a dirty pair starve a move',
+    patch: { file: 'src/replication/repair/anti-entropy.ts', find: 'this.#urgentRounds % 2 === 0', replace: 'true' },
+    test: exchangesTest('a move and a pair that is always dirty take turns, and routine exchanges go on'),
+  },
+  {
+    name: 'takes trees that are not built for equal',
+    patch: { file: 'src/replication/repair/root-comparison.ts', find: 'a.root.length > 0 && ', replace: '' },
+    test: rootsTest('trees that are not built are not equal'),
+  },
+  {
+    name: 'searches for writes that are on their way',
     patch: {
-      file: 'src/replication/repair/anti-entropy.ts',
-      find: 'if (isDue && this.#begun',
-      replace: 'if (this.#begun % routineEvery === 0) this.#begun++; $&',
+      file: 'src/replication/repair/tree-search.ts',
+      find: 'this.#options.expectsDifferences)',
+      replace: 'true)',
     },
-    test: exchangesTest('pairs for moves, dirty pairs and all others take turns'),
+    test: searchTest('writes on their way start no listing, and a missed write does'),
+  },
+  {
+    name: 'ends a search at its first timeout',
+    patch: { file: 'src/replication/repair/tree-search.ts', find: '++this.#timeouts < timeoutsMax', replace: 'false' },
+    test: searchTest('waits longer for a listing that outlasts the timeout, but not for ever'),
+  },
+  {
+    name: 'trusts leaves that are equal after the peer has restarted',
+    patch: { file: 'src/replication/repair/tree-search.ts', find: 'response.bootId !== bootId', replace: 'false' },
+    test: searchTest('fails if the peer restarts, even if the leaves are then equal'),
   },
   {
     name: 'drops a hint for lack of space without marking the pair dirty',

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
 import { Replicas, type ReplicasOptions } from '../../src/replication/replica/replicas.ts'
 import { Promises } from '../../src/replication/strong/promises.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
@@ -23,6 +24,7 @@ export function replicasOf(
     calls: { request: () => assert.fail('No peer is called') },
     batches: { submit: () => assert.fail('No entry goes to a peer') },
     promises: promisesOf(),
+    budget: new RepairBudget(new SimClock(), 1e12),
     routing: () => ({ epoch: 1, epochsAt: () => ({ epoch: 1, minEpoch: 1 }) }),
     ...parts,
   })

@@ -169,13 +169,21 @@ test('Shard: a merge that cannot be written does not advance the dot set, and ca
  */
 function halvesOf(sim: ClusterSim, node: SimNode): string {
   let halves: Uint8Array | undefined
-  node.act(({ localShards }) =>
-    localShards.compare(CompareVerb.children, partition, Uint8Array.of(0, 0), 1000, (error, bytes) => {
+  const request = {
+    partition,
+    of: 'children',
+    numbers: Uint8Array.of(0, 0),
+    stable: new Uint8Array(0),
+    isResyncing: false,
+  } as const
+  node.act(({ replicas }) =>
+    replicas.own.compare(request, { purpose: 'repair', timeoutMs: 1000 }, (error, response) => {
       assert.equal(error, undefined)
-      halves = bytes
+      halves = response!.result
     }),
   )
   assert.ok(sim.passUntil(() => halves !== undefined, 2000))
+  assert.notEqual(halves!.length, 0, 'One step builds the tree')
   return toHex(halves!)
 }
 
@@ -217,7 +225,7 @@ test('LocalShards.compare(): invalid numbers of tree nodes are refused', () => {
   const { sim, node } = nodeAlone()
   let refusal: SunwiseError | undefined
   node.act(({ localShards }) =>
-    localShards.compare(2, partition, Uint8Array.of(0xff, 0xff), 1000, (error) => {
+    localShards.compare(CompareVerb.children, partition, Uint8Array.of(0xff, 0xff), 1000, (error) => {
       refusal = error
     }),
   )

@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteReader } from '../../src/base/bytes.ts'
+import { ByteReader, noBytes } from '../../src/base/bytes.ts'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
@@ -50,7 +50,7 @@ const query = (fixture: ShardFixture, verb: number, payload: Uint8Array): Result
 
 /** Decodes the keys of a response. */
 function keysOf(response: Uint8Array): string[] {
-  const reader = new ByteReader(response)
+  const reader = new ByteReader(response, 4)
   reader.u16()
   const keys: string[] = []
   while (reader.remaining > 0) {
@@ -77,14 +77,21 @@ function keysInLeaves(fixture: ShardFixture, first: number, count: number): stri
 
 test('PartitionCompare: writes are served while a hash tree is built in slices', () => {
   const fixture = fixtureWithKeys()
-  const requested = query(fixture, CompareVerb.children, numbers(0, 1))
-  let iterations = 0
-  while (requested.calls === 0) {
-    write(fixture, `new${iterations++}`)
+  const isBuilt = (): boolean => {
+    const hashes = query(fixture, CompareVerb.children, numbers(0, 1))
     fixture.iterate()
-    assert.equal(fixture.replica.pendingCount, requested.calls === 0 ? 1 : 0, 'The write got a response without delay')
+    return hashes.response!.length > 0
   }
-  assert.equal(requested.error, undefined)
+  let iterations = 0
+  while (!isBuilt()) {
+    const step = query(fixture, CompareVerb.buildTree, noBytes)
+    while (step.calls === 0) {
+      write(fixture, `new${iterations++}`)
+      fixture.iterate()
+      assert.equal(fixture.replica.pendingCount, step.calls === 0 ? 1 : 0, 'The write got a response without delay')
+    }
+    assert.equal(step.error, undefined)
+  }
   assert.ok(iterations >= keyCount / sliceRecordsMax, `${iterations} iterations`)
 })
 

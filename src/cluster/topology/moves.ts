@@ -121,6 +121,11 @@ export function canRollBack(stage: Stage): boolean {
   return stage === 'writeBothReadOld' || stage === 'streaming'
 }
 
+/** Whether a move has yet to fill the partition on one of these nodes. */
+export function isMovingIn({ stage, old, new: added }: PartitionState, nodes: readonly string[]): boolean {
+  return canRollBack(stage) && nodes.some((node) => added.includes(node) && !old.includes(node))
+}
+
 /** Returns the partition with its move rolled back. */
 export function rolledBack(partition: PartitionState, epoch: number): PartitionState {
   return partition.stage === 'stable' ? partition : atStage(partition, 'stable', epoch)

@@ -134,12 +134,12 @@ const hearMs = 50
  */
 const stageTickMs = 5
 const stageStartMs = 200
-/** Pause between two exchanges with other replicas, in milliseconds. */
-const exchangePauseMsDefault = 100
+/** Pause for each routine exchange, in milliseconds. Three nodes compare everything in under two minutes. */
+const exchangePauseMsDefault = 50
 /** A busy node covers all partitions in about ten seconds. A tombstone stays for a minute anyway. */
 const stabilityPauseMs = { busy: 600, idle: 6400 }
-/** Routine exchanges that an idle node runs together. */
-const idleExchangeGroup = 32
+/** A node with few partitions pauses as if it had compared this many, so that it sleeps too. */
+const exchangesPerPauseMin = 16
 /** Interval for updating the shared status. */
 const statusIntervalMs = 250
 const usersProposalRetryMs = 5_000
@@ -549,7 +549,7 @@ export class MemberRunner {
     this.#member = new ClusterMember({
       exchangePauseMs: exchangePauseMsDefault,
       stabilityPauseMs,
-      idleExchangeGroup,
+      exchangesPerPauseMin,
       ...this.#options.tuning,
       nodeId: node.identity.nodeId,
       address: this.#peers!.address,

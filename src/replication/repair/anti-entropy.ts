@@ -4,11 +4,14 @@
  * reached only some replicas.
  *
  *   this node                             peer
- *     both merge what either knows to be on all replicas (versions/stability.ts)
- *     root, then what differs below   ->  child hashes (versions/hash-tree.ts), and dot set
- *     leaves that differ              ->  their keys, each with the digest of its dots
+ *     many partitions at once         ->  root and dot set of each (root-comparison.ts)
+ *     nodes that differ               ->  hashes of their children (tree-search.ts)
+ *     leaves that differ twice        ->  their keys, each with the digest of its dots
  *     for each differing key: merge the peer's versions here under that dot set, send the result
- *     at the end: join the peer's dot set, as it was before its tree was read
+ *     at the end: join the peer's dot set, as it was when its root was read
+ *
+ * With each request, both sides also merge what either knows to be on all replicas
+ * (versions/stability.ts), because their trees leave out the deletes among that.
  *
  * Traffic grows with the difference, not with the data. An exchange repairs all that it finds,
  * unless a transfer will bring it. The last step lets a dot set cover dots that never arrive: they
@@ -22,14 +25,13 @@
  * If the peer restarts or loses data, the exchange ends, because the peer's dot set is no longer
  * valid. If this node loses data, the dot set is not joined.
  *
- * Dirty pairs (repair-tracker.ts) and those that a move waits for start at once. Several run
- * concurrently, since each mostly waits for threads and peers. The other pairs get routine
- * exchanges: round-robin, one at a time, with pauses. An idle node runs a group of them together and
- * then pauses once for each, so that its threads wake less often. A node runs at most one exchange
- * per partition. Otherwise keys that one repairs while the other reads the tree would look like
- * differences. If this node may have lost data, all its exchanges end.
+ * Dirty pairs (repair-tracker.ts) and those that a move waits for are urgent, and begin at once. The
+ * other pairs get routine exchanges: all partitions with one peer, then a pause, then the next peer.
+ * Any number of roots are compared at a time, but only a few exchanges search. A node runs at most one
+ * exchange per partition. Otherwise keys that one repairs while the other reads the tree would look
+ * like differences. If this node may have lost data, all its exchanges end.
  *
- * Everything sent waits for the repair budget. The class has no thread: `tick` drives it.
+ * Everything sent or read waits for the repair budget. The class has no thread: `tick` drives it.
  */
 import { ByteWriter } from '../../base/bytes.ts'
 import type { Durability } from '../../config.ts'
@@ -41,11 +43,11 @@ import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { ResolvedBucket } from '../requests.ts'
 import { type Direction, type ExchangeOptions, ReplicaExchange, responseTimeoutMs } from './exchange.ts'
-import { ExchangeBackoff } from './exchange-backoff.ts'
 import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
-import type { RepairBudget } from './repair-budget.ts'
+import type { RepairBudget, RepairKind } from './repair-budget.ts'
 import type { DirtyPair as Pair, RepairTracker } from './repair-tracker.ts'
 import { RepairWindow } from './repair-window.ts'
+import { compareRoots } from './root-comparison.ts'
 
 export type AntiEntropyOptions = {
   readonly self: string
@@ -60,10 +62,10 @@ export type AntiEntropyOptions = {
   readonly isRetiredBucket: (id: number) => boolean
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   readonly durability: Durability
-  /** Pause between two routine exchanges, in milliseconds. */
-  readonly pauseMs: number
-  /** Returns how many routine exchanges may run before the next pause. Default: 1. */
-  readonly groupSize?: () => number
+  /** Returns the pause after this many routine exchanges, in milliseconds. */
+  readonly pauseMsAfter: (exchanges: number) => number
+  /** Whether a move has yet to fill the partition on this node or on the peer. */
+  readonly isMovingIn: (partition: number, peer: string) => boolean
   readonly leaveToTransfer: ExchangeOptions['leaveToTransfer']
 }
 
@@ -87,44 +89,32 @@ export type ComparedPartitions = {
   replicaOf(partition: number): PartitionReplica
 }
 
-/** Enough concurrent exchanges to hide the waiting times of each. */
-const exchangesMax = 16
-/** One in this many exchanges is a routine one, however many pairs are dirty or wanted. */
-const routineEvery = 8
+/** Enough concurrent searches to hide the waiting times of each. Each may hold 2 MiB of listed keys. */
+const searchesMax = { urgent: 16, routine: 4 }
 /** Retry delays for dirty and wanted pairs: after none could begin, and after one failed. */
 const urgentPauseMs = 100
 const failedPauseMs = 1000
-/**
- * The pause after a group of routine exchanges is at least this share of the pause after a full
- * group, so that a node with little data sleeps too.
- */
-const groupShareMin = 0.25
-/**
- * Maximum exchanges that close gaps in dot sets, per routine exchange. Purging waits for these
- * exchanges, but no client request does.
- */
-const gapsPerRoutine = 4
 
 export class AntiEntropy {
   readonly #options: AntiEntropyOptions
   /** Options of each exchange. Those with other sites have a window of their own. */
   readonly #common: ExchangeOptions
   readonly #toOtherSites: ExchangeOptions
-  /** Running exchanges by partition. */
+  /** All exchanges that have not ended, by partition. */
   readonly #underWay = new Map<number, ReplicaExchange>()
-  readonly #backoff = new ExchangeBackoff()
-  #isBeginning = false
-  /** When the next group of routine exchanges begins. Infinite while one is running. */
-  #nextMs: number
-  /** The running group: its pairs that have not begun, its running exchanges, the pause after it. */
-  readonly #group = { waiting: [] as Pair[], running: 0, pauseMs: 0 }
-  #nextUrgentMs = 0
-  /** Round-robin position: index of the held partition, and of the peer among its other nodes. */
-  #heldAt = 0
-  #otherAt = 0
-  #begun = 0
-  /** Position among the wanted partitions. */
-  #wantedAt = 0
+  /** Those among them that wait for a search, the oldest first, and those that search. */
+  readonly #waiting = new Set<ReplicaExchange>()
+  readonly #searching = { urgent: new Set<ReplicaExchange>(), routine: new Set<ReplicaExchange>() }
+  #isBeginningSearches = false
+  /** The routine exchanges with the latest peer that have not ended, and the pause after them. */
+  readonly #turn = { peer: '', left: new Set<ReplicaExchange>(), pauseMs: 0 }
+  /** When the next peer has its turn. Infinite during a turn. */
+  #nextTurnMs: number
+  #nextUrgentMs: number
+  /** Counts the times that urgent exchanges were begun. */
+  #urgentRounds = 0
+  /** When a pair whose exchange failed may try again. */
+  readonly #retryAtMs = new Map<string, number>()
   /** Pairs whose dot sets have a gap, the oldest first. At most one entry for each pair. */
   readonly #gaps = new Map<string, Pair>()
   /**
@@ -144,12 +134,17 @@ export class AntiEntropy {
       underWay: { keys: 0 },
       window: new RepairWindow(),
       resyncing: (exchange) => this.#beginResync(exchange),
+      differs: (exchange) => {
+        this.#waiting.add(exchange)
+        this.#beginSearches()
+      },
       ended: (exchange) => this.#ended(exchange),
     }
     this.#toOtherSites = { ...this.#common, isToOtherSite: true, underWay: { keys: 0 }, window: new RepairWindow(true) }
     // Wait at first: a starting node has more urgent work, as do peers that start with it.
-    this.#nextMs = options.clock.monotonicMs() + options.pauseMs
-    this.#nextUrgentMs = options.clock.monotonicMs() + Math.min(options.pauseMs, failedPauseMs)
+    const pauseMs = options.pauseMsAfter(1)
+    this.#nextTurnMs = options.clock.monotonicMs() + pauseMs
+    this.#nextUrgentMs = options.clock.monotonicMs() + Math.min(pauseMs, failedPauseMs)
   }
 
   /** Whether no exchange is running. */
@@ -163,140 +158,100 @@ export class AntiEntropy {
   }
 
   tick(): void {
-    this.#beginSome(this.#options.clock.monotonicMs())
+    const nowMs = this.#options.clock.monotonicMs()
+    const { urgent, routine } = this.#searching
+    for (const exchange of [...urgent, ...routine]) exchange.tick(nowMs)
+    if (nowMs >= this.#nextTurnMs) this.#beginTurn(nowMs)
+    if (nowMs >= this.#nextUrgentMs) this.#beginUrgent(nowMs)
+    if (this.#gaps.size > 0) this.#beginGaps()
   }
 
   /** Compares a pair before its turn, because this node's dot set has a gap that the peer's has not. */
   closeGap(partition: number, peer: string): void {
-    this.#gaps.set(`${partition} ${peer}`, { partition, peer })
+    this.#gaps.set(nameOf(partition, peer), { partition, peer })
   }
 
-  get #groupSize(): number {
-    return this.#options.groupSize?.() ?? 1
+  /** Begins the routine exchanges with the next peer. Pairs that cannot begin wait for the next round. */
+  #beginTurn(nowMs: number): void {
+    const { partitions, pauseMsAfter } = this.#options
+    const turn = this.#turn
+    const pairs = partitions.held
+      .filter(({ partition }) => partitions.isTouched(partition) && !this.#underWay.has(partition))
+      .flatMap(({ partition, others }) => others.map((peer) => ({ partition, peer })))
+    const byPeer = Map.groupBy(pairs.filter(this.#isRoutine), ({ peer }) => peer)
+    const peers = [...byPeer.keys()].sort()
+    turn.peer = peers.find((peer) => peer > turn.peer) ?? peers[0] ?? turn.peer
+    const exchanges = (byPeer.get(turn.peer) ?? []).map((pair) => this.#create(pair, false))
+    turn.left = new Set(exchanges)
+    turn.pauseMs = pauseMsAfter(Math.max(1, exchanges.length))
+    this.#nextTurnMs = exchanges.length === 0 ? nowMs + turn.pauseMs : Number.POSITIVE_INFINITY
+    this.#compareRoots(exchanges, 'exchanges')
   }
 
-  #pauseMsAfter(count: number): number {
-    return this.#options.pauseMs * Math.max(count, Math.ceil(this.#groupSize * groupShareMin))
+  /** Whether a pair gets routine exchanges now. A move compares its new replicas by itself. */
+  readonly #isRoutine = ({ partition, peer }: Pair): boolean => {
+    const { partitions, routing, isMovingIn } = this.#options
+    const isShared = partitions.othersOf(partition).includes(peer)
+    return isShared && routing().isAlive(peer) && !partitions.isBusy(partition) && !isMovingIn(partition, peer)
   }
 
-  #beginSome(nowMs: number): void {
-    // An exchange that ends at once calls this again. The flag turns that recursion into a loop.
-    if (this.#isBeginning) return
-    this.#isBeginning = true
-    while (this.#underWay.size < exchangesMax) if (!this.#beginNext(nowMs)) break
-    this.#isBeginning = false
-  }
-
-  /**
-   * Begins one exchange. Alternates between dirty and wanted pairs. Begins a routine exchange if
-   * there are none, and once every `routineEvery` exchanges. Returns false if none can begin now.
-   */
-  #beginNext(nowMs: number): boolean {
-    const isDue = nowMs >= this.#nextMs || this.#group.waiting.length > 0
-    if (isDue && this.#begun % routineEvery === 0 && this.#beginRoutine()) return true
-    if (nowMs >= this.#nextUrgentMs) {
-      const isDirtyFirst = this.#begun % 2 === 0
-      if (isDirtyFirst ? this.#beginDirty() || this.#beginWanted() : this.#beginWanted() || this.#beginDirty())
-        return true
-      this.#nextUrgentMs = nowMs + urgentPauseMs
-    }
-    if (!isDue) return false
-    if (this.#beginRoutine()) return true
-    if (this.#group.running === 0) this.#nextMs = nowMs + this.#group.pauseMs
-    return false
-  }
-
-  /** Begins the next exchange of the group, or of a new one. Returns false if none can begin. */
-  #beginRoutine(): boolean {
-    const { partitions, routing } = this.#options
-    const group = this.#group
-    if (group.waiting.length === 0) this.#chooseGroup()
-    // Drop the pairs that cannot begin now, unless they only wait for another exchange of this
-    // group. The dropped pairs get their turn in the next round.
-    group.waiting = group.waiting.filter(
-      ({ partition, peer }) =>
-        this.#underWay.get(partition)?.isUrgent !== true &&
-        partitions.othersOf(partition).includes(peer) &&
-        !partitions.isBusy(partition) &&
-        routing().isAlive(peer),
-    )
-    const index = group.waiting.findIndex(({ partition }) => !this.#underWay.has(partition))
-    if (index < 0) return false
-    const { partition, peer } = group.waiting.splice(index, 1)[0]!
-    this.#begin(partition, peer, false)
-    return true
-  }
-
-  /** Chooses the next pairs in turn, each at most once, and adds pairs that have a gap. */
-  #chooseGroup(): void {
-    const { waiting } = this.#group
-    const size = this.#groupSize
-    while (waiting.length < size) {
-      const next = this.#nextPair()
-      if (next === undefined || (next.partition === waiting[0]?.partition && next.peer === waiting[0].peer)) break
-      waiting.push(next)
-    }
-    this.#group.pauseMs = this.#pauseMsAfter(waiting.length)
-    for (const [name, pair] of this.#gaps.entries().take(gapsPerRoutine * size)) {
+  #beginGaps(): void {
+    const exchanges: ReplicaExchange[] = []
+    for (const [name, pair] of this.#gaps) {
+      if (this.#underWay.has(pair.partition)) continue
       this.#gaps.delete(name)
-      waiting.push(pair)
+      if (this.#isRoutine(pair)) exchanges.push(this.#create(pair, false))
     }
+    this.#compareRoots(exchanges, 'exchanges')
   }
 
-  #nextPair(): Pair | undefined {
-    const { partitions, routing } = this.#options
-    const { held } = partitions
-    for (let passed = 0; passed <= held.length; ) {
-      const next = held[this.#heldAt]
-      const peer = next?.others[this.#otherAt]
-      const isDue = next !== undefined && partitions.isTouched(next.partition) && !partitions.isBusy(next.partition)
-      if (!isDue || peer === undefined) {
-        this.#heldAt = next === undefined ? 0 : this.#heldAt + 1
-        this.#otherAt = 0
-        passed++
-        continue
-      }
-      this.#otherAt++
-      if (this.#underWay.has(next.partition) || !routing().isAlive(peer)) continue
-      return { partition: next.partition, peer }
-    }
-    return undefined
+  /** Begins the exchanges of dirty and wanted pairs. Where both need a partition, they take turns. */
+  #beginUrgent(nowMs: number): void {
+    this.#nextUrgentMs = nowMs + urgentPauseMs
+    for (const [name, atMs] of this.#retryAtMs) if (atMs <= nowMs) this.#retryAtMs.delete(name)
+    const isDirtyFirst = this.#urgentRounds % 2 === 0
+    const exchanges = isDirtyFirst
+      ? [...this.#createDirty(), ...this.#createWanted()]
+      : [...this.#createWanted(), ...this.#createDirty()]
+    if (exchanges.length > 0) this.#urgentRounds++
+    this.#compareRoots(exchanges, 'moves')
+    this.#beginSearches()
   }
 
-  /** Begins an exchange for a dirty pair. Returns false if none can begin. */
-  #beginDirty(): boolean {
+  #createDirty(): ReplicaExchange[] {
     const { tracker, partitions } = this.#options
-    let left = tracker.dirtyCount
-    for (const pair of tracker.dirtyPairs) {
-      if (left-- === 0) break
+    const exchanges: ReplicaExchange[] = []
+    for (const pair of [...tracker.dirtyPairs]) {
       const { partition, peer } = pair
+      const mayTry = this.#mayTry(partition, peer)
       // The pair keeps its place in the queue. Otherwise other pairs of the partition might always
       // come first.
-      if (this.#underWay.has(partition)) continue
+      if (mayTry ? this.#hurry(partition) : this.#underWay.has(partition)) continue
       const isHeld = partitions.othersOf(partition).includes(peer)
       // A peer that no longer holds the partition hands over its data, which includes a comparison.
       tracker.postpone(pair, isHeld)
-      if (!isHeld || partitions.isBusy(partition) || !this.#mayTry(partition, peer)) continue
-      this.#begin(partition, peer, true)
-      return true
+      if (isHeld && mayTry && !partitions.isBusy(partition)) exchanges.push(this.#create(pair, true))
     }
-    return false
+    return exchanges
   }
 
-  /** Begins an exchange that a move or a hand-over waits for. Returns false if none can begin. */
-  #beginWanted(): boolean {
+  /** Returns exchanges that moves and hand-overs wait for. */
+  #createWanted(): ReplicaExchange[] {
     const { partitions } = this.#options
-    const { wanted } = partitions
-    for (let tries = 0; tries < wanted.length; tries++) {
-      const next = wanted[this.#wantedAt++ % wanted.length]!
+    return partitions.wanted.flatMap((wanted) => {
+      const { partition, since, isHandingOver } = wanted
       // The exchange would not count before this node has settled in that epoch.
-      if (this.#underWay.has(next.partition) || partitions.epoch < next.since) continue
-      const peer = this.#peerFor(next)
-      if (peer === undefined) continue
-      this.#begin(next.partition, peer, true, next.isHandingOver ? 'push' : 'pull')
-      return true
-    }
-    return false
+      if (this.#hurry(partition) || partitions.epoch < since) return []
+      const peer = this.#peerFor(wanted)
+      return peer === undefined ? [] : this.#create({ partition, peer }, true, isHandingOver ? 'push' : 'pull')
+    })
+  }
+
+  /** Makes the exchange of a partition urgent, because another waits for it. Returns false if there is none. */
+  #hurry(partition: number): boolean {
+    const exchange = this.#underWay.get(partition)
+    if (exchange !== undefined) exchange.isUrgent = true
+    return exchange !== undefined
   }
 
   /** Returns a live peer that the partition must still be compared with. */
@@ -308,26 +263,45 @@ export class AntiEntropy {
       .flatMap(({ others }) => others.filter((peer) => !isCompared(peer)))
     const alive = left.filter((peer) => this.#mayTry(partition, peer))
     // Vary the choice, because exchanges with the first peer may keep failing.
-    return alive.length > 0 ? alive[this.#begun % alive.length] : undefined
+    return alive.length > 0 ? alive[this.#urgentRounds % alive.length] : undefined
   }
 
   #mayTry(partition: number, peer: string): boolean {
-    const { routing, clock } = this.#options
-    return routing().isAlive(peer) && !this.#backoff.isWaiting(partition, peer, clock.monotonicMs())
+    return this.#options.routing().isAlive(peer) && !this.#retryAtMs.has(nameOf(partition, peer))
   }
 
-  #begin(partition: number, peer: string, isUrgent: boolean, wanted?: Direction): void {
-    this.#begun++
-    const begun = this.#options.tracker.begin(partition, peer, this.#options.partitions.epoch)
-    const routing = this.#options.routing()
-    const isNear = routing.siteOf(peer) === routing.siteOf(this.#options.self)
+  /** Reserves a partition for a new exchange. Pass the exchange to `#compareRoots`. */
+  #create({ partition, peer }: Pair, isUrgent: boolean, wanted?: Direction): ReplicaExchange {
+    const { tracker, partitions, routing, self } = this.#options
+    const begun = tracker.begin(partition, peer, partitions.epoch)
+    const isNear = routing().siteOf(peer) === routing().siteOf(self)
     const exchange = new ReplicaExchange(begun, isUrgent, isNear ? this.#common : this.#toOtherSites, wanted)
     this.#underWay.set(partition, exchange)
-    if (!isUrgent) {
-      this.#group.running++
-      this.#nextMs = Number.POSITIVE_INFINITY
+    return exchange
+  }
+
+  #compareRoots(exchanges: readonly ReplicaExchange[], kind: RepairKind): void {
+    const { replicas, budget } = this.#options
+    const call = { purpose: 'repair', timeoutMs: responseTimeoutMs, throttle: budget.throttle(kind) } as const
+    for (const [peer, group] of Map.groupBy(exchanges, ({ peer }) => peer))
+      compareRoots(group, replicas.own, replicas.of(peer), call)
+  }
+
+  #beginSearches(): void {
+    const { partitions, tracker } = this.#options
+    // A search that ends at once calls this again. The running loop then fills its place.
+    if (this.#isBeginningSearches) return
+    this.#isBeginningSearches = true
+    for (const exchange of this.#waiting) {
+      const { partition, peer } = exchange
+      const priority = exchange.isUrgent ? 'urgent' : 'routine'
+      if (this.#searching[priority].size >= searchesMax[priority]) continue
+      this.#waiting.delete(exchange)
+      this.#searching[priority].add(exchange)
+      if (partitions.isBusy(partition) || !this.#options.routing().isAlive(peer)) exchange.cut()
+      else exchange.search(tracker.statusOf(partition, peer).state === 'dirty')
     }
-    exchange.begin()
+    this.#isBeginningSearches = false
   }
 
   /**
@@ -375,39 +349,49 @@ export class AntiEntropy {
 
   /** Ends all exchanges and discards their findings, because this node may have lost data. */
   cut(): void {
+    this.#waiting.clear()
     for (const exchange of [...this.#underWay.values()]) exchange.cut()
   }
 
   #ended(exchange: ReplicaExchange): void {
-    const { tracker, clock } = this.#options
-    const { begun, partition, peer, isUrgent, isPartial, isPeerResyncing, isCut, generation, repaired } = exchange
+    const nowMs = this.#options.clock.monotonicMs()
+    this.#record(exchange, nowMs)
+    this.#underWay.delete(exchange.partition)
+    this.#waiting.delete(exchange)
+    const turn = this.#turn
+    if (turn.left.delete(exchange) && turn.left.size === 0) this.#nextTurnMs = nowMs + turn.pauseMs
+    // The partition is free for its next peer.
+    if (exchange.isUrgent) this.#nextUrgentMs = nowMs
+    if (this.#searching.urgent.delete(exchange) || this.#searching.routine.delete(exchange)) this.#beginSearches()
+  }
+
+  /** Records what an exchange has proved, or when to try again. */
+  #record(exchange: ReplicaExchange, nowMs: number): void {
+    const { tracker } = this.#options
+    const { begun, partition, peer, isPartial, isPeerResyncing, isCut, generation, repaired } = exchange
     const { lacksHere, lacksThere } = exchange
-    const nowMs = clock.monotonicMs()
     if (!lacksHere) this.#recordSource(exchange)
-    this.#underWay.delete(partition)
-    if (!isUrgent && --this.#group.running === 0) this.#nextMs = nowMs + this.#group.pauseMs
     this.ended++
     this.keysRepaired += repaired
     if (exchange.isDiffering) this.differing++
     if (!isPartial && !isPeerResyncing) {
-      tracker.equal(begun)
-      this.#gaps.delete(`${partition} ${peer}`)
-      this.#backoff.succeeded(peer)
-      // The partition is free for its next peer.
-      if (isUrgent) this.#nextUrgentMs = nowMs
-      // Do not wait for the next tick: moves and recoveries may need thousands of exchanges.
-      return this.#beginSome(nowMs)
+      this.#gaps.delete(nameOf(partition, peer))
+      return tracker.equal(begun)
     }
     this.partial++
     if (lacksHere !== lacksThere && !isPeerResyncing) {
       tracker.oneWay(begun, lacksHere)
       // This direction may be all that a move waits for.
-      if (exchange.hasSucceeded) return this.#beginSome(nowMs)
+      if (exchange.hasSucceeded) return
     }
-    // An exchange that stopped early but repaired some keys continues without a backoff. The next
+    // An exchange that stopped early but repaired some keys continues without a pause. The next
     // one gets further, because those keys no longer differ.
     const continues = isCut && repaired > 0
     if (continues || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
-    if (!continues) this.#backoff.failed(partition, peer, nowMs, isPartial ? failedPauseMs : urgentPauseMs)
+    if (!continues) this.#retryAtMs.set(nameOf(partition, peer), nowMs + (isPartial ? failedPauseMs : urgentPauseMs))
   }
+}
+
+function nameOf(partition: number, peer: string): string {
+  return `${partition} ${peer}`
 }

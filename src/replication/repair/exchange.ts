@@ -2,20 +2,24 @@
  * One exchange: compares a partition of this node with a peer's replica and repairs the keys that
  * differ. anti-entropy.ts describes the protocol and schedules the pairs.
  *
- * An exchange ends exactly once: when it is complete, by `cut`, or when a response is missing. A
- * late response can still merge versions into a key, which is harmless.
+ *   comparing roots --- differ ---> waiting --- search ---> searching, repairing keys
+ *         | equal                                                 | complete
+ *         +-----------------> joining the peer's dot set <--------+
+ *
+ * An exchange ends exactly once: when it is complete, by `cut`, or when a request fails. A late
+ * response can still merge versions into a key, which is harmless.
  */
-import { ByteReader, ByteWriter, equalBytes, keyText, noBytes } from '../../base/bytes.ts'
+import { ByteWriter, isSameBytes } from '../../base/bytes.ts'
 import type { Durability } from '../../config.ts'
+import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { decodeSet, emptyRecord } from '../../storage/portable-record.ts'
 import { recordVersionCount } from '../../storage/record.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
-import { isLeaf, leafOfNode, treeArity } from '../../versions/hash-tree.ts'
 import { covers } from '../../versions/version-set.ts'
 import { lacksCapacity } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
-import { comparedNodesMax } from '../replica/partition-messages.ts'
+import type { Summary } from '../replica/partition-messages.ts'
 import type { ReplicaCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { ResolvedBucket } from '../requests.ts'
@@ -23,11 +27,13 @@ import type { OversizedKeys } from './oversized-keys.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { Begun } from './repair-tracker.ts'
 import type { RepairWindow } from './repair-window.ts'
+import { type KeyDifference, TreeSearch } from './tree-search.ts'
 
 /** A move waits until the peer has all data of this node (push), or the reverse (pull). */
 export type Direction = 'push' | 'pull'
 
 export type ExchangeOptions = {
+  readonly clock: Clock
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   /** Reads and updates the dot sets of this node's partitions. */
   readonly localShards: Pick<LocalShards, 'compare'>
@@ -50,33 +56,23 @@ export type ExchangeOptions = {
   readonly leaveToTransfer: (partition: number, peer: string) => boolean
   /** Called when this node has lost data of the partition, before anything is compared. */
   readonly resyncing: (exchange: ReplicaExchange) => void
+  /** Called if the roots are not known to be equal. The exchange waits for a call of `search`. */
+  readonly differs: (exchange: ReplicaExchange) => void
   /** Called once, when the exchange has ended. */
   readonly ended: (exchange: ReplicaExchange) => void
 }
 
-type KeyDifference = {
-  readonly bucketId: number
-  readonly key: Uint8Array
-  readonly isThere: boolean
-}
-
-type ListedKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
-
 /** Timeout for each request of an exchange. */
 export const responseTimeoutMs = 3000
-/** With more differing nodes in one level of the tree, a transfer is faster than an exchange. */
-const largeDiffNodes = 64
 /** After this number of keys that it could not repair, an exchange leaves the rest to the next. */
 const failedKeysMax = 64
-
-const root = [0]
 
 export class ReplicaExchange {
   readonly #options: ExchangeOptions
   readonly #call: ReplicaCall
   readonly begun: Begun
-  /** Whether the next exchange may start without a pause. */
-  readonly isUrgent: boolean
+  /** Whether a dirty pair or a move waits for this exchange, or for its partition. */
+  isUrgent: boolean
   readonly #wanted: Direction | undefined
   /**
    * Whether this node may lack data of the peer, or the peer data of this node. The peer's dot set
@@ -86,26 +82,20 @@ export class ReplicaExchange {
   lacksThere = false
   /** Whether the exchange stopped early, because too many keys failed. */
   isCut = false
-  /** Whether anything differed. */
-  isDiffering = false
   isPeerResyncing = false
   /** Identifies the data loss from which this replica recovers. 0: none. */
   generation = 0
   /** Number of keys repaired. */
   repaired = 0
   #isEnded = false
-  /** What this node knows to be stable (versions/stability.ts). */
-  #stable: Uint8Array = noBytes
-  /** The peer's dot set, taken before its tree was read. */
-  #dotSet: Uint8Array = noBytes
   /**
-   * Identifies the peer's run and its data losses when it sent the dot set. If this changes, the
-   * peer may have lost data that the dot set covers.
+   * The peer's summary. Its dot set is older than everything that the exchange reads from the peer.
+   * If the boot id changes, the peer may have lost data that the dot set covers.
    */
-  #bootId: number | undefined
+  #theirs!: Summary
+  #isOwnResyncing = false
+  #search: TreeSearch | undefined
   #keysLeft: KeyDifference[] = []
-  /** Differing tree nodes that did not fit in one request. Each list is from one level. */
-  #nodesLeft: (readonly number[])[] = []
   /** Whether one side is out of space. Some differences then remain. */
   #isOneFull = false
   #failedKeys = 0
@@ -131,6 +121,11 @@ export class ReplicaExchange {
     return this.lacksHere || this.lacksThere
   }
 
+  /** Whether the replicas differed by more than the writes that were on their way. */
+  get isDiffering(): boolean {
+    return this.#search?.hasFound === true
+  }
+
   get partition(): number {
     return this.begun.partition
   }
@@ -139,36 +134,52 @@ export class ReplicaExchange {
     return this.begun.peer
   }
 
-  /**
-   * Starts the exchange. The shard responds in order, so any data loss is known before the
-   * comparison.
-   */
-  begin(): void {
-    this.#options.localShards.compare(
-      CompareVerb.resync,
-      this.partition,
-      noBytes,
-      responseTimeoutMs,
-      (_error, bytes) => {
-        if (this.#isEnded) return
-        if (bytes === undefined) return this.cut()
-        this.generation = new ByteReader(bytes).u32()
-        if (this.generation > 0) this.#options.resyncing(this)
+  /** Call this first, so that any data loss is known before the comparison. */
+  onOwnSummary({ generation, isResyncing }: Summary): void {
+    if (this.#isEnded) return
+    this.generation = generation
+    this.#isOwnResyncing = isResyncing
+    if (generation > 0) this.#options.resyncing(this)
+  }
+
+  /** Ends the exchange if the roots are equal. Otherwise it waits for its search. */
+  onRoots(own: Summary, theirs: Summary, areEqual: boolean): void {
+    if (this.#isEnded) return
+    if (own.generation !== this.generation) return this.cut()
+    this.#theirs = theirs
+    this.isPeerResyncing = theirs.isResyncing
+    if (!areEqual) this.#options.differs(this)
+    // Joining a dot set writes to the log, which an idle node should not do.
+    else if (isSameBytes(own.dotSet, theirs.dotSet)) this.#end()
+    else this.#finish()
+  }
+
+  /** Finds and repairs the differences. `isDirty`: one replica is known to lack writes. */
+  search(isDirty: boolean): void {
+    const { partition, peer } = this
+    const { clock, replicas, leaveToTransfer } = this.#options
+    this.#search = new TreeSearch({
+      clock,
+      partition,
+      own: replicas.own,
+      peer: replicas.of(peer),
+      call: this.#call,
+      bootId: this.#theirs.bootId,
+      stable: this.#theirs.stable,
+      isResyncing: this.#isOwnResyncing,
+      expectsDifferences: isDirty || this.#isOwnResyncing || this.isPeerResyncing,
+      leaveToTransfer: () => leaveToTransfer(partition, peer),
+      found: (keys) => {
+        this.#keysLeft = keys
+        this.#repairKeys()
       },
-    )
-    // Both sides merge what they know to be stable, so that their trees cover the same data.
-    this.#options.localShards.compare(
-      CompareVerb.joinStable,
-      this.partition,
-      noBytes,
-      responseTimeoutMs,
-      (_, stable) => {
-        if (this.#isEnded) return
-        if (stable === undefined) return this.cut()
-        this.#stable = stable
-        this.#descend(root)
-      },
-    )
+      ended: (isComplete) => (isComplete ? this.#finish() : this.cut()),
+    })
+    this.#search.begin()
+  }
+
+  tick(nowMs: number): void {
+    this.#search?.tick(nowMs)
   }
 
   /** Ends the exchange and discards its findings. */
@@ -181,54 +192,8 @@ export class ReplicaExchange {
   #end(): void {
     if (this.#isEnded) return
     this.#isEnded = true
+    this.#search?.stop()
     this.#options.ended(this)
-  }
-
-  /** Compares the children of tree nodes and descends into those that differ. */
-  #descend(nodes: readonly number[]): void {
-    this.#both('children', numbersOf(nodes), (own, theirs) => {
-      const differing: number[] = []
-      if (own.length !== theirs.length || own.length !== nodes.length * treeArity * 8) return this.cut()
-      for (const [index, node] of nodes.entries()) {
-        for (let child = 0; child < treeArity; child++) {
-          const at = (index * treeArity + child) * 8
-          if (!equalBytes(own, at, theirs, at, 8)) differing.push(node * treeArity + 1 + child)
-        }
-      }
-      if (differing.length === 0) return this.#advance()
-      this.isDiffering = true
-      if (differing.length > largeDiffNodes && this.#options.leaveToTransfer(this.partition, this.peer))
-        return this.cut()
-      this.#follow(differing)
-    })
-  }
-
-  /** Continues with differing nodes, as many as fit in one request. */
-  #follow(differing: readonly number[]): void {
-    if (differing.length > comparedNodesMax) this.#nodesLeft.push(differing.slice(comparedNodesMax))
-    const followed = differing.slice(0, comparedNodesMax)
-    if (isLeaf(followed[0]!)) this.#compareLeaves(followed)
-    else this.#descend(followed)
-  }
-
-  #compareLeaves(nodes: readonly number[]): void {
-    const leaves = nodes.map(leafOfNode)
-    this.#both('leafKeys', numbersOf(leaves), (own, theirs) => {
-      const mine = listOf(own)
-      const others = listOf(theirs)
-      if (mine === undefined || others === undefined) return this.cut()
-      const covered = Math.min(mine.covered, others.covered)
-      if (covered === 0) return this.cut()
-      if (covered < leaves.length) this.#nodesLeft.push(nodes.slice(covered))
-      this.#keysLeft = differencesOf(mine.keys, others.keys, new Set(leaves.slice(0, covered)))
-      this.#repairKeys()
-    })
-  }
-
-  #advance(): void {
-    const next = this.#nodesLeft.pop()
-    if (next === undefined) this.#finish()
-    else this.#follow(next)
   }
 
   /**
@@ -248,41 +213,6 @@ export class ReplicaExchange {
       this.generation === 0 &&
       !this.isPeerResyncing
     )
-  }
-
-  /** Sends the same request to this node's replica and to the peer. */
-  #both(of: 'children' | 'leafKeys', numbers: Uint8Array, done: (own: Uint8Array, theirs: Uint8Array) => void): void {
-    const { partition, peer } = this
-    const { localShards, replicas } = this.#options
-    let own: Uint8Array | undefined
-    let theirs: Uint8Array | undefined
-    const settle = (): void => {
-      if (own !== undefined && theirs !== undefined && !this.#isEnded) done(own, theirs)
-    }
-    const wantsDotSet = this.#dotSet.length === 0
-    const request = { partition, of, numbers, stable: wantsDotSet ? this.#stable : undefined }
-    const compareOwn = (): void =>
-      replicas.own.compare({ ...request, stable: undefined }, this.#call, (_error, response) => {
-        if (response === undefined) return this.cut()
-        own = response.result
-        settle()
-      })
-    replicas.of(peer).compare(request, this.#call, (_error, response) => {
-      if (this.#isEnded) return
-      if (response === undefined) return this.cut()
-      theirs = response.result
-      if (!wantsDotSet) return response.bootId === this.#bootId ? settle() : this.cut()
-      this.#dotSet = response.dotSet
-      this.#bootId = response.bootId
-      this.isPeerResyncing = response.isResyncing
-      this.#stable = noBytes
-      // The peer's tree leaves out what the peer knows to be stable. This tree must do the same.
-      localShards.compare(CompareVerb.joinStable, partition, response.stable, responseTimeoutMs, (error) => {
-        if (error !== undefined) this.cut()
-      })
-      compareOwn()
-    })
-    if (!wantsDotSet) compareOwn()
   }
 
   #repairKeys(): void {
@@ -315,7 +245,7 @@ export class ReplicaExchange {
     }
     this.#isBeginning = false
     if (this.#isEnded || this.#inFlight > 0) return
-    if (this.#keysLeft.length === 0) return this.#advance()
+    if (this.#keysLeft.length === 0) return this.#search!.next()
     this.isCut = true
     this.cut()
   }
@@ -337,9 +267,7 @@ export class ReplicaExchange {
         const { set } = held
         this.#options.window.record(Math.max(set.length, theirs.length))
         // Do not send back what the peer already has.
-        const isThereToo = isHere
-          ? set.length === theirs.length && equalBytes(set, 0, theirs, 0, theirs.length)
-          : this.#hasSeen(theirs, set)
+        const isThereToo = isHere ? isSameBytes(set, theirs) : this.#hasSeen(theirs, set)
         if (recordVersionCount(set, 0) === 0 || isThereToo) return done(isHere, true)
         peer.merge({ ...merge, set, isRelayed: this.#isRelayed }, this.#call, (error) => {
           if (error !== undefined && lacksCapacity(error.code)) this.#isOneFull = true
@@ -356,14 +284,20 @@ export class ReplicaExchange {
           if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.record(this.partition)
           push(set, error === undefined)
         },
-        this.#dotSet,
+        this.#theirs.dotSet,
       )
-    // If the peer has seen a version but no longer stores it, the version was deleted there.
-    if (!difference.isThere) return pull(emptyRecord)
-    peer.read(where, this.#call, (_error, response) => {
-      if (response === undefined || response.bootId !== this.#bootId) done(false, false)
-      else pull(response.set)
-    })
+    const fetch = (): void => {
+      // If the peer has seen a version but no longer stores it, the version was deleted there.
+      if (!difference.isThere) return pull(emptyRecord)
+      peer.read(where, this.#call, (_error, response) => {
+        if (response === undefined || response.bootId !== this.#theirs.bootId) done(false, false)
+        else pull(response.set)
+      })
+    }
+    // The merge needs this node's record. Reading it first charges its block to the budget, and
+    // leaves it in the cache for the shard.
+    if (difference.isHere) own.read(where, this.#call, fetch)
+    else fetch()
   }
 
   /** Whether the vector of `theirs` covers all versions of `own`. */
@@ -377,9 +311,9 @@ export class ReplicaExchange {
   #finish(): void {
     if (this.lacksHere) return this.#end()
     // The shard refuses the dot set after a newer loss of data, which the dot set would hide.
-    const writer = new ByteWriter(4 + this.#dotSet.length)
+    const writer = new ByteWriter(4 + this.#theirs.dotSet.length)
     writer.u32(this.generation)
-    writer.raw(this.#dotSet)
+    writer.raw(this.#theirs.dotSet)
     this.#options.localShards.compare(
       CompareVerb.joinDotSet,
       this.partition,
@@ -392,52 +326,4 @@ export class ReplicaExchange {
       },
     )
   }
-}
-
-function numbersOf(numbers: readonly number[]): Uint8Array {
-  const bytes = new Uint8Array(2 * numbers.length)
-  for (const [index, number] of numbers.entries()) {
-    bytes[2 * index] = number
-    bytes[2 * index + 1] = number >>> 8
-  }
-  return bytes
-}
-
-type LeafList = { readonly covered: number; readonly keys: ReadonlyMap<string, ListedKey & { readonly leaf: number }> }
-
-/** Decodes the keys of a response to `leafKeys`. Undefined if it is malformed. */
-function listOf(bytes: Uint8Array): LeafList | undefined {
-  const reader = new ByteReader(bytes)
-  const covered = reader.u16()
-  const keys = new Map<string, ListedKey & { readonly leaf: number }>()
-  while (!reader.failed && reader.remaining > 0) {
-    const leaf = reader.u16()
-    const keyBytes = reader.u16()
-    const bucketId = reader.u32()
-    const low = reader.u32()
-    const high = reader.u32()
-    const key = reader.raw(keyBytes)
-    keys.set(nameOf(bucketId, key), { leaf, bucketId, key, low, high })
-  }
-  return reader.failed ? undefined : { covered, keys }
-}
-
-/** Returns the keys in these leaves that differ or that only one side has. */
-function differencesOf(mine: LeafList['keys'], theirs: LeafList['keys'], leaves: ReadonlySet<number>): KeyDifference[] {
-  const differences: KeyDifference[] = []
-  for (const [name, { leaf, bucketId, key, low, high }] of mine) {
-    if (!leaves.has(leaf)) continue
-    const other = theirs.get(name)
-    if (other?.low === low && other.high === high) continue
-    differences.push({ bucketId, key, isThere: other !== undefined })
-  }
-  for (const [name, { leaf, bucketId, key }] of theirs) {
-    if (leaves.has(leaf) && !mine.has(name)) differences.push({ bucketId, key, isThere: true })
-  }
-  return differences
-}
-
-/** Whether a set has no versions, so that there is nothing to send. */
-function nameOf(bucketId: number, key: Uint8Array): string {
-  return `${bucketId}:${keyText(key)}`
 }

@@ -6,22 +6,26 @@
  * hints       writes that replicas missed
  * exchanges   comparisons of partitions, and the keys that differ
  * moves       the same for partitions that move, or whose replicas are known to be behind
+ * reads       what all of these read from this node's tables, also for other nodes
  *
  * It is a token bucket with one token per byte. Requests wait while it is empty. Each kind has its
  * own queue, and the kind that used the fewest bytes recently is next. So each waiting kind gets
  * its share, and an unused share goes to the others. A request may take more tokens than there are.
  * The next ones wait until the debt is paid, so large values pass at the same average rate.
  *
- * The size of a response is known only when it arrives, and is charged then.
+ * The size of a response is known only when it arrives, and is charged then. The same holds for
+ * a read of tables. It reserves a step's worth of tokens, so that not all waiting reads start at once.
  *
  * Has no thread of its own: `tick` fills the bucket and starts waiting requests. The queues are
  * bounded by what their users have in flight.
  */
 import { assert } from '../../base/assert.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { Throttle } from '../replica/replica.ts'
+import type { ReadBudget, Throttle } from '../replica/replica.ts'
 
-export const repairKinds = ['hints', 'exchanges', 'moves'] as const
+export const repairKinds = ['hints', 'exchanges', 'moves', 'reads'] as const
 export type RepairKind = (typeof repairKinds)[number]
 
 type Waiting = { readonly bytes: number; readonly go: () => void }
@@ -32,20 +36,20 @@ type Waiting = { readonly bytes: number; readonly go: () => void }
  */
 const burstMs = 200
 
-export class RepairBudget {
+export class RepairBudget implements ReadBudget {
   readonly #clock: Clock
   readonly #bytesPerMs: number
   readonly #tokensMax: number
   #tokens: number
   #filledMs: number
-  readonly #lines: Record<RepairKind, Waiting[]> = { hints: [], exchanges: [], moves: [] }
+  readonly #lines: Record<RepairKind, Waiting[]> = { hints: [], exchanges: [], moves: [], reads: [] }
   /**
    * Bytes of each kind since requests began to wait. When a kind starts to wait, its count is
    * raised to the lowest count among the waiting kinds.
    */
-  readonly #shares: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0 }
+  readonly #shares: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0, reads: 0 }
   /** Total bytes of each kind. */
-  readonly used: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0 }
+  readonly used: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0, reads: 0 }
 
   constructor(clock: Clock, bytesPerSecond: number) {
     assert(bytesPerSecond > 0, 'The repair rate must be positive')
@@ -65,6 +69,11 @@ export class RepairBudget {
     return repairKinds.reduce((count, kind) => count + this.#lines[kind].length, 0)
   }
 
+  get isSpent(): boolean {
+    this.#fill()
+    return this.waiting > 0 || this.#tokens <= 0
+  }
+
   /** Returns a throttle that charges calls to this kind of repair. */
   throttle(kind: RepairKind): Throttle {
     return { admit: (bytes, send) => this.request(kind, bytes, send), charge: (bytes) => this.charge(kind, bytes) }
@@ -72,8 +81,7 @@ export class RepairBudget {
 
   /** Calls `go` when the budget allows it: immediately, or in a later `tick`. */
   request(kind: RepairKind, bytes: number, go: () => void): void {
-    this.#fill()
-    if (this.waiting === 0 && this.#tokens > 0) {
+    if (!this.isSpent) {
       this.charge(kind, bytes)
       return go()
     }
@@ -86,7 +94,22 @@ export class RepairBudget {
     this.#lines[kind].push({ bytes, go })
   }
 
-  /** Charges bytes that were already sent or received. */
+  read(timeoutMs: number, start: Parameters<ReadBudget['read']>[1], expired: (error: SunwiseError) => void): void {
+    const deadlineMs = this.#clock.monotonicMs() + timeoutMs
+    this.request('reads', 0, () => {
+      if (this.#clock.monotonicMs() >= deadlineMs)
+        return expired(new SunwiseError('TIMEOUT', 'The repair budget allowed no read before the deadline'))
+      this.#tokens -= Limits.repairStepBytes
+      start((bytes) => {
+        this.#tokens = Math.min(this.#tokensMax, this.#tokens + Limits.repairStepBytes)
+        // The shard goes on with a read that has timed out. Other errors are mostly refusals.
+        this.charge('reads', typeof bytes === 'number' ? bytes : bytes.code === 'TIMEOUT' ? Limits.repairStepBytes : 0)
+        this.tick()
+      })
+    })
+  }
+
+  /** Charges bytes that were already sent, received or read. */
   charge(kind: RepairKind, bytes: number): void {
     this.#tokens -= bytes
     if (this.waiting > 0) this.#shares[kind] += bytes

@@ -12,6 +12,7 @@
  *
  * A stream fetches the chunks for one table, from neighbouring partitions of one shard. So the
  * tables of a node overlap little. storage/partitions/ingests.ts describes the shard's part.
+ * Small partitions share a request.
  *
  * A chunk never replaces data, because clients write to old and new replicas meanwhile. So it may
  * come twice, and from any replica. An interrupted transfer continues after its last table, even
@@ -28,10 +29,10 @@ import { ByteWriter, copyOf, noBytes, u32At } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
 import { bytes, type Infer, integer, list, maybe, u32 } from '../../base/shape.ts'
 import { partitionOfKey, shardOfPartition } from '../../cluster/slots.ts'
-import { canRollBack } from '../../cluster/topology/moves.ts'
+import { isMovingIn } from '../../cluster/topology/moves.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 import { type Durability, Limits } from '../../config.ts'
-import type { Catalog, Clock, Shards } from '../../env.ts'
+import type { Catalog, Clock, Crc32, Shards } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { compareKeys } from '../../shard/key-range.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
@@ -41,11 +42,13 @@ import type { ReplicaCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Callback, ResolvedBucket } from '../requests.ts'
+import { chunksOf, type PageChunk } from './page-chunks.ts'
 import type { RepairBudget } from './repair-budget.ts'
 
 export type TransfersOptions = {
   readonly self: string
   readonly clock: Clock
+  readonly crc32: Crc32
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   readonly localShards: Pick<LocalShards, 'compare' | 'touch'>
@@ -180,7 +183,7 @@ export class Transfers {
       if (this.#transfers.get(partition)?.since === since) continue
       if (this.#transfers.delete(partition)) this.#isChanged = true
       const stored = this.#stored.get(partition)
-      const isMove = stage === 'streaming' && isNewTo(state, self)
+      const isMove = stage === 'streaming' && isMovingIn(state, [self])
       if (stored?.since === since) {
         this.#stored.delete(partition)
         this.#add(partition, since, isMove, stored.cursor)
@@ -194,9 +197,9 @@ export class Transfers {
    */
   takeOver(partition: number, state: PartitionState, peer: string): boolean {
     const { self, isOnResyncList } = this.#options
-    const isOwnDue = state.stage === 'writeBothReadOld' && isNewTo(state, self)
+    const isOwnDue = state.stage === 'writeBothReadOld' && isMovingIn(state, [self])
     // A move waits for resyncs, so a resync must not wait for the move.
-    if (!isOnResyncList(partition)) return isOwnDue || (canRollBack(state.stage) && isNewTo(state, peer))
+    if (!isOnResyncList(partition)) return isOwnDue || isMovingIn(state, [peer])
     this.fill(partition, state.since)
     return this.isCopying(partition)
   }
@@ -320,39 +323,74 @@ export class Transfers {
     this.#store(stream)
   }
 
-  #request(stream: Stream, from: string, { bucketId, after }: TransferCursor): void {
-    const { replicas, localShards, clock, budget } = this.#options
+  #request(stream: Stream, from: string, cursor: TransferCursor): void {
+    const { replicas, clock, budget, crc32 } = this.#options
+    const { bucketId, after } = cursor
     const transfer = stream.transfers[stream.at]!
-    const { partition } = transfer
+    const transfers = [transfer, ...this.#followersOf(stream, from, cursor)]
+    const partitions = transfers.map(({ partition }) => partition)
     const size = { withValues: true, limit: keysPerChunk, bytesMax: Limits.transferChunkBytesMax }
-    const request = { partitions: [partition], bucketId, prefix: noBytes, after, ...size }
-    replicas.of(from).page(request, this.#call, (error, page) => {
-      if (page?.checksum === undefined || !isProgress(after, page.end)) {
+    replicas.of(from).page({ partitions, bucketId, prefix: noBytes, after, ...size }, this.#call, (error, page) => {
+      const chunks = page && isProgress(after, page.end) ? chunksOf(page, partitions, crc32) : undefined
+      if (page === undefined || chunks === undefined) {
         const isSilent = error instanceof CallError && error.reason !== 'refused'
-        const isUnavailable = isSilent || error?.code === 'OVERLOADED' || error?.code === 'RESYNCING'
+        const isUnavailable = isSilent || ['OVERLOADED', 'RESYNCING', 'TIMEOUT'].includes(error?.code ?? '')
         if (isSilent) this.#avoided = { node: from, untilMs: clock.monotonicMs() + avoidMs }
         if (isUnavailable && transfer.isMove) stream.unavailable.add(transfer)
         stream.failed.add(transfer)
         return this.#fetch(stream)
       }
-      const { entries, checksum, end } = page
-      const next = end === undefined ? { bucketId: bucketId + 1, after: undefined } : { bucketId, after: copyOf(end) }
-      stream.reached.set(transfer, next)
+      const { entries, covered, end } = page
+      for (const each of transfers.slice(0, covered))
+        stream.reached.set(each, { bucketId: bucketId + 1, after: undefined })
+      if (end !== undefined) stream.reached.set(transfers[covered - 1]!, { bucketId, after: copyOf(end) })
       this.#bytesInEpoch += entries.length
       if (page.isCongested)
         budget.forfeit(Math.min((slowdown.factor - 1) * entries.length, slowdown.secondsMax * budget.bytesPerSecond))
-      if (entries.length === 0 || this.#transfers.get(partition) !== transfer) return this.#fetch(stream)
+      const isWanted = ({ partition }: PageChunk): boolean => transfers.includes(this.#transfers.get(partition)!)
+      this.#addChunks(stream, bucketId, chunks.filter(isWanted))
+    })
+  }
+
+  /**
+   * Returns the later transfers of a stream that can share the current request, because they are at
+   * the beginning of the same bucket. Transfers that have failed go alone.
+   */
+  #followersOf({ transfers, at, reached }: Stream, from: string, { bucketId, after }: TransferCursor): Transfer[] {
+    if (after !== undefined || transfers[at]!.failures > 0) return []
+    return transfers.slice(at + 1).filter((transfer) => {
+      const { partition, failures } = transfer
+      const cursor = reached.get(transfer) ?? transfer.cursor!
+      const isThere = cursor.after === undefined && this.#bucketFrom(cursor.bucketId)?.id === bucketId
+      return (
+        isThere &&
+        failures === 0 &&
+        this.#transfers.get(partition) === transfer &&
+        this.#sourcesOf(partition).includes(from)
+      )
+    })
+  }
+
+  /** Passes chunks to the shard, and continues the stream. */
+  #addChunks(stream: Stream, bucketId: number, chunks: readonly PageChunk[]): void {
+    const { localShards } = this.#options
+    let left = chunks.length
+    let hasFailed = false
+    if (left === 0) return this.#fetch(stream)
+    for (const { partition, entries, checksum } of chunks) {
       const chunk = this.#chunk
       chunk.clear(2 * Limits.transferChunkBytesMax)
       for (const word of [stream.id, stream.chunks++, bucketId, checksum]) chunk.u32(word)
       chunk.raw(entries)
       localShards.touch(partition)
       localShards.compare(CompareVerb.addChunk, partition, chunk.written, responseTimeoutMs, (_failure, isFull) => {
-        if (isFull === undefined) this.#abort(stream)
-        else if (isFull[0] === 1) this.#store(stream)
+        hasFailed ||= isFull === undefined
+        if (--left > 0) return
+        if (hasFailed) this.#abort(stream)
+        else if (isFull![0] === 1) this.#store(stream)
         else this.#fetch(stream)
       })
-    })
+    }
   }
 
   /** Returns the next bucket to fill. */
@@ -486,8 +524,4 @@ function undo({ reached, failed }: Stream, transfer: Transfer): void {
  */
 function isProgress(after: Uint8Array | undefined, end: Uint8Array | undefined): boolean {
   return after === undefined || end === undefined || compareKeys(end, after) > 0
-}
-
-function isNewTo({ old, new: added }: PartitionState, nodeId: string): boolean {
-  return added.includes(nodeId) && !old.includes(nodeId)
 }

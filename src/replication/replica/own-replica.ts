@@ -13,13 +13,15 @@ import { withOutcome } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
-import type { AttestResponse, CompareRequest, CompareResponse } from './partition-messages.ts'
-import { type HintSink, Replica, type ReplicaCall } from './replica.ts'
+import { OwnTrees } from './own-trees.ts'
+import type { AttestResponse, CompareRequest, CompareResponse, Summary, SummaryRequest } from './partition-messages.ts'
+import { type HintSink, type ReadBudget, Replica, type ReplicaCall } from './replica.ts'
 
 export type OwnReplicaOptions = {
   readonly clock: Clock
   readonly localShards: Pick<LocalShards, 'submit' | 'list' | 'compare' | 'isResyncing'>
-  /** Both are undefined outside of a cluster, where no entry needs them. */
+  /** These three are undefined outside of a cluster, where no call needs them. */
+  readonly budget?: ReadBudget
   readonly hints?: Pick<HintSink, 'keep'>
   readonly promises?: Pick<Acceptor, 'learn' | 'admit' | 'hasPromised' | 'promise'>
 }
@@ -29,12 +31,16 @@ export class OwnReplica extends Replica {
   readonly #shards: OwnReplicaOptions['localShards']
   readonly #hints: OwnReplicaOptions['hints']
   readonly #promises: OwnReplicaOptions['promises']
+  readonly #budget: OwnReplicaOptions['budget']
+  readonly #trees: OwnTrees | undefined
 
-  constructor({ clock, localShards, hints, promises }: OwnReplicaOptions) {
+  constructor({ clock, localShards, hints, promises, budget }: OwnReplicaOptions) {
     super(clock)
     this.#shards = localShards
     this.#hints = hints
     this.#promises = promises
+    this.#budget = budget
+    this.#trees = budget && new OwnTrees(clock, localShards, budget)
   }
 
   /** Returns whether a partition lost data that is not restored yet. */
@@ -84,41 +90,25 @@ export class OwnReplica extends Replica {
     )
   }
 
-  page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void {
-    this.#shards.list(request, call.timeoutMs, done)
+  page(request: ReplicaListRequest, { purpose, timeoutMs }: ReplicaCall, done: Callback<StoredPage>): void {
+    if (purpose !== 'repair') return this.#shards.list(request, timeoutMs, done)
+    this.#budget!.read(
+      timeoutMs,
+      (charge) =>
+        this.#shards.list(request, timeoutMs, (error, page) => {
+          charge(page?.entries.length ?? error!)
+          done(error, page)
+        }),
+      (tooLate) => done(tooLate, undefined),
+    )
   }
 
-  /**
-   * Reads the dot set before the tree. So a peer that merges everything in the tree has everything
-   * that the dot set covers. The shard gets all commands at once, because waking it costs more than
-   * a response. It responds in order.
-   */
+  summarize(requests: readonly SummaryRequest[], { timeoutMs }: ReplicaCall, done: Callback<readonly Summary[]>): void {
+    this.#trees!.summarize(requests, timeoutMs, (summaries) => done(undefined, summaries))
+  }
+
   compare(request: CompareRequest, { timeoutMs }: ReplicaCall, done: Callback<CompareResponse>): void {
-    const { partition } = request
-    const isResyncing = this.isResyncing(partition)
-    let dotSet: Uint8Array = noBytes
-    let stable: Uint8Array = noBytes
-    let isEnded = false
-    const end: Callback<CompareResponse> = (error, response) => {
-      if (isEnded) return
-      isEnded = true
-      done(error, response)
-    }
-    const query = (verb: number, payload: Uint8Array, use: (bytes: Uint8Array) => void): void =>
-      this.#shards.compare(verb, partition, payload, timeoutMs, (error, bytes) =>
-        bytes === undefined ? end(error, undefined) : use(bytes),
-      )
-    if (request.stable !== undefined) {
-      query(CompareVerb.dotSet, noBytes, (bytes) => {
-        dotSet = bytes
-        if (bytes.length === 0) end(noDotSet(partition), undefined)
-      })
-      // Both sides first learn what is stable, so that their trees leave out the same deletes.
-      query(CompareVerb.joinStable, request.stable, (bytes) => {
-        stable = bytes
-      })
-    }
-    query(CompareVerb[request.of], request.numbers, (result) => end(undefined, { result, dotSet, stable, isResyncing }))
+    this.#trees!.compare(request, timeoutMs, done)
   }
 
   attest(partitions: readonly number[], { timeoutMs }: ReplicaCall, done: Callback<AttestResponse>): void {
@@ -132,9 +122,4 @@ export class OwnReplica extends Replica {
       })
     }
   }
-}
-
-function noDotSet(partition: number): SunwiseError {
-  const message = `Cannot compare partition ${partition}: its shard does not know of other replicas yet`
-  return new SunwiseError('NOT_READY', message, { outcome: 'none' })
 }

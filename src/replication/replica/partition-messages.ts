@@ -1,6 +1,6 @@
 /**
- * Calls between nodes about whole partitions: compare, attest and list. One message is one request,
- * response or failure. The transport adds checksum, cluster and sender.
+ * Calls between nodes about whole partitions: summarize, compare, attest and list. One message is
+ * one request, response or failure. The transport adds checksum, cluster and sender.
  *
  *   the declared fields (base/codec.ts)   payload   u32 length of the payload, little-endian
  *
@@ -16,7 +16,7 @@ import { bytes, flag, type Infer, integer, list, maybe, oneOf, text, u32, uint }
 import { hintBucketId, Limits } from '../../config.ts'
 
 /** The first byte. The other messages of the data channel are batches, whose first byte is below 128. */
-const version = 130
+const version = 131
 /** Maximum number of tree nodes or leaves in one request. Its response is many times larger. */
 export const comparedNodesMax = 1024
 /** Maximum number of partitions in one attest request. */
@@ -39,24 +39,38 @@ const failureShape = v.object({
   outcome: oneOf(['none', 'partial', 'unknown']),
 })
 
-const compareShape = v.object({
+const summaryRequestShape = v.object({
   partition,
+  /** What the caller knows to be stable (versions/stability.ts). The replica merges it first. */
+  stable: encoded,
+  /** Whether the caller has lost data of the partition. */
+  isResyncing: flag,
+})
+
+const summaryShape = v.object({
+  partition,
+  // See `PartitionSummary`.
+  generation: u32,
+  root: bytes(0, 8),
+  stable: encoded,
+  dotSet: encoded,
+  /** The replica lost data, so it may lack keys that it acknowledged. */
+  isResyncing: flag,
+})
+
+const compareShape = v.object({
+  ...summaryRequestShape.entries,
   /** What to return: the hashes of the children of tree nodes, or the keys of leaves. */
   of: oneOf(['children', 'leafKeys']),
   /** The tree nodes or leaves, a u16 each. */
   numbers: bytes(0, 2 * comparedNodesMax),
-  /** What the caller knows to be stable (versions/stability.ts). It also asks for the dot set. */
-  stable: maybe(encoded),
 })
 
-const comparedShape = v.object({
-  /** The partition's dot set from before the tree was read. Empty unless it was asked for. */
-  dotSet: encoded,
-  /** What the replica knows to be stable. Empty without the dot set. */
-  stable: encoded,
-  /** The replica lost data, so it may lack keys that it acknowledged. */
-  isResyncing: flag,
-})
+/**
+ * A random number that changes when the node starts, and when the partition loses data or is
+ * dropped. After a change, data that the node reported earlier may be gone.
+ */
+const bootId = u32
 
 const response = { requestId: u32, epoch: u32 }
 const request = {
@@ -69,19 +83,17 @@ const request = {
 }
 
 const messageShape = v.variant('type', [
-  v.object({ type: v.literal('compare'), ...request, ...compareShape.entries }),
+  // See `Replica.summarize`.
+  v.object({ type: v.literal('summarize'), ...request, requests: list(summaryRequestShape, Limits.partitions) }),
   v.object({
-    type: v.literal('compareResponse'),
+    type: v.literal('summarizeResponse'),
     ...response,
-    ...comparedShape.entries,
-    /**
-     * A random number that changes when the node starts, and when the partition loses data or is
-     * dropped. After a change, data that the node reported earlier may be gone.
-     */
-    bootId: u32,
-    /** The highest term that the replica knows in the partition, or 0. */
-    promised: uint,
+    /** `promised` is the highest term that the replica knows in the partition, or 0. */
+    summaries: list(v.object({ ...summaryShape.entries, bootId, promised: uint }), Limits.partitions),
   }),
+  // See `Replica.compare`.
+  v.object({ type: v.literal('compare'), ...request, ...compareShape.entries }),
+  v.object({ type: v.literal('compareResponse'), ...response, stable: encoded, bootId }),
   // See `Replica.attest`.
   v.object({ type: v.literal('attest'), ...request, partitions: partitions(attestedPartitionsMax) }),
   v.object({
@@ -120,20 +132,29 @@ const messageShape = v.variant('type', [
 type Declared<Type> = Extract<Infer<typeof messageShape>, { type: Type }>
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | NonNullable<PartitionRequest['purpose']>
+export type SummaryRequest = Infer<typeof summaryRequestShape>
+/** Only other nodes set `bootId`. */
+export type Summary = Infer<typeof summaryShape> & { readonly bootId?: number }
 export type CompareRequest = Infer<typeof compareShape>
-/** `result` has the hashes or keys, in the shard's format. Only other nodes set `bootId`. */
-export type CompareResponse = Infer<typeof comparedShape> & { readonly result: Uint8Array; readonly bootId?: number }
+export type CompareResponse = {
+  /** The hashes or keys (shard/command.ts). Empty if the hashes are not known yet: ask again. */
+  readonly result: Uint8Array
+  /** What the replica knows to be stable. */
+  readonly stable: Uint8Array
+  /** Only other nodes set it. */
+  readonly bootId?: number
+}
 export type AttestResponse = {
   /** For each partition the result of `encodeAttested`, or no bytes if the replica cannot say that now. */
   readonly attested: readonly Uint8Array[]
   /** The node has handed over all partitions that it had lost by this epoch. Only other nodes set it. */
   readonly handedOverEpoch: number
 }
-export type PartitionRequest<Type = string> = Declared<Type & ('compare' | 'attest' | 'list')>
+export type PartitionRequest<Type = string> = Declared<Type & ('summarize' | 'compare' | 'attest' | 'list')>
 export type PartitionResponse =
   | (Declared<'compareResponse'> & CompareResponse)
   | (Declared<'listResponse'> & { readonly entries: Uint8Array })
-  | Declared<'attestResponse' | 'failure'>
+  | Declared<'summarizeResponse' | 'attestResponse' | 'failure'>
 export type PartitionMessage = PartitionRequest | PartitionResponse
 
 const codec = new Codec(version, messageShape)
@@ -142,7 +163,7 @@ const codec = new Codec(version, messageShape)
 export const isPartitionMessage = (firstByte: number | undefined): boolean => firstByte === version
 
 export function isPartitionRequest(message: { readonly type: string }): message is PartitionRequest {
-  return message.type === 'compare' || message.type === 'attest' || message.type === 'list'
+  return ['summarize', 'compare', 'attest', 'list'].includes(message.type)
 }
 
 /** Returns the response that reports a failure of a request. `epoch` is that of this node. */
@@ -156,10 +177,9 @@ export function partitionFailure(
 
 /**
  * Returns the response to a request whose target is down or does not serve yet. So the caller need
- * not wait for its deadline. Comparisons get no response, because they are repeated anyway.
+ * not wait for its deadline.
  */
-export function partitionRefusal({ type, requestId }: PartitionRequest, epoch: number): PartitionResponse | undefined {
-  if (type === 'compare') return undefined
+export function partitionRefusal({ requestId }: PartitionRequest, epoch: number): PartitionResponse {
   return partitionFailure(requestId, epoch, { code: 'SHARD_UNAVAILABLE', outcome: 'none' })
 }
 

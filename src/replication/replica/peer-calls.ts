@@ -200,7 +200,8 @@ export class PeerCalls {
 
 /** Returns the approximate size of a response in bytes. */
 function sizeOf(response: PartitionResponse): number {
-  if (response.type === 'compareResponse')
-    return 64 + response.dotSet.length + response.stable.length + response.result.length
+  if (response.type === 'summarizeResponse')
+    return response.summaries.reduce((sum, { stable, dotSet }) => sum + 96 + stable.length + dotSet.length, 64)
+  if (response.type === 'compareResponse') return 64 + response.stable.length + response.result.length
   return 64 + (response.type === 'listResponse' ? response.entries.length : 0)
 }

@@ -9,7 +9,7 @@ import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
-import type { AttestResponse, CompareRequest, CompareResponse } from './partition-messages.ts'
+import type { AttestResponse, CompareRequest, CompareResponse, Summary, SummaryRequest } from './partition-messages.ts'
 import type { PeerBatches } from './peer-batches.ts'
 import type { PeerCalls } from './peer-calls.ts'
 import { Replica, type ReplicaCall } from './replica.ts'
@@ -52,16 +52,30 @@ export class RemoteReplica extends Replica {
    * A replica that lost data lost its promises, too. So it adopts the promises of the replicas that
    * refill it.
    */
-  compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void {
+  summarize(requests: readonly SummaryRequest[], call: ReplicaCall, done: Callback<readonly Summary[]>): void {
     const { calls, localShards, promises } = this.#options
-    const { partition } = request
-    const message = { ...request, ...this.#headOf([partition], call), type: 'compare' } as const
+    const partitions = requests.map(({ partition }) => partition)
+    const message = { ...this.#headOf(partitions, call), type: 'summarize', requests } as const
     calls.request(this.#node, message, call, (error, response) => {
-      if (response === undefined || !localShards.isResyncing(partition)) return done(error, response)
-      promises.adopt(partition, response.promised, (failure) =>
-        done(failure, failure === undefined ? response : undefined),
-      )
+      if (response === undefined) return done(error, undefined)
+      const summaries: Summary[] = []
+      let left = response.summaries.length + 1
+      const settle = (summary?: Summary): void => {
+        if (summary !== undefined) summaries.push(summary)
+        if (--left === 0) done(undefined, summaries)
+      }
+      for (const summary of response.summaries) {
+        const { partition, promised } = summary
+        if (!localShards.isResyncing(partition)) settle(summary)
+        else promises.adopt(partition, promised, (failure) => settle(failure === undefined ? summary : undefined))
+      }
+      settle()
     })
+  }
+
+  compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void {
+    const message = { ...request, ...this.#headOf([request.partition], call), type: 'compare' } as const
+    this.#options.calls.request(this.#node, message, call, done)
   }
 
   attest(partitions: readonly number[], call: ReplicaCall, done: Callback<AttestResponse>): void {

@@ -3,7 +3,8 @@
  * replica. A request fails with WRONG_EPOCH, before anything is done, if the nodes disagree on who
  * holds the partition.
  */
-import { ByteReader, noBytes } from '../../base/bytes.ts'
+import { noBytes, u32At } from '../../base/bytes.ts'
+import { messageBytesMax } from '../../base/codec.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Clock, Crc32 } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
@@ -17,6 +18,7 @@ import {
   type PartitionRequest,
   type PartitionResponse,
   partitionFailure,
+  type SummaryRequest,
 } from './partition-messages.ts'
 import type { ReplicaCall } from './replica.ts'
 import type { Replicas } from './replicas.ts'
@@ -33,6 +35,8 @@ export type ReplicaServerOptions = {
   readonly congestion: Congestion
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
   readonly repairFirst: (partition: number) => void
+  /** Whether a transfer is filling the partition on this node. */
+  readonly isCopying: (partition: number) => boolean
   /** Returns how many times this node dropped a partition in this run. */
   readonly dropsOf: (partition: number) => number
   /** See `AttestResponse`. */
@@ -46,6 +50,9 @@ export type ReplicaServerOptions = {
   readonly send: (node: string, bytes: Uint8Array) => boolean
 }
 
+/** A response leaves out the summaries beyond this size. Their caller requests them again. */
+const summariesBytesMax = messageBytesMax / 2
+
 export class ReplicaServer {
   readonly #options: ReplicaServerOptions
 
@@ -57,6 +64,7 @@ export class ReplicaServer {
     const call = { purpose: message.purpose ?? 'client', timeoutMs: message.timeoutMs } as const
     if (message.type === 'list') this.#page(from, message, call)
     else if (message.type === 'attest') this.#attest(from, message, call)
+    else if (message.type === 'summarize') this.#summarize(from, message, call)
     else this.#compare(from, message, call)
   }
 
@@ -95,52 +103,66 @@ export class ReplicaServer {
   }
 
   /**
-   * Fails if data was lost between reading the dot set and the tree, because the peer would treat
-   * the missing keys as deleted. If data is lost later, the next response has another `bootId`.
+   * Returns why this node does not compare a partition now. A transfer adds table after table, and
+   * each would need a new tree. But a resync must not wait for a transfer that may be waiting for it.
+   */
+  #whyNotCompared(message: PartitionRequest, { partition, isResyncing }: SummaryRequest): SunwiseError | undefined {
+    const isFilling = !isResyncing && this.#options.isCopying(partition)
+    return this.#refusal(message, partition) ?? (isFilling ? notCompared(partition) : undefined)
+  }
+
+  #summarize(from: string, message: PartitionRequest<'summarize'>, call: ReplicaCall): void {
+    const { replicas, repairFirst, promises } = this.#options
+    const requests = message.requests.filter((request) => this.#whyNotCompared(message, request) === undefined)
+    for (const { partition } of requests) if (replicas.own.isResyncing(partition)) repairFirst(partition)
+    const runs = new Map(requests.map(({ partition }) => [partition, this.#runOf(partition)]))
+    replicas.own.summarize(requests, call, (_error, all = []) => {
+      let bytes = 0
+      const summaries = all.flatMap((summary) => {
+        const { partition, generation, stable, dotSet } = summary
+        const run = this.#runOf(partition)
+        bytes += stable.length + dotSet.length
+        if (run !== runs.get(partition) || bytes > summariesBytesMax) return []
+        return { ...summary, bootId: (run + generation) >>> 0, promised: promises.highestOf(partition) }
+      })
+      this.#respond(from, { ...this.#headOf(message), type: 'summarizeResponse', summaries })
+    })
+  }
+
+  /**
+   * The boot id is read after the tree. If data was lost since the peer got the dot set, it then
+   * differs, and the peer does not treat the missing keys as deleted.
    */
   #compare(from: string, message: PartitionRequest<'compare'>, call: ReplicaCall): void {
-    const { partition, timeoutMs } = message
-    const wantsDotSet = message.stable !== undefined
-    const { own } = this.#options.replicas
-    const refusal = this.#refusal(message, partition)
+    const refusal = this.#whyNotCompared(message, message)
     if (refusal !== undefined) return this.#fail(from, message, refusal)
-    if (own.isResyncing(partition)) this.#options.repairFirst(partition)
-    // The shard responds in order. If this call fails, `before` differs from every boot id.
-    let before: number | undefined
-    if (wantsDotSet) {
-      this.bootIdOf(partition, timeoutMs, (_error, bootId) => {
-        before = bootId
-      })
-    }
-    own.compare(message, call, (error, tree) => {
-      if (tree === undefined) return this.#fail(from, message, error!)
-      this.bootIdOf(partition, timeoutMs, (failed, bootId) => {
+    this.#options.replicas.own.compare(message, call, (error, response) => {
+      if (response === undefined) return this.#fail(from, message, error!)
+      this.bootIdOf(message.partition, message.timeoutMs, (failed, bootId) => {
         if (bootId === undefined) this.#fail(from, message, failed!)
-        else if (wantsDotSet && bootId !== before) this.#fail(from, message, notCompared(partition))
-        else {
-          const promised = this.#options.promises.highestOf(partition)
-          this.#respond(from, { ...this.#headOf(message), type: 'compareResponse', ...tree, bootId, promised })
-        }
+        else this.#respond(from, { ...this.#headOf(message), type: 'compareResponse', ...response, bootId })
       })
     })
   }
 
   /**
-   * Computes `bootId` from three inputs: the current run of this node and its shards, the data loss
-   * that the partition is recovering from, and how often it was dropped. Each of these may have
-   * removed data. Fails with NOT_READY if one changes during the query, because the shard's next
-   * responses may predate the change.
+   * Computes `bootId` from the partition's run, and from the data loss that it is recovering from.
+   * Fails with NOT_READY if the run changes during the query, because the shard's response may
+   * predate the change.
    */
   bootIdOf(partition: number, timeoutMs: number, done: Callback<number>): void {
-    const { localShards, dropsOf } = this.#options
-    const bootId = this.#options.bootId()
-    const drops = dropsOf(partition)
-    localShards.compare(CompareVerb.resync, partition, noBytes, timeoutMs, (error, bytes) => {
+    const run = this.#runOf(partition)
+    this.#options.localShards.compare(CompareVerb.resync, partition, noBytes, timeoutMs, (error, bytes) => {
       if (bytes === undefined) done(error, undefined)
-      else if (this.#options.bootId() !== bootId || dropsOf(partition) !== drops)
-        done(notCompared(partition), undefined)
-      else done(undefined, (bootId + Math.imul(drops, 0x9e37_79b1) + new ByteReader(bytes).u32()) >>> 0)
+      else if (this.#runOf(partition) !== run) done(notCompared(partition), undefined)
+      else done(undefined, (run + u32At(bytes, 0)) >>> 0)
     })
+  }
+
+  /** Returns a number that changes when this node or a shard starts, and when the partition is dropped. */
+  #runOf(partition: number): number {
+    const { bootId, dropsOf } = this.#options
+    return (bootId() + Math.imul(dropsOf(partition), 0x9e37_79b1)) >>> 0
   }
 
   /** Returns the head of a response. */

@@ -19,7 +19,14 @@ import type { Clock } from '../../env.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { StoredPage } from './local-shards.ts'
-import type { AttestResponse, CompareRequest, CompareResponse, Purpose } from './partition-messages.ts'
+import type {
+  AttestResponse,
+  CompareRequest,
+  CompareResponse,
+  Purpose,
+  Summary,
+  SummaryRequest,
+} from './partition-messages.ts'
 
 const flagsByPurpose = { client: 0, repair: EntryFlag.repair, handoff: EntryFlag.handoff } as const
 const noDotSet = new Uint8Array(0)
@@ -34,7 +41,9 @@ export abstract class Replica implements Service {
   abstract submit(entry: KeyEntry, handler: Handler, token: number): void
   /** Returns the next keys of partitions, including deleted keys. */
   abstract page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void
-  /** Returns a part of a partition's hash tree. */
+  /** Returns the root and the dot set of each partition. Leaves out those that cannot be compared now. */
+  abstract summarize(requests: readonly SummaryRequest[], call: ReplicaCall, done: Callback<readonly Summary[]>): void
+  /** Returns a part of a partition's hash tree, or the keys of some of its leaves. */
   abstract compare(request: CompareRequest, call: ReplicaCall, done: Callback<CompareResponse>): void
   /** Reports which writes are on stable storage. There is at least one partition, and they are in ascending order. */
   abstract attest(partitions: readonly number[], call: ReplicaCall, done: Callback<AttestResponse>): void
@@ -116,6 +125,21 @@ export type Throttle = {
   admit(bytes: number, send: () => void): void
   /** Counts the size of a response. */
   charge(bytes: number): void
+}
+
+/** Limits what repair reads from the tables of this node (repair/repair-budget.ts). */
+export type ReadBudget = {
+  /** Whether a read would have to wait. */
+  readonly isSpent: boolean
+  /**
+   * Calls `start` once the budget allows a read. The reader calls `charge` once, with the bytes that
+   * it read or with its error. If the read's turn comes after `timeoutMs`, calls `expired` instead.
+   */
+  read(
+    timeoutMs: number,
+    start: (charge: (bytes: number | SunwiseError) => void) => void,
+    expired: (error: SunwiseError) => void,
+  ): void
 }
 
 type ReplicaKey = { readonly bucketId: number; readonly key: Uint8Array }

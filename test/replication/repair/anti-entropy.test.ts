@@ -1,6 +1,6 @@
 /**
  * Tests when which pairs of partition and peer are compared. The peers are simulated. Every
- * exchange fails or finds no difference.
+ * exchange fails or repairs no key.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,13 +9,11 @@ import { AntiEntropy, type ComparedPartition } from '../../../src/replication/re
 import type { PartitionReplica, WantedPartition } from '../../../src/replication/repair/partition-replica.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { RepairTracker } from '../../../src/replication/repair/repair-tracker.ts'
-import {
-  decodePartitionMessage,
-  type PartitionRequest,
-  partitionFailure,
-} from '../../../src/replication/replica/partition-messages.ts'
+import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
+import { decodePartitionMessage, type PartitionRequest } from '../../../src/replication/replica/partition-messages.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
+import { encodeSummary } from '../../../src/shard/partition-summary.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { treeArity } from '../../../src/versions/hash-tree.ts'
@@ -28,12 +26,8 @@ const actors = new ActorRegistry()
 const noDotSet = new DotSet().encode(actors)
 const stable = encodeStable(nothingStable, actors)
 const halves = new Uint8Array(treeArity * 8)
+const root = new Uint8Array(8)
 const tickMs = 50
-
-function respondTo(verb: number): Uint8Array {
-  if (verb === CompareVerb.joinStable) return stable
-  return verb === CompareVerb.children ? halves : noDotSet
-}
 
 let boots = 0
 
@@ -55,35 +49,43 @@ class Fixture {
   /** Partitions that lost data on this node, with their generations. */
   readonly resyncs = new Map<number, number>()
   epoch = 1
-  groupSize = 1
+  /** Partitions whose roots differ at first. Their search finds nothing. */
+  readonly differing = new Set<number>()
+  /** Whether the peers respond to the requests of searches. */
+  isSearchServed = true
+  /** The partition of each search that began. */
+  readonly searched: number[] = []
+  /** The dot set of the peers, and the partitions that have joined it. */
+  theirDotSet = noDotSet
+  readonly joined: number[] = []
+  /** Number of requests for summaries. */
+  messages = 0
   /** Partition and peer of each exchange that began. */
   begun: string[] = []
   /** Partitions of the exchanges that wait for a response. */
   underWay: number[] = []
-  /** Maximum number of exchanges that waited at the same time. */
-  mostUnderWay = 0
+  readonly #shards: Pick<LocalShards, 'isResyncing' | 'compare'> = {
+    isResyncing: () => false,
+    compare: (verb, partition, payload, _timeoutMs, done) => {
+      const generation = this.resyncs.get(partition) ?? 0
+      if (verb === CompareVerb.summary)
+        return done(undefined, encodeSummary({ generation, root, stable, dotSet: noDotSet }))
+      if (verb === CompareVerb.resync && Buffer.from(payload).readUInt32LE() === generation)
+        this.resyncs.delete(partition)
+      if (verb === CompareVerb.joinDotSet) this.joined.push(partition)
+      done(undefined, verb === CompareVerb.children ? halves : stable)
+    },
+  }
   readonly calls = new PeerCalls({
     clock: this.clock,
     random: new SeededRandom(`life ${boots++}`),
-    send: (to, bytes) => this.#send(to, decodePartitionMessage(bytes) as PartitionRequest<'compare'>),
+    send: (to, bytes) => this.#send(to, decodePartitionMessage(bytes) as PartitionRequest<'summarize' | 'compare'>),
   })
   readonly exchanges = new AntiEntropy({
     self: 'n0',
     clock: this.clock,
-    replicas: replicasOf(
-      'n0',
-      { isResyncing: () => false, compare: (_verb, _partition, _numbers, _timeoutMs, done) => done(undefined, halves) },
-      { calls: this.calls },
-    ),
-    localShards: {
-      compare: (verb, partition, payload, _timeoutMs, done) => {
-        if (verb !== CompareVerb.resync) return done(undefined, respondTo(verb))
-        const generation = Buffer.alloc(4)
-        generation.writeUInt32LE(this.resyncs.get(partition) ?? 0)
-        if (payload.length > 0 && generation.equals(payload)) this.resyncs.delete(partition)
-        done(undefined, generation)
-      },
-    },
+    replicas: replicasOf('n0', this.#shards, { calls: this.calls }),
+    localShards: this.#shards,
     routing: () => ({
       epoch: this.epoch,
       siteOf: () => 'default',
@@ -107,8 +109,8 @@ class Fixture {
     bucketOf: () => undefined,
     isRetiredBucket: () => false,
     durability: 'sync',
-    pauseMs: 500,
-    groupSize: () => this.groupSize,
+    pauseMsAfter: (exchanges) => 500 * exchanges,
+    isMovingIn: (_partition, peer) => peer === 'new',
     leaveToTransfer: () => false,
   })
   readonly #responses: (() => void)[] = []
@@ -129,20 +131,29 @@ class Fixture {
     return this.held.find((each) => each.partition === partition)?.others ?? []
   }
 
-  #send(to: string, message: PartitionRequest<'compare'>): boolean {
-    const name = `${message.partition} ${to}`
-    this.begun.push(name)
+  #send(to: string, message: PartitionRequest<'summarize' | 'compare'>): boolean {
+    const head = { requestId: message.requestId, epoch: 1 }
     this.requestIds.add(message.requestId)
-    assert.ok(!this.underWay.includes(message.partition), 'Two exchanges of one partition run at once')
-    this.underWay.push(message.partition)
-    this.mostUnderWay = Math.max(this.mostUnderWay, this.underWay.length)
+    if (message.type === 'compare') {
+      if (!this.searched.includes(message.partition)) this.searched.push(message.partition)
+      const response = { type: 'compareResponse', ...head, bootId: 1, stable, result: halves } as const
+      if (this.isSearchServed) this.#responses.push(() => this.calls.receive(to, response))
+      return true
+    }
+    this.messages++
+    const partitions = message.requests.map(({ partition }) => partition)
+    for (const partition of partitions) {
+      this.begun.push(`${partition} ${to}`)
+      assert.ok(!this.underWay.includes(partition), 'Two exchanges of one partition run at once')
+      this.underWay.push(partition)
+    }
     this.#responses.push(() => {
-      this.underWay.splice(this.underWay.indexOf(message.partition), 1)
-      const { requestId } = message
-      const head = { requestId, epoch: 1, bootId: 1, isResyncing: false, promised: 0 }
-      if (this.failing.has(name))
-        this.calls.receive(to, partitionFailure(requestId, 1, { code: 'OVERLOADED', outcome: 'none' }))
-      else this.calls.receive(to, { type: 'compareResponse', ...head, dotSet: noDotSet, stable, result: halves })
+      this.underWay = this.underWay.filter((partition) => !partitions.includes(partition))
+      const same = { generation: 0, stable, dotSet: this.theirDotSet, bootId: 1, isResyncing: false, promised: 0 }
+      const summaries = partitions
+        .filter((partition) => !this.failing.has(`${partition} ${to}`))
+        .map((partition) => ({ ...same, partition, root: root.with(0, Number(this.differing.has(partition))) }))
+      this.calls.receive(to, { type: 'summarizeResponse', ...head, summaries })
     })
     return true
   }
@@ -167,8 +178,8 @@ class Fixture {
 
 test('AntiEntropy: request ids are not reused after a restart', () => {
   const [before, after] = [new Fixture(), new Fixture()]
-  before.pass(60_000)
-  after.pass(60_000)
+  before.pass(90_000)
+  after.pass(90_000)
   assert.ok(before.requestIds.size > 50 && after.requestIds.size > 50)
   assert.deepEqual(
     [...before.requestIds].filter((id) => after.requestIds.has(id)),
@@ -180,7 +191,7 @@ test('AntiEntropy: compares partitions that may have data in turn, at intervals,
   const fixture = new Fixture()
   assert.deepEqual(fixture.pass(450), [], 'No exchange begins right after a start')
   const round = fixture.pass(2600)
-  assert.deepEqual(round.slice(0, 5), ['1 n1', '1 n2', '3 n1', '3 n2', '1 n1'])
+  assert.deepEqual(round.slice(0, 5), ['1 n1', '3 n1', '1 n2', '3 n2', '1 n1'])
   assert.ok(round.length <= 6)
   fixture.alive.delete('n1')
   assert.deepEqual([...new Set(fixture.pass(3000))].sort(), ['1 n2', '3 n2'])
@@ -204,32 +215,22 @@ test('AntiEntropy: retries a dirty pair until it succeeds without blocking the o
   assert.equal(fixture.tracker.dirtyCount, 0, 'Partitions of other nodes are not compared')
 })
 
-test('AntiEntropy: pairs for moves, dirty pairs and all others take turns', () => {
+test('AntiEntropy: a move and a pair that is always dirty take turns, and routine exchanges go on', () => {
   const fixture = new Fixture()
   fixture.pass(500)
   fixture.epoch = 5
-  const many = 400
-  const partitions = (first: number): number[] => Array.from({ length: many }, (_, index) => first + index)
-  fixture.wanted = partitions(100).map((partition) => ({
-    partition,
-    work: [{ others: ['n1'], needed: 1 }],
-    since: 5,
-    isHandingOver: false,
-  }))
-  fixture.held.push(...partitions(600).map((partition) => ({ partition, others: ['n2'] })))
-  for (const partition of partitions(600)) fixture.tracker.markDirty(partition, 'n2')
-  const begun = fixture.pass(60_000)
-  const count = (least: number, end: number): number =>
-    begun.slice(0, 2 * many).filter((name) => Number.parseInt(name, 10) >= least && Number.parseInt(name, 10) < end)
-      .length
-  assert.ok(count(100, 600) >= many / 3, `${count(100, 600)} of moves`)
-  assert.ok(count(600, 1000) >= many / 3, `${count(600, 1000)} dirty`)
-  assert.ok(count(0, 100) >= 2, `${count(0, 100)} in turn`)
-  for (const { partition } of fixture.wanted) assert.equal(fixture.tracker.statusOf(partition, 'n1').epoch, 5)
-  assert.ok(!fixture.pass(1000).some((name) => name.startsWith('10')), 'Once is enough')
+  fixture.wanted = [{ partition: 3, work: [{ others: ['n1'], needed: 1 }], since: 5, isHandingOver: false }]
+  const begun = Array.from({ length: 60 }, () => {
+    fixture.tracker.markDirty(3, 'n2')
+    return fixture.pass(tickMs)
+  }).flat()
+  assert.ok(begun.slice(0, 3).includes('3 n1'), 'The move does not wait for the dirty pair')
+  assert.equal(fixture.tracker.statusOf(3, 'n1').epoch, 5)
+  assert.ok(begun.filter((name) => name === '3 n2').length > 50)
+  assert.ok(begun.includes('1 n1') && begun.includes('1 n2'))
 })
 
-test('AntiEntropy: runs several exchanges for moves at a time, but only one per partition', () => {
+test('AntiEntropy: compares all partitions of a move in a message per peer, with one peer at a time', () => {
   const fixture = new Fixture()
   fixture.pass(500)
   fixture.epoch = 5
@@ -243,7 +244,7 @@ test('AntiEntropy: runs several exchanges for moves at a time, but only one per 
   fixture.clock.advance(200)
   fixture.exchanges.tick()
   const { underWay } = fixture
-  assert.ok(underWay.length >= 8 && underWay.length <= 32, `${underWay.length} at a time`)
+  assert.deepEqual([underWay.length, fixture.messages], [100, 2], 'One routine message, and one for the move')
   for (const partition of underWay) assert.match(fixture.exchanges.comparedWith(partition) ?? '', /^n[12]$/)
   const cut = [...underWay]
   fixture.exchanges.cut()
@@ -254,39 +255,56 @@ test('AntiEntropy: runs several exchanges for moves at a time, but only one per 
   assert.ok(cut.every((partition) => epochsOf(partition).every((epoch) => epoch === 0)))
   fixture.pass(5000)
   assert.ok(partitions.every((partition) => epochsOf(partition).every((epoch) => epoch === 5)))
-  assert.ok(fixture.exchanges.isIdle)
+  assert.ok(fixture.exchanges.isIdle && fixture.messages < 12, `${fixture.messages} messages`)
 })
 
-test('AntiEntropy: routine comparisons run one at a time', () => {
+/** Returns a node that shares 64 partitions with n1 and n2. */
+function sharing(): Fixture {
   const fixture = new Fixture()
-  fixture.pass(20_000)
-  assert.equal(fixture.mostUnderWay, 1)
-})
-
-test('AntiEntropy: an idle node compares in groups, and a round takes no longer', () => {
-  const fixture = new Fixture()
-  fixture.groupSize = 16
   fixture.held = Array.from({ length: 64 }, (_, index) => ({ partition: 10 + index, others: ['n1', 'n2'] }))
-  const seconds = Array.from({ length: 64 }, () => fixture.pass(1000))
-  const begun = seconds.flat()
-  assert.equal(begun.length, 128)
-  assert.equal(new Set(begun).size, 128)
-  const busySeconds = seconds.filter(({ length }) => length > 0).length
-  assert.ok(busySeconds <= 16, `Exchanges began in ${busySeconds} seconds`)
+  return fixture
+}
+
+test('AntiEntropy: a round of equal replicas costs a message per peer, and writes nothing', () => {
+  const fixture = sharing()
+  const begun = fixture.pass(64_000)
+  assert.deepEqual([begun.length, new Set(begun).size, fixture.messages], [128, 128, 2])
+  assert.deepEqual([fixture.searched, fixture.joined], [[], []])
+  assert.equal(fixture.tracker.statusOf(10, 'n2').state, 'equal')
 })
 
-test('AntiEntropy: a group has each pair once, and skips a partition that has left meanwhile', () => {
+test('AntiEntropy: equal roots close the gaps of dot sets, and only differing roots start a search', () => {
+  const fixture = sharing()
+  const dotSet = new DotSet()
+  dotSet.add(actors.indexOf(1, 1), 1)
+  fixture.theirDotSet = dotSet.encode(actors)
+  fixture.differing.add(12)
+  fixture.pass(1000)
+  assert.deepEqual([fixture.searched, new Set(fixture.joined).size], [[12], 64])
+})
+
+test('AntiEntropy: few exchanges search at a time, and an urgent one does not wait for routine ones', () => {
+  const fixture = sharing()
+  for (const { partition } of fixture.held) fixture.differing.add(partition)
+  fixture.isSearchServed = false
+  fixture.pass(1000)
+  assert.deepEqual(fixture.searched, [10, 11, 12, 13])
+  fixture.tracker.markDirty(70, 'n2')
+  fixture.pass(200)
+  assert.deepEqual(fixture.searched.slice(4), [70])
+  for (const { partition } of fixture.held) fixture.tracker.markDirty(partition, 'n1')
+  fixture.pass(200)
+  assert.equal(fixture.searched.length, 20)
+  fixture.isSearchServed = true
+  fixture.pass(10_000)
+  assert.equal(fixture.tracker.dirtyCount, 0)
+})
+
+test('AntiEntropy: routine exchanges leave out a replica that a move has yet to fill', () => {
   const fixture = new Fixture()
-  fixture.groupSize = 16
-  assert.deepEqual(fixture.pass(2000).sort(), ['1 n1', '1 n2', '3 n1', '3 n2'])
-  fixture.begun = []
-  fixture.clock.advance(2000)
-  fixture.exchanges.tick()
-  assert.equal(fixture.begun.length, 2)
-  fixture.held = []
-  fixture.respond()
-  assert.deepEqual(fixture.begun.slice(2), [])
-  assert.deepEqual(fixture.pass(5000), [])
+  fixture.alive.add('new')
+  fixture.held = [{ partition: 1, others: ['n1', 'new'] }]
+  assert.deepEqual([...new Set(fixture.pass(5000))], ['1 n1'])
 })
 
 test('AntiEntropy: compares for a move only after this node has adopted its epoch', () => {
@@ -360,7 +378,7 @@ test('AntiEntropy: compares for a move with as many peers as needed, and skips f
 test('AntiEntropy: a pair with a gap is compared once before its turn', () => {
   const fixture = new Fixture()
   fixture.exchanges.closeGap(3, 'n2')
-  assert.deepEqual(fixture.pass(1200), ['1 n1', '3 n2', '1 n2'])
+  assert.deepEqual(fixture.pass(1200), ['3 n2', '1 n1', '3 n1'])
 })
 
 /** Returns a node whose move waits for an exchange of 400 partitions with n1. */
@@ -379,8 +397,9 @@ test('AntiEntropy: a failed exchange does not delay those of other partitions', 
   assert.equal(new Set(fixture.pass(3000)).size, 400)
 })
 
-test('AntiEntropy: a peer that fails every exchange gets few', () => {
+test('AntiEntropy: a peer that fails every exchange gets few messages', () => {
   const fixture = moving()
   for (const { partition } of fixture.wanted) fixture.failing.add(`${partition} n1`)
-  assert.ok(fixture.pass(5000).length <= 100)
+  fixture.pass(5000)
+  assert.ok(fixture.messages <= 5, `${fixture.messages} messages`)
 })

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
+import { ByteReader, ByteWriter, noBytes } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result, ResultFlag } from '../../../src/batch/result.ts'
@@ -18,6 +18,7 @@ import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
 import { encodeStable, nothingStable } from '../../../src/versions/stability.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const actors = new ActorRegistry()
@@ -53,9 +54,8 @@ const ack = new Result().create(ResultFlag.durable, 0)
 const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'submit'> = {
   isResyncing: () => false,
   compare: (verb, _partition, payload, _timeoutMs, done) => {
-    if (verb === CompareVerb.resync) return done(undefined, new Uint8Array(4))
     if (verb === CompareVerb.joinStable) return done(undefined, stable)
-    if (verb === CompareVerb.leafKeys) return done(undefined, keysOf(0))
+    if (verb === CompareVerb.leafKeys) return done(undefined, Uint8Array.of(0, 0, 0, 0, ...keysOf(0)))
     done(undefined, verb === CompareVerb.children ? childrenOf(ownTree, payload) : dotSet)
   },
   submit: ({ kind }, handler, token) => handler.onResult(kind === FrameKind.read ? absent : ack, token),
@@ -89,6 +89,7 @@ class Fixture {
       begun,
       true,
       {
+        clock: new SimClock(),
         localShards: shards,
         replicas: {
           own: replicasOf('n0', this.isFull ? fullShards : shards).own,
@@ -103,11 +104,14 @@ class Fixture {
         window: { size: 16, record: () => {} },
         leaveToTransfer: () => false,
         resyncing: () => assert.fail('Nothing was lost'),
+        differs: (each) => each.search(true),
         ended: (each) => this.ended.push(each),
       },
       this.isFull ? 'push' : undefined,
     )
-    exchange.begin()
+    const summary = { partition, generation: 0, root: noBytes, stable, dotSet, isResyncing: false }
+    exchange.onOwnSummary(summary)
+    exchange.onRoots(summary, { ...summary, bootId: 1 }, false)
     return exchange
   }
 
@@ -123,7 +127,7 @@ class Fixture {
     },
     compare: ({ of, numbers }, _call, done) => {
       const result = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
-      done(undefined, { bootId: 1, isResyncing: false, dotSet, stable, result })
+      done(undefined, { bootId: 1, stable, result })
     },
     merge: () => assert.fail('This node has nothing to send'),
   })

@@ -9,7 +9,7 @@ class Fixture {
   readonly clock = new SimClock()
   readonly budget = new RepairBudget(this.clock, bytesPerSecond)
   /** Bytes that were granted to each kind. */
-  readonly gone: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0 }
+  readonly gone: Record<RepairKind, number> = { hints: 0, exchanges: 0, moves: 0, reads: 0 }
   readonly order: RepairKind[] = []
 
   request(kind: RepairKind, bytes: number): void {
@@ -40,7 +40,10 @@ test('RepairBudget: all kinds of repair together stay within the rate', () => {
   // The initial contents of the bucket come on top, and the last request may exceed the limit.
   assert.ok(fixture.total <= 10 * bytesPerSecond + 0.2 * bytesPerSecond + 1000, `${fixture.total} bytes`)
   assert.ok(fixture.total >= 10 * bytesPerSecond)
-  assert.equal(fixture.budget.used.hints + fixture.budget.used.moves + fixture.budget.used.exchanges, fixture.total)
+  assert.equal(
+    repairKinds.reduce((sum, kind) => sum + fixture.budget.used[kind], 0),
+    fixture.total,
+  )
 })
 
 test('RepairBudget: waiting kinds get equal shares, whatever the size and order of their requests', () => {
@@ -48,10 +51,11 @@ test('RepairBudget: waiting kinds get equal shares, whatever the size and order 
   for (let count = 0; count < 200; count++) fixture.request('moves', 20_000)
   for (let count = 0; count < 4000; count++) fixture.request('hints', 300)
   for (let count = 0; count < 4000; count++) fixture.request('exchanges', 700)
+  for (let count = 0; count < 400; count++) fixture.request('reads', 5000)
   fixture.pass(12_000)
   for (const kind of repairKinds) {
     assert.ok(
-      Math.abs(fixture.gone[kind] - fixture.total / 3) < 25_000,
+      Math.abs(fixture.gone[kind] - fixture.total / repairKinds.length) < 25_000,
       `${kind}: ${fixture.gone[kind]} of ${fixture.total}`,
     )
   }
@@ -94,4 +98,30 @@ test('RepairBudget: received responses are charged to the budget', () => {
   assert.equal(fixture.gone.hints, 0)
   fixture.pass(1000)
   assert.equal(fixture.gone.hints, 1)
+})
+
+test('RepairBudget: reads of unknown size stay within the rate, although many wait at once', () => {
+  const fixture = new Fixture()
+  const bytes = 2 * bytesPerSecond
+  const running: (() => void)[] = []
+  let expired = 0
+  for (let count = 0; count < 20; count++)
+    fixture.budget.read(
+      9000,
+      (charge) => running.push(() => charge(bytes)),
+      () => expired++,
+    )
+  fixture.pass(20_000, () => {
+    assert.ok(running.length <= 1)
+    running.pop()?.()
+  })
+  assert.deepEqual([fixture.budget.used.reads, expired], [5 * bytes, 15])
+})
+
+test('RepairBudget: a read of nothing lets the next one start without a tick', () => {
+  const { budget } = new Fixture()
+  const running: ((bytes: number) => void)[] = []
+  for (let count = 0; count < 3; count++) budget.read(1000, (charge) => running.push(charge), assert.ifError)
+  for (let count = 0; count < 3; count++) running.pop()!(0)
+  assert.deepEqual([budget.isSpent, budget.used.reads], [false, 0])
 })

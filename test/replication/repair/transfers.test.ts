@@ -7,6 +7,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
 import { Limits } from '../../../src/config.ts'
+import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { Transfers } from '../../../src/replication/repair/transfers.ts'
 import {
@@ -78,6 +79,7 @@ class Fixture {
     this.transfers = new Transfers({
       self,
       clock: this.clock,
+      crc32,
       catalog: this.catalog,
       replicas: replicasOf(
         self,

@@ -14,10 +14,20 @@ const list = {
   ...{ type: 'list', ...head, minEpoch: 1, timeoutMs: 100, partitions: [3, 4], bucketId: hintBucketId - 1 },
   ...{ withValues: true, limit: 10, bytesMax: 1000, prefix: bytes, after: undefined },
 } as const satisfies PartitionMessage
-const compared = { dotSet: bytes, stable: bytes, isResyncing: false, bootId: 5, promised: 2 ** 40 }
+const compared = { stable: bytes, bootId: 5 }
+const summary = {
+  ...compared,
+  partition: 3,
+  generation: 0,
+  root: bytes,
+  dotSet: bytes,
+  isResyncing: false,
+  promised: 9,
+}
 const messages: readonly PartitionMessage[] = [
   list,
   { type: 'listResponse', ...head, covered: 1, end: bytes, isDurable: true, entries: Uint8Array.of(7, 8, 9) },
+  { type: 'summarizeResponse', ...head, summaries: [summary] },
   { type: 'compareResponse', ...head, ...compared, result: Uint8Array.of(7) },
   partitionFailure(1, 2, { code: 'OVERLOADED', outcome: 'none' }),
 ]

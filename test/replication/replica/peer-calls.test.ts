@@ -15,6 +15,7 @@ const nothing = new Uint8Array(0)
 const attest = { type: 'attest', ...head, partitions: [1] } as const
 const compare = {
   type: 'compare',
+  isResyncing: false,
   ...head,
   partition: 1,
   of: 'children',

@@ -116,7 +116,7 @@ test('Leadership: a full or resyncing node takes over no partition', () => {
     let asked = 0
     tapData(sim, ({ type }) => {
       if (type === 'takeOver') asked++
-      return type !== 'compare' || trouble === 'full'
+      return type !== 'summarize' || trouble === 'full'
     })
     displace(client, leader, [key], () => (trouble === 'full' ? leader.kill() : leader.loseDisk()))
     if (trouble === 'full') leader.reportFullDisk()

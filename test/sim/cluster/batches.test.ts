@@ -239,7 +239,8 @@ test('Batches: a replica that lost its disk does not confirm that a key is absen
   fixture.client.put(holder, key, 'new')
   lost.loseDisk()
   // The replica cannot resync, and it responds before the one that has the key.
-  fixture.isLost = ({ type, to }) => ['compare', 'list'].includes(type) || (type === 'replicate' && to !== holder.name)
+  fixture.isLost = ({ type, to }) =>
+    ['summarize', 'list'].includes(type) || (type === 'replicate' && to !== holder.name)
   lost.start()
   assert.ok(fixture.sim.passUntil(() => lost.node.topology !== undefined && stale.node.isAlive(lost.nodeId), 20_000))
   fixture.sim.pass(1000)

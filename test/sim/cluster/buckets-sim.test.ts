@@ -54,7 +54,7 @@ test('Buckets: comparing with a replica that does not know a new bucket loses no
   const other = create(client, first)
   for (const key of keys) other.put(first, key, `other ${key}`)
   const inform = keepUninformed(client, late)
-  const letIn = tapData(sim, ({ type, to }) => to !== late.name || (type !== 'compare' && type !== 'replicate'))
+  const letIn = tapData(sim, ({ type, to }) => to !== late.name || (type !== 'summarize' && type !== 'replicate'))
   late.start()
   sim.passUntilNoticed()
   const { exchanges } = late.node

@@ -39,7 +39,7 @@ test('Churn: purging waits for a replica that is down, but not for exchanges (sl
   const sim = new ClusterSim({ seed: 'purging', nodes: 3, operations: 0, faults: [], keys: ['key'] })
   const client = new SimClient(sim).start()
   const [first, , last] = sim.nodes as [SimNode, SimNode, SimNode]
-  tapData(sim, ({ type }) => type !== 'compare')
+  tapData(sim, ({ type }) => type !== 'summarize')
   client.put(first, 'key', 'value', { w: 'all' })
   last.kill()
   client.delete(first, 'key')

@@ -6,7 +6,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
+import { encodeSet } from '../../../src/storage/portable-record.ts'
+import { emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
+import { tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -43,6 +46,19 @@ function damage({ disk }: SimNode, every: number, from = 100, share = 1): void {
     const { length } = disk.bytesOf(path)
     for (let offset = from; offset < length * share; offset += every) disk.flipBit(path, offset, offset % 8)
   }
+}
+
+/** Stores a version of a new key on one replica, of which the others learn only by an exchange. */
+function writeOnlyTo(node: SimNode, key: string): void {
+  const dot = { actor: 0, counter: 1 }
+  const flags = { tombstone: false, expiresAtMs: 0, stamp: undefined, isBlind: false }
+  const version = { ...dot, ...flags, contentType: 'text/plain', value: Buffer.from('value') }
+  const set = encodeSet(
+    { ...emptyVersionSet, versions: [version], vector: [dot] },
+    { lowOf: () => 1, highOf: () => 77 },
+  )
+  const merge = { bucketId: 1, key: Buffer.from(key), set, durability: 'sync' } as const
+  node.act(({ replicas }) => replicas.own.merge(merge, { purpose: 'repair', timeoutMs: 1000 }, assert.ifError))
 }
 
 const forClient = { purpose: 'client', timeoutMs: 1000 } as const
@@ -244,19 +260,19 @@ for (const [when, isBeforeJoin] of [
   test(`Regression: damage during an exchange, ${when}. The lost keys are not deleted on other replicas (slow)`, () => {
     const { client, sim, first, second, bad } = filled('damage in the middle')
     const hit = partitionOf(keys[0]!)
-    let wantsDotSet = false
     let resume: (() => void) | undefined
     const { localShards } = bad.node
     const compare = localShards.compare.bind(localShards)
     localShards.compare = (requested, partition, ...rest) => {
-      if (partition === hit && requested === CompareVerb.dotSet) wantsDotSet = true
-      const isDue = isBeforeJoin
-        ? requested === CompareVerb.joinDotSet
-        : wantsDotSet && requested === CompareVerb.children
+      const isDue = requested === (isBeforeJoin ? CompareVerb.joinDotSet : CompareVerb.children)
       if (partition === hit && isDue && resume === undefined) resume = () => compare(requested, partition, ...rest)
       else compare(requested, partition, ...rest)
     }
+    // Only replicas that differ search. Either the other nodes begin that exchange, or this one does.
+    const stopTap = tapData(sim, ({ type, from }) => type !== 'summarize' || (from === bad.name) === isBeforeJoin)
+    writeOnlyTo(first, `${keys[0]!}-extra`)
     assert.ok(sim.passUntil(() => resume !== undefined, 120_000))
+    stopTap()
     // The command waits until a damaged block is found and removed, but not until it times out.
     const { partitions } = bad.shard.store
     assert.ok(damageValue(bad, keys[0]!) && refuses(client, bad, keys[0]!))

@@ -12,7 +12,7 @@ test('Moves: lost messages delay only their own partitions (slow)', (t) => {
   const client = new SimClient(sim).start()
   for (let index = 0; index < 300; index++) client.put(sim.nodes[0]!, `key${index}`, 'value')
   let compares = 0
-  tapData(sim, ({ type }) => type !== 'compare' || ++compares % 20 > 0)
+  tapData(sim, ({ type }) => (type !== 'summarize' && type !== 'compare') || ++compares % 20 > 0)
   sim.join(sim.nodes[3]!.name)
   assert.ok(sim.passUntil(() => movesLeft(sim.topology) > 0, 10_000))
   const beganMs = sim.events.nowMs

@@ -43,7 +43,7 @@ test('Cluster: writes that a shard lost after comparing them with a peer are rep
     deliver(from, to, bytes)
     if (!isArmed || from !== b!.name || to !== a!.name || bytes[0] !== 1) return
     const message = decodePartitionMessage(bytes.subarray(dataBodyStart))
-    if (message?.type !== 'compareResponse' || message.dotSet.length === 0) return
+    if (message?.type !== 'summarizeResponse' || message.summaries.length === 0) return
     isArmed = false
     b!.restartShard(true)
     // While a is paused it sends nothing, so it does not notice that the shard was down.

@@ -282,7 +282,7 @@ test('Ingests: waits for a flush in progress', () => {
 test('Ingests: a partition attests nothing until its table is stored, and its tree then has the table', () => {
   const fixture = new Fixture()
   const { store } = fixture.node
-  const root = (): string | undefined => fixture.request(CompareVerb.children, [], Uint8Array.of(0, 0)).error?.code
+  const root = (): string | undefined => fixture.request(CompareVerb.buildTree, []).error?.code
   fixture.merge('a', setOf([3, 1, 'here']))
   assert.equal(root(), undefined)
   fixture.begin({ b: setOf([2, 1, 'sent']) })

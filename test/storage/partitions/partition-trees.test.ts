@@ -207,7 +207,7 @@ class Run {
       assert.equal(error, undefined)
       this.tally.requested++
     }
-    this.fixture.replica.compare(CompareVerb.children, this.partition, Uint8Array.of(0, 0), 600_000, responded)
+    this.fixture.replica.compare(CompareVerb.buildTree, this.partition, new Uint8Array(0), 600_000, responded)
   }
 
   /** Waits until all pending work is done. */

@@ -1,0 +1,31 @@
+/** Splits a page that a transfer has received (transfers.ts) into one chunk for each partition. */
+import { partitionOfKey } from '../../cluster/slots.ts'
+import type { Crc32 } from '../../env.ts'
+import { EntryReader } from '../../storage/page-entries.ts'
+import type { StoredPage } from '../replica/local-shards.ts'
+
+/** Entries of one partition (storage/page-entries.ts), with their CRC-32. */
+export type PageChunk = { readonly partition: number; readonly entries: Uint8Array; readonly checksum: number }
+
+/**
+ * Returns the chunks of the partitions that have keys in a page, or undefined if the page is
+ * damaged. `partitions` are those of its request.
+ */
+export function chunksOf(page: StoredPage, partitions: readonly number[], crc32: Crc32): PageChunk[] | undefined {
+  const { entries, checksum, covered } = page
+  if (checksum === undefined || covered < 1 || covered > partitions.length) return undefined
+  // Most pages of much data are of one partition. A job thread checks those (storage/tables/ingest.ts).
+  if (covered === 1) return entries.length === 0 ? [] : [{ partition: partitions[0]!, entries, checksum }]
+  if (crc32(entries, 0, entries.length) !== checksum) return undefined
+  const reader = new EntryReader(entries)
+  let hasEntry = reader.next()
+  const chunks = partitions.slice(0, covered).flatMap((partition) => {
+    const { start } = reader
+    let end = start
+    for (; hasEntry && partitionOfKey(reader.key) === partition; hasEntry = reader.next()) end = reader.end
+    return end === start
+      ? []
+      : { partition, entries: entries.subarray(start, end), checksum: crc32(entries, start, end) }
+  })
+  return hasEntry || reader.failed ? undefined : chunks
+}

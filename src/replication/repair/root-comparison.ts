@@ -1,0 +1,96 @@
+/**
+ * The first step of exchanges (exchange.ts): compares the roots of many partitions with one peer, in
+ * one message. For equal replicas that is the whole exchange.
+ *
+ *   this node                                 peer
+ *     summarizes its partitions
+ *     what is stable in each               ->   merges that, and summarizes
+ *     merges what the peer knows to be     <-   root, dot set and what is stable, of each
+ *     stable, and summarizes again
+ *
+ * The last step is needed only where the two summaries differ.
+ */
+import { isSameBytes, noBytes } from '../../base/bytes.ts'
+import type { Summary, SummaryRequest } from '../replica/partition-messages.ts'
+import type { Replica, ReplicaCall } from '../replica/replica.ts'
+import type { ReplicaExchange } from './exchange.ts'
+
+type Summarizer = Pick<Replica, 'summarize'>
+type Summaries = ReadonlyMap<number, Summary>
+
+/** Summaries are tens of bytes, but they grow with the actors. Beyond this they need several messages. */
+const messageBytesWanted = 1024 * 1024
+
+/** Calls `onRoots` or `cut` of each exchange. Their partitions must differ. */
+export function compareRoots(
+  exchanges: readonly ReplicaExchange[],
+  own: Summarizer,
+  peer: Summarizer,
+  call: ReplicaCall,
+): void {
+  const summarize = (
+    replica: Summarizer,
+    requests: readonly SummaryRequest[],
+    done: (all: Summaries) => void,
+  ): void => {
+    if (requests.length === 0) return done(new Map())
+    replica.summarize(requests, call, (_error, summaries = []) =>
+      done(new Map(summaries.map((summary) => [summary.partition, summary]))),
+    )
+  }
+  const byPartition = new Map(exchanges.map((exchange) => [exchange.partition, exchange]))
+
+  const compareWithPeer = (before: readonly Summary[]): void =>
+    summarize(peer, before.map(requestOf), (theirs) => {
+      const unsettled = before.flatMap((mine) => {
+        const other = theirs.get(mine.partition)
+        return other === undefined || (hasSameRoot(mine, other) && isSameBytes(mine.stable, other.stable)) ? [] : other
+      })
+      summarize(own, unsettled.map(requestOf), (after) => {
+        for (const mine of before) {
+          const exchange = byPartition.get(mine.partition)!
+          const other = theirs.get(mine.partition)
+          if (other === undefined) {
+            exchange.cut()
+            continue
+          }
+          const latest = hasSameRoot(mine, other) ? mine : (after.get(mine.partition) ?? mine)
+          exchange.onRoots(latest, other, hasSameRoot(latest, other))
+        }
+      })
+    })
+
+  const requests = exchanges.map(({ partition }) => ({ partition, stable: noBytes, isResyncing: false }))
+  summarize(own, requests, (mine) => {
+    for (const exchange of exchanges) {
+      const summary = mine.get(exchange.partition)
+      if (summary === undefined) exchange.cut()
+      else exchange.onOwnSummary(summary)
+    }
+    for (const part of partsOf(mine.values())) compareWithPeer(part)
+  })
+}
+
+/** A tree that is not built equals no other. */
+function hasSameRoot(a: Summary, b: Summary): boolean {
+  return a.root.length > 0 && isSameBytes(a.root, b.root)
+}
+
+function requestOf({ partition, stable, isResyncing }: Summary): SummaryRequest {
+  return { partition, stable, isResyncing }
+}
+
+/** Splits summaries into groups for one message each. Those of the peer will be about as large. */
+function partsOf(summaries: Iterable<Summary>): Summary[][] {
+  const parts: Summary[][] = []
+  let bytes = messageBytesWanted
+  for (const summary of summaries) {
+    if (bytes >= messageBytesWanted) {
+      parts.push([])
+      bytes = 0
+    }
+    parts.at(-1)!.push(summary)
+    bytes += summary.stable.length + summary.dotSet.length
+  }
+  return parts
+}

@@ -1,0 +1,118 @@
+/**
+ * Serves comparisons of partitions from this node's shards, for its own exchanges and for those of
+ * its peers. Whatever reads tables waits for this node's repair budget, and is charged to it.
+ *
+ * A hash tree is built in steps, and only while an exchange asks for it. The shard keeps the
+ * progress. So no request takes long, and one that times out has still advanced the build.
+ */
+import { noBytes, u32At } from '../../base/bytes.ts'
+import type { Clock } from '../../env.ts'
+import { CompareVerb } from '../../shard/command.ts'
+import { decodeSummary } from '../../shard/partition-summary.ts'
+import type { Callback } from '../requests.ts'
+import type { LocalShards } from './local-shards.ts'
+import type { CompareRequest, CompareResponse, Summary, SummaryRequest } from './partition-messages.ts'
+import type { ReadBudget } from './replica.ts'
+
+/** A request for summaries builds trees for at most this share of its timeout. */
+const buildingShare = 1 / 3
+
+export class OwnTrees {
+  readonly #clock: Clock
+  readonly #shards: Pick<LocalShards, 'compare' | 'isResyncing'>
+  readonly #budget: ReadBudget
+
+  constructor(clock: Clock, shards: Pick<LocalShards, 'compare' | 'isResyncing'>, budget: ReadBudget) {
+    this.#clock = clock
+    this.#shards = shards
+    this.#budget = budget
+  }
+
+  /**
+   * See `Replica.summarize`. The shards get all commands at once, because waking a shard costs more
+   * than a response.
+   */
+  summarize(requests: readonly SummaryRequest[], timeoutMs: number, done: (summaries: Summary[]) => void): void {
+    const untilMs = this.#clock.monotonicMs() + buildingShare * timeoutMs
+    const summaries = new Map<number, Summary>()
+    let left = requests.length + 1
+    const settle = (): void => {
+      if (--left === 0) this.#buildSmallTrees(summaries, untilMs, timeoutMs, () => done([...summaries.values()]))
+    }
+    for (const { partition, stable } of requests) this.#summarize(partition, stable, summaries, timeoutMs, settle)
+    settle()
+  }
+
+  /** Puts the summary of a partition into `summaries`, or removes it if the shard has none now. */
+  #summarize(
+    partition: number,
+    stable: Uint8Array,
+    summaries: Map<number, Summary>,
+    timeoutMs: number,
+    done: () => void,
+  ): void {
+    // This thread may know of a loss before the shard does.
+    const wasResyncing = this.#shards.isResyncing(partition)
+    this.#shards.compare(CompareVerb.summary, partition, stable, timeoutMs, (_error, bytes) => {
+      const summary = bytes && decodeSummary(bytes)
+      if (summary === undefined) summaries.delete(partition)
+      else summaries.set(partition, { ...summary, partition, isResyncing: wasResyncing || summary.generation > 0 })
+      done()
+    })
+  }
+
+  /**
+   * Gives each missing tree one step, which completes the tree of a small partition. That saves a
+   * search. It never waits for the budget, so that the other summaries are not late.
+   */
+  #buildSmallTrees(summaries: Map<number, Summary>, untilMs: number, timeoutMs: number, done: () => void): void {
+    const missing = [...summaries.values().filter(({ root }) => root.length === 0)]
+    const next = (): void => {
+      const partition = missing.pop()?.partition
+      if (partition === undefined || this.#budget.isSpent || this.#clock.monotonicMs() >= untilMs) return done()
+      this.#read(CompareVerb.buildTree, partition, noBytes, timeoutMs, (error) => {
+        if (error !== undefined) done()
+        else this.#summarize(partition, noBytes, summaries, timeoutMs, next)
+      })
+    }
+    next()
+  }
+
+  /** See `Replica.compare`. */
+  compare(
+    { partition, of, numbers, stable }: CompareRequest,
+    timeoutMs: number,
+    done: Callback<CompareResponse>,
+  ): void {
+    // Both replicas first learn what is stable, so that their trees leave out the same deletes.
+    this.#shards.compare(CompareVerb.joinStable, partition, stable, timeoutMs, (refusal, joined) => {
+      if (joined === undefined) return done(refusal, undefined)
+      const respond: Callback<Uint8Array> = (error, result) => done(error, result && { result, stable: joined })
+      if (of === 'leafKeys') this.#read(CompareVerb.leafKeys, partition, numbers, timeoutMs, respond)
+      else this.#children(partition, numbers, timeoutMs, respond)
+    })
+  }
+
+  #children(partition: number, nodes: Uint8Array, timeoutMs: number, done: Callback<Uint8Array>): void {
+    this.#shards.compare(CompareVerb.children, partition, nodes, timeoutMs, (refusal, hashes) => {
+      if (hashes?.length !== 0) return done(refusal, hashes)
+      this.#read(CompareVerb.buildTree, partition, noBytes, timeoutMs, (error) => {
+        if (error !== undefined) done(error, undefined)
+        else this.#shards.compare(CompareVerb.children, partition, nodes, timeoutMs, done)
+      })
+    })
+  }
+
+  /** Sends a command whose response starts with the bytes that it read, and returns the rest. */
+  #read(verb: number, partition: number, payload: Uint8Array, timeoutMs: number, done: Callback<Uint8Array>): void {
+    this.#budget.read(
+      timeoutMs,
+      (charge) =>
+        this.#shards.compare(verb, partition, payload, timeoutMs, (error, response) => {
+          charge(response === undefined ? error! : u32At(response, 0))
+          done(error, response?.subarray(4))
+        }),
+      (tooLate) => done(tooLate, undefined),
+    )
+  }
+}
