@@ -269,8 +269,9 @@ export const Limits = {
    */
   hintAgeMsMax: 3 * 3_600_000,
   /**
-   * Default combined rate limit for hints, replica comparison and moves. It is a quarter of a
-   * gigabit link, which leaves the rest to requests. 100 GiB move in less than an hour.
+   * Default combined rate limit for hints, replica comparison and moves, and what they read. It is a
+   * quarter of a gigabit link, which leaves the rest to requests. 100 GiB move in less than an
+   * hour.
    */
   repairBytesPerSecondDefault: 32 * MiB,
   /**

@@ -387,7 +387,7 @@ export const metricTable = {
     ),
     cluster(
       'sunwise_exchanges_differing_total',
-      'Comparisons that found a difference',
+      'Comparisons that found a lasting difference, and searched for its keys',
       (member) => member.exchanges.differing,
     ),
     cluster(
@@ -402,7 +402,7 @@ export const metricTable = {
     ),
     cluster(
       'sunwise_repair_bytes_total',
-      'Bytes charged to the repair budget',
+      'Bytes charged to the repair budget: the traffic of each kind of repair, and its reads of tables',
       (member, { kind }) => member.repairBudget.used[kind],
       { kind: repairKinds },
     ),
