@@ -312,6 +312,7 @@ export class AntiEntropy {
   repairFirst(partition: number): void {
     const { tracker, partitions } = this.#options
     if (this.#endResync(partition)) return
+    this.#hurry(partition)
     for (const other of partitions.othersOf(partition)) {
       if (this.comparedWith(partition) === other || partitions.replicaOf(partition).hasResyncedFrom(other)) continue
       if (tracker.statusOf(partition, other).state !== 'dirty') tracker.markDirty(partition, other)
