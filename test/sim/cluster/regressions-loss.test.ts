@@ -42,7 +42,7 @@ test('Regression: restoring an old disk image does not bring back deleted values
   sim.pass(1000)
   third!.takeSnapshot()
   client.delete(first!, key, { w: 'all' })
-  client.settle()
+  client.passHorizon()
   const isForgotten = (): boolean => [first!, second!].every((node) => client.held(node, key) === undefined)
   for (let count = 0; !isForgotten(); count++) {
     assert.ok(count < 100, 'The other replicas purge the tombstone')
