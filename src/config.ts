@@ -370,12 +370,13 @@ export const Limits = {
    */
   threadLoadBytesMax: 4 * MiB,
   /**
-   * Memory per replicated partition for the list of records that will leave its hash tree
-   * (storage/partitions/purge-list.ts). It fits about a thousand deletes and expiring versions,
-   * and is no larger than the tree. If there are more, the ones that expire last are omitted, and
-   * the tree is rebuilt when they expire.
+   * Share of a shard's memory for the lists of records that will leave hash trees
+   * (storage/partitions/purge-list.ts). A full list omits the records that leave last, and its tree
+   * is rebuilt when they do.
    */
-  purgeListBytesMax: 32 * KiB,
+  purgeListShare: 1 / 16,
+  /** Memory that each list may take in any case: about a thousand records, and no more than the tree. */
+  purgeListBytesMin: 32 * KiB,
   /**
    * Bytes that one step of building a hash tree reads from tables. A listing of leaves stops at four
    * times as much. Repair waits for its budget between two steps.

@@ -43,7 +43,7 @@ import { badRow } from '../storage/tables/table-health.ts'
  * Format version of data directories. Raise it with any format on disk, so that data of another
  * version is refused before anything reads or changes it.
  */
-export const directoryFormatVersion = 15
+export const directoryFormatVersion = 16
 
 export type Identity = {
   readonly format: number

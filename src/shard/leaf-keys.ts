@@ -1,56 +1,69 @@
 /**
- * Collects the keys in some leaves of a hash tree, with the digests of their dots, during a pass
- * over the partition. It is the response to the `leafKeys` command (command.ts).
+ * Lists the keys in some leaves of a hash tree, with the digests of their dots. That is the response
+ * to the `leafKeys` command (command.ts).
  *
- * The response is bounded. If there are too many keys, the last leaves of the request are left out,
- * and the other replica must request them again.
+ * The response and the reads for it are bounded. At either limit, the last leaves of the request are
+ * left out, and the other replica must request them again.
  */
-import { ByteWriter, noBytes } from '../base/bytes.ts'
-import type { SunwiseError } from '../base/errors.ts'
-import type { RecordCollector } from '../storage/partitions/partition-pass.ts'
-import type { RecordHasher } from '../storage/partitions/record-hasher.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
+import { ByteWriter, compareBytes, noBytes } from '../base/bytes.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { Limits } from '../config.ts'
+import type { EntryCollector } from '../storage/partitions/partition-pass.ts'
 import type { ShardStore } from '../storage/store.ts'
-import { compareRecordKey } from '../storage/tables/sstable.ts'
+import type { LeafEntry } from '../storage/tables/leaf-entry.ts'
 
 /** Maximum size of the keys in one response. */
 const keysBytesMax = 1024 * 1024
 /** Bytes per key in the response, in addition to the key. */
 const entryBytes = 16
+/** A listing begins no further step once it has read this much. */
+const readBytesMax = 3 * Limits.repairStepBytes
 
 type LeafKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
 
 /**
- * Lists the keys in the first of these leaves, as they are at some moment after the call. `keys` is
- * the encoded response. Errors: TABLE_CORRUPT, DISK_FAILED.
+ * Lists the keys in the first of these ascending leaves, as they are when `done` is called. `keys` is
+ * the encoded response. Errors: UNPROCESSABLE, TABLE_CORRUPT, DISK_FAILED, and NOT_READY while a
+ * table has no leaf index.
  */
 export function listLeaves(
-  { passes, recordHasher }: ShardStore,
+  { passes }: ShardStore,
   partition: number,
   leaves: readonly number[],
   done: (error: SunwiseError | undefined, keys: Uint8Array, bytesRead: number) => void,
 ): void {
-  const keys = new LeafKeys(recordHasher, leaves)
-  const pass = passes.follow(partition, keys)
-  const stepped = (error: SunwiseError | undefined): void => {
-    if (error === undefined && !pass.isDone) return passes.step(pass, stepped)
+  if (leaves.length === 0 || leaves.some((leaf, index) => index > 0 && leaf <= leaves[index - 1]!)) {
+    const message = 'Cannot list the keys of leaves: request one or more, in ascending order'
+    return done(new SunwiseError('UNPROCESSABLE', message), noBytes, 0)
+  }
+  const keys = new LeafKeys(leaves)
+  const pass = passes.follow(partition, keys, Uint16Array.from(leaves))
+  let bytesRead = 0
+  const stepped = (error: SunwiseError | undefined, bytes: number): void => {
+    bytesRead += bytes
+    const covered = Math.min(pass.leavesVisited, keys.leafCount)
+    const isEnough = covered === keys.leafCount || (covered > 0 && bytesRead >= readBytesMax)
+    if (error === undefined && !isEnough) return passes.step(pass, stepped)
     passes.leave(pass)
-    done(error, error === undefined ? keys.encode() : noBytes, pass.bytesRead)
+    done(error, error === undefined ? keys.encode(covered) : noBytes, bytesRead)
   }
   passes.step(pass, stepped)
 }
 
-class LeafKeys implements RecordCollector {
-  readonly #recordHasher: RecordHasher
+class LeafKeys implements EntryCollector {
   readonly #leaves: readonly number[]
-  /** Keys by leaf, in the order of the query. */
+  /** Keys by leaf, in the order of the request. */
   #keys = new Map<number, LeafKey[]>()
   #bytes = 0
 
-  constructor(recordHasher: RecordHasher, leaves: readonly number[]) {
-    this.#recordHasher = recordHasher
-    this.#leaves = [...new Set(leaves)]
+  constructor(leaves: readonly number[]) {
+    this.#leaves = leaves
     this.clear()
+  }
+
+  /** Number of leaves whose keys still fit. */
+  get leafCount(): number {
+    return this.#keys.size
   }
 
   clear(): void {
@@ -58,26 +71,21 @@ class LeafKeys implements RecordCollector {
     this.#bytes = 0
   }
 
-  add(u8: Uint8Array, i32: Int32Array, at: number): void {
-    const keys = this.#keys.get(this.#recordHasher.leafOf(u8, i32, at))
+  add({ leaf, bucketId, u8, keyStart, keyEnd, digest: { low, high } }: LeafEntry): void {
+    const keys = this.#keys.get(leaf)
     if (keys === undefined) return
-    const { low, high } = this.#recordHasher.digestOf(u8, i32, at)
-    if (low === 0 && high === 0) return
-    const keyStart = at + recordHeaderBytes
-    const key = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
-    keys.push({ bucketId: recordBucket(i32, at), key, low, high })
-    this.#bytes += entryBytes + key.length
+    keys.push({ bucketId, key: u8.slice(keyStart, keyEnd), low, high })
+    this.#bytes += entryBytes + keyEnd - keyStart
     while (this.#bytes > keysBytesMax && this.#keys.size > 1) this.#dropLastLeaf()
   }
 
-  remove(u8: Uint8Array, i32: Int32Array, at: number): void {
-    const keys = this.#keys.get(this.#recordHasher.leafOf(u8, i32, at)) ?? []
+  remove({ leaf, bucketId, u8, keyStart, keyEnd }: LeafEntry): void {
+    const keys = this.#keys.get(leaf) ?? []
     const position = keys.findIndex(
-      ({ bucketId, key }) => compareRecordKey(u8, i32, at, bucketId, key, 0, key.length) === 0,
+      (each) => each.bucketId === bucketId && compareBytes(each.key, 0, each.key.length, u8, keyStart, keyEnd) === 0,
     )
-    // A key without versions was not added.
     if (position < 0) return
-    this.#bytes -= entryBytes + keys[position]!.key.length
+    this.#bytes -= entryBytes + keyEnd - keyStart
     keys.splice(position, 1)
   }
 
@@ -88,11 +96,11 @@ class LeafKeys implements RecordCollector {
     for (const { key } of keys) this.#bytes -= entryBytes + key.length
   }
 
-  /** Encodes the response as command.ts describes. */
-  encode(): Uint8Array {
+  /** Encodes the first `covered` leaves as command.ts describes. */
+  encode(covered: number): Uint8Array {
     const result = new ByteWriter(1024)
-    result.u16(this.#keys.size)
-    for (const [leaf, keys] of this.#keys) {
+    result.u16(covered)
+    for (const [leaf, keys] of this.#keys.entries().take(covered)) {
       for (const { bucketId, key, low, high } of keys) {
         result.u16(leaf)
         result.u16(key.length)

@@ -5,21 +5,19 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteReader, noBytes } from '../../src/base/bytes.ts'
+import { noBytes } from '../../src/base/bytes.ts'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
-import { recordHeaderBytes, recordKeyBytes } from '../../src/storage/record.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { visitPartition } from '../storage/partitions/partition-scan.ts'
-import { bytesOf, textOf } from '../support/bytes.ts'
+import { decodeListing, keysFromScratch } from '../storage/partitions/partition-scan.ts'
+import { bytesOf } from '../support/bytes.ts'
 import { writeEntry } from '../support/entries.ts'
 import { type Result, ShardFixture, send } from '../support/shard-fixture.ts'
 
 const partition = partitionOfSlot(slotOfKey(bytesOf('{tag}'), 0, 5))
-const hashSeed = { low: 5, high: 6 }
 const keyCount = 5000
 /** Size of a slice in partition-passes.ts. Chunks of the hash table are always visited whole. */
 const sliceRecordsMax = 1500
@@ -48,31 +46,14 @@ const numbers = (first: number, count: number): Uint8Array =>
 const query = (fixture: ShardFixture, verb: number, payload: Uint8Array): Result<Uint8Array> =>
   send((done) => fixture.replica.compare(verb, partition, payload, 60_000, done))
 
-/** Decodes the keys of a response. */
-function keysOf(response: Uint8Array): string[] {
-  const reader = new ByteReader(response, 4)
-  reader.u16()
-  const keys: string[] = []
-  while (reader.remaining > 0) {
-    reader.u16()
-    const keyBytes = reader.u16()
-    reader.raw(12)
-    keys.push(textOf(reader.raw(keyBytes)))
-  }
-  assert.ok(!reader.failed)
-  return keys.sort()
-}
+const keysOf = (response: Uint8Array): string[] => decodeListing(response.subarray(4)).lines
 
 /** Returns the keys that the store has in these leaves. */
-function keysInLeaves(fixture: ShardFixture, first: number, count: number): string[] {
-  const { store } = fixture
-  const keys: string[] = []
-  visitPartition(store, hashSeed, partition, (u8, i32, at) => {
-    const leaf = store.recordHasher.leafOf(u8, i32, at)
-    if (leaf < first || leaf >= first + count) return
-    keys.push(textOf(u8.slice(at + recordHeaderBytes, at + recordHeaderBytes + recordKeyBytes(u8, at))))
-  })
-  return keys.sort()
+function keysInLeaves({ store }: ShardFixture, first: number, count: number): string[] {
+  const leaves = Array.from({ length: count }, (_, index) => first + index)
+  return keysFromScratch(store, partition, leaves)
+    .map(({ line }) => line)
+    .sort()
 }
 
 test('PartitionCompare: writes are served while a hash tree is built in slices', () => {

@@ -30,7 +30,7 @@ assert.ok(store.partitions.track(partitions, true))
 for (const partition of partitions) {
   store.partitions.trees.joinStable(partition, { vector: [{ actor: actors[0]!, counter: 1 }], horizonMs: nowMs })
   store.partitions.trees.build(partition, assert.ifError)
-  while (store.partitions.trees.isBuilding(partition)) store.passes.advance(() => {})
+  while (store.partitions.trees.treeOf(partition) === undefined) store.passes.advance(() => {})
 }
 Atomics.store(new Int32Array(memory.control), ControlWord.state, ShardState.up)
 const reader = new MemtableReader(memory, false)

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
-import { RecordHasher } from '../../src/storage/partitions/record-hasher.ts'
 import { RecordTree } from '../../src/storage/partitions/record-tree.ts'
 import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
 import { encodeRecord, purgeTimeMs, recordBytesOf } from '../../src/storage/record.ts'
+import { LeafEntry } from '../../src/storage/tables/leaf-entry.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { emptyKeyMetadata, encodeKeyMetadata } from '../../src/versions/strong/key-metadata.ts'
 import type { Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
@@ -39,8 +39,8 @@ test('RecordTree: replicas with the same delete but different version vectors ha
     { actor: 1, counter: 8 },
   ])
   const trees = [short, long].map(({ u8, i32 }) => {
-    const tree = new RecordTree(new RecordHasher(actors, () => false), stable)
-    tree.add(u8, i32, 0)
+    const tree = new RecordTree(stable, () => 0)
+    tree.add(new LeafEntry().setRecord(u8, i32, 0, actors))
     return tree.hashes
   })
   assert.ok(trees[0]!.equals(trees[1]!))

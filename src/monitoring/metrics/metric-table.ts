@@ -317,12 +317,12 @@ export const metricTable = {
     shard(
       'sunwise_shard_tree_checks_total',
       'Hash trees of partitions checked against the data',
-      ({ store }) => store.partitions.trees.checks,
+      ({ store }) => store.partitions.trees.checker.checks,
     ),
     shard(
       'sunwise_shard_tree_differences_total',
       'Hash trees that did not match the data, because of a bug or damage',
-      ({ store }) => store.partitions.trees.differences,
+      ({ store }) => store.partitions.trees.checker.differences,
     ),
   ],
   Cluster: [

@@ -5,8 +5,8 @@
 import type { ActorTable } from '../../versions/version-set.ts'
 import type { ActorId } from './log-control.ts'
 
-/** Records name actors by a u16. */
-const actorsMax = 65_536
+/** Records name actors by a u16. The last value stays free for partitions/purge-list.ts. */
+const actorsMax = 65_535
 /**
  * Number of indices reserved for this node's actors. Each start after an unclean stop may need one.
  */

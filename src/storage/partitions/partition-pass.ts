@@ -1,10 +1,10 @@
 /**
- * Visits all records of a partition, in slices between which the partition can be written to. At
- * the end of the pass, `collector` holds the newest record of every key. It stays current for as
- * long as the pass is notified of changes.
+ * Visits the keys in some leaves of a partition, in slices between which the partition can be
+ * written to. At the end of the pass, `collector` holds the newest entry (tables/leaf-entry.ts) of
+ * every key. It stays current for as long as the pass is notified of changes.
  *
  *   memory   first, in hash order: hashes from `#hashEnd` on are not visited yet
- *   tables   then, in key order: keys after `#key` are not visited yet; keys in memory are skipped
+ *   tables   then, leaf by leaf in their leaf indexes; keys in memory are skipped
  *
  * A change at a visited position is applied at once. The pass picks up other changes when it
  * reaches them.
@@ -13,94 +13,109 @@
  * move counts as a removal at the old position and an addition at the new one. Each of them applies
  * only if the pass has visited that position.
  *
- * Tables never change, but compaction replaces them. The pass then continues in the new tables,
- * after the same key.
+ * Hints are left out, because no other node has them. So are records of deleted buckets, and keys
+ * without versions, which other replicas treat as absent.
  */
-import { noBytes } from '../../base/bytes.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
+import { hintBucketId, Limits } from '../../config.ts'
+import { treeLeaves } from '../../versions/hash-tree.ts'
+import type { ActorTable } from '../../versions/version-set.ts'
 import type { FoundRecord } from '../found-record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
-import { recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
-import { MergingIterator } from '../tables/merging-iterator.ts'
-import { compareRecordKey } from '../tables/sstable.ts'
+import { LeafEntry } from '../tables/leaf-entry.ts'
+import type { LeafBatch } from '../tables/leaf-reads.ts'
 import type { Tables } from '../tables/tables.ts'
 
-/** Collects the records of a pass. The buffers of a record are valid only during the call. */
-export type RecordCollector = {
+/** Collects the entries of a pass, also some of other leaves. An entry is valid only during the call. */
+export type EntryCollector = {
   /** Discards everything, because the pass restarts. */
   clear(): void
-  add(u8: Uint8Array, i32: Int32Array, at: number): void
-  /** Removes a record that was added, because its key has changed. Its values may be left out. */
-  remove(u8: Uint8Array, i32: Int32Array, at: number): void
+  add(entry: LeafEntry): void
+  /** Removes an entry that was added, because its key has changed. */
+  remove(entry: LeafEntry): void
 }
 
 /** The part of the store that a pass reads. */
 export type PassSource = {
   readonly arena: Arena
   readonly index: HashIndex
+  readonly actors: ActorTable
   readonly tables: Tables
-  readonly options: { readonly hashSeed: HashSeed }
+  readonly options: { readonly hashSeed: HashSeed; readonly isRetiredBucket: (bucketId: number) => boolean }
 }
 
+const allLeaves = Uint16Array.from({ length: treeLeaves }, (_, leaf) => leaf)
 const hashes = 2 ** 32
-const neverDrops = { nowMs: 0, graceMs: 0, dropsTombstones: false, isRetiredBucket: () => false } as const
 /** Cost of visiting a chunk of the hash table, in records. */
 const chunkCost = 4
-/** A table record costs one extra unit per 128 bytes, because the whole record is read. */
-const bytesPerCostBits = 7
 
 export class PartitionPass {
   readonly partition: number
-  readonly collector: RecordCollector
+  readonly collector: EntryCollector
   readonly #source: PassSource
+  readonly #leaves: Uint16Array
   readonly #hash: KeyHash
+  readonly #entry = new LeafEntry()
+  /** The buckets of which `collector` has received an entry. */
+  readonly #buckets = new Set<number>()
+  #lastBucketId = -1
   /** Hashes below this are visited in memory. */
   #hashEnd = 0
-  /** The last key visited in tables. Undefined: none yet. */
-  #key: Uint8Array | undefined
-  #bucketId = 0
-  /** Whether everything has been visited. */
-  isDone = false
-  /** Size of the records that were read from tables. */
-  bytesRead = 0
-  #iterator: MergingIterator | undefined
-  #tablesVersion = -1
+  /** Number of the pass's leaves that are visited in tables. */
+  leavesVisited = 0
+  /** The next leaves, while the pass is in the middle of reading them. */
+  batch: LeafBatch | undefined
   #left = 0
 
-  constructor(source: PassSource, partition: number, collector: RecordCollector) {
+  /** `leaves` must be ascending, and not empty. */
+  constructor(source: PassSource, partition: number, collector: EntryCollector, leaves: Uint16Array = allLeaves) {
     this.#source = source
     this.#hash = new KeyHash(source.options.hashSeed)
+    this.#leaves = leaves
     this.partition = partition
     this.collector = collector
   }
 
-  /** Where the next slice starts in tables. Undefined while the pass is in memory or has ended. */
-  get nextInTables(): { readonly bucketId: number; readonly key: Uint8Array } | undefined {
-    if (this.isDone || this.#hashEnd < hashes) return undefined
-    return { bucketId: this.#bucketId, key: this.#key ?? noBytes }
+  /** Whether everything has been visited. */
+  get isDone(): boolean {
+    return this.leavesVisited === this.#leaves.length
+  }
+
+  /** Whether `collector` may have entries of a bucket that was deleted since. */
+  get hasRetiredBucket(): boolean {
+    return this.#buckets.values().some((bucketId) => this.#source.options.isRetiredBucket(bucketId))
   }
 
   /** Starts the pass again. */
   restart(): void {
     this.collector.clear()
+    this.#buckets.clear()
+    this.#lastBucketId = -1
     this.#hashEnd = 0
-    this.#key = undefined
-    this.#bucketId = 0
-    this.isDone = false
-    this.#iterator = undefined
+    this.leavesVisited = 0
+    this.batch = undefined
   }
 
   /**
-   * Visits about `records` more records. If it reaches the end of memory or of the pass earlier,
-   * returns how many are left.
-   *
-   * @throws TABLE_CORRUPT, DISK_FAILED; the pass must then be abandoned
+   * Prepares the next slice. Returns false if `batch` must be loaded first.
+   * @throws TABLE_CORRUPT, NOT_READY
+   */
+  prepare(): boolean {
+    if (this.#hashEnd < hashes) return true
+    const leaves = this.#leaves.subarray(this.leavesVisited)
+    this.batch ??= this.#source.tables.leafReads.batchOf(this.partition, leaves, Limits.repairStepBytes)
+    return this.batch.refresh()
+  }
+
+  /**
+   * Visits about `records` more records, right after `prepare` has returned true. If it reaches the
+   * end of memory or of the batch earlier, returns how many are left.
    */
   advance(records: number): number {
     this.#left = records
-    if (this.#hashEnd < hashes) this.#advanceInMemory()
-    else if (!this.isDone) this.#advanceInTables()
+    if (this.batch === undefined) this.#advanceInMemory()
+    else this.#advanceInTables(this.batch)
     return this.#left
   }
 
@@ -110,51 +125,32 @@ export class PartitionPass {
       const size = index.directorySize(this.partition)
       // The hash table may have been resized. The hash still tells what was visited.
       const position = Math.floor((this.#hashEnd / hashes) * size)
-      const next = index.visitChunk(this.partition, position, this.#visit)
+      const next = index.visitChunk(this.partition, position, this.#visitInMemory)
       this.#hashEnd = size === 0 ? hashes : (next / size) * hashes
       this.#left -= chunkCost
     }
   }
 
-  readonly #visit = (address: number, hash: number): void => {
+  readonly #visitInMemory = (address: number, hash: number): void => {
     if (hash >>> 0 < this.#hashEnd) return
-    this.#add(address)
+    this.#add(this.#entryAt(address))
     this.#left--
   }
 
-  #advanceInTables(): void {
-    const { index } = this.#source
-    const iterator = this.#openIterator()
-    while (iterator.next()) {
-      const { u8, i32, at } = iterator
-      if (this.#isVisited(u8, i32, at)) continue
-      const keyStart = at + recordHeaderBytes
-      const keyBytes = recordKeyBytes(u8, at)
-      const bucketId = recordBucket(i32, at)
-      this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
-      if (index.find(this.partition, this.#hash.low, bucketId, u8, keyStart, keyBytes) === 0) {
-        this.collector.add(u8, i32, at)
-      }
-      this.bytesRead += recordBytesAt(i32, at)
-      this.#left -= 1 + (recordBytesAt(i32, at) >>> bytesPerCostBits)
-      if (this.#left > 0) continue
-      this.#bucketId = bucketId
-      this.#key = u8.slice(keyStart, keyStart + keyBytes)
-      return
+  #advanceInTables(batch: LeafBatch): void {
+    const lastLeaf = batch.leaves.at(-1)!
+    if (batch.isEmpty) this.leavesVisited = this.#leaves.indexOf(lastLeaf) + 1
+    while (this.#left > 0 && !this.#isVisited(lastLeaf)) {
+      this.#left -= batch.visit(this.#leaves[this.leavesVisited++]!, this.#entry, this.#visitInTables)
     }
-    this.isDone = true
-    this.#iterator = undefined
+    if (this.#isVisited(lastLeaf)) this.batch = undefined
   }
 
-  /** Opens the current tables at the position of the pass. */
-  #openIterator(): MergingIterator {
-    const { tables } = this.#source
-    const { version } = tables
-    if (this.#iterator !== undefined && this.#tablesVersion === version) return this.#iterator
-    this.#tablesVersion = version
-    const inputs = tables.reads.sourcesOf(this.partition, this.#bucketId, this.#key ?? noBytes)
-    this.#iterator = new MergingIterator({ ...neverDrops, inputs })
-    return this.#iterator
+  readonly #visitInTables = (): void => {
+    const { bucketId, u8, keyStart, keyEnd } = this.#entry
+    this.#hash.update(bucketId, u8, keyStart, keyEnd)
+    const address = this.#source.index.find(this.partition, this.#hash.low, bucketId, u8, keyStart, keyEnd - keyStart)
+    if (address === 0) this.#add(this.#entry)
   }
 
   /**
@@ -163,40 +159,44 @@ export class PartitionPass {
    */
   published(hash: number, address: number, gone: number, hidden: FoundRecord | undefined): void {
     const isBehind = hash >>> 0 < this.#hashEnd
-    if (gone !== 0 && isBehind) this.#remove(gone)
-    if (hidden !== undefined && (this.isDone || this.#isVisited(hidden.u8, hidden.i32, hidden.at))) {
-      this.collector.remove(hidden.u8, hidden.i32, hidden.at)
+    if (gone !== 0 && isBehind) this.#remove(this.#entryAt(gone))
+    if (hidden !== undefined) {
+      const entry = this.#entry.setRecord(hidden.u8, hidden.i32, hidden.at, this.#source.actors)
+      if (this.#isVisited(entry.leaf)) this.#remove(entry)
     }
-    if (isBehind) this.#add(address)
+    if (isBehind) this.#add(this.#entryAt(address))
   }
 
   /** Updates the pass before a record leaves memory because a table has it now. */
   flushed(hash: number, address: number): void {
-    if (this.isDone) return
-    if (hash >>> 0 < this.#hashEnd) this.#remove(address)
-    if (this.#isVisitedInTables(address)) this.#add(address)
+    // Leaves are visited only after all of memory.
+    if (hash >>> 0 >= this.#hashEnd) return
+    const entry = this.#entryAt(address)
+    if (!this.#isVisited(entry.leaf)) this.#remove(entry)
   }
 
-  #isVisitedInTables(address: number): boolean {
-    const { arena } = this.#source
+  #isVisited(leaf: number): boolean {
+    return this.isDone || (this.leavesVisited > 0 && leaf < this.#leaves[this.leavesVisited]!)
+  }
+
+  #entryAt(address: number): LeafEntry {
+    const { arena, actors } = this.#source
     const slab = address >>> wordsPerSlabBits
-    return this.#isVisited(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
+    return this.#entry.setRecord(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2, actors)
   }
 
-  #isVisited(u8: Uint8Array, i32: Int32Array, at: number): boolean {
-    if (this.#key === undefined) return false
-    return compareRecordKey(u8, i32, at, this.#bucketId, this.#key, 0, this.#key.length) <= 0
+  #add(entry: LeafEntry): void {
+    if (!this.#isCompared(entry)) return
+    if (entry.bucketId !== this.#lastBucketId) this.#buckets.add(entry.bucketId)
+    this.#lastBucketId = entry.bucketId
+    this.collector.add(entry)
   }
 
-  #add(address: number): void {
-    const { arena } = this.#source
-    const slab = address >>> wordsPerSlabBits
-    this.collector.add(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
+  #remove(entry: LeafEntry): void {
+    if (this.#isCompared(entry)) this.collector.remove(entry)
   }
 
-  #remove(address: number): void {
-    const { arena } = this.#source
-    const slab = address >>> wordsPerSlabBits
-    this.collector.remove(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2)
+  #isCompared({ bucketId, hasVersions }: LeafEntry): boolean {
+    return hasVersions && bucketId !== hintBucketId && !this.#source.options.isRetiredBucket(bucketId)
   }
 }

@@ -1,50 +1,43 @@
 /**
  * Keeps hash trees of partitions that have replicas on other nodes (versions/hash-tree.ts). A tree
- * is built at its first use by a pass over the partition (partition-passes.ts), and then kept
- * current. When a record is replaced, its contribution is removed. Records that all replicas may
- * forget are removed as more writes become stable (record-tree.ts). Some changes come without
- * notification, for example when a bucket is deleted. The trees are then dropped, and rebuilt at
- * their next use.
- *
- * Trees are also checked: one at a time is slowly built a second time and compared. If the two
- * differ, a change was missed or the data is corrupt. The difference is reported, and the new tree
- * replaces the old one.
+ * is built in steps by a pass over the partition (partition-passes.ts), and then kept current. When
+ * a record is replaced, its contribution is removed. Records that all replicas may forget are
+ * removed as more writes become stable (record-tree.ts). Some changes come without notification, for
+ * example when a transfer adds a table. The tree is then dropped, and nothing is read until repair
+ * asks for it again.
  */
-import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { type HashTree, treeWords } from '../../versions/hash-tree.ts'
 import { joinStable, nothingStable, type Stable } from '../../versions/stability.ts'
-import type { PartitionPass } from './partition-pass.ts'
-import type { PartitionPasses, StepDone } from './partition-passes.ts'
-import type { RecordHasher } from './record-hasher.ts'
+import type { HashIndex } from '../memory/hash-index.ts'
+import type { StepDone } from '../tables/leaf-reads.ts'
 import { RecordTree } from './record-tree.ts'
+import { type CheckedStore, type FollowedTree, TreeChecker } from './tree-checker.ts'
 
-type PartitionTree = { readonly tree: RecordTree; readonly pass: PartitionPass }
+/** The part of the store that this class uses. */
+export type TreesStore = CheckedStore & {
+  readonly options: { readonly budgetBytes: number }
+  readonly index: Pick<HashIndex, 'entriesOf'>
+}
 
-/** Pause between two checks. All trees of a node are checked within an hour and a half. */
-const checkPauseMs = 5_000
-/** Records that a check visits per tick: less than a hundredth of the thread's time. */
-const checkRecords = 512
+/** A build counts as abandoned if no step was requested for this long. */
+const abandonedMs = 60_000
 
 export class PartitionTrees {
-  readonly #passes: PartitionPasses
-  readonly #recordHasher: RecordHasher
-  readonly #report: (error: SunwiseError) => void
-  /** Trees that are complete or being built. */
-  readonly #trees = new Map<number, PartitionTree>()
+  readonly #store: TreesStore
+  /** Trees that are complete, being built, or dropped. A dropped one is empty. */
+  readonly #trees = new Map<number, FollowedTree>()
   readonly #stable = new Map<number, Stable>()
-  #check: PartitionTree | undefined
-  #checkedLast = -1
-  #nextCheckMs = Number.NEGATIVE_INFINITY
+  /** When each unfinished build was last continued. */
+  readonly #continuedMs = new Map<number, number>()
+  readonly checker: TreeChecker
+  #nowMs = 0
+  /** Records of the shard in memory and tables. They are counted at most once per tick. */
+  #records: number | undefined
 
-  /** Number of trees compared with their data, and of those that differed. */
-  checks = 0
-  differences = 0
-
-  constructor(passes: PartitionPasses, recordHasher: RecordHasher, report: (error: SunwiseError) => void) {
-    this.#passes = passes
-    this.#recordHasher = recordHasher
-    this.#report = report
+  constructor(store: TreesStore) {
+    this.#store = store
+    this.checker = new TreeChecker(store, this)
   }
 
   /** Returns the tree of a partition if it is complete. */
@@ -64,31 +57,42 @@ export class PartitionTrees {
     return bytes
   }
 
-  /** Whether a step of a build is waiting to run. */
-  isBuilding(partition: number): boolean {
-    const present = this.#trees.get(partition)
-    return present !== undefined && this.#passes.isWanted(present.pass)
-  }
-
   /**
    * Runs one step of building the tree of a partition. Call it until `treeOf` returns the tree.
-   * Nothing is read between two steps. Errors: TABLE_CORRUPT, DISK_FAILED.
+   * Nothing is read between two steps. Errors: TABLE_CORRUPT, DISK_FAILED, and NOT_READY while a
+   * table has no leaf index.
    */
   build(partition: number, done: StepDone): void {
-    if (this.treeOf(partition) !== undefined) return done(undefined, 0)
-    if (!this.#trees.has(partition)) {
-      const tree = this.#emptyTree(partition)
-      this.#trees.set(partition, { tree, pass: this.#passes.follow(partition, tree) })
-    }
-    const present = this.#trees.get(partition)!
-    this.#passes.step(present.pass, (error, bytesRead) => {
-      if (error !== undefined && this.#trees.get(partition) === present) this.#trees.delete(partition)
+    if (!this.#trees.has(partition)) this.#trees.set(partition, this.follow(partition))
+    const { pass } = this.#trees.get(partition)!
+    if (pass.isDone) return done(undefined, 0)
+    this.#continuedMs.set(partition, this.#nowMs)
+    this.#store.passes.step(pass, (error, bytesRead) => {
+      if (error !== undefined || pass.isDone) this.#continuedMs.delete(partition)
       done(error, bytesRead)
     })
   }
 
-  #emptyTree(partition: number): RecordTree {
-    return new RecordTree(this.#recordHasher, this.stableOf(partition))
+  /** Whether a build has begun, and has not ended, failed or been abandoned. */
+  isBuilding(partition: number): boolean {
+    return this.#nowMs < (this.#continuedMs.get(partition) ?? Number.NEGATIVE_INFINITY) + abandonedMs
+  }
+
+  /** Returns an empty tree with a new pass. */
+  follow(partition: number): FollowedTree {
+    const tree = new RecordTree(this.stableOf(partition), () => this.#purgeListBytesMax(partition))
+    return { tree, pass: this.#store.passes.follow(partition, tree) }
+  }
+
+  /** Divides the memory for purge lists among the partitions, in proportion to their records. */
+  #purgeListBytesMax(partition: number): number {
+    const { index, tables, options } = this.#store
+    if (this.#records === undefined) {
+      this.#records = tables.storedRecords
+      for (let each = 0; each < Limits.partitions; each++) this.#records += index.entriesOf(each)
+    }
+    const own = index.entriesOf(partition) + tables.leafReads.entriesOf(partition)
+    return Limits.purgeListShare * options.budgetBytes * (own / Math.max(1, own, this.#records))
   }
 
   /**
@@ -101,8 +105,8 @@ export class PartitionTrees {
     if (joined === before) return
     this.#stable.set(partition, joined)
     const present = this.#trees.get(partition)
-    if (present?.tree.growStable(joined) === false) this.#invalidate(partition, present)
-    if (this.#check?.pass.partition === partition && !this.#check.tree.growStable(joined)) this.#endCheck()
+    if (present?.tree.growStable(joined) === false) present.pass.restart()
+    this.checker.growStable(partition, joined)
   }
 
   /** Returns the writes that all replicas of a partition are known to have in this run. */
@@ -110,78 +114,15 @@ export class PartitionTrees {
     return this.#stable.get(partition) ?? nothingStable
   }
 
-  /** Drops all trees, because the data has changed without notification. */
-  clear(): void {
-    for (let partition = 0; partition < Limits.partitions; partition++) this.drop(partition)
-  }
-
   /** Drops the tree of a partition, because its data has changed without notification. */
   drop(partition: number): void {
-    if (this.#check?.pass.partition === partition) this.#endCheck()
-    const present = this.#trees.get(partition)
-    if (present !== undefined) this.#invalidate(partition, present)
-    this.#passes.restart(partition)
+    this.#store.passes.restart(partition)
   }
 
-  /** Restarts a tree that is still being built. Drops a complete one until its next use. */
-  #invalidate(partition: number, { pass }: PartitionTree): void {
-    if (!pass.isDone) return pass.restart()
-    this.#passes.leave(pass)
-    this.#trees.delete(partition)
-  }
-
-  get isChecking(): boolean {
-    return this.#check !== undefined
-  }
-
-  /** Continues the current check, or starts one if it is due. Call it every 20 to 100 ms. */
+  /** Call every 20 to 100 ms. */
   tick(nowMs: number): void {
-    if (this.#check === undefined) {
-      if (nowMs < this.#nextCheckMs) return
-      this.#nextCheckMs = nowMs + checkPauseMs
-      this.#beginCheck()
-    }
-    const check = this.#check
-    if (check === undefined) return
-    const { pass } = check
-    try {
-      this.#passes.advanceInBackground(pass, checkRecords)
-    } catch (error) {
-      if (!(error instanceof SunwiseError)) throw error
-      // The check for damaged tables will find the cause.
-      return this.#endCheck()
-    }
-    if (!pass.isDone) return
-    this.#nextCheckMs = nowMs + checkPauseMs
-    this.#evaluate(check)
-  }
-
-  #beginCheck(): void {
-    for (let ahead = 1; ahead <= Limits.partitions; ahead++) {
-      const partition = (this.#checkedLast + ahead) % Limits.partitions
-      if (this.treeOf(partition) === undefined) continue
-      this.#checkedLast = partition
-      const tree = this.#emptyTree(partition)
-      this.#check = { tree, pass: this.#passes.follow(partition, tree) }
-      return
-    }
-  }
-
-  #evaluate(check: PartitionTree): void {
-    const { partition } = check.pass
-    const present = this.#trees.get(partition)
-    this.checks++
-    if (present === undefined || present.tree.hashes.equals(check.tree.hashes)) return this.#endCheck()
-    this.differences++
-    this.#passes.leave(present.pass)
-    this.#trees.set(partition, check)
-    this.#check = undefined
-    const message = `The hash tree of partition ${partition} did not match its data and was rebuilt. Earlier comparisons may have missed differences between replicas`
-    this.#report(new SunwiseError('INTERNAL', message))
-  }
-
-  #endCheck(): void {
-    if (this.#check !== undefined) this.#passes.leave(this.#check.pass)
-    this.#check = undefined
+    this.#nowMs = nowMs
+    this.#records = undefined
+    this.checker.tick(nowMs)
   }
 }

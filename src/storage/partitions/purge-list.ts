@@ -2,154 +2,115 @@
  * Lists the tombstones and expiring versions that leave a partition's hash tree once they are
  * stable (versions/stability.ts). The tree can then remove them without a rebuild.
  *
- * A new record adds an entry. Removing a record appends the same entry with the negated hash,
- * because that needs no search for the first one. Both become stable together, so both leave the
- * tree or neither does. Such pairs are dropped when memory runs short.
+ * For example, a value with the dot A:7 expires at noon. Its entry waits in the queue of actor A
+ * (purge-queue.ts) until A:7 is stable, and then in the queue of the horizon until that has passed
+ * noon. If the value is replaced before, the same entry with the negated hash cancels it.
  *
- *   entry, i32:   0 length of the entry in words | leaf << 16   1, 2 hash halves
- *                 3, 4 expiry in ms (low, high; 0: a tombstone)
- *                 5.. three words for each write that must be stable: actor, counter (low, high)
- *
- * Memory is limited. A full list keeps the entries that leave first, and records the expiry time up
- * to which it is complete. The tree is rebuilt only if an entry that was not kept may have left it.
+ * Memory is limited. A full list forgets the end of its longest queue, and the tree must be rebuilt
+ * when that queue gets there. By then, all entries that the queue kept have left it. The limit grows
+ * with the partition, as the cost of a rebuild does. So the cost of rebuilds per record that leaves
+ * does not depend on the size of the partition.
  */
-
-import { assert } from '../../base/assert.ts'
-import { noWords } from '../../base/bytes.ts'
+import { copyWords } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { counterOf } from '../../versions/version-set.ts'
 import type { PurgeCondition } from '../purgeable.ts'
-import { putTwoWords, twoWordsAt } from '../record.ts'
+import { expiryMsMax, putTagged, tagAt, taggedAt } from '../tables/leaf-entry.ts'
+import { headWords, lengthAt, PurgeQueue } from './purge-queue.ts'
 
-const headWords = 5
-const writeWords = 3
-const firstWords = 64
-const wordsMax = Limits.purgeListBytesMax / 4
-/** Scratch memory of `#dropPairs`. It has more slots than a list has entries. */
-const pairSlots = new Int32Array(wordsMax / 2)
+/** Names the queue of the horizon. No actor has this index. */
+const horizonTag = 0xffff
+/** The entry that is being added. It fits the longest entry. */
+const entry = new Int32Array(0x1_0000)
 
 export class PurgeList {
-  #words: Int32Array = noWords
-  #end = 0
-  /**
-   * Every entry that expires before this is in the list, tombstones included. 0: any may be
-   * missing.
-   */
-  #wholeBeforeMs = Number.POSITIVE_INFINITY
+  readonly #bytesMax: () => number
+  /** By actor, or `horizonTag`. */
+  readonly #queues = new Map<number, PurgeQueue>()
+  #stable: Stable
+  bytes = 0
 
-  get bytes(): number {
-    return this.#words.byteLength
+  /** `bytesMax` returns the current limit. It is only called above `Limits.purgeListBytesMin`. */
+  constructor(stable: Stable, bytesMax: () => number) {
+    this.#stable = stable
+    this.#bytesMax = bytesMax
   }
 
   /**
-   * Adds an entry for a record's hash. The hash stays in the tree until the purge condition is met.
+   * Adds an entry for a record's hash, which stays in the tree until the condition is met. Returns
+   * false and adds nothing if it is met already.
    */
-  add(leaf: number, low: number, high: number, { vector, expiresAtMs }: PurgeCondition): void {
-    if (expiresAtMs >= this.#wholeBeforeMs) return
-    const length = headWords + writeWords * vector.length
-    this.#reserveSpace(length)
-    // Freeing space may have excluded entries that expire as late as this one.
-    if (expiresAtMs >= this.#wholeBeforeMs) return
-    const words = this.#words
-    assert(this.#end + length <= words.length, 'The entry must fit into the reserved space')
-    let at = this.#end
-    words[at] = length | (leaf << 16)
-    words[at + 1] = low
-    words[at + 2] = high
-    putTwoWords(words, at + 3, expiresAtMs)
-    at += headWords
-    for (let index = 0; index < vector.length; index++, at += writeWords) {
-      words[at] = vector[index]!.actor
-      putTwoWords(words, at + 1, vector[index]!.counter)
+  add(leaf: number, low: number, high: number, { vector, expiresAtMs }: PurgeCondition): boolean {
+    let end = headWords
+    for (let index = 0; index < vector.length; index++, end += 2) {
+      putTagged(entry, end, vector[index]!.actor, vector[index]!.counter)
     }
-    this.#end = at
+    // A tombstone needs no horizon.
+    putTagged(entry, end, horizonTag, expiresAtMs === 0 ? 0 : Math.min(expiresAtMs, expiryMsMax) + 1)
+    entry[0] = (end + 2) | (leaf << 16)
+    entry[1] = low
+    entry[2] = high
+    const before = this.bytes
+    const isWaiting = this.#enqueue()
+    if (this.bytes > before) this.#trim()
+    return isWaiting
   }
 
   /**
-   * Removes entries that have left the tree, given what is stable, and passes them to `left`.
-   * Returns false and does nothing if the list may lack such an entry.
+   * Removes the entries that have left the tree now that `stable` is stable, and passes them to
+   * `left`. Returns false if the list may lack such an entry. It must not be used then.
    */
   purge(stable: Stable, left: (leaf: number, low: number, high: number) => void): boolean {
-    if (this.#wholeBeforeMs === 0 || stable.horizonMs > this.#wholeBeforeMs) return false
-    this.#keep((at) => {
-      if (!this.#isStable(at, stable)) return true
-      const words = this.#words
-      left(words[at]! >>> 16, words[at + 1]!, words[at + 2]!)
-      return false
-    })
+    this.#stable = stable
+    for (const [tag, queue] of this.#queues) {
+      const reached = tag === horizonTag ? stable.horizonMs : counterOf(stable.vector, tag)
+      if (reached >= queue.completeBelow) return false
+      this.bytes -= queue.bytes
+      queue.take(reached, (words, at) => {
+        copyWords(words, at, entry, 0, lengthAt(words, at))
+        if (!this.#enqueue()) left(words[at]! >>> 16, words[at + 1]!, words[at + 2]!)
+      })
+      this.bytes += queue.bytes
+    }
+    this.#trim()
     return true
   }
 
-  #isStable(at: number, { vector, horizonMs }: Stable): boolean {
-    const words = this.#words
-    if (twoWordsAt(words, at + 3) >= horizonMs && twoWordsAt(words, at + 3) !== 0) return false
-    const end = at + (words[at]! & 0xffff)
-    for (let write = at + headWords; write < end; write += writeWords) {
-      if (counterOf(vector, words[write]!) < twoWordsAt(words, write + 1)) return false
+  /** Whether a wait of `entry` is over. It returns no time, because that would allocate. */
+  #isOver(wait: number): boolean {
+    const tag = tagAt(entry, wait)
+    const due = taggedAt(entry, wait)
+    return tag === horizonTag ? due <= this.#stable.horizonMs : due <= counterOf(this.#stable.vector, tag)
+  }
+
+  /** Removes the waits of `entry` that are over, and queues it for the next. False: none is left. */
+  #enqueue(): boolean {
+    let end = headWords
+    for (let wait = headWords; wait < lengthAt(entry, 0); wait += 2) {
+      if (this.#isOver(wait)) continue
+      entry[end++] = entry[wait]!
+      entry[end++] = entry[wait + 1]!
     }
+    if (end === headWords) return false
+    entry[0] = (entry[0]! & ~0xffff) | end
+    const tag = tagAt(entry, headWords)
+    if (!this.#queues.has(tag)) this.#queues.set(tag, new PurgeQueue())
+    const queue = this.#queues.get(tag)!
+    this.bytes -= queue.bytes
+    queue.add(entry)
+    this.bytes += queue.bytes
     return true
   }
 
-  #reserveSpace(length: number): void {
-    if (this.#end + length <= this.#words.length) return
-    if (this.#end + length > wordsMax) {
-      this.#dropPairs()
-      // Frees half of the memory. Otherwise a few more entries would fill it again.
-      while (this.#end + length > wordsMax / 2 && this.#wholeBeforeMs > 0) this.#dropLatest()
-      return
+  #trim(): void {
+    if (this.bytes <= Limits.purgeListBytesMin) return
+    const bytesMax = Math.max(Limits.purgeListBytesMin, this.#bytesMax())
+    while (this.bytes > bytesMax) {
+      const longest = this.#queues.values().reduce((a, b) => (b.bytes > a.bytes ? b : a))
+      this.bytes -= longest.bytes
+      longest.dropLast()
+      this.bytes += longest.bytes
     }
-    let size = Math.max(firstWords, this.#words.length)
-    while (size < this.#end + length) size *= 2
-    const grown = new Int32Array(Math.min(size, wordsMax))
-    grown.set(this.#words.subarray(0, this.#end))
-    this.#words = grown
-  }
-
-  /** Drops the pairs of entries of records that were added and removed. */
-  #dropPairs(): void {
-    const words = this.#words
-    // A hash table of positions plus 1. A hash and its negation start at the same slot.
-    const slots = pairSlots.fill(0)
-    for (let at = 0; at < this.#end; at += words[at]! & 0xffff) {
-      const low = -words[at + 1]! | 0
-      const high = -words[at + 2]! | 0
-      let slot = Math.abs(low) % slots.length
-      while (slots[slot] !== 0 && (words[slots[slot]!] !== low || words[slots[slot]! + 1] !== high)) {
-        slot = (slot + 1) % slots.length
-      }
-      if (slots[slot] === 0) slots[slot] = at + 1
-      else words.fill(0, at + 1, at + 3).fill(0, slots[slot]!, slots[slot]! + 2)
-    }
-    this.#keep((at) => words[at + 1] !== 0 || words[at + 2] !== 0)
-  }
-
-  /** Drops the half of the entries that expires last. */
-  #dropLatest(): void {
-    const expiries: number[] = []
-    for (let at = 0; at < this.#end; at += this.#words[at]! & 0xffff) expiries.push(twoWordsAt(this.#words, at + 3))
-    expiries.sort((a, b) => a - b)
-    const wholeBeforeMs = expiries[expiries.length >>> 1] ?? 0
-    this.#wholeBeforeMs = wholeBeforeMs
-    this.#keep((at) => twoWordsAt(this.#words, at + 3) < wholeBeforeMs)
-    if (wholeBeforeMs === 0) this.#words = noWords
-  }
-
-  /**
-   * Removes the entries for which `isKept` returns false. It is called with the old place of each
-   * entry.
-   */
-  #keep(isKept: (at: number) => boolean): void {
-    const words = this.#words
-    let end = 0
-    for (let at = 0; at < this.#end; ) {
-      const length = words[at]! & 0xffff
-      if (isKept(at)) {
-        words.copyWithin(end, at, at + length)
-        end += length
-      }
-      at += length
-    }
-    this.#end = end
   }
 }

@@ -8,7 +8,6 @@
  * memory. Each start begins it again for partitions that the catalog lists as damaged or to resync.
  */
 
-import type { SunwiseError } from '../../base/errors.ts'
 import type { DotSet } from '../../versions/dot-set.ts'
 import type { Stable } from '../../versions/stability.ts'
 import type { CommitLog } from '../log/commit-log.ts'
@@ -17,26 +16,18 @@ import { encodeDropped, encodeTrackedDotSets } from '../log/log-control.ts'
 import { PartitionDotSets, type ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import { PartitionFlags } from '../tables/partition-flags.ts'
-import type { Tables } from '../tables/tables.ts'
 import { DroppedPartitions, type DroppedStore } from './dropped-partitions.ts'
-import type { PartitionPasses } from './partition-passes.ts'
-import { PartitionTrees } from './partition-trees.ts'
-import type { RecordHasher } from './record-hasher.ts'
+import { PartitionTrees, type TreesStore } from './partition-trees.ts'
 
 /** The part of the store that this class uses. */
-export type PartitionedStore = DroppedStore & {
-  readonly options: {
-    readonly memory: ShardMemory
-    readonly tables: { readonly report: (error: SunwiseError) => void }
+export type PartitionedStore = DroppedStore &
+  TreesStore & {
+    readonly options: { readonly memory: ShardMemory }
+    readonly actors: LogActors
+    readonly purger: { forget(partition: number): void }
+    readonly log: CommitLog
+    logControl(encode: () => Uint8Array): boolean
   }
-  readonly actors: LogActors
-  readonly recordHasher: RecordHasher
-  readonly passes: PartitionPasses
-  readonly purger: { forget(partition: number): void }
-  readonly log: CommitLog
-  readonly tables: Tables
-  logControl(encode: () => Uint8Array): boolean
-}
 
 export class ShardPartitions {
   readonly #store: PartitionedStore
@@ -72,10 +63,9 @@ export class ShardPartitions {
 
   constructor(store: PartitionedStore) {
     this.#store = store
-    const { memory, tables } = store.options
-    this.trees = new PartitionTrees(store.passes, store.recordHasher, (error) => tables.report(error))
+    this.trees = new PartitionTrees(store)
     this.dropped = new DroppedPartitions(store)
-    this.#flags = new PartitionFlags(memory.tables.control)
+    this.#flags = new PartitionFlags(store.options.memory.tables.control)
   }
 
   /** Call when the open log group was written. Its partition changes can no longer be undone. */

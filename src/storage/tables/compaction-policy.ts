@@ -175,7 +175,7 @@ export type CompactionState = {
 }
 
 /** Why a compaction was picked; for metrics. */
-export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewrite' | 'salvage' | 'drop'
+export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewrite' | 'salvage' | 'drop' | 'index'
 
 /**
  * One compaction. Writes the newest record of each key in `inputs` to tables within
@@ -246,7 +246,7 @@ export function pickCompaction(
  * damaged tables, `drop` removes unwanted data.
  */
 export function fullCompaction(
-  reason: 'salvage' | 'drop',
+  reason: 'salvage' | 'drop' | 'index',
   rows: TableManifest,
   stats: StatsById,
   range: PartitionRange,

@@ -67,7 +67,7 @@ export type CompactionInput = {
   /** Whether to compress output blocks where that saves space. */
   readonly compresses: boolean
   readonly buckets: KnownBuckets
-  /** Partitions that have replicas on other nodes. */
+  /** Partitions that have replicas on other nodes. If there are any, tables get a leaf index. */
   readonly replicated: ReplicatedPartitions
   /**
    * Memory of the shard that owns the tables. Keys that are deleted there are left out. The log
@@ -152,6 +152,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
           crc32,
           bitsPerKey,
           actors,
+          leafIndex: input.replicated.size > 0 ? { disk } : undefined,
           bytesMax: input.tableBytesMax,
           codec: input.compresses ? codec : undefined,
           throttle,
@@ -164,6 +165,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
     disk.syncDirectoryNow(input.directory)
     return { tables: outputs, counts: iterator.counts }
   } catch (error) {
+    writer?.abandon()
     if (file !== undefined) abandon(world, file, input.outputs[outputs.length]!.path)
     for (const { output } of outputs) abandon(world, { close: () => {} }, input.outputs[output]!.path)
     throw error

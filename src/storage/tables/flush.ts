@@ -53,7 +53,7 @@ export type FlushInput = PartitionRange & {
   readonly dropsTombstones: boolean
   /**
    * Partitions with replicas on other nodes. Their tombstones are kept until all replicas have
-   * them.
+   * them. If there are any, the table gets a leaf index.
    */
   readonly replicated: ReplicatedPartitions
 }
@@ -89,6 +89,7 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
     // Does not pause while writers wait for memory: they wait for this flush.
     if (Atomics.load(control, ControlWord.writersWait) === 0) world.throttle(bytes)
   }
+  const leafIndex = input.replicated.size > 0 ? { disk } : undefined
   let sampled = 0
   let known = 0
   let writer: TableWriter | undefined
@@ -100,7 +101,7 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
       throttle(0)
       for (let position = 0; position < count; position++) {
         scanner.moveTo(position)
-        writer ??= new TableWriter({ file, tableId, crc32, bitsPerKey, actors, throttle, memory })
+        writer ??= new TableWriter({ file, tableId, crc32, bitsPerKey, actors, leafIndex, throttle, memory })
         const { u8, i32, at } = scanner
         writer.add(partition, u8, i32, at)
         if (writer.records % sampleEvery !== 1) continue
@@ -115,6 +116,7 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
     disk.syncDirectoryNow(input.directory)
     return { table, deadShare: sampled === 0 ? 0 : known / sampled }
   } catch (error) {
+    writer?.abandon()
     abandon(world, file, input.path)
     throw error
   }

@@ -82,8 +82,9 @@ export function ingest(input: IngestInput, world: JobWorld, tools: StorageTools,
       throw damaged(chunk, 'its checksum is wrong')
   }
   const file = world.disk.createNow(input.path)
+  let job: IngestJob | undefined
   try {
-    const job = new IngestJob(input, world, tools, slotIn, file)
+    job = new IngestJob(input, world, tools, slotIn, file)
     for (const chunk of input.chunks) {
       if (world.isCancelled) throw new SunwiseError('CLOSED', `Writing "${input.path}" was cancelled`)
       job.add(chunk)
@@ -94,6 +95,7 @@ export function ingest(input: IngestInput, world: JobWorld, tools: StorageTools,
     else world.disk.syncDirectoryNow(input.directory)
     return output
   } catch (error) {
+    job?.abandon()
     abandon(world, file, input.path)
     throw error
   }
@@ -139,6 +141,7 @@ class IngestJob {
       crc32,
       bitsPerKey,
       actors: this.#actors,
+      leafIndex: { disk: world.disk },
       // The job pauses only between chunks. On busy cores, each pause costs a wait for the CPU.
       throttle: () => {},
       memory: world.memory,
@@ -198,6 +201,10 @@ class IngestJob {
     copyBytes(this.#input.bytes, start, this.#portable, 0, end - start)
     const cursor = this.#cursor
     return cursor.loadPortable(this.#portable, this.#portableWords, 0, end - start) && cursor.resolve(this.#indexer)
+  }
+
+  abandon(): void {
+    this.#writer.abandon()
   }
 
   finish(): IngestOutput {

@@ -11,6 +11,7 @@ import { Limits } from '../../config.ts'
 import type { Crc32, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { filterLineBytes, mayContain } from './bloom-filter.ts'
+import { isLeafDirectoryValid } from './leaf-index.ts'
 import {
   blockHeaderBytes,
   directoryEntryWords,
@@ -154,7 +155,9 @@ export function readTableIndex(
   memory.release(whole)
   index[MetaWord.bytes] = words * 4
   index[MetaWord.filterLines] = 0
-  for (const section of ['directory', 'index', 'actorTable', 'bands', 'heap'] as const) index[MetaWord[section]]! -= cut
+  for (const section of ['directory', 'index', 'actorTable', 'bands', 'leafDirectory', 'heap'] as const) {
+    index[MetaWord[section]]! -= cut
+  }
   return index
 }
 
@@ -162,7 +165,7 @@ export function readTableIndex(
  * Looks for offsets and counts that lead outside the meta or the file, in case the checksum is
  * right but the content is not. Returns the name of the bad part, or undefined.
  */
-function contradiction(i32: Int32Array, base: number, blocksEnd: number): string | undefined {
+function contradiction(i32: Int32Array, base: number, metaOffset: number): string | undefined {
   const word = (name: keyof typeof MetaWord): number => i32[base + MetaWord[name]]! >>> 0
   const partitions = word('partitions')
   const blocks = word('blocks')
@@ -172,15 +175,16 @@ function contradiction(i32: Int32Array, base: number, blocksEnd: number): string
     ['index', word('directory') + (partitions + 1) * directoryEntryWords, (blocks + 1) * indexEntryWords],
     ['actorTable', word('index') + (blocks + 1) * indexEntryWords, 2 * word('actors')],
     ['bands', word('actorTable') + 2 * word('actors'), word('bandCount')],
-    ['heap', word('bands') + word('bandCount'), Math.ceil(word('heapBytes') / 4)],
+    ['leafDirectory', word('bands') + word('bandCount'), word('leafDirectoryWords')],
+    ['heap', word('leafDirectory') + word('leafDirectoryWords'), Math.ceil(word('heapBytes') / 4)],
   ] as const
   for (const [name, start, words] of parts) {
     if (word(name) !== start || (start + words) * 4 > word('bytes')) return name
   }
   if (partitions === 0 || word('firstPartition') + partitions > Limits.slots || blocks === 0) return 'partitions'
   if (word('filterLines') === 0 || word('filterProbes') === 0 || word('filterProbes') > 32) return 'filter'
-  if (word('blocksEndLow') + word('blocksEndHigh') * 0x1_0000_0000 !== blocksEnd || blocksEnd > tableBytesMax)
-    return 'end'
+  const blocksEnd = word('blocksEndLow') + word('blocksEndHigh') * 0x1_0000_0000
+  if (metaOffset > tableBytesMax || !isLeafDirectoryValid(i32.subarray(base), blocksEnd, metaOffset)) return 'end'
   if (word('keySample') + 4 > word('heapBytes')) return 'sample'
   if (word('leastKeyBytes') + word('greatestKeyBytes') > word('heapBytes')) return 'key range'
   const directory = base + word('directory')

@@ -3,8 +3,8 @@
  * of 256 KiB. Directory, separators and filter hashes stay in memory until the end: about 25 bytes
  * per key. It blocks on the disk, so it runs on a job thread.
  *
- * The file is valid only after `finish` has returned and its directory is synced. Remove it after
- * an error.
+ * The file is valid only after `finish` has returned and its directory is synced. After an error,
+ * call `abandon` and remove it.
  */
 import { assert } from '../../base/assert.ts'
 import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
@@ -12,11 +12,12 @@ import { ByteWriter, copyBytes, copyWords, noBytes, pad4 } from '../../base/byte
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { Limits } from '../../config.ts'
-import type { Crc32, DiskFile } from '../../env.ts'
+import type { Crc32, Disk, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { purgeTimeMs, RecordFlag, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } from './bloom-filter.ts'
 import { KeySampler } from './key-sample.ts'
+import { LeafIndexWriter } from './leaf-index-writer.ts'
 import { PurgeTimeSampler } from './purge-times.ts'
 import { RangeFilterBuilder } from './range-filter.ts'
 import {
@@ -53,6 +54,8 @@ export type TableWriterOptions = {
   readonly bitsPerKey: number
   /** The actors that the records name by index. */
   readonly actors: readonly ActorId[]
+  /** Gives the table a leaf index, which may need a scratch file on the table's disk. Default: none. */
+  readonly leafIndex?: { readonly disk: Disk } | undefined
   /** Compresses blocks that shrink by at least an eighth. Default: no compression. */
   readonly codec?: BlockCodec | undefined
   /**
@@ -78,6 +81,7 @@ export class TableWriter {
   readonly #memory: BufferAllocator
   readonly #hash = new KeyHash(filterSeed)
   readonly #rangeFilter = new RangeFilterBuilder((low, high) => this.#addHash(low, high))
+  readonly #leafIndex: LeafIndexWriter | undefined
 
   // The portion that is not written yet. The open block is at its end.
   #u8: Uint8Array
@@ -136,13 +140,16 @@ export class TableWriter {
     this.#index = new Int32Array(this.#memory.allocate(1 << 16).buffer)
     this.#u8.set(tableHeadOf(options.tableId))
     this.#portion = tableHeadBytes
+    this.#leafIndex =
+      options.leafIndex && new LeafIndexWriter({ ...options, ...options.leafIndex, memory: this.#memory })
   }
 
-  /** Size of the file so far, in bytes, including the open block. */
+  /** Size of the file so far, in bytes, including the open block and the leaf index. */
   get bytes(): number {
     return (
       this.#written +
       this.#portion +
+      (this.#leafIndex?.bytes ?? 0) +
       (this.#blockRecords === 0 ? 0 : this.#blockBytes(this.#payload, this.#blockRecords))
     )
   }
@@ -179,6 +186,7 @@ export class TableWriter {
     this.#addHash(this.#hash.low, this.#hash.high)
     this.#sampler.add(partition, this.#hash.high, u8, i32, at)
     this.#rangeFilter.add(partition, bucketId, u8, keyStart, keyBytes)
+    this.#leafIndex?.add(partition, u8, i32, at)
     if (bucketId !== this.#bucketId) this.#countBucket(bucketId)
     this.#bucketRecords++
     this.records++
@@ -198,18 +206,25 @@ export class TableWriter {
     const { file } = this.#options
     const blocksEnd = this.#written + this.#portion
     this.#flushPortion()
+    const leafIndex = this.#leafIndex?.finish(blocksEnd, this.#firstPartition, this.#partition + 1)
+    let metaOffset = blocksEnd
+    for (const [position, bytes] of leafIndex?.bytes.entries() ?? []) {
+      this.#partitionBytes[position]! += bytes
+      metaOffset += bytes
+    }
+    this.#checkSize(metaOffset)
     const bandBytes = this.#bands()
-    const { meta, metaBytes } = this.#meta(blocksEnd, bandBytes)
+    const { meta, metaBytes } = this.#meta(blocksEnd, bandBytes, leafIndex?.directory ?? [])
     this.#options.throttle(metaBytes)
-    file.writeNow(meta, 0, metaBytes, blocksEnd)
-    const foot = this.#foot(blocksEnd, metaBytes)
-    file.writeNow(foot, 0, foot.length, blocksEnd + metaBytes)
+    file.writeNow(meta, 0, metaBytes, metaOffset)
+    const foot = this.#foot(metaOffset, metaBytes)
+    file.writeNow(foot, 0, foot.length, metaOffset + metaBytes)
     for (const buffer of [this.#u8, meta, ...this.#hashes]) this.#memory.release(buffer)
     file.syncNow()
     return {
       firstPartition: this.#firstPartition,
       endPartition: this.#partition + 1,
-      fileBytes: blocksEnd + metaBytes + foot.length,
+      fileBytes: metaOffset + metaBytes + foot.length,
       records: this.records,
       tombstones: this.#tombstones,
       buckets: [...this.#buckets].map(([bucketId, records]) => ({ bucketId, records })),
@@ -217,6 +232,18 @@ export class TableWriter {
       emptyBitmap: emptyBitmapOf(this.#partitionBytes),
       purgeTimes: this.#purgeTimes.finish(),
     }
+  }
+
+  /** Removes what an unfinished table has left on the disk, except for its own file. */
+  abandon(): void {
+    this.#leafIndex?.abandon()
+  }
+
+  #checkSize(bytes: number): void {
+    const { bytesMax = tableBytesMax } = this.#options
+    if (bytes < bytesMax) return
+    const message = `Cannot write a table of more than ${bytesMax} bytes: partition ${this.#partition} cannot be split across tables`
+    throw new SunwiseError('TABLE_TOO_LARGE', message)
   }
 
   /** Adds the records of the last bucket to `#buckets`, and starts counting the next bucket. */
@@ -322,11 +349,7 @@ export class TableWriter {
     this.#i32[word + 4] = this.#options.tableId.low
     this.#i32[word + 5] = this.#blocks
     this.#i32[word] = this.#options.crc32(this.#u8, start + 4, start + bytes)
-    const { bytesMax = tableBytesMax } = this.#options
-    if (this.#written + start + bytes >= bytesMax) {
-      const message = `Cannot write a table of more than ${bytesMax} bytes: partition ${partition} cannot be split across tables`
-      throw new SunwiseError('TABLE_TOO_LARGE', message)
-    }
+    this.#checkSize(this.#written + start + bytes + (this.#leafIndex?.bytes ?? 0))
     if (this.#blocks + 1 >= this.#blockOffsets.length) {
       this.#blockOffsets = new Uint32Array(this.#grown(this.#blockOffsets, this.#blockOffsets.byteLength * 2).buffer)
     }
@@ -425,7 +448,11 @@ export class TableWriter {
     return bands
   }
 
-  #meta(blocksEnd: number, bandBytes: readonly number[]): { readonly meta: Uint8Array; readonly metaBytes: number } {
+  #meta(
+    blocksEnd: number,
+    bandBytes: readonly number[],
+    leafDirectory: readonly number[],
+  ): { readonly meta: Uint8Array; readonly metaBytes: number } {
     const { tableId, bitsPerKey, actors, crc32 } = this.#options
     const lines = filterLines(this.#hashCount, bitsPerKey)
     const probes = filterProbes(bitsPerKey)
@@ -441,7 +468,8 @@ export class TableWriter {
     const index = directory + (partitions + 1) * directoryEntryWords
     const actorTable = index + (this.#blocks + 1) * indexEntryWords
     const bands = actorTable + 2 * actors.length
-    const heapWord = bands + bandBytes.length
+    const leafDirectoryWord = bands + bandBytes.length
+    const heapWord = leafDirectoryWord + leafDirectory.length
     const bytes = Math.ceil((heapWord * 4 + heap.length) / 64) * 64
     const meta = this.#memory.allocate(bytes).fill(0)
     const words = new Int32Array(meta.buffer)
@@ -466,6 +494,8 @@ export class TableWriter {
     words[MetaWord.actorTable] = actorTable
     words[MetaWord.bands] = bands
     words[MetaWord.bandCount] = bandBytes.length
+    words[MetaWord.leafDirectory] = leafDirectoryWord
+    words[MetaWord.leafDirectoryWords] = leafDirectory.length
     words[MetaWord.records] = this.records
     words[MetaWord.tombstones] = this.#tombstones
     words[MetaWord.blocksEndLow] = blocksEnd
@@ -485,6 +515,7 @@ export class TableWriter {
       words[actorTable + 2 * position + 1] = actor.high
     }
     words.set(bandBytes, bands)
+    words.set(leafDirectory, leafDirectoryWord)
     meta.set(heap, heapWord * 4)
     words[MetaWord.crc] = crc32(meta, 8, bytes)
     return { meta, metaBytes: bytes }

@@ -2,7 +2,7 @@
  * An SSTable is an immutable file of records (record.ts), sorted by (partition, bucket id, key
  * bytes). Each key occurs once. Numbers are little-endian.
  *
- *   file    head | blocks | meta | foot
+ *   file    head | blocks | leaf blocks (leaf-index.ts) | meta | foot
  *
  *   head, 32 bytes:
  *      0 u32 magic 'SWT1'   4 u32 formatVersion   8 u32 x 2 table id (low, high)   16 zeros
@@ -22,12 +22,12 @@
  *      8 blocks              9 filterLines                    10 filterProbes  11 actors
  *     12 directory          13 index                          14 heap          15 heapBytes
  *     16 filter             17 actor table                    18 bands         19 bandCount
- *     20 records            21 tombstones                     22 zero          23 keySample
- *     24, 25 zeros
+ *     20 records            21 tombstones                     22 leafDirectory 23 keySample
+ *     24 leafDirectoryWords; 0: the table has no leaf index   25 zero
  *     26, 27 end of the blocks, file offset (low, high)
  *     28 leastKeyBytes      29 greatestKeyBytes               30, 31 zeros
  *
- *     12-14 and 16-18 are word offsets from the start of the meta:
+ *     12-14, 16-18 and 22 are word offsets from the start of the meta:
  *     filter      at 32: filterLines x 64 bytes (bloom-filter.ts), of keys and of some of their
  *                 prefixes (range-filter.ts)
  *     directory   (partitions + 1) x { first block, heap offset of the prefix, bytes of the
@@ -35,7 +35,8 @@
  *     index       (blocks + 1) x { file offset / 4, separator (high, low), length };
  *                 the extra entry ends the last block
  *     actor table actors x { low, high }: the actors that the u16 indices in records refer to
- *     bands       the partitions in bandCount equal bands: bytes of blocks in each
+ *     bands       the partitions in bandCount equal bands: bytes of blocks and leaf blocks in each
+ *     leaf directory  see leaf-index.ts
  *     heap        bytes of prefixes and long separators, and from its byte `keySample` on the
  *                 sample of the keys (key-sample.ts), then the least and the greatest sort key
  *
@@ -59,7 +60,7 @@ import { pad4 } from '../../base/bytes.ts'
 import type { Crc32 } from '../../env.ts'
 import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
-export const tableFormatVersion = 6
+export const tableFormatVersion = 7
 export const tableMagic = 0x31545753
 export const metaMagic = 0x314d5753
 export const footMagic = 0x31465753
@@ -104,7 +105,9 @@ export const MetaWord = {
   bandCount: 19,
   records: 20,
   tombstones: 21,
+  leafDirectory: 22,
   keySample: 23,
+  leafDirectoryWords: 24,
   blocksEndLow: 26,
   blocksEndHigh: 27,
   leastKeyBytes: 28,

@@ -1,7 +1,7 @@
 /**
  * Reads a whole SSTable and reports what is wrong with it. Checks the checksum of each block, the
- * order of keys, the filter, and the record counts of the meta. It blocks on the disk, so use it
- * only on threads that may wait.
+ * order of keys, the filter, the leaf index, and the record counts of the meta. It blocks on the
+ * disk, so use it only on threads that may wait.
  */
 
 import type { BufferAllocator } from '../../base/buffer-allocator.ts'
@@ -14,6 +14,8 @@ import { withFile } from '../files.ts'
 import { RecordFlag, recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { filterSeed } from './bloom-filter.ts'
 import type { StorageTools } from './flush.ts'
+import { hasLeafIndex } from './leaf-index.ts'
+import { LeafIndexCheck } from './leaf-index-check.ts'
 import { MetaWord, type TableId } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { metaMayContain, readTableMeta } from './sstable-meta.ts'
@@ -75,6 +77,7 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
   const hash = new KeyHash(filterSeed)
   const firstPartition = meta[MetaWord.firstPartition]!
   const endPartition = firstPartition + meta[MetaWord.partitions]!
+  const leafIndex = hasLeafIndex(meta) ? new LeafIndexCheck(file, meta, crc32) : undefined
   let records = 0
   let tombstones = 0
   let lastPartition = -1
@@ -112,6 +115,7 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
         lastBucket = bucketId
         lastKeyBytes = end - start
         copyBytes(u8, start, lastKey, 0, lastKeyBytes)
+        leafIndex?.addRecord(partition, u8, i32, at)
         records++
         if (u8[at + 12]! & RecordFlag.tombstone) tombstones++
       }
@@ -120,6 +124,13 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
     } finally {
       iterator.close()
     }
+  }
+  const damaged = new Set(findings.map((finding) => finding.firstPartition))
+  for (let partition = firstPartition; partition < from; partition++) {
+    const detail = damaged.has(partition) ? undefined : leafIndex?.problemOf(partition, throttle)
+    if (detail === undefined) continue
+    findings.push({ detail, firstPartition: partition, endPartition: partition + 1 })
+    if (findings.length >= findingsMax) from = partition + 1
   }
   // The rest of a damaged partition was skipped. A read error there would stop every salvage.
   if (findings.length > 0) readThrough(file, throttle)

@@ -1,13 +1,24 @@
 /**
- * Selects compactions that rewrite all tables of some partitions to remove data. A `drop`
- * compaction removes partitions that have moved to other nodes. A `salvage` compaction removes
- * damaged blocks and keeps everything that is readable. No other compaction runs meanwhile.
+ * Selects compactions that rewrite all tables of some partitions. A `drop` compaction removes
+ * partitions that have moved to other nodes. A `salvage` compaction removes damaged blocks and keeps
+ * everything that is readable. An `index` compaction adds the leaf index (leaf-index.ts) to tables
+ * from before the store became a cluster member. No other compaction runs meanwhile.
  */
 
+import type { SunwiseError } from '../../base/errors.ts'
 import { type Compaction, compactionDefaults, fullCompaction } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
+import { hasLeafIndex } from './leaf-index.ts'
 import type { Damage } from './table-health.ts'
-import { clip, type PartitionRange, partitionsOf, rangeBytes, type StatsById, type TableRow } from './table-manifest.ts'
+import {
+  clip,
+  type PartitionRange,
+  partitionsOf,
+  rangeBytes,
+  type StatsById,
+  type TableManifest,
+  type TableRow,
+} from './table-manifest.ts'
 import type { ReadTables } from './table-reads.ts'
 
 /** What the shard knows about partitions that have moved away, or are damaged. */
@@ -18,6 +29,7 @@ export type RewrittenPartitions = {
   recordUnreadable(): void
   /** Called in the iteration in which readers get the salvaged tables. */
   onSalvaged(partitions: readonly number[]): void
+  readonly dotSets: { readonly isAnyTracked: boolean }
   readonly dropped: {
     /** Partitions that have moved to other nodes. Tables should keep only their hints. */
     readonly inTables: readonly number[]
@@ -26,7 +38,7 @@ export type RewrittenPartitions = {
   }
 }
 
-export type TableRewritesOptions = Pick<ReadTables, 'rows' | 'health'> & {
+export type TableRewritesOptions = Pick<ReadTables, 'rows' | 'open' | 'health'> & {
   readonly stats: StatsById
   readonly partitions: RewrittenPartitions
   /** Whether a table may have records of a partition. */
@@ -37,6 +49,8 @@ export type TableRewritesOptions = Pick<ReadTables, 'rows' | 'health'> & {
 const batchDelayMs = 5_000
 /** Pause after a failed compaction. */
 const retryMs = 10_000
+/** Above this compaction debt, `index` compactions give way to the others. */
+const indexDebtMax = 0.25
 
 export class TableRewrites {
   readonly #options: TableRewritesOptions
@@ -45,9 +59,13 @@ export class TableRewrites {
   #ready = 0
   #readySinceMs = 0
   /**
-   * The next salvage starts at this partition if it can, so a failing range cannot block others.
+   * The next rewrite starts at this partition if it can, so a failing range cannot block others.
    */
   #firstChoice = 0
+  /** The last rows whose tables all had a leaf index. */
+  #indexedRows: TableManifest | undefined
+  /** Partitions that do not fit into a table together with a leaf index. They are tried once per start. */
+  readonly #tooLarge = new Set<number>()
 
   constructor(options: TableRewritesOptions) {
     this.#options = options
@@ -57,12 +75,14 @@ export class TableRewrites {
    * Returns the compaction to run now, if any. When disk space is low, only one that needs at most
    * `freeBytes`.
    */
-  next(monotonicMs: number, freeBytes: number | undefined): Compaction | undefined {
+  next(monotonicMs: number, freeBytes: number | undefined, debt: number): Compaction | undefined {
     if (monotonicMs < this.#notBeforeMs) return undefined
-    return this.#dropping() ?? this.#salvaging(monotonicMs, freeBytes)
+    const urgent = this.#dropping() ?? this.#salvaging(monotonicMs, freeBytes)
+    return urgent ?? (debt > indexDebtMax ? undefined : this.#indexing(freeBytes))
   }
 
-  failed({ endPartition }: PartitionRange, monotonicMs: number): void {
+  failed({ endPartition }: PartitionRange, { code }: SunwiseError, monotonicMs: number): void {
+    if (code === 'TABLE_TOO_LARGE') this.#tooLarge.add(endPartition - 1)
     this.#firstChoice = endPartition
     this.#notBeforeMs = monotonicMs + retryMs
   }
@@ -136,6 +156,34 @@ export class TableRewrites {
       if (freeBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= freeBytes) return compaction
     }
     return undefined
+  }
+
+  /**
+   * Returns a compaction of adjacent partitions that have a table without a leaf index. A damaged
+   * partition is left to its salvage, which adds the index too.
+   */
+  #indexing(freeBytes: number | undefined): Compaction | undefined {
+    const { open, stats, partitions } = this.#options
+    const rows = this.#options.rows()
+    if (!partitions.dotSets.isAnyTracked || rows === this.#indexedRows) return undefined
+    const lacking = rows.rows.filter(({ tableId }) => !hasLeafIndex(open.get(tableId)!.meta))
+    if (lacking.length === 0) this.#indexedRows = rows
+    const wanted = new Set(lacking.flatMap(partitionsOf)).difference(
+      this.#tooLarge.union(new Set(this.damagedPartitions())),
+    )
+    if (wanted.size === 0) return undefined
+    const later = [...wanted].filter((partition) => partition >= this.#firstChoice)
+    const firstPartition = Math.min(...(later.length > 0 ? later : wanted))
+    const bytesMax = Math.min(compactionDefaults.sliceBytesMax, freeBytes ?? Number.POSITIVE_INFINITY)
+    let endPartition = firstPartition + 1
+    for (let bytes = this.#bytesOf(firstPartition); wanted.has(endPartition); endPartition++) {
+      bytes += this.#bytesOf(endPartition)
+      if (bytes > bytesMax) break
+    }
+    const compaction = fullCompaction('index', rows, stats, { firstPartition, endPartition })
+    return freeBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= freeBytes
+      ? compaction
+      : undefined
   }
 
   #bytesOf(partition: number): number {

@@ -30,6 +30,7 @@ import { CompactionScheduler, type CompactionSettings, type DiskState } from './
 import type { FlushInput, FlushOutput } from './flush.ts'
 import type { IngestInput, IngestOutput, Received } from './ingest.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
+import { LeafReads } from './leaf-reads.ts'
 import { type DeletionsSource, MemoryDeletions } from './memory-deletions.ts'
 import { Scrubber } from './scrubber.ts'
 import { type BlockCodec, tableIdOf, tableIdText } from './sstable.ts'
@@ -122,6 +123,7 @@ export class Tables {
   readonly #stats = new Map<string, TableStats>()
   readonly finder: TableFinder
   readonly reads: TableReads
+  readonly leafReads: LeafReads
   readonly scrubber: Scrubber
   #rows: TableManifest
   /**
@@ -197,6 +199,7 @@ export class Tables {
       health: this.health,
     }
     this.reads = new TableReads({ ...tables, finder: this.finder, actors, crc32, codec, readPolicy })
+    this.leafReads = new LeafReads({ ...tables, actors, crc32 })
     this.rewrites = new TableRewrites({ ...tables, partitions, hasAnyOf: (each) => this.reads.hasAnyOf(each) })
     this.scrubber = new Scrubber({
       ...tables,
@@ -366,7 +369,7 @@ export class Tables {
     // flushed tombstone in memory and drop its copy from the table. The sweep would then remove the
     // tombstone from memory too, and the delete would be lost.
     if (this.schedule.readsMemory && this.#store.hasFlushedRecords) return
-    const whole = this.rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined)
+    const whole = this.rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined, this.#debt)
     if (whole !== undefined) {
       // This compaction covers all tables of its partitions, so compactions in progress must end
       // first.
@@ -499,7 +502,8 @@ export class Tables {
       for (const { tableId } of compaction.inputs) this.health.recordNewDamage(tableId)
     }
     const { reason } = compaction
-    if (reason === 'salvage' || reason === 'drop') this.rewrites.failed(compaction, monotonicMs)
+    if (reason === 'salvage' || reason === 'drop' || reason === 'index')
+      this.rewrites.failed(compaction, error, monotonicMs)
     if (reason === 'salvage') this.salvaging = []
     this.#options.report(error)
   }

@@ -8,6 +8,7 @@ import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { emptyVersionSet } from '../../../src/versions/version-set.ts'
+import { treeFromScratch } from '../../storage/partitions/partition-scan.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
@@ -167,12 +168,15 @@ test('Regression: damaged data that is still cached is repaired and counted once
   )
   for (const key of keys) assert.equal(client.held(bad, key), contentOf(key))
   readAll()
-  const checks = store.partitions.trees.checks + 2 * new Set(keys.map(partitionOf)).size
+  const { trees } = store.partitions
+  const partitions = [...new Set(keys.map(partitionOf))]
   assert.ok(
-    sim.passUntil(() => store.partitions.trees.checks >= checks, 300_000),
-    'The hash trees were rebuilt and checked',
+    sim.passUntil(() => partitions.every((partition) => trees.treeOf(partition) !== undefined), 300_000),
+    'The hash trees were rebuilt',
   )
-  assert.equal(store.partitions.trees.differences, 0)
+  for (const partition of partitions) {
+    assert.ok(trees.treeOf(partition)!.equals(treeFromScratch(store, store.options.hashSeed, partition)))
+  }
 })
 
 /** Damages `share` of each table of a node, and then starts the other two nodes one by one. */

@@ -33,6 +33,7 @@ import { ShardReader } from '../../../src/storage/shard-reader.ts'
 import type { ShardStoreOptions } from '../../../src/storage/store.ts'
 import { commitTables, loadTables, strayFiles } from '../../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
+import { matchesData } from '../../storage/partitions/partition-scan.ts'
 import { type Counts, sumOfCounts } from '../../support/counts.ts'
 import { plainLogger } from '../../support/event-log.ts'
 import { crc32, logSecret, tableJobs } from '../../support/sim-store.ts'
@@ -871,14 +872,21 @@ export class SimNode {
     if (this.isUp) this.#end()
   }
 
-  /** Checks that the hash trees always matched the data. Otherwise, a change was not counted. */
+  /** Checks that the hash trees match the data. Otherwise, a change was not counted. */
   checkTrees(): void {
     this.#checkTrees(this.shard)
   }
 
-  #checkTrees(shard: Shard): void {
-    const { differences } = shard.store.partitions.trees
-    assert.ok(this.isRotten || differences === 0, `${this.name} had ${differences} trees that did not match its data`)
+  #checkTrees({ store }: Shard): void {
+    if (this.isRotten) return
+    for (let partition = 0; partition < Limits.partitions; partition++) {
+      const tree = store.partitions.trees.treeOf(partition)
+      if (tree === undefined || store.dotSetOf(partition) === undefined || store.ingests.isChanging(partition)) continue
+      assert.ok(
+        matchesData(store, partition, tree),
+        `The tree of partition ${partition} on ${this.name} matches its data`,
+      )
+    }
   }
 
   #end(): void {

@@ -2,11 +2,16 @@
  * Reads a whole partition at once. Tests compare the results of the incremental passes
  * (src/storage/partitions/partition-pass.ts) with this.
  */
+import assert from 'node:assert/strict'
+import { ByteReader } from '../../../src/base/bytes.ts'
+import { SunwiseError } from '../../../src/base/errors.ts'
 import { KeyHash } from '../../../src/base/key-hash.ts'
+import { hintBucketId } from '../../../src/config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../../../src/storage/memory/arena.ts'
 import { isLeftOut } from '../../../src/storage/purgeable.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../../../src/storage/record.ts'
 import type { ShardStore } from '../../../src/storage/store.ts'
+import { LeafEntry } from '../../../src/storage/tables/leaf-entry.ts'
 import { MergingIterator } from '../../../src/storage/tables/merging-iterator.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
 
@@ -46,6 +51,48 @@ export function visitPartition(
   }
 }
 
+function isCompared({ options }: ShardStore, { bucketId, hasVersions }: LeafEntry): boolean {
+  return hasVersions && bucketId !== hintBucketId && !options.isRetiredBucket(bucketId)
+}
+
+const lineOf = (leaf: number, bucketId: number, low: number, high: number, key: Uint8Array): string =>
+  `${leaf} ${bucketId} ${Buffer.from(key).toString('latin1')} ${low >>> 0} ${high >>> 0}`
+
+/**
+ * Returns a line for each key in these leaves, from the records. `isPurgeable` tells the lines of
+ * records that may vanish at any time.
+ */
+export function keysFromScratch(
+  store: ShardStore,
+  partition: number,
+  leaves: readonly number[],
+): { readonly line: string; readonly isPurgeable: boolean }[] {
+  const entry = new LeafEntry()
+  const wanted = new Set(leaves)
+  const keys: { line: string; isPurgeable: boolean }[] = []
+  visitPartition(store, store.options.hashSeed, partition, (u8, i32, at) => {
+    const { leaf, bucketId, digest, keyStart, keyEnd } = entry.setRecord(u8, i32, at, store.actors)
+    if (!wanted.has(leaf) || !isCompared(store, entry)) return
+    const line = lineOf(leaf, bucketId, digest.low, digest.high, u8.subarray(keyStart, keyEnd))
+    keys.push({ line, isPurgeable: isLeftOut(u8, i32, at, store.partitions.trees.stableOf(partition)) })
+  })
+  return keys
+}
+
+/** Decodes a listing of leaves to the same lines, sorted. */
+export function decodeListing(response: Uint8Array): { readonly covered: number; readonly lines: string[] } {
+  const reader = new ByteReader(response)
+  const covered = reader.u16()
+  const lines: string[] = []
+  while (reader.remaining > 0 && !reader.failed) {
+    const leaf = reader.u16()
+    const keyBytes = reader.u16()
+    lines.push(lineOf(leaf, reader.u32(), reader.u32(), reader.u32(), reader.raw(keyBytes)))
+  }
+  assert.ok(!reader.failed)
+  return { covered, lines: lines.sort() }
+}
+
 /** Builds the hash tree of a partition from its current data. */
 export function treeFromScratch(
   store: ShardStore,
@@ -53,11 +100,22 @@ export function treeFromScratch(
   partition: number,
 ): HashTree {
   const tree = new HashTree()
-  const { recordHasher } = store
+  const entry = new LeafEntry()
   const { trees } = store.partitions
   visitPartition(store, hashSeed, partition, (u8, i32, at) => {
-    if (isLeftOut(u8, i32, at, trees.stableOf(partition)) || !recordHasher.compute(u8, i32, at)) return
-    tree.add(recordHasher.leaf, recordHasher.low, recordHasher.high)
+    entry.setRecord(u8, i32, at, store.actors).computeHash()
+    if (isCompared(store, entry) && !isLeftOut(u8, i32, at, trees.stableOf(partition)))
+      tree.add(entry.leaf, entry.low, entry.high)
   })
   return tree
+}
+
+/** Whether a tree is that of a partition's data. Data on a failing disk contradicts no tree. */
+export function matchesData(store: ShardStore, partition: number, tree: HashTree): boolean {
+  try {
+    return tree.equals(treeFromScratch(store, store.options.hashSeed, partition))
+  } catch (error) {
+    if (error instanceof SunwiseError) return true
+    throw error
+  }
 }

@@ -10,10 +10,11 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot, slotOfKey } from '../../../src/cluster/slots.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
-import type { PartitionPass } from '../../../src/storage/partitions/partition-pass.ts'
-import { RecordTree } from '../../../src/storage/partitions/record-tree.ts'
+import { listLeaves } from '../../../src/shard/leaf-keys.ts'
+import type { FollowedTree } from '../../../src/storage/partitions/tree-checker.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
 import type { ShardStore } from '../../../src/storage/store.ts'
+import { type HashTree, treeLeaves } from '../../../src/versions/hash-tree.ts'
 import type { Version } from '../../../src/versions/version-set.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -25,7 +26,7 @@ import { isWholeTree } from '../../support/hash-trees.ts'
 import { ShardFixture } from '../../support/shard-fixture.ts'
 import { closeStore, tableJobs } from '../../support/sim-store.ts'
 import { scale, seed } from '../../tier.ts'
-import { treeFromScratch } from './partition-scan.ts'
+import { decodeListing, keysFromScratch, treeFromScratch } from './partition-scan.ts'
 
 const hashSeed = { low: 5, high: 6 }
 const segmentBytes = 8192
@@ -37,7 +38,7 @@ const tags = ['tag', 'root', 'x']
 /** Actors of other nodes, by index. */
 const others = { lowOf: (index: number) => 100 + index, highOf: () => 5 }
 
-type Side = { readonly tree: RecordTree; readonly pass: PartitionPass }
+type Side = FollowedTree & { isStepping: boolean }
 
 class Run {
   readonly random: SeededRandom
@@ -49,7 +50,7 @@ class Run {
   readonly keys: readonly Uint8Array[]
   jobs!: SimJobs
   fixture!: ShardFixture
-  /** Passes that this test advances by a few records at a time. */
+  /** Passes that this test advances step by step. */
   sides: Side[] = []
   theirCounter = 0
   readonly tally = {
@@ -57,6 +58,7 @@ class Run {
     requested: 0,
     kept: 0,
     followed: 0,
+    listings: 0,
     flushes: 0,
     compactions: 0,
     merges: 0,
@@ -64,12 +66,12 @@ class Run {
     starts: 0,
   }
 
-  constructor(seed: number, keys: number) {
+  constructor(seed: number, keys: number, keyBytes = 0) {
     this.random = new SeededRandom(seed)
     this.disk = new SimDisk({ random: this.random.fork('disk'), completions: 'queued' })
     this.catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: 'immediate' })
     const tag = this.random.pick(tags)
-    this.keys = Array.from({ length: keys }, (_, index) => bytesOf(`{${tag}}${index}`))
+    this.keys = Array.from({ length: keys }, (_, index) => bytesOf(`{${tag}}${index}`.padEnd(keyBytes, '.')))
     this.partition = partitionOfSlot(slotOfKey(this.keys[0]!, 0, this.keys[0]!.length))
     this.start()
   }
@@ -96,6 +98,7 @@ class Run {
         random: this.random.fork('tables'),
         readPolicy: { mayWait: () => policyRandom.chance(3, 4), begin: () => 0, end: () => false },
         sliceBytesMin: 0,
+        scrubBytesPerSecond: 1 << 20,
       },
     }).open(() => this.disk.drain(this.random))
     this.fixture.replica.track([this.partition], false, 60_000, (error) => assert.equal(error, undefined))
@@ -106,8 +109,8 @@ class Run {
   stop(): void {
     this.recordTables()
     const { trees } = this.store.partitions
-    assert.equal(trees.differences, 0, 'A check found what the test did not')
-    this.tally.checks += trees.checks
+    assert.equal(trees.checker.differences, 0, 'A check found what the test did not')
+    this.tally.checks += trees.checker.checks
     if (this.random.chance(1, 2)) {
       this.settle()
       assert.ifError(closeStore(this.store, () => this.disk.drain(this.random)))
@@ -126,6 +129,7 @@ class Run {
     else if (draw < 78) this.merge()
     else if (draw < 82) this.growStable()
     else if (draw < 84) this.query()
+    else if (draw < 85) this.list()
     else if (draw < 95) this.fixture.iterate()
     else {
       this.jobs.runNext(random)
@@ -210,6 +214,32 @@ class Run {
     this.fixture.replica.compare(CompareVerb.buildTree, this.partition, new Uint8Array(0), 600_000, responded)
   }
 
+  /** Lists random leaves. The listing must have the keys of the moment at which it ends. */
+  list(): void {
+    const { random, store, partition } = this
+    const oneIn = random.pick([4, 8, 200])
+    const leaves = Array.from({ length: treeLeaves }, (_, leaf) => leaf).filter(() => random.chance(1, oneIn))
+    listLeaves(store, partition, leaves, (error, response) => {
+      assert.ifError(error)
+      const { covered, lines } = decodeListing(response)
+      const stored = keysFromScratch(store, partition, leaves.slice(0, covered))
+      const listed = new Set(lines)
+      assert.ok(covered > 0 && listed.size === lines.length)
+      assert.deepEqual(
+        stored.filter(({ line, isPurgeable }) => !isPurgeable && !listed.has(line)),
+        [],
+      )
+      // Only a key that was purged or lost its values meanwhile may be listed differently.
+      const kept = stored.filter(({ isPurgeable }) => !isPurgeable).map(({ line }) => line)
+      const keptKeys = new Set(kept.map((line) => line.split(' ')[2]))
+      assert.deepEqual(
+        lines.filter((line) => keptKeys.has(line.split(' ')[2])),
+        kept.sort(),
+      )
+      this.tally.listings++
+    })
+  }
+
   /** Waits until all pending work is done. */
   settle(): void {
     for (let round = 0; this.fixture.replica.pendingCount > 0 || !this.fixture.shards[0]!.isIdle; round++) {
@@ -222,7 +252,7 @@ class Run {
   }
 
   /**
-   * Advances the passes of this test by some records. Checks the tree of a pass when it completes,
+   * Advances the passes of this test by a step. Checks the tree of a pass when it completes,
    * and again before the pass is released.
    */
   goOn(): void {
@@ -233,17 +263,12 @@ class Run {
       this.verify(kept, 'that was requested')
     }
     if (this.sides.length < 3 && random.chance(1, 20)) {
-      const tree = new RecordTree(store.recordHasher, store.partitions.trees.stableOf(this.partition))
-      this.sides.push({ tree, pass: store.passes.follow(this.partition, tree) })
+      this.sides.push({ ...store.partitions.trees.follow(this.partition), isStepping: false })
     }
-    for (const side of [...this.sides]) {
+    for (const side of this.sides.filter(({ isStepping }) => !isStepping)) {
       const { tree, pass } = side
       if (!pass.isDone) {
-        store.passes.advanceInBackground(pass, random.between(1, 60))
-        if (pass.isDone) {
-          this.tally.passes++
-          this.verify(tree.hashes, 'whose pass is through')
-        }
+        if (random.chance(1, 30)) this.stepSide(side)
       } else if (random.chance(1, 60)) {
         this.tally.followed++
         this.verify(tree.hashes, 'that was followed')
@@ -253,7 +278,18 @@ class Run {
     }
   }
 
-  verify(tree: RecordTree['hashes'], which: string): void {
+  stepSide(side: Side): void {
+    side.isStepping = true
+    this.store.passes.step(side.pass, (error) => {
+      assert.ifError(error)
+      side.isStepping = false
+      if (!side.pass.isDone) return
+      this.tally.passes++
+      this.verify(side.tree.hashes, 'whose pass is through')
+    })
+  }
+
+  verify(tree: HashTree, which: string): void {
     assert.ok(tree.equals(treeFromScratch(this.store, hashSeed, this.partition)), `The tree ${which} matches the data`)
     assert.ok(isWholeTree(tree))
   }
@@ -267,7 +303,8 @@ function okOrRefused(error: SunwiseError | undefined): void {
 test('PartitionTrees: trees match the data during and after writes, flushes and removals (slow)', (t) => {
   t.diagnostic(`SUNWISE_TEST_SEED=${seed}`)
   for (let index = 0; index < 2 * scale; index++) {
-    const run = new Run(seed + index, 3000)
+    // With long keys, a pass takes several steps in tables.
+    const run = new Run(seed + index, 3000, index % 2 === 0 ? 0 : 250)
     for (let step = 0; step < 12_000; step++) {
       run.step()
       if (step % 4000 === 3999) {
@@ -276,30 +313,37 @@ test('PartitionTrees: trees match the data during and after writes, flushes and 
       }
     }
     run.stop()
-    const { passes, requested, kept, followed, flushes, compactions, checks } = run.tally
-    const areTrees = passes > 20 && requested > 100 && kept > 50 && followed > 20 && checks > 0
+    const { passes, requested, kept, followed, flushes, compactions, checks, listings } = run.tally
+    const areTrees = passes > 20 && requested > 100 && kept > 50 && followed > 20 && checks > 0 && listings > 50
     assert.ok(areTrees && flushes > 5 && compactions > 2, `seed ${seed + index}: ${JSON.stringify(run.tally)}`)
   }
 })
 
-test('PartitionTrees: the check finds, reports and replaces a tree that does not match its data', () => {
+test('PartitionTrees: the scrub finds, reports and drops a tree that does not match its data', () => {
   const run = new Run(1, 600)
   for (let step = 0; step < 600; step++) run.write()
   run.query()
   run.settle()
   const { trees } = run.store.partitions
   const { partition } = run
-  trees.treeOf(partition)!.add(17, 5, 6)
-  for (let ticks = 0; trees.checks < 3; ticks++) {
-    assert.ok(ticks < 5000, 'The trees are checked repeatedly')
-    run.clock.advance(20)
-    run.fixture.tick()
+  const pass = (seconds: number): void => {
+    for (let second = 0; second < seconds; second++) {
+      run.clock.advance(1000)
+      run.fixture.tick()
+      run.settle()
+    }
   }
-  assert.equal(trees.differences, 1)
+  trees.treeOf(partition)!.add(17, 5, 6)
+  pass(300)
+  assert.deepEqual([trees.checker.checks, trees.checker.differences], [1, 1])
   assert.equal(run.fixture.reports.length, 1)
   assert.match(run.fixture.reports[0]!.message, /hash tree of partition/)
-  run.verify(trees.treeOf(partition)!, 'that took its place')
-  for (let step = 0; step < 300; step++) run.write()
+  run.query()
   run.settle()
-  run.verify(trees.treeOf(partition)!, 'that took its place, and was written to since,')
+  run.verify(trees.treeOf(partition)!, 'that took its place')
+  pass(300)
+  assert.equal(trees.checker.checks, 1, 'The next check waits for the next scrub')
+  run.clock.advance(24 * 3_600_000)
+  pass(30)
+  assert.deepEqual([trees.checker.checks, trees.checker.differences], [2, 1])
 })

@@ -83,11 +83,12 @@ export type Table = { readonly disk: SimDisk; readonly path: string; readonly wr
 
 export function writeTable(
   entries: readonly Entry[],
-  options: { disk?: SimDisk; path?: string; codec?: BlockCodec; bitsPerKey?: number } = {},
+  options: { disk?: SimDisk; path?: string; codec?: BlockCodec; bitsPerKey?: number; hasLeafIndex?: boolean } = {},
 ): Table {
   const { disk = new SimDisk(), path = 'table', codec, bitsPerKey = 10 } = options
   const file = disk.createNow(path)
-  const writer = new TableWriter({ file, tableId, crc32, bitsPerKey, actors, codec, throttle: () => {} })
+  const leafIndex = options.hasLeafIndex === true ? { disk } : undefined
+  const writer = new TableWriter({ file, tableId, crc32, bitsPerKey, actors, codec, leafIndex, throttle: () => {} })
   for (const entry of entries) {
     const { u8, i32 } = recordOf(entry)
     writer.add(entry.partition, u8, i32, 0)

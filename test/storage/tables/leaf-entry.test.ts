@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { RecordHasher } from '../../../src/storage/partitions/record-hasher.ts'
 import { encodeRecord, recordBytesOf } from '../../../src/storage/record.ts'
+import { LeafEntry } from '../../../src/storage/tables/leaf-entry.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import type { VersionSet } from '../../../src/versions/version-set.ts'
 
@@ -14,10 +14,10 @@ function inverseOf(factor: number): number {
   return inverse
 }
 
-test('RecordHasher: hashes are invertible, so different dots of a key never collide', () => {
+test('LeafEntry: hashes are invertible, so different dots of a key never collide', () => {
   const random = new SeededRandom('summands')
   const actors = new ActorRegistry()
-  const recordHasher = new RecordHasher(actors, () => false)
+  const entry = new LeafEntry()
   const hash = new KeyHash({ low: 0x5357_4e31, high: 0x7472_6565 })
   for (let round = 0; round < 1000; round++) {
     const key = Buffer.from(`key${random.below(50)}`)
@@ -41,13 +41,12 @@ test('RecordHasher: hashes are invertible, so different dots of a key never coll
     const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)
     const i32 = new Int32Array(u8.buffer)
     encodeRecord(u8, i32, 0, 0, 1, key, 0, key.length, set)
-    assert.ok(recordHasher.compute(u8, i32, 0))
+    entry.setRecord(u8, i32, 0, actors).computeHash()
     hash.update(1, key, 0, key.length)
-    const { low, high } = recordHasher
+    const { low, high, digest } = entry
     const mixed = (low - Math.imul(high ^ (high >>> 13), 0x27d4_eb2f)) | 0
     const digestHigh = Math.imul(high, inverseOf(0xc2b2_ae35)) ^ mixed ^ (mixed >>> 15) ^ hash.high
     const digestLow = Math.imul(mixed - digestHigh, inverseOf(0x85eb_ca6b)) ^ hash.low
-    const digest = recordHasher.digestOf(u8, i32, 0)
     assert.deepEqual([digestLow | 0, digestHigh | 0], [digest.low | 0, digest.high | 0])
   }
 })
