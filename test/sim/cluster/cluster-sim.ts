@@ -852,7 +852,7 @@ export class ClusterSim {
         this.#rot(node)
         break
       case 'damage':
-        // Reads, compactions or the next start detect the damage.
+        // Reads, compactions or a scrub detect the damage.
         if (node.damageTable() && random.chance(1, 2)) this.stop(node, () => node.kill())
         break
       case 'diskFull':
@@ -1320,6 +1320,7 @@ export class ClusterSim {
     const node = this.nodes[this.#victim]!
     node.kill()
     node.start()
+    node.scrub()
     this.pass(mendMsLeast)
     assert.ok(
       this.passUntil(() => node.isMended, mendMs),

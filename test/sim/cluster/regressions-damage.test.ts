@@ -156,6 +156,7 @@ test('Regression: damaged data that is still cached is repaired and counted once
   store.tables.growCaches(1 << 20)
   for (let times = 0; times < 3; times++) readAll()
   damage(bad, 2000)
+  bad.scrub()
   assert.ok(
     sim.passUntil(() => store.tables.health.damagedTables > 0, 120_000),
     'The damage is found',
@@ -245,10 +246,12 @@ test('Regression: damage after an earlier repair does not delete keys on other r
   bad.kill()
   damage(bad, 8000, 100, 0.6)
   bad.start()
+  bad.scrub()
   sim.passUntilNoticed()
   passUntilWhole(client, bad)
   damage(bad, 2000, 1100, 0.6)
-  // Stable deletes change what hash trees omit. The whole partition is then read again.
+  bad.scrub()
+  // Stable deletes change what hash trees omit.
   for (let tag = 0; tag < 4; tag++) client.put(first, `{tag${tag}}passing`, 'a value', { w: 'all' })
   for (let tag = 0; tag < 4; tag++) client.delete(first, `{tag${tag}}passing`, { w: 'all' })
   sim.pass(60_000)
@@ -300,6 +303,7 @@ test('Regression: damage is remembered across restarts until it is repaired (slo
   bad.kill()
   damage(bad, 2000, 100, 0.6)
   bad.start()
+  bad.scrub()
   sim.passUntilNoticed()
   for (let start = 0; start < 2; start++) {
     sim.pass(60_000)
@@ -326,6 +330,7 @@ test('Regression: damage is repaired although the node restarts during the resyn
   bad.kill()
   damage(bad, 2000, 100, 0.6)
   bad.start()
+  bad.scrub()
   sim.passUntilNoticed()
   sim.pass(20_000)
   assert.ok(
@@ -413,6 +418,7 @@ for (const met of ['by the compaction', 'by reads']) {
     bad.kill()
     damage(bad, 8000, 100, 0.6)
     bad.start()
+    bad.scrub()
     const { salvageable } = bad.shard.store.partitions
     assert.ok(
       sim.passUntil(() => salvageable.size > 0, 300_000),
@@ -468,6 +474,7 @@ test('Regression: damage that is removed right before a power cut does not delet
   bad.kill()
   assert.ok(damageValue(bad, keys[0]!))
   bad.start()
+  bad.scrub()
   assert.ok(sim.passUntil(() => bad.damageRecorded > 0, 60_000))
   assert.ok(sim.passUntil(() => bad.damageRecorded === 0, 60_000))
   bad.cutPower()
@@ -482,6 +489,7 @@ test('Regression: damage in a partition that is not resyncing is not skipped by 
   bad.kill()
   assert.ok(damageValue(bad, low!) && damageValue(bad, high!))
   bad.start()
+  bad.scrub()
   assert.ok(sim.passUntil(() => bad.shard.store.partitions.salvageable.size === 2, 60_000))
   assert.ok(damageValue(bad, between!))
   sim.pass(30_000)
@@ -493,6 +501,7 @@ test('Regression: damage to a write during a resync is not mistaken for a delete
   bad.kill()
   assert.ok(damageValue(bad, keys[0]!))
   bad.start()
+  bad.scrub()
   const { mock } = t.mock.method(bad.shard.store.partitions, 'salvage', () => {})
   assert.ok(sim.passUntil(() => mock.callCount() > 0, 60_000))
   const late = `${tagOf(keys[0]!)}late`

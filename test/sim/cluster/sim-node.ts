@@ -825,7 +825,14 @@ export class SimNode {
    * Flips some bits of a table, which the node must detect and repair. False if there is no table.
    */
   damageTable(): boolean {
+    this.#options.events.after(this.#random.fraction() * 10_000, () => this.scrub())
     return this.#flipIn(tablesDirectory)
+  }
+
+  /** Makes a running shard check all its tables, as its daily scrub would. Repair reads no records. */
+  scrub(): void {
+    const tables = this.#run?.thread.shard?.store.tables
+    for (const { tableId } of tables?.snapshot.stats ?? []) tables!.health.suspect(tableId)
   }
 
   #flipIn(...directories: readonly string[]): boolean {
