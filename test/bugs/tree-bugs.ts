@@ -106,7 +106,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'reads the leaf index with the actors of its table',
     plant: () => wrap(LeafEntry, 'decode', (original, u8, i32, word) => original(u8, i32, word, undefined)),
-    test: repairReads('purge conditions in a table name the same actors after a restart'),
+    test: repairReads('purge conditions name the right actors if table and shard number them differently'),
   },
   {
     name: 'lists keys from a damaged leaf block',

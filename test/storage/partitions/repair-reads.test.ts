@@ -258,13 +258,16 @@ test('Builds and listings: a flush in the middle of a step loses no key', () => 
   assert.deepEqual(run.build(), [])
 })
 
-test('Builds and listings: purge conditions in a table name the same actors after a restart', () => {
+test('Builds and listings: purge conditions name the right actors if table and shard number them differently', (t) => {
   const run = new Run()
-  run.ingest(range(10), 0, () => ({ tombstone: true }))
-  run.fixture.close()
-  // Without its log, the shard numbers the actors of the table differently.
-  for (const path of run.disk.paths()) if (path.startsWith('log')) run.disk.removeNow(path)
-  run.fixture = new ShardFixture({ ...run.fixture.options, actor: { low: 2, high: 2 } }).open()
+  // While the job runs, another actor takes the index that the job gives to the peer.
+  const start = run.jobs.run.bind(run.jobs)
+  t.mock.method(run.jobs, 'run', (...job: Parameters<typeof start>) => {
+    start(...job)
+    run.store.actors.indexOf(9, 9)
+  })
+  run.ingest(range(200), 0, (index) => ({ tombstone: index < 10 }))
+  assert.equal(run.store.tables.compactions, 0)
   run.makeStable(5, 0)
   run.build()
   run.makeStable(10, 0)
