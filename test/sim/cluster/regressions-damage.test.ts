@@ -353,6 +353,7 @@ test('Regression: damage of two replicas at once is repaired without a deadlock 
     node.kill()
     damage(node, 2000, node === bad ? 100 : 1100, 0.6)
     node.start()
+    node.scrub()
   }
   sim.passUntilNoticed()
   for (const node of others) passUntilWhole(client, node)
