@@ -44,6 +44,7 @@ import {
 import { profileOf } from './cluster/profile.ts'
 import { kindOf, shrink, type Trial } from './cluster/shrink.ts'
 import { siteKinds } from './cluster/sim-sites.ts'
+import { slowDiskKinds } from './cluster/slow-disks.ts'
 import { featureKinds, otherFeatureKinds } from './cluster/workload.ts'
 
 const knownFaults: readonly FaultKind[] = [
@@ -57,6 +58,7 @@ const knownFaults: readonly FaultKind[] = [
   ...outageKinds,
   ...timeKinds,
   ...churnKinds,
+  ...slowDiskKinds,
   ...oneNodeKinds,
   ...lastNodeKinds,
   ...siteKinds,

@@ -9,6 +9,26 @@ import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 import { type DiskCallKind, diskCallKinds, SimCrash, SimDisk, type SimDiskOptions, sectorBytes } from './sim-disk.ts'
 
+test('SimDisk: reads report the bytes that the file has, and an asynchronous one waits for its time', () => {
+  const blocked: number[] = []
+  const delayed: { bytes: number; finish: () => void }[] = []
+  const disk = new SimDisk({
+    readTime: { block: (bytes) => blocked.push(bytes), delay: (bytes, finish) => delayed.push({ bytes, finish }) },
+  })
+  const file = disk.createNow('file')
+  file.writeNow(bytesOf('0123456789'), 0, 10, 0)
+  const buffer = new Uint8Array(8)
+  file.readNow(buffer, 0, 8, 0)
+  disk.readHandleNow(file.handle, buffer, 0, 8, 7)
+  assert.deepEqual(blocked, [8, 3])
+
+  const texts: string[] = []
+  file.read(buffer, 0, 8, 6, (_, bytes) => texts.push(textOf(buffer.subarray(0, bytes))))
+  assert.deepEqual([delayed[0]!.bytes, texts.length], [4, 0])
+  delayed[0]!.finish()
+  assert.deepEqual(texts, ['6789'])
+})
+
 for (const completions of ['immediate', 'queued'] as const) {
   diskSuite(`SimDisk, ${completions}`, () => {
     const disk = new SimDisk({ completions })

@@ -68,6 +68,16 @@ export type SimDiskOptions = {
   readonly onQueued?: () => void
   /** Called at the start of each call. */
   readonly onCall?: (kind: DiskCallKind, path: string) => void
+  /** Default: reads take no time. */
+  readonly readTime?: ReadTime
+}
+
+/** Lets reads take time. Both methods get the number of bytes that the file has for the read. */
+export type ReadTime = {
+  /** Called for each read that blocks its thread. */
+  block(bytes: number): void
+  /** Called for each asynchronous read, which ends when `finish` is called. */
+  delay(bytes: number, finish: () => void): void
 }
 
 export type DiskFault = {
@@ -179,12 +189,14 @@ export class SimDisk implements Disk {
   #process = 0
   capacityBytes: number
   readonly calls: Record<DiskCallKind, number> = zeroCounts()
+  readonly readTime: ReadTime | undefined
 
   constructor(options: SimDiskOptions = {}) {
     this.#random = options.random ?? new SeededRandom('disk')
     this.#completions = options.completions ?? 'immediate'
     this.#onQueued = options.onQueued ?? (() => {})
     this.#onCall = options.onCall ?? (() => {})
+    this.readTime = options.readTime
     this.capacityBytes = options.capacityBytes ?? Number.POSITIVE_INFINITY
   }
 
@@ -897,6 +909,7 @@ class SimFile implements DiskFile {
     checkRange(buffer, start, end, at)
     const { fault, crashes } = this.#beginRead(at, at + end - start)
     this.#disk.finish('read', this.path, fault, crashes)
+    this.#disk.readTime?.block(this.#bytesAt(at, end - start))
     return this.#copy(buffer, start, end, at)
   }
 
@@ -905,13 +918,13 @@ class SimFile implements DiskFile {
     const { fault, crashes } = this.#beginRead(at, at + end - start)
     if (crashes) this.#disk.dieAfter(() => {})
     let count = 0
-    this.#disk.submit(
-      this.#node,
-      () => {
-        if (fault === undefined) count = this.#copy(buffer, start, end, at)
-      },
-      () => done(fault === undefined ? undefined : ioError('read', this.path, fault.error), count),
-    )
+    const effect = (): void => {
+      if (fault === undefined) count = this.#copy(buffer, start, end, at)
+    }
+    const finish = (): void => done(fault === undefined ? undefined : ioError('read', this.path, fault.error), count)
+    const submit = (): void => this.#disk.submit(this.#node, effect, finish)
+    if (this.#disk.readTime === undefined) submit()
+    else this.#disk.readTime.delay(this.#bytesAt(at, end - start), submit)
   }
 
   writeNow(buffer: Uint8Array, start: number, end: number, at: number): void {
@@ -975,8 +988,12 @@ class SimFile implements DiskFile {
     return isBroken ? { ...verdict, fault: { kind: 'read', error: 'EIO' } } : verdict
   }
 
+  #bytesAt(at: number, wanted: number): number {
+    return Math.max(0, Math.min(wanted, this.#node.liveBytes - at))
+  }
+
   #copy(buffer: Uint8Array, start: number, end: number, at: number): number {
-    const count = Math.max(0, Math.min(end - start, this.#node.liveBytes - at))
+    const count = this.#bytesAt(at, end - start)
     buffer.set(this.#node.live.subarray(at, at + count), start)
     return count
   }

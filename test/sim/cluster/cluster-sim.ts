@@ -50,6 +50,7 @@ import { cutsOf, partitionShapes } from './partition-shapes.ts'
 import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
 import { SimNode } from './sim-node.ts'
 import { SimSites, type siteKinds } from './sim-sites.ts'
+import { SlowDisks, type slowDiskKinds } from './slow-disks.ts'
 import { StrongWorkload, strongKeysOf } from './strong-workload.ts'
 import { TraceHash } from './trace-hash.ts'
 import { SimWatchers } from './watchers.ts'
@@ -131,6 +132,7 @@ export const churnKinds = ['churn'] as const
 export type FaultKind = (
   | typeof ambushKinds
   | typeof churnKinds
+  | typeof slowDiskKinds
   | typeof timeKinds
   | typeof wrongClockKinds
   | typeof oneNodeKinds
@@ -184,6 +186,8 @@ export type ClusterSimOptions = {
   readonly hasManyKeys?: boolean
   /** Lets small data be compacted like large data (TablesOptions). */
   readonly sliceBytesMin?: number
+  /** Nodes have enough memory for keys in all partitions. */
+  readonly hasMoreMemory?: boolean
   /** Keys that clients use. Default: some dozens in four partitions. */
   readonly keys?: readonly string[]
   readonly clients?: number
@@ -317,6 +321,7 @@ export class ClusterSim {
   readonly sites: SimSites
   #ambushes: Ambushes | undefined
   #wrongClocks: WrongClocks | undefined
+  readonly #slowDisks: SlowDisks | undefined
   readonly #dots = new DotLedger()
   readonly #hash = new TraceHash()
   /** Faults and load are over. */
@@ -366,6 +371,7 @@ export class ClusterSim {
     this.workload = new Workload(this)
     this.strong = isStrong ? new StrongWorkload(this) : undefined
     this.merging = options.conflict === 'merge' ? new MergingWorkload(this) : undefined
+    this.#slowDisks = options.faults.includes('slowDisk') ? new SlowDisks(this) : undefined
     this.listers = new Listers(this)
     this.#watchers = new SimWatchers(this)
     const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
@@ -384,6 +390,7 @@ export class ClusterSim {
           random: this.random.fork(name),
           durability: options.durability ?? 'sync',
           sliceBytesMin: options.sliceBytesMin,
+          hasMoreMemory: options.hasMoreMemory ?? false,
           founds: members.includes(name) ? this.#founds : undefined,
           acceptor: acceptorOf(name),
           seeds: members,
@@ -420,10 +427,11 @@ export class ClusterSim {
   /** Runs both phases and all checks. */
   run(): ClusterSimResult {
     const beganMs = performance.now()
-    using _ = lowerLimits(this.options.mergingLimits ?? {})
+    using _ = lowerLimits({ ...this.options.mergingLimits, ...this.#slowDisks?.limits })
     try {
       this.start()
       this.passUntilNoticed()
+      this.#slowDisks?.begin()
       if (this.options.faults.includes('offset')) for (const node of this.nodes) this.#setOffset(node)
       if (this.options.faults.includes('lag')) this.#lagSome()
       this.#clients.begin(this.options.clients ?? clientsDefault)
@@ -435,6 +443,7 @@ export class ClusterSim {
       if (this.strong !== undefined) this.#checkStrong(this.strong)
       else if (this.merging !== undefined) this.#checkMerging(this.merging)
       else this.#checkAvailable()
+      this.#slowDisks?.checkFinal()
     } catch (error) {
       if (!(error instanceof Error)) throw error
       this.violations.push(error instanceof HistoryViolation ? error.message : (error.stack ?? error.message))
@@ -911,6 +920,9 @@ export class ClusterSim {
       case 'churn':
         this.#churn(random.pick(this.keys.slice(0, 2)), churn.writes)
         break
+      case 'slowDisk':
+        this.#slowDisks!.strike(node)
+        break
       case 'oneNode':
         this.#disturb(this.nodes[this.#victim]!)
         break
@@ -1259,6 +1271,7 @@ export class ClusterSim {
       if (this.#isOnly('lastNode')) this.#resetConnectionsTo(node)
       node.start()
     }
+    this.#slowDisks?.end()
     if (this.options.faults.includes('churn')) this.#purgeTombstones()
     // Let moves, pending operations, retries and hints finish.
     this.#passUntilMoved()

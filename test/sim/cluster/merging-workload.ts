@@ -293,7 +293,7 @@ export class MergingWorkload {
     )
     sim.passUntil(() => listed !== undefined, 2 * timeoutsMs.at(-1)!)
     if (listed instanceof SunwiseError) throw listed
-    const isCompared = (key: string): boolean => key.startsWith('{tag0}') && !/window|churn/.test(key)
+    const isCompared = (key: string): boolean => key.startsWith('{tag0}') && !/window|churn|ballast/.test(key)
     assert.deepEqual(listed?.filter(isCompared), present.filter(isCompared).sort(), 'A list differs from the values')
   }
 }

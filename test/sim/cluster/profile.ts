@@ -159,7 +159,7 @@ function mergingProfileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`merging ${seed}`)
   const prefix = random.pick(['', sitesPrefix])
   for (;;) {
-    const profile = profileOf(prefix + random.below(1e9), operations)
+    const profile = plainProfileOf(prefix + random.below(1e9), operations)
     // A table needs more data than these clients write.
     if (profile.consistency === 'strong' || profile.faults.includes('damage')) continue
     const features = (['retries', 'retries', 'impatience', 'levels'] as const).filter(() => random.chance(1, 2))
@@ -183,14 +183,33 @@ export const watchPrefix = 'watch-'
 function watchProfileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`watch ${seed}`)
   const prefix = random.pick(['', '', '', strongPrefix, strongPrefix, sitesPrefix, sitesPrefix, mergingPrefix])
-  return { ...profileOf(prefix + random.below(1e9), operations), seed, watchers: random.between(1, 3) }
+  return { ...plainProfileOf(prefix + random.below(1e9), operations), seed, watchers: random.between(1, 3) }
 }
 
 /** With only one of these faults, requests must succeed. */
 const mustServeKinds: readonly FaultKind[] = ['oneNode', 'lastNode', 'siteCut']
 
+/** A prime number, so that slow disks meet every theme. */
+const slowDisksOneIn = 13
+
+/** Returns the number of a seed that has slow disks, if its theme allows them. */
+export const slowDiskNumberOf = (index: number): number => index * slowDisksOneIn + 7
+
 /** Draws the run of a seed. */
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
+  const profile = plainProfileOf(seed, operations)
+  const number = Number(/\d+$/.exec(seed)?.[0])
+  if (number !== slowDiskNumberOf(Math.floor(number / slowDisksOneIn))) return profile
+  // A slow disk would excuse the failed requests that these runs look for.
+  const mustServe = profile.faults.every((kind) => kind === 'offset' || mustServeKinds.includes(kind))
+  // Runs that move every partition take long enough.
+  const movesAll = profile.changesMax !== undefined
+  if (mustServe || movesAll) return profile
+  return { ...profile, faults: [...profile.faults, 'slowDisk'], exchangePauseMs: 100 }
+}
+
+/** Draws the run of a seed, with disks that read at no cost. */
+function plainProfileOf(seed: string, operations: number): ClusterSimOptions {
   if (seed.startsWith(watchPrefix)) return watchProfileOf(seed, operations)
   if (seed.startsWith(mergingPrefix)) return mergingProfileOf(seed, operations)
   if (seed.startsWith(sitesPrefix)) return sitesProfileOf(seed, operations)

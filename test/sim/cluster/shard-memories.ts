@@ -12,12 +12,12 @@ import { createTableMemory, ViewWord } from '../../../src/storage/tables/table-v
 export type MemoryPlan = {
   readonly segmentBytes: number
   readonly segments: number
+  /** Chunks of the index. It needs 2,048 in reserve (hash-index.ts), and one for each partition with keys. */
+  readonly chunksMax: number
   readonly tableMetaBytes: number
   readonly tableCacheBytes: number
 }
 
-/** Number of chunks at which an index reports space (hash-index.ts). Few are ever used. */
-const chunksMax = 2560
 const actorsMax = 4096
 const free = new Map<MemoryPlan, ShardMemory[]>()
 
@@ -36,7 +36,7 @@ export function giveMemory(plan: MemoryPlan, memory: ShardMemory, chunksTaken: n
   const last = new Int32Array(actors)
   assert.equal(last.at(-1), 0, 'A simulated node has few actors')
   zero(control, arena.generations, ...arena.slabs, index.partitions, index.directories, actors)
-  new Uint8Array(index.chunks[0]!, 0, Math.min(chunksTaken, chunksMax) * chunkBytes).fill(0)
+  new Uint8Array(index.chunks[0]!, 0, Math.min(chunksTaken, plan.chunksMax) * chunkBytes).fill(0)
   zero(tables.control, tables.runs, tables.slots, tables.pins, ...tables.metas)
   for (const cache of [blocks, records]) zero(cache.control, cache.sets, ...cache.frames)
   new Int32Array(tables.control)[ViewWord.version] = 2
@@ -45,7 +45,7 @@ export function giveMemory(plan: MemoryPlan, memory: ShardMemory, chunksTaken: n
   else list.push(memory)
 }
 
-function create({ segmentBytes, segments, tableMetaBytes, tableCacheBytes }: MemoryPlan): ShardMemory {
+function create({ segmentBytes, segments, chunksMax, tableMetaBytes, tableCacheBytes }: MemoryPlan): ShardMemory {
   return {
     // Simulated nodes estimate no usage.
     usage: new SharedArrayBuffer(8),

@@ -15,7 +15,7 @@ import { TimeAgreement } from '../../../src/cluster/time/time-agreement.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
-import type { Catalog, Clock } from '../../../src/env.ts'
+import type { Catalog, Clock, JobWorld } from '../../../src/env.ts'
 import { zstd } from '../../../src/os/native-codecs.ts'
 import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
 import { ClusterMember } from '../../../src/replication/member.ts'
@@ -32,7 +32,7 @@ import { ControlWord, type ShardMemory, ShardState } from '../../../src/storage/
 import { ShardReader } from '../../../src/storage/shard-reader.ts'
 import type { ShardStoreOptions } from '../../../src/storage/store.ts'
 import { commitTables, loadTables, strayFiles } from '../../../src/storage/tables/table-catalog.ts'
-import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
+import { TableFinder, type TableFinderOptions } from '../../../src/storage/tables/table-finder.ts'
 import { matchesData } from '../../storage/partitions/partition-scan.ts'
 import { type Counts, sumOfCounts } from '../../support/counts.ts'
 import { plainLogger } from '../../support/event-log.ts'
@@ -42,6 +42,7 @@ import { SimClock } from '../sim-clock.ts'
 import { SimDisk, type SimDiskImage } from '../sim-disk.ts'
 import { SimJobs } from '../sim-jobs.ts'
 import { SimShards } from '../sim-shards.ts'
+import { DiskReads } from './disk-reads.ts'
 import type { EventQueue } from './event-queue.ts'
 import { giveMemory, type MemoryPlan, takeMemory } from './shard-memories.ts'
 
@@ -55,6 +56,8 @@ export type SimNodeOptions = {
   readonly random: SeededRandom
   readonly durability: Durability
   readonly sliceBytesMin: number | undefined
+  /** See `ClusterSimOptions.hasMoreMemory`. */
+  readonly hasMoreMemory: boolean
   /**
    * The cluster that the node belongs to from its first start. If undefined, or after a lost disk,
    * the node learns of a cluster from its seeds.
@@ -83,13 +86,16 @@ export type SimNodeOptions = {
 }
 
 /** Some dozens of writes fill this memory, so data is flushed to tables all the time. */
-const memoryPlan = {
+const tinyMemory = {
   segmentBytes: 16384,
   segments: 24,
+  chunksMax: 2560,
   budgetBytes: 6 * 16384,
   tableMetaBytes: 1024 * 1024,
   tableCacheBytes: 3 * 16384,
 } satisfies MemoryPlan & { readonly budgetBytes: number }
+/** Has space for keys in all partitions, and for their dot sets in the head of a segment. */
+const largerMemory = { ...tinyMemory, segmentBytes: 256 * 1024, budgetBytes: 6 * 256 * 1024, chunksMax: 4096 }
 const jobMsMax = 30
 const diskSampleMs = 500
 const inspectMs = 1000
@@ -133,14 +139,18 @@ type ShardThread = {
   reader: ShardReader
   /** Undefined while the shard is down. */
   shard: Shard | undefined
+  /** What became due while the shard was busy with reads. Undefined: it has continued since. */
+  postponed: Set<() => void> | undefined
 }
 
 export class SimNode {
   readonly nodeId: string
   readonly name: string
   readonly disk: SimDisk
+  readonly reads: DiskReads
   readonly clock: SimClock
   readonly #options: SimNodeOptions
+  readonly #memoryPlan: typeof tinyMemory
   readonly #random: SeededRandom
   #actor: ActorId
   /** Whether the catalog says that writes below `sync` may be missing after a stop. */
@@ -194,7 +204,7 @@ export class SimNode {
    * Maximum bytes of all versions of a key. Like in production, a record has space for the versions
    * of three separated replicas.
    */
-  versionSetBytesMax = Math.floor(recordBytesMaxOf(memoryPlan.segmentBytes) / 3)
+  versionSetBytesMax = Math.floor(recordBytesMaxOf(tinyMemory.segmentBytes) / 3)
   /** Milliseconds between two exchanges. Changes apply at the next start. */
   exchangePauseMs = 100
   /** Default: twice the pause between exchanges. */
@@ -206,7 +216,15 @@ export class SimNode {
     this.name = options.name
     this.#random = options.random
     this.#founds = options.founds
-    this.disk = new SimDisk({ random: options.random.fork('disk') })
+    this.#memoryPlan = options.hasMoreMemory ? largerMemory : tinyMemory
+    this.reads = new DiskReads(options.events)
+    this.disk = new SimDisk({
+      random: options.random.fork('disk'),
+      readTime: {
+        block: (bytes) => this.reads.chargeBlocking(bytes),
+        delay: (bytes, finish) => this.#delayRead(bytes, finish),
+      },
+    })
     this.#catalog = new SimCatalog({ random: options.random.fork('catalog') })
     this.clock = new SimClock()
     this.#exactMs = this.clock.epochMs()
@@ -222,6 +240,12 @@ export class SimNode {
 
   get isUp(): boolean {
     return this.#run !== undefined
+  }
+
+  /** Size of the node's table files. */
+  get tableBytes(): number {
+    const paths = this.disk.paths().filter((path) => path.startsWith(`${tablesDirectory}/`))
+    return paths.reduce((sum, path) => sum + this.disk.sizeOf(path), 0)
   }
 
   get isPaused(): boolean {
@@ -280,8 +304,8 @@ export class SimNode {
     this.#buckets = noBuckets
     this.clock.advanceTo(events.nowMs)
     this.disk.makeDirectoryNow('log/0')
-    const memory = takeMemory(memoryPlan)
-    const thread: ShardThread = { memory, reader: this.#readerOf(memory), shard: undefined }
+    const memory = takeMemory(this.#memoryPlan)
+    const thread: ShardThread = { memory, reader: this.#readerOf(memory), shard: undefined, postponed: undefined }
     const links = new SimShards({
       shards: 1,
       random: this.#random.fork(`links ${this.starts}`),
@@ -363,9 +387,9 @@ export class SimNode {
       return worker
     }
     const run: Run = { node, time, clock, links, ownReads, thread }
-    const failure = this.#openShard(run)
+    const failure = this.reads.as('background', () => this.#openShard(run))
     if (failure !== undefined) {
-      giveMemory(memoryPlan, memory, Number.POSITIVE_INFINITY)
+      giveMemory(this.#memoryPlan, memory, Number.POSITIVE_INFINITY)
       this.disk.kill(this.#random)
       this.#couldNotOpen(failure)
       return
@@ -409,14 +433,18 @@ export class SimNode {
   }
 
   #readerOf(memory: ShardMemory): ShardReader {
-    const { disk } = this
+    const { reads } = this
+    const disk: TableFinderOptions['disk'] = {
+      readHandleNow: (...read) => reads.as('node', () => this.disk.readHandleNow(...read)),
+      readHandle: (...read) => reads.as('node', () => this.disk.readHandle(...read)),
+    }
     const finder = new TableFinder({
       disk,
       memory: memory.tables,
       crc32,
       codec: zstd,
       reader: 0,
-      readPolicy: undefined,
+      readPolicy: reads.policyOf('node'),
     })
     return new ShardReader(memory, false, finder)
   }
@@ -432,7 +460,7 @@ export class SimNode {
         disk: this.disk,
         directory: 'log/0',
         memory,
-        budgetBytes: memoryPlan.budgetBytes,
+        budgetBytes: this.#memoryPlan.budgetBytes,
         crc32,
         logSecret,
         hashSeed,
@@ -502,7 +530,7 @@ export class SimNode {
         }
         shard.receive(from, u8, i32, start, bytes)
       },
-      () => shard.canAccept,
+      () => shard.canAccept && !this.reads.isShardBusy,
     )
     return undefined
   }
@@ -533,6 +561,8 @@ export class SimNode {
     const { node, links, thread } = run
     this.#checkTrees(before)
     thread.shard = undefined
+    thread.postponed = undefined
+    this.reads.busyUntilMs = 0
     this.shardStops++
     // Drop the callbacks of the old shard's jobs, like the host does. Their memory is reused here.
     this.#jobs = undefined
@@ -546,14 +576,14 @@ export class SimNode {
       })
     soon(() => {
       const { memory } = thread
-      thread.memory = takeMemory(memoryPlan)
+      thread.memory = takeMemory(this.#memoryPlan)
       thread.reader = this.#readerOf(thread.memory)
-      giveMemory(memoryPlan, memory, before.store.index.chunksTaken)
+      giveMemory(this.#memoryPlan, memory, before.store.index.chunksTaken)
       node.shardRestarted()
       soon(() => {
         if (isLosing) this.disk.crash(this.#random)
         if (isOther) this.#actor = this.#newActor()
-        const failure = this.#openShard(run)
+        const failure = this.reads.as('background', () => this.#openShard(run))
         if (failure !== undefined) {
           this.kill()
           this.#couldNotOpen(failure)
@@ -589,11 +619,15 @@ export class SimNode {
     disk.makeDirectoryNow(tablesDirectory)
     for (const name of strayFiles(catalog, disk, tablesDirectory)) disk.removeNow(`${tablesDirectory}/${name}`)
     const starts = this.starts
-    const jobs: SimJobs = new SimJobs(disk, tableJobs, () =>
+    const kinds = Object.entries(tableJobs).map(([kind, job]) => [
+      kind,
+      (input: never, world: JobWorld) => this.reads.as('background', () => job(input, world)),
+    ])
+    const jobs: SimJobs = new SimJobs(disk, Object.fromEntries(kinds), () =>
       events.after(this.#random.fraction() * jobMsMax, () => {
         if (this.starts !== starts || !this.isUp || this.#jobs !== jobs) return
         clock.advanceTo(events.nowMs)
-        jobs.runNext(this.#random)
+        this.#onShard(() => jobs.runNext(this.#random))
         this.#planIteration()
       }),
     )
@@ -606,7 +640,7 @@ export class SimNode {
       ...loadTables(catalog, 0, { firstPartition: 0, endPartition: Limits.partitions }),
       commit: (edits, unnamed, done) => commitTables(catalog, 1, 0, edits, unnamed, done),
       reader: 1,
-      readPolicy: undefined,
+      readPolicy: this.reads.policyOf('shard'),
       compresses: false,
       scrubBytesPerSecond: 0,
       sliceBytesMin: this.#options.sliceBytesMin,
@@ -656,6 +690,50 @@ export class SimNode {
     }
     this.clock.advanceTo(this.#options.events.nowMs)
     action()
+  }
+
+  /** Ends an asynchronous read after its price, unless its thread has ended by then. */
+  #delayRead(bytes: number, finish: () => void): void {
+    const run = this.#run!
+    const { shard } = run.thread
+    const isOfShard = this.reads.reader === 'shard'
+    this.#options.events.after(this.reads.charge(bytes), () => {
+      if (this.#run !== run) return
+      this.act(() => {
+        if (!isOfShard) finish()
+        else if (run.thread.shard === shard) this.#onShard(finish)
+      })
+    })
+  }
+
+  /** Runs an action on the shard's thread: now, or once that is no longer busy with reads. */
+  #onShard(action: () => void): void {
+    if (this.#isShardBusy(this.#run!)) this.#run!.thread.postponed!.add(action)
+    else action()
+  }
+
+  /** Returns whether the shard is busy with reads. If so, plans its next iteration for the end of them. */
+  #isShardBusy(run: Run): boolean {
+    const { thread, links } = run
+    if (thread.postponed !== undefined) return true
+    if (!this.reads.isShardBusy) return false
+    const postponed = new Set([this.#commitShard])
+    thread.postponed = postponed
+    const resume = (): void => {
+      if (thread.postponed !== postponed) return
+      thread.postponed = undefined
+      this.reads.busyUntilMs = 0
+      // Commands come first. Otherwise a long pass would starve them, which a real shard prevents.
+      links.publish(1)
+      links.drain()
+      for (const action of postponed) action()
+      this.#planIteration()
+    }
+    const { events } = this.#options
+    events.after(this.reads.busyUntilMs - events.nowMs, () => {
+      if (this.#run === run) this.#whenAwake(run, resume)
+    })
+    return true
   }
 
   /** Pauses all threads of the node. Messages and requests wait. */
@@ -890,7 +968,7 @@ export class SimNode {
       const tree = store.partitions.trees.treeOf(partition)
       if (tree === undefined || store.dotSetOf(partition) === undefined || store.ingests.isChanging(partition)) continue
       assert.ok(
-        matchesData(store, partition, tree),
+        this.reads.as('background', () => matchesData(store, partition, tree)),
         `The tree of partition ${partition} on ${this.name} matches its data`,
       )
     }
@@ -904,13 +982,16 @@ export class SimNode {
     this.#settledBefore = this.settledReads
     this.#run = undefined
     this.shardStops++
-    giveMemory(memoryPlan, memory, shard?.store.index.chunksTaken ?? Number.POSITIVE_INFINITY)
+    giveMemory(this.#memoryPlan, memory, shard?.store.index.chunksTaken ?? Number.POSITIVE_INFINITY)
     this.#whilePaused.length = 0
     this.#hungCommits = undefined
     this.disk.completions = 'immediate'
     this.#diskHealth = new DiskHealth()
     this.pausedUntilMs = 0
+    this.reads.busyUntilMs = 0
   }
+
+  readonly #tickShard = (): void => this.#run?.thread.shard?.tick()
 
   #planTick(run: Run): void {
     const { events, isSteady } = this.#options
@@ -918,7 +999,7 @@ export class SimNode {
       if (this.#run !== run) return
       if (!this.isPaused) {
         this.clock.advanceTo(this.#options.events.nowMs)
-        run.thread.shard?.tick()
+        this.#onShard(this.#tickShard)
         this.#sampleDisk()
         run.node.tick()
         this.#planIteration()
@@ -926,6 +1007,8 @@ export class SimNode {
       this.#planTick(run)
     })
   }
+
+  readonly #commitShard = (): void => this.#run?.thread.shard?.commit()
 
   #planIteration(): void {
     const run = this.#run
@@ -948,8 +1031,8 @@ export class SimNode {
       assert.ok(round < 10_000, "The shard's loop ends")
       run.links.publish(0)
       const isMoved = run.links.step()
-      run.thread.shard?.commit()
-      run.links.publish(1)
+      this.#onShard(this.#commitShard)
+      if (!this.#isShardBusy(run)) run.links.publish(1)
       if (!isMoved && run.links.pending === 0) return
       if (!isMoved) {
         // The shard accepts no commands now. Its next tick continues.

@@ -104,7 +104,7 @@ class SimWatcher {
     const [beganMs, endedMs] = [Math.max(this.#eventsMs.get(key) ?? 0, this.#connectedMs), events.nowMs]
     // The checkers order two reads only if one ends before the other begins.
     this.#eventsMs.set(key, endedMs + 1e-9)
-    // The history has no writes of the key that churns.
+    // The history has no writes of the key that churns, or of ballast.
     if (!this.#sim.keys.includes(key)) return
     if (strong !== undefined) {
       const value = response.values[0] === undefined ? null : decoder.decode(response.values[0].value)
@@ -181,7 +181,7 @@ export class SimWatchers {
     return hub
   }
 
-  /** Checks that each watcher comes to show what a list at its node shows. */
+  /** Checks that each watcher comes to show what a list at its node shows. Then ends the watches. */
   checkFinal(): void {
     const sim = this.#sim
     for (const watcher of this.#all) {
@@ -192,6 +192,8 @@ export class SimWatchers {
         sim.pass(1000)
       }
     }
+    // Their reads would keep the cluster from coming to rest.
+    for (const { connection } of this.#all.splice(0)) connection?.at.act(() => connection.watch?.close())
   }
 
   #problemOf(watcher: SimWatcher): string | undefined {
