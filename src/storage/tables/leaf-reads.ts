@@ -63,12 +63,14 @@ export class LeafReads {
     let bytes = 0
     let count = sources.length === 0 ? leaves.length : 0
     for (; count < leaves.length; count++) {
+      const bytesBefore = bytes
       for (const { index } of sources) {
         const block = index.blockOf(leaves[count]!)
         const distance = count === 0 ? Number.POSITIVE_INFINITY : block - index.blockOf(leaves[count - 1]!)
         if (distance > 0) bytes += index.bytesOf(block) + (distance > 1 ? seekBytes : 0)
       }
-      if (bytes > bytesMax && count > 0) break
+      // Leaves in blocks that are read anyway cost nothing, even if the first leaf exceeds the limit.
+      if (bytes > bytesMax && bytes > bytesBefore && count > 0) break
     }
     return new LeafBatch(this.#tables, partition, leaves.subarray(0, count))
   }
