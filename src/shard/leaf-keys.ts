@@ -16,8 +16,8 @@ import type { LeafEntry } from '../storage/tables/leaf-entry.ts'
 const keysBytesMax = 1024 * 1024
 /** Bytes per key in the response, in addition to the key. */
 const entryBytes = 16
-/** A listing begins no further step once it has read this much. */
-const readBytesMax = 3 * Limits.repairStepBytes
+/** A listing begins no further step once it has read the bytes of this many. */
+const fullStepsMax = 3
 
 type LeafKey = { readonly bucketId: number; readonly key: Uint8Array; readonly low: number; readonly high: number }
 
@@ -42,7 +42,7 @@ export function listLeaves(
   const stepped = (error: SunwiseError | undefined, bytes: number): void => {
     bytesRead += bytes
     const covered = Math.min(pass.leavesVisited, keys.leafCount)
-    const isEnough = covered === keys.leafCount || (covered > 0 && bytesRead >= readBytesMax)
+    const isEnough = covered === keys.leafCount || (covered > 0 && bytesRead >= fullStepsMax * Limits.repairStepBytes)
     if (error === undefined && !isEnough) return passes.step(pass, stepped)
     passes.leave(pass)
     done(error, error === undefined ? keys.encode(covered) : noBytes, bytesRead)
