@@ -158,7 +158,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'lets a dirty pair starve a move',
-    patch: { file: 'src/replication/repair/anti-entropy.ts', find: 'this.#urgentRounds % 2 === 0', replace: 'true' },
+    patch: { file: 'src/replication/repair/anti-entropy.ts', find: '= !this.#isDirtyFirst', replace: '= true' },
     test: exchangesTest('a move and a pair that is always dirty take turns, and routine exchanges go on'),
   },
   {

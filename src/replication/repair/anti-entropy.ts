@@ -111,8 +111,7 @@ export class AntiEntropy {
   /** When the next peer has its turn. Infinite during a turn. */
   #nextTurnMs: number
   #nextUrgentMs: number
-  /** Counts the times that urgent exchanges were begun. */
-  #urgentRounds = 0
+  #isDirtyFirst = true
   /** When a pair whose exchange failed may try again. */
   readonly #retryAtMs = new Map<string, number>()
   /** Pairs whose dot sets have a gap, the oldest first. At most one entry for each pair. */
@@ -209,11 +208,10 @@ export class AntiEntropy {
   #beginUrgent(nowMs: number): void {
     this.#nextUrgentMs = nowMs + urgentPauseMs
     for (const [name, atMs] of this.#retryAtMs) if (atMs <= nowMs) this.#retryAtMs.delete(name)
-    const isDirtyFirst = this.#urgentRounds % 2 === 0
-    const exchanges = isDirtyFirst
+    const exchanges = this.#isDirtyFirst
       ? [...this.#createDirty(), ...this.#createWanted()]
       : [...this.#createWanted(), ...this.#createDirty()]
-    if (exchanges.length > 0) this.#urgentRounds++
+    if (exchanges.length > 0) this.#isDirtyFirst = !this.#isDirtyFirst
     this.#compareRoots(exchanges, 'moves')
     this.#beginSearches()
   }
@@ -238,11 +236,17 @@ export class AntiEntropy {
   /** Returns exchanges that moves and hand-overs wait for. */
   #createWanted(): ReplicaExchange[] {
     const { partitions } = this.#options
-    return partitions.wanted.flatMap((wanted) => {
-      const { partition, since, isHandingOver } = wanted
-      // The exchange would not count before this node has settled in that epoch.
-      if (this.#hurry(partition) || partitions.epoch < since) return []
-      const peer = this.#peerFor(wanted)
+    const due = partitions.wanted
+      // An exchange would not count before this node has settled in that epoch.
+      .filter(({ partition, since }) => !this.#hurry(partition) && partitions.epoch >= since)
+      .map((wanted) => ({ ...wanted, peers: this.#peersFor(wanted) }))
+    // Peers that many partitions can use come first, which saves messages.
+    const uses = Map.groupBy(
+      due.flatMap(({ peers }) => peers),
+      (peer) => peer,
+    )
+    return due.flatMap(({ partition, isHandingOver, peers }) => {
+      const [peer] = peers.toSorted((a, b) => uses.get(b)!.length - uses.get(a)!.length)
       return peer === undefined ? [] : this.#create({ partition, peer }, true, isHandingOver ? 'push' : 'pull')
     })
   }
@@ -254,16 +258,13 @@ export class AntiEntropy {
     return exchange !== undefined
   }
 
-  /** Returns a live peer that the partition must still be compared with. */
-  #peerFor({ partition, work, since, isHandingOver }: WantedPartition): string | undefined {
+  /** Returns the live peers of which the partition must still be compared with some. */
+  #peersFor({ partition, work, since, isHandingOver }: WantedPartition): string[] {
     const { tracker } = this.#options
     const isCompared = (peer: string): boolean => tracker.exchangedIn(partition, peer, isHandingOver) >= since
-    const left = work
+    return work
       .filter(({ others, needed }) => others.filter(isCompared).length < needed)
-      .flatMap(({ others }) => others.filter((peer) => !isCompared(peer)))
-    const alive = left.filter((peer) => this.#mayTry(partition, peer))
-    // Vary the choice, because exchanges with the first peer may keep failing.
-    return alive.length > 0 ? alive[this.#urgentRounds % alive.length] : undefined
+      .flatMap(({ others }) => others.filter((peer) => !isCompared(peer) && this.#mayTry(partition, peer)))
   }
 
   #mayTry(partition: number, peer: string): boolean {

@@ -156,6 +156,8 @@ export class Transfers {
   readonly #chunk = new ByteWriter()
   #bytesInEpoch = 0
   #streams = 0
+  /** Whether a stream has ended before its last partition. Until then the data counts as small. */
+  #hasMuchData = false
   #lastId = 0
   #isBeginning = false
   #isReady = false
@@ -282,11 +284,15 @@ export class Transfers {
     this.#isBeginning = false
   }
 
-  /** Returns the transfers for a new stream. It leaves an equal share to each other free stream. */
+  /**
+   * Returns the transfers for a new stream. With much data, it leaves an equal share to each other
+   * free stream. With little, one stream needs fewer requests and writes fewer tables.
+   */
   #choose(nowMs: number): readonly Transfer[] {
     const isDue = ({ isUnderWay, notBeforeMs }: Transfer): boolean => !isUnderWay && notBeforeMs <= nowMs
     const open = [...this.#transfers.values().filter(({ cursor }) => cursor !== undefined)]
-    const share = Math.ceil(open.filter(isDue).length / (Limits.ingestsMax - this.#streams))
+    const sharers = this.#hasMuchData ? Limits.ingestsMax - this.#streams : 1
+    const share = Math.ceil(open.filter(isDue).length / sharers)
     if (share === 0) return []
     open.sort((a, b) => a.partition - b.partition)
     const { count } = this.#options.shards
@@ -419,6 +425,7 @@ export class Transfers {
   }
 
   #store(stream: Stream): void {
+    this.#hasMuchData ||= stream.at < stream.transfers.length
     if (stream.chunks === 0) return this.#end(stream)
     this.#send(CompareVerb.ingest, stream, (error) => {
       if (error === undefined) this.#merge(stream)
