@@ -57,7 +57,7 @@ export type TreeSearchOptions = {
 
 /** The time that a write needs to reach all replicas, apart from the link between them. */
 const confirmationPauseMs = 50
-/** Leaves that are being written are compared again, but at most this often. */
+/** Leaves that are being written are compared again after twice the pause, but at most this often. */
 const confirmationsMax = 4
 /** Timeouts after which a search fails. Each doubles the time that its requests may take. */
 const timeoutsMax = 4
@@ -120,15 +120,16 @@ export class TreeSearch {
   }
 
   #pause(leaves: Differing): void {
-    this.#paused = { untilMs: this.#options.clock.monotonicMs() + confirmationPauseMs, leaves }
+    const pauseMs = confirmationPauseMs * 2 ** this.#confirmations
+    this.#paused = { untilMs: this.#options.clock.monotonicMs() + pauseMs, leaves }
   }
 
   #confirm(before: Differing): void {
     this.#compareChildren([...new Set(before.keys().map(parentOf))], (differing) => {
       const leaves = new Map(differing.entries().filter(([leaf]) => before.has(leaf)))
-      // A leaf that has changed may differ by the next write on its way.
-      const hasChanged = leaves.entries().some(([leaf, hashes]) => hashes !== before.get(leaf))
-      if (hasChanged && ++this.#confirmations < confirmationsMax) this.#pause(leaves)
+      // While writes keep arriving, the remaining leaves may differ only by slower or newer ones.
+      const hasChanged = before.entries().some(([leaf, hashes]) => hashes !== leaves.get(leaf))
+      if (hasChanged && leaves.size > 0 && ++this.#confirmations < confirmationsMax) this.#pause(leaves)
       else this.#list(leaves)
     })
   }

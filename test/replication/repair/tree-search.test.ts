@@ -90,7 +90,7 @@ class Fixture {
 
   /** Lets one pause of the search pass. */
   pause(): this {
-    this.#clock.advance(100)
+    this.#clock.advance(500)
     this.#search.tick(this.#clock.monotonicMs())
     return this
   }
@@ -104,9 +104,20 @@ test('TreeSearch: writes on their way start no listing, and a missed write does'
     // The first write arrives, and the next one is on its way.
     fixture.peer.keys.set(3, 2)
     fixture.peer.keys.set(4, 2)
-    fixture.pause()
+    fixture.pause().pause()
     assert.deepEqual([fixture.isComplete, fixture.found, fixture.peer.listed], [true, missed, missed])
   }
+})
+
+test('TreeSearch: waits for a replica that lags, as long as it catches up', () => {
+  const fixture = new Fixture()
+  for (const key of [1, 2, 3]) fixture.own.keys.set(key, 2)
+  fixture.begin()
+  for (const key of [1, 2, 3]) {
+    fixture.peer.keys.set(key, 2)
+    fixture.pause()
+  }
+  assert.deepEqual([fixture.isComplete, fixture.peer.listed], [true, []])
 })
 
 test('TreeSearch: a key that is written all the time is compared a few times, and then listed', () => {
