@@ -31,9 +31,12 @@
  *
  * The most urgent partition goes first, together with neighbours that need the same compaction, up
  * to `sliceBytesMax` of input. A large compaction is therefore many small atomic ones. An urgent
- * compaction can run between them, and a crash loses one slice at most. In small partitions the
- * estimates of dead bytes vary a lot. Compactions of whole stacks therefore include neighbours that
- * need no compaction, up to `sliceBytesMin`.
+ * compaction can run between them, and a crash loses one slice at most.
+ *
+ * Sizes and dead bytes are estimated for a **span**: adjacent partitions that have the same stack.
+ * In a small partition they vary by chance. If each partition decided alone, some would be compacted
+ * and their neighbours not, and every round would cut the tables into smaller ones. A small `dead`
+ * or `settle` compaction also takes its neighbours along, up to `sliceBytesMin`, so spans grow together.
  *
  * Tables also cover partitions in which they have no record, such as those of other nodes. Estimates
  * for such a partition are made from its neighbours, and mean nothing. So it starts no `dead` or
@@ -56,6 +59,7 @@ import {
   levelMax,
   type PartitionRange,
   partitionBytes,
+  partitionsOf,
   rangeBytes,
   type StatsById,
   type TableManifest,
@@ -83,9 +87,7 @@ export type CompactionParameters = {
    * While idle, newer runs are compacted with the next one once they reach this share of its size.
    */
   readonly idleYoungShare: number
-  /**
-   * Scales these thresholds and `rewriteShare` for neighbours, so they join a compaction sooner.
-   */
+  /** Scales these thresholds for neighbours, so they join a compaction sooner. */
   readonly joinShare: number
   /** A run is rewritten if this share of its records can be dropped. */
   readonly rewriteShare: number
@@ -97,8 +99,7 @@ export type CompactionParameters = {
   readonly wasteBytesMin: number
   /**
    * Below this input, `dead` and `settle` compactions include neighbours that need no compaction.
-   * The dead share of a single partition is an estimate, which varies a lot if the partition has
-   * few records. Compacting each partition alone would cut a shard into ever smaller tables.
+   * 0: the disk is short of space, so each partition is estimated and compacted by itself.
    */
   readonly sliceBytesMin: number
   /** Maximum input of one compaction. Only a single larger partition exceeds it. */
@@ -225,6 +226,9 @@ type TableScore = {
   readonly isWasteful: boolean
 }
 
+/** The estimated bytes of a span: of each row of its stack, and how many of all are dead. */
+type SpanEstimate = { readonly rowBytes: readonly number[]; readonly deadBytes: number }
+
 const weights = { urgent: 4000, crowded: 3000, dead: 2000, settle: 1000, rewrite: 0 } as const
 
 /**
@@ -272,6 +276,7 @@ class CompactionPicker {
   readonly #state: CompactionState
   readonly #parameters: CompactionParameters
   readonly #scores = new Map<string, TableScore>()
+  readonly #estimates = new Map<number, SpanEstimate>()
   readonly #rowBytes: ReadonlyMap<string, number>
 
   constructor(rows: TableManifest, stats: StatsById, state: CompactionState, parameters: CompactionParameters) {
@@ -317,14 +322,14 @@ class CompactionPicker {
     // Estimates of dead bytes differ between neighbours. They must not cut a scheduled slice short.
     if (scheduled !== undefined && isJoining && joined.reason !== 'dead') return scheduled
     const usesEstimates = !this.#isPassive(partition)
-    if (usesEstimates && this.#isDead(stack, partition, this.#parameters.deadShareMax * ease)) {
+    if (usesEstimates && this.#isDead(partition, this.#parameters.deadShareMax * ease)) {
       // The stack that has waited longest goes first, because it keeps the oldest files on disk.
       const age = 1 / (2 + stack.at(-1)!.sequence)
       return { ...whole(stack, 'dead'), weight: (scheduled?.weight ?? weights.dead) + age }
     }
     if (scheduled !== undefined) return scheduled
-    if (!this.#state.isIdle) return this.#state.hasDropped ? this.#rewriting(stack, isJoining) : undefined
-    return (usesEstimates ? this.#settling(stack, partition, ease) : undefined) ?? this.#rewriting(stack, isJoining)
+    if (!this.#state.isIdle) return this.#state.hasDropped ? this.#rewriting(stack) : undefined
+    return (usesEstimates ? this.#settling(stack, partition, ease) : undefined) ?? this.#rewriting(stack)
   }
 
   /**
@@ -334,18 +339,6 @@ class CompactionPicker {
   #isPassive(partition: number): boolean {
     if (this.#parameters.sliceBytesMin === 0) return false
     return this.#rows.rowsOf(partition).every((row) => isEmptyIn(statsOf(this.#stats, row), partition))
-  }
-
-  /**
-   * If the neighbouring partition `at` has no records, returns a candidate for its rows in the same
-   * range of sequences as `candidate`.
-   */
-  #emptyNeighbour(partition: number, candidate: Candidate, at: number): Candidate | undefined {
-    const isBusy = this.#busySequence(partition) !== undefined || this.#busySequence(at) !== undefined
-    if (candidate.reason === 'rewrite' || isBusy || !this.#isPassive(at)) return undefined
-    const stack = this.#rows.rowsOf(partition)
-    const sequenceMin = candidate.oldest === stack.length - 1 ? 0 : stack[candidate.oldest]!.sequence
-    return { ...candidate, oldest: this.#rows.rowsOf(at).findLastIndex(({ sequence }) => sequence >= sequenceMin) }
   }
 
   /**
@@ -367,18 +360,37 @@ class CompactionPicker {
     return newer.length > this.#parameters.runsLate ? schedule(newer, 'urgent', 1) : undefined
   }
 
-  #isDead(stack: readonly TableRow[], partition: number, share: number): boolean {
-    const horizonMs = this.#state.horizonMsOf(partition)
-    let all = 0
-    let dead = this.#hiddenBytes(stack, partition)
-    for (const [index, row] of stack.entries()) {
-      const { stats, deadPerByte, retiredShare } = this.#scoreOf(row)
-      const bytes = partitionBytes(stats, partition)
-      all += bytes
-      dead += bytes * (retiredShare + purgeableShare(stats.purgeTimes, horizonMs))
-      if (index < stack.length - 1) dead += bytes * deadPerByte
+  #isDead(partition: number, share: number): boolean {
+    const { rowBytes, deadBytes } = this.#estimateOf(partition)
+    return deadBytes > 0 && deadBytes >= share * sumOf(rowBytes)
+  }
+
+  /** Returns the estimate of the span that contains a partition. */
+  #estimateOf(partition: number): SpanEstimate {
+    const known = this.#estimates.get(partition)
+    if (known !== undefined) return known
+    const stack = this.#rows.rowsOf(partition)
+    const estimate = { rowBytes: stack.map(() => 0), deadBytes: 0 }
+    for (const at of this.#spanOf(partition)) {
+      const horizonMs = this.#state.horizonMsOf(at)
+      estimate.deadBytes += this.#hiddenBytes(stack, at)
+      for (const [index, row] of stack.entries()) {
+        const { stats, deadPerByte, retiredShare } = this.#scoreOf(row)
+        const bytes = partitionBytes(stats, at)
+        estimate.rowBytes[index]! += bytes
+        estimate.deadBytes += bytes * (retiredShare + purgeableShare(stats.purgeTimes, horizonMs))
+        if (index < stack.length - 1) estimate.deadBytes += bytes * deadPerByte
+      }
+      this.#estimates.set(at, estimate)
     }
-    return dead > 0 && dead >= all * share
+    return estimate
+  }
+
+  /** Returns the partitions of a span. A compaction in progress divides it. */
+  #spanOf(partition: number): readonly number[] {
+    if (this.#parameters.sliceBytesMin === 0) return [partition]
+    const floor = this.#busySequence(partition)
+    return partitionsOf(this.#rows.spanOf(partition, (at) => this.#busySequence(at) === floor))
   }
 
   /** Estimates how many bytes of `rows` in a partition are deleted in memory. */
@@ -398,11 +410,10 @@ class CompactionPicker {
 
   #settling(stack: readonly TableRow[], partition: number, ease: number): Candidate | undefined {
     const { idleDeadShareMax, idleYoungShare } = this.#parameters
-    if (this.#isDead(stack, partition, idleDeadShareMax * ease)) return whole(stack, 'settle')
+    if (this.#isDead(partition, idleDeadShareMax * ease)) return whole(stack, 'settle')
     let oldest = 0
     let newerBytes = 0
-    for (const [index, row] of stack.entries()) {
-      const bytes = partitionBytes(this.#scoreOf(row).stats, partition)
+    for (const [index, bytes] of this.#estimateOf(partition).rowBytes.entries()) {
       if (index > 0 && newerBytes >= bytes * idleYoungShare * ease) oldest = index
       newerBytes += bytes
     }
@@ -411,11 +422,10 @@ class CompactionPicker {
     return { reason: 'settle', weight: weights.settle, newest: 0, oldest, level }
   }
 
-  #rewriting(stack: readonly TableRow[], isJoining: boolean): Candidate | undefined {
-    const { rewriteShare, joinShare } = this.#parameters
+  #rewriting(stack: readonly TableRow[]): Candidate | undefined {
     for (const [index, row] of stack.entries()) {
       const { isWasteful, retiredShare } = this.#scoreOf(row)
-      const isStale = retiredShare > 0 && retiredShare >= rewriteShare * (isJoining ? joinShare : 1)
+      const isStale = retiredShare > 0 && retiredShare >= this.#parameters.rewriteShare
       if (!isWasteful && !isStale) continue
       return { reason: 'rewrite', weight: weights.rewrite, newest: index, oldest: index, level: row.level }
     }
@@ -433,12 +443,17 @@ class CompactionPicker {
     let level = 0
     let isLast = true
     const { outputBytesMax } = this.#parameters
-    const shardBytes = this.#rowBytes.values().reduce((sum, each) => sum + each, 0)
+    const shardBytes = sumOf([...this.#rowBytes.values()])
     const sliceBytesMax = Math.min(
       this.#parameters.sliceBytesMax,
       Math.max(smallSliceBytes, shardBytes * sliceShareMax),
     )
-    const take = (at: number, taken: Candidate): boolean => {
+    const begun = new Set([this.#estimateOf(partition)])
+    /** Adds a partition. A further span is begun only if all of it fits, because a cut leaves one more table. */
+    const take = (at: number, taken: Candidate, spanBytesMax = sliceBytesMax - bytes): boolean => {
+      const span = this.#estimateOf(at)
+      if (!begun.has(span) && sumOf(span.rowBytes.slice(taken.newest, taken.oldest + 1)) > spanBytesMax) return false
+      begun.add(span)
       const stack = this.#rows.rowsOf(at)
       const window = stack.slice(taken.newest, taken.oldest + 1)
       const added = window.reduce((sum, row) => sum + partitionBytes(this.#scoreOf(row).stats, at), 0)
@@ -454,16 +469,14 @@ class CompactionPicker {
     }
     const isFree = (at: number): boolean => at >= this.#rows.firstPartition && at < this.#rows.endPartition
     const joins = (at: number): boolean => {
-      if (!isFree(at)) return false
-      const empty = this.#emptyNeighbour(partition, candidate, at)
-      if (empty !== undefined) return take(at, empty)
-      const other = this.#candidateOf(at, candidate)
-      return other !== undefined && this.#isAlike(partition, candidate, at, other) && take(at, other)
+      const other = isFree(at) ? this.#joining(partition, candidate, at) : undefined
+      return other !== undefined && take(at, other)
     }
     const comesAlong = (at: number): boolean => {
-      const other =
-        isFree(at) && bytes < this.#parameters.sliceBytesMin ? this.#along(partition, candidate, at) : undefined
-      return other !== undefined && take(at, other)
+      const { sliceBytesMin } = this.#parameters
+      const isWanted = isFree(at) && (bytes < sliceBytesMin || begun.has(this.#estimateOf(at)))
+      const other = isWanted ? this.#along(partition, candidate, at) : undefined
+      return other !== undefined && take(at, other, sliceBytesMin)
     }
     take(partition, candidate)
     let firstPartition = partition
@@ -501,38 +514,47 @@ class CompactionPicker {
     return at
   }
 
+  /** Returns the part that the neighbour `at` has in `candidate`, if it needs the same compaction. */
+  #joining(partition: number, candidate: Candidate, at: number): Candidate | undefined {
+    const floor = this.#busySequence(partition)
+    if (floor !== this.#busySequence(at)) return undefined
+    const stack = this.#rows.rowsOf(partition)
+    const otherStack = this.#rows.rowsOf(at)
+    const { tableId, sequence } = stack[candidate.oldest]!
+    if (candidate.reason === 'rewrite') {
+      const index = otherStack.findIndex((row) => row.tableId === tableId)
+      return index < 0 ? undefined : { ...candidate, newest: index, oldest: index }
+    }
+    if (floor === undefined && this.#isPassive(at))
+      return { ...candidate, oldest: this.#oldestAlong(partition, candidate, at) }
+    const other = this.#candidateOf(at, candidate)
+    if (other === undefined || other.reason === 'rewrite') return undefined
+    // Both compact whole stacks, or both compact the same runs.
+    const isWhole = candidate.oldest === stack.length - 1
+    if (isWhole !== (other.oldest === otherStack.length - 1)) return undefined
+    return isWhole || otherStack[other.oldest]!.sequence === sequence ? other : undefined
+  }
+
   /**
-   * Lets a neighbour that needs no compaction join `candidate` with its whole stack. Only
+   * Lets a neighbour join `candidate` with its runs of the same age, whatever it needs itself. Only
    * compactions based on estimates do this. Compactions based on the exact number of runs would
    * just cost more.
    */
   #along(partition: number, candidate: Candidate, at: number): Candidate | undefined {
-    if (
-      (candidate.reason !== 'dead' && candidate.reason !== 'settle') ||
-      this.#busySequence(partition) !== this.#busySequence(at)
-    )
+    if ((candidate.reason !== 'dead' && candidate.reason !== 'settle') || this.#busySequence(at) !== undefined)
       return undefined
-    const stack = this.#rows.rowsOf(partition)
     const other = this.#rows.rowsOf(at)
-    if (other.length < 1 || candidate.oldest < stack.length - 1) return undefined
-    const oldest = other.length - 1
-    return { ...candidate, oldest, level: Math.max(candidate.level, levelOf(other, oldest)) }
+    // The oldest run has most of the data, so a compaction of newer runs leaves it alone.
+    const isWhole = candidate.oldest === this.#rows.rowsOf(partition).length - 1
+    const oldest = Math.min(this.#oldestAlong(partition, candidate, at), other.length - (isWhole ? 1 : 2))
+    return oldest < 0 ? undefined : { ...candidate, oldest, level: Math.max(candidate.level, levelOf(other, oldest)) }
   }
 
-  /**
-   * Whether two compactions can be combined: both compact the same rows, or both compact whole
-   * stacks.
-   */
-  #isAlike(partition: number, candidate: Candidate, at: number, other: Candidate): boolean {
-    if (this.#busySequence(partition) !== this.#busySequence(at)) return false
+  /** Returns the index of the oldest row of `at` that is no older than the inputs of `candidate`, or -1. */
+  #oldestAlong(partition: number, candidate: Candidate, at: number): number {
     const stack = this.#rows.rowsOf(partition)
-    const otherStack = this.#rows.rowsOf(at)
-    if (candidate.reason === 'rewrite' || other.reason === 'rewrite') {
-      return candidate.reason === other.reason && stack[candidate.oldest]!.tableId === otherStack[other.oldest]!.tableId
-    }
-    const isWhole = candidate.oldest === stack.length - 1
-    if (isWhole !== (other.oldest === otherStack.length - 1)) return false
-    return isWhole || stack[candidate.oldest]!.sequence === otherStack[other.oldest]!.sequence
+    const sequenceMin = candidate.oldest === stack.length - 1 ? 0 : stack[candidate.oldest]!.sequence
+    return this.#rows.rowsOf(at).findLastIndex(({ sequence }) => sequence >= sequenceMin)
   }
 
   #compaction(
@@ -572,7 +594,7 @@ class CompactionPicker {
     const wasteBytes = ownBytes - this.#rowBytes.get(stats.tableId)!
     return {
       stats,
-      recordBytes: bytesOfBands(stats) / stats.records,
+      recordBytes: sumOf(stats.bandBytes) / stats.records,
       deadPerByte: deadPerByteOf(stats),
       retiredShare: retiredRecords(stats, this.#state.buckets) / stats.records,
       isWasteful:
@@ -622,11 +644,11 @@ function retiredRecords({ buckets }: TableStats, known: KnownBuckets | undefined
 
 /** Returns the bytes that a table replaces in older ones, per byte of its own records. */
 function deadPerByteOf(stats: TableStats): number {
-  return stats.deadBytes / bytesOfBands(stats)
+  return stats.deadBytes / sumOf(stats.bandBytes)
 }
 
-function bytesOfBands({ bandBytes }: TableStats): number {
-  return bandBytes.reduce((sum, band) => sum + band, 0)
+function sumOf(numbers: readonly number[]): number {
+  return numbers.reduce((sum, each) => sum + each, 0)
 }
 
 /**
@@ -659,7 +681,7 @@ export function deadBytesAfter(
   stats: StatsById,
   outputBytes: readonly number[],
 ): readonly number[] {
-  const allBytes = outputBytes.reduce((sum, bytes) => sum + bytes, 0)
+  const allBytes = sumOf(outputBytes)
   if (compaction.isLast || allBytes === 0) return outputBytes.map(() => 0)
   let dead = 0
   for (const row of compaction.inputs) {
@@ -711,13 +733,15 @@ function spaceDebt(
   const deadShares = new Map<TableStats, number>()
   let liveBytes = 0
   let isDue = false
-  for (let partition = rows.firstPartition; partition < rows.endPartition; partition++) {
+  for (let partition = rows.firstPartition; partition < rows.endPartition; ) {
     const stack = rows.rowsOf(partition)
+    const span = partitionsOf(rows.spanOf(partition))
+    partition += span.length
     let all = 0
     let dead = 0
     for (const row of stack) {
       const table = statsOf(stats, row)
-      const bytes = partitionBytes(table, partition)
+      const bytes = span.reduce((sum, at) => sum + partitionBytes(table, at), 0)
       all += bytes
       if (row === stack.at(-1)) continue
       if (!deadShares.has(table)) deadShares.set(table, Math.min(1, deadPerByteOf(table)))

@@ -291,6 +291,16 @@ export class TableManifest {
     return this.#stacks[partition - this.firstPartition]!
   }
 
+  /** Returns the partitions around `partition` that have the same stack, as far as `belongs` holds. */
+  spanOf(partition: number, belongs = (_partition: number): boolean => true): PartitionRange {
+    const stack = this.rowsOf(partition)
+    const isAlike = (at: number): boolean => contains(this, at) && this.rowsOf(at) === stack && belongs(at)
+    let [firstPartition, endPartition] = [partition, partition + 1]
+    while (isAlike(firstPartition - 1)) firstPartition--
+    while (isAlike(endPartition)) endPartition++
+    return { firstPartition, endPartition }
+  }
+
   /** Number of rows in the longest stack. */
   get runs(): number {
     this.#runs ??= this.#stacks.reduce((most, stack) => Math.max(most, stack.length), 0)

@@ -64,6 +64,9 @@ type Measures = {
   runsTime: number
   time: number
   debtMost: number
+  /** The largest input of a compaction, and the largest size of all tables, in bytes. */
+  inputMost: number
+  fileBytesMost: number
 }
 
 /**
@@ -97,7 +100,8 @@ class SimulatedShard {
   }
 
   static #noMeasures(): Measures {
-    return { flushBytes: 0, compactionBytes: 0, compactions: 0, runsMost: 0, runsTime: 0, time: 0, debtMost: 0 }
+    const most = { runsMost: 0, debtMost: 0, inputMost: 0, fileBytesMost: 0 }
+    return { flushBytes: 0, compactionBytes: 0, compactions: 0, runsTime: 0, time: 0, ...most }
   }
 
   /** Writes or deletes all `keys` in order. After each flush, compactions work at their rate. */
@@ -259,6 +263,8 @@ class SimulatedShard {
       this.measures.compactionBytes += table.stats.fileBytes
     }
     this.measures.compactions++
+    this.measures.inputMost = Math.max(this.measures.inputMost, compaction.inputBytes)
+    this.measures.fileBytesMost = Math.max(this.measures.fileBytesMost, this.fileBytes)
     for (const tableId of tablesWithoutRows(this.stats.keys(), [this.rows])) {
       this.stats.delete(tableId)
       this.contents.delete(tableId)
@@ -484,6 +490,77 @@ for (const flushes of [8, 40]) {
   })
 }
 
+/** Spreads keys like a hash, so that the sizes of partitions vary by chance. */
+function hashOf(key: number): number {
+  const mixed = Math.imul(key ^ (key >>> 15), 0x2c1b3c6d)
+  return Math.imul(mixed ^ (mixed >>> 12), 0x297a2d39) >>> 8
+}
+
+/** A shard with 512 partitions, in which `recordsPerMb` records stand for one MB. */
+function scaledShard(recordsPerMb: number, changes: Pick<LoadOptions, 'keys' | 'flushBytes' | 'partitionOf'>) {
+  const megabyte = recordsPerMb * valueRecordBytes
+  const sizes = { wasteBytesMin: megabyte, sliceBytesMin: 4 * megabyte, sliceBytesMax: 16 * megabyte }
+  const parameters = { ...compactionDefaults, ...sizes }
+  return new SimulatedShard({ partitions: 512, parameters, compactionRate: 8, jobs: 1, knowsDead: true, ...changes })
+}
+
+for (const writes of ['new keys', 'overwrites']) {
+  test(`CompactionPolicy: idle compactions after small flushes of ${writes} keep the tables large`, () => {
+    const [stored, perFlush, flushes] = [40_000, 1000, 10]
+    const shard = scaledShard(500, {
+      keys: stored + (writes === 'new keys' ? flushes * perFlush : 0),
+      flushBytes: stored * valueRecordBytes,
+      partitionOf: (key) => hashOf(key) % 512,
+    })
+    const keys = shard.permutation()
+    shard.write(keys.subarray(0, stored), false)
+    for (let flush = 1; flush <= flushes; flush++) {
+      shard.write(keys.subarray(keys.length - flush * perFlush).subarray(0, perFlush), false)
+      const compactions = shard.settle()
+      const slices = shard.fileBytes / (4 * 500 * valueRecordBytes)
+      assert.ok(shard.stats.size <= slices, `${shard.stats.size} tables after flush ${flush}`)
+      assert.ok(compactions <= slices, `${compactions} compactions after flush ${flush}`)
+      assert.equal(shard.settle(), 0, 'A store at rest stays at rest')
+    }
+    let estimates = 0
+    const horizonMsOf = (): number => 0 * estimates++
+    assert.equal(pickCompaction(shard.rows, shard.stats, { ...idle, horizonMsOf }), undefined)
+    assert.ok(estimates <= 512, 'A choice estimates each partition once')
+  })
+}
+
+test('CompactionPolicy: one partition of 1 GB among small ones has bounded costs (slow)', (t) => {
+  const [recordsPerMb, large, perFlush] = [50, 50_000, 800]
+  const shard = scaledShard(recordsPerMb, {
+    keys: large + large / 10,
+    flushBytes: perFlush * valueRecordBytes,
+    partitionOf: (key) => (key < large ? 300 : hashOf(key) % 512),
+  })
+  const largeBytes = large * valueRecordBytes
+  const check = (name: string, amplificationMax: number, keys: Uint32Array, isIdle: boolean): void => {
+    for (let at = 0; at < keys.length; at += perFlush) {
+      shard.write(keys.subarray(at, at + perFlush), false)
+      if (isIdle) shard.settle()
+    }
+    shard.settle()
+    const { flushBytes, compactionBytes, inputMost, fileBytesMost } = shard.takeMeasures()
+    const [amplification, input, space] = [
+      1 + compactionBytes / flushBytes,
+      inputMost / largeBytes,
+      fileBytesMost / largeBytes,
+    ]
+    const report = `${name}: write amplification ${amplification}, largest input ${input}, space ${space}, ${shard.stats.size} tables`
+    t.diagnostic(report)
+    // Tables stay below twice the live data, and the partition exists once more while it is compacted.
+    assert.ok(amplification <= amplificationMax && input <= 2 && space <= 3.2 && shard.stats.size <= 1100 / 16, report)
+  }
+  check('load', 7, shard.permutation(), false)
+  check('overwrites', 8, shard.draws(large), false)
+  check('overwrites with pauses', 15, shard.draws(large / 2), true)
+  const others = shard.draws(large).filter((key) => key >= large)
+  check('overwrites of the others', 8, others, true)
+})
+
 const idOf = (name: number): string => name.toString(16).padStart(16, '0')
 /** Returns the purge times of a table in which a share of the bytes is transient. */
 function purgeable(share: number, timesMs = [0]): PurgeTimes {
@@ -627,7 +704,7 @@ test('CompactionPolicy: extends a small compaction to neighbouring partitions th
   }
   assert.deepEqual(rangeFor(0), [4, 7, 60])
   assert.deepEqual(rangeFor(60), [4, 7, 60])
-  assert.deepEqual(rangeFor(75), [4, 9, 80])
+  assert.deepEqual(rangeFor(75), [4, 12, 110], 'A span of neighbours is not cut')
   assert.deepEqual(rangeFor(1000), [0, 12, 150])
 })
 
