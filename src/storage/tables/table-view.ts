@@ -34,8 +34,8 @@ import { loadMeta, metaActors, readActorCount, readTableFoot, tableCorrupt } fro
 
 /** Maximum number of tables per partition. Writers are stopped well before this limit. */
 export const runsMax = 32
-/** Maximum number of open tables of a shard. */
-export const tableSlotsMax = 4096
+/** Maximum number of open tables of a shard. With much data, each run of each partition is a table. */
+const tableSlotsMax = Limits.partitions * runsMax
 export const slotWords = 8
 export const pinWords = 32
 /**

@@ -7,9 +7,11 @@ import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { Limits } from '../../../src/config.ts'
 import { HostDisk } from '../../../src/os/disk.ts'
 import { nativeCrc32 } from '../../../src/os/native-codecs.ts'
 import { decodeRecord } from '../../../src/storage/record.ts'
+import { runsMax } from '../../../src/storage/tables/compaction-policy.ts'
 import { TableWriter } from '../../../src/storage/tables/sstable-writer.ts'
 import { Seek, TableFinder } from '../../../src/storage/tables/table-finder.ts'
 import {
@@ -66,6 +68,14 @@ function makeView(memory: TableMemory): TableView {
 }
 
 const openTable = (view: TableView, number: number): OpenTable => view.open({ low: number, high: 7 }, `${number}.sst`)
+
+test('TableView: each run of each partition can be a table of its own', () => {
+  const view = makeView(createTableMemory(4096, 256 * 1024))
+  const tables = Array.from({ length: Limits.partitions * runsMax }, (_, low) =>
+    view.openUnreadable({ low, high: 7 }, ''),
+  )
+  assert.equal(new Set(tables.map(({ slot }) => slot)).size, tables.length)
+})
 
 test('TableView: a table that a reader may still use stays open and keeps its memory', () => {
   const memory = createTableMemory(1024 * 1024, 256 * 1024)
