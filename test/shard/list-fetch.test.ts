@@ -65,3 +65,22 @@ test('A list on a slow disk fetches no partition after the one that fills its pa
   assert.equal(keys.length, 10)
   assert.ok(fetches <= 2, `${fetches} fetches`)
 })
+
+for (const order of ['ascending', 'scattered']) {
+  test(`A list on a slow disk fetches little more than a large partition has, with keys written in ${order} order`, () => {
+    // The long middle makes separators that do not fit into their entries of the index.
+    const names = namesOf('{one}', 3000).map((name) => `${name.slice(0, -1)} in the middle ${name.at(-1)}`)
+    let isSlow = false
+    const readPolicy = { mayWait: () => !isSlow, begin: () => 0, end: () => false }
+    const fixture = new ListFixture({ seed: 1, segments: 12, mayCompact: true, readPolicy })
+    fixture.put(order === 'ascending' ? names : names.map((_, index) => names[(index * 7919) % 3000]!), valueBytes)
+    assert.ok(fixture.store.tables.runs > 2)
+    isSlow = true
+    for (const reverse of [false, true]) {
+      const { bytesFetched } = fixture.disk
+      assert.deepEqual(fixture.list('{one}', 1000, { reverse }), reverse ? names.toReversed() : names)
+      const share = (fixture.disk.bytesFetched - bytesFetched) / fixture.store.tables.fileBytes
+      assert.ok(share < 1.5, `The list fetched ${share} times the tables`)
+    }
+  })
+}

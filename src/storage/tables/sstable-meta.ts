@@ -317,6 +317,27 @@ export function findBlock(
 }
 
 /**
+ * Returns the separator of a block as a bucket and a key. The block and all later ones of the partition
+ * have no lesser key. It must not be the first block of its partition.
+ */
+export function separatorOf(meta: Int32Array, partition: number, block: number): { bucketId: number; key: Uint8Array } {
+  const heap = new Uint8Array(meta.buffer, meta.byteOffset + 4 * meta[MetaWord.heap]!, meta[MetaWord.heapBytes])
+  const directory = meta[MetaWord.directory]! + (partition - meta[MetaWord.firstPartition]!) * directoryEntryWords
+  const entry = meta[MetaWord.index]! + block * indexEntryWords
+  const length = meta[entry + 3]!
+  const tailAt = length - longSeparator
+  const restBytes = length < longSeparator ? length : heap[tailAt]! | (heap[tailAt + 1]! << 8)
+  const [prefixAt, prefixBytes] = [meta[directory + 1]!, meta[directory + 2]!]
+  const sortKey = new Uint8Array(prefixBytes + Math.max(8, restBytes))
+  const view = new DataView(sortKey.buffer)
+  sortKey.set(heap.subarray(prefixAt, prefixAt + prefixBytes))
+  view.setInt32(prefixBytes, meta[entry + 1]!)
+  view.setInt32(prefixBytes + 4, meta[entry + 2]!)
+  if (restBytes > 8) sortKey.set(heap.subarray(tailAt + 2, tailAt + 2 + restBytes - 8), prefixBytes + 8)
+  return { bucketId: view.getUint32(0), key: sortKey.subarray(4, prefixBytes + restBytes) }
+}
+
+/**
  * Whether a separator sorts after a key when both have the same first eight bytes after the prefix.
  */
 function isLongerAfter(

@@ -6,7 +6,14 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import { MetaWord, tableIdOf, tableIdText } from '../../../src/storage/tables/sstable.ts'
 import { TableIterator } from '../../../src/storage/tables/sstable-iterator.ts'
-import { blockOffset, firstBlockOf, readTableIndex, readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
+import {
+  blockOffset,
+  findBlock,
+  firstBlockOf,
+  readTableIndex,
+  readTableMeta,
+  separatorOf,
+} from '../../../src/storage/tables/sstable-meta.ts'
 import { indexBytesOf } from '../../../src/storage/tables/table-memory.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { hasCode } from '../../support/errors.ts'
@@ -93,6 +100,24 @@ test('SSTable: the iterator and lookups return all written records, plain and co
       },
     ),
     { numRuns: 150 * scale },
+  )
+})
+
+test('SSTable: the separator of a block is the least key that leads to it', () => {
+  fc.assert(
+    fc.property(hardEntries, (entries) => {
+      const table = writeTable(entries)
+      const meta = readTableMeta(table.disk.openNow(table.path), tableId, crc32)
+      const u8 = new Uint8Array(meta.buffer)
+      for (const partition of new Set(entries.map((entry) => entry.partition))) {
+        for (let block = firstBlockOf(meta, 0, partition) + 1; block < firstBlockOf(meta, 0, partition + 1); block++) {
+          const { bucketId, key } = separatorOf(meta, partition, block)
+          assert.equal(findBlock(u8, meta, 0, partition, bucketId, key, 0, key.length), block)
+          if (key.length > 0) assert.ok(findBlock(u8, meta, 0, partition, bucketId, key, 0, key.length - 1) < block)
+        }
+      }
+    }),
+    { numRuns: 30 * scale },
   )
 })
 
