@@ -472,8 +472,9 @@ export class Transfers {
   }
 
   #send(verb: number, { id, transfers }: Stream, done: Callback<Uint8Array>): void {
-    const payload = new ByteWriter(4)
+    const payload = new ByteWriter(5)
     payload.u32(id)
+    if (verb === CompareVerb.ingest) payload.u8(transfers.every(({ isMove }) => isMove) ? 1 : 0)
     this.#options.localShards.compare(verb, transfers[0]!.partition, payload.written, ingestTimeoutMs, done)
   }
 

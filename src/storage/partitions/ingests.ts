@@ -65,6 +65,7 @@ type Ingest = {
   /** The dot set of each partition when its first chunk arrived. A drop or a loss replaces it. */
   readonly dotSets: Map<number, DotSet | undefined>
   done: Done | undefined
+  isMove: boolean
   prepared: PreparedFlush | undefined
   /** The log position and staged ordinal that must be synced and published to end `settling`. */
   syncTarget: { readonly position: number; readonly ordinal: number } | undefined
@@ -149,6 +150,7 @@ export class Ingests {
       chunks: [],
       dotSets: new Map(),
       done: undefined,
+      isMove: false,
       prepared: undefined,
       syncTarget: undefined,
       unmerged: new Uint32Array(0),
@@ -157,13 +159,16 @@ export class Ingests {
 
   /**
    * Stores the keys that are new to the shard. After `done` without an error they are durable.
+   * `isMove`: all partitions are moving to this node, so no client reads them here yet.
+   *
    * @throws NOT_READY
    */
-  commit(id: number, done: Done): void {
+  commit(id: number, isMove: boolean, done: Done): void {
     const ingest = this.#ingestAt(id, 'receiving')
     ingest.chunks.sort((a, b) => a.partition - b.partition || a.bucketId - b.bucketId || a.start - b.start)
     ingest.phase = 'waiting'
     ingest.done = done
+    ingest.isMove = isMove
   }
 
   /**
@@ -269,7 +274,8 @@ export class Ingests {
     tables.commitFlush(ingest.prepared!, tables.flushedThrough, this.#nowMs, (error) => {
       if (error !== undefined) return this.#fail(ingest, error)
       ingest.phase = 'settling'
-      this.#store.topics.reset()
+      // A move resets the watchers when reads switch to this node. Each reset makes them list all their keys.
+      if (!ingest.isMove) this.#store.topics.reset()
       this.#dropTrees(ingest)
       this.advance()
     })

@@ -106,6 +106,16 @@ test('Transfers: a new node receives tables, no faster than the repair rate (slo
   assert.ok(rate < 1.1 * slow.repairBytesPerSecond && rate > 0.7 * slow.repairBytesPerSecond, `${rate} B/s`)
 })
 
+test('Transfers: the tables of a move do not make watchers list their keys again (slow)', (t) => {
+  const fixture = new Fixture('watched', slow)
+  fixture.join()
+  fixture.until(() => fixture.chunks.length > 0)
+  const { topics, tables } = fixture.last.shard.store
+  const reset = t.mock.method(topics, 'reset')
+  fixture.assertTransferred()
+  assert.deepEqual([tables.storedRecords > 0, reset.mock.callCount()], [true, 0])
+})
+
 test('Transfers: a new node that loses power continues after its last table (slow)', () => {
   const fixture = new Fixture('receiver', slow)
   fixture.join()

@@ -92,7 +92,7 @@ class Fixture {
   /** Starts the job of an ingest, but does not run it. */
   begin(sets: Readonly<Record<string, VersionSet>>) {
     assert.equal(this.add(chunkOf(sets)).error, undefined)
-    return this.request(CompareVerb.ingest, [7])
+    return this.request(CompareVerb.ingest, [7], Uint8Array.of(0))
   }
 
   /** Stores keys. Returns the names of those that the table lacks. */
@@ -159,6 +159,13 @@ test('Ingests: new keys go into a table without the log, and survive a power cut
   fixture.disk.crash(fixture.random)
   const next = new Fixture(fixture)
   assert.deepEqual([next.held('a'), next.held('b'), next.held('c')], [large, 'one two', '†'])
+})
+
+test('Ingests: a table that is no part of a move resets the watchers', (t) => {
+  const fixture = new Fixture()
+  const reset = t.mock.method(fixture.node.store.topics, 'reset')
+  fixture.ingest({ a: setOf([2, 1, 'new']) })
+  assert.equal(reset.mock.callCount(), 1)
 })
 
 test('Ingests: a purged record that a restart brings back hides no newer version', () => {
