@@ -6,7 +6,7 @@
 import type { Callback } from '../replication/requests.ts'
 
 /** Each kind has its own listeners. At most 32. */
-export const BroadcastKind = { pubsub: 0, scripts: 1 } as const
+export const BroadcastKind = { pubsub: 0, scripts: 1, scanCursors: 2 } as const
 export type BroadcastKind = (typeof BroadcastKind)[keyof typeof BroadcastKind]
 
 /** A message or a response. */

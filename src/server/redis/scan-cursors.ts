@@ -5,11 +5,16 @@
  *
  * where the id names a key in the table of the thread that gave it out. The id 0 is the start of the
  * partition. Ids are random, so that no other thread or node mistakes one for its own.
+ *
+ * A thread that does not know a cursor broadcasts its user, database and number, and the thread that has it
+ * responds with the key. Starting the partition again would never end if it has more keys than fit into a reply.
  */
 import { randomInt } from 'node:crypto'
 import { Limits } from '../../config.ts'
+import { settled } from '../../os/settled.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { CursorPosition } from '../../replication/cursor.ts'
+import { BroadcastKind, type Broadcasts, type Parts } from '../broadcasts.ts'
 import { UserCache } from './user-cache.ts'
 
 /** Memory of an entry besides its key. */
@@ -19,10 +24,20 @@ const entryBytes = 128
 type Entry = { readonly database: number; readonly after: string }
 
 export class ScanCursors {
+  readonly #broadcasts: Broadcasts
   readonly #entries = new UserCache<number, Entry>(
     Limits.redisCursorsBytesMax,
     ({ after }) => entryBytes + after.length,
   )
+
+  constructor(broadcasts: Broadcasts) {
+    this.#broadcasts = broadcasts
+    broadcasts.listen(BroadcastKind.scanCursors, (message) => {
+      const [user = '', database, cursor] = message.map(textOf)
+      const after = this.#takeOwn(user, Number(database), Number(cursor))
+      return after === undefined ? [] : [after]
+    })
+  }
 
   /** Returns a new cursor for a position. Evicts old cursors if the table is full. */
   add(user: string, database: number, { partition, after }: CursorPosition): number {
@@ -34,13 +49,26 @@ export class ScanCursors {
 
   /**
    * Returns the position of a cursor, and forgets the cursor. For an unknown cursor, returns the
-   * start of its partition and sets `isLost`.
+   * start of its partition and sets `isLost`. Rejects with OVERLOADED.
    */
-  take(user: string, database: number, cursor: number): { readonly start: CursorPosition; readonly isLost: boolean } {
+  async take(user: string, database: number, cursor: number): Promise<{ start: CursorPosition; isLost: boolean }> {
     const partition = cursor % Limits.partitions
+    if (cursor === partition) return { start: { partition, after: undefined }, isLost: false }
+    const after = this.#takeOwn(user, database, cursor) ?? (await this.#takeFromOthers(user, database, cursor))
+    return { start: { partition, after }, isLost: after === undefined }
+  }
+
+  #takeOwn(user: string, database: number, cursor: number): Uint8Array | undefined {
     const entry = this.#entries.get(user, cursor)
-    if (entry?.database !== database) return { start: { partition, after: undefined }, isLost: cursor !== partition }
+    if (entry?.database !== database) return undefined
     this.#entries.delete(user, cursor)
-    return { start: { partition, after: bytesOf(entry.after) }, isLost: false }
+    return bytesOf(entry.after)
+  }
+
+  async #takeFromOthers(user: string, database: number, cursor: number): Promise<Uint8Array | undefined> {
+    const message = [user, String(database), String(cursor)].map(bytesOf)
+    return (
+      await settled<Parts>((done) => this.#broadcasts.send(BroadcastKind.scanCursors, message, 'cluster', done))
+    )[0]
   }
 }

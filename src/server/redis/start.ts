@@ -36,7 +36,7 @@ export function createServer(services: Services): ProtocolServer {
     scriptCache: new ScriptCache(services.broadcasts),
     scriptRunner: new ScriptRunner(services),
     subscriptions: new Subscriptions(services.broadcasts),
-    scanCursors: new ScanCursors(),
+    scanCursors: new ScanCursors(services.broadcasts),
     keyEstimates: new KeyEstimates(services),
     heavyWork: new HeavyWork(),
     publishing: new SharedBudget(Limits.broadcastQueueBytesMax),

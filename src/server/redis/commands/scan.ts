@@ -1,9 +1,9 @@
 /**
  * The commands that list keys. Each covers the whole cluster, from any node.
  *
- * Behind a proxy, each call of SCAN may reach a thread that does not know its cursor (scan-cursors.ts).
- * That call starts the partition again and finishes it, so the scan advances all the same. To make
- * this rare, a call ends between two partitions if it can.
+ * Behind a proxy, each call of SCAN may reach a thread that must ask the others for its cursor
+ * (scan-cursors.ts). To make this rare, a call ends between two partitions if it can. If no thread knows
+ * the cursor any more, the call starts the partition again and finishes it, so the scan advances all the same.
  */
 
 import { randomInt } from 'node:crypto'
@@ -121,7 +121,7 @@ async function scan(client: RedisClient, args: Args): Promise<Reply> {
   const user = client.caller!.name
   const cursor = cursorOf(args[1]!)
   const options = scanOptionsOf(args, 2, 'type')
-  const { start, isLost } = server.scanCursors.take(user, database, cursor)
+  const { start, isLost } = await server.scanCursors.take(user, database, cursor)
   const hasAdvanced = ({ partition }: CursorPosition): boolean => partition > start.partition
   const { keys, next } = await search(client, { ...options, start }, (next) => !isLost || hasAdvanced(next))
   if (next === undefined) return ['0', keys]
