@@ -6,7 +6,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { CommandContext } from '../command-context.ts'
-import { ExportCounts, exportRecords, openFileSink } from '../data/exporter.ts'
+import { ExportCounts, exportRecords, openFileSink, type Sink } from '../data/exporter.ts'
 import { rowsOf } from '../document.ts'
 import { ProgressBar, type ProgressState } from '../progress.ts'
 import {
@@ -89,12 +89,24 @@ export async function createBackup(
 /** Returns the checksum of the file. */
 async function writeBucket(reader: StoreReader, name: string, file: string, counts: ExportCounts): Promise<string> {
   const sink = await openFileSink(file)
-  const checksum = createHash('sha256')
-  const write = (bytes: Uint8Array): Promise<void> => {
-    checksum.update(bytes)
-    return sink.write(bytes)
+  let checksum = createHash('sha256')
+  let marked = checksum.copy()
+  const summing: Sink = {
+    ...sink,
+    write: (bytes) => {
+      checksum.update(bytes)
+      return sink.write(bytes)
+    },
+    mark: () => {
+      marked = checksum.copy()
+      return sink.mark()
+    },
+    rewind: () => {
+      checksum = marked.copy()
+      return sink.rewind()
+    },
   }
-  await exportRecords((request) => reader.list(name, request), { ...sink, write }, counts)
+  await exportRecords((request) => reader.list(name, request), summing, counts)
   return checksum.digest('hex')
 }
 

@@ -16,6 +16,7 @@ import {
   openFileSink,
   type Sink,
   staleWarning,
+  streamSink,
   withSiteAdvice,
 } from './exporter.ts'
 
@@ -24,11 +25,9 @@ const closedPipe = new Error('The reader of the export has gone')
 
 async function openSink(context: CommandContext, file: string): Promise<Sink> {
   if (file !== '-') return await openFileSink(file)
-  const nothing = async (): Promise<void> => {}
-  const write = async (bytes: Uint8Array): Promise<void> => {
+  return streamSink(async (bytes) => {
     if (!(await print(context.terminal.stdout, bytes))) throw closedPipe
-  }
-  return { write, complete: nothing, abandon: nothing }
+  })
 }
 
 /** Exports all keys, or those with the prefix, and prints a summary on stderr. */

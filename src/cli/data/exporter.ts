@@ -10,18 +10,21 @@ import { syncDirectory } from '../../os/make-directory.ts'
 import type { CommandContext } from '../command-context.ts'
 import { exportLine } from './import-record.ts'
 
-/**
- * Maximum size of a partition that is buffered. A larger one is written while it is listed, so its
- * list cannot be restarted.
- */
+/** Maximum size of the lines that a stream holds back. The list of a larger partition cannot be restarted. */
 const HELD_BYTES = 64 * 1024 * 1024
-/** Approximate heap size of a listed key, without its bytes. */
-const HELD_KEY_BYTES = 400
 /** Maximum number of times that the list of one partition is restarted. */
 const RESTARTS = 5
 
 /** The output of an export. Either `complete` or `abandon` ends it. */
-export type Sink = { write(bytes: Uint8Array): Promise<void>; complete(): Promise<void>; abandon(): Promise<void> }
+export type Sink = {
+  write(bytes: Uint8Array): Promise<void>
+  /** Makes everything that was written so far final. */
+  mark(): Promise<void>
+  /** Takes back what was written since the last mark. Returns false if that is no longer possible. */
+  rewind(): Promise<boolean>
+  complete(): Promise<void>
+  abandon(): Promise<void>
+}
 
 /** What an export has written so far. */
 export class ExportCounts {
@@ -54,9 +57,17 @@ export async function openFileSink(file: string): Promise<Sink> {
   const part = `${file}.part`
   // Only the owner may read the data. A file of an interrupted export would keep its mode.
   await rm(part, { force: true })
-  const handle = await open(part, 'wx', 0o600)
+  const handle = await open(part, 'ax', 0o600)
+  let markedBytes = 0
   return {
-    write: (bytes) => handle.writeFile(bytes),
+    write: (bytes) => handle.appendFile(bytes),
+    mark: async () => {
+      markedBytes = (await handle.stat()).size
+    },
+    rewind: async () => {
+      await handle.truncate(markedBytes)
+      return true
+    },
     complete: async () => {
       await handle.sync()
       await handle.close()
@@ -70,6 +81,33 @@ export async function openFileSink(file: string): Promise<Sink> {
   }
 }
 
+/** Writes to a stream, which cannot take bytes back. So it holds them until the next mark, up to a limit. */
+export function streamSink(print: (bytes: Uint8Array) => Promise<void>): Sink {
+  const held: Uint8Array[] = []
+  let unmarkedBytes = 0
+  const release = async (): Promise<void> => {
+    for (const bytes of held.splice(0)) await print(bytes)
+  }
+  return {
+    write: async (bytes) => {
+      held.push(bytes)
+      unmarkedBytes += bytes.length
+      if (unmarkedBytes > HELD_BYTES) await release()
+    },
+    mark: () => {
+      unmarkedBytes = 0
+      return release()
+    },
+    rewind: async () => {
+      if (unmarkedBytes > HELD_BYTES) return false
+      held.length = unmarkedBytes = 0
+      return true
+    },
+    complete: release,
+    abandon: async () => {},
+  }
+}
+
 /**
  * Writes all pages of a list, and ends the sink. The server limits the bytes of a page. The keys of a
  * strong bucket show whole transactions only, unless `counts.isStale` is set.
@@ -79,21 +117,22 @@ export async function exportRecords(
   sink: Sink,
   counts: ExportCounts,
 ): Promise<void> {
-  const held = new HeldPartition()
-  const pageAt = async (cursor: Page['cursor']): Promise<Page> => {
-    try {
-      const page = await list({ cursor, values: true, limit: Limits.listLimitDefault, wholeTransactions: true })
-      counts.isStale ||= page.receipt?.degraded === true
-      return { keys: held.exchange(page), cursor: page.cursor }
-    } catch (error) {
-      return { keys: [], cursor: held.restart(error) }
-    }
-  }
+  const output = new PartitionWriter(sink, counts)
+  const pageAt = (cursor: Page['cursor']): Promise<Page | SunwiseError> =>
+    list({ cursor, values: true, limit: Limits.listLimitDefault, wholeTransactions: true }).catch((error: unknown) => {
+      if (error instanceof SunwiseError && error.code === 'LIST_INTERRUPTED') return error
+      throw error
+    })
   try {
-    for (let page: Page | undefined = await pageAt(undefined); page !== undefined; ) {
+    for (let page: Page | SunwiseError | undefined = await pageAt(undefined); page !== undefined; ) {
+      if (page instanceof SunwiseError) {
+        page = await pageAt(await output.restart(page))
+        continue
+      }
+      counts.isStale ||= page.receipt?.degraded === true
       // The server builds the next page while this one is written.
-      const next: Promise<Page> | undefined = page.cursor === undefined ? undefined : pageAt(page.cursor)
-      ;[page] = await Promise.all([next, writeKeys(page.keys, sink, counts)])
+      const next: ReturnType<typeof pageAt> | undefined = page.cursor === undefined ? undefined : pageAt(page.cursor)
+      ;[page] = await Promise.all([next, output.write(page.keys)])
     }
     await sink.complete()
   } catch (error) {
@@ -102,51 +141,46 @@ export async function exportRecords(
   }
 }
 
-/** Holds back the keys of the partition that is being listed, because it may have to be listed again. */
-class HeldPartition {
-  #partition = -1
-  /** The buffered keys. Undefined once the partition has exceeded the size limit. */
-  #keys: Page['keys'][number][] | undefined = []
-  #bytes = 0
+/** Writes keys, and marks where the latest partition begins, because it may have to be listed again. */
+class PartitionWriter {
+  readonly #sink: Sink
+  readonly #counts: ExportCounts
+  #marked: { readonly partition: number; readonly counts: ExportCounts } | undefined
   #restarted = { partition: -1, times: 0 }
 
-  /** Takes the keys of a page, and returns those that may be written. */
-  exchange({ keys, cursor }: Page): Page['keys'] {
-    const released: Page['keys'][] = []
-    // A bucket with contexts has no transactions, and needs no buffering.
-    if (keys[0]?.response?.context !== undefined) return keys
-    for (const listed of keys) {
-      const partition = partitionOfKey(listed.key)
-      if (partition !== this.#partition) {
-        released.push(this.#keys ?? [])
-        ;[this.#partition, this.#keys, this.#bytes] = [partition, [], 0]
-      }
-      if (this.#keys === undefined) released.push([listed])
-      else this.#keys.push(listed)
-      this.#bytes += HELD_KEY_BYTES + listed.key.length + (listed.response?.values[0]?.value.length ?? 0)
+  constructor(sink: Sink, counts: ExportCounts) {
+    this.#sink = sink
+    this.#counts = counts
+  }
+
+  async write(keys: Page['keys']): Promise<void> {
+    const last = keys.at(-1)
+    if (last === undefined) return
+    // A bucket with contexts has no transactions, so its list is never interrupted.
+    const partition = last.response?.context === undefined ? partitionOfKey(last.key) : -1
+    const start = 1 + keys.findLastIndex(({ key }) => partitionOfKey(key) !== partition)
+    if (start > 0 || partition !== this.#marked?.partition) {
+      await writeKeys(keys.slice(0, start), this.#sink, this.#counts)
+      await this.#sink.mark()
+      this.#marked = { partition, counts: { ...this.#counts } }
     }
-    if (cursor === undefined || this.#bytes > HELD_BYTES) {
-      released.push(this.#keys ?? [])
-      this.#keys = undefined
-    }
-    return released.flat()
+    await writeKeys(keys.slice(start), this.#sink, this.#counts)
   }
 
   /**
-   * Drops the keys of an interrupted partition, and returns the cursor at its start. Throws if the
+   * Takes back the keys of an interrupted partition, and returns the cursor at its start. Throws if the
    * list cannot be restarted.
    */
-  restart(error: unknown): string {
-    if (!(error instanceof SunwiseError) || error.code !== 'LIST_INTERRUPTED') throw error
+  async restart(error: SunwiseError): Promise<string> {
     const { partition, cursor } = error.extra as { readonly partition: number; readonly cursor: string }
     const times = this.#restarted.partition === partition ? this.#restarted.times + 1 : 1
     this.#restarted = { partition, times }
-    const isHeld = partition === this.#partition
-    if (times > RESTARTS || (isHeld && this.#keys === undefined)) {
+    const marked = this.#marked?.partition === partition ? this.#marked : undefined
+    if (times > RESTARTS || (marked !== undefined && !(await this.#sink.rewind()))) {
       const message = `${error.message.replace(/\. List the partition again$/, '')}. Run the command again`
       throw new SunwiseError(error.code, message, { cause: error })
     }
-    if (isHeld) [this.#keys, this.#bytes] = [[], 0]
+    Object.assign(this.#counts, marked?.counts, { isStale: this.#counts.isStale })
     return cursor
   }
 }

@@ -16,6 +16,7 @@ import { type FileHandle, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { spareEndpoints } from '../../../src/cli/backup/store-reader.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { FakeServer } from '../../client/fake-server.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { FakeTerminal } from '../fake-terminal.ts'
@@ -91,6 +92,27 @@ test('A backup has a fixed format, and only its owner can read it', async (t) =>
     paths.map((path) => statSync(path).mode & 0o777),
     [0o700, 0o700, 0o600, 0o600],
   )
+})
+
+test('A backup that lists a partition again has its keys once, and a valid checksum', async (t) => {
+  await using member = await startMember(0)
+  const page = (key: string, cursor?: string) => ({
+    keys: [{ key, etag: '1', value: 'v', contentType: 'a/b' }],
+    cursor,
+  })
+  const pages = [page('first', 'AA'), page('{a}old', 'AA'), undefined, page('{a}new')]
+  member.onData = (_request, response) => {
+    const next = pages.shift()
+    const extra = { partition: partitionOfKey(Buffer.from('{a}')), cursor: 'AA' }
+    if (next === undefined) FakeServer.problem(response, 'LIST_INTERRUPTED', extra)
+    else response.end(JSON.stringify({ ...next, complete: next.cursor === undefined }))
+    return true
+  }
+  const directory = temporaryDirectory(t)
+  await succeed(`backup create ${directory}`, '', member.env)
+  const text = readFileSync(join(directory, 'backup-000001', '1-default.ndjson'), 'utf8')
+  assert.deepEqual(text.match(/(?<="key":")[^"]+/g), ['first', '{a}new'])
+  await succeed(`backup verify ${directory}`)
 })
 
 test('A backup gets its number only after all its files are synced', async (t) => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { ExportCounts, exportRecords } from '../../../src/cli/data/exporter.ts'
+import { ExportCounts, exportRecords, streamSink } from '../../../src/cli/data/exporter.ts'
 import type { ListPage, ListRequestOptions, TransactionResponse } from '../../../src/replication/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
@@ -89,14 +89,9 @@ test('An export lists a partition again after its undo log was lost, and gives u
   for (let index = 0; index < 9; index++) bank.change([`{a}${index}`, '0'])
   const exported = async (losses: number): Promise<string[]> => {
     let text = ''
-    const nothing = async (): Promise<void> => {}
-    const sink = {
-      write: async (bytes: Uint8Array) => {
-        text += textOf(bytes)
-      },
-      complete: nothing,
-      abandon: nothing,
-    }
+    const sink = streamSink(async (bytes) => {
+      text += textOf(bytes)
+    })
     const list: Parameters<typeof exportRecords>[0] = async ({ cursor, wholeTransactions }) => {
       const bytes = typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor
       const page = bank.page({ prefix: bytesOf('{a}'), cursor: bytes, wholeTransactions })
