@@ -325,6 +325,15 @@ export const Limits = {
    * STORE_FULL. The rest is for newer records and caches.
    */
   tableIndexShare: 3 / 8,
+  /** The status warns once filters and indexes take this much of their share. */
+  tableIndexWarnShare: 7 / 8,
+  /** The status warns of a larger partition. It is half of the largest table, which must hold the partition. */
+  partitionBytesWarn: 8 * GiB,
+  /**
+   * Memory that a compaction needs for each key that it writes. The status warns of a partition for
+   * which that exceeds `jobMemoryShare` of the node's memory.
+   */
+  compactionBytesPerKey: 25,
   /**
    * Size of the outbox in which messages wait for one ring buffer. Requests beyond it get 503
    * OVERLOADED with outcome none.

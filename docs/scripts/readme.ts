@@ -298,9 +298,13 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   pendingBytesMax: 'Size of all unfinished requests that a member of a cluster coordinates. Above it: `OVERLOADED`',
   ringBytes: undefined,
   jobMemoryBytes: undefined,
-  jobMemoryShare: undefined,
+  jobMemoryShare:
+    'Share of `--memory` that the compaction of one partition may need. Above it, the status reports `partitionLarge`',
   tableIndexShare:
     'Share of `--memory` for the indexes and filters of tables. Above it, writes that add data: `STORE_FULL`',
+  tableIndexWarnShare: 'Part of that share from which the status reports `memoryLow`',
+  partitionBytesWarn: 'Size of [a partition](#size-of-a-partition) above which the status reports `partitionLarge`',
+  compactionBytesPerKey: 'Memory that a compaction needs for each key of its partition, in addition to `--memory`',
   ringOutboxBytesMax: 'Bytes of one thread that wait for one shard. Above it: `OVERLOADED`',
   ringMessageBytesMax: undefined,
   watchBytesMax:

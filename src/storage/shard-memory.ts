@@ -59,6 +59,8 @@ export const ControlWord = {
   logKiB: 66,
   /** Number of tombstones and expiring records that were written: u32. */
   transientAdded: 67,
+  /** How much of their limit the filters and indexes of tables take, in thousandths. */
+  indexPermille: 68,
   /** 1: writes are refused for lack of memory. 2: for lack of disk space. */
   writeRefusal: 75,
   /** How far compaction is behind, in thousandths. At 0 it keeps up, at 1000 writers stop. */
@@ -104,6 +106,8 @@ export type ShardMemory = {
   readonly tables: TableMemory
   /** See bucket-usage.ts. */
   readonly usage: SharedArrayBuffer
+  /** See shard/oversized-partition.ts. */
+  readonly oversized: SharedArrayBuffer
 }
 
 /** How a shard's budget is divided. */
@@ -115,6 +119,8 @@ export type ShardPlan = {
   /** Maximum bytes of segments, index and directories together. */
   readonly budgetBytes: number
 }
+
+const oversizedBytes = 1024
 
 /** Maximum share of the budget for table caches. */
 const cacheShareMax = 1 / 2
@@ -144,6 +150,7 @@ export function createShardMemory(plan: ShardPlan): ShardMemory {
     index: createIndexMemory(plan.chunksMax),
     actors: new SharedArrayBuffer(65536 * 8),
     usage: new SharedArrayBuffer(usageMemoryBytes),
+    oversized: new SharedArrayBuffer(oversizedBytes),
     // Table metas share the budget with records. This reserves only address space.
     tables: createTableMemory(indexBytesReserved(plan.budgetBytes), plan.budgetBytes * cacheShareMax),
   }

@@ -101,6 +101,17 @@ const wordings = {
     message: ({ who }) => `flushes, compactions or checks of tables fail on ${who}`,
     advice: 'Check the disk. The event storage.error in the log says what failed',
   },
+  memoryLow: {
+    severity: 'warning',
+    message: ({ who, detail }) => `the filters and indexes of tables take ${detail} of their memory on ${who}`,
+    advice: 'Restart with more --memory, add nodes, or delete keys. At 100 %, writes that add data are refused there',
+  },
+  partitionLarge: {
+    severity: 'warning',
+    message: ({ who, detail }) => `a partition is growing too large for ${who}: ${detail}`,
+    advice:
+      'A partition cannot be split, so more nodes do not help. If its keys share a {tag}, spread them over several tags. Otherwise add memory or disk space, or delete keys',
+  },
   keyTooLarge: {
     severity: 'warning',
     message: ({ who }) => `${who} cannot store a key that other nodes hold`,
@@ -155,11 +166,17 @@ export type Finding = {
   readonly node?: string | undefined
   readonly site?: string | undefined
   readonly detail?: string
+  /** The tag of the keys that cause the problem. It is a part of these keys, so only admins may see it. */
+  readonly tag?: string | undefined
 }
 export type DatedFinding = Finding & { readonly sinceMs: number }
 
 export function isProblemKind(kind: string): kind is ProblemKind {
   return kinds.includes(kind)
+}
+
+export function withoutTag<Each extends Pick<Finding, 'tag'>>(finding: Each): Each {
+  return { ...finding, tag: undefined }
 }
 
 export function isSameProblem(a: Finding, b: Finding): boolean {
@@ -180,14 +197,15 @@ export function worstFirst(findings: readonly DatedFinding[]): DatedFinding[] {
 
 /** Puts a finding into words. `names` are all nodes or sites that have the same problem. */
 export function problemOf(
-  { kind, node, site, detail = '', sinceMs }: DatedFinding,
+  { kind, node, site, detail = '', tag, sinceMs }: DatedFinding,
   names = [node ?? site ?? ''],
 ): Problem {
   const { severity, message, advice = detail }: Wording = wordings[kind]
   const words = { who: listOf(names), are: names.length === 1 ? 'is' : 'are', detail }
   const placeholder = site === undefined ? 'NODE' : 'SITE'
   const remedy = typeof advice === 'string' ? advice : advice(names.length === 1 ? words.who : placeholder, detail)
-  return { kind, severity, node, site, sinceMs, message: message(words), advice: capitalized(remedy) }
+  const cause = tag === undefined ? '' : ` (most of its keys have the tag {${tag}})`
+  return { kind, severity, node, site, sinceMs, message: message(words) + cause, advice: capitalized(remedy) }
 }
 
 const namesMax = 5

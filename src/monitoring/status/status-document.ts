@@ -66,7 +66,14 @@ const impactCauses: readonly ProblemKind[] = [
   'levelTooHigh',
 ]
 /** The problems that make no request fail. */
-const harmless: readonly ProblemKind[] = ['stalled', 'barred', 'siteLags', 'certificateExpires']
+const harmless: readonly ProblemKind[] = [
+  'stalled',
+  'barred',
+  'siteLags',
+  'certificateExpires',
+  'memoryLow',
+  'partitionLarge',
+]
 /** The problems that show as the state of their node. */
 const conditions: Partial<Record<ProblemKind, string>> = {
   noUsers: 'no users',
@@ -85,9 +92,9 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
   const impacts = impactsOf(view)
   const reported = view.nodes.flatMap(({ name, report }) =>
     (report?.findings ?? []).map(
-      ({ kind, detail, sinceMs }): DatedFinding =>
+      ({ kind, detail, tag, sinceMs }): DatedFinding =>
         isProblemKind(kind)
-          ? { kind, detail, sinceMs, node: name }
+          ? { kind, detail, tag, sinceMs, node: name }
           : { kind: 'unknown', detail: kind, sinceMs, node: name },
     ),
   )

@@ -31,10 +31,12 @@ import {
   isSameProblem,
   type ProblemKind,
   problemOf,
+  withoutTag,
   worstFirst,
 } from './problems.ts'
+import { sizeFindingsOf } from './size-findings.ts'
 import { StallEvents } from './stall-events.ts'
-import { type ClusterView, statusDocument } from './status-document.ts'
+import { type ClusterView, type NodeView, statusDocument } from './status-document.ts'
 
 /** Cuts or heals the link of `dev --sites`, unless `isCut` is undefined. Resolves to its state. */
 export type DevLinkControl = (isCut?: boolean) => Promise<DevLink>
@@ -163,7 +165,7 @@ export class StatusMonitor {
       impaired: this.#impaired(),
       usage: [...sumUsage(this.#options.memories().flatMap(({ usage }) => readUsage(usage))).values()],
       isStarting: this.member?.isStarting ?? false,
-      findings: own.map(({ kind, detail = '', sinceMs }) => ({ kind, detail, sinceMs })),
+      findings: own.map(({ kind, detail = '', tag, sinceMs }) => ({ kind, detail, tag, sinceMs })),
       ...(sinceMs === undefined ? { samples: undefined, events: undefined } : this.#historySince(sinceMs)),
     }
   }
@@ -174,14 +176,9 @@ export class StatusMonitor {
     const view = (await this.member?.gather(sinceMs, this.#findings, alone)) ?? alone()
     const buckets = this.#options.buckets().filter(({ name }) => requester?.buckets?.includes(name) ?? true)
     const devLink = this.devLink && { devLink: await this.devLink() }
-    const status = { ...statusDocument({ ...view, buckets }, this.#nowMs), ...devLink }
-    if (requester === undefined || (requester.role === 'admin' && requester.buckets === undefined)) return status
-    // Some events name buckets and users.
-    const nodes = status.nodes.map((node) => ({
-      ...node,
-      events: node.events?.filter(({ event }) => !isForAdmins(event)),
-    }))
-    return { ...status, nodes }
+    const isAdmin = requester === undefined || (requester.role === 'admin' && requester.buckets === undefined)
+    const nodes = isAdmin ? view.nodes : view.nodes.map(withoutSecrets)
+    return { ...statusDocument({ ...view, nodes, buckets }, this.#nowMs), ...devLink }
   }
 
   /** Returns the impacts on the clients of this site, as far as this node knows without asking. */
@@ -273,6 +270,7 @@ export class StatusMonitor {
         detail: `${recentJumpMs > 0 ? 'forward' : 'back'} by ${Math.round(Math.abs(recentJumpMs) / 1000)} s`,
       },
       damaged > 0 && { kind: 'damage' },
+      ...sizeFindingsOf(this.#options.memories()),
       this.#hasStorageErrors() && { kind: 'storageFails' },
       expiryMs - this.#nowMs < Limits.certificateWarningMs && {
         kind: expiryMs < this.#nowMs ? 'certificateExpired' : 'certificateExpires',
@@ -282,7 +280,7 @@ export class StatusMonitor {
     const found = own.flatMap((finding) => (finding === false ? [] : { ...finding, node: this.#name }))
     const before = this.#findings
     this.#findings = worstFirst(dated([...found, ...(this.member?.findings() ?? [])], before, this.#nowMs))
-    if (before.length + this.#findings.length > 0) this.#publish(before, this.#findings)
+    if (before.length + this.#findings.length > 0) this.#publish(before.map(withoutTag), this.#findings.map(withoutTag))
   }
 
   /** Logs the problems that began or ended, and updates the warnings. */
@@ -315,6 +313,14 @@ export class StatusMonitor {
     if (host !== '0.0.0.0' && host !== '::') return host
     return parsePeerAddress(this.member?.address ?? '')?.host ?? this.#hostName
   }
+}
+
+/** Leaves out what only admins may see: the tags of keys, and the events that name buckets and users. */
+function withoutSecrets(node: NodeView): NodeView {
+  const { report } = node
+  if (report === undefined) return node
+  const events = report.events?.filter(({ event }) => !isForAdmins(event))
+  return { ...node, report: { ...report, events, findings: report.findings.map(withoutTag) } }
 }
 
 function lineOf(finding: DatedFinding): string {

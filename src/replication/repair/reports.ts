@@ -42,7 +42,7 @@ const descriptionShape = v.object({
   figures,
   /** The topology still lacks the node's name or its vote. */
   isStarting: flag,
-  findings: v.array(v.object({ kind: text, detail: text, sinceMs: uint })),
+  findings: v.array(v.object({ kind: text, detail: text, tag: maybe(text), sinceMs: uint })),
   /** The partitions whose shard is down, refuses to grow, or may lack data. */
   impaired: v.object({ offline: v.array(u32), full: v.array(u32), resyncing: v.array(u32) }),
   /** See storage/bucket-usage.ts. */
@@ -73,7 +73,7 @@ const requestShape = v.object({
 export type ReportRequest = Infer<typeof requestShape>
 
 export const reportCodec = new Codec(
-  8,
+  9,
   v.variant('type', [
     v.object({ type: v.literal('request'), requestId: u32, request: requestShape }),
     v.object({ type: v.literal('response'), requestId: u32, report: reportShape }),

@@ -227,6 +227,11 @@ export class MemoryBudget {
     return this.#tables.indexBytes - this.#live.tombstones * this.#tables.indexBytesOfRecord
   }
 
+  /** The share of their limit that table filters and indexes take. */
+  get indexShare(): number {
+    return this.#indexBytesWanted / this.#indexBytesMax
+  }
+
   /** Whether table filters and indexes exceed their limit. */
   get isFullOfTables(): boolean {
     return this.#indexBytesWanted > this.#indexBytesMax

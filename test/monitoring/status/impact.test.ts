@@ -5,7 +5,7 @@ import { builtInLevels, partitionsOn } from '../../support/node-report.ts'
 
 const ring = partitionsOn([...'abc'], [...'bcd'], [...'cda'], [...'dab'])
 const down = undefined
-const stalled = { ...unimpaired, findings: [{ kind: 'diskStalled', detail: '', sinceMs: 0 }] }
+const stalled = { ...unimpaired, findings: [{ kind: 'diskStalled', detail: '', tag: undefined, sinceMs: 0 }] }
 const having = (kind: keyof NodeCondition['impaired'], partitions = [0, 1, 2, 3]): NodeCondition => ({
   findings: [],
   impaired: { ...unimpaired.impaired, [kind]: partitions },

@@ -42,7 +42,7 @@ function statusOf(
   return statusDocument({ ...data, node: 'db1', epoch: 1, nodes, findings, receivers, waiting: 0, ...view }, nowMs)
 }
 
-const having = (kind: string, detail = ''): Case => ({ findings: [{ kind, detail, sinceMs }] })
+const having = (kind: string, detail = ''): Case => ({ findings: [{ kind, detail, tag: undefined, sinceMs }] })
 
 function working(fields: Partial<RepairBacklog> = {}): Case {
   const counts = { total: 100, left: 60, blocked: 0, waitsFor: [] }
@@ -139,7 +139,7 @@ test('A problem that only a newer version knows is still a warning', () => {
 })
 
 test('A report with absurd times and figures neither breaks the status nor renames its node', () => {
-  const findings = [{ kind: 'diskFull', detail: '', sinceMs: Number.MAX_SAFE_INTEGER }]
+  const findings = [{ kind: 'diskFull', detail: '', tag: undefined, sinceMs: Number.MAX_SAFE_INTEGER }]
   const { summary, nodes } = statusOf({ db2: { findings, figures: { name: 1, liveness: 2, url: 3 } } })
   assert.match(summary, / Since 12:00:00 UTC, the disk is full on db2/)
   assert.deepEqual([nodes[1]!.name, nodes[1]!.liveness, nodes[1]!.url === (3 as unknown)], ['db2', 'up', false])

@@ -19,11 +19,12 @@ const dayMs = 86_400_000
 function monitored() {
   const control = new Int32Array(new SharedArrayBuffer(4 * controlWords))
   control[ControlWord.state] = ShardState.up
+  const oversized = new SharedArrayBuffer(256)
   const logger = new EventLog(() => {}, 'db1')
   const expiryMs = { clients: undefined as number | undefined, peers: Date.now() + 99 * dayMs }
   const monitor = new StatusMonitor({
     nodeId: '00000000000000aa',
-    memories: () => [{ control: control.buffer, usage: new SharedArrayBuffer(8) } as ShardMemory],
+    memories: () => [{ control: control.buffer, usage: new SharedArrayBuffer(8), oversized } as ShardMemory],
     buckets: () => builtInLevels,
     metrics: {
       recentFailure: () => undefined,
@@ -43,7 +44,7 @@ function monitored() {
     time: { recentJumpMs: 0 },
     logger,
   })
-  return { control, logger, expiryMs, monitor }
+  return { control, oversized, logger, expiryMs, monitor }
 }
 
 test('A node outside a cluster has a status, with history only on request', async () => {
@@ -141,4 +142,28 @@ test('A single node says what fails, and names only the buckets that the user ma
   const limited = await monitor.gather(undefined, { name: 'bob', role: 'read', buckets: ['default'] })
   assert.match(limited.summary, /in the bucket "default"/)
   assert.doesNotMatch(JSON.stringify(limited), /strong/)
+})
+
+test('The status warns before the indexes of tables fill their memory', async () => {
+  const { monitor, control } = monitored()
+  control[ControlWord.indexPermille] = 800
+  assert.equal((await monitor.gather()).health, 'ok')
+  control[ControlWord.indexPermille] = 900
+  const { health, summary } = await monitor.gather()
+  assert.equal(health, 'warning')
+  assert.match(summary, /tables take 90 % of their memory on db1.*Restart with more --memory/)
+})
+
+test('The status names an oversized partition, and shows its tag only to admins', async () => {
+  const { monitor, oversized, logger } = monitored()
+  const found = { partition: 17, bytes: 9 * 2 ** 30, keys: 9e6, limit: 'table', tag: 'secret' }
+  new SharedText(oversized, 0).write(JSON.stringify(found))
+  const { health, summary } = await monitor.gather()
+  assert.equal(health, 'warning')
+  assert.match(summary, /partition 17 has 9,216 MiB, .*the tag \{secret\}.*spread them over several tags/)
+  const restricted = await monitor.gather(0, { name: 'bob', role: 'write', buckets: undefined })
+  for (const shown of [restricted, new SharedText(monitor.warnings, 0).read(), logger.recentEvents(0)]) {
+    assert.match(JSON.stringify(shown), /partition 17/)
+    assert.doesNotMatch(JSON.stringify(shown), /secret/)
+  }
 })

@@ -16,7 +16,7 @@ test('A plan warns if the disk of a node that would get data is full or too smal
     const plan = planDocument({ topology, reports, isAlive: () => true, bytesPerSecond: 1000 }, [joinOf(9)])
     return JSON.stringify(plan['risks'])
   }
-  const findings = [{ kind: 'diskFull', detail: '', sinceMs: 0 }]
+  const findings = [{ kind: 'diskFull', detail: '', tag: undefined, sinceMs: 0 }]
   assert.match(risksWith({ figures: { diskFreeBytes: 0 }, findings }), /DISK_SPACE.*its disk is full/)
   assert.match(risksWith({ figures: { diskFreeBytes: 2 ** 20 } }), /DISK_SPACE.*1 MiB free/)
   assert.equal(risksWith({ figures: { diskFreeBytes: 2 ** 40 } }), '[]')

@@ -47,8 +47,9 @@ export function giveMemory(plan: MemoryPlan, memory: ShardMemory, chunksTaken: n
 
 function create({ segmentBytes, segments, chunksMax, tableMetaBytes, tableCacheBytes }: MemoryPlan): ShardMemory {
   return {
-    // Simulated nodes estimate no usage.
+    // Simulated nodes estimate no sizes.
     usage: new SharedArrayBuffer(8),
+    oversized: new SharedArrayBuffer(8),
     control: new SharedArrayBuffer(controlWords * 4),
     arena: createArenaMemory(segmentBytes, segments),
     index: createIndexMemory(chunksMax),
