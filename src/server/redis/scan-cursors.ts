@@ -43,8 +43,13 @@ export class ScanCursors {
   add(user: string, database: number, { partition, after }: CursorPosition): number {
     if (after === undefined) return partition
     const cursor = randomInt(1, 2 ** 53 / Limits.partitions) * Limits.partitions + partition
-    this.#entries.set(user, cursor, { database, after: textOf(after) })
+    this.put(user, database, cursor, { partition, after })
     return cursor
+  }
+
+  /** Stores the position of a cursor. A call that fails puts its cursor back, so that the client can repeat it. */
+  put(user: string, database: number, cursor: number, { after }: CursorPosition): void {
+    if (after !== undefined) this.#entries.set(user, cursor, { database, after: textOf(after) })
   }
 
   /**

@@ -123,7 +123,11 @@ async function scan(client: RedisClient, args: Args): Promise<Reply> {
   const options = scanOptionsOf(args, 2, 'type')
   const { start, isLost } = await server.scanCursors.take(user, database, cursor)
   const hasAdvanced = ({ partition }: CursorPosition): boolean => partition > start.partition
-  const { keys, next } = await search(client, { ...options, start }, (next) => !isLost || hasAdvanced(next))
+  const found = search(client, { ...options, start }, (next) => !isLost || hasAdvanced(next))
+  const { keys, next } = await found.catch((error: unknown) => {
+    server.scanCursors.put(user, database, cursor, start)
+    throw error
+  })
   if (next === undefined) return ['0', keys]
   if (!hasAdvanced(next)) return [String(server.scanCursors.add(user, database, next)), keys]
   return [String(next.partition), keys.filter((key) => partitionOfKey(bytesOf(key)) < next.partition)]

@@ -1,6 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SunwiseError } from '../../../../src/base/errors.ts'
 import { Limits } from '../../../../src/config.ts'
+import type { Callback, ListPage, ListRequestOptions } from '../../../../src/replication/requests.ts'
+import type { RedisClient } from '../../../../src/server/redis/client.ts'
+import { scanCommands } from '../../../../src/server/redis/commands/scan.ts'
+import { ScanCursors } from '../../../../src/server/redis/scan-cursors.ts'
+import { Reservation } from '../../../../src/server/shared-budget.ts'
 import { errorOf, numbered, scanAll, setAll, useServer } from './fixture.ts'
 
 const connect = useServer()
@@ -43,6 +49,26 @@ test('An unknown cursor starts its partition again, and finishes it', async (t) 
   const unknown = Number(cursor) + Limits.partitions
   assert.deepEqual(await client.call('SCAN', unknown, 'COUNT', 5), ['0', keys.toSorted()])
   assert.equal(((await client.call('KEYS', '*')) as string[]).length, keys.length)
+})
+
+test('A call of SCAN that fails can be repeated with its cursor', async (t) => {
+  const starts: unknown[] = []
+  const list = (...[, , { start }, done]: [unknown, unknown, ListRequestOptions, Callback<ListPage>]): void => {
+    starts.push(start)
+    done(new SunwiseError('OVERLOADED', 'Too many lists'), undefined)
+  }
+  const scanCursors = new ScanCursors({
+    listen: () => {},
+    send: (_kind, _message, _awaited, done) => done(undefined, []),
+  })
+  const services = { lists: { list }, buckets: { find: () => ({}) }, admission: {} }
+  t.mock.method(Reservation.prototype, 'release', () => {})
+  const client = { server: { services, scanCursors }, database: 0, caller: { name: 'ada' } } as unknown as RedisClient
+  const position = { partition: 7, after: Uint8Array.of(1) }
+  const args = ['SCAN', String(scanCursors.add('ada', 0, position))]
+  for (let call = 0; call < 2; call++)
+    await assert.rejects(async () => await scanCommands[0]!.serve!(client, args), { code: 'OVERLOADED' })
+  assert.deepEqual(starts, [position, position])
 })
 
 test('RANDOMKEY finds the only key from any partition, and chooses among several', async (t) => {
