@@ -315,6 +315,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
     'SUNWISE_TEST_SEED',
     'SUNWISE_TEST_SCALE',
     'SUNWISE_TEST_BACKUP_MB',
+    'SUNWISE_TEST_PARTITION_MB',
   ]
   for (const [variable] of text.matchAll(/SUNWISE_[A-Z_]+/g)) assert.ok(variables.includes(variable), variable)
   for (const [metric] of text.matchAll(/\bsunwise_[a-z_]+/g)) {
