@@ -283,6 +283,9 @@ export const metricTable = {
       'Bytes of tables written from memory',
       ({ store }) => store.tables.bytesFlushed,
     ),
+    control('sunwise_shard_compactions_running', 'Compactions in progress', (words) =>
+      Atomics.load(words, ControlWord.runningCompactions),
+    ),
     shard('sunwise_shard_compactions_total', 'Compactions of tables', ({ store }) => store.tables.compactions),
     shard(
       'sunwise_shard_compacted_bytes_total',
