@@ -77,8 +77,10 @@ export class MeteredNodes {
     await this.until('the nodes are quiet', async () => {
       const earlier = after
       await delay(quiet.ms)
+      // A compaction counts its bytes at its end, which comes long after its last read.
+      const running = await Promise.all(this.all.map((server) => metricOf(server, 'shard_compactions_running')))
       after = await this.#count()
-      return after.read - earlier.read < quiet.bytes * this.running.size
+      return running.every((count) => count === 0) && after.read - earlier.read < quiet.bytes * this.running.size
     })
     return { read: after.read - before.read, compacted: after.compacted - before.compacted }
   }
