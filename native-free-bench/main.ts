@@ -16,7 +16,7 @@ import { isInstalled, runCase } from './harness/run-case.ts'
 import { isComplete, type PublishedResult, readPublished, withNewResults, writePublished } from './report/published.ts'
 import { metricRows, terminalTable } from './report/tables.ts'
 
-type Options = { all?: boolean; rounds: number; seconds?: number; smoke?: boolean; publish?: boolean }
+type Options = { all?: boolean; rounds: number; seconds?: number; keys?: number; smoke?: boolean; publish?: boolean }
 
 function caseList(): string {
   const rows = allCases.map((each) => [
@@ -37,7 +37,7 @@ function reportMissingPrograms(cases: readonly Case[]): void {
 
 /** Runs the cases one after another. A failed case sets the exit code, and the others still run. */
 async function runCases(cases: readonly Case[], options: Options): Promise<PublishedResult[]> {
-  const { smoke = false, seconds } = options
+  const { smoke = false, seconds, keys } = options
   const durationMs = seconds && 1000 * seconds
   const machine = describeEnvironment()
   const results: PublishedResult[] = []
@@ -47,7 +47,7 @@ async function runCases(cases: readonly Case[], options: Options): Promise<Publi
     const onStep = progressOf(cases, index, rounds, console.error)
     try {
       const result = await withDataDirectory((path) =>
-        runCase(benchmark, { ...settingsOf(path, smoke), durationMs }, rounds, onStep),
+        runCase(benchmark, { ...settingsOf(path, smoke), durationMs, keys }, rounds, onStep),
       )
       results.push({ ...result, environment })
     } catch (error) {
@@ -92,9 +92,14 @@ await new Command('npm run bench --')
   .option('--all', 'run all cases')
   .option('--rounds <count>', 'measured rounds per case', positiveInteger, 5)
   .option('--seconds <count>', 'another duration for the cases with sustained load', positiveInteger)
+  .option('--keys <count>', 'another number of keys for soak and large-cluster', positiveInteger)
   .option('--smoke', 'use tiny sizes, only to check that the cases work')
   .addOption(
-    new Option('--publish', 'update the tables and the chart of the documentation').conflicts(['smoke', 'seconds']),
+    new Option('--publish', 'update the tables and the chart of the documentation').conflicts([
+      'smoke',
+      'seconds',
+      'keys',
+    ]),
   )
   .addHelpText('after', caseList)
   .action(main)

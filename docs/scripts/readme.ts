@@ -26,8 +26,8 @@ import {
   setupTable,
   summaryTable,
 } from '../../native-free-bench/report/tables.ts'
-import { drawSoakChart } from '../../native-free-bench/soak/chart.ts'
-import { readPublishedSoak, soakSection } from '../../native-free-bench/soak/report.ts'
+import { drawRunChart } from '../../native-free-bench/soak/chart.ts'
+import { evidencePath, readPublishedRun, runNames, runSection } from '../../native-free-bench/soak/report.ts'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
 import { EventTable } from '../../src/base/events.ts'
 import { freePort } from '../../src/cli/node/dev-ports.ts'
@@ -827,7 +827,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     machines: machinesTable(benchmarks),
     large: largeTable(readLarge(root)),
     billion: billionTable(readLarge(root)),
-    soak: soakSection(readPublishedSoak()),
+    ...Object.fromEntries(runNames.map((name) => [name, runSection(name)])),
     errors: errorTable(),
     events: eventTable(),
     limits: limitTable(),
@@ -847,8 +847,10 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
 /** Updates the chart and the tables. Also records the sessions, unless `tablesOnly` is set. */
 async function rewrite(tablesOnly: boolean): Promise<void> {
   writeFileSync(join(root, 'docs', 'evidence', 'bench.svg'), drawChart(readPublished()))
-  const soak = readPublishedSoak()
-  if (soak !== undefined) writeFileSync(join(root, 'docs', 'evidence', 'soak.svg'), drawSoakChart(soak))
+  for (const name of runNames) {
+    const recording = readPublishedRun(name)
+    if (recording !== undefined) writeFileSync(evidencePath(name, 'svg'), drawRunChart(recording))
+  }
   const sections = Object.entries(await generatedSections())
   for (const [path, before] of readPages()) {
     let page = before

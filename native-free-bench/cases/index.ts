@@ -11,12 +11,12 @@ import { clusterList } from './cluster-list.ts'
 import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { countCases } from './counts.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
+import { largeCluster, soak } from './long-runs.ts'
 import { memoryGet, memoryGetAsync, memoryGetInto } from './memory-get.ts'
 import { mergingCases } from './merging.ts'
 import { mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency } from './mix.ts'
 import { redisCases, redisGet, redisSet } from './redis.ts'
 import { sitesCases } from './sites.ts'
-import { soak } from './soak.ts'
 import { steadyChurn } from './steady-churn.ts'
 import { steadyJoin } from './steady-join.ts'
 import { steadyOverwrite } from './steady-overwrite.ts'
@@ -43,7 +43,7 @@ export const allCases: readonly Case[] = [
   ...redisCases,
   ...[mixCpu, mixCpuUnpipelined, mixFiveNodes, mixLatency],
   ...countCases,
-  ...[steadyOverwrite, steadyChurn, soak],
+  ...[steadyOverwrite, steadyChurn, soak, largeCluster],
 ]
 
 /** The cases of the README and of the chart. `npm run bench` runs these by default. */

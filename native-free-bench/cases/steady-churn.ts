@@ -2,7 +2,8 @@
 import type { Case, Measurement, Settings } from '../harness/case.ts'
 import { Dataset, mixValueBytes } from '../load/dataset.ts'
 import { httpRequest } from '../load/http-requests.ts'
-import { failureCount, type Operation, SustainedLoad } from '../load/sustained-load.ts'
+import { type Operation, SocketSender } from '../load/socket-sender.ts'
+import { failureCount, SustainedLoad } from '../load/sustained-load.ts'
 import { type NodeUsage, readUsage } from '../systems/node-usage.ts'
 import { unpipelined } from '../systems/server-under-load.ts'
 import { Cluster } from '../systems/sunwise-servers.ts'
@@ -21,7 +22,7 @@ function churn(): () => Operation {
 
 async function measure(cluster: Cluster, settings: Settings): Promise<Measurement> {
   const { durationMs = settings.isSmoke ? 100 : 600_000 } = settings
-  using load = new SustainedLoad(cluster.ports, churn())
+  using load = new SustainedLoad(new SocketSender(cluster.ports, churn()))
   let [written, failed] = [0, 0]
   let usages: NodeUsage[] = []
   const most = (figure: keyof NodeUsage): number => Math.max(...usages.map((usage) => usage[figure]))

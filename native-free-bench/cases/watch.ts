@@ -3,6 +3,7 @@ import { connect as connectSocket, type Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../harness/build.ts'
 import { type Case, type Settings, type System, scaled } from '../harness/case.ts'
+import { cpuMicrosOf } from '../harness/machine.ts'
 import { median } from '../harness/statistics.ts'
 import { readUsage } from '../systems/node-usage.ts'
 import { Processes } from '../systems/processes.ts'
@@ -73,9 +74,9 @@ function idleMemory(settings: Settings): Promise<System> {
       await watchUpTo(0.4 * count)
       const before = await usageAtRest()
       await watchUpTo(sockets.length + count)
-      const [busy, startMs] = [await readUsage(node), performance.now()]
+      const [microsBefore, startMs] = [cpuMicrosOf(node.pid), performance.now()]
       const after = await usageAtRest()
-      const cpuPercent = (100_000 * (after.cpuSeconds - busy.cpuSeconds)) / (performance.now() - startMs)
+      const cpuPercent = (cpuMicrosOf(node.pid) - microsBefore) / 10 / (performance.now() - startMs)
       if (sockets.some(({ destroyed }) => destroyed)) throw new Error('The server has closed a watch')
       const megabytesOf = ({ residentBytes }: typeof after): number => (residentBytes - before.residentBytes) / 1e6
       // In a smoke run, the server may have freed more than the watchers take.

@@ -1,19 +1,7 @@
-/** Finds processes, binds them to cores, and reads the CPU time of their threads. */
+/** Finds processes, and binds them to cores. */
 import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
-
-/** The CPU time of each thread, by its id. */
-export type ThreadTimes = ReadonlyMap<string, { readonly name: string; readonly micros: number }>
-
-/** Returns undefined if the process or thread that `read` inspects has ended. */
-function unlessEnded<Result>(read: () => Result): Result | undefined {
-  try {
-    return read()
-  } catch (error) {
-    if (['ENOENT', 'ESRCH'].includes((error as NodeJS.ErrnoException).code!)) return undefined
-    throw error
-  }
-}
+import { unlessEnded } from '../harness/thread-times.ts'
 
 function statusOf(pid: string, field: string): string {
   return new RegExp(`^${field}:\\s*(.*)`, 'm').exec(readFileSync(`/proc/${pid}/status`, 'latin1'))![1]!
@@ -46,14 +34,4 @@ export function bindToCore(pid: number, core: number, attempts = 3): void {
     if (attempts === 1) throw error
     bindToCore(pid, core, attempts - 1)
   }
-}
-
-/** Reads the scheduler's times, because those in `stat` have steps of 10 ms. */
-export function threadTimesOf(pids: readonly number[]): ThreadTimes {
-  const threads = pids.flatMap((pid) => readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`))
-  const timeOf = (thread: string) => ({
-    name: readFileSync(`${thread}/comm`, 'latin1').trim(),
-    micros: Number.parseInt(readFileSync(`${thread}/schedstat`, 'latin1'), 10) / 1000,
-  })
-  return new Map(threads.flatMap((thread) => unlessEnded(() => [[thread, timeOf(thread)] as const]) ?? []))
 }

@@ -10,8 +10,9 @@ import { join } from 'node:path'
 import { buildVariable } from '../harness/build.ts'
 import type { Settings } from '../harness/case.ts'
 import { closeAll, startAll } from '../harness/run-case.ts'
+import { threadMicrosOf, threadTimesOf } from '../harness/thread-times.ts'
 import { type ChildSystem, forkSystem } from '../systems/child-process.ts'
-import { bindToCore, descendantsOf, outerCores, runsNode, threadTimesOf } from './linux.ts'
+import { bindToCore, descendantsOf, outerCores, runsNode } from './linux.ts'
 
 /** CPU time per operation in one round. */
 export type Cost = {
@@ -45,11 +46,8 @@ function bind(side: ChildSystem): number[] {
 async function measureRound(side: ChildSystem, pids: readonly number[], durationMs: number): Promise<Cost> {
   const before = threadTimesOf(pids)
   const operations = await side.work(durationMs)
-  const cost = { micros: 0, helperMicros: 0 }
-  for (const [thread, { name, micros }] of threadTimesOf(pids)) {
-    const perOperation = (micros - (before.get(thread)?.micros ?? 0)) / operations
-    cost[name.includes('V8Worker') ? 'helperMicros' : 'micros'] += perOperation
-  }
+  const { main, other, compiler } = threadMicrosOf(pids, before)
+  const cost = { micros: (main + other) / operations, helperMicros: compiler / operations }
   if (!(cost.micros > 0 && Number.isFinite(cost.micros))) {
     throw new Error(`Measured ${cost.micros} µs for each of ${operations} operations`)
   }

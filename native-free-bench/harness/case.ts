@@ -50,6 +50,8 @@ export type Settings = {
   readonly isSmoke: boolean
   /** Replaces the usual duration of a case with sustained load. */
   readonly durationMs?: number | undefined
+  /** Replaces the usual number of keys of a long run. */
+  readonly keys?: number | undefined
 }
 
 export type Start = (settings: Settings) => Promise<System>

@@ -58,9 +58,13 @@ function outputOf(program: string, ...args: string[]): string {
   }
 }
 
+/** Returns the CPU time that all processes of the machine have used. */
+export function busyMs(): number {
+  return cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys, 0)
+}
+
 /** Returns the average number of busy cores during the next `sampleMs`. */
 export async function busyCores(sampleMs: number): Promise<number> {
-  const busyMs = (): number => cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys, 0)
   const before = busyMs()
   await delay(sampleMs)
   return (busyMs() - before) / sampleMs

@@ -13,6 +13,8 @@ const poolBytes = 2 ** 20
 
 /** The mixed workload has larger values, and ten reads for each write. */
 export const mixValueBytes = 1000
+export const mixRecordBytes = keyBytes + mixValueBytes
+export const mixReadShare = 10 / 11
 export const isWriteOfMix = (call: number): boolean => call % 11 === 10
 
 /** Returns the key of record `index`. */

@@ -1,9 +1,6 @@
-/** Compares the recording of a soak with the project's goals. */
-
-import { numberText } from '../format/text.ts'
+/** Compares the recording of a long run with the project's goals. */
 import { failureCount } from '../load/sustained-load.ts'
-import type { NodeUsage } from '../systems/node-usage.ts'
-import { periods, type Recording, type Sample } from './recording.ts'
+import { nodeSamplesOf, type Recording, type Sample, type StepName, stepsOfRuns, sumOf } from './recording.ts'
 
 export type Goal = {
   readonly what: string
@@ -19,38 +16,63 @@ const replicas = 3
 
 export const isMet = ({ value, against, ratioMax }: Goal): boolean => value <= ratioMax * against
 
-const highest = (values: readonly number[]): number => (values.length === 0 ? Number.NaN : Math.max(...values))
-const usagesOf = (samples: readonly Sample[]): NodeUsage[] =>
-  samples.flatMap(({ nodes }) => nodes.filter((node) => node !== null))
+export function goalsOf(recording: Recording): Readonly<Record<string, Goal>> {
+  return recording.setup.name === 'soak' ? soakGoalsOf(recording) : largeGoalsOf(recording)
+}
 
-export function goalsOf({ setup, samples, joinStartSecond, joinEndSecond }: Recording) {
-  const early = samples.filter(({ period }) => period === 1)
-  const late = samples.filter(({ period }) => period === periods - 1)
-  const minutes = (period: number): string =>
-    `minutes ${[period, period + 1].map((edge) => numberText((edge * setup.seconds) / periods / 60)).join(' to ')}`
-  const compared = `in ${minutes(periods - 1)}, against ${minutes(1)}`
-  const residentMB = (some: readonly Sample[]): number =>
-    highest(usagesOf(some).map((node) => node.residentBytes)) / 1e6
-  const dataBytes = (sample: Sample): number =>
-    usagesOf([sample]).reduce((sum, node) => sum + node.diskBytes - node.logAndReserveBytes, 0)
+const highest = (values: readonly number[]): number => (values.length === 0 ? Number.NaN : Math.max(...values))
+
+function samplesAtFixedRate({ samples }: Recording): readonly Sample[] {
+  return samples.filter(({ step }) => !['fill', 'settle', 'warm-up', 'peak'].includes(step))
+}
+
+function failuresGoal(recording: Recording): Goal {
+  const samples = samplesAtFixedRate(recording)
   const failed = failureCount(samples.flatMap(({ failures }) => failures))
   return {
-    failures: {
-      what: 'Failed requests, against all requests',
-      value: failed,
-      against: samples.reduce((sum, { successes }) => sum + successes, failed),
+    what: 'Failed requests at the fixed rate, against all these requests',
+    value: samples.length === 0 ? Number.NaN : failed,
+    against: failed + sumOf(samples, ({ successes }) => successes),
+    unit: '',
+    ratioMax: 0,
+  }
+}
+
+export function largeGoalsOf(recording: Recording) {
+  const planned = stepsOfRuns['large-cluster'].length
+  return {
+    failures: failuresGoal(recording),
+    steps: {
+      what: 'Steps that failed or did not end, against all steps',
+      value: planned - recording.steps.filter(({ end }) => end?.hasFailed === false).length,
+      against: planned,
       unit: '',
       ratioMax: 0,
     },
+  } satisfies Record<string, Goal>
+}
+
+export function soakGoalsOf(recording: Recording) {
+  const { setup, rate, samples, steps } = recording
+  const stepOf = (name: StepName) => steps.find((step) => step.name === name)
+  const [early, late] = [stepOf('early')?.samples ?? [], stepOf('late')?.samples ?? []]
+  const join = stepOf('join')
+  const residentMB = (some: readonly Sample[]): number =>
+    highest(nodeSamplesOf(some).map((node) => node.residentBytes)) / 1e6
+  const dataBytes = (sample: Sample): number =>
+    sumOf(nodeSamplesOf([sample]), (node) => node.diskBytes - node.logAndReserveBytes)
+  const beforeJoin = steps.filter(({ name }) => ['start', 'early', 'before join'].includes(name))
+  return {
+    failures: failuresGoal(recording),
     latency: {
-      what: `p99 ${compared}`,
-      value: late.at(-1)?.periodP99Ms ?? Number.NaN,
-      against: early.at(-1)?.periodP99Ms ?? Number.NaN,
+      what: 'p99 in the step `late`, against `early`',
+      value: late.at(-1)?.stepP99Ms ?? Number.NaN,
+      against: early.at(-1)?.stepP99Ms ?? Number.NaN,
       unit: 'ms',
       ratioMax: 1.5,
     },
     memoryGrowth: {
-      what: `Highest resident memory of a node ${compared}`,
+      what: 'Highest resident memory of a node in the step `late`, against `early`',
       value: residentMB(late),
       against: residentMB(early),
       unit: 'MB',
@@ -58,22 +80,22 @@ export function goalsOf({ setup, samples, joinStartSecond, joinEndSecond }: Reco
     },
     memory: {
       what: 'Highest resident memory of a node since its start, against the formula',
-      value: highest(usagesOf(samples).map((node) => node.residentBytesPeak)) / 1e6,
+      value: highest(nodeSamplesOf(samples).map((node) => node.residentBytesPeak)) / 1e6,
       against: setup.residentBytesMax / 1e6,
       unit: 'MB',
       ratioMax: 1,
     },
     disk: {
-      what: 'Highest disk use of all nodes besides log and reserve, against three copies of the live records',
-      value: highest(samples.map(dataBytes)) / 1e6,
-      against: (replicas * setup.liveBytes) / 1e6,
+      what: 'Highest disk use of all nodes at the fixed rate, besides log and reserve, against three copies of the live records',
+      value: highest(samplesAtFixedRate(recording).map(dataBytes)) / 1e6,
+      against: (replicas * (rate?.liveBytes ?? Number.NaN)) / 1e6,
       unit: 'MB',
       ratioMax: 2,
     },
     join: {
-      what: 'Duration of the join, against the second half of the run',
-      value: (joinEndSecond ?? Number.NaN) - (joinStartSecond ?? Number.NaN),
-      against: setup.seconds / 2,
+      what: 'Duration of the join, against half of the run',
+      value: join?.end?.hasFailed === false ? join.seconds : Number.NaN,
+      against: sumOf(beforeJoin, ({ seconds }) => seconds),
       unit: 's',
       ratioMax: 1,
     },

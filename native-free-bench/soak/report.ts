@@ -1,64 +1,147 @@
-/** The tables of a soak, and the run that docs/soak.md shows. */
+/** The tables of a long run, and the runs that the documentation shows. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { markdownTable, numberText } from '../format/text.ts'
 import { root } from '../harness/machine.ts'
+import { mixReadShare } from '../load/dataset.ts'
 import { failureCount } from '../load/sustained-load.ts'
+import type { NodeWork } from '../systems/node-usage.ts'
 import { type Goal, goalsOf, isMet } from './goals.ts'
-import { type Recording, readRecording } from './recording.ts'
+import {
+  nodeSamplesOf,
+  type Recording,
+  type RunName,
+  readRecording,
+  type Step,
+  stepsOfRuns,
+  sumOf,
+} from './recording.ts'
 
-export const publishedSoakPath = join(root, 'docs', 'evidence', 'soak.jsonl')
+export const runNames = Object.keys(stepsOfRuns) as RunName[]
 
-export function readPublishedSoak(): Recording | undefined {
-  return existsSync(publishedSoakPath) ? readRecording(publishedSoakPath) : undefined
+/** Returns the path of a published run's recording or chart. */
+export function evidencePath(name: RunName, extension: 'jsonl' | 'svg'): string {
+  return join(root, 'docs', 'evidence', `${name}.${extension}`)
 }
 
-export function soakSection(recording: Recording | undefined): string {
+export function readPublishedRun(name: RunName): Recording | undefined {
+  const path = evidencePath(name, 'jsonl')
+  return existsSync(path) ? readRecording(path) : undefined
+}
+
+/** Returns the generated part of a run's page. */
+export function runSection(name: RunName): string {
+  const recording = readPublishedRun(name)
   if (recording === undefined) return 'No run has been published yet.'
-  return `![Rate, p99, resident memory, disk and keys over time](evidence/soak.svg)\n\n${soakReport(recording)}`
+  const chart = `![Rate, p99, and the work and size of each node over time](evidence/${name}.svg)`
+  return `${chart}\n\n${runReport(recording)}`
 }
 
-/** Returns the goals, the failed requests and the setup as Markdown. */
-export function soakReport(recording: Recording): string {
-  const goals = markdownTable(
-    ['What', 'Measured', 'Against', 'Ratio', 'Goal'],
-    Object.values(goalsOf(recording)).map(goalRow),
-  )
-  return [goals, ...failureTable(recording), setupList(recording)].join('\n\n')
+/** Returns the goals, the setup, the steps, the nodes and the failed requests as Markdown. */
+export function runReport(recording: Recording): string {
+  const goals = Object.values(goalsOf(recording)).map(goalRow)
+  return [
+    markdownTable(['What', 'Measured', 'Against', 'Ratio', 'Goal'], goals),
+    setupList(recording),
+    ...stepTable(recording),
+    ...nodeTable(recording),
+    ...failureTable(recording),
+  ].join('\n\n')
+}
+
+/** Returns an empty text for a quotient whose divisor is 0. */
+const quotientText = (value: number): string => (Number.isFinite(value) ? numberText(value) : '')
+const megabytesText = (bytes: number): string => numberText(Math.round(bytes / 1e4) / 100)
+
+function workOf({ samples }: Step, figure: keyof NodeWork, node?: number): number {
+  return sumOf(nodeSamplesOf(samples, node), (work) => work[figure])
 }
 
 function goalRow(goal: Goal): string[] {
   const { what, value, against, unit, ratioMax } = goal
   const text = (figure: number): string =>
     Number.isNaN(figure) ? 'not reached' : unit === '' ? figure.toLocaleString('en') : `${numberText(figure)} ${unit}`
-  const ratio = Number.isFinite(value / against) ? numberText(value / against) : ''
   const limit = ratioMax === 0 ? 'none' : `at most ${ratioMax}`
-  return [what, text(value), text(against), ratio, `${limit}, ${isMet(goal) ? 'met' : '**missed**'}`]
+  return [
+    what,
+    text(value),
+    text(against),
+    quotientText(value / against),
+    `${limit}, ${isMet(goal) ? 'met' : '**missed**'}`,
+  ]
+}
+
+function setupList({ setup, rate, samples, steps, isInterrupted }: Recording): string {
+  const silent = samples.filter(({ nodes }) => nodes.includes('silent')).length
+  const lines = [
+    isInterrupted && `**The run was interrupted after ${numberText(samples.at(-1)!.second / 60)} minutes.**`,
+    `Each node has ${setup.shards === 1 ? 'one shard' : `${setup.shards} shards`} and ${setup.memoryBytes / 2 ** 20} MiB of \`--memory\`.`,
+    rate && `${numberText(rate.records)} records: ${numberText(rate.liveBytes / setup.memoryBytes)} times that memory.`,
+    rate &&
+      `The fixed rate is ${numberText(rate.perSecond)} requests per second. The peak was ${numberText(rate.peakPerSecond)}.`,
+    ...steps.map(
+      ({ name, end }) => end?.note && `${end.hasFailed ? `**\`${name}\` failed.**` : `\`${name}\`:`} ${end.note}`,
+    ),
+    silent > 0 && `In ${silent} of ${samples.length} samples, a running node did not report its figures.`,
+    `Run: ${setup.environment}.`,
+  ]
+  return lines.flatMap((line) => (line ? `- ${line}` : [])).join('\n')
+}
+
+function stepTable({ steps }: Recording): string[] {
+  const rows = steps.map((step, index) => {
+    const { name, samples, seconds, end } = step
+    const successes = sumOf(samples, (sample) => sample.successes)
+    const latencyText = (ms: number): string => (ms === 0 ? '' : numberText(ms))
+    return [
+      `${index + 1}. ${name}`,
+      `${numberText(seconds)}${end === undefined ? ', **interrupted**' : end.hasFailed ? ', **failed**' : ''}`,
+      failureCount(samples.flatMap(({ failures }) => failures)).toLocaleString('en'),
+      latencyText(samples.at(-1)!.stepP99Ms),
+      latencyText(Math.max(...samples.map(({ maxMs }) => maxMs))),
+      numberText(workOf(step, 'cpuSeconds')),
+      ...(['readBytes', 'compactedBytes', 'repairBytes'] as const).map((bytes) => megabytesText(workOf(step, bytes))),
+      quotientText(workOf(step, 'recordsWritten') / (mixReadShare * successes)),
+      quotientText(sumOf(samples, ({ machineCpuSeconds }) => machineCpuSeconds) / seconds),
+    ]
+  })
+  const head = [
+    ...['Step', 'Seconds', 'Failed requests', 'p99, ms', 'Slowest, ms', 'CPU, s', 'Read, MB', 'Compacted, MB'],
+    ...['Repair, MB', 'Records written per read', 'Busy cores of the machine'],
+  ]
+  return ['The steps, with the work of all nodes together:', markdownTable(head, rows)]
+}
+
+/** Compares the nodes before and after the changes, to show why the latency differs. */
+function nodeTable({ steps }: Recording): string[] {
+  const compared = steps.filter(({ name }) => name === 'early' || name === 'late')
+  const rows = compared.flatMap((step) =>
+    [...step.samples[0]!.nodes.keys()]
+      .filter((node) => nodeSamplesOf(step.samples, node).length > 0)
+      .map((node) => {
+        const perSecond = (figure: keyof NodeWork): number => workOf(step, figure, node) / step.seconds
+        const bytes = ['readBytes', 'deviceReadBytes', 'scrubbedBytes', 'compactedBytes', 'repairBytes'] as const
+        return [
+          `${step.name}, node ${node + 1}`,
+          ...[100 * perSecond('cpuSeconds'), 100 * perSecond('compilerSeconds')].map(quotientText),
+          ...[perSecond('recordsWritten'), perSecond('peerMessages')].map(quotientText),
+          ...bytes.map((figure) => megabytesText(perSecond(figure))),
+        ]
+      }),
+  )
+  const head = [
+    ...['Step and node', '% of a core', "Of this, V8's helpers", 'Records written', 'Peer messages', 'Read, MB'],
+    ...['From the device, MB', 'Scrubbed, MB', 'Compacted, MB', 'Repair, MB'],
+  ]
+  return rows.length === 0 ? [] : ['The work of each node, per second:', markdownTable(head, rows)]
 }
 
 function failureTable({ samples }: Recording): string[] {
-  const all = samples.flatMap(({ second, failures }) => failures.map((each) => ({ ...each, second })))
-  const rows = [...Map.groupBy(all, ({ code }) => code)].map(([code, failures]) => [
-    code,
+  const all = samples.flatMap(({ step, failures }) => failures.map((each) => ({ ...each, step })))
+  const rows = [...Map.groupBy(all, ({ step, code }) => `${step} ${code}`).values()].map((failures) => [
+    failures[0]!.step,
+    failures[0]!.code,
     failureCount(failures).toLocaleString('en'),
-    `${Math.round(failures[0]!.second)} s`,
-    `${Math.round(failures.at(-1)!.second)} s`,
   ])
-  return rows.length === 0 ? [] : [markdownTable(['Code', 'Failed requests', 'First sample', 'Last sample'], rows)]
-}
-
-function setupList({ setup, samples }: Recording): string {
-  const { records, liveBytes, memoryBytes, perSecond, peakPerSecond, seconds, environment } = setup
-  const lastSecond = samples.at(-1)!.second
-  const silent = samples.filter(({ nodes }) => nodes.slice(0, 3).includes(null)).length
-  return [
-    `- ${numberText(perSecond)} requests per second for ${numberText(seconds / 60)} minutes. The peak was ${numberText(peakPerSecond)}.`,
-    ...(lastSecond < seconds - 1
-      ? [`- **The run was interrupted after ${numberText(lastSecond / 60)} minutes.**`]
-      : []),
-    ...(silent > 0 ? [`- **In ${silent} of ${samples.length} samples, a node did not report its figures.**`] : []),
-    `- ${numberText(records)} records: ${numberText(liveBytes / memoryBytes)} times a node's \`--memory\` of ${memoryBytes / 2 ** 20} MiB.`,
-    `- The slowest request took ${numberText(Math.max(...samples.map(({ maxMs }) => maxMs)))} ms.`,
-    `- Run: ${environment}.`,
-  ].join('\n')
+  return rows.length === 0 ? [] : [markdownTable(['Step', 'Code', 'Failed requests'], rows)]
 }

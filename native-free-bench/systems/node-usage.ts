@@ -2,13 +2,14 @@
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { cpuMicrosOf } from '../harness/machine.ts'
+import { threadMicrosOf } from '../harness/thread-times.ts'
 import type { SunwiseNode } from './sunwise-servers.ts'
 
+/** What a node holds now. */
 export type NodeUsage = {
   readonly residentBytes: number
   /** The most since the process started. The kernel also counts peaks between two samples. */
   readonly residentBytesPeak: number
-  readonly cpuSeconds: number
   /** All files of the data directory. */
   readonly diskBytes: number
   /** The part of `diskBytes` that the commit log and the reserve take. */
@@ -17,19 +18,54 @@ export type NodeUsage = {
   readonly keys: number
 }
 
+/** The work that a node's metrics count. Each figure is the sum over all labels. */
+export const workMetrics = {
+  compactedBytes: 'sunwise_shard_compacted_bytes_total',
+  scrubbedBytes: 'sunwise_shard_tables_checked_bytes_total',
+  /** Of hints, comparisons and moves. */
+  repairBytes: 'sunwise_repair_bytes_total',
+  recordsWritten: 'sunwise_shard_writes_total',
+  peerMessages: 'sunwise_peer_messages_sent_total',
+  peerBytes: 'sunwise_peer_sent_bytes_total',
+}
+
+/** What a node has done. */
+export type NodeWork = Readonly<Record<keyof typeof workMetrics, number>> & {
+  readonly cpuSeconds: number
+  /** The part of `cpuSeconds` in V8's helper threads. It is high while the code is cold. */
+  readonly compilerSeconds: number
+  /** From files and sockets, also if the kernel had them in its cache. */
+  readonly readBytes: number
+  readonly deviceReadBytes: number
+}
+
 const metricsTimeoutMs = 4000
 
+async function fetchMetrics({ origin }: SunwiseNode): Promise<string> {
+  return (await fetch(`${origin}/metrics`, { signal: AbortSignal.timeout(metricsTimeoutMs) })).text()
+}
+
+function seriesOf(metrics: string, name: string): number[] {
+  return [...metrics.matchAll(new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'gm'))].map(([, value]) => Number(value))
+}
+
+const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0)
+
 /** Returns the sum of a metric over all its labels. */
-export async function readMetric({ origin }: SunwiseNode, name: string): Promise<number> {
-  const response = await fetch(`${origin}/metrics`, { signal: AbortSignal.timeout(metricsTimeoutMs) })
-  const lines = [...(await response.text()).matchAll(new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'gm'))]
-  if (lines.length === 0) throw new Error(`${origin} has no metric ${name}`)
-  return lines.reduce((sum, [, value]) => sum + Number(value), 0)
+export async function readMetric(node: SunwiseNode, name: string): Promise<number> {
+  const series = seriesOf(await fetchMetrics(node), name)
+  if (series.length === 0) throw new Error(`${node.origin} has no metric ${name}`)
+  return sum(series)
+}
+
+/** Returns a function that looks up the numbers in a file of /proc/PID. */
+async function readProcFile({ pid }: SunwiseNode, name: 'status' | 'io'): Promise<(field: string) => number> {
+  const text = await readFile(`/proc/${pid}/${name}`, 'latin1')
+  return (field) => Number(new RegExp(`^${field}:\\s+(\\d+)`, 'm').exec(text)![1])
 }
 
 export async function readUsage(node: SunwiseNode): Promise<NodeUsage> {
-  const status = await readFile(`/proc/${node.pid}/status`, 'latin1')
-  const bytesOf = (field: string): number => 1024 * Number(new RegExp(`^${field}:\\s+(\\d+)`, 'm').exec(status)![1])
+  const kibibytesOf = await readProcFile(node, 'status')
   let [diskBytes, logAndReserveBytes] = [0, 0]
   for (const path of await readdir(node.directory, { recursive: true })) {
     // A compaction may have deleted the file.
@@ -38,11 +74,30 @@ export async function readUsage(node: SunwiseNode): Promise<NodeUsage> {
     if (path.startsWith('log/') || path === 'reserve') logAndReserveBytes += bytes
   }
   return {
-    residentBytes: bytesOf('VmRSS'),
-    residentBytesPeak: bytesOf('VmHWM'),
-    cpuSeconds: cpuMicrosOf(node.pid) / 1e6,
+    residentBytes: 1024 * kibibytesOf('VmRSS'),
+    residentBytesPeak: 1024 * kibibytesOf('VmHWM'),
     diskBytes,
     logAndReserveBytes,
     keys: await readMetric(node, 'sunwise_shard_records'),
   }
+}
+
+/** Returns the work since the process started. The metrics of a cluster are 0 until the node has joined. */
+export async function readWork(node: SunwiseNode): Promise<NodeWork> {
+  const metrics = await fetchMetrics(node)
+  const counts = Object.entries(workMetrics).map(([figure, name]) => [figure, sum(seriesOf(metrics, name))])
+  const bytesOf = await readProcFile(node, 'io')
+  return {
+    cpuSeconds: cpuMicrosOf(node.pid) / 1e6,
+    compilerSeconds: threadMicrosOf([node.pid]).compiler / 1e6,
+    readBytes: bytesOf('rchar'),
+    deviceReadBytes: bytesOf('read_bytes'),
+    ...Object.fromEntries(counts),
+  }
+}
+
+/** Returns the work between two readings of one process, or since its start. */
+export function workBetween(before: NodeWork | undefined, after: NodeWork): NodeWork {
+  const figures = Object.keys(after) as (keyof NodeWork)[]
+  return Object.fromEntries(figures.map((figure) => [figure, after[figure] - (before?.[figure] ?? 0)])) as NodeWork
 }

@@ -9,9 +9,12 @@ import type { ConnectOptions } from '../../src/client/connect.ts'
 import { unusedPort } from '../../test/support/unused-port.ts'
 import { builtFile, connect } from '../harness/build.ts'
 import { type Dataset, keyText } from '../load/dataset.ts'
+import { putAll } from './fill.ts'
 import { Processes, waitUntil, waitUntilOk } from './processes.ts'
 import { loadRecords } from './redis.ts'
 import type { Servers } from './server-under-load.ts'
+
+const exitMsMax = 120_000
 
 export class SunwiseNode {
   readonly directory: string
@@ -49,6 +52,10 @@ export class SunwiseNode {
     return this.#process.pid!
   }
 
+  get isRunning(): boolean {
+    return this.#process.exitCode === null && this.#process.signalCode === null
+  }
+
   get log(): Readable {
     return this.#process.stderr!
   }
@@ -61,9 +68,22 @@ export class SunwiseNode {
     this.#process.kill(signal)
   }
 
-  async kill(): Promise<void> {
-    this.#process.kill('SIGKILL')
-    await once(this.#process, 'exit')
+  /** Resolves when the process has ended. SIGTERM lets it stop cleanly. */
+  async kill(signal: 'SIGKILL' | 'SIGTERM' = 'SIGKILL'): Promise<void> {
+    if (!this.isRunning) throw new Error(`The node at ${this.origin} has already ended`)
+    this.#process.kill(signal)
+    await once(this.#process, 'exit', { signal: AbortSignal.timeout(exitMsMax) })
+  }
+
+  /** Starts to hand over the node's data to the other members, as `sunwise cluster leave` does. */
+  async leave(): Promise<void> {
+    const { nodeId } = (await (await fetch(`${this.origin}/v1/cluster`)).json()) as { nodeId: string }
+    const response = await fetch(`${this.origin}/v1/cluster/leave`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify({ nodeIds: [nodeId] }),
+    })
+    if (!response.ok) throw new Error(`The node at ${this.origin} cannot leave: ${await response.text()}`)
   }
 
   /** Starts a killed node again, with the same ports and data. */
@@ -192,6 +212,10 @@ export class Cluster implements Servers {
     return this.nodes.map(({ port }) => port)
   }
 
+  get origins(): string[] {
+    return this.nodes.map(({ origin }) => origin)
+  }
+
   /** Loads `data` into a bucket. Stops the nodes if that fails. */
   async load(data: Dataset, bucket: string): Promise<void> {
     try {
@@ -205,7 +229,7 @@ export class Cluster implements Servers {
   /** Creates a merging bucket with a counter for each key of `data`. Stops the nodes if that fails. */
   async loadCounters(data: Dataset, name: string): Promise<void> {
     try {
-      await using store = connect({ endpoints: this.nodes.map(({ origin }) => origin), timeoutMs: 30_000 })
+      await using store = connect({ endpoints: this.origins, timeoutMs: 30_000 })
       await store.putBucket(name, { conflict: 'merge' })
       for (const indexes of data.batches(500)) {
         const results = await store
@@ -244,18 +268,8 @@ export class Cluster implements Servers {
 /** Writes all records. Reads one back, because the load generator does not decode responses. */
 async function load(options: ConnectOptions, data: Dataset, bucket = 'default'): Promise<void> {
   await using store = connect({ ...options, timeoutMs: 30_000 })
-  const client = store.bucket(bucket)
-  for (const indexes of data.batches(500)) {
-    let puts = indexes.map((index) => ({ op: 'put' as const, key: keyText(index), value: data.value(index) }))
-    // On a busy machine, a node that has just started may miss the time limit of some puts.
-    await waitUntil('the records are written', async () => {
-      const results = await client.batch(puts)
-      puts = puts.filter((_, index) => results[index]!.error !== undefined)
-      for (const { error } of results) if (error !== undefined) throw error
-      return true
-    })
-  }
-  const value = (await client.get(keyText(0)))?.value
+  for (const indexes of data.batches(500)) await putAll(store, bucket, data, indexes)
+  const value = (await store.bucket(bucket).get(keyText(0)))?.value
   if (value === undefined || !data.value(0).equals(value)) {
     throw new Error('Sunwise did not return the value that was written')
   }

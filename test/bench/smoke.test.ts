@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { allCases } from '../../native-free-bench/cases/index.ts'
+import { largeCluster } from '../../native-free-bench/cases/long-runs.ts'
 import { isInstalled } from '../../native-free-bench/harness/run-case.ts'
 import { scale, seed } from '../tier.ts'
 
@@ -12,8 +13,13 @@ const main = join(import.meta.dirname, '..', '..', 'native-free-bench', 'main.ts
 const bench = (args: readonly string[], env = process.env) =>
   promisify(execFile)(process.execPath, [main, ...args], { env })
 
-/** All cases take nine minutes. So the seed chooses every fourth, unless the scale is above 1. */
-const cases = allCases.filter(isInstalled).filter((_, index) => scale > 1 || (index + seed) % 4 === 0)
+/**
+ * All cases take ten minutes. So the seed chooses every fourth, unless the scale is above 1. The large
+ * cluster always runs, because it fails if a request does or a step does not end, and has no other test.
+ */
+const cases = allCases
+  .filter(isInstalled)
+  .filter((each, index) => scale > 1 || (index + seed) % 4 === 0 || each === largeCluster)
 
 test('Each benchmark case measures Sunwise and its installed baselines (slow)', { timeout: 1_500_000 }, async () => {
   const { stdout, stderr } = await bench([...cases.map(({ name }) => name), '--smoke', '--rounds', '1']).catch(

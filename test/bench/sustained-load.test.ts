@@ -5,6 +5,7 @@ import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { httpRequest } from '../../native-free-bench/load/http-requests.ts'
+import { SocketSender } from '../../native-free-bench/load/socket-sender.ts'
 import { type Interval, SustainedLoad } from '../../native-free-bench/load/sustained-load.ts'
 
 /** Sends 100 gets within 100 ms, to the `paths` in turn. */
@@ -12,7 +13,7 @@ async function send(paths: readonly string[], serve: RequestListener): Promise<I
   await using server = createServer(serve).listen(0, '127.0.0.1')
   await once(server, 'listening')
   let count = 0
-  using load = new SustainedLoad([(server.address() as AddressInfo).port], () => {
+  const sender = new SocketSender([(server.address() as AddressInfo).port], () => {
     const name = paths[count++ % paths.length]!
     return {
       name,
@@ -21,7 +22,8 @@ async function send(paths: readonly string[], serve: RequestListener): Promise<I
       mayBeAbsent: name === '/expired',
     }
   })
-  await load.openLoop(100, 1000)
+  using load = new SustainedLoad(sender)
+  await load.openLoop(1000, (started) => started === 100)
   return load.takeInterval()
 }
 
