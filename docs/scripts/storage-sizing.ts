@@ -12,6 +12,12 @@ const replicas = 3
 const clusterBytesPerRecord = 52
 /** Under sustained overwrites, tables and their indexes grow up to this multiple of the live data. */
 const overwriteFactor = 2
+/** Machines for which the page computes the fewest nodes that hold the data. */
+const exampleMachines = [
+  { diskTB: 0.5, memoryGiB: 8 },
+  { diskTB: 2, memoryGiB: 16 },
+  { diskTB: 4, memoryGiB: 64 },
+]
 
 export function readLarge(root: string): LargeEvidence {
   return JSON.parse(readFileSync(join(root, 'docs', 'evidence', 'large.json'), 'utf8')) as LargeEvidence
@@ -102,6 +108,14 @@ export function billionTable({ sizes, keyBytes, valueBytes }: LargeEvidence): st
       `${Math.ceil(residentBytesMax(memoryGiB * GiB) / GiB)} GiB`,
     ]
   })
+  const nodesFor = (keysPerNode: number): number =>
+    Math.max(replicas, Math.ceil((clusterKeys * replicas) / keysPerNode)) + 1
+  const machineRows = exampleMachines.map(({ diskTB, memoryGiB }) => {
+    const diskPerKey = overwriteFactor * (tableBytes + clusterBytesPerRecord)
+    const byDisk = nodesFor((diskTB * 1e12 - memoryGiB * GiB) / diskPerKey)
+    const byMemory = nodesFor((memoryGiB * GiB) / memoryPerKey)
+    return [`${diskTB} TB`, `${memoryGiB} GiB`, text(byDisk), text(byMemory), `**${Math.max(byDisk, byMemory)}**`]
+  })
   return [
     `- **Disk:** a record takes ${text(tableBytes - keyBytes - valueBytes)} bytes more than its key and value, and up to ${clusterBytesPerRecord} more in a cluster.`,
     `  Plan ${overwriteFactor} times the tables at rest, plus the size of \`--memory\` for the log and the reserve.`,
@@ -112,5 +126,9 @@ export function billionTable({ sizes, keyBytes, valueBytes }: LargeEvidence): st
       ['Nodes', 'Keys per node', 'Tables at rest', 'Disk to plan', '`--memory`', 'Memory of the process'],
       rows,
     ),
+    '',
+    'Conversely, these are the fewest nodes of a given size that hold the data:',
+    '',
+    ...tableLines(['Disk', '`--memory`', 'Nodes for the disk', 'Nodes for the memory', 'Nodes'], machineRows),
   ].join('\n')
 }

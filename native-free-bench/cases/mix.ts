@@ -1,6 +1,6 @@
 /**
- * The mix on a cluster: the load that docs/operations/sizing.md plans machines for. The servers
- * share the cores with the load generator, so CPU time says more than the peak rate does.
+ * The mix on three nodes. The servers share the cores with the load generator, so CPU time says more
+ * than the peak rate does.
  */
 import { type Baseline, type Case, type Settings, type Start, scaled } from '../harness/case.ts'
 import { Dataset, mixValueBytes } from '../load/dataset.ts'
@@ -17,11 +17,7 @@ import {
 import { Cluster } from '../systems/sunwise-servers.ts'
 import { timingOf } from './cluster-get-put.ts'
 
-export const nodeThreadsCpu = 'node threads CPU µs/op'
-export const withoutPipelining = (metric: string): string => `${metric} without pipelining`
 export const latencyPerSecond = 2000
-/** With more nodes than replicas, a node also receives requests for keys that it does not hold. */
-export const sizingNodes = 5
 
 const mix = '200K keys of 1,000 bytes in memory, zipfian, 10 reads to 1 synced write.'
 const connections = 'Sunwise has 12 connections with 32 requests each, fastify 64 connections with one.'
@@ -41,27 +37,25 @@ class MixLoad {
     this.#requests = httpMix(data)
   }
 
-  static async ofCluster(settings: Settings, size: number, shards: number): Promise<MixLoad> {
+  static async ofCluster(settings: Settings): Promise<MixLoad> {
     const data = dataOf(settings)
-    const flags = [`--shards=${shards}`, '--memory=1gb']
     return new MixLoad(
-      await Cluster.start(settings.directory, data, 'default', { size, flagsOf: () => flags }),
+      await Cluster.start(settings.directory, data, 'default', { flagsOf: () => ['--memory=1gb'] }),
       data,
       timingOf(settings).warmUpMs,
     )
   }
 
-  /** Returns the result, and the CPU time per request of all threads and of the main threads. */
+  /** Returns the result, and the CPU time per request. */
   async send(concurrency: Concurrency, durationMs: number, perSecond?: number) {
     const { ports, processes } = this.#servers
     const requests = { request: () => this.#requests[this.#sent++ % this.#requests.length]!, onResponse() {} }
-    const [sent, all, main] = [this.#sent, processes.cpuMicros(), processes.cpuMicros('main')]
+    const [sent, before] = [this.#sent, processes.cpuMicros()]
     for (;;) {
       const result = await sendChecked({ ...concurrency, ports, requests }, durationMs, perSecond)
-      const [allMicros, mainMicros] = [processes.cpuMicros() - all, processes.cpuMicros('main') - main]
+      const micros = processes.cpuMicros() - before
       // Linux counts in steps of 10 ms, which a smoke run may not reach.
-      if (allMicros > 0 && mainMicros > 0)
-        return { ...result, all: allMicros / (this.#sent - sent), main: mainMicros / (this.#sent - sent) }
+      if (micros > 0) return { ...result, micros: micros / (this.#sent - sent) }
     }
   }
 
@@ -85,16 +79,14 @@ function cpuTime(start: (settings: Settings) => Promise<MixLoad>, concurrency: C
   return async (settings) => {
     const load = await start(settings)
     const run = async () => {
-      const { all, perSecond } = await load.send(concurrency, load.durationMs(settings))
-      return { value: all, metrics: { 'op/s': perSecond } }
+      const { micros, perSecond } = await load.send(concurrency, load.durationMs(settings))
+      return { value: micros, metrics: { 'op/s': perSecond } }
     }
     return { run, work: (durationMs) => load.work(concurrency, durationMs), close: load.close }
   }
 }
 
-const threeNodes = (settings: Settings): Promise<MixLoad> => MixLoad.ofCluster(settings, 3, 1)
-
-function fastify(target: number): Baseline {
+export function fastify(target: number): Baseline {
   const start = async (settings: Settings): Promise<MixLoad> => {
     // One small process is compiled much sooner than a cluster.
     return new MixLoad(await startFastify(mixValueBytes), dataOf(settings), 6 * settings.roundMs)
@@ -108,7 +100,7 @@ export const mixCpu: Case = {
   setup: `${mix} The time is that of all three nodes, with one shard each. ${connections}`,
   unit: 'µs/op',
   estimatedSeconds: 50,
-  sunwise: cpuTime(threeNodes, pipelined),
+  sunwise: cpuTime(MixLoad.ofCluster, pipelined),
   baselines: [fastify(1)],
 }
 
@@ -118,34 +110,8 @@ export const mixCpuUnpipelined: Case = {
   setup: `${mix} The time is that of all three nodes, with one shard each. 64 connections with one request each.`,
   unit: 'µs/op',
   estimatedSeconds: 50,
-  sunwise: cpuTime(threeNodes, unpipelined),
+  sunwise: cpuTime(MixLoad.ofCluster, unpipelined),
   baselines: [fastify(1 / 2.8)],
-}
-
-export const mixFiveNodes: Case = {
-  name: 'mix-five-nodes',
-  title: 'Five nodes: CPU time of the node threads, 1 KB, 10 reads to 1 write',
-  setup: `${mix} The time is that of the five node threads, with two shards each. ${connections}`,
-  unit: 'µs/op',
-  estimatedSeconds: 80,
-  async sunwise(settings) {
-    // The node thread is the main thread. With one shard, it would also serve the clients.
-    const load = await MixLoad.ofCluster(settings, sizingNodes, 2)
-    const run = async () => {
-      const durationMs = load.durationMs(settings)
-      const [deep, single] = [await load.send(pipelined, durationMs), await load.send(unpipelined, durationMs)]
-      const metrics = {
-        'op/s': deep.perSecond,
-        [serverCpu]: deep.all,
-        [nodeThreadsCpu]: deep.main,
-        [withoutPipelining(serverCpu)]: single.all,
-        [withoutPipelining(nodeThreadsCpu)]: single.main,
-      }
-      return { value: deep.main, metrics }
-    }
-    return { run, work: (durationMs) => load.work(pipelined, durationMs), close: load.close }
-  },
-  baselines: [fastify(2.5)],
 }
 
 export const mixLatency: Case = {
@@ -156,15 +122,15 @@ export const mixLatency: Case = {
   estimatedSeconds: 45,
   limit: 80,
   async sunwise(settings) {
-    const load = await threeNodes(settings)
+    const load = await MixLoad.ofCluster(settings)
     const { warmUpMs, roundMs } = timingOf(settings)
     let isWarm = false
     const run = async () => {
       if (!isWarm) await load.send(unpipelined, warmUpMs)
       isWarm = true
-      const { latency, all } = await load.send(unpipelined, 2 * roundMs, latencyPerSecond)
+      const { latency, micros } = await load.send(unpipelined, 2 * roundMs, latencyPerSecond)
       const [p50, p99] = [latency.percentile(50) / 1e6, latency.percentile(99) / 1e6]
-      const metrics = { 'p50 ms': p50, 'p99 ms': p99, [serverCpu]: all }
+      const metrics = { 'p50 ms': p50, 'p99 ms': p99, [serverCpu]: micros }
       return { value: (100 * latency.countAtMost(1e6)) / latency.count(), metrics }
     }
     return { run, close: load.close }

@@ -70,10 +70,10 @@ export async function busyCores(sampleMs: number): Promise<number> {
   return (busyMs() - before) / sampleMs
 }
 
-/** Returns the CPU time that all threads of a process have used, or only its main thread. */
-export function cpuMicrosOf(pid: number, threads: 'all' | 'main' = 'all'): number {
+/** Returns the CPU time that all threads of a process have used. */
+export function cpuMicrosOf(pid: number): number {
   // The times are fields 14 and 15. The program's name before them may contain spaces.
-  const fields = readFileSync(threads === 'all' ? `/proc/${pid}/stat` : `/proc/${pid}/task/${pid}/stat`, 'latin1')
+  const fields = readFileSync(`/proc/${pid}/stat`, 'latin1')
     .replace(/^.*\) /s, '')
     .split(' ')
   return (Number(fields[11]) + Number(fields[12])) * tickMicros

@@ -42,12 +42,14 @@ export function httpNewPuts(data: Dataset, token?: string, bucket = 'default'): 
   return { request: () => httpRequest('PUT', pathOf(index, bucket), data.value(index++), token), onResponse() {} }
 }
 
-export function httpMix(data: Dataset, token?: string): Uint8Array[] {
-  return Array.from(data.sample, (index, position) =>
-    isWriteOfMix(position)
-      ? httpRequest('PUT', pathOf(index, 'default'), data.value(index), token)
-      : httpRequest('GET', pathOf(index, 'default'), undefined, token),
-  )
+/** Returns the request of the mix for record `index`. The number of the `call` decides whether it writes. */
+export function httpMixRequest(data: Dataset, index: number, call: number): Uint8Array {
+  const path = pathOf(index, 'default')
+  return isWriteOfMix(call) ? httpRequest('PUT', path, data.value(index)) : httpRequest('GET', path)
+}
+
+export function httpMix(data: Dataset): Uint8Array[] {
+  return Array.from(data.sample, (index, call) => httpMixRequest(data, index, call))
 }
 
 export const httpSwap: SwapProtocol<string> = {

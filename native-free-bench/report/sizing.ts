@@ -1,13 +1,16 @@
 /** Computes the tables of docs/operations/sizing.md from measured CPU times. */
+import { latencyPerSecond, mixLatency } from '../cases/mix.ts'
 import {
-  latencyPerSecond,
+  atLowRate,
+  compilerShare,
   mixFiveNodes,
-  mixLatency,
+  mixSettings,
   nodeThreadsCpu,
+  peerBytes,
   sizingNodes,
-  withoutPipelining,
-} from '../cases/mix.ts'
+} from '../cases/mix-five-nodes.ts'
 import { markdownTable, numberText } from '../format/text.ts'
+import type { Metrics } from '../harness/case.ts'
 import type { CaseResult } from '../harness/run-case.ts'
 import { mixValueBytes } from '../load/dataset.ts'
 import { serverCpu } from '../systems/server-under-load.ts'
@@ -39,45 +42,52 @@ export function sizingTable(results: readonly CaseResult[]): string {
   ].join('\n\n')
 }
 
-/** Returns the machines for the large load, from the CPU microseconds of one request. */
-function machinesFor(micros: number, nodeThreadMicros: number): Record<string, string> {
-  const { reads, writes } = large
-  const [cores, nodeThreadCores] = [((reads + writes) * micros) / 1e6, ((reads + writes) * nodeThreadMicros) / 1e6]
-  const nodes = Math.max(replicas, Math.ceil(headroom * nodeThreadCores))
-  const megabytesPerNode = (values: number): string => numberText((values * mixValueBytes) / 1e6 / nodes)
-  // A node that is no replica of a key passes its value on.
-  const forwarded = (1 - replicas / nodes) * (reads + writes)
-  return {
-    'Busy cores of all nodes': cores.toFixed(1),
-    'Of these, node threads': nodeThreadCores.toFixed(1),
-    '**Nodes**': nodes > sizingNodes ? `at least ${nodes}` : String(nodes),
-    '**Cores per node**': String(Math.ceil((headroom * cores) / nodes)),
-    'Values that a node writes to its log, MB/s': megabytesPerNode(replicas * writes),
-    'Values that a node sends, MB/s': megabytesPerNode(reads + (replicas - 1) * writes + forwarded),
-  }
+/** Returns the cores to plan for the large load, if a request takes this CPU time. */
+const coresFor = (micros: number): number => Math.ceil((headroom * (large.reads + large.writes) * micros) / 1e6)
+
+/** Formats the figures for pipelined requests and for the low rate as a range. */
+function rangeText(metrics: Metrics, metric: string, figureOf: (measured: number) => number): string {
+  const ends = [metric, atLowRate(metric)].map((name) => figureOf(metrics[name]!)).sort((left, right) => left - right)
+  return [...new Set(ends.map(numberText))].join(' to ')
 }
 
-/** Shows what the mix costs, and the machines that follow from it for the large load. */
+function measuredRow(metrics: Metrics): string[] {
+  const costs = (nameOf: (metric: string) => string): string[] =>
+    [metrics[nameOf('op/s')]! / sizingNodes, metrics[nameOf(serverCpu)]!, metrics[nameOf(nodeThreadsCpu)]!].map(
+      numberText,
+    )
+  return [...costs((metric) => metric), ...costs(atLowRate)]
+}
+
+function computedRow(metrics: Metrics): string[] {
+  return [
+    // A node thread cannot use more than one core.
+    `**${rangeText(metrics, nodeThreadsCpu, (micros) => Math.max(replicas, coresFor(micros)))}**`,
+    rangeText(metrics, serverCpu, coresFor),
+    numberText(((large.reads + large.writes) * metrics[peerBytes]!) / 1e6),
+  ]
+}
+
+/** Shows what the mix costs with each setting, and the machines that follow from it for the large load. */
 export function machinesTable(results: readonly CaseResult[]): string {
   const [costs, latency] = [mixFiveNodes, mixLatency].map(({ name }) => results.find((each) => each.name === name))
   if (costs === undefined || latency === undefined) return 'These benchmarks have no published results yet.'
-  const both = (metric: string): number[] =>
-    [metric, withoutPipelining(metric)].map((name) => costs.sunwise.metrics[name]!)
-  const [all, nodeThreads] = [both(serverCpu), both(nodeThreadsCpu)]
-  const machines = all.map((micros, index) => machinesFor(micros, nodeThreads[index]!))
-  const columns = ['Pipelined', 'Not pipelined']
+  const settings = mixSettings.map(({ usage }, index) => {
+    const { metrics } = index === 0 ? costs.sunwise : costs.baselines.find((each) => each.usage === usage)!.medians!
+    return { usage, metrics }
+  })
+  const rowsOf = (cellsOf: (metrics: Metrics) => string[]) =>
+    settings.map(({ usage, metrics }) => [usage, ...cellsOf(metrics)])
+  const costColumns = (load: string) => [`${load}: requests per second and node`, 'All threads, µs', 'Node threads, µs']
+  const compilerPercent = Math.max(...settings.map(({ metrics }) => metrics[compilerShare]!))
   return [
-    markdownTable(
-      ['Measured: CPU time per request', ...columns],
-      [
-        [`All threads of ${sizingNodes} nodes, µs`, ...all.map(numberText)],
-        ['Of this, node threads, µs', ...nodeThreads.map(numberText)],
-      ],
-    ),
-    markdownTable(
-      [`Computed: ${numberText(large.reads)} reads and ${numberText(large.writes)} writes per second`, ...columns],
-      Object.keys(machines[0]!).map((row) => [row, ...machines.map((each) => each[row]!)]),
-    ),
+    `Measured: the CPU time of all ${sizingNodes} nodes for one request. V8's helper threads are left out. With pipelined\n` +
+      `requests they added at most ${Math.ceil(compilerPercent)} %.`,
+    markdownTable(['Setting', ...costColumns('Pipelined'), ...costColumns('Low rate')], rowsOf(measuredRow)),
+    `Computed: ${numberText(large.reads)} reads and ${numberText(large.writes)} writes per second. ` +
+      `Their values are ${numberText(((large.reads + large.writes) * mixValueBytes) / 1e6)} MB/s between clients and\n` +
+      `nodes, and ${numberText((replicas * large.writes * mixValueBytes) / 1e6)} MB/s in the logs of all nodes.`,
+    markdownTable(['Setting', 'Nodes', 'Cores of all nodes', 'Between nodes, MB/s'], rowsOf(computedRow)),
     `Latency was measured only on three nodes, at ${numberText(latencyPerSecond)} requests per second: ` +
       `${numberText(latency.sunwise.value)} % took less than 1 ms.`,
   ].join('\n\n')

@@ -52,8 +52,8 @@ export class Processes {
   }
 
   /** Returns the CPU time that the running processes have used. */
-  cpuMicros(threads: 'all' | 'main' = 'all'): number {
-    return [...this.#running].reduce((sum, { pid }) => sum + cpuMicrosOf(pid!, threads), 0)
+  cpuMicros(): number {
+    return [...this.#running].reduce((sum, { pid }) => sum + cpuMicrosOf(pid!), 0)
   }
 
   async close(): Promise<void> {

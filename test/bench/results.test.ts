@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { allCases } from '../../native-free-bench/cases/index.ts'
+import { mixSettings } from '../../native-free-bench/cases/mix-five-nodes.ts'
 import type { Baseline, Case, Start, Unit } from '../../native-free-bench/harness/case.ts'
 import { type CaseResult, runCase } from '../../native-free-bench/harness/run-case.ts'
 import { readPublished, withNewResults } from '../../native-free-bench/report/published.ts'
@@ -97,27 +98,33 @@ test('Each published result describes its case as it is now', () => {
   }
 })
 
-test('machinesTable() computes nodes and cores from the measured CPU times, once there are any', () => {
+test('machinesTable() computes ranges of nodes and cores from the measured CPU times, once there are any', () => {
   assert.match(machinesTable([]), /no published results/)
-  const metrics = {
-    'server CPU µs/op': 30,
-    'node threads CPU µs/op': 10,
-    'server CPU µs/op without pipelining': 100,
-    'node threads CPU µs/op without pipelining': 20,
-  }
+  const mediansOf = (nodeThreadMicros: number) => ({
+    value: nodeThreadMicros,
+    metrics: {
+      ...{ 'op/s': 10_000, 'server CPU µs/op': 100, 'node threads CPU µs/op': nodeThreadMicros },
+      ...{ "% more in V8's helpers": nodeThreadMicros / 10, 'peer bytes/op': 500, 'op/s at the low rate': 2000 },
+      ...{ 'server CPU µs/op at the low rate': 300, 'node threads CPU µs/op at the low rate': 2 * nodeThreadMicros },
+    },
+  })
   const common = { title: '', setup: '', baselines: [] }
-  const costs: CaseResult = { ...common, name: 'mix-five-nodes', unit: 'µs/op', sunwise: { value: 10, metrics } }
+  const baselines = [40, 10, 1].map((micros, index) => ({
+    name: 'Sunwise',
+    usage: mixSettings[index + 1]!.usage,
+    medians: mediansOf(micros),
+  }))
+  const costs: CaseResult = { ...common, name: 'mix-five-nodes', unit: 'µs/op', sunwise: mediansOf(50), baselines }
   const sunwise = { value: 75, metrics: {} }
   const latency: CaseResult = { ...common, name: 'mix-latency', unit: '% below 1 ms', limit: 80, sunwise }
   const table = machinesTable([costs, latency])
   for (const text of [
-    'All threads of 5 nodes, µs | 30 | 100 |',
-    'Busy cores of all nodes | 4.0 | 13.2 |',
-    'node threads | 1.3 | 2.6 |',
-    '**Nodes** | 3 | at least 6 |',
-    '**Cores per node** | 3 | 5 |',
-    'its log, MB/s | 12 | 6 |',
-    'sends, MB/s | 48 | 35 |',
+    'added at most 5 %',
+    '| any node, defaults | 2,000 | 100 | 50 | 400 | 300 | 100 |',
+    '| any node, defaults | **14 to 27** | 27 to 80 | 66 |',
+    '| client, defaults | **11 to 22** |',
+    '| client, R=1, W=all | **3 to 6** |',
+    '| client, R=1, W=quorum | **3** |',
     '75 % took less than 1 ms',
   ])
     assert.ok(table.includes(text), `${text} in\n${table}`)
