@@ -21,7 +21,7 @@ function churn(): () => Operation {
 }
 
 async function measure(cluster: Cluster, settings: Settings): Promise<Measurement> {
-  const { durationMs = settings.isSmoke ? 100 : 600_000 } = settings
+  const { durationMs = settings.isSmoke ? 2000 : 600_000 } = settings
   using load = new SustainedLoad(new SocketSender(cluster.ports, churn()))
   let [written, failed] = [0, 0]
   let usages: NodeUsage[] = []
