@@ -340,6 +340,9 @@ export class AntiEntropy {
     const own = this.#options.partitions.replicaOf(partition)
     const generation = own.completedResync
     if (generation === undefined) return false
+    // The generation returns to 0, but the boot id must not return to what it was before the loss:
+    // a peer's exchange may still hold the dot set from then.
+    own.resets++
     const writer = new ByteWriter(4)
     writer.u32(generation)
     // If the shard does not receive this, the next exchange restarts the resync.

@@ -106,10 +106,10 @@ export class PartitionReplica {
   initialDotSet: InitialDotSet | undefined
   wanted: WantedPartition | undefined
   /**
-   * Number of drops in this run. Each invalidates this node's earlier responses about the
-   * partition.
+   * Number of drops and of completed resyncs in this run. Each invalidates this node's earlier
+   * responses about the partition.
    */
-  drops = 0
+  resets = 0
 
   constructor(partition: number, inputs: ReplicaInputs) {
     this.partition = partition
@@ -336,7 +336,7 @@ export class PartitionReplica {
     // If this node gets the partition back before the drop ends, it starts from nothing.
     this.#tracked = 'no'
     this.wanted = undefined
-    this.drops++
+    this.resets++
     return true
   }
 

@@ -132,8 +132,8 @@ export class ReplicaManager implements ComparedPartitions {
     return isHeld ? [this.#options.self, ...others] : []
   }
 
-  dropsOf(partition: number): number {
-    return this.replicaOf(partition).drops
+  resetsOf(partition: number): number {
+    return this.replicaOf(partition).resets
   }
 
   isTouched(partition: number): boolean {

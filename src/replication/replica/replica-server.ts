@@ -37,8 +37,8 @@ export type ReplicaServerOptions = {
   readonly repairFirst: (partition: number) => void
   /** Whether a transfer is filling the partition on this node. */
   readonly isCopying: (partition: number) => boolean
-  /** Returns how many times this node dropped a partition in this run. */
-  readonly dropsOf: (partition: number) => number
+  /** Returns how many times this node dropped or resynced a partition in this run. */
+  readonly resetsOf: (partition: number) => number
   /** See `AttestResponse`. */
   readonly handedOverEpoch: () => number
   /**
@@ -159,10 +159,10 @@ export class ReplicaServer {
     })
   }
 
-  /** Returns a number that changes when this node or a shard starts, and when the partition is dropped. */
+  /** Returns a number that changes when this node or a shard starts, and when the partition is dropped or resynced. */
   #runOf(partition: number): number {
-    const { bootId, dropsOf } = this.#options
-    return (bootId() + Math.imul(dropsOf(partition), 0x9e37_79b1)) >>> 0
+    const { bootId, resetsOf } = this.#options
+    return (bootId() + Math.imul(resetsOf(partition), 0x9e37_79b1)) >>> 0
   }
 
   /** Returns the head of a response. */

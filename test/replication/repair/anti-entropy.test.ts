@@ -48,6 +48,8 @@ class Fixture {
   readonly filling = new Set<number>()
   /** Partitions that lost data on this node, with their generations. */
   readonly resyncs = new Map<number, number>()
+  /** The resets of `own` at each moment when the shard ended a resync. */
+  readonly resetsAtEnd: number[] = []
   epoch = 1
   /** Partitions whose roots differ at first. Their search finds nothing. */
   readonly differing = new Set<number>()
@@ -70,8 +72,10 @@ class Fixture {
       const generation = this.resyncs.get(partition) ?? 0
       if (verb === CompareVerb.summary)
         return done(undefined, encodeSummary({ generation, root, stable, dotSet: noDotSet }))
-      if (verb === CompareVerb.resync && Buffer.from(payload).readUInt32LE() === generation)
+      if (verb === CompareVerb.resync && Buffer.from(payload).readUInt32LE() === generation) {
         this.resyncs.delete(partition)
+        this.resetsAtEnd.push(this.own.replica.resets)
+      }
       if (verb === CompareVerb.joinDotSet) this.joined.push(partition)
       done(undefined, verb === CompareVerb.children ? halves : stable)
     },
@@ -356,6 +360,16 @@ test('AntiEntropy: a replica that lost data is complete after comparison with al
   fixture.own.remove('n3')
   assert.deepEqual(passUntilRequested(), [])
   assert.equal(fixture.resyncs.size, 0)
+})
+
+test('AntiEntropy: a resync changes the boot id for good before it ends', () => {
+  // Otherwise a peer whose exchange waited meanwhile would trust the dot set from before the loss.
+  const fixture = new Fixture()
+  fixture.own.assign(['n0', 'n1', 'n2'])
+  fixture.resyncs.set(2, 7)
+  fixture.exchanges.repairFirst(2)
+  fixture.pass(2000)
+  assert.deepEqual(fixture.resetsAtEnd, [1])
 })
 
 test('AntiEntropy: compares for a move with as many peers as needed, and skips failing ones', () => {

@@ -16,7 +16,7 @@ import { replicasOf } from '../replicas-double.ts'
 const head = { requestId: 0xc000_0001, epoch: 1, minEpoch: 0, timeoutMs: 1000 }
 
 class Fixture {
-  drops = 0
+  resets = 0
   bootId = 1
   generation = 0
   isCopying = false
@@ -37,7 +37,7 @@ class Fixture {
   readonly #replica = new ReplicaServer({
     handedOverEpoch: () => 0,
     bootId: () => this.bootId,
-    dropsOf: () => this.drops,
+    resetsOf: () => this.resets,
     repairFirst: () => {},
     isCopying: (partition) => this.isCopying && partition === 3,
     promises: { highestOf: () => 77, isLatest: () => true },
@@ -109,7 +109,7 @@ test('ReplicaServer sends a short failure if its response does not fit the send 
 })
 
 test('ReplicaServer gives no summary of a partition that is dropped, or whose shard restarts, meanwhile', () => {
-  for (const change of ['drops', 'bootId'] as const) {
+  for (const change of ['resets', 'bootId'] as const) {
     const fixture = new Fixture()
     fixture.summarize([3])
     fixture[change]++
@@ -120,7 +120,7 @@ test('ReplicaServer gives no summary of a partition that is dropped, or whose sh
 
 test('ReplicaServer repeats the boot id of a summary only if no data may have been lost since', () => {
   // Otherwise, the peer would treat missing keys as deleted.
-  for (const change of [undefined, 'drops', 'bootId', 'generation'] as const) {
+  for (const change of [undefined, 'resets', 'bootId', 'generation'] as const) {
     for (let responses = 0; responses < 3; responses++) {
       const fixture = new Fixture()
       fixture.summarize([3])
