@@ -14,6 +14,11 @@ import type { LeafEntry } from '../storage/tables/leaf-entry.ts'
 
 /** Maximum size of the keys in one response. */
 const keysBytesMax = 1024 * 1024
+/**
+ * A single leaf may exceed that, up to this size. Only keys that were chosen for their hash reach it.
+ * Without a limit they could exhaust the heap, or exceed the largest message.
+ */
+const leafBytesMax = 16 * keysBytesMax
 /** Bytes per key in the response, in addition to the key. */
 const entryBytes = 16
 /** A listing begins no further step once it has read the bytes of this many. */
@@ -45,9 +50,15 @@ export function listLeaves(
     const isEnough = covered === keys.leafCount || (covered > 0 && bytesRead >= fullStepsMax * Limits.repairStepBytes)
     if (error === undefined && !isEnough) return passes.step(pass, stepped)
     passes.leave(pass)
-    done(error, error === undefined ? keys.encode(covered) : noBytes, bytesRead)
+    const failure = error ?? (covered === 0 ? tooLarge(partition, leaves[0]!) : undefined)
+    done(failure, failure === undefined ? keys.encode(covered) : noBytes, bytesRead)
   }
   passes.step(pass, stepped)
+}
+
+function tooLarge(partition: number, leaf: number): SunwiseError {
+  const message = `Cannot list leaf ${leaf} of partition ${partition}: its keys exceed ${leafBytesMax} bytes`
+  return new SunwiseError('UNPROCESSABLE', message)
 }
 
 class LeafKeys implements EntryCollector {
@@ -76,7 +87,7 @@ class LeafKeys implements EntryCollector {
     if (keys === undefined) return
     keys.push({ bucketId, key: u8.slice(keyStart, keyEnd), low, high })
     this.#bytes += entryBytes + keyEnd - keyStart
-    while (this.#bytes > keysBytesMax && this.#keys.size > 1) this.#dropLastLeaf()
+    while (this.#bytes > (this.#keys.size > 1 ? keysBytesMax : leafBytesMax)) this.#dropLastLeaf()
   }
 
   remove({ leaf, bucketId, u8, keyStart, keyEnd }: LeafEntry): void {
