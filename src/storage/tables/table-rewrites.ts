@@ -181,9 +181,9 @@ export class TableRewrites {
       if (bytes > bytesMax) break
     }
     const compaction = fullCompaction('index', rows, stats, { firstPartition, endPartition })
-    return freeBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= freeBytes
-      ? compaction
-      : undefined
+    if (freeBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= freeBytes) return compaction
+    this.#firstChoice = endPartition
+    return undefined
   }
 
   #bytesOf(partition: number): number {
