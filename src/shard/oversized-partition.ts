@@ -14,6 +14,7 @@ import { tagOrKeyOf } from '../cluster/slots.ts'
 import { Limits } from '../config.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { readKeySample } from '../storage/tables/key-sample.ts'
+import { hasLeafIndex, LeafIndex } from '../storage/tables/leaf-index.ts'
 import { MetaWord } from '../storage/tables/sstable.ts'
 import { blockOffset, firstBlockOf } from '../storage/tables/sstable-meta.ts'
 import { partitionsOf } from '../storage/tables/table-manifest.ts'
@@ -85,6 +86,7 @@ export class PartitionSizeCheck {
         const [first, end] = [firstBlockOf(meta, 0, partition), firstBlockOf(meta, 0, partition + 1)]
         const size = sizes.get(partition) ?? { bytes: 0, keys: 0 }
         size.bytes += blockOffset(meta, 0, end) - blockOffset(meta, 0, first)
+        if (first < end && hasLeafIndex(meta)) size.bytes += new LeafIndex(meta, partition).bytes
         size.keys += Math.round(((end - first) * meta[MetaWord.records]!) / meta[MetaWord.blocks]!)
         sizes.set(partition, size)
       }

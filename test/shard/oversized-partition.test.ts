@@ -10,8 +10,9 @@ import { ListFixture } from './list-fixture.ts'
 const namesOf = (prefix: string, count: number): string[] => Array.from({ length: count }, (_, at) => `${prefix}${at}`)
 
 /** Returns a shard with these keys of 1 KB among others in tables, and a function that checks it. */
-function shardWith(keys: readonly string[]) {
+function shardWith(keys: readonly string[], isReplicated = false) {
   const fixture = new ListFixture({ seed: 1, segments: 12, mayCompact: true })
+  if (isReplicated) assert.ok(fixture.store.partitions.track([partitionOfKey(bytesOf(keys[0]!))], false))
   fixture.put(keys, 1000)
   fixture.put(namesOf('other', 100), 10_000)
   const { memory } = fixture.store.options
@@ -48,4 +49,12 @@ test('An oversized partition names no tag unless most of its keys have it', () =
   const { check } = shardWith(tags.flatMap((tag) => namesOf(`{${tag}}`, 100)))
   using _ = lowerLimits({ partitionBytesWarn: 300_000 })
   assert.deepEqual([check()?.partition, check()?.tag], [7, undefined])
+})
+
+test('The size of a partition includes its leaf index, which counts against the limit of a table', () => {
+  const keys = namesOf(`{big}${'k'.repeat(1000)}`, 500)
+  const { check } = shardWith(keys, true)
+  using _ = lowerLimits({ partitionBytesWarn: 300_000 })
+  const { bytes } = check()!
+  assert.ok(bytes > keys.length * 3000, `${bytes} bytes for two copies of each key, and its value`)
 })

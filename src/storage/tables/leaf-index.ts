@@ -50,6 +50,11 @@ export class LeafIndex {
     this.endBlock = meta[own + 2]!
   }
 
+  /** Size of all blocks of the partition. */
+  get bytes(): number {
+    return this.offsetOf(this.endBlock) - this.offsetOf(this.firstBlock)
+  }
+
   /** Returns the block that has a leaf. The partition must have entries. */
   blockOf(leaf: number): number {
     return this.firstBlock + Math.floor((leaf * (this.endBlock - this.firstBlock)) / treeLeaves)
