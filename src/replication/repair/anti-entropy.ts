@@ -106,9 +106,8 @@ export class AntiEntropy {
   readonly #waiting = new Set<ReplicaExchange>()
   readonly #searching = { urgent: new Set<ReplicaExchange>(), routine: new Set<ReplicaExchange>() }
   #isBeginningSearches = false
-  /** The routine exchanges with the latest peer that have not ended, and the pause after them. */
-  readonly #turn = { peer: '', left: new Set<ReplicaExchange>(), pauseMs: 0 }
-  /** When the next peer has its turn. Infinite during a turn. */
+  /** The peer of the latest routine exchanges, and when the next one has its turn. */
+  #lastPeer = ''
   #nextTurnMs: number
   #nextUrgentMs: number
   #isDirtyFirst = true
@@ -173,17 +172,14 @@ export class AntiEntropy {
   /** Begins the routine exchanges with the next peer. Pairs that cannot begin wait for the next round. */
   #beginTurn(nowMs: number): void {
     const { partitions, pauseMsAfter } = this.#options
-    const turn = this.#turn
     const pairs = partitions.held
       .filter(({ partition }) => partitions.isTouched(partition) && !this.#underWay.has(partition))
       .flatMap(({ partition, others }) => others.map((peer) => ({ partition, peer })))
     const byPeer = Map.groupBy(pairs.filter(this.#isRoutine), ({ peer }) => peer)
     const peers = [...byPeer.keys()].sort()
-    turn.peer = peers.find((peer) => peer > turn.peer) ?? peers[0] ?? turn.peer
-    const exchanges = (byPeer.get(turn.peer) ?? []).map((pair) => this.#create(pair, false))
-    turn.left = new Set(exchanges)
-    turn.pauseMs = pauseMsAfter(Math.max(1, exchanges.length))
-    this.#nextTurnMs = exchanges.length === 0 ? nowMs + turn.pauseMs : Number.POSITIVE_INFINITY
+    this.#lastPeer = peers.find((peer) => peer > this.#lastPeer) ?? peers[0] ?? this.#lastPeer
+    const exchanges = (byPeer.get(this.#lastPeer) ?? []).map((pair) => this.#create(pair, false))
+    this.#nextTurnMs = nowMs + pauseMsAfter(Math.max(1, exchanges.length))
     this.#compareRoots(exchanges, 'exchanges')
   }
 
@@ -208,6 +204,9 @@ export class AntiEntropy {
   #beginUrgent(nowMs: number): void {
     this.#nextUrgentMs = nowMs + urgentPauseMs
     for (const [name, atMs] of this.#retryAtMs) if (atMs <= nowMs) this.#retryAtMs.delete(name)
+    const { tracker, partitions } = this.#options
+    const dirty = [...tracker.dirtyPairs].filter(({ partition, peer }) => this.#mayTry(partition, peer))
+    for (const { partition } of [...dirty, ...partitions.wanted]) this.#hurry(partition)
     const exchanges = this.#isDirtyFirst
       ? [...this.#createDirty(), ...this.#createWanted()]
       : [...this.#createWanted(), ...this.#createDirty()]
@@ -221,14 +220,14 @@ export class AntiEntropy {
     const exchanges: ReplicaExchange[] = []
     for (const pair of [...tracker.dirtyPairs]) {
       const { partition, peer } = pair
-      const mayTry = this.#mayTry(partition, peer)
       // The pair keeps its place in the queue. Otherwise other pairs of the partition might always
       // come first.
-      if (mayTry ? this.#hurry(partition) : this.#underWay.has(partition)) continue
+      if (this.#underWay.has(partition)) continue
       const isHeld = partitions.othersOf(partition).includes(peer)
       // A peer that no longer holds the partition hands over its data, which includes a comparison.
       tracker.postpone(pair, isHeld)
-      if (isHeld && mayTry && !partitions.isBusy(partition)) exchanges.push(this.#create(pair, true))
+      if (isHeld && this.#mayTry(partition, peer) && !partitions.isBusy(partition))
+        exchanges.push(this.#create(pair, true))
     }
     return exchanges
   }
@@ -238,7 +237,7 @@ export class AntiEntropy {
     const { partitions } = this.#options
     const due = partitions.wanted
       // An exchange would not count before this node has settled in that epoch.
-      .filter(({ partition, since }) => !this.#hurry(partition) && partitions.epoch >= since)
+      .filter(({ partition, since }) => !this.#underWay.has(partition) && partitions.epoch >= since)
       .map((wanted) => ({ ...wanted, peers: this.#peersFor(wanted) }))
     // Peers that many partitions can use come first, which saves messages.
     const uses = Map.groupBy(
@@ -251,11 +250,10 @@ export class AntiEntropy {
     })
   }
 
-  /** Makes the exchange of a partition urgent, because another waits for it. Returns false if there is none. */
-  #hurry(partition: number): boolean {
+  /** Makes the current exchange of a partition urgent, because another waits for it. */
+  #hurry(partition: number): void {
     const exchange = this.#underWay.get(partition)
     if (exchange !== undefined) exchange.isUrgent = true
-    return exchange !== undefined
   }
 
   /** Returns the live peers of which the partition must still be compared with some. */
@@ -363,8 +361,6 @@ export class AntiEntropy {
     this.#record(exchange, nowMs)
     this.#underWay.delete(exchange.partition)
     this.#waiting.delete(exchange)
-    const turn = this.#turn
-    if (turn.left.delete(exchange) && turn.left.size === 0) this.#nextTurnMs = nowMs + turn.pauseMs
     // The partition is free for its next peer.
     if (exchange.isUrgent) this.#nextUrgentMs = nowMs
     if (this.#searching.urgent.delete(exchange) || this.#searching.routine.delete(exchange)) this.#beginSearches()

@@ -304,6 +304,13 @@ test('AntiEntropy: few exchanges search at a time, and an urgent one does not wa
   assert.equal(fixture.tracker.dirtyCount, 0)
 })
 
+test('AntiEntropy: a long search delays no other partition', () => {
+  const fixture = new Fixture()
+  fixture.differing.add(1)
+  fixture.isSearchServed = false
+  assert.deepEqual(fixture.pass(2200), ['1 n1', '3 n1', '3 n2', '3 n1'])
+})
+
 test('AntiEntropy: routine exchanges leave out a replica that a move has yet to fill', () => {
   const fixture = new Fixture()
   fixture.alive.add('new')
