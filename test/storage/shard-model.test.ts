@@ -50,6 +50,7 @@ function workloadOf(seed: number, options: RunOptions): StorageWorkload {
       compresses: shards !== 1,
       // Many small compactions of parts of tables, as in a large store.
       sliceBytesMin: completions === 'immediate' ? 0 : 8192,
+      sliceBytesMax: 32_768,
     }),
     ...options,
   })

@@ -99,6 +99,7 @@ export type ShardFixtureOptions = {
         readonly compresses?: boolean
         readonly scrubBytesPerSecond?: number
         readonly sliceBytesMin?: number
+        readonly sliceBytesMax?: number
         /** Compaction threads for all shards. Default: 1. */
         readonly compactionThreads?: number
       }

@@ -47,6 +47,8 @@ export type CompactionSettings = {
    * compaction-policy.ts. Undefined: the default.
    */
   readonly sliceBytesMin?: number | undefined
+  /** Maximum input of a compaction. With a low one, a small store is compacted in slices like a large one. */
+  readonly sliceBytesMax?: number | undefined
   readonly buckets: () => KnownBuckets
 }
 
@@ -288,7 +290,8 @@ export class CompactionScheduler {
     const leastBytes = this.#options.sliceBytesMin ?? compactionDefaults.sliceBytesMin
     const sliceBytesMin = this.#isLowOnSpace || this.#isDiskFull ? 0 : leastBytes
     const wasteBytesMin = Math.min(compactionDefaults.wasteBytesMin, sliceBytesMin)
-    const slices = { sliceBytesMin, sliceBytesMax: this.#sliceBytes, outputBytesMax, wasteBytesMin }
+    const sliceBytesMax = Math.min(this.#sliceBytes, this.#options.sliceBytesMax ?? Number.POSITIVE_INFINITY)
+    const slices = { sliceBytesMin, sliceBytesMax, outputBytesMax, wasteBytesMin }
     return { ...compactionDefaults, ...(this.#isDiskFull ? fullDisk : {}), ...slices }
   }
 

@@ -58,7 +58,7 @@ export function tableWorkload(options: Partial<CheckedNodeOptions> = {}): Storag
     budgetBytes: 8 * segmentBytes,
     durabilities: ['sync'],
     exceedsMemory: true,
-    tables: () => ({ sliceBytesMin: segmentBytes, compactionThreads: 2 }),
+    tables: () => ({ sliceBytesMin: segmentBytes / 2, sliceBytesMax: segmentBytes, compactionThreads: 2 }),
     jobsPerTick: 2,
     keys: 260,
     drawValueBytes: (random) => random.between(150, 900),
