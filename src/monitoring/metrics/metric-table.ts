@@ -4,9 +4,11 @@
  * The node thread reads all rows, except those of `shard`. Each shard thread reads these itself,
  * and publishes their values in its control block.
  */
+
 import { getHeapStatistics } from 'node:v8'
 import { assert } from '../../base/assert.ts'
 import { errorNumberOf } from '../../base/errors.ts'
+import { countOf } from '../../base/shared-counter.ts'
 import { type MemberState, memberStates } from '../../cluster/membership/member-state.ts'
 import { type Impact, type ImpactOperation, impactOperations } from '../../cluster/status.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
@@ -307,10 +309,8 @@ export const metricTable = {
       'Damaged tables. Reads of their keys may fail with TABLE_CORRUPT',
       ({ store }) => store.tables.health.damagedTables,
     ),
-    shard(
-      'sunwise_shard_tables_checked_bytes_total',
-      'Bytes of tables checked for damage',
-      ({ store }) => store.tables.scrubber.bytesChecked,
+    shard('sunwise_shard_tables_checked_bytes_total', 'Bytes of tables checked for damage', ({ store }) =>
+      countOf(store.tables.scrubber.bytesChecked),
     ),
     shard(
       'sunwise_shard_scrub_passes_total',

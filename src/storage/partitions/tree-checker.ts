@@ -4,7 +4,9 @@
  * rate of the scrub. If the two differ, a change was missed or memory is corrupt. The difference is
  * reported, and the tree is dropped.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
+import { addTo } from '../../base/shared-counter.ts'
 import { Limits } from '../../config.ts'
 import type { HashTree } from '../../versions/hash-tree.ts'
 import type { Stable } from '../../versions/stability.ts'
@@ -64,7 +66,7 @@ export class TreeChecker {
     if (check === undefined) return
     this.#nextStepMs = Number.POSITIVE_INFINITY
     passes.step(check.pass, (error, bytesRead) => {
-      tables.scrubber.bytesChecked += bytesRead
+      addTo(tables.scrubber.bytesChecked, bytesRead)
       this.#nextStepMs = nowMs + Math.max(stepPauseMsMin, (1000 * bytesRead) / options.tables.scrubBytesPerSecond)
       if (check !== this.#check || (error === undefined && !check.pass.isDone)) return
       this.#end()

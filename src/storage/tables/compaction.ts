@@ -8,6 +8,7 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
+import { addTo, type SharedCounter } from '../../base/shared-counter.ts'
 import type { Crc32, DiskFile, JobWorld } from '../../env.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import type { ActorId } from '../log/log-control.ts'
@@ -75,6 +76,8 @@ export type CompactionInput = {
    * does not look into memory.
    */
   readonly deletions?: { readonly memory: ShardMemory; readonly hashSeed: HashSeed } | undefined
+  /** Increased while the job runs, because a large partition takes minutes. */
+  readonly bytesWritten?: SharedCounter
 }
 
 export type CompactionOutput = {
@@ -155,7 +158,10 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
           leafIndex: input.replicated.size > 0 ? { disk } : undefined,
           bytesMax: input.tableBytesMax,
           codec: input.compresses ? codec : undefined,
-          throttle,
+          throttle: (bytes) => {
+            addTo(input.bytesWritten, bytes)
+            throttle(bytes)
+          },
           memory,
         })
       }

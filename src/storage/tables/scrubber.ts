@@ -1,5 +1,6 @@
 /** Runs the jobs that check a shard's tables for damage, in the order of table-health.ts. */
 
+import { newCounter } from '../../base/shared-counter.ts'
 import type { Jobs } from '../../env.ts'
 import { checkWithin, type TableCheck } from './table-check.ts'
 import type { Damage } from './table-health.ts'
@@ -20,8 +21,8 @@ export class Scrubber {
   /** The table that a job is checking for damage. */
   #checking: string | undefined
   #damagedReadsSeen = 0
-  /** Bytes of tables checked for damage. */
-  bytesChecked = 0
+  /** Bytes of tables checked for damage, including those of a check that is running. */
+  readonly bytesChecked = newCounter()
 
   constructor(tables: ScrubbedTables) {
     this.#tables = tables
@@ -43,13 +44,12 @@ export class Scrubber {
     if (table === undefined) return health.forget(text)
     this.#checking = text
     const { fileBytes } = stats.get(text)!
-    jobs.run('check', { path: pathOf(text), tableId: table.tableId }, (error, output) => {
+    jobs.run('check', { path: pathOf(text), tableId: table.tableId, bytesRead: this.bytesChecked }, (error, output) => {
       this.#checking = undefined
       // Ignore the result if the table was removed meanwhile: its missing file is not damage.
       if (isClosed() || open.get(text) !== table) return
       if (table.file === undefined) return health.stays(text)
       if (error !== undefined && error.code !== 'DISK_FAILED') return health.postpone(text, nowMs)
-      this.bytesChecked += fileBytes
       const damage =
         error === undefined
           ? health.checked(text, fileBytes, checkWithin(output as TableCheck, this.#rowsOfTable(text)), nowMs)

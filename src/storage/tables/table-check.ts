@@ -8,6 +8,7 @@ import type { BufferAllocator } from '../../base/buffer-allocator.ts'
 import { compareBytes, copyBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
+import { addTo, type SharedCounter } from '../../base/shared-counter.ts'
 import { Limits } from '../../config.ts'
 import type { DiskFile, JobWorld } from '../../env.ts'
 import { withFile } from '../files.ts'
@@ -16,7 +17,7 @@ import { filterSeed } from './bloom-filter.ts'
 import type { StorageTools } from './flush.ts'
 import { hasLeafIndex } from './leaf-index.ts'
 import { LeafIndexCheck } from './leaf-index-check.ts'
-import { MetaWord, type TableId } from './sstable.ts'
+import { MetaWord, type TableId, tableFootBytes, tableHeadBytes } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { metaMayContain, readTableMeta } from './sstable-meta.ts'
 import { clip, type PartitionRange } from './table-manifest.ts'
@@ -49,13 +50,20 @@ const portionBytes = 256 * 1024
 /** The check stops at this number of findings, because the table is lost anyway. */
 const findingsMax = 100
 
-export type TableCheckInput = { readonly path: string; readonly tableId: TableId }
+export type TableCheckInput = {
+  readonly path: string
+  readonly tableId: TableId
+  /** Increased while the job runs. */
+  readonly bytesRead?: SharedCounter
+}
 
 /**
  * Runs the check as a job. The result lists the damage. @throws DISK_FAILED, or CLOSED if cancelled
  */
-export function checkTableFile({ path, tableId }: TableCheckInput, world: JobWorld, tools: StorageTools): TableCheck {
+export function checkTableFile(input: TableCheckInput, world: JobWorld, tools: StorageTools): TableCheck {
+  const { path, tableId, bytesRead } = input
   const throttle = (bytes: number): void => {
+    addTo(bytesRead, bytes)
     world.throttle(bytes)
     if (world.isCancelled) throw new SunwiseError('CLOSED', `The check of "${path}" was cancelled`)
   }
@@ -74,6 +82,7 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
     const whole = { firstPartition: 0, endPartition: Number.POSITIVE_INFINITY }
     return { records: 0, findings: [{ detail: corruptionOf(error), ...whole }] }
   }
+  throttle(tableHeadBytes + meta[MetaWord.bytes]! + tableFootBytes)
   const hash = new KeyHash(filterSeed)
   const firstPartition = meta[MetaWord.firstPartition]!
   const endPartition = firstPartition + meta[MetaWord.partitions]!

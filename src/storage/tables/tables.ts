@@ -16,9 +16,11 @@
  * A table is removed in steps. First no row of the shard names it. Then no reader can still use it
  * (table-view.ts). Then its file is removed, unless another shard has a row of it.
  */
+
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HashSeed } from '../../base/key-hash.ts'
+import { countOf, newCounter } from '../../base/shared-counter.ts'
 import { hintBucketId, Limits } from '../../config.ts'
 import type { CatalogEdit, Crc32, Disk, Done, Jobs, Random } from '../../env.ts'
 import type { LogActors } from '../log/log-actors.ts'
@@ -160,7 +162,7 @@ export class Tables {
   flushes = 0
   compactions = 0
   bytesFlushed = 0
-  bytesCompacted = 0
+  readonly #bytesCompacted = newCounter()
   /** Changes whenever the tables change. Sources from `reads` are valid until then. */
   version = 0
   /** How often the known damage has changed. */
@@ -246,6 +248,11 @@ export class Tables {
   /** Maximum number of tables that a lookup of one key may visit. */
   get runs(): number {
     return this.#rows.runs
+  }
+
+  /** Bytes that compactions have written, including those that are running. */
+  get bytesCompacted(): number {
+    return countOf(this.#bytesCompacted)
   }
 
   /** How far compaction is behind. 0: it keeps up. 1: writers must wait. */
@@ -443,6 +450,7 @@ export class Tables {
       buckets: buckets(),
       replicated: partitions.replicated(),
       deletions: readsMemory ? { memory: options.memory, hashSeed: options.hashSeed } : undefined,
+      bytesWritten: this.#bytesCompacted,
     }
     const commit = ({ tables }: CompactionOutput): void =>
       this.#exclusively((release) => {
@@ -471,7 +479,6 @@ export class Tables {
           }
           if (isDrop) for (const partition of partitionsOf(compaction)) partitions.dropped.cut(partition)
           this.compactions++
-          for (const bytes of sizes) this.bytesCompacted += bytes
           if (readsMemory && compaction.isLast) this.deletions.forget(compaction)
           this.schedule.ended(compaction)
         })

@@ -9,6 +9,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { countOf } from '../../../src/base/shared-counter.ts'
 import { firstPartitionOfShard } from '../../../src/cluster/slots.ts'
 import { runsMax } from '../../../src/storage/tables/compaction-policy.ts'
 import { reshardTables } from '../../../src/storage/tables/table-catalog.ts'
@@ -367,16 +368,17 @@ test('Tables: the scrub checks every table once a day within its rate limit and 
   run.fill(300)
   run.rest(70)
   run.reports()
+  const checked = (): number => countOf(run.tables.scrubber.bytesChecked)
   const bytes = run.tables.fileBytes
-  assert.ok(run.tables.scrubber.bytesChecked > 0 && run.tables.scrubber.bytesChecked <= 70 * 20_000 + bytes)
+  assert.ok(checked() > 0 && checked() <= 70 * 20_000 + bytes)
   run.rest((2 * bytes) / 20_000)
   assert.equal(run.tables.health.passes, 1)
-  const { bytesChecked } = run.tables.scrubber
+  const bytesChecked = checked()
   run.rest(100)
-  assert.equal(run.tables.scrubber.bytesChecked, bytesChecked, 'The scrubber runs once a day')
+  assert.equal(checked(), bytesChecked, 'The scrubber runs once a day')
   run.clock.advance(24 * 3_600_000)
   run.rest((2 * bytes) / 20_000)
-  assert.equal(run.tables.scrubber.bytesChecked - bytesChecked, run.tables.fileBytes)
+  assert.equal(checked() - bytesChecked, run.tables.fileBytes)
   assert.equal(run.tables.health.passes, 2)
   run.clock.advance(24 * 3_600_000)
   const path = run.paths.at(-1)!
