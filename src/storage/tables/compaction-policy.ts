@@ -370,10 +370,10 @@ class CompactionPicker {
     const known = this.#estimates.get(partition)
     if (known !== undefined) return known
     const stack = this.#rows.rowsOf(partition)
-    const estimate = { rowBytes: stack.map(() => 0), deadBytes: 0 }
-    for (const at of this.#spanOf(partition)) {
+    const span = this.#spanOf(partition)
+    const estimate = { rowBytes: stack.map(() => 0), deadBytes: this.#hiddenBytes(stack, span) }
+    for (const at of span) {
       const horizonMs = this.#state.horizonMsOf(at)
-      estimate.deadBytes += this.#hiddenBytes(stack, at)
       for (const [index, row] of stack.entries()) {
         const { stats, deadPerByte, retiredShare } = this.#scoreOf(row)
         const bytes = partitionBytes(stats, at)
@@ -393,15 +393,15 @@ class CompactionPicker {
     return partitionsOf(this.#rows.spanOf(partition, (at) => this.#busySequence(at) === floor))
   }
 
-  /** Estimates how many bytes of `rows` in a partition are deleted in memory. */
-  #hiddenBytes(rows: readonly TableRow[], partition: number): number {
-    const hidden = this.#state.hiddenRecords?.(partition) ?? 0
+  /** Estimates how many bytes of `rows` in some partitions are deleted in memory. */
+  #hiddenBytes(rows: readonly TableRow[], partitions: readonly number[]): number {
+    const hidden = sumOf(partitions.map((partition) => this.#state.hiddenRecords?.(partition) ?? 0))
     if (hidden === 0) return 0
     let bytes = 0
     let records = 0
     for (const row of rows) {
       const { stats, recordBytes } = this.#scoreOf(row)
-      const rowBytes = partitionBytes(stats, partition)
+      const rowBytes = sumOf(partitions.map((partition) => partitionBytes(stats, partition)))
       bytes += rowBytes
       records += rowBytes / recordBytes
     }
@@ -457,7 +457,7 @@ class CompactionPicker {
       const stack = this.#rows.rowsOf(at)
       const window = stack.slice(taken.newest, taken.oldest + 1)
       const added = window.reduce((sum, row) => sum + partitionBytes(this.#scoreOf(row).stats, at), 0)
-      const hidden = this.#hiddenBytes(window, at)
+      const hidden = this.#hiddenBytes(window, [at])
       const isTooMuch = bytes + added > sliceBytesMax || bytes + added - hiddenBytes - hidden > outputBytesMax
       if (at !== partition && isTooMuch) return false
       for (const row of window) inputs.add(row)
