@@ -67,3 +67,24 @@ test('Churn: purging waits for a replica that is up but lacks the delete (slow)'
   for (const node of sim.nodes) assert.equal(client.held(node, 'key'), undefined)
   sim.dispose()
 })
+
+test('Churn: equal roots close the gap of a lost write, so that later deletes are purged (slow)', () => {
+  const sim = new ClusterSim({ seed: 'gap', nodes: 3, operations: 0, faults: [], keys: ['key'], hintBytesMax: 1 })
+  const client = new SimClient(sim).start()
+  const [first, , last] = sim.nodes as [SimNode, SimNode, SimNode]
+  const resumeExchanges = tapData(sim, ({ type }) => type !== 'summarize')
+  // One replica never sees the first write, because the delete replaces it.
+  const heal = tapData(sim, ({ type, to }) => to !== last.name || type !== 'replicate')
+  const { context } = client.put(first, 'key', 'value', { context: client.get(first, 'key').context })
+  sim.pass(10_000)
+  heal()
+  client.delete(first, 'key', { context, w: 'all' })
+  sim.pass(60_000)
+  assert.equal(client.held(first, 'key'), '†', 'The gap keeps the delete from becoming stable')
+  resumeExchanges()
+  sim.pass(60_000)
+  for (const node of sim.nodes) {
+    assert.deepEqual([client.held(node, 'key'), node.node.exchanges.differing], [undefined, 0], node.name)
+  }
+  sim.dispose()
+})
