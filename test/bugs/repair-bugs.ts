@@ -153,7 +153,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'gives dirty pairs no priority',
-    plant: () => withOptions(AntiEntropy, ({ tracker }) => ({ tracker: overriding(tracker, { dirtyCount: 0 }) })),
+    plant: () => withOptions(AntiEntropy, ({ tracker }) => ({ tracker: overriding(tracker, { dirtyPairs: [] }) })),
     test: exchangesTest('retries a dirty pair until it succeeds without blocking the others'),
   },
   {

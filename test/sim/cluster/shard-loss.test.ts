@@ -6,6 +6,7 @@ import { decodePartitionMessage } from '../../../src/replication/replica/partiti
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { ClusterSim } from './cluster-sim.ts'
+import { tapData } from './message-tap.ts'
 import { SimClient } from './sim-client.ts'
 
 const key = '{tag}key'
@@ -22,6 +23,8 @@ test('Cluster: writes that a shard lost after comparing them with a peer are rep
     // Only exchanges repair b.
     hintBytesMax: 1,
     syncIntervalMs: 600_000,
+    // An attestation would sync the log.
+    stabilityPauseMs: 1e9,
     isSteady: true,
   })
   const client = new SimClient(sim).start()
@@ -32,12 +35,16 @@ test('Cluster: writes that a shard lost after comparing them with a peer are rep
     sim.network.cut(b!.name, other.name)
   }
   for (let missed = 0; missed < 5; missed++) client.put(a!, `{tag}missed${missed}`, 'value')
+  // Only replicas that differ search, so the missed keys must wait for the exchange of a with b.
+  let mayCompare = (_from: string): boolean => false
+  tapData(sim, ({ type, from }) => type !== 'summarize' || mayCompare(from))
   sim.network.mend()
   sim.passUntilNoticed()
   for (const each of keys) assert.equal(client.put(a!, each, 'value', { w: 'all' }).receipt.acks, 3)
   // Now b has all keys, but none on stable storage. It reports its dot set to a, and then loses
   // them.
   let isArmed = true
+  mayCompare = (from) => from === a!.name
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     deliver(from, to, bytes)
@@ -53,6 +60,10 @@ test('Cluster: writes that a shard lost after comparing them with a peer are rep
     sim.passUntil(() => !isArmed, 30_000),
     'An exchange begins',
   )
+  sim.pass(1000)
+  assert.equal(client.held(b!, keys.at(-1)!), undefined, 'The shard has lost the last writes')
+  sim.pass(5000)
+  mayCompare = () => true
   sim.pass(60_000)
   for (const node of [a!, b!, c!]) for (const each of keys) assert.equal(client.held(node, each), 'value', node.name)
   sim.dispose()
