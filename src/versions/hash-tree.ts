@@ -53,7 +53,7 @@ export class HashTree {
   /** Adds the hash of a key's dots to its leaf. */
   add(leaf: number, low: number, high: number): void {
     if (this.#words === zeros) this.#words = new Int32Array(treeWords)
-    for (let node = firstLeaf + leaf; ; node = (node - 1) >>> 4) {
+    for (let node = firstLeaf + leaf; ; node = parentOf(node)) {
       this.#words[2 * node] = (this.#words[2 * node]! + low) | 0
       this.#words[2 * node + 1] = (this.#words[2 * node + 1]! + high) | 0
       if (node === 0) return

@@ -31,7 +31,7 @@
  * exchange per partition. Otherwise keys that one repairs while the other reads the tree would look
  * like differences. If this node may have lost data, all its exchanges end.
  *
- * Everything sent or read waits for the repair budget. The class has no thread: `tick` drives it.
+ * Messages and reads count against the repair budget. The class has no thread: `tick` drives it.
  */
 import { ByteWriter } from '../../base/bytes.ts'
 import type { Durability } from '../../config.ts'
@@ -45,7 +45,7 @@ import type { ResolvedBucket } from '../requests.ts'
 import { type Direction, type ExchangeOptions, ReplicaExchange, responseTimeoutMs } from './exchange.ts'
 import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
 import type { RepairBudget, RepairKind } from './repair-budget.ts'
-import type { DirtyPair as Pair, RepairTracker } from './repair-tracker.ts'
+import { type DirtyPair as Pair, pairName, type RepairTracker } from './repair-tracker.ts'
 import { RepairWindow } from './repair-window.ts'
 import { compareRoots } from './root-comparison.ts'
 
@@ -166,7 +166,7 @@ export class AntiEntropy {
 
   /** Compares a pair before its turn, because this node's dot set has a gap that the peer's has not. */
   closeGap(partition: number, peer: string): void {
-    this.#gaps.set(nameOf(partition, peer), { partition, peer })
+    this.#gaps.set(pairName(partition, peer), { partition, peer })
   }
 
   /** Begins the routine exchanges with the next peer. Pairs that cannot begin wait for the next round. */
@@ -266,7 +266,7 @@ export class AntiEntropy {
   }
 
   #mayTry(partition: number, peer: string): boolean {
-    return this.#options.routing().isAlive(peer) && !this.#retryAtMs.has(nameOf(partition, peer))
+    return this.#options.routing().isAlive(peer) && !this.#retryAtMs.has(pairName(partition, peer))
   }
 
   /** Reserves a partition for a new exchange. Pass the exchange to `#compareRoots`. */
@@ -376,7 +376,7 @@ export class AntiEntropy {
     this.keysRepaired += repaired
     if (exchange.isDiffering) this.differing++
     if (!isPartial && !isPeerResyncing) {
-      this.#gaps.delete(nameOf(partition, peer))
+      this.#gaps.delete(pairName(partition, peer))
       return tracker.equal(begun)
     }
     this.partial++
@@ -389,10 +389,6 @@ export class AntiEntropy {
     // one gets further, because those keys no longer differ.
     const continues = isCut && repaired > 0
     if (continues || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
-    if (!continues) this.#retryAtMs.set(nameOf(partition, peer), nowMs + (isPartial ? failedPauseMs : urgentPauseMs))
+    if (!continues) this.#retryAtMs.set(pairName(partition, peer), nowMs + (isPartial ? failedPauseMs : urgentPauseMs))
   }
-}
-
-function nameOf(partition: number, peer: string): string {
-  return `${partition} ${peer}`
 }

@@ -89,7 +89,7 @@ export class RepairTracker {
 
   /** Records that a peer missed a write for which there is a hint. */
   missed(partition: number, peer: string): void {
-    this.#entryOf(nameOf(partition, peer)).missed = ++this.#number
+    this.#entryOf(pairName(partition, peer)).missed = ++this.#number
   }
 
   /**
@@ -97,7 +97,7 @@ export class RepairTracker {
    * `sinceMs` is then the monotonic time of that write.
    */
   markDirty(partition: number, peer: string, sinceMs = Number.POSITIVE_INFINITY): void {
-    const name = nameOf(partition, peer)
+    const name = pairName(partition, peer)
     const entry = this.#entryOf(name)
     entry.dirtiedAt = ++this.#number
     entry.lacksSinceMs = Math.min(entry.lacksSinceMs, sinceMs)
@@ -109,7 +109,7 @@ export class RepairTracker {
    * `isKept` is false, because the pair no longer exists.
    */
   postpone({ partition, peer }: DirtyPair, isKept: boolean): void {
-    const name = nameOf(partition, peer)
+    const name = pairName(partition, peer)
     const pair = this.#dirtyPairs.get(name)
     this.#dirtyPairs.delete(name)
     if (isKept && pair !== undefined) this.#dirtyPairs.set(name, pair)
@@ -118,7 +118,7 @@ export class RepairTracker {
 
   /** Removes everything about a partition whose data was dropped here. */
   forget(partition: number): void {
-    const prefix = nameOf(partition, '')
+    const prefix = pairName(partition, '')
     for (const name of this.#entries.keys()) if (name.startsWith(prefix)) this.#entries.delete(name)
     for (const name of this.#dirtyPairs.keys()) if (name.startsWith(prefix)) this.#dirtyPairs.delete(name)
   }
@@ -143,7 +143,7 @@ export class RepairTracker {
    * Records an exchange that was complete in one direction only. `isSent`: from here to the peer.
    */
   oneWay({ partition, peer, epoch, monotonicMs }: Begun, isSent: boolean): void {
-    const entry = this.#entryOf(nameOf(partition, peer))
+    const entry = this.#entryOf(pairName(partition, peer))
     if (isSent) {
       entry.sentIn = epoch
       return
@@ -157,13 +157,13 @@ export class RepairTracker {
    * `isSent`: from here to the peer. 0: none.
    */
   exchangedIn(partition: number, peer: string, isSent: boolean): number {
-    const entry = this.#entries.get(nameOf(partition, peer))
+    const entry = this.#entries.get(pairName(partition, peer))
     return (isSent ? entry?.sentIn : entry?.receivedIn) ?? 0
   }
 
   /** Records a complete exchange. */
   equal({ partition, peer, epoch, number, asOfMs, monotonicMs }: Begun): void {
-    const name = nameOf(partition, peer)
+    const name = pairName(partition, peer)
     const entry = this.#entryOf(name)
     entry.equalAsOfMs = asOfMs
     entry.receivedMs = monotonicMs
@@ -183,16 +183,16 @@ export class RepairTracker {
    * here.
    */
   hasReceivedSince(partition: number, peer: string, monotonicMs: number): boolean {
-    return (this.#entries.get(nameOf(partition, peer))?.receivedMs ?? -1) >= monotonicMs
+    return (this.#entries.get(pairName(partition, peer))?.receivedMs ?? -1) >= monotonicMs
   }
 
   /** Returns since when a peer may lack writes that have no hint, in monotonic time. Infinite: none is known. */
   lacksSinceMs(partition: number, peer: string): number {
-    return this.#entries.get(nameOf(partition, peer))?.lacksSinceMs ?? Number.POSITIVE_INFINITY
+    return this.#entries.get(pairName(partition, peer))?.lacksSinceMs ?? Number.POSITIVE_INFINITY
   }
 
   statusOf(partition: number, peer: string): RepairStatus {
-    const entry = this.#entries.get(nameOf(partition, peer))
+    const entry = this.#entries.get(pairName(partition, peer))
     if (entry === undefined) return unknown
     const { equalAsOfMs, epoch, missed, dirtiedAt } = entry
     const proved = equalAsOfMs === undefined ? 'unknown' : 'equal'
@@ -219,6 +219,7 @@ export class RepairTracker {
   }
 }
 
-function nameOf(partition: number, peer: string): string {
+/** Returns a key for maps of pairs. */
+export function pairName(partition: number, peer: string): string {
   return `${partition} ${peer}`
 }
