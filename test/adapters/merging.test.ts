@@ -8,7 +8,7 @@ import { incrementalCacheHandler } from '../../src/adapters/next.ts'
 import { expressRateLimitStore } from '../../src/adapters/rate-limit.ts'
 import { expressSessionStore, fastifySessionStore } from '../../src/adapters/session.ts'
 import { unstorageDriver } from '../../src/adapters/unstorage.ts'
-import type { Bucket, Store } from '../../src/index.ts'
+import type { Bucket, Store } from '../../src/api/store.ts'
 import { until } from '../support/wait.ts'
 import { intercepted, runChecks } from './stores.ts'
 

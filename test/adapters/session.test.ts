@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { fastifySessionStore } from '../../src/adapters/session.ts'
-import type { Store } from '../../src/index.ts'
+import type { Store } from '../../src/api/store.ts'
 import { runChecks } from './stores.ts'
 
 const sessionOf = (generation: string, user?: string) => ({ user, __fastifySessionMetadata: { generation } })

@@ -1,7 +1,8 @@
 /** Stores for the tests of adapters. */
 import type { TestContext } from 'node:test'
+import type { Bucket, Store } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
-import { type Bucket, open, type Store } from '../../src/index.ts'
+import { open } from '../../src/index.ts'
 import { temporaryPath } from '../support/temporary-directory.ts'
 
 /** Opens a store and a client of it. It has the buckets `available` and `merging`. */

@@ -1,8 +1,9 @@
 /** The cap on the versions of a key, with clients that keep writing with an old context. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Store } from '../../src/api/store.ts'
 import { Limits } from '../../src/config.ts'
-import { open, type Store } from '../../src/index.ts'
+import { open } from '../../src/index.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 async function withStore(run: (store: Store) => Promise<void>): Promise<void> {

@@ -73,6 +73,8 @@ export class CoordinatorFixture {
   fallbacks = ['f', 'g']
   readonly down = new Set<string>()
   readonly suspects = new Set<string>()
+  /** Nodes that are known to be down, but have not been silent for long. */
+  readonly dead = new Set<string>()
   readonly hinted: string[] = []
   bucket = bucketOf({ replicationFactor: 3, r: 'quorum', w: 'quorum' })
   readonly key = Buffer.from('key')
@@ -89,7 +91,7 @@ export class CoordinatorFixture {
     isStalled: () => false,
     isSiteAlive: () => true,
     isGone: (node) => this.down.has(node),
-    isAlive: (node) => !this.down.has(node) && !this.suspects.has(node),
+    isAlive: (node) => !this.down.has(node) && !this.suspects.has(node) && !this.dead.has(node),
     changedAt: () => 1,
     epochsAt: () => ({ epoch: this.epoch, minEpoch: 0 }),
     accepts: () => true,
