@@ -12,9 +12,9 @@ import {
 import { ackGroups, type Group, readGroups, replicasOf, scopeOfLevel } from '../../cluster/topology/replica-sets.ts'
 import { type SiteOf, siteLookupOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { PartitionState } from '../../cluster/topology/topology.ts'
+import { maskOf, nodesIn } from '../../replication/masks.ts'
 import { acksNeeded, degradedGroup, nodesOf } from '../../replication/quorum.ts'
 import type { NodeReport } from '../../replication/repair/reports.ts'
-import { maskOf, nodesIn } from '../../replication/replica/routes.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
 import { listOf, namedList } from './problems.ts'
 

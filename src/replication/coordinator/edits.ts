@@ -32,8 +32,8 @@ import { bareMutation } from '../../versions/mutation.ts'
 import { MutationAt, mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
-import { bucketNotHere, tooLate } from '../quorum.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
+import { bucketNotHere, tooLate } from '../request-errors.ts'
 import { ReplicatedWrite, type WriteServices } from './replicated-write.ts'
 
 type Parts = CoordinatorParts & { readonly random: Random }

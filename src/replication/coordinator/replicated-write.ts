@@ -20,24 +20,26 @@ import { Result } from '../../batch/result.ts'
 import { versionSetBytesMax } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
+import { countOf } from '../masks.ts'
 import {
   acksOfLevel,
-  bucketsChanged,
-  concernsOneReplica,
-  countOf,
   eachLevel,
-  isTransient,
   mayDegrade,
   preferQuorumLevel,
   quorumLevel,
-  quorumNotMet,
   retryDelayMs,
   suspectWaitMs,
-  tooLate,
   verdict,
-  withOutcome,
 } from '../quorum.ts'
 import { type PartitionRoute, scopeOfLevelCode } from '../replica/routes.ts'
+import {
+  bucketsChanged,
+  concernsOneReplica,
+  isTransient,
+  quorumNotMet,
+  tooLate,
+  withOutcome,
+} from '../request-errors.ts'
 import type { ResolvedBucket } from '../requests.ts'
 import type { ReadPurpose, Reads } from './reads.ts'
 import type { Replications } from './replications.ts'

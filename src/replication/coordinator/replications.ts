@@ -27,22 +27,13 @@ import type { Span } from '../../storage/record-cursor.ts'
 import { laterStamp } from '../../versions/stamp.ts'
 import { emptyVersionSet, joinVectors, type VersionSet } from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
-import {
-  acksOfLevel,
-  countOf,
-  isStarting,
-  isTransient,
-  lacksCapacity,
-  mayDegrade,
-  preferQuorumLevel,
-  type ReplicaRefusal,
-  retryDelayMs,
-  stalledLast,
-  verdict,
-} from '../quorum.ts'
+import { countOf, maskOf, nodesIn } from '../masks.ts'
+import { acksOfLevel, mayDegrade, preferQuorumLevel, retryDelayMs, stalledLast, verdict } from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
 import { hintEntryOf } from '../replica/replica.ts'
-import { maskOf, nodesIn, type PartitionRoute, type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
+import { type PartitionRoute, type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
+import type { ReplicaRefusal } from '../request-errors.ts'
+import { isStarting, isTransient, lacksCapacity } from '../request-errors.ts'
 
 /** Replicas that are silent for this long get hints, and are not waited for if the level is met without them. */
 const silentMs = 1000

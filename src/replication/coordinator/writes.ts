@@ -44,8 +44,9 @@ import {
   type VersionSet,
 } from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
-import { countOf, withOutcome } from '../quorum.ts'
+import { countOf } from '../masks.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
+import { withOutcome } from '../request-errors.ts'
 import { ReplicatedWrite, type WriteServices } from './replicated-write.ts'
 
 type Stamped = Mutation & { readonly stamp: Stamp }

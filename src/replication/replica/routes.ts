@@ -5,20 +5,11 @@
 import type { Outcome, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
-import {
-  acksOfLevel,
-  countOf,
-  degradedGroup,
-  eachLevel,
-  nodesOf,
-  quorumLevel,
-  quorumNotMet,
-  type ReplicaRefusal,
-  shortGroups,
-  verdict,
-  withSiteAdvice,
-} from '../quorum.ts'
+import { countOf, maskOf, nodesIn } from '../masks.ts'
+import { acksOfLevel, degradedGroup, eachLevel, nodesOf, quorumLevel, shortGroups, verdict } from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
+import type { ReplicaRefusal } from '../request-errors.ts'
+import { quorumNotMet, withSiteAdvice } from '../request-errors.ts'
 import type { ReceiptNode } from '../requests.ts'
 import { type Routing, type ScopeKind, targetOfSite } from './routing.ts'
 
@@ -28,16 +19,6 @@ export type RouteScope = ScopeKind | 'relay'
 /** Returns the scope of an entry's level in an available bucket. */
 export function scopeOfLevelCode(level: number): ScopeKind {
   return level >= eachLevel ? 'everySite' : 'site'
-}
-
-/** Returns the mask of `some` of `nodes`. */
-export function maskOf(nodes: readonly string[], some: readonly string[]): number {
-  return some.reduce((mask, node) => mask | (1 << nodes.indexOf(node)), 0)
-}
-
-/** Returns the nodes in a mask. */
-export function nodesIn(nodes: readonly string[], mask: number): string[] {
-  return nodes.filter((_, position) => (mask >>> position) & 1)
 }
 
 /** The replicas of a partition in another site. */

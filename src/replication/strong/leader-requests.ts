@@ -23,18 +23,10 @@ import type { Random } from '../../env.ts'
 import { putTwoWords, twoWordsAt } from '../../storage/record.ts'
 import { decodeResponse, RequestAt, RequestFlag } from '../../versions/strong/request-codec.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
-import {
-  concernsOneReplica,
-  countOf,
-  isTransient,
-  lacksCapacity,
-  quorumLevel,
-  retryDelayMs,
-  suspectWaitMs,
-  tooLate,
-  withOutcome,
-} from '../quorum.ts'
+import { countOf } from '../masks.ts'
+import { quorumLevel, retryDelayMs, suspectWaitMs } from '../quorum.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
+import { concernsOneReplica, isTransient, lacksCapacity, tooLate, withOutcome } from '../request-errors.ts'
 import { Backoff } from './backoff.ts'
 import { leaderOf } from './term.ts'
 
