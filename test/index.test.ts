@@ -8,10 +8,19 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { runInNewContext } from 'node:vm'
-import type { AvailableBucket, BatchOperation, Entry, Key, StrongBucket } from '../src/api/store.ts'
 import { bytesOfKey } from '../src/api/to-bytes.ts'
 import { partitionOfKey } from '../src/cluster/slots.ts'
-import { type LocalStore, type OpenOptions, open, type SyncReads } from '../src/index.ts'
+import {
+  type AvailableBucket,
+  type BatchOperation,
+  type Entry,
+  type Key,
+  type LocalStore,
+  type OpenOptions,
+  open,
+  type StrongBucket,
+  type SyncReads,
+} from '../src/index.ts'
 import { propertiesOf } from './support/buckets.ts'
 import { bytesOf, textOf } from './support/bytes.ts'
 import { hasCode, rejectsWith } from './support/errors.ts'

@@ -1,9 +1,14 @@
-/** Computes quorums. All functions are pure. */
+/**
+ * Counts replicas, and decides whether a request can reach its quorum. All functions are pure.
+ *
+ * A request has a **level**, such as `quorum`, and must meet it in each of its **groups** of replicas.
+ * Usually there is one group. While a partition moves, the old and the new replicas are one each. Groups
+ * and other sets of replicas are bit masks (masks.ts).
+ */
 
 import { SunwiseError } from '../base/errors.ts'
 import { acksNeeded } from '../cluster/topology/replica-sets.ts'
 import { countOf } from './masks.ts'
-import type { Routing } from './replica/routing.ts'
 import type { QuorumLevel, ResolvedBucket } from './requests.ts'
 
 export { acksNeeded }
@@ -26,25 +31,16 @@ export function acksOfLevel(level: number, replicas: number): number {
   return level === quorumLevel || level >= preferQuorumLevel ? (replicas >>> 1) + 1 : level
 }
 
-/**
- * The quorum counter of all requests. Each argument but `level` has masks of replicas
- * (replica/routes.ts). The level is `met` if every group has enough acks, and `pending` if it can
- * still be met with the replicas that have yet to respond.
- */
-export function verdict(
-  groups: readonly number[],
-  level: number,
-  acks: number,
-  waiting: number,
-): 'met' | 'pending' | 'missed' {
-  let isMet = true
-  for (let at = 0; at < groups.length; at++) {
-    const group = groups[at]!
-    const needed = acksOfLevel(level, countOf(group))
-    if (countOf(group & (acks | waiting)) < needed) return 'missed'
-    isMet &&= countOf(group & acks) >= needed
-  }
-  return isMet ? 'met' : 'pending'
+/** Returns the sum of the acks that groups need. */
+export function acksOfGroups(groups: readonly number[], level: number): number {
+  return groups.reduce((sum, group) => sum + acksOfLevel(level, countOf(group)), 0)
+}
+
+/** Returns whether the replicas of a mask are enough for a level in every group. */
+export function meetsLevel(groups: readonly number[], level: number, mask: number): boolean {
+  for (let at = 0; at < groups.length; at++)
+    if (countOf(groups[at]! & mask) < acksOfLevel(level, countOf(groups[at]!))) return false
+  return true
 }
 
 /** Returns the union of the groups in which the replicas of a mask do not meet a level. */
@@ -65,17 +61,74 @@ export function degradedGroup(group: number, silent: number, resyncing: number):
   return left !== 0 && 2 * countOf(left) <= countOf(group) ? left : group
 }
 
-/** Returns whether the replicas of `able` will meet a level once it has left out those of `silent`. */
-export function mayDegrade(
+/** What a node knows about the replicas of a request, as masks. cluster/membership/reachability.ts decides. */
+export class ReplicaHealth {
+  /** The replicas that this node can reach. The others are **silent**. */
+  up = 0
+  /** Silent, but not known to be down. */
+  suspect = 0
+  /** Silent for more than a second. */
+  gone = 0
+  /** Their disks hang, so requests use them only if they must. */
+  stalled = 0
+  /** They have told this request that they lost data, and are being refilled. */
+  resyncing = 0
+  /** They have refused this request for good, for example because they are full. */
+  refused = 0
+}
+
+/** A live node refutes a suspicion within this time. Usual deadlines are much longer. */
+export const suspectWaitMs = 1000
+/** The pause before a request tries again. A new epoch spreads faster than this. */
+export const retryDelayMs = 50
+
+export type QuorumPlan = 'proceed' | 'degrade' | 'wait' | 'fail'
+
+/**
+ * Decides what a request does now. With the replicas A, B and C, of which A is up:
+ *
+ *     B            C        quorum           prefer-quorum
+ *
+ *     up           silent   proceed          proceed
+ *     suspect      silent   wait, briefly    wait, until B and C respond or are gone
+ *     gone         gone     fail             degrade: A alone is enough
+ *     resyncing    gone     proceed          degrade: the resync cannot end without C
+ *     refused      silent   fail             fail: a replica that responds is never left out
+ *
+ * A request that degrades counts the replicas of `countedGroups`. `waitedMs` is how long it has waited for
+ * suspects, and `leftMs` the time until its deadline. Without that wait, a node that is slow for a moment
+ * would fail requests while another node restarts.
+ */
+export function planQuorum(
   groups: readonly number[],
   level: number,
-  able: number,
-  silent: number,
-  resyncing = 0,
-): boolean {
-  if (level !== preferQuorumLevel) return false
+  health: ReplicaHealth,
+  waitedMs: number,
+  leftMs: number,
+): QuorumPlan {
+  const able = health.up & ~health.refused
+  const counted = countedGroups(groups, level, health)
+  if (meetsLevel(counted, level, able)) return counted === groups ? 'proceed' : 'degrade'
+  if (leftMs <= retryDelayMs) return 'fail'
+  if (meetsLevel(groupsWithout(groups, level, ~health.up, health.resyncing), level, able)) return 'wait'
+  const hopedFor = able | (health.suspect & ~health.refused)
+  return waitedMs < suspectWaitMs && meetsLevel(counted, level, hopedFor) ? 'wait' : 'fail'
+}
+
+/** Returns the groups without the replicas that a request leaves out. That is the same array unless it degrades. */
+export function countedGroups(groups: readonly number[], level: number, health: ReplicaHealth): readonly number[] {
+  return health.gone === 0 ? groups : groupsWithout(groups, level, health.gone, health.resyncing)
+}
+
+function groupsWithout(groups: readonly number[], level: number, silent: number, resyncing: number): readonly number[] {
+  if (level !== preferQuorumLevel) return groups
   const left = groups.map((group) => degradedGroup(group, silent, resyncing))
-  return left.some((group, at) => group !== groups[at]) && shortGroups(left, level, able) === 0
+  return left.some((group, at) => group !== groups[at]) ? left : groups
+}
+
+/** Returns the replicas with stalled disks, if the healthy ones can meet a level without them. */
+export function bypassedReplicas(groups: readonly number[], level: number, { up, stalled }: ReplicaHealth): number {
+  return stalled !== 0 && meetsLevel(groups, level, up & ~stalled) ? stalled : 0
 }
 
 /**
@@ -124,24 +177,3 @@ export function checkQuorum(
   const error = level === undefined ? undefined : checkLevel(level, replicationFactor, replicationFactor, name)
   if (error !== undefined) throw error
 }
-
-/**
- * Delay before a request is retried after replicas disagreed on who holds a key. A new epoch
- * spreads faster than this.
- */
-export const retryDelayMs = 50
-
-/** Moves the nodes with stalled disks to the end. Returns the same array if there are none. */
-export function stalledLast<Nodes extends readonly string[]>(nodes: Nodes, routing: Routing): Nodes | string[] {
-  for (const node of nodes) {
-    if (routing.isStalled(node))
-      return nodes.toSorted((a, b) => Number(routing.isStalled(a)) - Number(routing.isStalled(b)))
-  }
-  return nodes
-}
-
-/**
- * Maximum time that a request waits for suspected nodes. A live node refutes a suspicion sooner.
- * Usual deadlines are much longer.
- */
-export const suspectWaitMs = 1000

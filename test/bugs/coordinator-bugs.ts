@@ -322,8 +322,8 @@ export const bugs: readonly Bug[] = [
     name: 'lists the page of one partition for all with the same replicas',
     patch: {
       file: 'src/replication/coordinator/quorum-list.ts',
-      find: '(response) => response[partition]',
-      replace: '(response) => response[read.partition]',
+      find: 'response.pages[partition]',
+      replace: 'response.pages[read.partition]',
     },
     test: lists,
   },

@@ -131,7 +131,7 @@ const rows: Record<string, [Situation, Decision, Partial<Record<Request, Decisio
   'the majority needs a suspect, and the deadline is near': [
     { level: 'quorum', states: ['up', 'suspect', 'gone'], timeoutMs: 800 },
     'waits until its deadline',
-    { replication: 'fails at once', list: 'waits briefly' },
+    { replication: 'fails at once' },
   ],
   'a suspect would not complete the majority': [
     { level: 'quorum', states: ['up', 'suspect', 'gone', 'gone', 'gone'], groups: ['abcde'] },
@@ -140,8 +140,8 @@ const rows: Record<string, [Situation, Decision, Partial<Record<Request, Decisio
   // Only the old replicas serve reads.
   'in a move, the old replicas need a suspect, and the new ones are gone': [
     { level: 'quorum', states: ['up', 'suspect', 'gone', 'gone', 'gone'], groups: ['abc', 'ade'] },
-    'waits briefly',
-    { replication: 'fails at once' },
+    'fails at once',
+    { read: 'waits briefly', list: 'waits briefly' },
   ],
   'prefer-quorum, and a majority is up': [{ level: 'prefer-quorum', states: ['up', 'up', 'gone'] }, 'succeeds'],
   // A strong bucket never degrades.
@@ -163,12 +163,12 @@ const rows: Record<string, [Situation, Decision, Partial<Record<Request, Decisio
   'prefer-quorum, and the last replica resyncs': [
     { level: 'prefer-quorum', states: ['resyncing', 'gone', 'gone'] },
     'degrades',
-    { read: 'waits until its deadline', list: 'waits until its deadline', 'strong write': 'fails at once' },
+    { read: 'waits briefly', list: 'waits briefly', 'strong write': 'fails at once' },
   ],
   'prefer-quorum, and two of the last three of five resync': [
     { level: 'prefer-quorum', states: ['up', 'resyncing', 'resyncing', 'gone', 'gone'], groups: ['abcde'] },
     'succeeds',
-    { read: 'degrades', list: 'waits until its deadline' },
+    { read: 'degrades', list: 'degrades' },
   ],
   'prefer-quorum, and one of the majority is full': [
     { level: 'prefer-quorum', states: ['up', 'full', 'gone'] },

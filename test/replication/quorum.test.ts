@@ -1,6 +1,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { acksNeeded, acksOfLevel, checkLevel, levelCodeOf, verdict } from '../../src/replication/quorum.ts'
+import {
+  acksNeeded,
+  acksOfLevel,
+  checkLevel,
+  levelCodeOf,
+  meetsLevel,
+  planQuorum,
+  preferQuorumLevel,
+  quorumLevel,
+  ReplicaHealth,
+  retryDelayMs,
+  suspectWaitMs,
+} from '../../src/replication/quorum.ts'
 import type { QuorumLevel } from '../../src/replication/requests.ts'
 
 test('acksNeeded() is one, a majority, all, or the number requested', () => {
@@ -34,7 +46,7 @@ test('checkLevel() refuses invalid levels and levels above the number of replica
   }
 })
 
-test('verdict() agrees with trying every way in which the waiting replicas can respond', () => {
+test('meetsLevel() needs the acks of a level in every group', () => {
   const nodes = [0, 1, 2, 3]
   const masks = Array.from({ length: 1 << nodes.length }, (_, mask) => mask)
   const sizeOf = (mask: number): number => nodes.filter((node) => (mask >> node) & 1).length
@@ -42,17 +54,37 @@ test('verdict() agrees with trying every way in which the waiting replicas can r
   for (const level of ['one', 'quorum', 'all', 2, 3] satisfies QuorumLevel[]) {
     assert.equal(acksOfLevel(levelCodeOf(level), 5), acksNeeded(level, 5))
     for (const groups of layouts) {
-      const isMet = masks.map((acks) =>
-        groups.every((group) => sizeOf(group & acks) >= acksNeeded(level, sizeOf(group))),
-      )
       for (const acks of masks) {
-        for (const waiting of masks.filter((mask) => (mask & acks) === 0)) {
-          const endings = masks.map((later) => isMet[acks | (later & waiting)])
-          const expected = endings.every(Boolean) ? 'met' : endings.some(Boolean) ? 'pending' : 'missed'
-          if (verdict(groups, levelCodeOf(level), acks, waiting) !== expected)
-            assert.fail(`Level ${level} of ${groups} is ${expected} with acks ${acks} and waiting ${waiting}`)
-        }
+        const expected = groups.every((group) => sizeOf(group & acks) >= acksNeeded(level, sizeOf(group)))
+        if (meetsLevel(groups, levelCodeOf(level), acks) !== expected)
+          assert.fail(`Level ${level} of ${groups} is ${expected ? '' : 'not '}met by the acks ${acks}`)
       }
     }
   }
+})
+
+test('planQuorum() decides as the table in its description says', () => {
+  const [b, c] = [0b010, 0b100]
+  const rows: [Partial<ReplicaHealth>, atQuorum: QuorumPlan, atPreferQuorum: QuorumPlan][] = [
+    [{ up: b }, 'proceed', 'proceed'],
+    [{ suspect: b }, 'wait', 'wait'],
+    [{ gone: b | c }, 'fail', 'degrade'],
+    [{ up: b, resyncing: b, gone: c }, 'proceed', 'degrade'],
+    [{ up: b, refused: b }, 'fail', 'fail'],
+  ]
+  for (const [others, ...expected] of rows) {
+    const health = { ...new ReplicaHealth(), ...others, up: 0b001 | (others.up ?? 0) }
+    const plans = [quorumLevel, preferQuorumLevel].map((level) => planQuorum([0b111], level, health, 0, 5000))
+    assert.deepEqual(plans, expected, JSON.stringify(others))
+  }
+})
+
+test('planQuorum() waits for a suspect for a second, for a replica to be gone until the deadline, and never beyond it', () => {
+  const health = { ...new ReplicaHealth(), up: 0b001, suspect: 0b110 }
+  const planOf = (level: number, waitedMs: number, leftMs: number) =>
+    planQuorum([0b111], level, health, waitedMs, leftMs)
+  assert.equal(planOf(quorumLevel, suspectWaitMs - 1, 5000), 'wait')
+  assert.equal(planOf(quorumLevel, suspectWaitMs, 5000), 'fail')
+  assert.equal(planOf(preferQuorumLevel, suspectWaitMs, 5000), 'wait')
+  for (const level of [quorumLevel, preferQuorumLevel]) assert.equal(planOf(level, 0, retryDelayMs), 'fail')
 })

@@ -24,14 +24,14 @@ import { countOf } from '../masks.ts'
 import {
   acksOfLevel,
   eachLevel,
-  mayDegrade,
+  planQuorum,
   preferQuorumLevel,
   quorumLevel,
   retryDelayMs,
   suspectWaitMs,
-  verdict,
 } from '../quorum.ts'
 import { type PartitionRoute, scopeOfLevelCode } from '../replica/routes.ts'
+import { healthOf } from '../replica/routing.ts'
 import {
   bucketsChanged,
   concernsOneReplica,
@@ -127,17 +127,16 @@ export abstract class ReplicatedWrite extends Operation {
     const { routes, pauses, bucketOf, isCatchingUp } = this.parts
     const { level } = entry
     const route = this.#currentRoute
-    const alive = routes.alive(route.nodes)
-    const lacksQuorum = verdict(route.groups, level, alive, 0) !== 'met'
-    const groups =
-      lacksQuorum && level === preferQuorumLevel ? routes.degraded(route.nodes, route.groups) : route.groups
-    const isShort = lacksQuorum && verdict(groups, level, alive, 0) !== 'met'
-    if (isShort && mayDegrade(groups, level, alive, ~alive) && this.#startLater(untilMs, this.deadlineMs)) return
-    const waits = (isShort && routes.waitsForSuspects(route, groups, level)) || (hasWaited && isCatchingUp?.() === true)
-    if (waits && this.#startLater(untilMs, Math.min(untilMs, this.deadlineMs))) return
+    const health = healthOf(this.parts.routing(), route.nodes)
+    const plan = planQuorum(route.groups, level, health, nowMs - untilMs + suspectWaitMs, this.deadlineMs - nowMs)
+    if (plan === 'wait' && this.#startLater(untilMs, this.deadlineMs)) return
+    if (hasWaited && isCatchingUp?.() === true && this.#startLater(untilMs, Math.min(untilMs, this.deadlineMs))) return
+    const isShort = plan === 'wait' || plan === 'fail'
     // The mutation depends on the bucket's settings, which this node may learn while the write waits.
     if (hasWaited && bucketOf(entry.bucketId) !== this.bucket) return this.fail(bucketsChanged())
-    const problem = this.#whyTooLate(nowMs) ?? (isShort ? routes.unreachable(route, groups, level) : undefined)
+    const problem =
+      this.#whyTooLate(nowMs) ??
+      (isShort ? routes.notMet(route.nodes, route.groups, level, health.up, 'none') : undefined)
     if (problem !== undefined) return this.fail(problem)
     // Its stamp may be newer than its client's signal.
     if (pauses.holdsBack(this.#beganMs)) return this.#startLater(0, this.deadlineMs) ? undefined : this.fail(tooLate())

@@ -28,10 +28,19 @@ import { laterStamp } from '../../versions/stamp.ts'
 import { emptyVersionSet, joinVectors, type VersionSet } from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { countOf, maskOf, nodesIn } from '../masks.ts'
-import { acksOfLevel, mayDegrade, preferQuorumLevel, retryDelayMs, stalledLast, verdict } from '../quorum.ts'
+import {
+  acksOfLevel,
+  bypassedReplicas,
+  meetsLevel,
+  planQuorum,
+  preferQuorumLevel,
+  retryDelayMs,
+  suspectWaitMs,
+} from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
 import { hintEntryOf } from '../replica/replica.ts'
 import { type PartitionRoute, type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
+import { healthOf, stalledLast } from '../replica/routing.ts'
 import type { ReplicaRefusal } from '../request-errors.ts'
 import { isStarting, isTransient, lacksCapacity } from '../request-errors.ts'
 
@@ -153,7 +162,7 @@ class Replication extends Operation {
 
   /** The replicas that the write does without for now. Writes that waited for their disks would fill the budget. */
   get #bypassed(): number {
-    const bypassed = this.#parts.routes.bypassed(this.#nodes, this.#groups, this.entry.level)
+    const bypassed = bypassedReplicas(this.#groups, this.entry.level, healthOf(this.#parts.routing(), this.#nodes))
     return bypassed !== 0 && this.#parts.clock.monotonicMs() < this.#silentAtMs ? bypassed : 0
   }
 
@@ -195,7 +204,7 @@ class Replication extends Operation {
   #awaitsFallbacks(): boolean {
     const trouble = this.#troubled
     const nowMs = this.#parts.clock.monotonicMs()
-    const gone = this.#writers & ~this.#acks & this.#parts.routes.gone(this.#nodes)
+    const gone = this.#writers & ~this.#acks & healthOf(this.#parts.routing(), this.#nodes).gone
     if (trouble.replaced === 0) trouble.fallbacksUntilMs = nowMs + Math.min(silentMs, (this.#deadlineMs - nowMs) / 2)
     // A fallback may fail at once, and the write may then respond before this loop goes on.
     for (let left = gone & ~trouble.replaced; left !== 0 && !this.hasResponded; left = gone & ~trouble.replaced) {
@@ -263,7 +272,7 @@ class Replication extends Operation {
   #evaluate(): void {
     if (this.hasEnded) return
     if (!this.hasResponded) {
-      const isMet = verdict(this.#groups, this.entry.level, this.#counted, 0) === 'met'
+      const isMet = meetsLevel(this.#groups, this.entry.level, this.#counted)
       const isComplete = isMet && !this.#awaitsOthers
       const isDegraded = !isComplete && this.#isMetWithoutGone
       if ((isMet || isDegraded) && this.#parts.routing().epoch !== this.#route.epoch) return this.#followTopology()
@@ -277,14 +286,20 @@ class Replication extends Operation {
     const { level } = this.entry
     // A write in good health need not look for replicas that are gone.
     if (level !== preferQuorumLevel || (this.#missed === 0 && !this.#isLate)) return false
-    const groups = this.#parts.routes.degraded(this.#nodes, this.#groups, this.#resyncing, this.#acks)
-    return groups !== this.#groups && verdict(groups, level, this.#counted, 0) === 'met'
+    const groups = this.#parts.routes.degraded(this.#nodes, this.#groups, level, this.#resyncing, this.#acks)
+    return groups !== this.#groups && meetsLevel(groups, level, this.#counted)
   }
 
   /** Whether the acks will be enough once the replicas that cannot be reached are gone. */
   get #mayDegrade(): boolean {
-    const silent = ~(this.#parts.routes.alive(this.#nodes) | this.#acks)
-    return mayDegrade(this.#groups, this.entry.level, this.#counted, silent, this.#resyncing)
+    const health = healthOf(this.#parts.routing(), this.#nodes)
+    health.up |= this.#acks
+    health.gone &= ~this.#acks
+    health.refused = ~this.#counted
+    health.resyncing = this.#resyncing
+    const leftMs = this.#deadlineMs - this.#parts.clock.monotonicMs()
+    const plan = planQuorum(this.#groups, this.entry.level, health, suspectWaitMs, leftMs)
+    return plan === 'wait' || plan === 'degrade'
   }
 
   /** The current replicas must have the record, not the earlier ones. */
@@ -303,10 +318,7 @@ class Replication extends Operation {
   /** Whether a check needs the responses of further replicas, although the level is met. */
   get #awaitsOthers(): boolean {
     const { entry } = this
-    if (
-      !entry.has(EntryFlag.checked) ||
-      verdict(this.#groups, entry.level, this.#counted & ~this.#resyncing, 0) === 'met'
-    )
+    if (!entry.has(EntryFlag.checked) || meetsLevel(this.#groups, entry.level, this.#counted & ~this.#resyncing))
       return false
     return this.#mayMissEarlier() || (this.#waiting !== 0 && this.#parts.clock.monotonicMs() < this.#silentAtMs)
   }
@@ -380,7 +392,7 @@ class Replication extends Operation {
 
   #whyNotMet(): SunwiseError {
     const { level } = this.entry
-    if (this.#resyncing !== 0 && verdict(this.#groups, level, this.#counted, 0) === 'met') {
+    if (this.#resyncing !== 0 && meetsLevel(this.#groups, level, this.#counted)) {
       const message =
         `Cannot replace the earlier writes of the key: ${nodesIn(this.#nodes, this.#resyncing).join(', ')} may have ` +
         'lost them, and another replica does not respond. Start that replica, or write with w=one'

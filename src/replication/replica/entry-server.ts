@@ -11,6 +11,7 @@ import { Result, ResultFlag } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { recordHasMetadata, recordHeaderBytes } from '../../storage/record.ts'
+import { hasPosition } from '../masks.ts'
 import { bucketNotHere, isTransient, tooLate, wrongEpoch } from '../request-errors.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { HintCredit } from './hint-credit.ts'
@@ -99,7 +100,7 @@ class PeerEntry extends Operation {
     // accepted. Any other record may be older than a tombstone that was purged since.
     if (entry.bodyBytes < recordHeaderBytes || !recordHasMetadata(entry.u8, entry.bodyStart)) return undefined
     const { nodes, writers } = routes.of(partition, 'everySite')
-    return nodes.includes(this.peer) && (writers >>> nodes.indexOf(this.peer)) & 1 ? undefined : ignored
+    return nodes.includes(this.peer) && hasPosition(writers, nodes.indexOf(this.peer)) ? undefined : ignored
   }
 
   #whyNotAccepted(): SunwiseError | undefined {

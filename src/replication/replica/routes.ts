@@ -5,13 +5,13 @@
 import type { Outcome, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
-import { countOf, maskOf, nodesIn } from '../masks.ts'
-import { acksOfLevel, degradedGroup, eachLevel, nodesOf, quorumLevel, shortGroups, verdict } from '../quorum.ts'
+import { countOf, hasPosition, maskOf, nodesIn } from '../masks.ts'
+import { acksOfLevel, countedGroups, eachLevel, meetsLevel, nodesOf } from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
 import type { ReplicaRefusal } from '../request-errors.ts'
 import { quorumNotMet, withSiteAdvice } from '../request-errors.ts'
 import type { ReceiptNode } from '../requests.ts'
-import { type Routing, type ScopeKind, targetOfSite } from './routing.ts'
+import { healthOf, type Routing, type ScopeKind, targetOfSite } from './routing.ts'
 
 /** `relay`: the record is from another site, and goes to this node and the other replicas of its site. */
 export type RouteScope = ScopeKind | 'relay'
@@ -107,7 +107,7 @@ export class PartitionRoute {
   /** Returns the first position of a mask to ask, or -1. Nodes of `stalled` come last. */
   firstOf(mask: number, stalled: number): number {
     const wanted = mask & ~stalled || mask
-    for (let at = 0; at < this.order.length; at++) if ((wanted >>> this.order[at]!) & 1) return this.order[at]!
+    for (let at = 0; at < this.order.length; at++) if (hasPosition(wanted, this.order[at]!)) return this.order[at]!
     return -1
   }
 
@@ -124,11 +124,11 @@ export class PartitionRoute {
 
   #receiptNodes(acks: number, durable: number): ReceiptNode[] {
     return this.order
-      .filter((position) => (acks >>> position) & 1)
+      .filter((position) => hasPosition(acks, position))
       .map((position) => ({
         node: this.nodes[position]!,
         isFallback: false,
-        isDurable: ((durable >>> position) & 1) === 1,
+        isDurable: hasPosition(durable, position),
       }))
   }
 }
@@ -194,43 +194,18 @@ export class Routes {
 
   /** Returns the mask of the nodes that this one can reach. */
   alive(nodes: readonly string[]): number {
-    const routing = this.#routing()
-    let mask = 0
-    for (let position = 0; position < nodes.length; position++)
-      if (routing.isAlive(nodes[position]!)) mask |= 1 << position
-    return mask
+    return healthOf(this.#routing(), nodes).up
   }
 
   /** Returns the mask of the nodes whose disks hang. */
   stalled(nodes: readonly string[]): number {
-    const routing = this.#routing()
-    let mask = 0
-    for (let position = 0; position < nodes.length; position++)
-      if (routing.isStalled(nodes[position]!)) mask |= 1 << position
-    return mask
+    return healthOf(this.#routing(), nodes).stalled
   }
 
-  /** Returns the nodes with stalled disks, if the healthy replicas can meet a level without them. */
-  bypassed(nodes: readonly string[], groups: readonly number[], level: number): number {
-    const stalled = this.stalled(nodes)
-    return stalled !== 0 && verdict(groups, level, this.alive(nodes) & ~stalled, 0) === 'met' ? stalled : 0
-  }
-
-  /** Returns the mask of the nodes that have been silent for a while. */
-  gone(nodes: readonly string[]): number {
-    const routing = this.#routing()
-    let mask = 0
-    for (let position = 0; position < nodes.length; position++)
-      if (routing.isGone(nodes[position]!)) mask |= 1 << position
-    return mask
-  }
-
-  /** Returns the groups without the replicas that `prefer-quorum` leaves out, or the same array if there are none. */
-  degraded(nodes: readonly string[], groups: readonly number[], resyncing = 0, acks = 0): readonly number[] {
-    const gone = this.gone(nodes) & ~acks
-    for (let at = 0; at < groups.length; at++)
-      if (degradedGroup(groups[at]!, gone, resyncing) !== groups[at]) return degradedGroups(groups, gone, resyncing)
-    return groups
+  /** See ../quorum.ts: countedGroups. */
+  degraded(nodes: readonly string[], groups: readonly number[], level: number, resyncing: number, acks = 0) {
+    const health = healthOf(this.#routing(), nodes)
+    return countedGroups(groups, level, { ...health, gone: health.gone & ~acks, resyncing })
   }
 
   /** Returns the replica of another site that gets a write for all of them. Each `attempt` begins with another. */
@@ -254,12 +229,6 @@ export class Routes {
     return false
   }
 
-  /** Returns why the reachable replicas cannot meet a level, or undefined if they can. */
-  unreachable({ nodes }: PartitionRoute, groups: readonly number[], level = quorumLevel): SunwiseError | undefined {
-    const alive = this.alive(nodes)
-    return shortGroups(groups, level, alive) === 0 ? undefined : this.notMet(nodes, groups, level, alive, 'none')
-  }
-
   /** Returns the error for the first group in which `acks` do not meet a level. */
   notMet(
     nodes: readonly string[],
@@ -270,7 +239,7 @@ export class Routes {
     refusals?: readonly ReplicaRefusal[],
   ): SunwiseError {
     const routing = this.#routing()
-    const group = groups.find((each) => shortGroups([each], level, acks) !== 0) ?? groups[0]!
+    const group = groups.find((each) => !meetsLevel([each], level, acks)) ?? groups[0]!
     const [site, ...others] = new Set(nodesIn(nodes, group).map((node) => routing.siteOf(node)))
     const where = others.length === 0 && site !== routing.siteOf(this.#self) ? site : undefined
     const error = quorumNotMet(
@@ -284,22 +253,4 @@ export class Routes {
     // At the other levels, only a strong bucket needs another site.
     return withSiteAdvice(error, routing, nodesIn(nodes, group), level < eachLevel)
   }
-
-  /**
-   * Returns whether too few replicas are alive now, but enough if the suspected ones respond.
-   * Without waiting, a briefly slow node would fail requests while another node restarts.
-   */
-  waitsForSuspects({ nodes }: PartitionRoute, groups: readonly number[], level: number): boolean {
-    const alive = this.alive(nodes)
-    const suspects = maskOf(
-      nodes,
-      nodes.filter((node) => this.#routing().isSuspect(node)),
-    )
-    const missingIn = (group: number): number => acksOfLevel(level, countOf(group)) - countOf(group & alive)
-    return groups.some((group) => missingIn(group) > 0 && missingIn(group) <= countOf(group & suspects))
-  }
-}
-
-function degradedGroups(groups: readonly number[], gone: number, resyncing: number): number[] {
-  return groups.map((group) => degradedGroup(group, gone, resyncing))
 }

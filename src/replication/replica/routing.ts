@@ -1,6 +1,8 @@
 /** The replicas of each partition as this node sees them now. topology-routing.ts implements it. */
 import type { Epochs } from '../../cluster/topology/replica-sets.ts'
 import type { Scope } from '../../cluster/topology/sites.ts'
+import { bitOf } from '../masks.ts'
+import { ReplicaHealth } from '../quorum.ts'
 
 /** `site` means that of this node. */
 export type ScopeKind = Scope['kind']
@@ -60,4 +62,28 @@ export type Routing = {
    * one.
    */
   holds(partition: number): boolean
+}
+
+/** Fills in what this node knows about nodes in general. What a request has learned of them stays as it is. */
+export function healthOf(routing: Routing, nodes: readonly string[], health = new ReplicaHealth()): ReplicaHealth {
+  health.up = health.suspect = health.gone = health.stalled = 0
+  for (let position = 0; position < nodes.length; position++) {
+    const node = nodes[position]!
+    if (routing.isStalled(node)) health.stalled |= bitOf(position)
+    if (routing.isAlive(node)) health.up |= bitOf(position)
+    else {
+      if (routing.isSuspect(node)) health.suspect |= bitOf(position)
+      if (routing.isGone(node)) health.gone |= bitOf(position)
+    }
+  }
+  return health
+}
+
+/** Moves the nodes with stalled disks to the end. Returns the same array if there are none. */
+export function stalledLast<Nodes extends readonly string[]>(nodes: Nodes, routing: Routing): Nodes | string[] {
+  for (const node of nodes) {
+    if (routing.isStalled(node))
+      return nodes.toSorted((a, b) => Number(routing.isStalled(a)) - Number(routing.isStalled(b)))
+  }
+  return nodes
 }

@@ -23,9 +23,10 @@ import type { Random } from '../../env.ts'
 import { putTwoWords, twoWordsAt } from '../../storage/record.ts'
 import { decodeResponse, RequestAt, RequestFlag } from '../../versions/strong/request-codec.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
-import { countOf } from '../masks.ts'
-import { quorumLevel, retryDelayMs, suspectWaitMs } from '../quorum.ts'
+import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../masks.ts'
+import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../quorum.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
+import { healthOf } from '../replica/routing.ts'
 import { concernsOneReplica, isTransient, lacksCapacity, tooLate, withOutcome } from '../request-errors.ts'
 import { Backoff } from './backoff.ts'
 import { leaderOf } from './term.ts'
@@ -59,6 +60,7 @@ class LeaderRequest extends Operation {
   #retryAtMs = 0
   /** The route to which the masks refer. */
   #route!: PartitionRoute
+  readonly #health = new ReplicaHealth()
   /** The replicas that did not lead the request. */
   #silent = 0
   /** A replica at which the request failed twice. It may be deposed without the usual backoff. */
@@ -93,40 +95,37 @@ class LeaderRequest extends Operation {
     this.#send(nowMs)
   }
 
-  /** Follows the topology. Positions of an earlier stage mean nothing in a later one. */
-  #followRoute(): PartitionRoute {
-    const route = this.#parts.routes.of(this.entry.partition, 'strong')
-    if (route === this.#route) return route
-    const { nodes } = this.#route
-    const moved = (mask: number): number =>
-      route.nodes.reduce(
-        (next, node, at) => (nodes.includes(node) && (mask >>> nodes.indexOf(node)) & 1 ? next | (1 << at) : next),
-        0,
-      )
-    this.#silent = moved(this.#silent)
-    this.#failing = moved(this.#failing)
-    if (this.#position >= 0) this.#position = route.nodes.indexOf(nodes[this.#position]!)
-    this.#route = route
+  /** Follows the topology and the health of the replicas. Positions of an earlier stage mean nothing in a later one. */
+  #refresh(): PartitionRoute {
+    const { routes, routing } = this.#parts
+    const route = routes.of(this.entry.partition, 'strong')
+    if (route !== this.#route) {
+      const { nodes } = this.#route
+      this.#silent = maskOf(route.nodes, nodesIn(nodes, this.#silent))
+      this.#failing = maskOf(route.nodes, nodesIn(nodes, this.#failing))
+      if (this.#position >= 0) this.#position = route.nodes.indexOf(nodes[this.#position]!)
+      this.#route = route
+    }
+    healthOf(routing(), route.nodes, this.#health)
     return route
   }
 
   /** The replicas that cannot be reached or leave a call unanswered. */
   get #seemSilent(): number {
-    const { routes, reachability } = this.#parts
     const { nodes } = this.#route
-    let mask = ~routes.alive(nodes)
+    let mask = ~this.#health.up
     for (let position = 0; position < nodes.length; position++)
-      if (reachability.isOverdue(nodes[position]!)) mask |= 1 << position
+      if (this.#parts.reachability.isOverdue(nodes[position]!)) mask |= bitOf(position)
     return mask
   }
 
   get #avoided(): number {
-    return this.#seemSilent | this.#parts.routes.bypassed(this.#route.nodes, this.#route.groups, quorumLevel)
+    return this.#seemSilent | bypassedReplicas(this.#route.groups, quorumLevel, this.#health)
   }
 
   /** Whether a replica is the leader, and so new that it must not be displaced yet. */
   #isProtected(position: number, nowMs: number): boolean {
-    if ((this.#failing >>> position) & 1) return false
+    if (hasPosition(this.#failing, position)) return false
     const { partition } = this.entry
     const term = this.#parts.promises.of(partition)
     return (
@@ -141,13 +140,13 @@ class LeaderRequest extends Operation {
     if (this.isAborted()) return this.#fail(new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
     // During a long pause, the client may have retried on another node, and the cached reply may have expired.
     if (pauses.holdsBack(this.#askedMs)) return this.#wait(tooLate(), nowMs)
-    const route = this.#followRoute()
-    const minority = routes.unreachable(route, route.groups)
-    if (minority !== undefined) {
-      const mayWait = nowMs < this.#startedMs + suspectWaitMs || this.#unknown > 0
-      return mayWait && routes.waitsForSuspects(route, route.groups, quorumLevel)
-        ? this.#wait(minority, nowMs)
-        : this.#fail(minority)
+    const route = this.#refresh()
+    // A request that a leader may have applied waits for suspects until its deadline, to learn its outcome.
+    const waitedMs = this.#unknown > 0 ? 0 : nowMs - this.#startedMs
+    const plan = planQuorum(route.groups, quorumLevel, this.#health, waitedMs, this.#deadlineMs - nowMs)
+    if (plan !== 'proceed') {
+      const minority = routes.notMet(route.nodes, route.groups, quorumLevel, this.#health.up, 'none')
+      return plan === 'wait' ? this.#wait(minority, nowMs) : this.#fail(minority)
     }
     const term = promises.of(entry.partition)
     const position = this.#choose(leaderOf(routes, entry.partition, term), nowMs)
@@ -158,7 +157,7 @@ class LeaderRequest extends Operation {
     this.#askedMs = Number.POSITIVE_INFINITY
     this.#retryAtMs = 2 * nowMs - this.#startedMs + resendMs
     this.#unknown++
-    const isLocal = 1 << position === route.self
+    const isLocal = bitOf(position) === route.self
     // This node's own leader counts the request in the same budget.
     this.count(!isLocal)
     this.call(isLocal ? this.#requests.leader : replicas.of(route.nodes[position]!), entry, this.#attempt)
@@ -167,22 +166,22 @@ class LeaderRequest extends Operation {
   /** Returns the replica to ask, or -1. Names those that it may displace in the entry. */
   #choose(leader: number, nowMs: number): number {
     const { entry } = this
-    const { routes } = this.#parts
-    const { nodes, candidates, self } = this.#route
+    const { up, stalled } = this.#health
+    const { candidates, self } = this.#route
     if (leader < 0) return -1
     entry.positions = 0
-    if (this.#isProtected(leader, nowMs)) return (routes.alive(nodes) >>> leader) & 1 ? leader : -1
+    if (this.#isProtected(leader, nowMs)) return hasPosition(up, leader) ? leader : -1
     const silent = this.#silent | this.#avoided
     entry.positions = this.#silent
-    if (((silent >>> leader) & 1) === 0) return leader
+    if (!hasPosition(silent, leader)) return leader
     entry.positions = silent & candidates
     const others = candidates & ~silent
     // All nodes learn of a stalled disk, so they can choose the same successor.
-    const preferred = ((routes.stalled(nodes) >>> leader) & 1 ? others : others & ~self) || others
-    const bit = preferred & -preferred
+    const preferred = (hasPosition(stalled, leader) ? others : others & ~self) || others
+    const next = firstPosition(preferred)
     // A node that hears no majority could not lead, but its term would depose a leader that can.
     const hearsMajority = 2 * countOf(candidates & ~this.#seemSilent) > countOf(candidates)
-    if (bit !== 0 && (bit !== self || 1 << leader === self || hearsMajority)) return 31 - Math.clz32(bit)
+    if (next >= 0 && (bitOf(next) !== self || bitOf(leader) === self || hearsMajority)) return next
     // All have had their turn, so the next attempt starts over.
     this.#silent = 0
     return -1
@@ -191,14 +190,14 @@ class LeaderRequest extends Operation {
   protected override tick(nowMs: number): void {
     const { promises, routes, reachability } = this.#parts
     const { partition } = this.entry
-    const { nodes } = this.#followRoute()
+    const { nodes } = this.#refresh()
     const position = this.#position
     // The leader must go on responding to pings, even if it has responded to other calls since.
     if (position >= 0) reachability.requested(nodes[position]!)
     const term = promises.of(partition)
     const isOvertaken = position >= 0 && term > this.#term && leaderOf(routes, partition, term) !== position
     if (this.#deadlineMs <= nowMs) this.#fail(this.#timedOut())
-    else if (position >= 0 && (this.#avoided >>> position) & 1 && !this.#isProtected(position, nowMs))
+    else if (position >= 0 && hasPosition(this.#avoided, position) && !this.#isProtected(position, nowMs))
       this.#tryAnother(nowMs)
     else if (this.#retryAtMs <= nowMs || isOvertaken) this.#send(nowMs)
   }
@@ -208,7 +207,7 @@ class LeaderRequest extends Operation {
     if (result instanceof Result || result.outcome === 'none') this.#unknown--
     if (result instanceof Result) return this.#onResponse(result)
     const nowMs = this.#parts.pauses.now()
-    this.#followRoute()
+    this.#refresh()
     if (attempt !== this.#attempt) return
     if (this.#position < 0) return this.#wait(result, nowMs)
     this.#failure = result
@@ -221,7 +220,7 @@ class LeaderRequest extends Operation {
     else if (result.code === 'NOT_LEADER' || (isTransient(result) && ++this.#transients < transientsMax))
       this.#wait(result, nowMs)
     else if (concernsOneReplica(result) && !this.#isFullEverywhere(result)) {
-      if ((this.#silent >>> this.#position) & 1) this.#failing = 1 << this.#position
+      if (hasPosition(this.#silent, this.#position)) this.#failing = bitOf(this.#position)
       this.#tryAnother(nowMs)
     } else this.#fail(result)
   }
@@ -269,7 +268,7 @@ class LeaderRequest extends Operation {
 
   #tryAnother(nowMs: number): void {
     this.#transients = 0
-    this.#silent |= 1 << this.#position
+    this.#silent |= bitOf(this.#position)
     if (this.#isProtected(this.#position, nowMs)) this.#wait(this.#failure, nowMs)
     else this.#send(nowMs)
   }

@@ -15,7 +15,9 @@ import { Result } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
+import { bitOf, firstPosition } from '../masks.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
+import { healthOf } from '../replica/routing.ts'
 import { wrongEpoch } from '../request-errors.ts'
 import { leaderOf } from './term.ts'
 import type { Terms } from './terms.ts'
@@ -75,7 +77,7 @@ export class Leadership {
   #leads(partition: number): boolean {
     const { routes, promises } = this.#parts
     const leader = leaderOf(routes, partition, promises.of(partition))
-    return leader >= 0 && 1 << leader === routes.of(partition, 'strong').self
+    return leader >= 0 && bitOf(leader) === routes.of(partition, 'strong').self
   }
 
   #startWaiting(node: string): void {
@@ -113,13 +115,13 @@ export class Leadership {
     const { routes, promises } = this.#parts
     if (promises.highestOf(partition) === 0 || !this.#leads(partition)) return undefined
     const { nodes, candidates, self, groups } = routes.of(partition, 'strong')
-    const bit = candidates & -candidates
-    return bit === self || bit === 0 || groups.length > 1 ? undefined : nodes[31 - Math.clz32(bit)]
+    const preferred = firstPosition(candidates)
+    return preferred < 0 || bitOf(preferred) === self || groups.length > 1 ? undefined : nodes[preferred]
   }
 
   #reachesAll(partition: number): boolean {
     const { nodes, writers } = this.#parts.routes.of(partition, 'strong')
-    return (this.#parts.routes.alive(nodes) & writers) === writers
+    return (healthOf(this.#parts.routing(), nodes).up & writers) === writers
   }
 
   #scan(nowMs: number): void {

@@ -41,7 +41,8 @@ import { emptyRecord } from '../../storage/portable-record.ts'
 import { Span } from '../../storage/record-cursor.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { countOf } from '../masks.ts'
-import { quorumLevel } from '../quorum.ts'
+import { planQuorum, quorumLevel, suspectWaitMs } from '../quorum.ts'
+import { healthOf } from '../replica/routing.ts'
 import { lacksCapacity, withOutcome } from '../request-errors.ts'
 import { notLeader } from './promises.ts'
 import type { Term, Terms } from './terms.ts'
@@ -411,13 +412,16 @@ export class Run extends Operation {
   #whyHopeless(nowMs: number): SunwiseError | undefined {
     if (this.#deadlineMs <= nowMs)
       return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
-    const { routes } = this.#parts
-    const route = routes.of(this.queue.partition, 'strong')
-    if (this.#diskMs > diskMsMax && !this.term.skipsDiskTimeout && countOf(route.candidates) > 2) {
+    const { routes, routing } = this.#parts
+    const { nodes, groups, candidates } = routes.of(this.queue.partition, 'strong')
+    if (this.#diskMs > diskMsMax && !this.term.skipsDiskTimeout && countOf(candidates) > 2) {
       this.term.hasHung = true
       return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
     }
-    return routes.unreachable(route, route.groups)
+    // A run waits for no suspect. Its requests do, and may go to another leader meanwhile.
+    const health = healthOf(routing(), nodes)
+    if (planQuorum(groups, quorumLevel, health, suspectWaitMs, this.#deadlineMs - nowMs) === 'proceed') return undefined
+    return routes.notMet(nodes, groups, quorumLevel, health.up, 'none')
   }
 
   /** Returns whether the run goes on. Fails it after an error, or if its term is over. */

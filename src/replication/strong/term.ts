@@ -10,6 +10,7 @@
  * Round 0 has no leader: it is what every replica has promised when a stage begins.
  */
 import { assert } from '../../base/assert.ts'
+import { firstPosition, hasPosition } from '../masks.ts'
 import type { Routes } from '../replica/routes.ts'
 
 const stageUnit = 2 ** 30
@@ -45,8 +46,8 @@ export function positionOf(term: number): number {
 export function leaderOf(routes: Routes, partition: number, term: number): number {
   if (epochOf(term) !== routes.changedAt(partition)) return -1
   const { candidates } = routes.of(partition, 'strong')
-  const isNamed = hasLeader(term) && (candidates >>> positionOf(term)) & 1
-  return isNamed ? positionOf(term) : 31 - Math.clz32(candidates & -candidates)
+  const isNamed = hasLeader(term) && hasPosition(candidates, positionOf(term))
+  return isNamed ? positionOf(term) : firstPosition(candidates)
 }
 
 /**

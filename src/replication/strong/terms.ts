@@ -9,6 +9,7 @@ import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
+import { bitOf, firstPosition, hasPosition } from '../masks.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { wrongEpoch } from '../request-errors.ts'
 import { notLeader } from './promises.ts'
@@ -67,10 +68,10 @@ export class Terms {
     const leader = leaderOf(routes, partition, promised)
     if (leader < 0 || (candidates & self) === 0) return wrongEpoch()
     // The positions of another stage name other replicas.
-    const displaces = epochOf(known) === routing().changedAt(partition) && (silent >>> leader) & 1
-    if (1 << leader !== self && !displaces) return notLeader(partition, promised)
+    const displaces = epochOf(known) === routing().changedAt(partition) && hasPosition(silent, leader)
+    if (bitOf(leader) !== self && !displaces) return notLeader(partition, promised)
     const before = this.#terms[partition]
-    const number = nextTerm(promised, 31 - Math.clz32(self))
+    const number = nextTerm(promised, firstPosition(self))
     assert(number > (before?.number ?? 0), 'A leader must never take a term twice')
     promises.learn(partition, number)
     if (before !== undefined) for (const name of before.unconfirmed) this.confirm(before, name)
@@ -81,7 +82,7 @@ export class Terms {
       hasHung: false,
       unconfirmed: new Set(),
     }
-    if (1 << leader !== self && !isTransfer) this.onDisplaced(nodes[leader]!)
+    if (bitOf(leader) !== self && !isTransfer) this.onDisplaced(nodes[leader]!)
     return undefined
   }
 

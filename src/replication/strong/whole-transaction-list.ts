@@ -45,7 +45,7 @@ export type WholeTransactionListOptions = {
   /** Implemented by coordinator/quorum-list.ts. */
   readonly lists: {
     readonly actors: ActorTable
-    hasStrongMajority(partition: number): boolean
+    hasMajority(partition: number, scope: 'strong'): boolean
     list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, endPartition: number): void
   }
   /** Implemented by router/strong-requests.ts. */
@@ -121,7 +121,8 @@ export class WholeTransactionList {
     if (start === undefined) return this.#done(badCursor(), undefined)
     this.#start = start
     const { random, lists } = this.#options
-    if (this.#request.localFallback === true && !lists.hasStrongMajority(start.partition)) return this.#listLocalCopy()
+    if (this.#request.localFallback === true && !lists.hasMajority(start.partition, 'strong'))
+      return this.#listLocalCopy()
     const nonce = new Uint8Array(Uint32Array.of(random.u32(), random.u32()).buffer)
     const open = { kind: UndoKind.open, token: nonce }
     const count = Math.min(start.window, this.#endPartition - start.partition)

@@ -132,7 +132,7 @@ test('Coordinator waits for a suspected node only if the request needs it, and o
     }
     assert.equal(waitedMs({ down: 'elsewhere' }), 0)
     assert.equal(waitedMs({ returnsAtMs: 2 * retryDelayMs }), 3 * retryDelayMs)
-    assert.equal(waitedMs({}), suspectWaitMs - retryDelayMs)
+    assert.equal(waitedMs({}), suspectWaitMs)
     assert.equal(waitedMs({ timeoutMs: 300 }), 300 - retryDelayMs)
   }
 })

@@ -37,6 +37,7 @@ function listFrom(holder: string, limit: number, keyOf = keyOfPartition, options
     siteOf: () => 'default',
     readersOf: () => [holder],
     isAlive: () => true,
+    isStalled: () => false,
   }
   const result: { error?: SunwiseError | undefined; found?: FoundPage | undefined } = {}
   new QuorumList({
