@@ -280,6 +280,12 @@ export class KeyEntry extends Frame {
     return this.#setBodyBytes(bodyBytes)
   }
 
+  /** Like `derive`, for a `read` or a `prepare` that has no digest yet. */
+  deriveRead(from: KeyEntry, kind: number, flags: number): this {
+    this.derive(from, kind, flags, digestBytes).u8.fill(0, this.bodyStart, this.bytes)
+    return this
+  }
+
   /** Changes the size of the body of an entry that owns its buffer. The caller fills it. */
   resizeBody(bodyBytes: number): this {
     return this.allocate(this.bodyStart + pad4(bodyBytes), this.bodyStart).#setBodyBytes(bodyBytes)

@@ -76,6 +76,10 @@ export function tooLate(): SunwiseError {
   return new SunwiseError('TIMEOUT', message, { outcome: 'none' })
 }
 
+export function clientGone(): SunwiseError {
+  return new SunwiseError('ABORTED', 'The client stopped waiting for the write', { outcome: 'none' })
+}
+
 /**
  * Returns the error for a bucket that was deleted, or that this node has not learned of yet. New
  * buckets reach all nodes within moments.

@@ -151,8 +151,8 @@ export const bugs: readonly Bug[] = [
     name: 'counts a failure as an ack',
     patch: {
       file: 'src/replication/coordinator/replications.ts',
-      find: 'const missing = this.#fallbacks & bit',
-      replace: 'if (result instanceof SunwiseError) result = new Result().create(0, 0); $&',
+      find: 'return response }',
+      replace: 'return undefined }',
     },
     test: scenario('refused.txt'),
   },
@@ -201,14 +201,13 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       withArguments(Writes, (parts, reads, replications) => {
         const empty = new Result().createWith(0, emptyRecord)
-        const read: typeof reads.read = (entry, purpose, handler, token) =>
-          reads.read(
+        const submit: Service['submit'] = (entry, handler, token) =>
+          reads.submit(
             entry,
-            purpose,
             handlerOf((found) => handler.onResult(found instanceof Result ? empty : found, token)),
             0,
           )
-        return [parts, { read }, replications]
+        return [parts, { submit }, replications]
       }),
     test: responses('a replica that missed the last write of a client fetches it before the next write'),
   },
@@ -216,8 +215,8 @@ export const bugs: readonly Bug[] = [
     name: 'leaves no hint before the deadline',
     patch: {
       file: 'src/replication/coordinator/replications.ts',
-      find: 'if (this.#isLate && this.hasResponded && !this.hasEnded)',
-      replace: 'if (false)',
+      find: 'else if (this.#isLate)',
+      replace: 'else if (false)',
     },
     test: failover('an acked write leaves a hint for a silent replica long before its deadline'),
   },
@@ -265,8 +264,8 @@ export const bugs: readonly Bug[] = [
     name: 'counts former replicas in a receipt',
     patch: {
       file: 'src/replication/coordinator/replications.ts',
-      find: 'this.#acks & (this.#writers | this.#fallbacks)',
-      replace: 'this.#acks',
+      find: 'this.acks & this.#writers',
+      replace: 'this.acks',
     },
     test: scenario('stale-epoch-write.txt'),
   },

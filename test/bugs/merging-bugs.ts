@@ -72,7 +72,10 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'hedges a round that the key does not remember',
-    patch: patchOf('replication/coordinator/replicated-write.ts')('return this.mayDuplicate ||', 'return true ||'),
+    patch: patchOf('replication/coordinator/edits.ts')(
+      'this.#writer = receiver.writer',
+      '$&; this.mayDuplicate = true',
+    ),
     test: simTest('a key that remembers too many hedged rounds stops growing, and refuses no plain write'),
   },
   {

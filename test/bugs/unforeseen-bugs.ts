@@ -64,8 +64,8 @@ export const bugs: readonly Bug[] = [
     name: 'forgets the silent replicas once another has assigned a dot',
     patch: {
       file: 'src/replication/coordinator/replicated-write.ts',
-      find: 'this.#waitingCount-- this.#endAssigning()',
-      replace: "if (this.outcome === 'unknown') this.outcome = 'none'; this.nextRound()",
+      find: 'protected onQuorum(): void {',
+      replace: "$& this.waiting = 0; if (this.outcome === 'unknown') this.outcome = 'none';",
     },
     test: randomSweep,
     foundBySeed: 8,

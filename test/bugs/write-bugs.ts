@@ -207,8 +207,8 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     name: 'waits for a silent replica to assign a dot',
     patch: {
       file: 'src/replication/coordinator/replicated-write.ts',
-      find: "else if (this.#phase === 'assigning')",
-      replace: 'else if (false)',
+      find: 'if (this.mayDuplicate) super',
+      replace: 'if (false) super',
     },
     foundBySeed: 97,
   },

@@ -17,7 +17,6 @@
  */
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
@@ -32,8 +31,10 @@ import { bareMutation } from '../../versions/mutation.ts'
 import { MutationAt, mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
+import { firstPosition } from '../masks.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
-import { bucketNotHere, tooLate } from '../request-errors.ts'
+import { bucketNotHere, clientGone, tooLate } from '../request-errors.ts'
+import { ResponseTimes } from './quorum-call.ts'
 import { ReplicatedWrite, type WriteServices } from './replicated-write.ts'
 
 type Parts = CoordinatorParts & { readonly random: Random }
@@ -91,7 +92,7 @@ class Round extends ReplicatedWrite {
 
   protected run(): void {
     this.#writer = this.#flags = 0
-    this.read('forEdit', this.deadlineMs, (found) => {
+    this.read(this.deadlineMs, (found) => {
       if (!(found instanceof Result)) return this.fail(found)
       this.#flags = found.flags & ResultFlag.degraded
       this.hold(this.#assigned.copy(found).capacity)
@@ -107,10 +108,10 @@ class Round extends ReplicatedWrite {
     if (!this.mayTakeStamp(nowMs, () => this.#send())) return
     for (const request of queue.sent) {
       if (request.deadlineMs <= nowMs) edits.respond(request, tooLate())
-      else if (request.handler?.isAborted?.(request.token) === true) edits.respond(request, aborted())
+      else if (request.handler?.isAborted?.(request.token) === true) edits.respond(request, clientGone())
     }
     queue.sent = queue.sent.filter(({ handler }) => handler !== undefined)
-    if (queue.sent.length === 0) return this.finish(aborted())
+    if (queue.sent.length === 0) return this.finish(clientGone())
     const writes = queue.sent.map((request) => {
       request.isSent = true
       return request.write
@@ -126,10 +127,14 @@ class Round extends ReplicatedWrite {
   }
 
   /** A replica that is still being filled must not edit: late hints may have brought it deleted values. */
-  protected nextReplicaOf({ readers, near }: PartitionRoute, untried: number, stalled: number): number {
-    const able = untried & readers & near || untried & readers
-    const wanted = able & ~stalled || able
-    return wanted === 0 ? -1 : 31 - Math.clz32(wanted & -wanted)
+  protected override assignersOf({ writers, readers }: PartitionRoute): number {
+    return writers & readers
+  }
+
+  /** All nodes of a site choose the same replica. */
+  protected override nextOf(mask: number): number {
+    const nearest = mask & this.route.near || mask
+    return firstPosition(nearest & ~this.health.stalled || nearest)
   }
 
   protected onDotAssigned(result: Result, replica: string): void {
@@ -180,16 +185,13 @@ function isFull(record: Uint8Array): boolean {
   return typeof set !== 'string' && set.versions.some(hasTooManyWrites)
 }
 
-const aborted = (): SunwiseError =>
-  new SunwiseError('ABORTED', 'The client stopped waiting for the write', { outcome: 'none' })
-
 /** The rounds of one key follow each other only if they agree in these. So each lane needs its own writer. */
 const laneOf = ({ partition, level, durability }: KeyEntry): number => (partition << 8) | (durability << 4) | level
 
 export class Edits implements Service, WriteServices {
   readonly reads: WriteServices['reads']
   readonly replications: WriteServices['replications']
-  readonly latency = new LatencyEstimate()
+  readonly times = new ResponseTimes()
   readonly result = new Result()
   readonly span = new Span()
   readonly #parts: Parts

@@ -17,7 +17,6 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import { OperationPool } from '../../batch/operation.ts'
@@ -45,8 +44,9 @@ import {
 } from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { countOf } from '../masks.ts'
-import type { PartitionRoute } from '../replica/routes.ts'
+import { eachLevel } from '../quorum.ts'
 import { withOutcome } from '../request-errors.ts'
+import { ResponseTimes } from './quorum-call.ts'
 import { ReplicatedWrite, type WriteServices } from './replicated-write.ts'
 
 type Stamped = Mutation & { readonly stamp: Stamp }
@@ -79,14 +79,10 @@ class Write extends ReplicatedWrite {
     this.#summary.release()
   }
 
-  protected run(route: PartitionRoute, nowMs: number): void {
+  protected run(nowMs: number): void {
     // A single replica recognizes an earlier attempt by itself.
-    if (this.entry.has(EntryFlag.repeat) && countOf(route.writers) > 1) this.#findEarlierAttempt()
+    if (this.entry.has(EntryFlag.repeat) && countOf(this.route.writers) > 1) this.#findEarlierAttempt()
     else this.assignDot(nowMs)
-  }
-
-  protected nextReplicaOf(route: PartitionRoute, untried: number, stalled: number): number {
-    return route.firstOf(untried, stalled)
   }
 
   /** The mutation of the current pass. Its operand is a view of the entry. */
@@ -114,9 +110,11 @@ class Write extends ReplicatedWrite {
   }
 
   #readSet(deadlineMs: number, done: (set: VersionSet | SunwiseError) => void): void {
-    this.read('forWrite', deadlineMs, (found) =>
-      done(found instanceof Result ? decodedSet(found.body, this.parts.actors) : found),
-    )
+    const decode = (found: Result | SunwiseError): void =>
+      done(found instanceof Result ? decodedSet(found.body, this.parts.actors) : found)
+    // The value that a context names may not have left another site yet.
+    if (this.entry.level >= eachLevel) this.readAt(eachLevel, deadlineMs, decode)
+    else this.read(deadlineMs, decode)
   }
 
   // The dot.
@@ -273,7 +271,7 @@ function withDedupId(set: VersionSet, { isBlind, stamp }: Stamped): VersionSet {
 export class Writes implements Service, WriteServices {
   readonly reads: WriteServices['reads']
   readonly replications: WriteServices['replications']
-  readonly latency = new LatencyEstimate()
+  readonly times = new ResponseTimes()
   readonly record = new RecordCursor()
   readonly span = new Span()
   readonly #writes: OperationPool<Write>

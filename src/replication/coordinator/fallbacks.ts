@@ -1,0 +1,68 @@
+/**
+ * Keeps copies of a degraded write on other nodes: the sloppy quorum of Dynamo. Say the replicas are A, B
+ * and C, and only A is left. Then the next nodes of the ring, D and E, each store the record as a hint,
+ * one for B and one for C, and deliver it when that replica returns (../repair/hint-store.ts).
+ *
+ * These **fallbacks** serve no reads, and do not count towards the level. They only keep the write from
+ * being lost with the disk of A. So the write succeeds without them, if they fail or there are none.
+ */
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { hintEntryOf } from '../replica/replica.ts'
+import { stalledLast } from '../replica/routing.ts'
+
+/** A write asks at most this many fallbacks, however many refuse. */
+const askedMax = 16
+
+type Call = { readonly fallback: string; readonly replica: string }
+
+export class Fallbacks {
+  /** The fallbacks that have stored the record, and the replicas that they have it for. */
+  readonly holders: ReceiptNode[] = []
+  readonly covered: string[] = []
+  /** Number of fallbacks that have not responded yet. */
+  waiting = 0
+  readonly #routing: () => Routing
+  readonly #entry: KeyEntry
+  readonly #send: (node: string, hint: KeyEntry, index: number) => void
+  readonly #calls: Call[] = []
+  readonly #replaced = new Set<string>()
+
+  /** `entry` has the record. The response to what `send` sends must go to `receive`, with the same index. */
+  constructor(routing: () => Routing, entry: KeyEntry, send: (node: string, hint: KeyEntry, index: number) => void) {
+    this.#routing = routing
+    this.#entry = entry
+    this.#send = send
+  }
+
+  /** Asks a fallback for each of these replicas, unless one was sought for it before. */
+  replace(replicas: readonly string[]): void {
+    for (const replica of replicas) {
+      if (this.#replaced.has(replica)) continue
+      this.#replaced.add(replica)
+      this.#askFor(replica)
+    }
+  }
+
+  #askFor(replica: string): void {
+    const routing = this.#routing()
+    const unused = routing
+      .fallbacksOf(this.#entry.partition, replica)
+      .filter((node) => routing.isAlive(node) && !this.#calls.some(({ fallback }) => fallback === node))
+    const [fallback] = stalledLast(unused, routing)
+    if (fallback === undefined || this.#calls.length === askedMax) return
+    const hint = hintEntryOf(this.#entry, replica)
+    this.waiting++
+    this.#send(fallback, hint, this.#calls.push({ fallback, replica }) - 1)
+    hint.release()
+  }
+
+  /** Records a response. If the fallback has failed and `triesNext` is set, asks the next one. */
+  receive(response: Result | SunwiseError, index: number, triesNext: boolean): void {
+    const { fallback, replica } = this.#calls[index]!
+    this.waiting--
+    if (response instanceof Result) {
+      this.holders.push({ node: fallback, isFallback: true, isDurable: response.has(ResultFlag.durable) })
+      this.covered.push(replica)
+    } else if (triesNext) this.#askFor(replica)
+  }
+}
