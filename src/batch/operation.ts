@@ -123,13 +123,6 @@ export abstract class Operation implements Handler {
     handler.onResult(result, this.#token)
   }
 
-  /** Returns a function that responds in the operation's place, even after it has ended. */
-  protected detach(): (result: Result | SunwiseError) => void {
-    const [handler, token] = [this.#handler!, this.#token]
-    this.#handler = undefined
-    return (result) => handler.onResult(result, token)
-  }
-
   /** Ends the operation, and responds. */
   protected finish(result: Result | SunwiseError): void {
     this.end()

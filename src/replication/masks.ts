@@ -21,6 +21,10 @@ export function positionsIn(mask: number): number[] {
   return positions
 }
 
+export function maskOfPositions(positions: readonly number[]): number {
+  return positions.reduce((mask, position) => mask | bitOf(position), 0)
+}
+
 /** Returns the number of replicas in a mask. */
 export function countOf(mask: number): number {
   let count = 0

@@ -85,11 +85,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'confirms a record of an earlier term',
-    patch: {
-      file: 'src/replication/coordinator/reads.ts',
-      find: 'this.#promisedMax <= term',
-      replace: 'true',
-    },
+    patch: { file: 'src/replication/strong/strong-read.ts', find: 'this.#promisedMax <= term', replace: 'true' },
     test: batchesTest('a strong read asks more than a majority once a replica has promised a later term'),
   },
   {
@@ -102,38 +98,34 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ends a read that races a write without an agreeing quorum',
-    patch: {
-      file: 'src/replication/coordinator/reads.ts',
-      find: 'this.#shortOf(agreeing) !== 0',
-      replace: 'agreeing === 0',
-    },
+    patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.suffice(same)', replace: 'true' },
     test: hotKeys,
   },
   {
     name: 'takes the latest of three versions for their median',
-    patch: { file: 'src/replication/coordinator/reads.ts', find: 'latest.at(-1)!', replace: 'latest[0]' },
+    patch: { file: 'src/replication/coordinator/available-read.ts', find: 'latest.at(-1)!', replace: 'latest[0]' },
     test: hotKeys,
   },
   {
     name: 'takes the earliest of three versions for their median',
-    patch: { file: 'src/replication/coordinator/reads.ts', find: 'latest.at(-1)!', replace: 'responses.at(-1)' },
+    patch: {
+      file: 'src/replication/coordinator/available-read.ts',
+      find: 'latest.at(-1)!',
+      replace: 'responses.at(-1)',
+    },
     test: hotKeys,
   },
   {
     name: 'skips read repair',
-    patch: {
-      file: 'src/replication/coordinator/reads.ts',
-      find: 'positions.filter(isStale)',
-      replace: '[]',
-    },
+    patch: { file: 'src/replication/coordinator/available-read.ts', find: 'if (stale === 0)', replace: 'if (true)' },
     test: slowRepair,
   },
   {
     name: 'does not wait for read repair',
     patch: {
-      file: 'src/replication/coordinator/reads.ts',
-      find: 'repair.release()',
-      replace: "$&; this.#waiting = 0; if (!this.hasEnded && this.#phase === 'repairing') this.#evaluateRepair()",
+      file: 'src/replication/coordinator/read-repair.ts',
+      find: 'this.callReplicas(nowMs, stale)',
+      replace: '$&; if (this.position >= 0) this.acks |= stale, this.onQuorum()',
     },
     test: slowRepair,
     foundBySeed: 1_000_000,
@@ -141,9 +133,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'ignores differing responses',
     patch: {
-      file: 'src/replication/coordinator/reads.ts',
-      find: 'this.#sameAs(31 - Math.clz32(responded), responded) !== responded',
-      replace: 'false',
+      file: 'src/replication/coordinator/quorum-read.ts',
+      find: 'this.#sameAs(firstPosition(acks)) === acks',
+      replace: 'true',
     },
     test: allFaults,
   },
@@ -357,18 +349,11 @@ export const bugs: readonly Bug[] = [
     test: listsTest('an epoch mismatch is retried, and malformed responses of replicas are rejected'),
   },
   {
-    name: 'counts a late stale response',
+    name: 'counts a replica that has not responded as repaired',
     patch: {
-      file: 'src/replication/coordinator/reads.ts',
-      find: 'protected override clear',
-      replace: `onResult(result, token) {
-        const bit = this.#asked & ~this.#responded & (1 << ((token & 63) >>> 1))
-        if (!this.hasEnded && this.#phase === 'repairing' && bit !== 0 && result instanceof Result) {
-          this.#responded |= bit
-          this.#evaluateRepair()
-        }
-        super.onResult(result, token)
-      } $&`,
+      file: 'src/replication/coordinator/available-read.ts',
+      find: 'current: this.acks & ~stale',
+      replace: 'current: this.route.readers & ~stale',
     },
     test: {
       file: 'test/replication/coordinator/reads.test.ts',

@@ -7,12 +7,12 @@ import { EntryFlag } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { KeyRecord } from '../../src/batch/key-record.ts'
 import { Result, ResultFlag } from '../../src/batch/result.ts'
-import { Reads } from '../../src/replication/coordinator/reads.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
 import { encodeReceipt } from '../../src/replication/receipts.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
 import { Routes } from '../../src/replication/replica/routes.ts'
+import { Prepares } from '../../src/replication/strong/prepare.ts'
 import { Promises } from '../../src/replication/strong/promises.ts'
 import { hasLeader, nextTerm, positionOf } from '../../src/replication/strong/term.ts'
 import { Terms } from '../../src/replication/strong/terms.ts'
@@ -60,9 +60,9 @@ const found: readonly Omit<Bug, 'test'>[] = [
   {
     name: 'does not read a key at its first use in a term',
     plant: () =>
-      wrap(Reads, 'read', (original, entry, purpose, handler, token, ...rest) =>
-        purpose !== 'prepare' || isReservedKey(entry.key)
-          ? original(entry, purpose, handler, token, ...rest)
+      wrap(Prepares, 'prepare', (original, entry, group, handler, token) =>
+        isReservedKey(entry.key)
+          ? original(entry, group, handler, token)
           : handler.onResult(new Result().create(ResultFlag.same, 0), token),
       ),
     foundBySeed: 8,
@@ -157,7 +157,8 @@ const proofOfRead = {
   name: 'Reads: a strong record of an earlier term needs the proof of an agreeing replica, and no later stage',
 }
 const chosenRecords = 'src/replication/strong/chosen-records.ts'
-const reads = 'src/replication/coordinator/reads.ts'
+const reads = 'src/replication/strong/strong-read.ts'
+const prepare = 'src/replication/strong/prepare.ts'
 const run = 'src/replication/strong/run.ts'
 
 export const bugs: readonly Bug[] = [
@@ -241,7 +242,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'takes the proof of a replica that has another record',
-    patch: { file: reads, find: '(this.#chosen & this.#responded)', replace: 'this.#chosen' },
+    patch: { file: reads, find: '(this.#chosen & acks)', replace: 'this.#chosen' },
     test: proofOfRead,
   },
   {
@@ -251,17 +252,17 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ends a strong read that races a write without an agreeing majority',
-    patch: { file: reads, find: 'this.#shortOf(agreeing) !== 0', replace: 'agreeing === 0' },
+    patch: { file: 'src/replication/coordinator/quorum-read.ts', find: 'this.suffice(same)', replace: 'true' },
     test: strongSweep,
   },
   {
     name: 'takes a majority for all replicas',
-    patch: { file: reads, find: 'this.#responded !== this.#groups[0]', replace: 'false' },
+    patch: { file: prepare, find: 'this.group[0]! & ~acks', replace: '0' },
     test: runTest('with full replicas, a record is written again if a replica that may have a later one is silent'),
   },
   {
     name: 'trusts a unanimous record of an earlier stage',
-    patch: { file: reads, find: 'epochOf(record.term) !== epochOf(this.entry.term)', replace: 'false' },
+    patch: { file: prepare, find: 'epochOf(record.term) === epochOf(this.entry.term)', replace: 'true' },
     test: runTest('with full replicas, a record is written again if a former replica may have a later one'),
   },
   {

@@ -163,7 +163,7 @@ const rows: Record<string, [Situation, Decision, Partial<Record<Request, Decisio
   'prefer-quorum, and the last replica resyncs': [
     { level: 'prefer-quorum', states: ['resyncing', 'gone', 'gone'] },
     'degrades',
-    { read: 'waits briefly', list: 'waits briefly', 'strong write': 'fails at once' },
+    { read: 'fails at once', list: 'waits briefly', 'strong write': 'fails at once' },
   ],
   'prefer-quorum, and two of the last three of five resync': [
     { level: 'prefer-quorum', states: ['up', 'resyncing', 'resyncing', 'gone', 'gone'], groups: ['abcde'] },

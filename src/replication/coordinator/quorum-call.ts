@@ -49,13 +49,14 @@ export class ResponseTimes extends LatencyEstimate {
   }
 }
 
+export const noNodes: readonly string[] = []
 const never = Number.POSITIVE_INFINITY
 
 export abstract class QuorumCall extends Operation {
   protected readonly parts: CoordinatorParts
   readonly #times: ResponseTimes | undefined
   /** Replicas that the call must not use. */
-  excluded: readonly string[] = []
+  excluded = noNodes
 
   /** `idle`: a subclass does something else, and has its own deadline. */
   #phase: 'postponed' | 'calling' | 'idle' = 'idle'

@@ -6,12 +6,12 @@ import type { Outcome, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import { countOf, hasPosition, maskOf, nodesIn } from '../masks.ts'
-import { acksOfLevel, countedGroups, eachLevel, meetsLevel, nodesOf } from '../quorum.ts'
+import { acksOfLevel, eachLevel, meetsLevel, nodesOf } from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
 import type { ReplicaRefusal } from '../request-errors.ts'
 import { quorumNotMet, withSiteAdvice } from '../request-errors.ts'
 import type { ReceiptNode } from '../requests.ts'
-import { healthOf, type Routing, type ScopeKind, targetOfSite } from './routing.ts'
+import { type Routing, type ScopeKind, targetOfSite } from './routing.ts'
 
 /** `relay`: the record is from another site, and goes to this node and the other replicas of its site. */
 export type RouteScope = ScopeKind | 'relay'
@@ -190,22 +190,6 @@ export class Routes {
   holds(partition: number): boolean {
     this.of(partition, 'site')
     return this.#isHeld[partition] === 1
-  }
-
-  /** Returns the mask of the nodes that this one can reach. */
-  alive(nodes: readonly string[]): number {
-    return healthOf(this.#routing(), nodes).up
-  }
-
-  /** Returns the mask of the nodes whose disks hang. */
-  stalled(nodes: readonly string[]): number {
-    return healthOf(this.#routing(), nodes).stalled
-  }
-
-  /** See ../quorum.ts: countedGroups. */
-  degraded(nodes: readonly string[], groups: readonly number[], level: number, resyncing: number, acks = 0) {
-    const health = healthOf(this.#routing(), nodes)
-    return countedGroups(groups, level, { ...health, gone: health.gone & ~acks, resyncing })
   }
 
   /** Returns the replica of another site that gets a write for all of them. Each `attempt` begins with another. */

@@ -65,15 +65,10 @@ export type Queue = {
   separatesUntilMs: number
 }
 
-type Reply = [handler: Handler, token: number]
-
 export type RunParts = CoordinatorParts & {
   readonly localShards: Service
-  /** See coordinator/reads.ts and coordinator/replications.ts. */
-  readonly reads: { read(entry: KeyEntry, purpose: 'prepare', ...reply: Reply): void }
-  readonly replications: {
-    replicate(entry: KeyEntry, record: Span, holder: string, holderFlags: number, stampUs: 0, ...reply: Reply): void
-  }
+  readonly prepares: Pick<Prepares, 'prepare'>
+  readonly replications: Pick<Replications, 'replicate'>
   readonly terms: Terms
   /** A moving average of the time that majorities take. */
   readonly rounds: { averageMs: number }
@@ -311,11 +306,12 @@ export class Run extends Operation {
 
   /** Makes the calls of the round that have no response yet. A call may end the round at once. */
   #sendRound(): void {
-    const { self, reads, replications } = this.#parts
+    const { self, prepares, replications } = this.#parts
     const { round } = this
     if (this.#phase === 'preparing') {
       for (let index = 0; index < this.#callCount && this.round === round; index++) {
-        if (!this.#hasResponded[index]) reads.read(this.#prepareEntry(index), 'prepare', this, this.tokenFor(index))
+        const group = this.#groups[index % this.#groups.length]!
+        if (!this.#hasResponded[index]) prepares.prepare(this.#prepareEntry(index), group, this, this.tokenFor(index))
       }
       return
     }
@@ -343,7 +339,6 @@ export class Run extends Operation {
       this.#keys === undefined
         ? this.entry.derive(this.#single!, FrameKind.prepare, 0, 0)
         : this.entry.create(FrameKind.prepare, this.queue.bucketId, this.#keys[Math.floor(index / groups.length)]!, 0)
-    entry.positions = groups[index % groups.length]!
     return this.#inTerm(entry)
   }
 

@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { EntryFlag } from '../../../src/batch/entry.ts'
 import { type Result, ResultFlag } from '../../../src/batch/result.ts'
-import { Limits } from '../../../src/config.ts'
 import { retryDelayMs } from '../../../src/replication/quorum.ts'
 import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
@@ -22,37 +21,96 @@ function recordOf(counter: number, valueBytes = 1): Result {
 const [older, newer] = [recordOf(1), recordOf(2)]
 const same = resultOf(ResultFlag.durable | ResultFlag.same)
 
+/** Starts a read that has found the newer record on a, and the older one on b. */
+function divergedRead(): CoordinatorFixture {
+  const fixture = new CoordinatorFixture('elsewhere').get()
+  fixture.reads.respond('a', newer)
+  fixture.reads.respond('b', older)
+  return fixture
+}
+
 test('Reads: a late, stale replica counts for a read only after it was repaired', () => {
-  for (const isRepaired of [true, false]) {
-    const fixture = new CoordinatorFixture('elsewhere').get()
-    const { reads, merges, results } = fixture
-    reads.respond('a', newer)
-    fixture.pass(50)
-    assert.ok(reads.waiting[1]!.entry.has(EntryFlag.hasDigest), 'The third replica gets the digest of the first')
-    reads.respond('c', older)
-    reads.respond('b', older)
-    assert.deepEqual([results, merges.nodes], [[], ['c']])
-    merges.respond('c', isRepaired ? ack : failure('OVERLOADED'))
-    assert.deepEqual(reads.nodes, isRepaired ? [] : ['a', 'b'], 'The read is repeated with the other replicas')
-    fixture.pass(Limits.timeoutMsDefault)
-    assert.deepEqual(results, [isRepaired ? 'ac' : 'TIMEOUT none'])
+  const fixture = new CoordinatorFixture('elsewhere').get()
+  const { reads, merges, results } = fixture
+  reads.respond('a', newer)
+  fixture.pass(50)
+  assert.ok(reads.waiting[1]!.entry.has(EntryFlag.hasDigest), 'The third replica gets the digest of the first')
+  reads.respond('c', older)
+  reads.respond('b', older)
+  assert.deepEqual(results, [])
+  merges.respond('c', ack)
+  assert.deepEqual(results, ['ac'])
+  fixture.assertReleased()
+})
+
+test('Read repair: if the stale replica fails, the third one gets the record instead', () => {
+  const fixture = divergedRead()
+  fixture.merges.respond('b', failure('OVERLOADED'))
+  assert.deepEqual(fixture.results, [])
+  fixture.merges.respond('c', ack)
+  assert.deepEqual(fixture.results, ['ac'])
+  fixture.assertReleased()
+})
+
+test('Read repair: if the stale replica is slow, the third one gets the record too, and the first ack counts', () => {
+  for (const first of ['b', 'c']) {
+    const fixture = divergedRead()
+    fixture.pass(1000)
+    assert.deepEqual(fixture.results, [])
+    fixture.merges.respond(first, ack)
+    fixture.ackAll()
+    assert.deepEqual(fixture.results, [`a${first}`])
     fixture.assertReleased()
   }
 })
 
-test('Reads: if a repair is slow, a second read runs beside it, and the first result counts', () => {
-  for (const isRepairFirst of [true, false]) {
-    const fixture = new CoordinatorFixture('elsewhere').get()
-    const { reads, merges } = fixture
-    reads.respond('a', newer)
-    reads.respond('b', older)
-    fixture.pass(200)
-    if (isRepairFirst) merges.respond('b', ack)
-    for (const node of ['a', 'c']) reads.respond(node, newer)
-    fixture.ackAll()
-    assert.deepEqual(fixture.results, [isRepairFirst ? 'ab' : 'ac'])
-    fixture.assertReleased()
-  }
+test('Read repair: if both other replicas are full, they respond alone', () => {
+  const fixture = divergedRead()
+  for (const node of ['b', 'c']) fixture.merges.respond(node, failure('DISK_FULL'))
+  assert.ok(!fixture.reads.nodes.includes('a'))
+  for (const node of ['b', 'c']) fixture.reads.respond(node, older)
+  assert.deepEqual(fixture.results, ['bc'])
+  fixture.assertReleased()
+})
+
+test('Read repair: the read fails if full replicas differ, too', () => {
+  const fixture = divergedRead()
+  for (const node of ['b', 'c']) fixture.merges.respond(node, failure('DISK_FULL'))
+  fixture.reads.respond('b', older)
+  fixture.reads.respond('c', newer)
+  fixture.merges.respond('b', failure('DISK_FULL'))
+  assert.deepEqual(fixture.results, ['QUORUM_NOT_MET none'])
+  fixture.assertReleased()
+})
+
+test('Read repair: after a change of the topology, the new replicas are read', () => {
+  const fixture = divergedRead()
+  for (const node of ['b', 'c']) fixture.merges.respond(node, failure('WRONG_EPOCH'))
+  fixture.epoch++
+  fixture.groups = [['d', 'e', 'a']]
+  fixture.pass(retryDelayMs)
+  for (const node of ['d', 'e']) fixture.reads.respond(node, newer)
+  assert.deepEqual(fixture.results, ['de'])
+  fixture.assertReleased()
+})
+
+test('Reads: a replica that was at another epoch is asked again, although the third one is silent', () => {
+  const fixture = new CoordinatorFixture('elsewhere').get()
+  fixture.reads.respond('a', newer)
+  fixture.reads.respond('b', failure('WRONG_EPOCH'))
+  fixture.pass(retryDelayMs)
+  fixture.reads.respond('b', same)
+  assert.deepEqual(fixture.results, ['ab'])
+})
+
+test('Reads: a replica that resyncs is asked again, whatever the third one has reported since', () => {
+  const fixture = new CoordinatorFixture('elsewhere').get()
+  fixture.reads.respond('a', newer)
+  fixture.reads.respond('b', failure('RESYNCING'))
+  fixture.reads.respond('c', failure('TABLE_CORRUPT'))
+  fixture.pass(retryDelayMs)
+  fixture.reads.respond('b', same)
+  assert.deepEqual(fixture.results, ['ab'])
 })
 
 test('Reads: a silent replica does not raise the delay after which one more is asked', () => {
@@ -61,7 +119,7 @@ test('Reads: a silent replica does not raise the delay after which one more is a
   for (let count = 0; count < 100; count++) {
     fixture.get().reads.respond('a', newer)
     fixture.reads.take('b')
-    for (waitedMs = 0; fixture.reads.nodes.length === 0; waitedMs += 10) fixture.pass(10)
+    for (waitedMs = 0; fixture.reads.nodes.length === 0 && waitedMs < 1000; waitedMs += 10) fixture.pass(10)
     fixture.clock.advance(5)
     fixture.reads.respond('c', same)
     fixture.clock.advance(1)
@@ -74,6 +132,7 @@ test('Reads: a read that is repeated counts the memory of a record once', () => 
   const held = Array.from({ length: 3 }, () => {
     fixture.reads.respond('a', recordOf(1, 1000))
     for (const node of ['b', 'c']) fixture.reads.respond(node, failure('RESYNCING'))
+    fixture.epoch++
     fixture.pass(retryDelayMs)
     return fixture.coordinator.pendingBytes
   })
@@ -145,7 +204,7 @@ test('Reads: the wait for the third replica grows with the age of the read, but 
     fixture.reads.respond('a', blindOf(fixture, 10))
     fixture.reads.respond('b', blindOf(fixture, 20))
     let waitedMs = 0
-    for (; fixture.merges.nodes.length === 0; waitedMs += 10) fixture.pass(10)
+    for (; fixture.merges.nodes.length === 0 && waitedMs < timeoutMs; waitedMs += 10) fixture.pass(10)
     assert.equal(waitedMs, expectedMs)
   }
 })

@@ -1,0 +1,257 @@
+/**
+ * Collects the records of a key from a quorum of its replicas (quorum-call.ts), and tells a subclass
+ * whether they agree.
+ *
+ * Replicas nearly always agree, so each is sent the digest of a record that this node has already, and
+ * returns its own only if that differs. The router may have read this node's replica. The entry then has
+ * that digest, and the result is `same`.
+ */
+import { assert } from '../../base/assert.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { digestBytes, EntryFlag } from '../../batch/entry.ts'
+import { decodedSet, KeyRecord } from '../../batch/key-record.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { encodeSet } from '../../storage/portable-record.ts'
+import { DigestSum, emptyVersionSet, isSameDigest, join, readDigest } from '../../versions/version-set.ts'
+import { bitOf, firstPosition, hasPosition, maskOfPositions, positionsIn, positionsMax } from '../masks.ts'
+import { preferQuorumLevel } from '../quorum.ts'
+import { isStarting, isTransientForRead } from '../request-errors.ts'
+import { QuorumCall, ResponseTimes } from './quorum-call.ts'
+
+/**
+ * `quorum`: a further replica agreed. `median`: the middle one of blind versions was taken. `repair`:
+ * stale replicas were written. `proof`: a replica proved the record of an earlier term chosen.
+ * `leader`: the leader was asked. One read can count twice, such as for `quorum` and `proof`.
+ */
+export const readSettlements = ['quorum', 'median', 'repair', 'proof', 'leader'] as const
+export type ReadSettlement = (typeof readSettlements)[number]
+
+/** What the reads of a node share. */
+export class ReadServices {
+  readonly times = new ResponseTimes()
+  /** Number of reads that their first quorum could not settle, by what settled them. */
+  readonly settled: Record<ReadSettlement, number> = { quorum: 0, median: 0, repair: 0, proof: 0, leader: 0 }
+  readonly record: KeyRecord
+
+  constructor(actors: ActorRegistry) {
+    this.record = new KeyRecord(actors)
+  }
+}
+
+/** The join of the records that a read has collected. */
+export type MergedRecords = {
+  readonly set: VersionSet
+  /** By position. */
+  readonly sets: readonly VersionSet[]
+  /** The replicas that lack a part of the join, even if only of its vector. */
+  readonly stale: number
+}
+
+const sum = new DigestSum()
+
+export abstract class QuorumRead extends QuorumCall {
+  protected readonly services: ReadServices
+  /** Whether the read is a request of its own, and no step of a write. */
+  protected readonly isRequest: boolean = false
+  /** Whether replicas may leave out a record that has the same digest. Digests do not cover dedup ids. */
+  protected readonly usesDigests: boolean = true
+  /** Whether this node's response is the record that the router holds. */
+  protected isPreRead = false
+  protected readonly result = new Result()
+  #calledMs = 0
+  /** The replicas that were sent a digest. */
+  #compared = 0
+  /** The replicas whose records are in `#records`. Each other ack has the digest that it was sent. */
+  #held = 0
+  readonly #records: Result[] = []
+  readonly #digests = new Int32Array(2 * positionsMax)
+
+  constructor(parts: CoordinatorParts, services: ReadServices) {
+    super(parts, services.times)
+    this.services = services
+  }
+
+  /** Called when the replicas of `acks` are enough, and have the same record. */
+  protected abstract onAgreement(acks: number): void
+  /** Called when the records differ, and the read waits for no further one. */
+  protected abstract reconcile(): void
+
+  /** Called when the records differ. */
+  protected onDifference(): void {
+    this.reconcile()
+  }
+
+  protected begin(): void {
+    assert(this.entry.bodyBytes === digestBytes, 'A read must have space for a digest')
+    const nowMs = this.parts.clock.monotonicMs()
+    this.count()
+    this.open(nowMs, this.isRequest)
+    this.awaitQuorum(nowMs)
+  }
+
+  protected override clear(): void {
+    super.clear()
+    for (let position = 0; position < this.#records.length; position++) this.#records[position]?.release()
+    this.result.release()
+  }
+
+  protected override groupsOf(route: PartitionRoute): readonly number[] {
+    return route.readGroups
+  }
+
+  protected override onReachable(nowMs: number): void {
+    const { entry, route } = this
+    const word = entry.bodyStart >>> 2
+    this.#calledMs = nowMs
+    this.#compared = this.#held = 0
+    this.isPreRead =
+      !this.hasWaited &&
+      entry.has(EntryFlag.hasDigest) &&
+      entry.i32[word + 2] === route.epoch &&
+      (route.self & route.readers) !== 0
+    if (this.isPreRead) {
+      const position = firstPosition(route.self)
+      this.#digests[2 * position] = entry.i32[word]!
+      this.#digests[2 * position + 1] = entry.i32[word + 1]!
+      this.recordAck(position, entry.has(EntryFlag.durable) ? ResultFlag.durable : 0)
+      this.onPreRead()
+    }
+    this.callReplicas(nowMs)
+  }
+
+  /** Called when the record of the router counts as this node's response. */
+  protected onPreRead(): void {}
+
+  protected override send(position: number): void {
+    const { entry } = this
+    const known = this.usesDigests ? this.#held & this.acks || this.acks : 0
+    entry.flags = known === 0 ? entry.flags & ~EntryFlag.hasDigest : entry.flags | EntryFlag.hasDigest
+    this.#compared = known === 0 ? this.#compared & ~bitOf(position) : this.#compared | bitOf(position)
+    if (known !== 0) {
+      const from = 2 * firstPosition(known)
+      entry.i32[entry.bodyStart >>> 2] = this.#digests[2 * position] = this.#digests[from]!
+      entry.i32[(entry.bodyStart >>> 2) + 1] = this.#digests[2 * position + 1] = this.#digests[from + 1]!
+    }
+    super.send(position)
+  }
+
+  /** A replica that lost data can respond once it is repaired. One whose connection was lost may be back. */
+  protected override mayRetry(failure: SunwiseError): boolean {
+    const mayBeBack = failure.code === 'TIMEOUT' && this.level === preferQuorumLevel
+    return isTransientForRead(failure) || isStarting(this.level, failure) || mayBeBack
+  }
+
+  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
+    if (!(response instanceof Result)) return response
+    if (hasPosition(this.#compared, position) && response.has(ResultFlag.same)) return undefined
+    const { record } = this.services
+    const malformed = record.loadBody(response)
+    if (malformed !== undefined) return malformed
+    record.readDigest(sum, this.entry.has(EntryFlag.inTerm))
+    this.#digests[2 * position] = sum.low
+    this.#digests[2 * position + 1] = sum.high
+    this.#records[position] ??= new Result()
+    // A record is kept even if it exceeds the memory limit, which only refuses new requests.
+    const heldBytes = this.#records[position].capacity
+    this.hold(this.#records[position].copy(response).capacity - heldBytes)
+    this.#held |= bitOf(position)
+    return undefined
+  }
+
+  /** Returns the acks that have the same digest as the one at `position`. */
+  #sameAs(position: number): number {
+    const digests = this.#digests
+    let same = 0
+    for (let left = this.acks; left !== 0; left &= left - 1) {
+      const other = firstPosition(left)
+      if (digests[2 * other] === digests[2 * position] && digests[2 * other + 1] === digests[2 * position + 1])
+        same |= bitOf(other)
+    }
+    return same
+  }
+
+  protected onQuorum(): void {
+    const { acks } = this
+    if (this.#sameAs(firstPosition(acks)) === acks) return this.onAgreement(acks)
+    // These replicas agree with a record that only the router has. They may have changed since.
+    const lacking = positionsIn(this.#held).reduce((mask, position) => mask & ~this.#sameAs(position), acks)
+    this.isPreRead = false
+    if (lacking !== 0) this.askAgain(lacking)
+    else this.onDifference()
+  }
+
+  protected askAgain(mask: number): void {
+    assert((mask & this.#held) === 0, 'A read must not ask again for a record that it holds')
+    this.isPreRead = false
+    this.forgetAcks(mask)
+    this.advance()
+  }
+
+  /** Returns the record on which replicas agree. Undefined if only the router has it. */
+  protected agreedBy(acks: number): Result | undefined {
+    return this.isPreRead ? undefined : this.#records[firstPosition(this.#held & acks)]
+  }
+
+  /** Returns the record of a replica, which may have responded only that it has the same as another. */
+  protected recordAt(position: number): Result {
+    const holder = hasPosition(this.#held, position) ? position : firstPosition(this.#held & this.#sameAs(position))
+    return this.#records[holder]!
+  }
+
+  /** Returns the digest of a replica's record, as two words. */
+  protected digestAt(position: number): Int32Array {
+    return this.#digests.subarray(2 * position, 2 * position + 2)
+  }
+
+  /** Responds to a client. Without a `record`, the one that the router has is right. */
+  protected respondWith(record: Result | undefined, acks: number): void {
+    const receipt = this.route.receiptOf(this.route.readers, acks, this.durable, this.isDegraded(acks))
+    this.finish((record ?? this.result.create(ResultFlag.same, 0)).setReceipt(receipt))
+  }
+
+  // Records that differ.
+
+  /** Calls `onAgreement` and returns true, if some of the responses agree and are enough. */
+  protected settleByQuorum(): boolean {
+    const agreeing = positionsIn(this.acks)
+      .map((position) => this.#sameAs(position))
+      .find((same) => this.suffice(same))
+    if (agreeing === undefined) return false
+    this.services.settled.quorum++
+    this.onAgreement(agreeing)
+    return true
+  }
+
+  /** Waits for the record of one more replica. If none is left, or it is slow, calls `reconcile`. */
+  protected awaitAnother(): void {
+    // Under load, the next response takes about as long as those so far. Reconciling needs time, too.
+    const nowMs = this.parts.clock.monotonicMs()
+    const waitMs = Math.max(this.hedgeDelayMs, nowMs - this.#calledMs)
+    this.hedgeAtMs = nowMs + Math.min(waitMs, (this.deadlineMs - nowMs) / 4)
+    if (this.waiting === 0 && !this.askNext(this.groups[0]! & ~this.health.stalled)) this.reconcile()
+  }
+
+  protected override onSlow(nowMs: number): void {
+    if (this.suffice(this.acks)) this.reconcile()
+    else super.onSlow(nowMs)
+  }
+
+  /** Joins the records of all acks, and writes the join into `result`. Fails the read if one is malformed. */
+  protected merge(): MergedRecords | undefined {
+    const { actors } = this.parts
+    const isInTerm = this.entry.has(EntryFlag.inTerm)
+    const positions = positionsIn(this.acks)
+    const sets: VersionSet[] = []
+    let set = emptyVersionSet
+    for (const position of positions) {
+      const own = decodedSet(this.recordAt(position).body, actors)
+      if (own instanceof SunwiseError) return void this.fail(own)
+      sets[position] = own
+      set = join(set, own)
+    }
+    const target = readDigest(set, actors, isInTerm)
+    const stale = positions.filter((position) => !isSameDigest(readDigest(sets[position]!, actors, isInTerm), target))
+    this.hold(this.result.createWith(0, encodeSet(set, actors)).capacity)
+    return { set, sets, stale: maskOfPositions(stale) }
+  }
+}
