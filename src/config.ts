@@ -150,7 +150,7 @@ export const Limits = {
   shardLockWaitBytesMax: 4 * MiB,
   /**
    * Size of the replaced values that a shard keeps for lists of whole transactions
-   * (shard/strong/undo-logs.ts).
+   * (buckets/strong/undo-logs.ts).
    */
   undoBytesMax: 32 * MiB,
   /** A write that leaves at least this many siblings counts as a warning. */

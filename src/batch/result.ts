@@ -44,7 +44,7 @@ export const ResultFlag = {
   degraded: 1 << 11,
   /** Several replicas may have applied the edit. Its writer must never confirm it. */
   hedged: 1 << 12,
-  /** After a read in a term: every later leader starts from this record (replication/strong/chosen-records.ts). */
+  /** After a read in a term: every later leader starts from this record (buckets/strong/chosen-records.ts). */
   chosen: 1 << 13,
 } as const
 

@@ -19,8 +19,6 @@ import { settled } from '../os/settled.ts'
 import { moduleUrl, workerOptions } from '../os/worker-options.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
 import type { Callback, DataRequests } from '../replication/requests.ts'
-import { LocalReads } from '../replication/router/local-reads.ts'
-import { MemberReads } from '../replication/router/member-reads.ts'
 import { ClientCounters, embeddedProtocol } from '../server/client-counters.ts'
 import { withJsonCollections } from '../server/json-collections.ts'
 import type { ShardReader } from '../storage/shard-reader.ts'
@@ -30,6 +28,8 @@ import { ThreadCalls } from '../threads/thread-calls.ts'
 import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
 import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import type { EmbeddedData, EmbeddedHandlers, EmbeddedMember, FromNode, Started } from './embedded-messages.ts'
+import { LocalReads } from './local-reads.ts'
+import { MemberReads } from './member-reads.ts'
 
 const tickMs = 20
 /** Polling interval of a store that leaves its cluster. */

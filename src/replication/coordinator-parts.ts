@@ -2,6 +2,7 @@
 import type { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
 import type { Service } from '../batch/entry.ts'
+import type { Promises } from '../buckets/strong/promises.ts'
 import type { Durability } from '../config.ts'
 import type { Clock } from '../env.ts'
 import type { ActorRegistry } from '../versions/actor-registry.ts'
@@ -11,7 +12,6 @@ import type { Routes } from './replica/routes.ts'
 import type { Routing } from './replica/routing.ts'
 import type { ResolvedBucket } from './requests.ts'
 import type { SiteLinks } from './site-links.ts'
-import type { Promises } from './strong/promises.ts'
 
 export type CoordinatorOptions = {
   /** This node. */

@@ -21,13 +21,13 @@ import {
   recordHeaderBytes,
   recordKeyBytes,
 } from '../storage/record.ts'
+import { endOfIdempotencyRecords, isIdempotencyRecordKey } from '../storage/reserved-keys.ts'
 import { type MergeInput, MergingIterator, type MergingIteratorOptions } from '../storage/tables/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
 import { type BucketRange, isInRange, startOf } from './key-range.ts'
 import { passEntriesMax } from './sorted-keys-cache.ts'
-import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './strong/reserved-keys.ts'
 
 /** Selects the keys of a page. */
 export type KeySearch = BucketRange & {

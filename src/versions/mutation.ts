@@ -9,7 +9,7 @@
  *   context  isBlind
  *   yes      no       what the context covers
  *   no       yes      the blind versions before its stamp. This is the first pass of a write
- *                     without a context (replication/coordinator/writes.ts)
+ *                     without a context (buckets/available/writes.ts)
  *   yes      yes      both: its second pass
  *   no       no       all that the replica holds. Only for a sole replica
  */

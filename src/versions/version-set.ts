@@ -471,6 +471,11 @@ export function hasValue({ versions }: VersionSet, nowMs: number): boolean {
   return versions.some((version) => isLive(version, nowMs))
 }
 
+/** Whether a set has only tombstones. Unlike for `hasValue`, an expired value counts as a value. */
+export function isDeleted({ versions }: VersionSet): boolean {
+  return versions.every(({ tombstone }) => tombstone)
+}
+
 /**
  * Returns the versions that are neither tombstones nor expired, in the order of the set. Among
  * duplicates of one write it picks the earliest stamp, so that every node returns the same version.

@@ -5,9 +5,11 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { EntryFlag } from '../../src/batch/entry.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
 import { Result } from '../../src/batch/result.ts'
+import { Writes } from '../../src/buckets/available/writes.ts'
+import { Router } from '../../src/buckets/router.ts'
+import { LeaderRequests } from '../../src/buckets/strong/leader-requests.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
-import { Writes } from '../../src/replication/coordinator/writes.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
@@ -15,8 +17,6 @@ import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
 import { bucketNotHere, isTransientForRead, withOutcome } from '../../src/replication/request-errors.ts'
-import { Router } from '../../src/replication/router/router.ts'
-import { LeaderRequests } from '../../src/replication/strong/leader-requests.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { returnedToWriter } from '../../src/versions/version-set.ts'
@@ -85,7 +85,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'confirms a record of an earlier term',
-    patch: { file: 'src/replication/strong/strong-read.ts', find: 'this.#promisedMax <= term', replace: 'true' },
+    patch: { file: 'src/buckets/strong/strong-read.ts', find: 'this.#promisedMax <= term', replace: 'true' },
     test: batchesTest('a strong read asks more than a majority once a replica has promised a later term'),
   },
   {
@@ -103,13 +103,13 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'takes the latest of three versions for their median',
-    patch: { file: 'src/replication/coordinator/available-read.ts', find: 'latest.at(-1)!', replace: 'latest[0]' },
+    patch: { file: 'src/buckets/available/reads.ts', find: 'latest.at(-1)!', replace: 'latest[0]' },
     test: hotKeys,
   },
   {
     name: 'takes the earliest of three versions for their median',
     patch: {
-      file: 'src/replication/coordinator/available-read.ts',
+      file: 'src/buckets/available/reads.ts',
       find: 'latest.at(-1)!',
       replace: 'responses.at(-1)',
     },
@@ -117,13 +117,13 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'skips read repair',
-    patch: { file: 'src/replication/coordinator/available-read.ts', find: 'if (stale === 0)', replace: 'if (true)' },
+    patch: { file: 'src/buckets/available/reads.ts', find: 'if (stale === 0)', replace: 'if (true)' },
     test: slowRepair,
   },
   {
     name: 'does not wait for read repair',
     patch: {
-      file: 'src/replication/coordinator/read-repair.ts',
+      file: 'src/buckets/available/read-repair.ts',
       find: 'this.callReplicas(nowMs, stale)',
       replace: '$&; if (this.position >= 0) this.acks |= stale, this.onQuorum()',
     },
@@ -238,7 +238,7 @@ export const bugs: readonly Bug[] = [
       replace: 'if (false)',
     },
     test: {
-      file: 'test/replication/coordinator/writes.test.ts',
+      file: 'test/buckets/available/writes.test.ts',
       name: 'Writes: a failure has the outcome none only if no replica can have the write',
     },
   },
@@ -351,12 +351,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'counts a replica that has not responded as repaired',
     patch: {
-      file: 'src/replication/coordinator/available-read.ts',
+      file: 'src/buckets/available/reads.ts',
       find: 'current: this.acks & ~stale',
       replace: 'current: this.route.readers & ~stale',
     },
     test: {
-      file: 'test/replication/coordinator/reads.test.ts',
+      file: 'test/buckets/available/reads.test.ts',
       name: 'Reads: a late, stale replica counts for a read only after it was repaired',
     },
   },

@@ -1,6 +1,6 @@
 /** Deliberate bugs in merging buckets: one for each rule. */
+import { Edits } from '../../src/buckets/merging/edits.ts'
 import { WriteNumbers } from '../../src/client/write-numbers.ts'
-import { Edits } from '../../src/replication/coordinator/edits.ts'
 import { forEachSurplus } from '../../src/versions/merging/recent-writes.ts'
 import { removeField } from '../../src/versions/merging/state.ts'
 import { stableOf } from '../../src/versions/stability.ts'
@@ -20,7 +20,7 @@ const inWrites = patchOf('versions/merging/recent-writes.ts')
 const inExpiry = patchOf('versions/merging/expiry.ts')
 const inEdit = patchOf('versions/merging/edit.ts')
 const inEditor = patchOf('versions/merging/editor.ts')
-const inShard = patchOf('shard/merging-writes.ts')
+const inShard = patchOf('buckets/merging/apply.ts')
 
 export const bugs: readonly Bug[] = [
   // Counting once.
@@ -72,10 +72,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'hedges a round that the key does not remember',
-    patch: patchOf('replication/coordinator/edits.ts')(
-      'this.#writer = receiver.writer',
-      '$&; this.mayDuplicate = true',
-    ),
+    patch: patchOf('buckets/merging/edits.ts')('this.#writer = receiver.writer', '$&; this.mayDuplicate = true'),
     test: simTest('a key that remembers too many hedged rounds stops growing, and refuses no plain write'),
   },
   {
@@ -90,7 +87,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'acknowledges a hedged round of which a part was refused',
-    patch: patchOf('replication/router/key-edits.ts')('outcome.isPartial && isHedged', 'false'),
+    patch: patchOf('buckets/merging/request.ts')('outcome.isPartial && isHedged', 'false'),
     test: simTest('a hedged round is not acknowledged if its replica has refused a part of it'),
   },
   {

@@ -2,10 +2,10 @@
 
 import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
+import { KeyWrites } from '../../src/buckets/available/request.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId } from '../../src/config.ts'
 import { isSoleHolder } from '../../src/replication/replica/shared-routing.ts'
-import { KeyWrites } from '../../src/replication/router/key-writes.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
 import { PrefixFilter } from '../../src/shard/prefix-filter.ts'
@@ -311,7 +311,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'overwrites a record in place although its stamp is later',
-    patch: { file: 'src/shard/available-writes.ts', find: 'id - stamp.id) <= 0', replace: 'id - stamp.id) === 0' },
+    patch: { file: 'src/buckets/available/apply.ts', find: 'id - stamp.id) <= 0', replace: 'id - stamp.id) === 0' },
     test: bothWays,
   },
   {
@@ -324,7 +324,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops the expiry of a counter that is incremented in place',
-    patch: { file: 'src/shard/strong/common-request.ts', find: 'if (existed) record', replace: 'if (false) record' },
+    patch: { file: 'src/buckets/strong/common-request.ts', find: 'if (existed) record', replace: 'if (false) record' },
     test: bothWays,
   },
   {
@@ -386,7 +386,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrapFunction(isPurgeableAlone, (original, u8, i32, at) => original(u8, i32, at, Number.POSITIVE_INFINITY)),
     test: {
-      file: 'test/shard/strong/strong-writes.test.ts',
+      file: 'test/buckets/strong/apply.test.ts',
       name: 'Steps: an idempotency record lasts its time, wherever it is, and whatever happens to its key',
     },
   },

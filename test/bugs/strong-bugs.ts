@@ -7,20 +7,20 @@ import { EntryFlag } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { KeyRecord } from '../../src/batch/key-record.ts'
 import { Result, ResultFlag } from '../../src/batch/result.ts'
+import { StepKind } from '../../src/buckets/strong/apply.ts'
+import { Prepares } from '../../src/buckets/strong/prepare.ts'
+import { Promises } from '../../src/buckets/strong/promises.ts'
+import { hasLeader, nextTerm, positionOf } from '../../src/buckets/strong/term.ts'
+import { Terms } from '../../src/buckets/strong/terms.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
 import { encodeReceipt } from '../../src/replication/receipts.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
 import { Routes } from '../../src/replication/replica/routes.ts'
-import { Prepares } from '../../src/replication/strong/prepare.ts'
-import { Promises } from '../../src/replication/strong/promises.ts'
-import { hasLeader, nextTerm, positionOf } from '../../src/replication/strong/term.ts'
-import { Terms } from '../../src/replication/strong/terms.ts'
-import { isReservedKey } from '../../src/shard/strong/reserved-keys.ts'
-import { StepKind } from '../../src/shard/strong/strong-writes.ts'
 import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
+import { isReservedKey } from '../../src/storage/reserved-keys.ts'
 import { isInTransactionAt } from '../../src/versions/strong/key-metadata.ts'
 import { decodeResponse, isWrite } from '../../src/versions/strong/request-codec.ts'
 import { withResponse } from '../../src/versions/strong/responses.ts'
@@ -143,9 +143,9 @@ const found: readonly Omit<Bug, 'test'>[] = [
   },
 ]
 
-const runTest = (name: string) => ({ file: 'test/replication/strong/run.test.ts', name: `Run: ${name}` })
+const runTest = (name: string) => ({ file: 'test/buckets/strong/run.test.ts', name: `Run: ${name}` })
 const leadershipTest = (name: string) => ({
-  file: 'test/replication/strong/leadership.test.ts',
+  file: 'test/buckets/strong/leadership.test.ts',
   name: `Leadership: ${name}`,
 })
 const chosenTest = (name: string) => ({
@@ -153,13 +153,13 @@ const chosenTest = (name: string) => ({
   name: `Chosen records: ${name}`,
 })
 const proofOfRead = {
-  file: 'test/replication/coordinator/reads.test.ts',
+  file: 'test/buckets/available/reads.test.ts',
   name: 'Reads: a strong record of an earlier term needs the proof of an agreeing replica, and no later stage',
 }
-const chosenRecords = 'src/replication/strong/chosen-records.ts'
-const reads = 'src/replication/strong/strong-read.ts'
-const prepare = 'src/replication/strong/prepare.ts'
-const run = 'src/replication/strong/run.ts'
+const chosenRecords = 'src/buckets/strong/chosen-records.ts'
+const reads = 'src/buckets/strong/strong-read.ts'
+const prepare = 'src/buckets/strong/prepare.ts'
+const run = 'src/buckets/strong/run.ts'
 
 export const bugs: readonly Bug[] = [
   ...found.map((bug) => ({ ...bug, test: strongSweep })),
@@ -185,7 +185,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lets transactions overlap with single writes',
     patch: {
-      file: 'src/replication/strong/leader.ts',
+      file: 'src/buckets/strong/leader.ts',
       find: 'request.keys = keys',
       replace:
         '$&, request.queue = request.queue.alone ??= { ...request.queue, waiting: [], runs: 0, isExclusive: false }',

@@ -17,7 +17,7 @@ import { wrap, wrapFunction } from './inject.ts'
 export const bugs: readonly Bug[] = [
   {
     name: 'compares stamps by their time alone',
-    patch: { file: 'src/shard/available-writes.ts', find: '|| id - stamp.id', replace: '' },
+    patch: { file: 'src/buckets/available/apply.ts', find: '|| id - stamp.id', replace: '' },
     plant: () => wrapFunction(compareStamps, (original, a, b) => (a && b ? a.timeUs - b.timeUs : original(a, b))),
     test: randomSweep,
     foundBySeed: 1,

@@ -4,8 +4,8 @@
  */
 
 import { Result } from '../../src/batch/result.ts'
-import { Writes } from '../../src/replication/coordinator/writes.ts'
-import { ClusterMember } from '../../src/replication/member.ts'
+import { Writes } from '../../src/buckets/available/writes.ts'
+import { ClusterMember } from '../../src/member.ts'
 import { PauseGuard } from '../../src/replication/pause-guard.ts'
 import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
 import { ResponseBuilder } from '../../src/replication/router/response-builder.ts'
@@ -160,7 +160,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     name: 'stamps a write again directly after a pause',
     plant: () => wrap(PauseGuard, 'holdsBack', () => false),
     test: {
-      file: 'test/replication/coordinator/writes.test.ts',
+      file: 'test/buckets/available/writes.test.ts',
       name: 'Writes: a write that waited out a pause starts only if its client is still there',
     },
     foundBySeed: 191,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
+import { Promises } from '../../src/buckets/strong/promises.ts'
 import { RepairBudget } from '../../src/replication/repair/repair-budget.ts'
 import { Replicas, type ReplicasOptions } from '../../src/replication/replica/replicas.ts'
-import { Promises } from '../../src/replication/strong/promises.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 

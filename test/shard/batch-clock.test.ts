@@ -1,8 +1,8 @@
 /** The entries of a batch share their readings of the clocks, and nothing else does. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Router } from '../../src/buckets/router.ts'
 import type { WriteRequestOptions, WriteResponse } from '../../src/replication/requests.ts'
-import type { Router } from '../../src/replication/router/router.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'

@@ -10,6 +10,7 @@ import { bucketIdOf } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { KeyEntry } from '../../src/batch/entry.ts'
 import type { Result as EntryResult } from '../../src/batch/result.ts'
+import type { Router } from '../../src/buckets/router.ts'
 import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
@@ -24,7 +25,6 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../src/replication/requests.ts'
-import type { Router } from '../../src/replication/router/router.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import type { ActorId } from '../../src/storage/log/log-control.ts'
 import type { LogPosition } from '../../src/storage/log/log-group.ts'

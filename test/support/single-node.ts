@@ -1,8 +1,8 @@
 /** The router of a node that is in no cluster, with the parts that a test has to drive. */
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { Router } from '../../src/buckets/router.ts'
 import type { Durability } from '../../src/config.ts'
 import { LocalShards, type LocalShardsOptions } from '../../src/replication/replica/local-shards.ts'
-import { Router } from '../../src/replication/router/router.ts'
 import { standalone } from '../../src/replication/router/standalone.ts'
 
 /** A restarted node keeps its clock. It must not draw the ids of its earlier writes again. */

@@ -90,7 +90,7 @@ export const topologyLogDefaults: TopologyLogParameters = {
 export const forcedEpochJump = 10_000
 
 /**
- * Highest epoch that can be forced. A term has 23 bits for its epoch (replication/strong/term.ts),
+ * Highest epoch that can be forced. A term has 23 bits for its epoch (buckets/strong/term.ts),
  * and the epochs above this one are left for ordinary changes.
  */
 const forcedEpochMax = 8_000_000

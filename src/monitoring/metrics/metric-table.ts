@@ -13,10 +13,10 @@ import { type MemberState, memberStates } from '../../cluster/membership/member-
 import { type Impact, type ImpactOperation, impactOperations } from '../../cluster/status.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
 import { siteNamesOf } from '../../cluster/topology/sites.ts'
+import type { ClusterMember } from '../../member.ts'
 import { residentBytes } from '../../os/resident-memory.ts'
 import { version } from '../../os/version.ts'
 import { readSettlements } from '../../replication/coordinator/quorum-read.ts'
-import type { ClusterMember } from '../../replication/member.ts'
 import { repairKinds } from '../../replication/repair/repair-budget.ts'
 import type { SiteLag } from '../../replication/repair/reports.ts'
 import {

@@ -35,8 +35,8 @@ import {
 } from '../../cluster/topology/transitions.ts'
 import { dropWaiting, isWaiting } from '../../cluster/topology/waiting-nodes.ts'
 import type { Logger } from '../../env.ts'
+import type { ClusterMember } from '../../member.ts'
 import { describeChange, logChanges, requesterName } from '../../monitoring/change-events.ts'
-import type { ClusterMember } from '../../replication/member.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import type { Callback } from '../../replication/requests.ts'
 import {

@@ -2,6 +2,7 @@
  * Describes the cluster as plain data for documents, as this node knows it in its current epoch.
  */
 
+import type { InspectedReplica } from '../../buckets/key-inspector.ts'
 import { compareNames } from '../../cluster/names.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import type { BarredVoters } from '../../cluster/topology/barred-voters.ts'
@@ -10,7 +11,6 @@ import { ackGroups, acksNeeded, readGroups, scopeOfLevel } from '../../cluster/t
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { MemberChange } from '../../cluster/topology/transitions.ts'
-import type { InspectedReplica } from '../../replication/coordinator/key-inspector.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
 import { explainedWithNames } from './member-names.ts'
 

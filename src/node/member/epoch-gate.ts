@@ -9,7 +9,7 @@ import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/propo
 import { memberLabel } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { ClusterMember } from '../../replication/member.ts'
+import type { ClusterMember } from '../../member.ts'
 import { Channel, framed } from '../../replication/replica/peer-network.ts'
 import { bucketsChanged, tooLate } from '../../replication/request-errors.ts'
 import type { Callback } from '../../replication/requests.ts'

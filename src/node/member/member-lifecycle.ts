@@ -20,7 +20,7 @@ import { memberNamed, type Topology, type TopologyMember } from '../../cluster/t
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import { addWaiting, dropWaiting, type JoinChange } from '../../cluster/topology/waiting-nodes.ts'
 import type { Clock, Logger } from '../../env.ts'
-import type { ClusterMember } from '../../replication/member.ts'
+import type { ClusterMember } from '../../member.ts'
 import { waitsForCluster, waitsForResponse, waitsForSite } from './bootstrap-messages.ts'
 import { hasSite } from './member-change.ts'
 import { withNames } from './member-names.ts'

@@ -33,10 +33,10 @@ import { changeMetadata, create, foundedWith, type NewMember } from '../../clust
 import { isSameUsers } from '../../cluster/topology/users.ts'
 import type { Config } from '../../config.ts'
 import type { Logger, Network } from '../../env.ts'
+import { ClusterMember, type ClusterMemberOptions } from '../../member.ts'
 import { nativeCrc32 } from '../../os/native-codecs.ts'
 import { HostRandom } from '../../os/random.ts'
 import { idleTickMs, Ticker } from '../../os/ticker.ts'
-import { ClusterMember, type ClusterMemberOptions } from '../../replication/member.ts'
 import { isPartitionMessage } from '../../replication/replica/partition-messages.ts'
 import {
   admissionMessage,
@@ -98,7 +98,7 @@ export type OpenPeers = (options: {
    * Called with each accepted message that was not sent, because the other node was unreachable.
    */
   readonly returned: (address: string, bytes: Uint8Array) => void
-  /** Called when a connection was lost (replication/member.ts: lost). */
+  /** Called when a connection was lost (member.ts: lost). */
   readonly lost: (address: string) => void
   /**
    * Called after each attempt to reach an address where a node of another cluster responds. The two

@@ -7,7 +7,7 @@
  */
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { Limits } from '../../config.ts'
-import type { ClusterMember } from '../../replication/member.ts'
+import type { ClusterMember } from '../../member.ts'
 
 /**
  * Whether the node is a member of its cluster: not yet, now, or no longer. `noCluster`: it knows no

@@ -3,7 +3,7 @@ import type { Done } from '../../env.ts'
 
 /**
  * The part of a replica that promises terms to the leaders of strong buckets, like an acceptor in
- * Paxos. replication/strong/promises.ts implements it, and describes each method.
+ * Paxos. buckets/strong/promises.ts implements it, and describes each method.
  */
 export type Acceptor = {
   of(partition: number): number

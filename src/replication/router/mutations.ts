@@ -3,6 +3,7 @@
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { SipHash } from '../../base/siphash.ts'
+import { fingerprintOf, recordKeyOf } from '../../buckets/strong/idempotency.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { leadMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
@@ -21,7 +22,6 @@ import type {
   WriteOperation,
   WriteRequestOptions,
 } from '../requests.ts'
-import { fingerprintOf, recordKeyOf } from './idempotency.ts'
 
 export type Writable<Type> = { -readonly [Name in keyof Type]: Type[Name] }
 

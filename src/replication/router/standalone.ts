@@ -1,13 +1,13 @@
 /**
  * A node that is in no cluster: a topology with one member, which holds every partition forever.
  */
+import type { RouterOptions } from '../../buckets/router.ts'
 import { defaultSiteName } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 import { QuorumList } from '../coordinator/quorum-list.ts'
 import { OwnReplica } from '../replica/own-replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import { SharedRouting } from '../replica/shared-routing.ts'
-import type { RouterOptions } from './router.ts'
 
 const self = 'this node'
 const replicas = [self]

@@ -11,7 +11,7 @@ export type Times = {
    */
   readonly horizonMs: number
   /**
-   * A single node takes the ETags of strong keys from its clock (shard/strong/strong-writes.ts). All ETags
+   * A single node takes the ETags of strong keys from its clock (buckets/strong/apply.ts). All ETags
    * issued so far are before this time, so that the next run can start above them.
    */
   readonly etagsUntilMs: number

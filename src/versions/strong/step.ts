@@ -1,6 +1,6 @@
 /**
  * A step runs requests on keys of one partition in a strong bucket, one after another, and says which
- * keys to write. It is pure: a shard loads the keys and stores the result (shard/strong/strong-writes.ts).
+ * keys to write. It is pure: a shard loads the keys and stores the result (buckets/strong/apply.ts).
  *
  * In a cluster, a record of an earlier term may have reached only a minority, and could still lose
  * to another. So a step writes every such record that it reads again, in its own term. A request

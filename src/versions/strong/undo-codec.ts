@@ -1,5 +1,5 @@
 /**
- * The requests to an undo log (shard/strong/undo-logs.ts) and their responses. They are the operand
+ * The requests to an undo log (buckets/strong/undo-logs.ts) and their responses. They are the operand
  * and the value of a mutation of the kind `undo`, so the mutation's format version covers them.
  * "bytes" is a u32 length and the bytes.
  *

@@ -3,13 +3,13 @@ import { test } from 'node:test'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology, TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import { create } from '../../../src/cluster/topology/transitions.ts'
+import type { ClusterMember } from '../../../src/member.ts'
 import {
   MemberLifecycle,
   type MemberLifecycleOptions,
   type MemberSettings,
   type OwnEntry,
 } from '../../../src/node/member/member-lifecycle.ts'
-import type { ClusterMember } from '../../../src/replication/member.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { plainLogger } from '../../support/event-log.ts'
 

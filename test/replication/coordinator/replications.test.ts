@@ -11,8 +11,8 @@ import { allLevel, preferQuorumLevel, quorumLevel, retryDelayMs } from '../../..
 import { ReceiptCache, ReceiptUse } from '../../../src/replication/receipts.ts'
 import { emptyRecord } from '../../../src/storage/portable-record.ts'
 import { Span } from '../../../src/storage/record-cursor.ts'
+import { ack, CoordinatorFixture, conflict, failure, nodesIn, resultOf } from '../../buckets/coordinator-fixture.ts'
 import { textOf } from '../../support/bytes.ts'
-import { ack, CoordinatorFixture, conflict, failure, nodesIn, resultOf } from './coordinator-fixture.ts'
 
 const resyncing = resultOf(ResultFlag.durable | ResultFlag.resyncing)
 const receipts = new ReceiptCache()

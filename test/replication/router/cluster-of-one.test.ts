@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { Router } from '../../../src/buckets/router.ts'
 import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
-import { Router } from '../../../src/replication/router/router.ts'
 import { ClusterSim, idOf } from '../../sim/cluster/cluster-sim.ts'
 import { requestChange, SimClient } from '../../sim/cluster/sim-client.ts'
 

@@ -14,8 +14,8 @@
  * Only one at a time blocks links, so that a majority usually works.
  */
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { hasLeader } from '../../../src/buckets/strong/term.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
-import { hasLeader } from '../../../src/replication/strong/term.ts'
 import { entriesIn } from './batches.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'

@@ -1,9 +1,9 @@
 /** The clients of a merging bucket. merging-history.ts checks what they see. */
 import assert from 'node:assert/strict'
 import { SunwiseError } from '../../../src/base/errors.ts'
+import { mergedVersions } from '../../../src/buckets/merging/values.ts'
 import { needsNoNumber } from '../../../src/client/call.ts'
 import { type WriteNumber, WriteNumbers } from '../../../src/client/write-numbers.ts'
-import { mergedVersions } from '../../../src/replication/merging-values.ts'
 import type { QuorumLevel, Receipt, ResponseValue, WriteOperation } from '../../../src/replication/requests.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'

@@ -122,7 +122,7 @@ const clocksOneIn = 30
 const redisOneIn = 3
 /**
  * In every other round, leadership returns so soon that it meets the next faults. Not where failovers
- * are timed: such quick changes lengthen them on purpose (src/replication/strong/backoff.ts).
+ * are timed: such quick changes lengthen them on purpose (src/buckets/strong/backoff.ts).
  */
 const shortWaitMs = 300
 

@@ -13,7 +13,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { TopologyBucket } from '../../../src/cluster/topology/topology.ts'
 import { Limits } from '../../../src/config.ts'
-import type { ClusterMember } from '../../../src/replication/member.ts'
+import type { ClusterMember } from '../../../src/member.ts'
 import type {
   ReadResponse,
   TransactOperation,

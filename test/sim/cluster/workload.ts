@@ -21,7 +21,7 @@
 
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { refusal, type TopologyBucket } from '../../../src/cluster/topology/topology.ts'
-import type { ClusterMember } from '../../../src/replication/member.ts'
+import type { ClusterMember } from '../../../src/member.ts'
 import type {
   BatchRequestOptions,
   DataOperation,

@@ -1,0 +1,221 @@
+/**
+ * Applies a put or a delete in a shard, and assigns its dot.
+ *
+ * There are two ways with the same result. If the key has a common record and the write simply replaces
+ * its version, a cursor rewrites the record in place. Otherwise the record and the write are decoded, and
+ * the pure functions of versions/ decide.
+ */
+import { type ErrorCode, messageOf, SunwiseError } from '../../base/errors.ts'
+import { EntryFlag } from '../../batch/entry.ts'
+import { ResultFlag } from '../../batch/result.ts'
+import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
+import { Limits } from '../../config.ts'
+import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from '../../shard/entry-writer.ts'
+import { encodeSet } from '../../storage/portable-record.ts'
+import { asViews, recordBytesOf, twoWordsAt } from '../../storage/record.ts'
+import type { ContextEntry } from '../../versions/context.ts'
+import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } from '../../versions/mutation.ts'
+import { blindFlags, decodeMutation, MutationAt, plainMutationBytes } from '../../versions/mutation-codec.ts'
+import { noId, stampBytes } from '../../versions/stamp.ts'
+import {
+  type ActorIndex,
+  covers,
+  digest,
+  digestText,
+  hasValue,
+  isDeleted,
+  liveVersions,
+  returnedToWriter,
+  type VersionSet,
+} from '../../versions/version-set.ts'
+
+export class AvailableWrites {
+  readonly #writer: EntryWriter
+  readonly #counts: { siblingWarnings: number }
+
+  constructor(writer: EntryWriter, counts: { siblingWarnings: number }) {
+    this.#counts = counts
+    this.#writer = writer
+  }
+
+  /** Applies a mutation. @throws TABLE_CORRUPT, DISK_FAILED */
+  write(): Obstacle {
+    const writer = this.#writer
+    const { u8, i32, bodyStart: at, bodyBytes } = writer.entry
+    const isReplicated = writer.entry.has(EntryFlag.replicated)
+    const isDelete = u8[at + MutationAt.kind] === MutationKinds.delete.code
+    const plainBytes =
+      isDelete || u8[at + MutationAt.kind] === MutationKinds.put.code ? plainMutationBytes(u8, at, bodyBytes) : -1
+    const flags = i32[at >>> 2]! >>> 16
+    // A first pass, or a write of a sole replica without a context.
+    const isPlain =
+      plainBytes >= 0 &&
+      flags === (isReplicated ? blindFlags : 0) &&
+      plainBytes + (isReplicated ? stampBytes : 0) === bodyBytes
+    let isDamaged = false
+    // Only an overwrite on a sole replica does not need a record that is in a table.
+    if (isPlain && !isReplicated && !isDelete) writer.find()
+    else {
+      try {
+        if (!writer.lookup()) return 'block'
+      } catch (error) {
+        // A key in a damaged block can still be deleted.
+        isDamaged = isPlain && !isReplicated && error instanceof SunwiseError
+        if (!isDamaged) throw error
+      }
+    }
+    const nowMs = writer.time.epochMs()
+    const obstacle = isPlain && writer.loadOld() ? this.#overwrite(plainBytes, isDelete, isDamaged, nowMs) : uncommon
+    return obstacle === uncommon ? this.#writeDecoded(nowMs) : obstacle
+  }
+
+  #overwrite(plainBytes: number, isDelete: boolean, isDamaged: boolean, nowMs: number): Obstacle | typeof uncommon {
+    const writer = this.#writer
+    const { store, entry, record, result } = writer
+    const { u8, i32, bodyStart: at, partition } = entry
+    const isReplicated = entry.has(EntryFlag.replicated)
+    const exists = record.count > 0
+    const counter = store.nextCounter(partition)
+    if (record.metadata.length > 0 || record.covers(store.actor, counter)) return uncommon
+    if (exists ? record.isBlind !== isReplicated : isDelete && !isReplicated && !isDamaged) return uncommon
+    if (isDelete && !isReplicated && exists && record.isTombstone) return uncommon
+    const hadValue = isDelete && (isDamaged || (exists && record.isLive(nowMs)))
+    const closedMs = writer.closedMs(nowMs)
+    const { stamp } = record
+    if (isReplicated) {
+      const timeUs = twoWordsAt(i32, (at + plainBytes) >>> 2)
+      const id = twoWordsAt(i32, ((at + plainBytes) >>> 2) + 2)
+      if (timeUs < 1000 * closedMs || (exists && (timeUs - stamp.timeUs || id - stamp.id) <= 0)) return uncommon
+      stamp.timeUs = timeUs
+      stamp.id = id
+    } else {
+      stamp.timeUs = 1000 * Math.floor(nowMs)
+      stamp.id = noId
+    }
+    record.isBlind = isReplicated
+    record.hasStamp = isReplicated || !isDelete
+    if (isDelete) record.setTombstone()
+    else record.setContentOfMutation(u8, i32, at)
+    record.setDot(store.actor, counter, store.actors)
+    const bytes = record.bytes(entry.keyBytes)
+    // The router of a single node has checked the size of the value.
+    if (!record.isValid || (isReplicated && bytes > store.recordBytesMax)) return uncommon
+    const growth = bytes - writer.oldMemoryBytes
+    const sync = writer.mustSync()
+    if (!writer.stage(record, bytes, growth, growth <= 0 || (isDelete && (exists || isDamaged)), sync)) return 'space'
+    store.useCounter(partition, counter)
+    if (isReplicated) {
+      result.create(0, record.portableBytes).closedMs = closedMs
+      record.storePortable(result.u8, result.i32, result.bodyStart)
+    } else summarizeRecord(result, partition, record, record.isLive(nowMs))
+    return writer.respond((hadValue ? ResultFlag.hadValue : 0) | writer.resyncingFlag, sync, true)
+  }
+
+  #writeDecoded(nowMs: number): Obstacle {
+    const writer = this.#writer
+    const { store, entry } = writer
+    const { partition } = entry
+    const isReplicated = entry.has(EntryFlag.replicated)
+    const mutation = decodeMutation(entry.body)
+    if (mutation === undefined || needsStrongBucket(mutation)) return malformed('write')
+    const isDelete = mutation.kind === 'delete'
+    const oldBytes = store.found.bytes
+    const stored = store.setOf(store.found, asViews)
+    const set = writer.withoutOldIds(stored)
+    // Any write with a context gets a dedup id if it is hedged, and the key must not forget an earlier one.
+    const mayNeedId = isReplicated && !mutation.isBlind && !hasApplied(set, mutation)
+    if (mayNeedId && set.dedupIds.length >= Limits.dedupIdsMax)
+      return new SunwiseError('TOO_MANY_WRITERS', messageOf('TOO_MANY_WRITERS'))
+    const dot = { actor: store.actor, counter: store.nextCounter(partition) }
+    // Check this even if nothing will be written. Later writes must not get counters that the
+    // client's context already covers.
+    if (this.#isCounterKnown(dot.counter, set, mutation)) return 'actor'
+    // A write with a stamp before `closedMs` is not applied. The result has that time, so the
+    // receiver can take a later stamp.
+    const isClosed = isReplicated && (mutation.stamp?.timeUs ?? 0) < 1000 * writer.closedMs(nowMs)
+    const next = isClosed
+      ? set
+      : apply(set, mutation, dot, store.actors, { timeUs: 1000 * Math.floor(nowMs), id: noId })
+    if (next === 'OVERLOADED') return noActorIndex()
+    const flags = (isDelete && hasValue(set, nowMs) ? ResultFlag.hadValue : 0) | writer.resyncingFlag
+    const actor = hasApplied(set, mutation) ? actorOfWrite(set, mutation) : dot.actor
+    // Other replicas may have a value, so a replicated delete always leaves a tombstone. Expired
+    // versions count as values: they would reappear if the clock were set back.
+    const staysDeleted = !isReplicated && isDeleted(set) && isDeleted(next) && (oldBytes === 0 || !mutation.context)
+    if ((next === set || staysDeleted) && writer.mayStayAsItIs) {
+      this.#describe(oldBytes === 0 && !isReplicated ? undefined : stored, actor, nowMs)
+      return writer.respond(flags, writer.isOldDurable, false)
+    }
+    if (liveVersions(next, nowMs).length >= Limits.siblingsWarn) this.#counts.siblingWarnings++
+    const bytes = recordBytesOf(next, entry.keyBytes)
+    const isDotAssigned = covers(next.vector, dot.actor, dot.counter)
+    // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the
+    // sets of all replicas would not fit into one record.
+    const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
+    const code = isDotAssigned
+      ? this.#limitExceeded(set, next, bytes, isSmaller ? Infinity : entry.bytesMax)
+      : undefined
+    if (code !== undefined) {
+      // The failure reveals the key's ETag, so it waits until the key's record is published.
+      const extra = oldBytes === 0 || isReplicated ? undefined : { etag: digestText(digest(set, store.actors)) }
+      writer.result.createFailure({ code, outcome: 'none', extra })
+      return writer.respond(0, false, false)
+    }
+    const growth = bytes - writer.oldMemoryBytes
+    const sync = writer.mustSync()
+    if (!writer.stage(next, bytes, growth, growth <= 0 || (isDelete && oldBytes > 0), sync)) return 'space'
+    if (isDotAssigned) store.useCounter(partition, dot.counter)
+    this.#describe(next, actor, nowMs)
+    return writer.respond(flags, sync, true)
+  }
+
+  /** Writes the result of a write that has left `set`, and made its version under `actor`. */
+  #describe(set: VersionSet | undefined, actor: ActorIndex, nowMs: number): void {
+    const { store, entry, result } = this.#writer
+    if (set === undefined) result.create(0, 0)
+    else if (entry.has(EntryFlag.replicated))
+      result.createWith(0, encodeSet(set, store.actors)).closedMs = this.#writer.closedMs(nowMs)
+    else {
+      const written = set.versions.findLast((version) => version.actor === actor)
+      summarizeSet(
+        result,
+        entry.partition,
+        returnedToWriter(set, written),
+        store.actors,
+        liveVersions(set, nowMs),
+        written,
+      )
+    }
+  }
+
+  /** Whether the key or the client knows a write of this run's actor with `counter` or above. */
+  #isCounterKnown(counter: number, set: VersionSet, { context }: Mutation): boolean {
+    const { actor, actors } = this.#writer.store
+    if (covers(set.vector, actor, counter)) return true
+    const isKnown = (entry: ContextEntry): boolean =>
+      entry.counter >= counter && actors.find(entry.low, entry.high) === actor
+    return (
+      context !== undefined && (context.vector.some(isKnown) || (context.dot !== undefined && isKnown(context.dot)))
+    )
+  }
+
+  /** Returns the limit that a write exceeds, if it turns `set` into `next`, a record of `bytes`. */
+  #limitExceeded(set: VersionSet, next: VersionSet, bytes: number, bytesMax: number): ErrorCode | undefined {
+    const { recordBytesMax } = this.#writer.store
+    // Tombstones and expired versions count too. A client that repeats a delete with an old context
+    // adds one each time.
+    if (next.versions.length > Math.max(Limits.siblingsMax, set.versions.length)) return 'TOO_MANY_SIBLINGS'
+    if (next.versions.length > 1 && bytes > Math.min(bytesMax, recordBytesMax)) return 'VERSION_SET_TOO_LARGE'
+    // The receiver may have a higher --value-max than this node.
+    return bytes > recordBytesMax ? 'VALUE_TOO_LARGE' : undefined
+  }
+}
+
+/**
+ * Returns the actor under which an earlier attempt of the mutation was applied, if that version is
+ * still the actor's last one in the set. Otherwise returns -1.
+ */
+function actorOfWrite({ versions }: VersionSet, { stamp }: Mutation): ActorIndex {
+  const made = versions.find((version) => version.stamp?.id === stamp?.id)
+  return made !== undefined && versions.findLast(({ actor }) => actor === made.actor) === made ? made.actor : -1
+}

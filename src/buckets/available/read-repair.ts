@@ -1,0 +1,151 @@
+/**
+ * Writes the merged record of a read to a quorum, and then responds with it. So no later read returns
+ * older data (Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995).
+ *
+ * Say a read has found that A has a write which B lacks. B then gets the merged record. If B fails or is
+ * slow, C gets it too, because A and C are a quorum as well.
+ *
+ * If the record is too large for a replica, the read still succeeds: only a client that sees all siblings
+ * can resolve them. **If B and C are full**, the write of A can never reach a quorum. The key is then read
+ * again from B and C alone, so that all reads agree on the older record.
+ */
+import { assert } from '../../base/assert.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { KeyEntry } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { OperationPool } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { DurabilityNumber } from '../../config.ts'
+import { QuorumCall } from '../../replication/coordinator/quorum-call.ts'
+import { bitOf, countOf, hasPosition, nodesIn, positionsIn } from '../../replication/masks.ts'
+import { acksOfGroups } from '../../replication/quorum.ts'
+import { lacksCapacity } from '../../replication/request-errors.ts'
+
+/** What a read has found. Its masks refer to `route`. */
+export type Divergence = {
+  /** The merged record. It is valid only until the repair has started. */
+  readonly record: Uint8Array
+  readonly route: PartitionRoute
+  /** The groups that the read has counted, and the replicas that it did not use. */
+  readonly groups: readonly number[]
+  readonly isDegraded: boolean
+  readonly excluded: readonly string[]
+  /** The replicas that have the merged record, and those whose record is on stable storage. */
+  readonly current: number
+  readonly durable: number
+  /** The replicas that lack it. Some lack only a part of the vector, and do not count as repaired. */
+  readonly stale: number
+  readonly withOtherVersions: number
+  readonly isForWrite: boolean
+  /** Repeats the read. */
+  readonly reads: { submit(entry: KeyEntry, handler: Handler, token: number, excluded: readonly string[]): void }
+}
+
+/** If a stale replica takes longer than this, another one gets the record too. */
+const slowMs = 200
+
+class ReadRepair extends QuorumCall {
+  divergence: Divergence | undefined = undefined
+  /** The replicas that have no space for the record, and the error of the last one. */
+  #full = 0
+  #fullCode = ''
+  readonly #result = new Result()
+
+  protected begin(): void {
+    const { route, groups, excluded, current, durable, stale } = this.divergence!
+    const nowMs = this.parts.clock.monotonicMs()
+    assert(stale !== 0 && (stale & current) === 0, 'A repair must have a stale replica')
+    this.#full = 0
+    this.excluded = excluded
+    this.count()
+    this.open(nowMs, false)
+    this.select(route, groups, this.entry.level)
+    for (const position of positionsIn(current))
+      this.recordAck(position, hasPosition(durable, position) ? ResultFlag.durable : 0)
+    this.refresh()
+    this.callReplicas(nowMs, stale)
+  }
+
+  protected override clear(): void {
+    super.clear()
+    this.divergence = undefined
+    this.#result.release()
+  }
+
+  protected override get hedgeDelayMs(): number {
+    return slowMs
+  }
+
+  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
+    if (response instanceof Result) return undefined
+    if (lacksCapacity(response.code)) {
+      this.#full |= bitOf(position)
+      this.#fullCode = response.code
+    }
+    return response.code === 'VERSION_SET_TOO_LARGE' ? undefined : response
+  }
+
+  protected onQuorum(): void {
+    const { route, acks } = this
+    const { isDegraded, withOtherVersions } = this.divergence!
+    const repaired = countOf(acks & withOtherVersions & ~this.#full)
+    const receipt = route.receiptOf(route.readers, acks, this.durable, isDegraded || this.isDegraded(acks), repaired)
+    this.finish(this.#result.createWith(0, this.entry.body).setReceipt(receipt))
+  }
+
+  /** After a change of the topology, other replicas may have other records. */
+  protected override retry(nowMs: number): void {
+    if (this.route === this.currentRoute) super.retry(nowMs)
+    else this.#readAgain(this.excluded)
+  }
+
+  protected override onTooFew(): void {
+    const full = this.#full & this.refused
+    if (full === 0) this.fail(this.notMet(this.acks))
+    else if (this.excluded.length === 0 && this.suffice(this.refused))
+      this.#readAgain(nodesIn(this.nodes, ~this.refused))
+    else this.fail(this.#tooFullToAgree(full))
+  }
+
+  #readAgain(excluded: readonly string[]): void {
+    const { reads } = this.divergence!
+    const read = new KeyEntry().deriveRead(this.entry, FrameKind.read, 0)
+    this.handOver({ submit: (...call) => reads.submit(...call, excluded) }, read)
+    read.release()
+  }
+
+  #tooFullToAgree(full: number): SunwiseError {
+    const needed = acksOfGroups(this.groups, this.level)
+    const [acks, replicas] = [countOf(this.acks), countOf(this.route.readers)]
+    const why = `they differ, and ${nodesIn(this.nodes, full).join(', ')} cannot store the newer version (${this.#fullCode})`
+    const { isForWrite } = this.divergence!
+    const [action, advice] = isForWrite ? ['write to', 'See "sunwise status"'] : ['read from', 'Read with a lower r']
+    const message = `Cannot ${action} ${needed} of the key's ${replicas} replicas: ${why}. ${advice}`
+    return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra: { needed, acks, replicas } })
+  }
+}
+
+export class ReadRepairs {
+  readonly #parts: CoordinatorParts
+  readonly #repairs: OperationPool<ReadRepair>
+
+  constructor(parts: CoordinatorParts) {
+    this.#parts = parts
+    this.#repairs = new OperationPool(() => new ReadRepair(parts), parts.budget)
+  }
+
+  /** Repairs what the `read` entry has found. The result is that of the read. */
+  start(divergence: Divergence, read: KeyEntry, handler: Handler, token: number): void {
+    const { bucketOf, durability } = this.#parts
+    const repair = this.#repairs.take()
+    const entry = repair.entry.derive(read, FrameKind.replicate, 0, divergence.record.length)
+    entry.u8.set(divergence.record, entry.bodyStart)
+    entry.durability = DurabilityNumber[bucketOf(read.bucketId)?.durability ?? durability]
+    repair.divergence = divergence
+    repair.start(handler, token)
+  }
+
+  tick(nowMs: number): void {
+    this.#repairs.tick(nowMs)
+  }
+}

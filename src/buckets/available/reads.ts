@@ -1,0 +1,128 @@
+/**
+ * Reads a key from a quorum of its replicas (quorum-read.ts), and settles what differs between them.
+ *
+ * **A read that races a write** repairs nothing, because that write is on its way to all replicas. Say
+ * A has the new record, and B does not have it yet. The read then asks C. If C agrees with either, these
+ * two are an ordinary quorum, and their record is the response.
+ *
+ * On a hot key all three differ. If each has one blind version, which stamps alone order, the response is
+ * the **median**. With the stamps 1, 2 and 3 that is 2. The replicas with 1 and 2 are a quorum, so no
+ * acknowledged write is later. Those with 2 and 3 are a quorum too, so no later read returns an earlier one.
+ *
+ * **Other records that differ** are merged, and a quorum gets the merged record before the client does
+ * (read-repair.ts).
+ */
+import { OperationPool } from '../../batch/operation.ts'
+import { noNodes } from '../../replication/coordinator/quorum-call.ts'
+import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
+import { countOf, maskOfPositions, positionsIn } from '../../replication/masks.ts'
+import { acksOfGroups } from '../../replication/quorum.ts'
+import { compareStamps } from '../../versions/stamp.ts'
+import { digest, isSameDigest } from '../../versions/version-set.ts'
+import { ReadRepairs } from './read-repair.ts'
+
+/** A write of this age is no longer on its way, so a replica that lacks it needs a repair. */
+const raceMs = 1000
+
+class AvailableRead extends QuorumRead {
+  protected override readonly isRequest: boolean = true
+  readonly #reads: AvailableReads
+
+  constructor(reads: AvailableReads, parts: CoordinatorParts, services: ReadServices) {
+    super(parts, services)
+    this.#reads = reads
+  }
+
+  protected onAgreement(acks: number): void {
+    this.respondWith(this.agreedBy(acks), acks)
+  }
+
+  protected override onDifference(): void {
+    if (!this.#racesWrite) this.reconcile()
+    else if (!this.settleByQuorum() && !this.#settleByMedian()) this.awaitAnother()
+  }
+
+  /** Whether the records probably differ only because a write has not arrived everywhere yet. */
+  get #racesWrite(): boolean {
+    const { record } = this.services
+    const sinceUs = 1000 * (this.parts.clock.epochMs() - raceMs)
+    const isRecent = (position: number): boolean =>
+      record.loadBody(this.recordAt(position)) === undefined && record.stampUs > sinceUs
+    return this.groups.length === 1 && positionsIn(this.acks).some(isRecent)
+  }
+
+  /** Responds with the R-th latest of at least 2R - 1 blind versions. Returns false if there are none such. */
+  #settleByMedian(): boolean {
+    const { record, settled } = this.services
+    const needed = acksOfGroups(this.groups, this.level)
+    if (countOf(this.acks) < 2 * needed - 1) return false
+    const responses: { readonly position: number; readonly stamp: Stamp }[] = []
+    for (const position of positionsIn(this.acks)) {
+      record.loadBody(this.recordAt(position))
+      if (record.set !== undefined || !record.cursor.isBlind) return false
+      responses.push({ position, stamp: { ...record.cursor.stamp } })
+    }
+    const latest = responses.sort((a, b) => compareStamps(b.stamp, a.stamp)).slice(0, needed)
+    settled.median++
+    this.respondWith(this.recordAt(latest.at(-1)!.position), maskOfPositions(latest.map(({ position }) => position)))
+    return true
+  }
+
+  protected reconcile(): void {
+    const { actors } = this.parts
+    const merged = this.merge()
+    if (merged === undefined) return
+    const { set, sets, stale } = merged
+    if (stale === 0) return this.respondWith(this.result, this.acks)
+    const differs = (position: number): boolean => !isSameDigest(digest(sets[position]!, actors), digest(set, actors))
+    const divergence = {
+      record: this.result.body,
+      route: this.route,
+      groups: this.groups,
+      isDegraded: this.isDegraded(this.acks),
+      excluded: this.excluded,
+      current: this.acks & ~stale,
+      durable: this.durable,
+      stale,
+      withOtherVersions: maskOfPositions(positionsIn(stale).filter(differs)),
+      isForWrite: !this.isRequest,
+      reads: this.#reads,
+    }
+    this.services.settled.repair++
+    this.handOver({ submit: (...call) => this.#reads.repairs.start(divergence, ...call) }, this.entry)
+  }
+}
+
+/** A write looks for its earlier attempt. So it needs all dedup ids, and the versions of every response. */
+class ReadBeforeWrite extends AvailableRead {
+  protected override readonly isRequest = false
+  protected override readonly usesDigests = false
+
+  protected override onQuorum(): void {
+    this.reconcile()
+  }
+}
+
+export class AvailableReads implements Service {
+  readonly repairs: ReadRepairs
+  readonly #reads: OperationPool<AvailableRead>
+
+  constructor(parts: CoordinatorParts, services: ReadServices, use: 'forClients' | 'beforeWrites') {
+    const Read = use === 'forClients' ? AvailableRead : ReadBeforeWrite
+    this.#reads = new OperationPool(() => new Read(this, parts, services), parts.budget)
+    this.repairs = new ReadRepairs(parts)
+  }
+
+  /** Runs a `read` entry, without the replicas of `excluded`. */
+  submit(entry: KeyEntry, handler: Handler, token: number, excluded = noNodes): void {
+    const read = this.#reads.take()
+    read.excluded = excluded
+    read.entry.copy(entry)
+    read.start(handler, token)
+  }
+
+  tick(nowMs: number): void {
+    this.#reads.tick(nowMs)
+    this.repairs.tick(nowMs)
+  }
+}

@@ -1,0 +1,293 @@
+/**
+ * Coordinates a put or a delete in an available bucket (replicated-write.ts). This node's own replica is
+ * asked for the dot first, then the nearest. versions/version-set.ts recognizes duplicates.
+ *
+ * **A blind write** has no context, and replaces older ones by its stamp. Clocks can be wrong, and a
+ * stamp does not replace versions that were written with a context. So this first pass is complete
+ * only if W replicas hold the new version alone, and have seen nothing beyond the record that was sent.
+ * Otherwise a second pass writes again, above their last blind stamps and with their vectors as
+ * context. Any two quorums share a replica, so acknowledged writes keep their order whatever the
+ * clocks say.
+ *
+ * **A late write** keeps its stamp, so it loses to the writes that followed it. That is why a write
+ * takes a new stamp only while its client still waits.
+ *
+ * **A retry** first reads a quorum. If it finds its id, it only makes sure that W replicas have that
+ * record. Otherwise it writes above all that it read, in one pass.
+ */
+import { assert } from '../../base/assert.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
+import { decodedSet } from '../../batch/key-record.ts'
+import { OperationPool } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
+import { Limits } from '../../config.ts'
+import { ResponseTimes } from '../../replication/coordinator/quorum-call.ts'
+import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
+import { countOf } from '../../replication/masks.ts'
+import { eachLevel } from '../../replication/quorum.ts'
+import { withOutcome } from '../../replication/request-errors.ts'
+import { encodeSet } from '../../storage/portable-record.ts'
+import { twoWordsAt } from '../../storage/record.ts'
+import { RecordCursor, Span } from '../../storage/record-cursor.ts'
+import { hasApplied, type Mutation, MutationKinds, seenIn } from '../../versions/mutation.ts'
+import { blindFlags, decodeMutation, encodeMutation, MutationAt } from '../../versions/mutation-codec.ts'
+import { compareStamps, type Stamp, stampBytes } from '../../versions/stamp.ts'
+import {
+  addDedupId,
+  covers,
+  emptyVersionSet,
+  hasDedupId,
+  hasValue,
+  join,
+  replace,
+  returnedToWriter,
+  returnedVersions,
+  type Seen,
+  type VersionSet,
+} from '../../versions/version-set.ts'
+
+type Stamped = Mutation & { readonly stamp: Stamp }
+
+class Write extends ReplicatedWrite {
+  /** A duplicate stays on disk until the next write, so writes wait longer than reads before they hedge. */
+  protected readonly hedgeMsMin = 100
+  readonly #writes: Writes
+  /** Whether the key had a value, as far as the replicas have told. */
+  #hadValue: boolean | undefined = undefined
+
+  /** The set of a first pass that has not replaced all other versions. */
+  #incomplete: VersionSet | undefined = undefined
+  readonly #summary = new Result()
+
+  constructor(writes: Writes, parts: CoordinatorParts) {
+    super(writes, parts)
+    this.#writes = writes
+  }
+
+  protected override begin(): void {
+    this.count()
+    this.#hadValue = undefined
+    super.begin()
+  }
+
+  protected override clear(): void {
+    super.clear()
+    this.#incomplete = undefined
+    this.#summary.release()
+  }
+
+  protected run(nowMs: number): void {
+    // A single replica recognizes an earlier attempt by itself.
+    if (this.entry.has(EntryFlag.repeat) && countOf(this.route.writers) > 1) this.#findEarlierAttempt()
+    else this.assignDot(nowMs)
+  }
+
+  /** The mutation of the current pass. Its operand is a view of the entry. */
+  get #mutation(): Stamped {
+    const mutation = decodeMutation(this.entry.body)
+    assert(mutation?.stamp !== undefined, 'A replicated write must have a stamp')
+    return mutation as Stamped
+  }
+
+  // Reads before the write.
+
+  #findEarlierAttempt(): void {
+    this.#readSet(this.deadlineMs, (set) => {
+      if (set instanceof SunwiseError) return this.fail(set)
+      const { clock } = this.parts
+      const mutation = this.#mutation
+      this.#hadValue = hasValue(set, clock.epochMs())
+      const isFound = mutation.isBlind ? isComplete(set, mutation.stamp.id) : hasApplied(set, mutation)
+      if (!isFound) return mutation.isBlind ? this.#stampAgain(set, 0) : this.assignDot(clock.monotonicMs())
+      this.outcome = 'partial'
+      // A value that is there now came after the earlier attempt.
+      this.#hadValue = false
+      this.#replicateSet(withDedupId(set, mutation))
+    })
+  }
+
+  #readSet(deadlineMs: number, done: (set: VersionSet | SunwiseError) => void): void {
+    const decode = (found: Result | SunwiseError): void =>
+      done(found instanceof Result ? decodedSet(found.body, this.parts.actors) : found)
+    // The value that a context names may not have left another site yet.
+    if (this.entry.level >= eachLevel) this.readAt(eachLevel, deadlineMs, decode)
+    else this.read(deadlineMs, decode)
+  }
+
+  // The dot.
+
+  protected onDotAssigned(result: Result, replica: string): void {
+    const { entry } = this
+    const { record, span } = this.#writes
+    const { clock } = this.parts
+    this.#hadValue ??= result.has(ResultFlag.hadValue)
+    // The stamp is the last part of a first pass.
+    const stampWord = (entry.bodyStart + entry.bodyBytes - stampBytes) >>> 2
+    const isAlone =
+      entry.i32[entry.bodyStart >>> 2]! >>> 16 === blindFlags &&
+      record.loadPortable(result.u8, result.i32, result.bodyStart, result.bodyBytes) &&
+      record.isBlind &&
+      record.stamp.timeUs === twoWordsAt(entry.i32, stampWord) &&
+      record.stamp.id === twoWordsAt(entry.i32, stampWord + 2)
+    if (!isAlone) return this.#onDecodedDot(result, replica)
+    this.outcome = 'partial'
+    this.#incomplete = undefined
+    summarizeRecord(
+      this.#summary,
+      entry.partition,
+      record,
+      record.isLive(record.expiresAtMs === 0 ? 0 : clock.epochMs()),
+    )
+    this.replicate(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
+  }
+
+  #onDecodedDot(result: Result, replica: string): void {
+    const { actors } = this.parts
+    const mutation = this.#mutation
+    const { stamp, isBlind, context } = mutation
+    const assigned = decodedSet(result.body, actors)
+    if (assigned instanceof SunwiseError) return this.finish(withOutcome(assigned, 'unknown'))
+    const isApplied = hasApplied(assigned, mutation)
+    const isFirstPass = isBlind && context === undefined
+    const hasLost = isBlind && compareStamps(assigned.lastBlindStamp, stamp) >= 0
+    // The closed time alone does not tell: the replica's clock may have stepped back before it responded.
+    if (!isApplied && (stamp.timeUs < 1000 * result.closedMs || !(isFirstPass || hasLost))) {
+      return this.#stampAgain(undefined, result.closedMs)
+    }
+    const set = this.outcome === 'unknown' ? withDedupId(assigned, mutation) : assigned
+    if (isApplied || !isFirstPass) this.outcome = 'partial'
+    const dot = context?.dot && seenIn(context, actors)?.dot
+    if (dot !== undefined && !covers(set.vector, dot.actor, dot.counter)) return this.#replaceUnseen(set, dot)
+    if (set !== assigned) return this.#replicateSet(set)
+    this.#summarize(set)
+    this.#incomplete = isFirstPass && !isComplete(set, stamp.id) ? set : undefined
+    this.replicate(result.bodyIn(this.#writes.span), replica, result.flags, isFirstPass ? stamp.timeUs : 0)
+  }
+
+  /**
+   * Applies the write again with a later stamp, unless its client has gone. The new pass replaces
+   * `seen`, or else what the last one would have replaced.
+   */
+  #stampAgain(seen: Seen | undefined, closedMs: number): void {
+    const { entry } = this
+    const { clock, actors, pauses } = this.parts
+    const nowMs = pauses.now()
+    if (!this.mayTakeStamp(nowMs, () => this.#stampAgain(seen, closedMs))) return
+    const mutation = this.#mutation
+    const { stamp, context } = mutation
+    // A replica's closed time moves on while the write is on its way.
+    const openMs = closedMs + Limits.stampAgeMsMax / 2
+    const afterUs = Math.max(stamp.timeUs, seen?.lastBlindStamp?.timeUs ?? 0)
+    const timeUs = Math.max(1000 * Math.floor(Math.max(clock.epochMs(), openMs)), afterUs + 1)
+    const vector = seen?.vector.map(({ actor, counter }) => ({
+      high: actors.highOf(actor),
+      low: actors.lowOf(actor),
+      counter,
+    }))
+    const bytes = encodeMutation({
+      ...mutation,
+      // The last blind stamp and the closed time come from peers, so they may be any number.
+      stamp: { timeUs: Math.min(timeUs, Number.MAX_SAFE_INTEGER), id: stamp.id },
+      context: vector === undefined ? context : { vector, lastBlindStamp: seen?.lastBlindStamp, dot: undefined },
+    })
+    entry.resizeBody(bytes.length).u8.set(bytes, entry.bodyStart)
+    if (decodeMutation(bytes) === undefined)
+      return this.fail(new SunwiseError('INTERNAL', 'No later stamp is left for the key'))
+    this.assignDot(nowMs)
+  }
+
+  /**
+   * Replaces the client's last write, which its context names by a dot that the first replica has
+   * not seen (version-set.ts: returnedToWriter).
+   */
+  #replaceUnseen(set: VersionSet, dot: Seen['dot']): void {
+    // Leave half of the time for the acks.
+    this.#readSet((this.parts.clock.monotonicMs() + this.deadlineMs) / 2, (found) => {
+      const isFound = !(found instanceof SunwiseError)
+      // Without it a value only gets a sibling, but a delete would not delete.
+      if (!isFound && set.versions.some(({ tombstone }) => tombstone)) return this.fail(found)
+      this.#replicateSet(replace(isFound ? join(set, found) : set, { vector: [], lastBlindStamp: undefined, dot }))
+    })
+  }
+
+  // The other replicas.
+
+  /** Replicates a set that no replica has yet. */
+  #replicateSet(set: VersionSet): void {
+    const record = encodeSet(set, this.parts.actors)
+    const span = new Span()
+    span.set(record, new Int32Array(record.buffer, record.byteOffset, record.length >>> 2), 0, record.length)
+    this.#summarize(set)
+    this.#incomplete = undefined
+    this.replicate(span, undefined, 0, 0)
+  }
+
+  #summarize(set: VersionSet): void {
+    const { actors, clock } = this.parts
+    const { stamp, context, isBlind } = this.#mutation
+    const seen = (context && seenIn(context, actors)) ?? emptyVersionSet
+    const replaced = { vector: seen.vector, lastBlindStamp: isBlind ? stamp : seen.lastBlindStamp }
+    const live = returnedVersions(set, clock.epochMs(), actors, this.bucket.conflict === 'lww')
+    const isOwn = (version: VersionSet['versions'][number]): boolean => version.stamp?.id === stamp.id
+    const written = set.versions.find(isOwn)
+    summarizeSet(
+      this.#summary,
+      this.entry.partition,
+      returnedToWriter(set, written, replaced),
+      actors,
+      live,
+      live.find(isOwn) ?? written,
+    )
+  }
+
+  protected onReplicated(result: Result): void {
+    // Every conflict counts. After a move, the replicas that agree may have responded while still empty.
+    if (result.has(ResultFlag.conflict)) {
+      const seen = decodedSet(result.body, this.parts.actors)
+      // Replicas that know more have seen writes that the first replica has missed.
+      if (!result.has(ResultFlag.same)) this.#hadValue = result.has(ResultFlag.hadValue)
+      return seen instanceof SunwiseError ? this.fail(seen) : this.#stampAgain(seen, result.closedMs)
+    }
+    if (this.#incomplete !== undefined) return this.#stampAgain(this.#incomplete, 0)
+    const isDelete = this.entry.u8[this.entry.bodyStart + MutationAt.kind] === MutationKinds.delete.code
+    this.#summary.flags = isDelete && this.#hadValue === true ? ResultFlag.hadValue : 0
+    this.finish(this.#summary.setReceipt(result.receiptIn(this.#writes.span)))
+  }
+}
+
+/** Whether a blind write has replaced all that came before it, or is known to have done so. */
+function isComplete(set: VersionSet, id: number): boolean {
+  return hasDedupId(set, id) || (set.versions.length > 0 && set.versions.every(({ stamp }) => stamp?.id === id))
+}
+
+/** Returns the set that recognizes duplicates of a write. A blind write needs no dedup id. */
+function withDedupId(set: VersionSet, { isBlind, stamp }: Stamped): VersionSet {
+  return isBlind ? set : addDedupId(set, stamp)
+}
+
+export class Writes implements Service, WriteServices {
+  readonly reads: WriteServices['reads']
+  readonly replications: WriteServices['replications']
+  readonly times = new ResponseTimes()
+  readonly record = new RecordCursor()
+  readonly span = new Span()
+  readonly #writes: OperationPool<Write>
+
+  constructor(parts: CoordinatorParts, reads: Writes['reads'], replications: Writes['replications']) {
+    this.reads = reads
+    this.replications = replications
+    this.#writes = new OperationPool(() => new Write(this, parts), parts.budget)
+  }
+
+  /** Runs a `write` entry with a stamp, in a bucket that exists. The result is its summary. */
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
+    this.#writes.submit(entry, handler, token)
+  }
+
+  tick(nowMs: number): void {
+    this.#writes.tick(nowMs)
+  }
+}

@@ -1,0 +1,113 @@
+/**
+ * Applies the `write` entries of merging buckets. It merges the record that the receiver has read, joins
+ * the states of all siblings, applies the edits, and replaces the siblings with one new version
+ * (versions/merging/state.ts). Other replicas merge that version like any other (available-writes.ts).
+ */
+import { isSameBytes, noBytes } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { EntryFlag } from '../../batch/entry.ts'
+import { Limits } from '../../config.ts'
+import { type EntryWriter, malformed, noActorIndex, type Obstacle } from '../../shard/entry-writer.ts'
+import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
+import { asViews, recordBytesOf } from '../../storage/record.ts'
+import { mergingContentType } from '../../versions/content-types.ts'
+import { addsFields } from '../../versions/merging/edit.ts'
+import { decodeEdits, type EditOperand, encodeOutcomes } from '../../versions/merging/edit-codec.ts'
+import { StateEditor } from '../../versions/merging/editor.ts'
+import { actorNameOf, encodeState, stateOf } from '../../versions/merging/state-codec.ts'
+import { versionOf } from '../../versions/mutation.ts'
+import { decodeMutation } from '../../versions/mutation-codec.ts'
+import { noId } from '../../versions/stamp.ts'
+import { add, covers, digest, joinWithDotSet, type VersionSet } from '../../versions/version-set.ts'
+
+/** The edits of an entry share the dot of their version. Within the state, each has a counter of its own. */
+const countersPerDot = Limits.editsPerRoundMax + 1
+const noDigest = { low: 0, high: 0 }
+
+export class MergingWrites {
+  readonly #writer: EntryWriter
+
+  constructor(writer: EntryWriter) {
+    this.#writer = writer
+  }
+
+  readonly #indexOf = (low: number, high: number): number => this.#writer.store.actors.indexOf(low, high)
+
+  /** @throws TABLE_CORRUPT, DISK_FAILED */
+  write(): Obstacle {
+    const writer = this.#writer
+    const { store, entry } = writer
+    const { partition } = entry
+    // The replica may have old versions of keys that were deleted and purged since. Repair drops
+    // them by their dots, but a new version would keep their values.
+    if (entry.has(EntryFlag.resyncing) || store.partitions.resyncGeneration(partition) !== 0)
+      return new SunwiseError('RESYNCING', `Partition ${partition} lost data on this node and is being repaired`)
+    if (!writer.lookup()) return 'block'
+    const mutation = decodeMutation(entry.body)
+    const edits = mutation && decodeEdits(mutation.operand)
+    if (edits === undefined) return malformed('edit')
+    const { record } = edits
+    const stored = store.setOf(store.found, asViews)
+    const isKnown = record.length === 0 || isSameBytes(record, encodeSet(stored, store.actors))
+    const read = isKnown ? stored : decodeSet(record, 0, record.length, this.#indexOf)
+    if (typeof read === 'string') return read === 'actor' ? noActorIndex() : malformed('record')
+    const dotSet = store.dotSetOf(partition)
+    const readStampUs = read.versions.reduce((latest, { stamp }) => Math.max(latest, stamp?.timeUs ?? 0), 0)
+    return this.#apply(
+      edits,
+      isKnown || dotSet === undefined ? stored : joinWithDotSet(stored, read, dotSet),
+      readStampUs,
+    )
+  }
+
+  #apply(edits: EditOperand, set: VersionSet, readStampUs: number): Obstacle {
+    const { writes, valueBytesMax } = edits
+    const writer = this.#writer
+    const { store, entry, result } = writer
+    const { actors, actor } = store
+    const { partition } = entry
+    const dot = { actor, counter: store.nextCounter(partition) }
+    if (covers(set.vector, actor, dot.counter) || !Number.isSafeInteger(countersPerDot * (dot.counter + 1)))
+      return 'actor'
+    const clockMs = Math.floor(writer.time.epochMs())
+    const closedMs = writer.closedMs(clockMs)
+    const nowMs = Math.max(clockMs, closedMs)
+    const state = stateOf(set, nowMs)
+    if (state === undefined || Math.max(readStampUs, state.stampUs, state.expiry.stampUs) > 2 ** 52)
+      return malformed('stored value')
+    const stableMs = store.partitions.stableMsOf(partition)
+    const editor = new StateEditor(state, {
+      dot: { actor: actorNameOf(actors.lowOf(actor), actors.highOf(actor)), counter: countersPerDot * dot.counter },
+      readStampUs,
+      nowMs,
+      closedMs,
+      horizonMs: stableMs ?? closedMs,
+      isReplicated: stableMs !== undefined,
+      valueBytesMax,
+    })
+    const outcomes = editor.apply(edits)
+    if (outcomes.every((outcome) => typeof outcome === 'string')) {
+      result.createWith(0, encodeOutcomes(outcomes, noDigest, noBytes))
+      return writer.respond(0, false, false)
+    }
+    // A tombstone would not say what was deleted, so a concurrent sibling could bring all of it back.
+    const content = {
+      expiresAtMs: editor.hasValue ? state.expiry.atMs : nowMs,
+      contentType: mergingContentType,
+      value: encodeState(state, editor.hasValue),
+    }
+    const next = add({ ...set, versions: [] }, versionOf(content, dot, { timeUs: state.stampUs, id: noId }, false))
+    const bytes = recordBytesOf(next, entry.keyBytes)
+    // Each replica may use only its share of a record, so that the siblings of all can be merged.
+    if (bytes > (editor.hasValue ? Math.min(entry.bytesMax, store.recordBytesMax) : store.recordBytesMax))
+      return new SunwiseError('VERSION_SET_TOO_LARGE', `Cannot store ${bytes} bytes for the key`)
+    const growth = bytes - writer.oldMemoryBytes
+    const isRemoval = store.found.bytes > 0 && !writes.some(({ edit }) => addsFields(edit))
+    const sync = writer.mustSync()
+    if (!writer.stage(next, bytes, growth, growth <= 0 || isRemoval, sync)) return 'space'
+    store.useCounter(partition, dot.counter)
+    const record = entry.has(EntryFlag.replicated) ? encodeSet(next, actors) : noBytes
+    result.createWith(0, encodeOutcomes(outcomes, digest(next, actors), record))
+    return writer.respond(0, sync, true)
+  }
+}

@@ -1,0 +1,284 @@
+/**
+ * Coordinates the writes to merging buckets (replicated-write.ts). It first reads the key from a quorum,
+ * and sends that record along with the edit. So a removal sees all writes that were acknowledged before
+ * it. All nodes of a site ask the same replica for the dot first. Without faults, the totals of a
+ * counter therefore follow each other.
+ *
+ * Each write moves the key's whole state. So a key has only one **round** at a time on this node, and the
+ * writes that arrive meanwhile share the next one.
+ *
+ * This node is the writer of the edits that their clients have not numbered. Each of its rounds confirms
+ * the earlier ones, so that the key can forget them (versions/merging/editor.ts). It must never confirm a
+ * write that may have a duplicate. So it takes a new id after a round that was hedged, or whose outcome
+ * is unknown.
+ *
+ * The key remembers such a round until the horizon passes it, which takes as long as any replica is away. If
+ * it remembers too many, this node sends its rounds without an id, and to one replica only.
+ */
+import { keyText } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
+import { OperationPool } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { Limits } from '../../config.ts'
+import type { Random } from '../../env.ts'
+import { ResponseTimes } from '../../replication/coordinator/quorum-call.ts'
+import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
+import { firstPosition } from '../../replication/masks.ts'
+import type { PartitionRoute } from '../../replication/replica/routes.ts'
+import { bucketNotHere, clientGone, tooLate } from '../../replication/request-errors.ts'
+import { decodeSet } from '../../storage/portable-record.ts'
+import { Span } from '../../storage/record-cursor.ts'
+import { type EditIdentity, noIdentity } from '../../versions/merging/edit.ts'
+import { editsStart, joinEdits, outcomeEnd } from '../../versions/merging/edit-codec.ts'
+import { hasTooManyWrites } from '../../versions/merging/state-codec.ts'
+import { bareMutation } from '../../versions/mutation.ts'
+import { MutationAt, mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
+import { idOfHash } from '../../versions/stamp.ts'
+
+type Parts = CoordinatorParts & { readonly random: Random }
+
+/** A round takes further writes while it is smaller than this. */
+const roundBytesMax = Limits.mergingValueBytesMax
+
+/** A client's write. It has no handler once it has a response. */
+class Request {
+  readonly entry = new KeyEntry()
+  handler: Handler | undefined
+  readonly token: number
+  readonly deadlineMs: number
+  /** Whether a replica may have got it. */
+  isSent = false
+
+  constructor(entry: KeyEntry, handler: Handler, token: number, nowMs: number) {
+    this.entry.copy(entry)
+    this.handler = handler
+    this.token = token
+    this.deadlineMs = entry.deadlineMs(nowMs)
+  }
+
+  /** A view of the encoded write. */
+  get write(): Uint8Array {
+    const { u8, i32, bodyStart } = this.entry
+    const operandStart = bodyStart + MutationAt.type
+    return u8.subarray(operandStart + editsStart, operandStart + i32[(bodyStart + MutationAt.operandBytes) >>> 2]!)
+  }
+}
+
+/** The writes to one key with one level and durability. So no write waits for one that needs other sites. */
+type Queue = { readonly name: string; sent: Request[]; waiting: Request[] }
+
+class Round extends ReplicatedWrite {
+  /** A key must remember a hedged write until a cut has ended. So a replica that is only busy causes no hedge. */
+  protected readonly hedgeMsMin = 600
+  readonly #edits: Edits
+  queue!: Queue
+  /** This node's id as a writer in this round. */
+  #writer = 0
+  #flags = 0
+  /** The result of the replica that assigned the dot. */
+  readonly #assigned = new Result()
+
+  constructor(edits: Edits, parts: Parts) {
+    super(edits, parts)
+    this.#edits = edits
+  }
+
+  protected override clear(): void {
+    super.clear()
+    this.#assigned.release()
+  }
+
+  protected run(): void {
+    this.#writer = this.#flags = 0
+    this.read(this.deadlineMs, (found) => {
+      if (!(found instanceof Result)) return this.fail(found)
+      this.#flags = found.flags & ResultFlag.degraded
+      this.hold(this.#assigned.copy(found).capacity)
+      this.#send()
+    })
+  }
+
+  /** The replica stamps the writes above the record that was read. So their clients must still be waiting. */
+  #send(): void {
+    const { entry, queue } = this
+    const edits = this.#edits
+    const nowMs = this.parts.pauses.now()
+    if (!this.mayTakeStamp(nowMs, () => this.#send())) return
+    for (const request of queue.sent) {
+      if (request.deadlineMs <= nowMs) edits.respond(request, tooLate())
+      else if (request.handler?.isAborted?.(request.token) === true) edits.respond(request, clientGone())
+    }
+    queue.sent = queue.sent.filter(({ handler }) => handler !== undefined)
+    if (queue.sent.length === 0) return this.finish(clientGone())
+    const writes = queue.sent.map((request) => {
+      request.isSent = true
+      return request.write
+    })
+    const record = this.#assigned.body
+    this.mayDuplicate = !isFull(record)
+    const receiver = this.mayDuplicate ? edits.number(entry, writes.length) : noIdentity
+    this.#writer = receiver.writer
+    const mutation = bareMutation('edit', joinEdits(this.bucket.valueBytesMax, receiver, record, writes))
+    writeMutation(entry.resizeBody(mutationBytes(mutation)).u8, entry.bodyStart, mutation)
+    this.hold(entry.capacity)
+    this.assignDot(nowMs)
+  }
+
+  /** A replica that is still being filled must not edit: late hints may have brought it deleted values. */
+  protected override assignersOf({ writers, readers }: PartitionRoute): number {
+    return writers & readers
+  }
+
+  /** All nodes of a site choose the same replica. */
+  protected override nextOf(mask: number): number {
+    const nearest = mask & this.route.near || mask
+    return firstPosition(nearest & ~this.health.stalled || nearest)
+  }
+
+  protected onDotAssigned(result: Result, replica: string): void {
+    if (this.outcome !== 'none') {
+      this.#flags |= ResultFlag.hedged
+      this.#edits.retire(this.entry, this.#writer)
+    }
+    const { u8, i32, bodyStart, bodyBytes } = this.#assigned.copy(result)
+    const recordStart = this.queue.sent.reduce((start) => outcomeEnd(u8, start), bodyStart)
+    const recordBytes = bodyStart + bodyBytes - recordStart
+    if (recordBytes < 0 || recordBytes & 3)
+      return this.finish(new SunwiseError('INTERNAL', 'Cannot read the result of a replica', { outcome: 'unknown' }))
+    // The replica has refused all writes.
+    if (recordBytes === 0) return this.onReplicated(undefined)
+    this.outcome = 'partial'
+    const record = new Span()
+    record.set(u8, i32, recordStart, recordBytes)
+    this.replicate(record, replica, result.flags, 0)
+  }
+
+  protected onReplicated(replicated: Result | undefined): void {
+    const { u8, bodyStart } = this.#assigned
+    const { result, span } = this.#edits
+    let start = bodyStart
+    for (const request of this.queue.sent) {
+      const end = outcomeEnd(u8, start)
+      result.createWith(this.#flags, u8.subarray(start, end))
+      this.#edits.respond(request, replicated === undefined ? result : result.setReceipt(replicated.receiptIn(span)))
+      start = end
+    }
+    this.finish(result)
+  }
+
+  protected override finish(result: Result | SunwiseError): void {
+    if (result instanceof SunwiseError) {
+      if (result.outcome === 'unknown') this.#edits.retire(this.entry, this.#writer)
+      for (const request of this.queue.sent) this.#edits.respond(request, result)
+    }
+    super.finish(result)
+  }
+}
+
+/** Whether a portable record has no space for further recent writes. */
+function isFull(record: Uint8Array): boolean {
+  if (record.length <= Limits.hedgedWritesBytesMax) return false
+  let actors = 0
+  const set = decodeSet(record, 0, record.length, () => actors++)
+  return typeof set !== 'string' && set.versions.some(hasTooManyWrites)
+}
+
+/** The rounds of one key follow each other only if they agree in these. So each lane needs its own writer. */
+const laneOf = ({ partition, level, durability }: KeyEntry): number => (partition << 8) | (durability << 4) | level
+
+export class Edits implements Service, WriteServices {
+  readonly reads: WriteServices['reads']
+  readonly replications: WriteServices['replications']
+  readonly times = new ResponseTimes()
+  readonly result = new Result()
+  readonly span = new Span()
+  readonly #parts: Parts
+  readonly #rounds: OperationPool<Round>
+  /** The keys that have a round. The budget counts their writes. */
+  readonly #queues = new Map<string, Queue>()
+  /** This node's ids as a writer, by `laneOf`. */
+  readonly #writers = new Map<number, number>()
+  #lastSequence = 0
+
+  constructor(parts: Parts, reads: Edits['reads'], replications: Edits['replications']) {
+    this.#parts = parts
+    this.reads = reads
+    this.replications = replications
+    this.#rounds = new OperationPool(() => new Round(this, parts), parts.budget)
+  }
+
+  /** Runs a `write` entry with one edit, in a bucket that exists. The result is its outcome. */
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
+    const request = new Request(entry, handler, token, this.#parts.clock.monotonicMs())
+    const name = `${entry.bucketId} ${laneOf(entry)} ${keyText(entry.key)}`
+    const queue = this.#queues.get(name)
+    this.#parts.budget.enter(request.entry.capacity)
+    if (queue !== undefined) queue.waiting.push(request)
+    else this.#nextRound({ name, sent: [], waiting: [request] })
+  }
+
+  #nextRound(queue: Queue): void {
+    const waiting = queue.waiting.filter(({ handler }) => handler !== undefined)
+    if (waiting.length === 0) return void this.#queues.delete(queue.name)
+    let count = 1
+    let { bytes } = waiting[0]!.entry
+    for (; count < Math.min(waiting.length, Limits.editsPerRoundMax); count++) {
+      bytes += waiting[count]!.entry.bytes
+      if (bytes > roundBytesMax) break
+    }
+    queue.waiting = waiting.splice(count)
+    queue.sent = waiting
+    this.#queues.set(queue.name, queue)
+    const [{ entry: first }] = waiting as [Request]
+    if (this.#parts.bucketOf(first.bucketId) === undefined) {
+      const error = bucketNotHere(first.bucketId, true)
+      for (const request of waiting) this.respond(request, error)
+      return this.#nextRound(queue)
+    }
+    const round = this.#rounds.take()
+    round.queue = queue
+    round.entry.derive(first, first.kind, first.flags, 0)
+    round.entry.deadline = waiting.reduce((latestMs, { deadlineMs }) => Math.max(latestMs, deadlineMs), 0)
+    round.start({ onResult: () => this.#nextRound(queue) }, 0)
+  }
+
+  /** For `Round` only. Does nothing if the request has its response already. */
+  respond(request: Request, result: Result | SunwiseError): void {
+    const { handler, entry } = request
+    if (handler === undefined) return
+    request.handler = undefined
+    this.#parts.budget.leave(entry.capacity)
+    entry.release()
+    handler.onResult(result, request.token)
+  }
+
+  /** For `Round` only. Returns this node's identity in a round, and reserves `count` sequences. */
+  number(entry: KeyEntry, count: number): EditIdentity {
+    const { random } = this.#parts
+    const writer = this.#writers.get(laneOf(entry)) ?? (idOfHash({ low: random.u32(), high: random.u32() }) || 1)
+    const sequence = this.#lastSequence + 1
+    this.#writers.set(laneOf(entry), writer)
+    this.#lastSequence += count
+    return { writer, sequence, openFrom: sequence }
+  }
+
+  /** For `Round` only. */
+  retire(entry: KeyEntry, writer: number): void {
+    if (this.#writers.get(laneOf(entry)) === writer) this.#writers.delete(laneOf(entry))
+  }
+
+  tick(nowMs: number): void {
+    this.#rounds.tick(nowMs)
+    if (this.#queues.size === 0) return
+    // A round lasts until the latest deadline of its writes.
+    const late = [...this.#queues.values()]
+      .flatMap(({ sent, waiting }) => [...sent, ...waiting])
+      .filter(({ deadlineMs, handler }) => deadlineMs <= nowMs && handler !== undefined)
+    for (const request of late) this.respond(request, request.isSent ? unfinished() : tooLate())
+  }
+}
+
+const unfinished = (): SunwiseError =>
+  new SunwiseError('TIMEOUT', 'Too few replicas have confirmed the write before its deadline', { outcome: 'unknown' })

@@ -1,0 +1,506 @@
+/**
+ * Applies the `apply` and `step` entries of a shard: loads the keys, runs the requests
+ * (versions/strong/step.ts), and stages all their records at once. So they are in one group of the
+ * log, and a crash keeps all of them or none. common-request.ts runs a common request in place.
+ *
+ * That makes a transaction atomic on a single node. In a cluster, repair copies records one by one,
+ * so a transaction writes only its intent at first (buckets/strong/leader.ts).
+ *
+ * An `apply` entry is a step with one request. The body of a `step` entry has further entries:
+ *
+ *     apply       a request. They run in their order
+ *     replicate   a record of another replica, which may be newer than this one's
+ *     read        a key whose record may lack a majority, so that it must be written again
+ *     prepare     the digest of a record that all replicas have, so that it need not be written again
+ *
+ * On a single node, entries have no term, and the result is the response. With a term, the body of the
+ * result has a result for each request that was run, and then a `replicate` entry for each new record.
+ */
+import { keyText } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { KeyHash } from '../../base/key-hash.ts'
+import { FrameReader, FrameWriter } from '../../batch/batch.ts'
+import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
+import { leadMsOf } from '../../cluster/time/store-clock.ts'
+import { Limits } from '../../config.ts'
+import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from '../../shard/entry-writer.ts'
+import { needsMoreSpace } from '../../shard/record-growth.ts'
+import { type FoundRecord, KeptRecords } from '../../storage/found-record.ts'
+import { slabWordMask, wordsPerSlabBits } from '../../storage/memory/arena.ts'
+import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
+import { asViews, encodeRecord, recordBytesOf } from '../../storage/record.ts'
+import { Span } from '../../storage/record-cursor.ts'
+import { intentKeyOf, isReservedKey } from '../../storage/reserved-keys.ts'
+import type { ShardStore } from '../../storage/store.ts'
+import { Seek } from '../../storage/tables/table-finder.ts'
+import { type Ballot, sequenceOfStamp, stampOfBallot, termOfStamp } from '../../versions/ballot.ts'
+import { ContentTypes } from '../../versions/content-types.ts'
+import { type Content, versionOf } from '../../versions/mutation.ts'
+import { laterStamp, type Stamp } from '../../versions/stamp.ts'
+import { decodeKeyMetadata, emptyKeyMetadata, encodeKeyMetadata } from '../../versions/strong/key-metadata.ts'
+import {
+  decodeIntent,
+  decodeRequest,
+  encodeIntent,
+  type KeyState,
+  keysOfRequest,
+  type StepRequest,
+} from '../../versions/strong/request-codec.ts'
+import {
+  type CommandSequenceOutput,
+  contentOf,
+  runStep,
+  type StepInput,
+  type StepOutput,
+} from '../../versions/strong/step.ts'
+import {
+  covers,
+  type Digest,
+  digest,
+  isSameDigest,
+  join,
+  joinVectors,
+  joinWithDotSet,
+  noDedupIds,
+  type VersionSet,
+} from '../../versions/version-set.ts'
+import { CommonRequest } from './common-request.ts'
+import { UndoLogs } from './undo-logs.ts'
+
+export const StepKind = {
+  /** Runs requests. */
+  run: 0,
+  /** Writes the partition's intent in this term, or a tombstone if there is none. */
+  claimIntent: 1,
+  /** Writes the keys of the intent. */
+  installIntent: 2,
+  deleteIntent: 3,
+} as const
+
+/**
+ * Runs the operand of a mutation of the kind `commandSequence`, as redis/command-sequence.ts does.
+ * `leadMs` is how far store time is ahead of the clients' time. Returns undefined if the operand is
+ * malformed.
+ */
+export type RunCommandSequence = (
+  operand: Uint8Array,
+  nowMs: number,
+  contentOf: (key: string) => Content | undefined,
+  leadMs: number,
+) => CommandSequenceOutput | undefined
+
+/** A key of a step, with what it holds before. */
+type Loaded = { readonly key: Uint8Array; readonly hash: number; readonly old: FoundRecord; set: VersionSet }
+
+/** A decoded step. */
+type Step = {
+  readonly kind: number
+  /** 0 on a single node. */
+  readonly term: number
+  readonly partition: number
+  readonly bucketId: number
+  readonly requests: StepRequest[]
+  readonly known: { readonly key: Uint8Array; readonly record: Uint8Array }[]
+  readonly unconfirmed: Set<string>
+  /** The digests of the records that all replicas have, by key. */
+  readonly unanimous: Map<string, Digest>
+  readonly keys: Map<string, Loaded>
+}
+
+/** Leaves space for the record of an intent, and for the actors that its keys gain until they are written. */
+const spareBytes = 4096
+/**
+ * Converts the duration of a step to bytes of work for the backlog. Time counts too, because a
+ * Redis command may compute for long on few bytes.
+ */
+const workBytesPerMs = 128 * 1024
+
+export class StrongWrites {
+  readonly #writer: EntryWriter
+  readonly #store: ShardStore
+  readonly #runCommandSequence: RunCommandSequence
+  readonly #commandFailed: (thrown: unknown) => void
+  readonly #hash: KeyHash
+  readonly #undoLogs = new UndoLogs()
+  readonly #kept = new KeptRecords()
+  readonly #common = new CommonRequest()
+  /** The body of the result of a step with a term, and cursors for its frames. */
+  readonly #frames = new FrameWriter()
+  readonly #response = new Result()
+  readonly #record = new KeyEntry()
+  readonly #span = new Span()
+  /** The highest term of a step, by partition. */
+  readonly #terms = new Float64Array(Limits.partitions)
+  /** The last sequence of a ballot. -1 until the first step of this run. */
+  #sequence = -1
+
+  constructor(writer: EntryWriter, runCommandSequence: RunCommandSequence, commandFailed: (thrown: unknown) => void) {
+    this.#writer = writer
+    this.#store = writer.store
+    this.#runCommandSequence = runCommandSequence
+    this.#commandFailed = commandFailed
+    this.#hash = new KeyHash(writer.store.options.hashSeed)
+  }
+
+  tick(): void {
+    this.#kept.tick()
+    this.#undoLogs.tick(this.#writer.clock.monotonicMs())
+  }
+
+  /** Applies the current entry. @throws TABLE_CORRUPT, DISK_FAILED */
+  apply(): Obstacle {
+    const { entry, clock, time } = this.#writer
+    const { partition, term } = entry
+    if (term > 0 && this.#store.partitions.resyncGeneration(partition) !== 0) {
+      return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node`)
+    }
+    if (term > 0 && term < this.#terms[partition]!) return laterLeader(this.#terms[partition]!)
+    this.#terms[partition] = term
+    if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
+    const obstacle = entry.kind === FrameKind.apply ? this.#applyInPlace() : uncommon
+    if (obstacle !== uncommon) return obstacle
+    const beganMs = clock.monotonicMs()
+    const decoded = this.#applyDecoded()
+    this.#store.workBytes += Math.floor(workBytesPerMs * (clock.monotonicMs() - beganMs))
+    time.forget()
+    return decoded
+  }
+
+  #applyInPlace(): Obstacle | typeof uncommon {
+    const writer = this.#writer
+    const { store, entry, record } = writer
+    const { term, partition } = entry
+    if (!writer.lookup()) return 'block'
+    if (!writer.loadOld() || isReservedKey(entry.u8, entry.keyStart)) return uncommon
+    const exists = record.count > 0
+    if (exists && record.metadata.length === 0) return uncommon
+    const oldTerm = exists ? record.stamp.timeUs : 0
+    if (term > 0 && oldTerm > term) return laterLeader(oldTerm)
+    if (term > oldTerm && !entry.has(EntryFlag.prepared)) return this.#askToPrepare()
+    const counter = store.nextCounter(partition)
+    if (record.covers(store.actor, counter)) return 'actor'
+    const ballotTerm = term > 0 ? term : oldTerm
+    const epochMs = Math.floor(writer.time.epochMs())
+    const sequence = this.#nextSequence(exists && oldTerm === ballotTerm ? record.stamp.id : 0, epochMs)
+    const oldLength = exists && !record.isTombstone ? record.value.length : -1
+    const { horizonMs } = store.times.current
+    const { bodyStart, bodyBytes } = entry
+    const nowMs = Math.max(epochMs, horizonMs)
+    if (
+      !this.#common.run(
+        record,
+        entry,
+        bodyStart,
+        bodyBytes,
+        ballotTerm,
+        sequence,
+        nowMs,
+        term > 0 ? horizonMs : undefined,
+      )
+    ) {
+      return uncommon
+    }
+    record.isBlind = record.hasStamp = true
+    record.stamp.timeUs = ballotTerm
+    record.stamp.id = sequence + 1
+    record.setDot(store.actor, counter, store.actors)
+    const bytes = record.bytes(entry.keyBytes)
+    if (!record.isValid || bytes > store.recordBytesMax) return uncommon
+    this.#useSequence(sequence + 1)
+    const grows = !record.isTombstone && record.value.length > oldLength
+    const isNew = !exists || (store.found.isInTable && !record.isTombstone)
+    if (!writer.stage(record, bytes, grows ? bytes - writer.oldMemoryBytes : 0, !grows && !isNew, true)) return 'space'
+    store.useCounter(partition, counter)
+    const { response } = this.#common
+    const result = (term > 0 ? this.#response : writer.result).create(ResultFlag.response, response.length)
+    response.copyTo(result.i32, result.bodyStart >>> 2)
+    if (term === 0) return writer.respond(0, true, true)
+    result.copyTo(this.#frames.append(result.bytes))
+    const next = this.#record.derive(entry, FrameKind.replicate, 0, record.portableBytes)
+    record.storePortable(next.u8, next.i32, next.bodyStart)
+    next.copyTo(this.#frames.append(next.bytes))
+    return this.#respondWithFrames(0, true)
+  }
+
+  #askToPrepare(): undefined {
+    const { parts, thread, entry, result } = this.#writer
+    parts.results.send(thread, entry.id, result.create(ResultFlag.needsPrepare, 0))
+    return undefined
+  }
+
+  #respondWithFrames(flags: number, hasStaged: boolean): undefined {
+    const { parts, thread, entry, result } = this.#writer
+    const { u8, i32, length } = this.#frames
+    this.#span.set(u8, i32, 0, length)
+    this.#span.copyTo(result.create(flags | ResultFlag.durable, length).i32, result.bodyStart >>> 2)
+    this.#frames.clear()
+    this.#response.release()
+    this.#record.release()
+    parts.results.whenPublished(thread, entry.id, result, hasStaged)
+    return undefined
+  }
+
+  /** Returns a sequence above all that this shard has used, and above `latest` of the same term. */
+  #nextSequence(latest: number, epochMs: number): number {
+    // The record may be purged, so the clock and the log keep the ETags growing.
+    if (this.#sequence < 0) this.#sequence = this.#store.times.firstSequence(this.#store.options.actor.low)
+    return Math.max(this.#sequence + 1, 1000 * epochMs, latest + 1)
+  }
+
+  #useSequence(sequence: number): void {
+    this.#sequence = sequence
+    this.#store.times.recordETag(sequence / 1000)
+  }
+
+  #applyDecoded(): Obstacle {
+    const { entry, time } = this.#writer
+    const step = stepOf(entry)
+    if (step === undefined) return malformed('request')
+    const intentKey = intentKeyOf(step.partition)
+    const keys = step.kind === StepKind.run ? step.requests.flatMap(keysOfRequest) : [intentKey]
+    if (keys.some((key) => partitionOfKey(key) !== step.partition)) return malformed('request')
+    this.#kept.clear()
+    let obstacle = this.#load(step, keys)
+    if (obstacle !== undefined) return obstacle
+    const isStale = ({ set }: Loaded): boolean => termOfStamp(set.lastBlindStamp) < step.term
+    if (!entry.has(EntryFlag.prepared) && step.keys.values().some(isStale)) return this.#askToPrepare()
+    const installed = decodeIntent(
+      (step.kind === StepKind.installIntent && contentOf(intentSetOf(step))?.value) || new Uint8Array(0),
+    )
+    if (installed === undefined) return malformed('intent')
+    // Only a request with several keys needs an intent.
+    const usesIntent = step.term > 0 && keys.length > step.requests.length
+    obstacle =
+      this.#load(step, [...installed.map(({ key }) => key), ...(usesIntent ? [intentKey] : [])]) ??
+      this.#mergeKnown(step)
+    if (obstacle !== undefined) return obstacle
+    let latest: Stamp | undefined
+    for (const { set } of step.keys.values()) latest = laterStamp(latest, set.lastBlindStamp)
+    const term = step.term > 0 ? step.term : termOfStamp(latest)
+    if (termOfStamp(latest) > term) return laterLeader(termOfStamp(latest))
+    let sequence = this.#nextSequence(
+      termOfStamp(latest) === term ? sequenceOfStamp(latest) : 0,
+      Math.floor(time.epochMs()),
+    )
+    const nextETag = (): Ballot => ({ term, sequence: sequence++ })
+    const bytesMax = Math.min(entry.bytesMax, this.#store.recordBytesMax - spareBytes)
+    const output = step.kind === StepKind.run ? this.#run(step, nextETag, bytesMax) : ofIntent(step, installed)
+    return this.#write(step, output, stampOfBallot(term, sequence))
+  }
+
+  #load(step: Step, keys: readonly Uint8Array[]): Obstacle {
+    const store = this.#store
+    const { partition, bucketId } = step
+    for (const key of keys) {
+      const text = keyText(key)
+      if (step.keys.has(text)) continue
+      this.#hash.update(bucketId, key, 0, key.length)
+      const hash = this.#hash.low
+      if (store.lookup(partition, hash, bucketId, key, 0, key.length, this.#writer.parts.blocks()) === Seek.waits)
+        return 'block'
+      // A small request may name hundreds of large values. Only those from tables are copied.
+      if (store.found.isInTable && this.#kept.copiedBytes + store.found.bytes > store.options.budgetBytes / 2) {
+        return new SunwiseError('REQUEST_TOO_LARGE', 'The values of the keys do not fit into memory; name fewer keys')
+      }
+      const old = this.#kept.keep(store.found)
+      step.keys.set(text, { key, hash, old, set: store.setOf(old, asViews) })
+    }
+    return undefined
+  }
+
+  /** Merges what other replicas hold of the keys. */
+  #mergeKnown(step: Step): Obstacle {
+    const store = this.#store
+    const dotSet = store.dotSetOf(step.partition)
+    for (const { key, record } of step.known) {
+      const known = decodeSet(record, 0, record.length, (low, high) => store.actors.indexOf(low, high))
+      if (known === 'actor') return noActorIndex()
+      const loaded = step.keys.get(keyText(key))
+      if (typeof known === 'string' || loaded === undefined) return malformed('record')
+      loaded.set = dotSet === undefined ? join(loaded.set, known) : joinWithDotSet(loaded.set, known, dotSet)
+    }
+    return undefined
+  }
+
+  #run(step: Step, nextETag: () => Ballot, bytesMax: number): StepOutput {
+    const { clock, time } = this.#writer
+    const { horizonMs } = this.#store.times.current
+    const input = {
+      term: step.term === 0 ? undefined : step.term,
+      nextETag,
+      // Values that expired before the horizon may be gone on other replicas.
+      nowMs: Math.max(Math.floor(time.epochMs()), horizonMs),
+      closedMs: step.term === 0 ? undefined : horizonMs,
+      bytesMax,
+      setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
+      unconfirmed: step.unconfirmed,
+      isUnanimous: (text: string) => {
+        const agreed = step.unanimous.get(text)
+        return agreed !== undefined && isSameDigest(agreed, digest(step.keys.get(text)!.set, this.#store.actors))
+      },
+      commandSequence: this.#tryCommandSequence,
+      undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, clock.monotonicMs()),
+    }
+    const output = runStep(input, step.requests)
+    const before = (): KeyState[] =>
+      output.writes.flatMap(({ key }) => (isReservedKey(key) ? [] : stateOf(key, input.setOf(key))))
+    if (output.isAtomic) this.#undoLogs.record(step, before)
+    if (!output.isAtomic || step.term === 0) return output
+    const intent = { expiresAtMs: 0, contentType: ContentTypes[0]!, value: encodeIntent(output.writes) }
+    return { responses: output.responses, writes: [intentState(step, intent)], isAtomic: false }
+  }
+
+  /** A command sequence works on a copy of its keys. So the shard can go on after a bug in it. */
+  readonly #tryCommandSequence: NonNullable<StepInput['commandSequence']> = (operand, nowMs, contentOf) => {
+    try {
+      return this.#runCommandSequence(operand, nowMs, contentOf, leadMsOf(this.#writer.clock))
+    } catch (thrown) {
+      this.#commandFailed(thrown)
+      return undefined
+    }
+  }
+
+  /** Stages the records of a step, all with `stamp`, and responds when they are on stable storage. */
+  #write(step: Step, output: StepOutput, stamp: Stamp): Obstacle {
+    const store = this.#store
+    const { partition, bucketId } = step
+    const { responses, writes, isAtomic } = output
+    // A request may ask for one value many times.
+    for (const response of responses) store.workBytes += response.length
+    if (writes.length === 0) return store.failure ?? this.#respond(step, output, [])
+    const counter = store.nextCounter(partition)
+    const loaded = writes.map(({ key }) => step.keys.get(keyText(key))!)
+    if (loaded.some(({ set }) => covers(set.vector, store.actor, counter))) return 'actor'
+    const sets = writes.map(({ content, metadata }, index): VersionSet => {
+      const dot = { actor: store.actor, counter: counter + index }
+      return {
+        versions: [versionOf(content, dot, stamp, true)],
+        vector: joinVectors(loaded[index]!.set.vector, [dot]),
+        lastBlindStamp: stamp,
+        dedupIds: noDedupIds,
+        metadata: encodeKeyMetadata(
+          metadata.isInTransaction === isAtomic ? metadata : { ...metadata, isInTransaction: isAtomic },
+        ),
+      }
+    })
+    const bytes = sets.reduce((sum, set, index) => sum + recordBytesOf(set, loaded[index]!.key.length), 0)
+    if (bytes > store.recordBytesMax)
+      return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
+    this.#useSequence(sequenceOfStamp(stamp))
+    // A full store must go on with reads and deletes, although they write key metadata.
+    const grows =
+      step.kind === StepKind.run && writes.some(({ key, content }, at) => needsMoreSpace(key, loaded[at]!.set, content))
+    const growthBytes = bytes - loaded.reduce((sum, { old }) => sum + (old.isInTable ? 0 : old.bytes), 0)
+    const isNew = loaded.some(
+      ({ key, old }, at) =>
+        old.bytes === 0 || (old.isInTable && writes[at]!.content !== undefined && !isReservedKey(key)),
+    )
+    let address = store.allocate(bytes, grows ? growthBytes : 0, grows || isNew ? 'grow' : 'delete')
+    if (address === 0) return 'space'
+    for (const [index, { key, hash, old }] of loaded.entries()) {
+      const { u8, i32 } = store.arena
+      const slab = address >>> wordsPerSlabBits
+      const slot = slotOfKey(key, 0, key.length)
+      const size = encodeRecord(
+        u8[slab]!,
+        i32[slab]!,
+        (address & slabWordMask) << 2,
+        slot,
+        bucketId,
+        key,
+        0,
+        key.length,
+        sets[index]!,
+      )
+      store.useCounter(partition, counter + index)
+      store.stage(address, hash, true, old)
+      address += size >>> 2
+    }
+    return this.#respond(step, output, sets)
+  }
+
+  /** `sets` are those of the step's writes. */
+  #respond({ term, bucketId }: Step, { responses, writes }: StepOutput, sets: readonly VersionSet[]): undefined {
+    const { parts, thread, entry, result } = this.#writer
+    if (term === 0) {
+      result.createWith(ResultFlag.response | ResultFlag.durable, responses[0]!)
+      parts.results.whenPublished(thread, entry.id, result, sets.length > 0)
+      return undefined
+    }
+    for (const response of responses) {
+      this.#response.createWith(ResultFlag.response, response).copyTo(this.#frames.append(this.#response.bytes))
+    }
+    for (const [index, set] of sets.entries()) {
+      const record = encodeSet(set, this.#store.actors)
+      const next = this.#record.create(FrameKind.replicate, bucketId, writes[index]!.key, record.length)
+      next.user = entry.user
+      next.u8.set(record, next.bodyStart)
+      next.copyTo(this.#frames.append(next.bytes))
+    }
+    const hasIntent = writes.length === 1 && isReservedKey(writes[0]!.key) && writes[0]!.content !== undefined
+    return this.#respondWithFrames(hasIntent ? ResultFlag.hasIntent : 0, sets.length > 0)
+  }
+}
+
+/** Decodes an `apply` or `step` entry. Returns undefined if a request is malformed. */
+function stepOf(entry: KeyEntry): Step | undefined {
+  const { term, partition, bucketId, start, bodyStart, bodyBytes } = entry
+  const isStep = entry.kind === FrameKind.step
+  const kind = isStep ? entry.positions : StepKind.run
+  const step: Step = {
+    kind,
+    term,
+    partition,
+    bucketId,
+    requests: [],
+    known: [],
+    unconfirmed: new Set(),
+    unanimous: new Map(),
+    keys: new Map(),
+  }
+  const parts = isStep
+    ? reader.open(entry, bodyStart, bodyStart + bodyBytes)
+    : reader.open(entry, start, start + entry.bytes)
+  for (let part = parts.next(); part instanceof KeyEntry; part = parts.next()) {
+    if (part.kind === FrameKind.read) step.unconfirmed.add(keyText(part.key))
+    else if (part.kind === FrameKind.prepare) {
+      const word = part.bodyStart >>> 2
+      step.unanimous.set(keyText(part.key), { low: part.i32[word]! >>> 0, high: part.i32[word + 1]! >>> 0 })
+    } else if (part.kind === FrameKind.replicate) step.known.push({ key: part.key, record: part.body })
+    else {
+      const request = decodeRequest(part.key, part.body)
+      if (request === undefined) return undefined
+      step.requests.push(request)
+    }
+  }
+  return step
+}
+
+const reader = new FrameReader()
+const laterLeader = (term: number): SunwiseError =>
+  new SunwiseError('NOT_LEADER', 'A later leader has written to the partition', { extra: { term } })
+
+function ofIntent(step: Step, installed: readonly KeyState[]): StepOutput {
+  if (step.kind === StepKind.installIntent) return { responses: [], writes: installed, isAtomic: true }
+  const intent = step.kind === StepKind.claimIntent ? contentOf(intentSetOf(step)) : undefined
+  return { responses: [], writes: [intentState(step, intent)], isAtomic: false }
+}
+
+function intentSetOf({ keys, partition }: Step): VersionSet {
+  return keys.get(keyText(intentKeyOf(partition)))!.set
+}
+
+function intentState({ partition }: Step, content: Content | undefined): KeyState {
+  return { key: intentKeyOf(partition), content, metadata: emptyKeyMetadata }
+}
+
+function stateOf(key: Uint8Array, set: VersionSet): KeyState {
+  return {
+    key,
+    content: contentOf(set),
+    metadata: set.metadata === undefined ? emptyKeyMetadata : decodeKeyMetadata(set.metadata),
+  }
+}

@@ -1,0 +1,63 @@
+/**
+ * Identifies a request that has an idempotency key, by two hashes under the cluster's key:
+ *
+ * - The **record key** hashes the idempotency key and its scope, which is the user and the tag. The
+ *   record belongs to the bucket, and stores the first response (versions/strong/responses.ts).
+ * - The **fingerprint** hashes the operations in their order. It tells a repeat from another request.
+ *
+ * The rules follow the IETF draft "The Idempotency-Key HTTP Header Field".
+ */
+import { ByteWriter } from '../../base/bytes.ts'
+import type { SipHash } from '../../base/siphash.ts'
+import { partitionOfKey, tagOrKeyOf } from '../../cluster/slots.ts'
+import type { TransactOperation, WriteOperation } from '../../replication/requests.ts'
+import { idempotencyRecordKeyOf } from '../../storage/reserved-keys.ts'
+import { encodeMutation } from '../../versions/mutation-codec.ts'
+import { idOfHash } from '../../versions/stamp.ts'
+import type { StrongOperation } from '../../versions/strong/request-codec.ts'
+
+/** The first word of each hash keeps it apart from all others: 'IDK0', 'IDK1' and 'IDFP'. */
+const recordKeyDomains = [0x304b4449, 0x314b4449]
+const fingerprintDomain = 0x50464449
+
+/** Returns the key of the record for an idempotency key. `key` is any key of the request. */
+export function recordKeyOf(mac: SipHash, user: string, idempotencyKey: string, key: Uint8Array): Uint8Array {
+  const digest = new ByteWriter(16)
+  for (const domain of recordKeyDomains) {
+    mac.start()
+    mac.updateU32(domain)
+    mac.updateText(user)
+    mac.updateText(idempotencyKey)
+    hashBytes(mac, tagOrKeyOf(key))
+    mac.finish()
+    digest.u32(mac.low)
+    digest.u32(mac.high)
+  }
+  return idempotencyRecordKeyOf(partitionOfKey(key), digest.written)
+}
+
+/**
+ * Returns the fingerprint of a request, an integer below 2^53. `operations` are made from `requested`.
+ * A time to live counts as the client gave it, because every attempt computes another expiry from it.
+ */
+export function fingerprintOf(
+  mac: SipHash,
+  operations: readonly StrongOperation[],
+  requested: readonly TransactOperation[],
+): number {
+  mac.start()
+  mac.updateU32(fingerprintDomain)
+  for (const [index, { key, mutation }] of operations.entries()) {
+    const { ttlMs, expiresAtMs = 0 } = (requested[index] as WriteOperation | undefined)?.options ?? {}
+    hashBytes(mac, key)
+    hashBytes(mac, encodeMutation({ ...mutation, expiresAtMs }))
+    mac.updateText(String(ttlMs))
+  }
+  mac.finish()
+  return idOfHash(mac)
+}
+
+function hashBytes(mac: SipHash, bytes: Uint8Array): void {
+  mac.updateU32(bytes.length)
+  mac.update(bytes, 0, bytes.length)
+}

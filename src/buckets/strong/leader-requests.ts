@@ -1,0 +1,359 @@
+/**
+ * Takes the requests that this node received for strong buckets to their leaders (leader.ts).
+ *
+ * A request goes to the leader of the highest known term. If that one is silent or fails, the
+ * request goes to another replica, to this node last, and says who was silent. That replica then
+ * takes a new term, or names a later leader. So two nodes that cannot reach each other agree on a
+ * third, and do not displace each other.
+ *
+ * A leader that is only slow is never displaced: under overload, new terms would add work until
+ * nothing completes. It gives up by itself if its disk or its majority fails. A leader that has
+ * announced a stalled disk is displaced at once, if the healthy replicas are a majority.
+ *
+ * Every write has a writer and a sequence: its client's, or else this node's. So it counts once,
+ * however many leaders get it (versions/strong/responses.ts).
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
+import { Operation, OperationPool } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import type { Reachability } from '../../cluster/membership/reachability.ts'
+import { Limits } from '../../config.ts'
+import type { Random } from '../../env.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
+import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../replication/masks.ts'
+import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../replication/quorum.ts'
+import type { PartitionRoute } from '../../replication/replica/routes.ts'
+import { healthOf } from '../../replication/replica/routing.ts'
+import {
+  concernsOneReplica,
+  isTransient,
+  lacksCapacity,
+  tooLate,
+  withOutcome,
+} from '../../replication/request-errors.ts'
+import { putTwoWords, twoWordsAt } from '../../storage/record.ts'
+import { decodeResponse, RequestAt, RequestFlag } from '../../versions/strong/request-codec.ts'
+import { Backoff } from './backoff.ts'
+import { leaderOf } from './term.ts'
+
+export type LeaderRequestsOptions = {
+  readonly random: Random
+  readonly reachability: Pick<Reachability, 'requested' | 'isOverdue'>
+}
+
+type Parts = CoordinatorParts & LeaderRequestsOptions
+
+/** A request or its result may be lost, so it is sent again after this long, and then less often. */
+const resendMs = 2000
+/** A replica that is still not ready after this many attempts counts as silent. */
+const transientsMax = 8
+const attemptsMask = 1023
+
+class LeaderRequest extends Operation {
+  readonly #requests: LeaderRequests
+  readonly #parts: Parts
+  /** This node's number for the request. 0 if it has another or none. */
+  sequence = 0
+  /** The neighbours among this node's numbered requests to the partition, in the order of their sequences. */
+  earlier: LeaderRequest | undefined = undefined
+  later: LeaderRequest | undefined = undefined
+  #startedMs = 0
+  #deadlineMs = 0
+  /** When its client asked, if the request got a later time than that and was not sent since. Otherwise infinite. */
+  #askedMs = 0
+  /** When to make the next attempt, if there is no reason before. */
+  #retryAtMs = 0
+  /** The route to which the masks refer. */
+  #route!: PartitionRoute
+  readonly #health = new ReplicaHealth()
+  /** The replicas that did not lead the request. */
+  #silent = 0
+  /** A replica at which the request failed twice. It may be deposed without the usual backoff. */
+  #failing = 0
+  /** The number of the latest attempt. While the request waits for it, also its replica's position and its term. */
+  #attempt = 0
+  #position = -1
+  #term = 0
+  /** Transient errors since the request last turned to another replica. */
+  #transients = 0
+  /** Attempts that may have applied, or still may. */
+  #unknown = 0
+  #failure: SunwiseError | undefined = undefined
+
+  constructor(requests: LeaderRequests, parts: Parts) {
+    super()
+    this.#requests = requests
+    this.#parts = parts
+  }
+
+  protected begin(): void {
+    const { entry } = this
+    const nowMs = this.#parts.pauses.now()
+    const isWrite = entry.has(EntryFlag.changes)
+    this.#startedMs = nowMs
+    this.#deadlineMs = entry.deadlineMs(nowMs)
+    this.#askedMs = isWrite ? entry.beganMs(nowMs) : Number.POSITIVE_INFINITY
+    this.#route = this.#parts.routes.of(entry.partition, 'strong')
+    this.#silent = this.#failing = this.#transients = this.#unknown = this.sequence = 0
+    this.#failure = undefined
+    if (isWrite && (entry.u8[entry.bodyStart]! & RequestFlag.writer) === 0) this.#requests.number(this)
+    this.#send(nowMs)
+  }
+
+  /** Follows the topology and the health of the replicas. Positions of an earlier stage mean nothing in a later one. */
+  #refresh(): PartitionRoute {
+    const { routes, routing } = this.#parts
+    const route = routes.of(this.entry.partition, 'strong')
+    if (route !== this.#route) {
+      const { nodes } = this.#route
+      this.#silent = maskOf(route.nodes, nodesIn(nodes, this.#silent))
+      this.#failing = maskOf(route.nodes, nodesIn(nodes, this.#failing))
+      if (this.#position >= 0) this.#position = route.nodes.indexOf(nodes[this.#position]!)
+      this.#route = route
+    }
+    healthOf(routing(), route.nodes, this.#health)
+    return route
+  }
+
+  /** The replicas that cannot be reached or leave a call unanswered. */
+  get #seemSilent(): number {
+    const { nodes } = this.#route
+    let mask = ~this.#health.up
+    for (let position = 0; position < nodes.length; position++)
+      if (this.#parts.reachability.isOverdue(nodes[position]!)) mask |= bitOf(position)
+    return mask
+  }
+
+  get #avoided(): number {
+    return this.#seemSilent | bypassedReplicas(this.#route.groups, quorumLevel, this.#health)
+  }
+
+  /** Whether a replica is the leader, and so new that it must not be displaced yet. */
+  #isProtected(position: number, nowMs: number): boolean {
+    if (hasPosition(this.#failing, position)) return false
+    const { partition } = this.entry
+    const term = this.#parts.promises.of(partition)
+    return (
+      this.#requests.backoff.protects(partition, term, nowMs) &&
+      leaderOf(this.#parts.routes, partition, term) === position
+    )
+  }
+
+  #send(nowMs: number): void {
+    const { entry } = this
+    const { routes, promises, pauses, replicas } = this.#parts
+    if (this.isAborted()) return this.#fail(new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
+    // During a long pause, the client may have retried on another node, and the cached reply may have expired.
+    if (pauses.holdsBack(this.#askedMs)) return this.#wait(tooLate(), nowMs)
+    const route = this.#refresh()
+    // A request that a leader may have applied waits for suspects until its deadline, to learn its outcome.
+    const waitedMs = this.#unknown > 0 ? 0 : nowMs - this.#startedMs
+    const plan = planQuorum(route.groups, quorumLevel, this.#health, waitedMs, this.#deadlineMs - nowMs)
+    if (plan !== 'proceed') {
+      const minority = routes.notMet(route.nodes, route.groups, quorumLevel, this.#health.up, 'none')
+      return plan === 'wait' ? this.#wait(minority, nowMs) : this.#fail(minority)
+    }
+    const term = promises.of(entry.partition)
+    const position = this.#choose(leaderOf(routes, entry.partition, term), nowMs)
+    if (position < 0) return this.#wait(this.#failure, nowMs)
+    entry.term = this.#term = term
+    this.#position = position
+    this.#attempt = (this.#attempt + 1) & attemptsMask
+    this.#askedMs = Number.POSITIVE_INFINITY
+    this.#retryAtMs = 2 * nowMs - this.#startedMs + resendMs
+    this.#unknown++
+    const isLocal = bitOf(position) === route.self
+    // This node's own leader counts the request in the same budget.
+    this.count(!isLocal)
+    this.call(isLocal ? this.#requests.leader : replicas.of(route.nodes[position]!), entry, this.#attempt)
+  }
+
+  /** Returns the replica to ask, or -1. Names those that it may displace in the entry. */
+  #choose(leader: number, nowMs: number): number {
+    const { entry } = this
+    const { up, stalled } = this.#health
+    const { candidates, self } = this.#route
+    if (leader < 0) return -1
+    entry.positions = 0
+    if (this.#isProtected(leader, nowMs)) return hasPosition(up, leader) ? leader : -1
+    const silent = this.#silent | this.#avoided
+    entry.positions = this.#silent
+    if (!hasPosition(silent, leader)) return leader
+    entry.positions = silent & candidates
+    const others = candidates & ~silent
+    // All nodes learn of a stalled disk, so they can choose the same successor.
+    const preferred = (hasPosition(stalled, leader) ? others : others & ~self) || others
+    const next = firstPosition(preferred)
+    // A node that hears no majority could not lead, but its term would depose a leader that can.
+    const hearsMajority = 2 * countOf(candidates & ~this.#seemSilent) > countOf(candidates)
+    if (next >= 0 && (bitOf(next) !== self || bitOf(leader) === self || hearsMajority)) return next
+    // All have had their turn, so the next attempt starts over.
+    this.#silent = 0
+    return -1
+  }
+
+  protected override tick(nowMs: number): void {
+    const { promises, routes, reachability } = this.#parts
+    const { partition } = this.entry
+    const { nodes } = this.#refresh()
+    const position = this.#position
+    // The leader must go on responding to pings, even if it has responded to other calls since.
+    if (position >= 0) reachability.requested(nodes[position]!)
+    const term = promises.of(partition)
+    const isOvertaken = position >= 0 && term > this.#term && leaderOf(routes, partition, term) !== position
+    if (this.#deadlineMs <= nowMs) this.#fail(this.#timedOut())
+    else if (position >= 0 && hasPosition(this.#avoided, position) && !this.#isProtected(position, nowMs))
+      this.#tryAnother(nowMs)
+    else if (this.#retryAtMs <= nowMs || isOvertaken) this.#send(nowMs)
+  }
+
+  protected receive(result: Result | SunwiseError, attempt: number): void {
+    const { entry } = this
+    if (result instanceof Result || result.outcome === 'none') this.#unknown--
+    if (result instanceof Result) return this.#onResponse(result)
+    const nowMs = this.#parts.pauses.now()
+    this.#refresh()
+    if (attempt !== this.#attempt) return
+    if (this.#position < 0) return this.#wait(result, nowMs)
+    this.#failure = result
+    if (result.code === 'TIMEOUT' && result.outcome === 'none' && !entry.has(EntryFlag.ignoresClock)) {
+      // A leader refused the request as expired before its deadline here, so their clocks differ.
+      entry.flags |= EntryFlag.ignoresClock
+      if (nowMs < this.#deadlineMs) return this.#send(nowMs)
+    }
+    if (result.code === 'NOT_LEADER' && this.#parts.promises.of(entry.partition) > this.#term) this.#send(nowMs)
+    else if (result.code === 'NOT_LEADER' || (isTransient(result) && ++this.#transients < transientsMax))
+      this.#wait(result, nowMs)
+    else if (concernsOneReplica(result) && !this.#isFullEverywhere(result)) {
+      if (hasPosition(this.#silent, this.#position)) this.#failing = bitOf(this.#position)
+      this.#tryAnother(nowMs)
+    } else this.#fail(result)
+  }
+
+  #onResponse(result: Result): void {
+    const { u8, i32, bodyStart } = this.entry
+    const mayHaveApplied = this.entry.has(EntryFlag.changes) && this.#unknown > 0
+    // Only a failure starts with another byte.
+    const failure = result.u8[result.bodyStart] === 0 || mayHaveApplied ? undefined : decodeResponse(result.body)
+    const flags = u8[bodyStart]!
+    const mayTakeTime =
+      flags & RequestFlag.writer && (flags & RequestFlag.recordKey || (flags & RequestFlag.repeat) === 0)
+    const timeWord = (bodyStart + RequestAt.timeMs) >>> 2
+    if (
+      failure !== undefined &&
+      'code' in failure &&
+      failure.closedMs > 0 &&
+      mayTakeTime &&
+      twoWordsAt(i32, timeWord) <= failure.closedMs
+    ) {
+      // This node's clock is behind, or the key has many writers. No leader has the request, so it may
+      // take a later time.
+      putTwoWords(i32, timeWord, failure.closedMs + 1)
+      this.#askedMs = this.#startedMs
+      return this.#send(this.#parts.pauses.now())
+    }
+    result.flags = ResultFlag.response | (mayHaveApplied ? ResultFlag.mayHaveApplied : 0)
+    this.#finish(result)
+  }
+
+  /** Whether further leaders would find no majority with capacity either. */
+  #isFullEverywhere({ code, extra }: SunwiseError): boolean {
+    const { entry } = this
+    // After the factor was lowered, a partition keeps its replicas until it has moved.
+    const replicas = Math.max(
+      this.#parts.bucketOf(entry.bucketId)?.replicationFactor ?? 0,
+      countOf(this.#route.readers),
+    )
+    const tried = countOf(this.#silent) + 1
+    // Full replicas keep refusing what a failed write has left with their leader. As leaders they
+    // complete or defeat it, so reads and deletes turn to them.
+    if (extra?.['refusals'] !== undefined) return entry.has(EntryFlag.mayGrow) || tried >= replicas
+    return lacksCapacity(code) && tried >= Math.min(2, replicas)
+  }
+
+  #tryAnother(nowMs: number): void {
+    this.#transients = 0
+    this.#silent |= bitOf(this.#position)
+    if (this.#isProtected(this.#position, nowMs)) this.#wait(this.#failure, nowMs)
+    else this.#send(nowMs)
+  }
+
+  #wait(failure: SunwiseError | undefined, nowMs: number): void {
+    this.count()
+    this.#attempt = (this.#attempt + 1) & attemptsMask
+    this.#position = -1
+    this.#failure = failure
+    this.#retryAtMs = nowMs + retryDelayMs
+  }
+
+  #timedOut(): SunwiseError {
+    const failure = this.#failure
+    if (this.#position < 0 && failure !== undefined && failure.code !== 'NOT_LEADER') return failure
+    return new SunwiseError('TIMEOUT', `No leader of partition ${this.entry.partition} responded before the deadline`)
+  }
+
+  #fail(error: SunwiseError): void {
+    this.#finish(withOutcome(error, this.entry.has(EntryFlag.changes) && this.#unknown > 0 ? 'unknown' : 'none'))
+  }
+
+  #finish(result: Result | SunwiseError): void {
+    if (this.sequence !== 0) this.#requests.forget(this)
+    this.finish(result)
+  }
+}
+
+export class LeaderRequests implements Service {
+  readonly backoff = new Backoff()
+  /** This node's own leader. */
+  readonly leader: Service
+  readonly #parts: Parts
+  readonly #requests: OperationPool<LeaderRequest>
+  readonly #writerId: number
+  #lastSequence = 0
+  /** By partition: the first and the last of this node's numbered requests that wait for a response. */
+  readonly #first: (LeaderRequest | undefined)[] = new Array(Limits.partitions).fill(undefined)
+  readonly #last: (LeaderRequest | undefined)[] = new Array(Limits.partitions).fill(undefined)
+
+  constructor(parts: Parts, leader: Service) {
+    this.#parts = parts
+    this.leader = leader
+    this.#requests = new OperationPool(() => new LeaderRequest(this, parts), parts.budget)
+    this.#writerId = (parts.random.u32() >>> 11) * 0x1_0000_0000 + parts.random.u32()
+  }
+
+  /** Has the leader of its partition run an `apply` entry. */
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
+    this.#requests.submit(entry, handler, token)
+  }
+
+  /** Handles deadlines, retries and silent leaders. */
+  tick(nowMs: number): void {
+    this.#requests.tick(nowMs)
+  }
+
+  /** Makes this node the writer of a request. */
+  number(request: LeaderRequest): void {
+    const { u8, i32, bodyStart, partition } = request.entry
+    const last = this.#last[partition]
+    request.sequence = ++this.#lastSequence
+    request.earlier = last
+    request.later = undefined
+    if (last === undefined) this.#first[partition] = request
+    else last.later = request
+    this.#last[partition] = request
+    u8[bodyStart]! |= RequestFlag.writer
+    putTwoWords(i32, (bodyStart + RequestAt.id) >>> 2, this.#writerId)
+    putTwoWords(i32, (bodyStart + RequestAt.sequence) >>> 2, request.sequence)
+    putTwoWords(i32, (bodyStart + RequestAt.openFrom) >>> 2, this.#first[partition]!.sequence)
+    putTwoWords(i32, (bodyStart + RequestAt.timeMs) >>> 2, Math.floor(this.#parts.clock.epochMs()))
+  }
+
+  /** Called when a numbered request has ended. */
+  forget({ earlier, later, entry }: LeaderRequest): void {
+    if (earlier === undefined) this.#first[entry.partition] = later
+    else earlier.later = later
+    if (later === undefined) this.#last[entry.partition] = earlier
+    else later.earlier = earlier
+  }
+}

@@ -1,0 +1,342 @@
+/**
+ * Orders the requests to strong buckets in the partitions that this node leads (terms.ts). There is no
+ * log: each key is a register that Paxos changes in place, as in CASPaxos (Rystsov, 2018), and all keys
+ * of a partition share one promise.
+ *
+ * Requests are served by runs (run.ts). **Each key has one run at a time**, and runs of different keys
+ * overlap, so they share batches and syncs whatever their partitions. Requests that find their key busy
+ * share its next run, so a hot key takes one record for all of them. A request with several keys waits
+ * until its bucket has no run in the partition, and then has the partition to itself. So does the run
+ * that begins a term.
+ *
+ * **Large records of small requests.** A `touch` may send a megabyte to each replica. Each bucket has a
+ * window for such records, so that they cannot fill the connections that all buckets share.
+ */
+import { assert } from '../../base/assert.ts'
+import { keyText } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { IntMap } from '../../base/int-map.ts'
+import type { Handler, KeyEntry, Service } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { nobody, Operation, OperationPool } from '../../batch/operation.ts'
+import type { Result } from '../../batch/result.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
+import { Limits, versionSetBytesMax } from '../../config.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
+import type { LocalShards } from '../../replication/replica/local-shards.ts'
+import { bucketNotHere, tooLate } from '../../replication/request-errors.ts'
+import { isReservedKey } from '../../storage/reserved-keys.ts'
+import { decodeRequest, isSingleRequest, keysOfRequest } from '../../versions/strong/request-codec.ts'
+import { SlotLocks, slotLockKeyOf } from '../../versions/strong/slot-locks.ts'
+import { Leadership, type LeadershipOptions } from './leadership.ts'
+import { notLeader } from './promises.ts'
+import { type LedRequest, mayGrow, type Queue, Run, type RunParts } from './run.ts'
+import { type Term, Terms } from './terms.ts'
+
+export type LeaderOptions = LeadershipOptions & {
+  readonly localShards: Pick<LocalShards, 'submit' | 'isResyncing' | 'hashOf' | 'readerOf'>
+}
+
+type WaitingQueue = Queue & {
+  waiting: Request[]
+  /** The number of runs, and whether the only one has the partition to itself. */
+  runs: number
+  isExclusive: boolean
+  isStarting: boolean
+}
+
+/** A run takes further requests up to these limits. */
+const runKeysMax = Limits.transactionOperationsMax
+const runRequestsMax = 1024
+const runBytesMax = 1024 * 1024
+/** A bucket sends further large records of small requests while less than this is in flight. */
+const windowBytesMax = 2 * 1024 * 1024
+
+const malformed = (): SunwiseError => new SunwiseError('UNPROCESSABLE', 'The request is malformed')
+
+class Request extends Operation implements LedRequest {
+  readonly #leader: Leader
+  /** The requests of a run that has only this one. */
+  readonly alone: readonly Request[] = [this]
+  queue!: WaitingQueue
+  token = 0
+  keys: readonly Uint8Array[] | undefined = undefined
+  hash = 0
+
+  constructor(leader: Leader) {
+    super()
+    this.#leader = leader
+  }
+
+  protected begin(): void {
+    this.count()
+    this.token = this.tokenFor(0)
+    this.#leader.admit(this)
+  }
+
+  protected override clear(): void {
+    this.keys = undefined
+  }
+
+  protected receive(result: Result | SunwiseError): void {
+    this.#leader.busy[this.entry.partition]!--
+    this.finish(result)
+  }
+}
+
+export class Leader implements Service {
+  readonly leadership: Leadership
+  /** The number of requests and runs, by partition. */
+  readonly busy = new Int32Array(Limits.partitions)
+  readonly #parts: CoordinatorParts & LeaderOptions
+  readonly #terms: Terms
+  readonly #requests: OperationPool<Request>
+  readonly #runs: OperationPool<Run>
+  /** By bucket and partition. */
+  readonly #queues = new Map<number, WaitingQueue>()
+  /** The runs of single keys, by the hash of the key, and the other way round. */
+  readonly #byHash = new IntMap<Run>()
+  readonly #slotLocks = new SlotLocks<Request>()
+  /** The runs with large records, oldest first. `send` is undefined once they are in flight. */
+  #window: { readonly run: Run; readonly bytes: number; send: (() => void) | undefined }[] = []
+
+  constructor(
+    parts: CoordinatorParts & LeaderOptions,
+    prepares: RunParts['prepares'],
+    replications: RunParts['replications'],
+  ) {
+    this.#parts = parts
+    this.#terms = new Terms(parts)
+    this.leadership = new Leadership(parts, this.#terms, (partition) => this.busy[partition]! > 0)
+    const runParts: RunParts = {
+      ...parts,
+      prepares,
+      replications,
+      terms: this.#terms,
+      rounds: { averageMs: 0 },
+      enterWindow: (run, bytes, send) => {
+        this.#window.push({ run, bytes, send })
+        this.#fillWindow(run.queue.bucketId)
+      },
+      leaveWindow: (run) => this.#window.length > 0 && this.#leaveWindow(run),
+      ended: (run, failure) => this.#onEnded(run, failure),
+    }
+    this.#requests = new OperationPool(() => new Request(this), parts.budget)
+    this.#runs = new OperationPool(() => new Run(runParts), parts.budget)
+  }
+
+  /** Runs an `apply` entry as the leader of its partition, or a `takeOver` entry. */
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
+    if (entry.kind === FrameKind.takeOver) return this.leadership.takeOver(entry, handler, token)
+    const { bucketOf, refusal, promises } = this.#parts
+    const { partition, bucketId } = entry
+    const bucket = bucketOf(bucketId)
+    if (bucket?.consistency !== 'strong')
+      return handler.onResult(bucket ? malformed() : bucketNotHere(bucketId, false), token)
+    const problem = this.leadership.isTransferring(partition)
+      ? notLeader(partition, promises.of(partition))
+      : (refusal(entry.bytes) ?? this.#terms.take(partition, entry.term, entry.positions))
+    if (problem !== undefined) handler.onResult(problem, token)
+    else this.#requests.submit(entry, handler, token)
+  }
+
+  /** For `Request` only. */
+  admit(request: Request): void {
+    const { entry } = request
+    this.busy[entry.partition]!++
+    request.queue = this.#queueOf(entry.bucketId, entry.partition)
+    request.hash = this.#parts.localShards.hashOf(entry)
+    const isPlain =
+      isSingleRequest(entry.u8, entry.bodyStart, entry.bodyBytes) && !isReservedKey(entry.u8, entry.keyStart)
+    if (isPlain && this.#slotLocks.isEmpty) this.#enqueue(request)
+    else this.#admitDecoded(request, isPlain)
+  }
+
+  #admitDecoded(request: Request, isPlain: boolean): void {
+    const { entry } = request
+    const decoded = isPlain ? undefined : decodeRequest(entry.key, entry.body)
+    const keys = decoded && keysOfRequest(decoded)
+    if (!isPlain && keys?.every((key) => partitionOfKey(key) === entry.partition) !== true) {
+      return request.onResult(malformed(), request.token)
+    }
+    if (keys !== undefined && (keys.length > 1 || isReservedKey(keys[0]!))) request.keys = keys
+    const slotLock = decoded?.slotLock
+    const lockKey = slotLockKeyOf(entry.bucketId, entry.slot)
+    const nowMs = this.#parts.clock.monotonicMs()
+    if (!this.#slotLocks.admits(lockKey, slotLock, nowMs))
+      return this.#slotLocks.wait(lockKey, slotLock, entry.deadlineMs(nowMs), request)
+    request.queue.waiting.push(request)
+    if (slotLock?.ends === true) this.#resumeUnlocked(nowMs)
+    this.#runNext(request.queue)
+  }
+
+  /** Queues the requests that waited for a slot lock and may run now. Requests of the same key share a run. */
+  #resumeUnlocked(nowMs: number): void {
+    const queues = new Set<WaitingQueue>()
+    for (let request = this.#slotLocks.next(nowMs); request !== undefined; request = this.#slotLocks.next(nowMs)) {
+      request.queue.waiting.push(request)
+      queues.add(request.queue)
+    }
+    for (const queue of queues) this.#runNext(queue)
+  }
+
+  tick(nowMs: number): void {
+    if (!this.#slotLocks.isEmpty) {
+      this.#slotLocks.expire(nowMs)
+      this.#resumeUnlocked(nowMs)
+    }
+    this.#runs.tick(nowMs)
+    this.leadership.tick(nowMs)
+  }
+
+  /** Forgets the queues of deleted buckets. */
+  retain(isLive: (bucketId: number) => boolean): void {
+    for (const [id, { bucketId }] of this.#queues) if (!isLive(bucketId)) this.#queues.delete(id)
+  }
+
+  #queueOf(bucketId: number, partition: number): WaitingQueue {
+    const id = bucketId * Limits.partitions + partition
+    let queue = this.#queues.get(id)
+    if (queue === undefined) {
+      queue = {
+        bucketId,
+        partition,
+        openIn: undefined,
+        separatesUntilMs: 0,
+        waiting: [],
+        runs: 0,
+        isExclusive: false,
+        isStarting: false,
+      }
+      this.#queues.set(id, queue)
+    }
+    return queue
+  }
+
+  #enqueue(request: Request): void {
+    const { queue, hash } = request
+    const term = this.#terms.current(queue.partition)
+    const isFree = queue.waiting.length === 0 && !queue.isExclusive && term !== undefined && queue.openIn === term
+    if (isFree && !this.#byHash.has(hash)) return this.#start(queue, term, request.alone, false)
+    queue.waiting.push(request)
+    this.#runNext(queue)
+  }
+
+  /** Starts runs for the waiting requests of a queue, in their order, until one has to wait. */
+  #runNext(queue: WaitingQueue): void {
+    // A run may end before it returns, and would call this method again.
+    if (queue.isStarting) return
+    queue.isStarting = true
+    try {
+      while (queue.waiting.length > 0 && !queue.isExclusive && this.#startFirst(queue));
+    } finally {
+      queue.isStarting = false
+    }
+  }
+
+  /** Returns false if the first request of a queue has to wait for the runs of other keys. */
+  #startFirst(queue: WaitingQueue): boolean {
+    const { clock, promises } = this.#parts
+    const { partition, waiting } = queue
+    const term = this.#terms.current(partition)
+    if (term === undefined) {
+      refuse(waiting.splice(0), notLeader(partition, promises.of(partition)))
+      return true
+    }
+    const first = waiting[0]!
+    const run = queue.openIn === term && first.keys === undefined ? this.#byHash.get(first.hash) : undefined
+    if (run?.queue === queue) {
+      run.followers ??= []
+      run.followers.push(waiting.shift()!)
+      return true
+    }
+    // Keys of different queues may have the same hash.
+    const isExclusive = queue.openIn !== term || first.keys !== undefined || run !== undefined
+    if (isExclusive && queue.runs > 0) return false
+    if (queue.openIn !== term) {
+      this.#start(queue, term, [], true)
+      return true
+    }
+    const nowMs = clock.monotonicMs()
+    const taken = takeRequests(waiting, isExclusive, nowMs < queue.separatesUntilMs)
+    const late = taken.filter(({ entry }) => entry.deadlineMs(nowMs) <= nowMs)
+    if (late.length < taken.length)
+      this.#start(
+        queue,
+        term,
+        taken.filter((request) => !late.includes(request)),
+        isExclusive,
+      )
+    if (late.length > 0) refuse(late, tooLate())
+    return true
+  }
+
+  #start(queue: WaitingQueue, term: Term, requests: readonly Request[], isExclusive: boolean): void {
+    const run = this.#runs.take()
+    run.queue = queue
+    run.term = term
+    run.requests = requests
+    run.bytesMax = versionSetBytesMax(this.#parts.bucketOf(queue.bucketId)?.valueBytesMax ?? 0)
+    assert(!queue.isExclusive && !(isExclusive && queue.runs > 0), 'A transaction must have the partition to itself')
+    queue.runs++
+    queue.isExclusive = isExclusive
+    this.busy[queue.partition]!++
+    if (!isExclusive) {
+      run.hash = requests[0]!.hash
+      assert(!this.#byHash.has(run.hash), 'A key must have one run at a time')
+      this.#byHash.set(run.hash, run)
+    }
+    run.start(nobody, 0)
+  }
+
+  #onEnded(run: Run, failure: SunwiseError | undefined): void {
+    const queue = run.queue as WaitingQueue
+    if (!queue.isExclusive) this.#byHash.delete(run.hash)
+    queue.runs--
+    queue.isExclusive = false
+    this.busy[queue.partition]!--
+    if (run.followers !== undefined) queue.waiting = [...(run.followers as Request[]), ...queue.waiting]
+    if (failure !== undefined) refuse(queue.waiting.splice(0), failure)
+    if (queue.waiting.length > 0) this.#runNext(queue)
+  }
+
+  /** Sends the records that wait for the window of a bucket, as far as they fit. */
+  #fillWindow(bucketId: number): void {
+    for (;;) {
+      const own = this.#window.filter(({ run }) => run.queue.bucketId === bucketId)
+      const first = own.find(({ send }) => send !== undefined)
+      const sentBytes = own.reduce((sum, { bytes, send }) => sum + (send === undefined ? bytes : 0), 0)
+      if (first === undefined || sentBytes >= windowBytesMax) return
+      const send = first.send!
+      first.send = undefined
+      send()
+    }
+  }
+
+  #leaveWindow(run: Run): void {
+    if (!this.#window.some((each) => each.run === run)) return
+    this.#window = this.#window.filter((each) => each.run !== run)
+    this.#fillWindow(run.queue.bucketId)
+  }
+}
+
+function refuse(requests: readonly Request[], error: SunwiseError): void {
+  for (const request of requests) request.onResult(error, request.token)
+}
+
+/** Removes and returns the first requests, as many as one run takes. Only an exclusive run takes several keys. */
+function takeRequests(waiting: Request[], isExclusive: boolean, separates: boolean): readonly Request[] {
+  const first = waiting[0]!
+  const keys = new Set<string>()
+  let bytes = 0
+  let count = 0
+  for (const request of waiting) {
+    if (!isExclusive && (request.keys !== undefined || request.hash !== first.hash)) break
+    if (separates && mayGrow(request) !== mayGrow(first)) break
+    if (isExclusive) for (const key of request.keys ?? [request.entry.key]) keys.add(keyText(key))
+    bytes += request.entry.bodyBytes
+    if (count > 0 && (keys.size > runKeysMax || bytes > runBytesMax || count === runRequestsMax)) break
+    count++
+  }
+  return waiting.splice(0, count)
+}

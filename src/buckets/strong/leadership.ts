@@ -1,0 +1,181 @@
+/**
+ * Returns leadership to the preferred replicas after a fault, so that each node leads its share of the
+ * partitions again.
+ *
+ * Once the preferred replica of a partition has been healthy for a while, the leader lets its requests
+ * finish, and sends that replica a `takeOver` entry. Meanwhile new requests get NOT_LEADER, so their
+ * receivers try again a moment later, and none fails. The leader waits only briefly for each of the two
+ * steps, because any change of leader is safe. If the replica is displaced again soon, the next return
+ * waits twice as long.
+ */
+import { type Handler, KeyEntry } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { handlerOf } from '../../batch/operation.ts'
+import { Result } from '../../batch/result.ts'
+import { Limits } from '../../config.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
+import { bitOf, firstPosition } from '../../replication/masks.ts'
+import type { LocalShards } from '../../replication/replica/local-shards.ts'
+import { healthOf } from '../../replication/replica/routing.ts'
+import { wrongEpoch } from '../../replication/request-errors.ts'
+import { intentKeyOf } from '../../storage/reserved-keys.ts'
+import { leaderOf } from './term.ts'
+import type { Terms } from './terms.ts'
+
+export type LeadershipOptions = {
+  /** How long a preferred replica must be healthy before it leads again. Default: 30 s. */
+  readonly leadershipWaitMs?: number | undefined
+}
+
+type Parts = CoordinatorParts & LeadershipOptions & { readonly localShards: Pick<LocalShards, 'readerOf'> }
+
+/** A preferred replica of partitions that this node leads. */
+type Preferred = { healthySinceMs: number; waitMs: number; returnedMs: number }
+
+/** A transfer pauses its partition until `untilMs`. Infinite: the pause is over, but the response is missing. */
+type Transfer = { untilMs: number; isAsked: boolean }
+
+const waitMsDefault = 30_000
+const waitMsMax = 600_000
+/** Partitions that change their leader at the same time. */
+const transfersMax = 32
+const scanMs = 500
+/** Maximum time that new requests wait for the running ones, and then for the other replica to take over. */
+const pauseMsMax = 150
+const takeOverMsMax = 2000
+
+export class Leadership {
+  readonly #parts: Parts
+  readonly #terms: Terms
+  readonly #isBusy: (partition: number) => boolean
+  readonly #preferred = new Map<string, Preferred>()
+  readonly #transfers = new Map<number, Transfer>()
+  readonly #waitMsMin: number
+  #scanAtMs = 0
+
+  /** `isBusy` says whether the leader has requests of a partition. */
+  constructor(parts: Parts, terms: Terms, isBusy: (partition: number) => boolean) {
+    this.#parts = parts
+    this.#terms = terms
+    this.#isBusy = isBusy
+    this.#waitMsMin = parts.leadershipWaitMs ?? waitMsDefault
+    terms.onDisplaced = (node) => this.#startWaiting(node)
+  }
+
+  /** Whether the leader must take no further request of a partition. */
+  isTransferring(partition: number): boolean {
+    return this.#transfers.size > 0 && Number.isFinite(this.#transfers.get(partition)?.untilMs)
+  }
+
+  /** Number of partitions that this node leads, or would lead at their first strong request. */
+  get ledCount(): number {
+    let count = 0
+    for (let partition = 0; partition < Limits.partitions; partition++) if (this.#leads(partition)) count++
+    return count
+  }
+
+  #leads(partition: number): boolean {
+    const { routes, promises } = this.#parts
+    const leader = leaderOf(routes, partition, promises.of(partition))
+    return leader >= 0 && bitOf(leader) === routes.of(partition, 'strong').self
+  }
+
+  #startWaiting(node: string): void {
+    const nowMs = this.#parts.clock.monotonicMs()
+    const preferred = this.#preferredOf(node, nowMs)
+    if (preferred.returnedMs > 0) {
+      const isSoon = nowMs - preferred.returnedMs < 2 * preferred.waitMs
+      preferred.waitMs = isSoon ? Math.min(waitMsMax, 2 * preferred.waitMs) : this.#waitMsMin
+    }
+    preferred.returnedMs = 0
+    preferred.healthySinceMs = nowMs
+  }
+
+  #preferredOf(node: string, nowMs: number): Preferred {
+    const preferred = this.#preferred.get(node) ?? { healthySinceMs: nowMs, waitMs: this.#waitMsMin, returnedMs: 0 }
+    this.#preferred.set(node, preferred)
+    return preferred
+  }
+
+  tick(nowMs: number): void {
+    const routing = this.#parts.routing()
+    for (const [node, preferred] of this.#preferred) {
+      if (!routing.isAlive(node) || routing.isStalled(node)) preferred.healthySinceMs = nowMs
+    }
+    if (nowMs >= this.#scanAtMs) this.#scan(nowMs)
+    for (const [partition, transfer] of this.#transfers) {
+      const isOver = transfer.untilMs <= nowMs
+      if (!transfer.isAsked && (isOver || !this.#isBusy(partition))) this.#ask(partition, nowMs)
+      else if (isOver) transfer.untilMs = Number.POSITIVE_INFINITY
+    }
+  }
+
+  /** Returns the preferred replica of a partition that this node leads in its place. */
+  #successorOf(partition: number): string | undefined {
+    const { routes, promises } = this.#parts
+    if (promises.highestOf(partition) === 0 || !this.#leads(partition)) return undefined
+    const { nodes, candidates, self, groups } = routes.of(partition, 'strong')
+    const preferred = firstPosition(candidates)
+    return preferred < 0 || bitOf(preferred) === self || groups.length > 1 ? undefined : nodes[preferred]
+  }
+
+  #reachesAll(partition: number): boolean {
+    const { nodes, writers } = this.#parts.routes.of(partition, 'strong')
+    return (healthOf(this.#parts.routing(), nodes).up & writers) === writers
+  }
+
+  #scan(nowMs: number): void {
+    const wanted = new Set<string>()
+    this.#scanAtMs = nowMs + scanMs
+    for (let partition = 0; partition < Limits.partitions; partition++) {
+      const node = this.#successorOf(partition)
+      if (node === undefined) continue
+      wanted.add(node)
+      const preferred = this.#preferredOf(node, nowMs)
+      const isDue = nowMs - preferred.healthySinceMs >= preferred.waitMs && this.#transfers.size < transfersMax
+      if (isDue && !this.#transfers.has(partition) && this.#reachesAll(partition))
+        this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: false })
+    }
+    for (const [node, { returnedMs, healthySinceMs }] of this.#preferred) {
+      if (!wanted.has(node) && nowMs - (returnedMs || healthySinceMs) > 2 * waitMsMax) this.#preferred.delete(node)
+    }
+  }
+
+  #ask(partition: number, nowMs: number): void {
+    const { routes, promises, replicas, clock } = this.#parts
+    const node = this.#successorOf(partition)
+    if (node === undefined) return void this.#transfers.delete(partition)
+    this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: true })
+    const entry = new KeyEntry().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
+    entry.term = promises.of(partition)
+    entry.positions = routes.of(partition, 'strong').self
+    entry.deadline = nowMs + takeOverMsMax
+    const handler = handlerOf((result) => {
+      const preferred = this.#preferredOf(node, nowMs)
+      this.#transfers.delete(partition)
+      if (result instanceof Result) {
+        // The term is stored, so that this node does not count itself as the leader after a restart.
+        promises.promise(partition, result.term, () => {})
+        preferred.returnedMs = clock.monotonicMs()
+      } else if (result.code !== 'NOT_LEADER') preferred.healthySinceMs = clock.monotonicMs()
+    })
+    replicas.of(node).submit(entry, handler, 0)
+    entry.release()
+  }
+
+  /** Runs a `takeOver` entry: takes a new term, unless this node could not serve the partition well. */
+  takeOver({ partition, term: known, positions }: KeyEntry, handler: Handler, token: number): void {
+    const { promises, localShards } = this.#parts
+    promises.learn(partition, known)
+    const isFit = localShards.readerOf(partition).isFull !== true && this.#reachesAll(partition)
+    const problem = isFit ? this.#terms.take(partition, known, positions, true) : wrongEpoch()
+    if (problem !== undefined) return handler.onResult(problem, token)
+    const { number } = this.#terms.current(partition)!
+    // The old leader must not learn of a term that this node could forget.
+    promises.promise(partition, number, (error) => {
+      const result = new Result().create(0, 0)
+      result.term = number
+      handler.onResult(error ?? result, token)
+    })
+  }
+}

@@ -1,0 +1,99 @@
+/**
+ * The first phase of Paxos for one key: a majority of a group promises the entry's term, and returns its
+ * records. The result is their join, or `same` if this node's own record is that join. A prepare repeats
+ * nothing and waits for nobody, because its run does (run.ts).
+ *
+ * The leader must write a record of an earlier term again, which a full replica would refuse. So if one
+ * is full, the prepare asks all replicas. If they have the same record, the result is `unanimous`, and its
+ * body is the digest of that record.
+ */
+import { assert } from '../../base/assert.ts'
+import { EntryFlag } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { OperationPool } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
+import { firstPosition } from '../../replication/masks.ts'
+import { epochOf } from './term.ts'
+
+/** If the last replicas take longer than this, the majority is enough. */
+const slowMs = 200
+
+class Prepare extends QuorumRead {
+  readonly group = [0]
+  #hasFullReplica = false
+
+  protected override get scope(): RouteScope {
+    return 'strong'
+  }
+
+  protected override groupsOf(): readonly number[] {
+    return this.group
+  }
+
+  protected override onReachable(nowMs: number): void {
+    assert(this.entry.hasTerm, 'A prepare must have a term')
+    this.#hasFullReplica = false
+    super.onReachable(nowMs)
+  }
+
+  protected override mayRetry(): boolean {
+    return false
+  }
+
+  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
+    if (response instanceof Result && response.has(ResultFlag.full)) this.#hasFullReplica = true
+    return super.interpret(response, position)
+  }
+
+  protected onAgreement(acks: number): void {
+    const agreed = this.agreedBy(acks)!
+    const silent = this.group[0]! & ~acks
+    if (!this.#mayBeUnanimous(agreed, silent)) return this.#respond(acks, agreed)
+    if (silent !== 0) {
+      this.hedgeAtMs = this.parts.clock.monotonicMs() + slowMs
+      return void this.askAll(silent & ~this.waiting)
+    }
+    const result = this.result.create(ResultFlag.same | ResultFlag.unanimous, 8)
+    result.i32.set(this.digestAt(firstPosition(acks)), result.bodyStart >>> 2)
+    this.finish(result)
+  }
+
+  #mayBeUnanimous(agreed: Result, silent: number): boolean {
+    if (!this.#hasFullReplica || (silent & ~(this.waiting | this.askable)) !== 0) return false
+    const { record } = this.services
+    record.loadBody(agreed)
+    // A replica of another stage may have a later record that none of these has seen.
+    return epochOf(record.term) === epochOf(this.entry.term) && this.route.groups.length === 1
+  }
+
+  protected reconcile(): void {
+    const merged = this.merge()
+    if (merged !== undefined) this.#respond(this.acks & ~merged.stale, this.result)
+  }
+
+  /** `holders` are the replicas that have `latest`. */
+  #respond(holders: number, latest: Result): void {
+    this.finish((holders & this.route.self) === 0 ? latest : this.result.create(ResultFlag.same, 0))
+  }
+}
+
+export class Prepares {
+  readonly #prepares: OperationPool<Prepare>
+
+  constructor(parts: CoordinatorParts, services: ReadServices) {
+    this.#prepares = new OperationPool(() => new Prepare(parts, services), parts.budget)
+  }
+
+  /** Prepares the key of any entry in its term, on a majority of the replicas in the mask `group`. */
+  prepare(entry: KeyEntry, group: number, handler: Handler, token: number): void {
+    const prepare = this.#prepares.take()
+    prepare.entry.deriveRead(entry, FrameKind.prepare, EntryFlag.inTerm)
+    prepare.group[0] = group
+    prepare.start(handler, token)
+  }
+
+  tick(nowMs: number): void {
+    this.#prepares.tick(nowMs)
+  }
+}

@@ -1,0 +1,130 @@
+/**
+ * The highest term that this node knows for each partition (term.ts). Its replica refuses lower
+ * terms. Before the replica returns a record to a leader, it stores the promise of that leader's
+ * term durably, as an acceptor does in Paxos (Lamport, "Paxos Made Simple", 2001).
+ *
+ *   catalog row `promises`: u8 version (2) | u64 term for each partition, little-endian
+ *   No row: nothing was promised.
+ *
+ * Promises that wait at the same time share one commit.
+ */
+import { assert } from '../../base/assert.ts'
+import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import type { Catalog, CatalogEdit, Done } from '../../env.ts'
+import type { Acceptor } from '../../replication/replica/acceptor.ts'
+import type { Routing } from '../../replication/replica/routing.ts'
+import { endOfRound, firstTerm } from './term.ts'
+
+export type PromisesOptions = {
+  readonly catalog: Pick<Catalog, 'get' | 'commit'>
+  readonly routing: () => Pick<Routing, 'changedAt'>
+  /** Makes the other members notice if this node's files lose what it stores next (rollback-check.ts). */
+  readonly advance: (done: Done) => void
+}
+
+const rowKey = 'promises'
+const version = 2
+
+export class Promises implements Acceptor {
+  readonly #options: PromisesOptions
+  /** The highest term by partition: in memory, and in the catalog. */
+  readonly #known: Float64Array
+  #stored: Float64Array
+  /**
+   * Callbacks that wait for the next commit. Each belongs to a peer's call or to a step, so the
+   * limits on those bound this list.
+   */
+  #waiting: Done[] = []
+  #isStoring = false
+
+  /** @throws CATALOG_CORRUPT */
+  constructor(options: PromisesOptions) {
+    this.#options = options
+    this.#stored = decodeRow(options.catalog.get(rowKey))
+    this.#known = this.#stored.slice()
+  }
+
+  /** Returns the lowest term that this replica does not refuse. */
+  of(partition: number): number {
+    const first = firstTerm(this.#options.routing().changedAt(partition))
+    return Math.max(first, this.#known[partition]!)
+  }
+
+  /** Returns the highest term that this node has learned, or 0. */
+  highestOf(partition: number): number {
+    return this.#known[partition]!
+  }
+
+  /** Records in memory that a term exists. Unlike a promise, this may be lost in a restart. */
+  learn(partition: number, term: number): void {
+    if (term > this.#known[partition]!) this.#known[partition] = term
+  }
+
+  /** Learns a term. If this node knows a later term, returns NOT_LEADER with that term. */
+  admit(partition: number, term: number): SunwiseError | undefined {
+    this.learn(partition, term)
+    const promised = this.of(partition)
+    return promised > term ? notLeader(partition, promised) : undefined
+  }
+
+  /** Whether this node refuses all terms below `term`, even after a restart. */
+  hasPromised(partition: number, term: number): boolean {
+    return this.#stored[partition]! >= term
+  }
+
+  /** Calls `done` once this node refuses all lower terms, even after a restart. */
+  promise(partition: number, term: number, done: Done): void {
+    this.learn(partition, term)
+    if (this.hasPromised(partition, term)) return done(undefined)
+    this.#waiting.push(done)
+    if (!this.#isStoring) this.#store()
+  }
+
+  /** Promises the whole round of another replica's highest term, after this node lost its promises. */
+  adopt(partition: number, highest: number, done: Done): void {
+    if (highest === 0) return done(undefined)
+    this.promise(partition, endOfRound(highest), done)
+  }
+
+  #store(): void {
+    assert(!this.#isStoring, 'Promises must be stored one commit at a time, or an older row could win')
+    this.#isStoring = true
+    this.#options.advance((error) => {
+      const waiting = this.#waiting
+      this.#waiting = []
+      const terms = this.#known.slice()
+      const isMonotonic = terms.every((term, partition) => term >= this.#stored[partition]!)
+      assert(isMonotonic, 'A stored promise must never decrease')
+      const end: Done = (failure) => {
+        if (failure === undefined) this.#stored = terms
+        for (const done of waiting) done(failure)
+        this.#isStoring = false
+        if (this.#waiting.length > 0) this.#store()
+      }
+      if (error !== undefined) end(error)
+      else this.#options.catalog.commit([editOf(terms)], end)
+    })
+  }
+}
+
+export function notLeader(partition: number, term: number): SunwiseError {
+  const message = `Partition ${partition} is changing its leader; try again`
+  return new SunwiseError('NOT_LEADER', message, { extra: { term, partition } })
+}
+
+function editOf(terms: Float64Array): CatalogEdit {
+  const writer = new ByteWriter(1 + terms.byteLength)
+  writer.u8(version)
+  for (const term of terms) writer.u64(term)
+  return { op: 'put', key: rowKey, value: writer.written }
+}
+
+function decodeRow(row: Uint8Array | undefined): Float64Array {
+  if (row === undefined) return new Float64Array(Limits.partitions)
+  const reader = new ByteReader(row, 1)
+  const terms = Float64Array.from({ length: Limits.partitions }, () => reader.u64())
+  if (row[0] === version && !reader.failed && reader.remaining === 0) return terms
+  throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${rowKey}" of the catalog; restore a backup`)
+}

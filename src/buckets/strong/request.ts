@@ -1,0 +1,245 @@
+/**
+ * Turns writes, transactions and command sequences of strong buckets into `apply` entries, and their
+ * results into responses. A single node gives the entries to its shard, and a member to their leader
+ * (../strong/leader-requests.ts).
+ */
+import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { noBytes } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { EntryFlag } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { OperationPool } from '../../batch/operation.ts'
+import { Result } from '../../batch/result.ts'
+import { Limits } from '../../config.ts'
+import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
+import type {
+  Callback,
+  CommandSequenceRequest,
+  ResolvedBucket,
+  TransactionResponse,
+  TransactOperation,
+  TransactOperationResult,
+  TransactRequestOptions,
+  WriteOperation,
+  WriteRequestOptions,
+  WriteResponse,
+} from '../../replication/requests.ts'
+import { ClientEntry, type RouterParts } from '../../replication/router/client-entry.ts'
+import type { Writable } from '../../replication/router/mutations.ts'
+import { intentKeyOf } from '../../storage/reserved-keys.ts'
+import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
+import {
+  encodeRequestTail,
+  requestBytes,
+  type StepRequest,
+  type StrongOperationResult,
+  writeRequest,
+} from '../../versions/strong/request-codec.ts'
+import { encodeUndoRequest, type UndoRequest } from '../../versions/strong/undo-codec.ts'
+import { resultsIn } from './results.ts'
+import type { Undone } from './whole-transaction-list.ts'
+
+/** Builds a response. The values of `results` are valid only during the call. */
+type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response
+
+const none: readonly number[] = []
+const onlyFirst: readonly number[] = [0]
+/** The request of each single write, until it has become an entry. */
+const singleOperation = { key: noBytes as Uint8Array, mutation: bareMutation('put') as Writable<Mutation> }
+const single: Writable<StepRequest> = { writer: undefined, operations: [singleOperation] }
+
+class StrongRequest extends ClientEntry<unknown> {
+  /** Undefined: the caller needs no response. */
+  build: Build<unknown> | undefined = undefined
+  /** Whether the request is a single write, whose errors must not name an operation. */
+  isSingle = false
+  neverGrows = false
+  #partition = 0
+  #count = 0
+  /** The operations whose results must have a value. */
+  #withValue = none
+  /** For each operation that puts a value with an expiry: that time on the monotonic clock. */
+  #expiries = none
+  /** The conditions of the operations, to explain a failure. Undefined if none has one. */
+  #conditions: (Condition | undefined)[] | undefined = undefined
+  #isRepeat = false
+
+  send(bucket: ResolvedBucket, request: StepRequest, options: TransactRequestOptions, done: Callback<never>): void {
+    const { clock } = this.parts
+    const { operations } = request
+    const tail = encodeRequestTail(request)
+    const entry = this.entry.create(FrameKind.apply, bucket.id, operations[0]!.key, requestBytes(request, tail))
+    writeRequest(entry.u8, entry.bodyStart, request, tail)
+    let expiries: number[] | undefined
+    this.#withValue = none
+    this.#conditions = undefined
+    for (let index = 0; index < operations.length; index++) {
+      const { kind, expiresAtMs, condition } = operations[index]!.mutation
+      if (condition !== undefined) {
+        this.#conditions ??= []
+        this.#conditions[index] = condition
+      }
+      const { isRead, returnsValue, mayGrow } = MutationKinds[kind]
+      if (isRead === true) continue
+      entry.flags |= EntryFlag.changes | (mayGrow === true && !this.neverGrows ? EntryFlag.mayGrow : 0)
+      if (returnsValue === true) this.#withValue = index === 0 ? onlyFirst : [...this.#withValue, index]
+      if (expiresAtMs === 0 || kind !== 'put') continue
+      expiries ??= new Array<number>(operations.length)
+      expiries[index] = expiresAtMs - clock.epochMs() + clock.monotonicMs()
+    }
+    this.#expiries = expiries ?? none
+    this.#partition = entry.partition
+    this.#count = operations.length
+    this.#isRepeat = options.identity?.isRepeat === true
+    this.run(bucket, options, done as Callback<unknown>)
+  }
+
+  protected override begin(): void {
+    super.begin()
+    // The next request gets the same buffer, while it is still in the processor's cache.
+    this.entry.release()
+  }
+
+  protected override clear(): void {
+    super.clear()
+    this.build = undefined
+    this.isSingle = this.neverGrows = false
+  }
+
+  protected receive(result: Result | SunwiseError): void {
+    if (!(result instanceof Result)) return this.deliver(result, undefined)
+    const { responses, sharedRouting } = this.parts
+    const setsExpiry = this.#expiries !== none
+    // Only a failure starts with another byte.
+    if (this.build === undefined && !setsExpiry && result.u8[result.bodyStart] === 0)
+      return this.deliver(undefined, undefined)
+    const results = resultsIn(result, this.#isRepeat, this.isSingle, this.#conditions)
+    if (results instanceof SunwiseError) this.deliver(results, undefined)
+    else if (!this.#fits(results)) this.deliver(reusedId(), undefined)
+    else if (setsExpiry && this.#expiredEarly(results)) this.deliver(timeJumped(), undefined)
+    else
+      this.deliver(
+        undefined,
+        this.build?.(results, responses.confirmationOf(result, sharedRouting.at(this.#partition))),
+      )
+  }
+
+  /** Whether the results fit the operations. A cached response may be that of another request. */
+  #fits(results: readonly StrongOperationResult[]): boolean {
+    if (results.length !== this.#count) return false
+    for (const index of this.#withValue) if (results[index]!.returned === undefined) return false
+    return true
+  }
+
+  /** Whether a value expired on arrival although it has time left. A jump of the time does that, or a slow first attempt. */
+  #expiredEarly(results: readonly StrongOperationResult[]): boolean {
+    return results.some(({ expiresAtMs, modifiedAtMs = 0 }, index) => {
+      if (expiresAtMs === 0 || expiresAtMs > modifiedAtMs) return false
+      return (this.#expiries[index] ?? 0) > this.parts.clock.monotonicMs() + 2 * Limits.clockOffsetMsMax
+    })
+  }
+}
+
+export class StrongRequests {
+  readonly #parts: RouterParts
+  readonly #requests: OperationPool<StrongRequest>
+
+  constructor(parts: RouterParts) {
+    this.#parts = parts
+    this.#requests = new OperationPool(() => new StrongRequest(parts))
+  }
+
+  #take<Response>(build: Build<Response> | undefined): StrongRequest {
+    const request = this.#requests.take()
+    request.build = build
+    return request
+  }
+
+  readonly #written: Build<WriteResponse> = (results, confirmation) =>
+    this.#parts.responses.ofStrongWrite(results[0]!, confirmation)
+
+  mutate(
+    bucket: ResolvedBucket,
+    write: WriteOperation,
+    options: WriteRequestOptions,
+    done: Callback<WriteResponse>,
+  ): void {
+    const { mutations } = this.#parts
+    const { operations } = single
+    singleOperation.key = write.key
+    mutations.of(bucket, write, singleOperation.mutation)
+    const hasWriter = (options.identity ?? options.idempotencyKey) !== undefined
+    single.writer = hasWriter ? mutations.writerOf(options, operations, [write]) : undefined
+    const request = this.#take(options.needsResponse === false ? undefined : this.#written)
+    request.isSingle = true
+    request.send(bucket, single, options, done)
+    singleOperation.mutation.operand = noBytes
+  }
+
+  transact(
+    bucket: ResolvedBucket,
+    requested: readonly TransactOperation[],
+    options: TransactRequestOptions,
+    done: Callback<TransactionResponse>,
+  ): void {
+    const { mutations, responses } = this.#parts
+    const kinds = requested.map(({ op }) => op)
+    const operations = requested.map((each) => ({ key: each.key, mutation: mutations.of(bucket, each) }))
+    const writer = mutations.writerOf(options, operations, requested)
+    this.#take<TransactionResponse>((results, confirmation) => {
+      const resultOf = (op: TransactOperation['op'], index: number): TransactOperationResult => {
+        if (op === 'check') return { op }
+        if (op === 'get') return { op, response: responses.ofStrongRead(results[index]!, confirmation, options) }
+        return { op, response: responses.ofStrongWrite(results[index]!, confirmation) }
+      }
+      return { results: kinds.map(resultOf), receipt: confirmation.receiptFor(ReceiptUse.linearizable, undefined) }
+    }).send(bucket, { writer, slotLock: options.slotLock, operations }, options, done)
+  }
+
+  runCommandSequence(
+    bucket: ResolvedBucket,
+    commandSequence: CommandSequenceRequest,
+    done: Callback<Uint8Array>,
+  ): void {
+    const { key, checks, value, neverGrows, options } = commandSequence
+    const { mutations } = this.#parts
+    const operations = checks.map((check) => ({ key: check.key, mutation: mutations.of(bucket, check) }))
+    operations.push({ key, mutation: bareMutation('commandSequence', value) })
+    const writer = mutations.writerOf(options, operations, checks)
+    const request = this.#take(outputOf)
+    request.neverGrows = neverGrows
+    request.send(bucket, { writer, operations }, options, done)
+  }
+
+  /** Sends a request to an undo log of a partition, ordered with the partition's transactions. */
+  undo(
+    bucket: ResolvedBucket,
+    partition: number,
+    request: UndoRequest,
+    deadlineMs: number,
+    done: Callback<Undone>,
+  ): void {
+    const operations = [{ key: intentKeyOf(partition), mutation: bareMutation('undo', encodeUndoRequest(request)) }]
+    this.#take<Undone>(([result], confirmation) => ({
+      value: result!.returned && pooledCopyOf(result!.returned.value),
+      receipt: confirmation.receiptFor(ReceiptUse.write, undefined),
+    })).send(
+      bucket,
+      { writer: undefined, operations },
+      { timeoutMs: deadlineMs - this.#parts.clock.monotonicMs() },
+      done,
+    )
+  }
+}
+
+const outputOf: Build<Uint8Array> = (results) => pooledCopyOf(results.at(-1)!.returned!.value)
+
+function timeJumped(): SunwiseError {
+  const message =
+    'The value expired at once: the time was set forward, or an earlier attempt took too long. Write it again'
+  return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })
+}
+
+function reusedId(): SunwiseError {
+  return new SunwiseError('CONFLICT', 'Another request has used the same write id on this key; use a new one')
+}

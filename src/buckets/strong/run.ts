@@ -1,0 +1,464 @@
+/**
+ * A **run** serves some requests of a leader, or begins its term. It takes one or more **steps**:
+ *
+ * 1. The shard runs the requests on its records, and assigns dots and ballots to the new ones
+ *    (buckets/strong/apply.ts). If a key has no record of this term, the shard runs nothing. Then a
+ *    majority first promises the term and returns its records, and the step starts again with them.
+ * 2. A majority accepts the new records. If nothing was written, the majority only confirms the term.
+ *
+ * While a partition moves, that means a majority of the old replicas and a majority of the new.
+ *
+ * **Requests fail alone.** If a record misses its majority, only the requests of its run fail, and the
+ * term goes on. The key is then **unconfirmed**, and its next step writes it again. So a request gets a
+ * response only when a majority has accepted, in this term, the records that it wrote or saw. The term
+ * does end if the shard fails, or in the middle of a transaction.
+ *
+ * **Full replicas.** A step writes a record of an earlier term again, which takes space even for a
+ * read. So if a replica is full, the leader asks all replicas for their promises and records. If they
+ * are **unanimous**, the record counts as confirmed. The leader that makes a record stores it first, so
+ * no later record exists yet, and each future one is based on this one. This term has already completed
+ * or defeated the intents of earlier terms.
+ *
+ * **Transactions.** A majority may accept some keys of a step and not others. So a step with a
+ * transaction writes one record, the **intent**, which holds all its keys. The next steps write the
+ * keys and delete the intent. The requests get their responses only once the keys are written.
+ * Readers leave such keys to the leader (versions/strong/step.ts: isSettled). A term begins by
+ * completing the intent that a majority returns. If there is none, the leader writes a tombstone,
+ * which defeats any intent that only a minority has.
+ */
+import { assert } from '../../base/assert.ts'
+import { keyText } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { FrameReader, FrameWriter } from '../../batch/batch.ts'
+import { EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
+import { Operation } from '../../batch/operation.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { DurabilityNumber, Limits } from '../../config.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
+import { countOf } from '../../replication/masks.ts'
+import { planQuorum, quorumLevel, suspectWaitMs } from '../../replication/quorum.ts'
+import { healthOf } from '../../replication/replica/routing.ts'
+import { lacksCapacity, withOutcome } from '../../replication/request-errors.ts'
+import { emptyRecord } from '../../storage/portable-record.ts'
+import { Span } from '../../storage/record-cursor.ts'
+import { intentKeyOf } from '../../storage/reserved-keys.ts'
+import { StepKind } from './apply.ts'
+import { notLeader } from './promises.ts'
+import type { Term, Terms } from './terms.ts'
+
+/** A request that this node leads. It gets its response or its failure through `onResult`. */
+export type LedRequest = Handler & {
+  readonly entry: KeyEntry
+  readonly token: number
+  /** Its keys, if it has several or is not about a client's key. */
+  readonly keys: readonly Uint8Array[] | undefined
+}
+
+/** The requests of one bucket in one partition. */
+export type Queue = {
+  readonly bucketId: number
+  readonly partition: number
+  /** The term in which this queue has claimed the intent. Requests run only in that term. */
+  openIn: Term | undefined
+  /** Until this time, requests that need space share no run with those that do not. */
+  separatesUntilMs: number
+}
+
+export type RunParts = CoordinatorParts & {
+  readonly localShards: Service
+  readonly prepares: Pick<Prepares, 'prepare'>
+  readonly replications: Pick<Replications, 'replicate'>
+  readonly terms: Terms
+  /** A moving average of the time that majorities take. */
+  readonly rounds: { averageMs: number }
+  /** Calls `send` once the bucket's window has space for the records of a run. */
+  readonly enterWindow: (run: Run, bytes: number, send: () => void) => void
+  readonly leaveWindow: (run: Run) => void
+  /** Called when a run has ended. `failure` also concerns the requests that wait. */
+  readonly ended: (run: Run, failure: SunwiseError | undefined) => void
+}
+
+/** Records that exceed their requests by at most this need no window. */
+const smallRecordsBytesMax = 16 * 1024
+/**
+ * If a run waits longer than this for the leader's disk, it fails, so that another replica can
+ * lead. This applies only if the other replicas can form a majority.
+ */
+const diskMsMax = 2000
+/** A longer gap between two ticks is a pause of this node, which says nothing about its disk. */
+const tickMsMax = 200
+/** A lost message would hold up the run. So calls are repeated after this time, or later under load. */
+const resendMsMin = 300
+
+const noRequests: readonly LedRequest[] = []
+const done = new Result().create(0, 0)
+const span = new Span()
+const nameOf = (bucketId: number, key: Uint8Array): string => `${bucketId} ${keyText(key)}`
+
+export class Run extends Operation {
+  readonly #parts: RunParts
+  queue!: Queue
+  term!: Term
+  /** The requests that have no response yet. None if the run begins the term. */
+  requests = noRequests
+  /** The requests that the run leaves to a later one. */
+  followers: LedRequest[] | undefined = undefined
+  bytesMax = 0
+  /** The hash of its key, unless it has the partition to itself. */
+  hash = 0
+
+  #kind: number = StepKind.run
+  #phase: 'promising' | 'stepping' | 'preparing' | 'windowed' | 'accepting' = 'stepping'
+  #deadlineMs = 0
+  /** The shard may have written records for this run, so a failure has an unknown outcome. */
+  #mayHaveWritten = false
+  /** How long the run has waited for this node's disk, and the time of the last tick. */
+  #diskMs = 0
+  #tickMs = 0
+  /** The result of the step that ran the requests, and that of a later step. */
+  readonly #ran = new Result()
+  readonly #other = new Result()
+  readonly #receipt = new Result()
+  /** While preparing: the keys, unless the run has a single one, the groups, and the newer records of other replicas. */
+  #keys: readonly Uint8Array[] | undefined = undefined
+  #groups: readonly number[] = []
+  readonly #known = new FrameWriter()
+  /** The calls to majorities that the run waits for. */
+  readonly #hasResponded: boolean[] = []
+  #callCount = 0
+  #callsLeft = 0
+  #roundBeganMs = 0
+  #resendAtMs = 0
+  readonly #frames = new FrameReader()
+  readonly #response = new Result()
+
+  constructor(parts: RunParts) {
+    super()
+    this.#parts = parts
+  }
+
+  protected begin(): void {
+    const nowMs = this.#parts.clock.monotonicMs()
+    const first = this.requests[0]
+    this.#deadlineMs = Math.max(
+      nowMs + Limits.timeoutMsDefault,
+      first === undefined ? 0 : first.entry.deadlineMs(nowMs),
+    )
+    this.#mayHaveWritten = false
+    this.#tickMs = nowMs
+    this.#diskMs = 0
+    if (first !== undefined) this.#step(StepKind.run, false)
+    else this.#promise()
+  }
+
+  protected override clear(): void {
+    this.requests = noRequests
+    this.followers = this.#keys = undefined
+    this.#ran.release()
+    this.#other.release()
+    this.#receipt.release()
+    this.#response.release()
+    // The reader would keep a released buffer alive.
+    this.#framesOf(done)
+    if (this.#known.length > 0) this.#known.clear()
+  }
+
+  /** Stores this node's own promise first. Otherwise it could take the same term again after a restart. */
+  #promise(): void {
+    const token = this.tokenFor(0)
+    this.#kind = StepKind.claimIntent
+    this.#phase = 'promising'
+    this.#parts.promises.promise(this.queue.partition, this.term.number, (error) => this.onResult(error ?? done, token))
+  }
+
+  protected receive(result: Result | SunwiseError, index: number): void {
+    const phase = this.#phase
+    if (phase === 'stepping' && this.#kind <= StepKind.claimIntent) {
+      if (result instanceof Result ? result.has(ResultFlag.needsPrepare) : result.outcome === 'none')
+        this.#mayHaveWritten = false
+    }
+    if ((phase === 'preparing' || phase === 'accepting') && this.#hasResponded[index]) return
+    // This also checks that this node's own replica has not promised a later term.
+    if (!this.#continues(result instanceof Result ? undefined : result) || !(result instanceof Result)) return
+    if (phase === 'promising') this.#step(StepKind.claimIntent, false)
+    else if (phase === 'stepping') this.#onStepped(result)
+    else if (phase === 'windowed') this.#beginRound('accepting', this.#callCount)
+    else this.#onMajority(result, index)
+  }
+
+  /** The request that is the whole step. Undefined if there are several, or it has several keys. */
+  get #single(): KeyEntry | undefined {
+    const [first] = this.requests
+    return this.#kind === StepKind.run && this.requests.length === 1 && first!.keys === undefined
+      ? first!.entry
+      : undefined
+  }
+
+  /** Returns the keys of the step, each once. */
+  #keysOfStep(): readonly Uint8Array[] {
+    if (this.#kind !== StepKind.run) return [intentKeyOf(this.queue.partition)]
+    const keys = this.requests.flatMap(({ keys, entry }) => keys ?? [entry.key])
+    return [...new Map(keys.map((key) => [keyText(key), key])).values()]
+  }
+
+  #step(kind: number, isPrepared: boolean): void {
+    const { queue, term } = this
+    const { routes, localShards } = this.#parts
+    assert(kind === StepKind.claimIntent || queue.openIn === term, 'A term must begin by claiming the intent')
+    this.nextRound()
+    this.#kind = kind
+    const single = this.#known.length === 0 && term.unconfirmed.size === 0 ? this.#single : undefined
+    const entry = single ?? this.#stepEntry()
+    // A sole replica has nobody to read. The keys of an intent need no read either: nothing else is
+    // written to them until the intent is deleted.
+    if (isPrepared || kind > StepKind.claimIntent || countOf(routes.of(queue.partition, 'strong').writers) === 1)
+      entry.flags |= EntryFlag.prepared
+    entry.bytesMax = this.bytesMax
+    this.#phase = 'stepping'
+    this.#mayHaveWritten = true
+    this.#diskMs = 0
+    this.call(localShards, this.#inTerm(entry))
+  }
+
+  #inTerm(entry: KeyEntry): KeyEntry {
+    entry.term = this.term.number
+    entry.level = quorumLevel
+    entry.durability = DurabilityNumber.sync
+    entry.deadline = this.#deadlineMs
+    return entry
+  }
+
+  #stepEntry(): KeyEntry {
+    const { bucketId, partition } = this.queue
+    const parts = this.#known
+    const requests = this.#kind === StepKind.run ? this.requests : noRequests
+    for (const { entry } of requests) entry.copyTo(parts.append(entry.bytes))
+    for (const key of requests.length > 0 && this.term.unconfirmed.size > 0 ? this.#keysOfStep() : []) {
+      if (this.term.unconfirmed.has(nameOf(bucketId, key)))
+        this.entry.create(FrameKind.read, bucketId, key, 0).copyTo(parts.append(this.entry.bytes))
+    }
+    const entry = this.entry.create(FrameKind.step, bucketId, intentKeyOf(partition), parts.length)
+    entry.u8.set(parts.written, entry.bodyStart)
+    entry.positions = this.#kind
+    entry.user = requests[0]?.entry.user ?? 0
+    parts.clear()
+    return entry
+  }
+
+  /** The result of the current step. */
+  get #stepped(): Result {
+    return this.#kind === StepKind.run ? this.#ran : this.#other
+  }
+
+  /** Returns a reader of the results and the records of a step. */
+  #framesOf(result: Result): FrameReader {
+    return this.#frames.open(result, result.bodyStart, result.bodyStart + result.bodyBytes)
+  }
+
+  #onStepped(result: Result): void {
+    if (result.has(ResultFlag.needsPrepare)) {
+      this.#keys = this.#single === undefined ? this.#keysOfStep() : undefined
+      this.#groups = this.#parts.routes.of(this.queue.partition, 'strong').groups
+      return this.#beginRound('preparing', (this.#keys?.length ?? 1) * this.#groups.length)
+    }
+    this.hold(this.#stepped.copy(result).capacity)
+    let responses = 0
+    let records = 0
+    let excessBytes = 0
+    const frames = this.#framesOf(this.#stepped)
+    for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
+      if (frame instanceof Result) excessBytes -= 2 * this.requests[responses++]!.entry.bodyBytes
+      else {
+        records++
+        excessBytes += frame.bodyBytes
+      }
+    }
+    if (this.#kind === StepKind.run && responses < this.requests.length) {
+      this.followers = [...this.requests.slice(responses), ...(this.followers ?? [])]
+      this.requests = this.requests.slice(0, responses)
+    }
+    this.#callCount = Math.max(1, records)
+    if (excessBytes <= smallRecordsBytesMax) this.#beginRound('accepting', this.#callCount)
+    else this.#enterWindow()
+  }
+
+  #enterWindow(): void {
+    const token = this.tokenFor(0)
+    this.#phase = 'windowed'
+    this.#parts.enterWindow(this, this.#stepped.bodyBytes, () => this.onResult(done, token))
+  }
+
+  #beginRound(phase: 'preparing' | 'accepting', calls: number): void {
+    const nowMs = this.#parts.clock.monotonicMs()
+    this.nextRound()
+    this.#phase = phase
+    this.#callCount = this.#callsLeft = calls
+    for (let index = 0; index < calls; index++) this.#hasResponded[index] = false
+    this.#roundBeganMs = nowMs
+    this.#resendAtMs = nowMs + this.#resendMs
+    this.#sendRound()
+  }
+
+  get #resendMs(): number {
+    return Math.max(resendMsMin, 4 * this.#parts.rounds.averageMs)
+  }
+
+  /** Makes the calls of the round that have no response yet. A call may end the round at once. */
+  #sendRound(): void {
+    const { self, prepares, replications } = this.#parts
+    const { round } = this
+    if (this.#phase === 'preparing') {
+      for (let index = 0; index < this.#callCount && this.round === round; index++) {
+        const group = this.#groups[index % this.#groups.length]!
+        if (!this.#hasResponded[index]) prepares.prepare(this.#prepareEntry(index), group, this, this.tokenFor(index))
+      }
+      return
+    }
+    const frames = this.#framesOf(this.#stepped)
+    for (let index = 0; index < this.#callCount && this.round === round; index++) {
+      let record = frames.next()
+      while (record instanceof Result) record = frames.next()
+      if (this.#hasResponded[index]) continue
+      record = this.#inTerm(record ?? this.#noRecord())
+      replications.replicate(record, record.bodyIn(span), self, ResultFlag.durable, 0, this, this.tokenFor(index))
+    }
+  }
+
+  /** Returns an entry that makes a replica check the term, and store nothing. */
+  #noRecord(): KeyEntry {
+    const { bucketId, partition } = this.queue
+    const entry = this.entry.create(FrameKind.replicate, bucketId, intentKeyOf(partition), emptyRecord.length)
+    entry.u8.set(emptyRecord, entry.bodyStart)
+    return entry
+  }
+
+  #prepareEntry(index: number): KeyEntry {
+    const groups = this.#groups
+    const entry =
+      this.#keys === undefined
+        ? this.entry.derive(this.#single!, FrameKind.prepare, 0, 0)
+        : this.entry.create(FrameKind.prepare, this.queue.bucketId, this.#keys[Math.floor(index / groups.length)]!, 0)
+    return this.#inTerm(entry)
+  }
+
+  #onMajority(result: Result, index: number): void {
+    const { rounds, clock } = this.#parts
+    this.#hasResponded[index] = true
+    if (this.#phase === 'accepting') {
+      if (this.#kind === StepKind.run && index === 0) this.#receipt.copy(result)
+    } else if (result.has(ResultFlag.unanimous) || !result.has(ResultFlag.same)) {
+      const known = this.#prepareEntry(index).resizeBody(result.bodyBytes)
+      if (!result.has(ResultFlag.unanimous)) known.kind = FrameKind.replicate
+      result.bodyIn(span).copyTo(known.i32, known.bodyStart >>> 2)
+      known.copyTo(this.#known.append(known.bytes))
+      this.hold(known.bytes)
+    }
+    if (--this.#callsLeft > 0) return
+    rounds.averageMs += (clock.monotonicMs() - this.#roundBeganMs - rounds.averageMs) / 16
+    if (this.#phase === 'preparing') this.#step(this.#kind, true)
+    else this.#onAccepted()
+  }
+
+  #onAccepted(): void {
+    const { queue, term } = this
+    const kind = this.#kind
+    this.#parts.leaveWindow(this)
+    if (term.unconfirmed.size > 0) for (const name of this.#namesOfRecords()) this.#parts.terms.confirm(term, name)
+    if (kind === StepKind.claimIntent) queue.openIn = term
+    if (this.#stepped.has(ResultFlag.hasIntent)) return this.#step(StepKind.installIntent, true)
+    if (this.requests.length > 0) this.#respond()
+    if (kind === StepKind.installIntent) return this.#step(StepKind.deleteIntent, true)
+    this.end()
+    this.#parts.ended(this, undefined)
+  }
+
+  #namesOfRecords(): string[] {
+    const names: string[] = []
+    const frames = this.#framesOf(this.#stepped)
+    for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
+      if (frame instanceof KeyEntry) names.push(nameOf(frame.bucketId, frame.key))
+    }
+    return names
+  }
+
+  #respond(): void {
+    const { requests } = this
+    const frames = this.#framesOf(this.#ran)
+    this.requests = noRequests
+    for (let index = 0; index < requests.length; index++) {
+      const response = this.#response.copy(frames.next() as Result).setReceipt(this.#receipt.receiptIn(span))
+      requests[index]!.onResult(response, requests[index]!.token)
+    }
+  }
+
+  /** Repeats overdue calls. Fails the run if it cannot succeed, so that its requests can go to another replica. */
+  protected override tick(nowMs: number): void {
+    const phase = this.#phase
+    if (phase === 'promising' || phase === 'stepping') this.#diskMs += Math.min(nowMs - this.#tickMs, tickMsMax)
+    else this.#diskMs = 0
+    this.#tickMs = nowMs
+    if (!this.#continues(this.#whyHopeless(nowMs))) return
+    if ((phase !== 'preparing' && phase !== 'accepting') || nowMs < this.#resendAtMs) return
+    this.#resendAtMs = nowMs + Math.max(this.#resendMs, (nowMs - this.#roundBeganMs) / 2)
+    this.#sendRound()
+  }
+
+  #whyHopeless(nowMs: number): SunwiseError | undefined {
+    if (this.#deadlineMs <= nowMs)
+      return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
+    const { routes, routing } = this.#parts
+    const { nodes, groups, candidates } = routes.of(this.queue.partition, 'strong')
+    if (this.#diskMs > diskMsMax && !this.term.skipsDiskTimeout && countOf(candidates) > 2) {
+      this.term.hasHung = true
+      return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
+    }
+    // A run waits for no suspect. Its requests do, and may go to another leader meanwhile.
+    const health = healthOf(routing(), nodes)
+    if (planQuorum(groups, quorumLevel, health, suspectWaitMs, this.#deadlineMs - nowMs) === 'proceed') return undefined
+    return routes.notMet(nodes, groups, quorumLevel, health.up, 'none')
+  }
+
+  /** Returns whether the run goes on. Fails it after an error, or if its term is over. */
+  #continues(error: SunwiseError | undefined): boolean {
+    const { terms, promises } = this.#parts
+    const { partition } = this.queue
+    // Repair may have brought the record of a later leader. The next term of this node would depose it.
+    if (error?.code === 'NOT_LEADER' && this.#phase === 'stepping')
+      promises.learn(partition, Number(error.extra?.['term'] ?? 0))
+    const failure = terms.current(partition) === this.term ? error : notLeader(partition, promises.of(partition))
+    if (failure !== undefined) this.#fail(failure)
+    return failure === undefined
+  }
+
+  #fail(error: SunwiseError): void {
+    const { queue, term } = this
+    // A run may only have confirmed the keys of a request. That request must not start it again.
+    const hasOnlyConfirmed = this.#kind === StepKind.run && this.requests.length === 0
+    const requests = hasOnlyConfirmed ? this.followers!.splice(0, 1) : this.requests
+    const { terms, clock, leaveWindow, ended } = this.#parts
+    const hasRecords = this.#phase === 'accepting' || this.#phase === 'windowed'
+    const failsAlone = hasRecords && this.#kind === StepKind.run && !this.#ran.has(ResultFlag.hasIntent)
+    if (error.code === 'NOT_LEADER' || (this.#mayHaveWritten && !failsAlone)) term.hasEnded = true
+    else if (failsAlone) for (const name of this.#namesOfRecords()) terms.doubt(term, name)
+    const outcome = this.#mayHaveWritten && !hasOnlyConfirmed ? 'unknown' : 'none'
+    // A request that needs no space must not fail because it shared its run with one that does.
+    const isShared = (lacksCapacity(error.code) || error.extra?.['refusals'] !== undefined) && requests.some(mayGrow)
+    if (isShared) queue.separatesUntilMs = clock.monotonicMs() + separatesMs
+    this.end()
+    leaveWindow(this)
+    for (const request of requests) {
+      const isInnocent = isShared && !mayGrow(request)
+      const own = isInnocent
+        ? new SunwiseError('NOT_READY', 'Another request found the replicas full; try again')
+        : error
+      request.onResult(withOutcome(own, outcome), request.token)
+    }
+    // Without a term, the waiting requests cannot run either.
+    ended(this, queue.openIn === term && !term.hasEnded ? undefined : withOutcome(error, 'none'))
+  }
+}
+
+const separatesMs = 10_000
+
+export const mayGrow = ({ entry }: LedRequest): boolean => entry.has(EntryFlag.mayGrow)

@@ -1,0 +1,107 @@
+/**
+ * Reads a key of a strong bucket from a majority, without its leader if possible. The read repairs nothing.
+ *
+ * It responds if every later leader is sure to start from the record: if a majority lacks the key, or has
+ * the record and has promised no later term. A record of an earlier term also needs a replica's proof that
+ * it is chosen (chosen-records.ts). Otherwise the read goes to the leader. Even a record that all replicas
+ * have may still lose against the intent of a transaction that found the key absent.
+ */
+import { Result, ResultFlag } from '../../batch/result.ts'
+import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
+import { bitOf } from '../../replication/masks.ts'
+import { isTransientForRead } from '../../replication/request-errors.ts'
+import { toStrongGet } from './strong-get.ts'
+import { epochOf } from './term.ts'
+
+export class StrongRead extends QuorumRead {
+  protected override readonly isRequest = true
+  readonly #leaders: Service
+  /** The stage of the partition when the replicas were asked. */
+  #stage = 0
+  /** The term of the record that the router has read. */
+  #preReadTerm = 0
+  #promisedMax = 0
+  /** The replicas that have proved their record chosen. */
+  #chosen = 0
+
+  /** `leaders` takes an `apply` entry to the leader of its partition. */
+  constructor(parts: CoordinatorParts, services: ReadServices, leaders: Service) {
+    super(parts, services)
+    this.#leaders = leaders
+  }
+
+  protected override get scope(): RouteScope {
+    return 'strong'
+  }
+
+  protected override groupsOf({ groups, readGroups }: PartitionRoute): readonly number[] {
+    return groups.length > 1 ? groups : readGroups
+  }
+
+  protected override onReachable(nowMs: number): void {
+    const { entry } = this
+    const { routing, promises } = this.parts
+    // During a move there are two groups of replicas, and the next leader may read only the group
+    // that this read would skip.
+    if (this.groups.length > 1) return this.#askLeader()
+    this.#stage = routing().changedAt(entry.partition)
+    this.#preReadTerm = entry.term
+    this.#promisedMax = this.#chosen = 0
+    entry.term = promises.highestOf(entry.partition)
+    super.onReachable(nowMs)
+  }
+
+  protected override onPreRead(): void {
+    // The promise is read after the record, so it is at least the one that held then.
+    this.#promisedMax = this.parts.promises.of(this.entry.partition)
+  }
+
+  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
+    if (response instanceof Result) {
+      if (response.has(ResultFlag.chosen)) this.#chosen |= bitOf(position)
+      this.#promisedMax = Math.max(this.#promisedMax, response.term)
+    }
+    return super.interpret(response, position)
+  }
+
+  protected onAgreement(acks: number): void {
+    const { clock, routing } = this.parts
+    const { record, settled } = this.services
+    const agreed = this.agreedBy(acks)
+    if (agreed !== undefined) record.loadBody(agreed)
+    const term = agreed === undefined ? this.#preReadTerm : record.term
+    const isOfLatestTerm = this.#promisedMax <= term
+    // After a promise of a later stage, other replicas may have accepted later records.
+    const isProved = (this.#chosen & acks) !== 0 && epochOf(this.#promisedMax) <= this.#stage
+    const isChosen = (isOfLatestTerm || isProved) && routing().changedAt(this.entry.partition) === this.#stage
+    // The router has no proofs, but this node may have the only one.
+    if (!isChosen && this.isPreRead) return this.askAgain(this.route.self)
+    if (!isChosen || (agreed !== undefined && !record.isSettled(clock))) return this.#askLeader()
+    if (!isOfLatestTerm) settled.proof++
+    this.respondWith(agreed, acks)
+  }
+
+  /** The records usually differ because a write is on its way, so a further replica will agree with one. */
+  protected override onDifference(): void {
+    if (!this.settleByQuorum()) this.awaitAnother()
+  }
+
+  protected reconcile(): void {
+    this.#askLeader()
+  }
+
+  /** The leader waits for replicas that are starting or not ready, and follows the topology meanwhile. */
+  protected override mayRetry(): boolean {
+    return false
+  }
+
+  protected override onTooFew(): void {
+    if (isTransientForRead(this.failure) || this.failure?.code === 'SHARD_UNAVAILABLE') this.#askLeader()
+    else super.onTooFew()
+  }
+
+  #askLeader(): void {
+    this.services.settled.leader++
+    this.handOver(this.#leaders, toStrongGet(this.entry))
+  }
+}

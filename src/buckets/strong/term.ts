@@ -1,0 +1,59 @@
+/**
+ * A term is the time of one leader of a partition. Terms are numbers below 2^53, and
+ * a later term has a higher one:
+ *
+ *   bits 30-52  the epoch in which the partition entered its stage
+ *   bits 4-29   round, from 1 on
+ *   bits 0-3    the leader's position among the replicas of that stage
+ *
+ * So no two nodes take the same term, and every stage of a move begins above all earlier terms.
+ * Round 0 has no leader: it is what every replica has promised when a stage begins.
+ */
+import { assert } from '../../base/assert.ts'
+import { firstPosition, hasPosition } from '../../replication/masks.ts'
+import type { Routes } from '../../replication/replica/routes.ts'
+
+const stageUnit = 2 ** 30
+const roundUnit = 2 ** 4
+
+/** Returns round 0 of the stage that began in `epoch`. */
+export function firstTerm(epoch: number): number {
+  return epoch * stageUnit
+}
+
+/** Returns the term in the round after `term` that the replica at `position` may lead. */
+export function nextTerm(term: number, position: number): number {
+  assert(position >= 0 && position < roundUnit - 1, 'A leader must have a position, or two could share a term')
+  return term - positionOf(term) + roundUnit + position
+}
+
+export function epochOf(term: number): number {
+  return Math.floor(term / stageUnit)
+}
+
+export function hasLeader(term: number): boolean {
+  return term % stageUnit >= roundUnit
+}
+
+export function positionOf(term: number): number {
+  return term % roundUnit
+}
+
+/**
+ * Returns the position of a term's leader, or of the preferred candidate if the term has none. -1 if
+ * the term is of a stage that this node does not know yet.
+ */
+export function leaderOf(routes: Routes, partition: number, term: number): number {
+  if (epochOf(term) !== routes.changedAt(partition)) return -1
+  const { candidates } = routes.of(partition, 'strong')
+  const isNamed = hasLeader(term) && hasPosition(candidates, positionOf(term))
+  return isNamed ? positionOf(term) : firstPosition(candidates)
+}
+
+/**
+ * Returns a term above those of all leaders in the round of `term`. The result has a position that
+ * no replica has.
+ */
+export function endOfRound(term: number): number {
+  return term - positionOf(term) + roundUnit - 1
+}

@@ -1,0 +1,103 @@
+/**
+ * The terms in which this node leads partitions.
+ *
+ * **A new term** is taken only on request: if the last term was this node's, or if the sender says that
+ * the last term's leader is silent. Any other request gets NOT_LEADER with the current term. Safety
+ * never depends on this rule.
+ */
+import { assert } from '../../base/assert.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
+import { bitOf, firstPosition, hasPosition } from '../../replication/masks.ts'
+import type { LocalShards } from '../../replication/replica/local-shards.ts'
+import { wrongEpoch } from '../../replication/request-errors.ts'
+import { notLeader } from './promises.ts'
+import { epochOf, leaderOf, nextTerm } from './term.ts'
+
+export type Term = {
+  readonly number: number
+  hasEnded: boolean
+  /** Disables the disk timeout, because this node's previous term already ended with one. */
+  readonly skipsDiskTimeout: boolean
+  hasHung: boolean
+  /** The keys whose records of this term may lack a majority, each as its bucket id and its text. */
+  readonly unconfirmed: Set<string>
+}
+
+/** Maximum memory for the unconfirmed keys of all terms. Beyond it, a term ends instead. */
+const unconfirmedBytesMax = 4 * 1024 * 1024
+const bytesOf = (name: string): number => 64 + name.length
+
+type Parts = Pick<CoordinatorParts, 'routes' | 'routing' | 'promises'> & {
+  readonly localShards: Pick<LocalShards, 'isResyncing'>
+}
+
+export class Terms {
+  readonly #parts: Parts
+  /** The latest term by partition. */
+  readonly #terms: (Term | undefined)[] = new Array(Limits.partitions).fill(undefined)
+  #unconfirmedBytes = 0
+  /** Called when this node has taken the place of another replica. */
+  onDisplaced: (node: string) => void = () => {}
+
+  constructor(parts: Parts) {
+    this.#parts = parts
+  }
+
+  /** Returns the term in which this node leads now, if any. */
+  current(partition: number): Term | undefined {
+    const term = this.#terms[partition]
+    return term?.hasEnded === false && term.number === this.#parts.promises.of(partition) ? term : undefined
+  }
+
+  /**
+   * Makes this node the leader if it should be. Otherwise returns why it is not. `known` is the highest
+   * term that the sender knows, and `silent` has the replicas that do not respond to the sender.
+   * `isTransfer`: the sender is the leader, and names itself there.
+   */
+  take(partition: number, known: number, silent: number, isTransfer = false): SunwiseError | undefined {
+    const { routes, routing, promises, localShards } = this.#parts
+    promises.learn(partition, known)
+    if (localShards.isResyncing(partition)) {
+      return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node and is being repaired`)
+    }
+    if (this.current(partition) !== undefined) return undefined
+    const { self, candidates, nodes } = routes.of(partition, 'strong')
+    const promised = promises.of(partition)
+    const leader = leaderOf(routes, partition, promised)
+    if (leader < 0 || (candidates & self) === 0) return wrongEpoch()
+    // The positions of another stage name other replicas.
+    const displaces = epochOf(known) === routing().changedAt(partition) && hasPosition(silent, leader)
+    if (bitOf(leader) !== self && !displaces) return notLeader(partition, promised)
+    const before = this.#terms[partition]
+    const number = nextTerm(promised, firstPosition(self))
+    assert(number > (before?.number ?? 0), 'A leader must never take a term twice')
+    promises.learn(partition, number)
+    if (before !== undefined) for (const name of before.unconfirmed) this.confirm(before, name)
+    this.#terms[partition] = {
+      number,
+      hasEnded: false,
+      skipsDiskTimeout: before?.hasHung === true,
+      hasHung: false,
+      unconfirmed: new Set(),
+    }
+    if (bitOf(leader) !== self && !isTransfer) this.onDisplaced(nodes[leader]!)
+    return undefined
+  }
+
+  /** Records that a key's record may lack a majority. */
+  doubt(term: Term, name: string): void {
+    if (term.unconfirmed.has(name)) return
+    if (this.#unconfirmedBytes + bytesOf(name) > unconfirmedBytesMax) term.hasEnded = true
+    else {
+      term.unconfirmed.add(name)
+      this.#unconfirmedBytes += bytesOf(name)
+    }
+  }
+
+  /** Records that a majority has accepted a key's latest record. */
+  confirm(term: Term, name: string): void {
+    if (term.unconfirmed.delete(name)) this.#unconfirmedBytes -= bytesOf(name)
+  }
+}

@@ -1,0 +1,157 @@
+/**
+ * Applies the `replicate` entries of a shard: merges the record of another replica into this one's. Hints
+ * and repair send such entries too, so the shard goes by the records alone, and need not know their bucket.
+ *
+ * If both are common records and the new one simply replaces the old one, it is stored as it is. Otherwise
+ * both are decoded, and the pure functions of versions/ decide.
+ */
+import { noBytes, pad4 } from '../base/bytes.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { EntryFlag } from '../batch/entry.ts'
+import { ResultFlag } from '../batch/result.ts'
+import { decodeSet, encodeSet, portableBytesAt } from '../storage/portable-record.ts'
+import { recordBytesOf, recordHeaderBytes } from '../storage/record.ts'
+import { RecordCursor } from '../storage/record-cursor.ts'
+import { isReservedKey } from '../storage/reserved-keys.ts'
+import { DotSet } from '../versions/dot-set.ts'
+import { isEmptyState } from '../versions/merging/state-codec.ts'
+import { compareStamps } from '../versions/stamp.ts'
+import { isInTransactionAt } from '../versions/strong/key-metadata.ts'
+import { contentOf } from '../versions/strong/step.ts'
+import { agreesWith, counterOf, hasValue, isDeleted, joinWithDotSet, joinWithDotSets } from '../versions/version-set.ts'
+import { malformed, noActorIndex, uncommon } from './entry-writer.ts'
+import { needsMoreSpace } from './record-growth.ts'
+
+export class RecordMerges {
+  readonly #writer: EntryWriter
+  readonly #incoming = new RecordCursor()
+
+  constructor(writer: EntryWriter) {
+    this.#writer = writer
+  }
+
+  /**
+   * Versions that were replaced here do not return: see
+   * joinWithDotSet. @throws TABLE_CORRUPT, DISK_FAILED
+   */
+  merge(): Obstacle {
+    const writer = this.#writer
+    const { partition } = writer.entry
+    const dotSet = writer.store.dotSetOf(partition)
+    if (dotSet === undefined) {
+      return new SunwiseError('NOT_READY', `Cannot merge into partition ${partition}: it is not marked as replicated`)
+    }
+    if (!writer.lookup()) return 'block'
+    const obstacle = writer.loadOld() ? this.#replaceOld(dotSet) : uncommon
+    return obstacle === uncommon ? this.#mergeDecoded(dotSet) : obstacle
+  }
+
+  /** Stores the incoming record as it is, if it has seen all of the old one, and no stamp contradicts that. */
+  #replaceOld(dotSet: DotSet): Obstacle | typeof uncommon {
+    const writer = this.#writer
+    const { store, entry, record: old } = writer
+    const next = this.#incoming
+    const exists = old.count > 0
+    if (!next.loadPortable(entry.u8, entry.i32, entry.bodyStart, entry.bodyBytes)) return uncommon
+    if (exists && next.isBlind !== old.isBlind) return uncommon
+    if (exists && next.isBlind && compareStamps(next.stamp, old.stamp) <= 0) return uncommon
+    // A delete in a merging bucket looks like a value that has expired.
+    if (!next.isBlind && (next.expiresAtMs !== 0 || next.metadata.length > 0 || old.metadata.length > 0))
+      return uncommon
+    if (!next.resolve(store.actors) || !next.descends(old)) return uncommon
+    const actor = next.actors[next.writer]!
+    if (old.covers(actor, next.counter) || dotSet.covers(actor, next.counter)) return uncommon
+    if (next.covers(store.actor, store.nextCounter(entry.partition))) return uncommon
+    const { metadata, value } = next
+    const hasBallot = metadata.length > 0
+    const bytes = next.bytes(entry.keyBytes)
+    if (bytes > store.recordBytesMax || (hasBallot && isReservedKey(entry.u8, entry.keyStart))) return uncommon
+    const grows = !next.isTombstone && (!exists || old.isTombstone || value.length > old.value.length)
+    const isNeeded = hasBallot && (!grows || isInTransactionAt(metadata.u8, metadata.start))
+    return this.#storeMerged(next, bytes, next.isTombstone, isNeeded, hasBallot, undefined, 0)
+  }
+
+  #mergeDecoded(dotSet: DotSet): Obstacle {
+    const writer = this.#writer
+    const { store, entry } = writer
+    const { u8, bodyStart, bodyBytes, partition } = entry
+    const bodyEnd = bodyStart + bodyBytes
+    const recordEnd =
+      bodyBytes < recordHeaderBytes ? bodyEnd : Math.min(bodyEnd, bodyStart + portableBytesAt(u8, bodyStart))
+    const indexOf = (low: number, high: number): number => store.actors.indexOf(low, high)
+    const incoming = decodeSet(u8, bodyStart, recordEnd, indexOf)
+    if (typeof incoming === 'string') return incoming === 'actor' ? noActorIndex() : malformed('record')
+    if (counterOf(incoming.vector, store.actor) >= store.nextCounter(partition)) return 'actor'
+    const theirs = recordEnd === bodyEnd ? undefined : DotSet.decode(u8, pad4(recordEnd), bodyEnd, indexOf)
+    if (typeof theirs === 'string') return malformed('dot set')
+    const local = store.setOf(store.found)
+    const sent = writer.withoutOldIds(incoming)
+    const merged =
+      theirs === undefined ? joinWithDotSet(local, sent, dotSet) : joinWithDotSets(local, sent, dotSet, theirs)
+    const next = merged === local ? local : writer.withoutOldIds(merged)
+    const knowsMore = entry.has(EntryFlag.checked) && !agreesWith(next, sent)
+    const causalContext = knowsMore ? encodeSet(withoutContent(next), store.actors) : undefined
+    const flags = knowsMore && hasValue(local, writer.time.epochMs()) ? ResultFlag.hadValue : 0
+    // A set with dedup ids is stored even if it has no versions. Otherwise a repeated delete would
+    // remove newer values.
+    const isEmpty = store.found.bytes === 0 && next.versions.length === 0 && next.dedupIds.length === 0
+    if ((next === local || isEmpty) && writer.mayStayAsItIs) {
+      const stored = knowsMore ? encodeSet(withoutContent(local), store.actors) : undefined
+      return this.#respondToMerge(stored, flags, writer.isOldDurable, false)
+    }
+    const bytes = recordBytesOf(next, entry.keyBytes)
+    if (bytes > store.recordBytesMax) {
+      const message = `Cannot merge versions of ${bytes} bytes: a segment holds at most ${store.recordBytesMax}`
+      return new SunwiseError('VERSION_SET_TOO_LARGE', message)
+    }
+    const { metadata } = next
+    const isEmptied = next.versions.length > 0 && next.versions.every(isEmptyState)
+    const isNeeded =
+      metadata === undefined
+        ? isEmptied && store.found.bytes > 0
+        : theirs === undefined && (isInTransactionAt(metadata, 0) || !needsMoreSpace(entry.key, local, contentOf(next)))
+    const isDelete = isEmptied || isDeleted(next)
+    return this.#storeMerged(next, bytes, isDelete, isNeeded, metadata !== undefined, causalContext, flags)
+  }
+
+  /**
+   * `isNeeded`: even a full disk must accept a strong record that belongs to a transaction, or whose
+   * value does not grow. Reads and deletes cannot finish until such records are replicated. It must also
+   * accept the delete of a merging value, which can be larger than that value.
+   */
+  #storeMerged(
+    next: RecordCursor | VersionSet,
+    bytes: number,
+    isDelete: boolean,
+    isNeeded: boolean,
+    hasBallot: boolean,
+    causalContext: Uint8Array | undefined,
+    flags: number,
+  ): Obstacle {
+    const writer = this.#writer
+    const { oldMemoryBytes } = writer
+    const frees = bytes <= oldMemoryBytes || (writer.store.found.isInTable ? isDelete : isNeeded && oldMemoryBytes > 0)
+    // Always sync a strong record. A reader counts every replica that returns the record towards
+    // its majority, so a crash must not undo the record.
+    const sync = hasBallot || writer.mustSync()
+    if (!writer.stage(next, bytes, isNeeded ? 0 : bytes - oldMemoryBytes, frees, sync)) return 'space'
+    return this.#respondToMerge(causalContext, flags, sync, true)
+  }
+
+  #respondToMerge(
+    causalContext: Uint8Array | undefined,
+    flags: number,
+    isDurable: boolean,
+    hasStaged: boolean,
+  ): undefined {
+    const writer = this.#writer
+    // Report the horizon instead of the closed time, which also depends on this node's clock.
+    // Otherwise one fast clock would push all stamps into the future.
+    writer.result.createWith(0, causalContext ?? noBytes).closedMs = writer.store.times.current.horizonMs
+    return writer.respond(flags | writer.resyncingFlag, isDurable, hasStaged)
+  }
+}
+
+function withoutContent(set: VersionSet): VersionSet {
+  return { ...set, versions: set.versions.map((version) => ({ ...version, value: noBytes })) }
+}

@@ -1,0 +1,189 @@
+/** A router and its coordinator. Entries for replicas are recorded, and tests respond to them. */
+import assert from 'node:assert/strict'
+import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { type Handler, KeyEntry } from '../../src/batch/entry.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
+import { Result, ResultFlag } from '../../src/batch/result.ts'
+import { Coordinator } from '../../src/buckets/coordinator.ts'
+import { Router } from '../../src/buckets/router.ts'
+import type { LocalShards } from '../../src/replication/replica/local-shards.ts'
+import { Routes } from '../../src/replication/replica/routes.ts'
+import type { Routing } from '../../src/replication/replica/routing.ts'
+import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
+import type { ReadOptions, Receipt, WriteRequestOptions } from '../../src/replication/requests.ts'
+import { emptyRecord, encodeSet } from '../../src/storage/portable-record.ts'
+import { ActorRegistry } from '../../src/versions/actor-registry.ts'
+import { apply } from '../../src/versions/mutation.ts'
+import { decodeMutation } from '../../src/versions/mutation-codec.ts'
+import { emptyVersionSet } from '../../src/versions/version-set.ts'
+import { promisesOf } from '../replication/replicas-double.ts'
+import { SimClock } from '../sim/sim-clock.ts'
+import { bucketOf } from '../support/bucket.ts'
+
+export const failure = (code: ErrorCode, outcome: Outcome = 'none'): SunwiseError =>
+  new SunwiseError(code, 'Failed', { outcome })
+
+export const resultOf = (flags: number, body: Uint8Array = new Uint8Array(0)): Result =>
+  new Result().createWith(flags, body)
+export const ack = resultOf(ResultFlag.durable)
+/** The ack of a replica that knows more of the key. */
+export const conflict = resultOf(ResultFlag.durable, emptyRecord)
+
+export const nodesIn = ({ nodes = [] }: Receipt): string => nodes.map(({ node }) => node).join('')
+
+type Asked = { readonly node: string; readonly entry: KeyEntry; readonly handler: Handler; readonly token: number }
+
+/** Entries that have no result yet. */
+export class AskedEntries {
+  readonly waiting: Asked[] = []
+
+  get nodes(): string[] {
+    return this.waiting.map(({ node }) => node)
+  }
+
+  add(node: string, entry: KeyEntry, handler: Handler, token: number): void {
+    const u8 = entry.u8.slice(entry.start, entry.start + entry.bytes)
+    this.waiting.push({ node, entry: new KeyEntry().moveTo(u8, new Int32Array(u8.buffer), 0), handler, token })
+  }
+
+  take(node: string): Asked {
+    assert.ok(this.nodes.includes(node), `${node} was asked`)
+    return this.waiting.splice(this.nodes.indexOf(node), 1)[0]!
+  }
+
+  respond(node: string, result: Result | SunwiseError): void {
+    const { handler, token } = this.take(node)
+    handler.onResult(result, token)
+  }
+}
+
+export class CoordinatorFixture {
+  readonly self: string
+  readonly clock = new SimClock()
+  readonly random = new SeededRandom('coordinator')
+  readonly actors = new ActorRegistry()
+  readonly reads = new AskedEntries()
+  /** Entries that assign a dot, or go to a leader. */
+  readonly writes = new AskedEntries()
+  readonly merges = new AskedEntries()
+  /** The replicas of every key. Two groups mean that it moves. Raise `epoch` with a later change. */
+  groups = [['a', 'b', 'c']]
+  epoch = 1
+  fallbacks = ['f', 'g']
+  readonly down = new Set<string>()
+  readonly suspects = new Set<string>()
+  /** Nodes that are known to be down, but have not been silent for long. */
+  readonly dead = new Set<string>()
+  readonly hinted: string[] = []
+  bucket = bucketOf({ replicationFactor: 3, r: 'quorum', w: 'quorum' })
+  readonly key = Buffer.from('key')
+  /** For each request that has ended: the nodes in its receipt, or its error. */
+  readonly results: string[] = []
+
+  readonly routing = (): Routing => ({
+    epoch: this.epoch,
+    siteOf: () => 'default',
+    readersOf: () => this.groups[0]!,
+    writersOf: () => this.groups,
+    fallbacksOf: () => this.fallbacks,
+    isSuspect: (node) => this.suspects.has(node),
+    isStalled: () => false,
+    isSiteAlive: () => true,
+    isGone: (node) => this.down.has(node),
+    isAlive: (node) => !this.down.has(node) && !this.suspects.has(node) && !this.dead.has(node),
+    changedAt: () => 1,
+    epochsAt: () => ({ epoch: this.epoch, minEpoch: 0 }),
+    accepts: () => true,
+    holds: () => true,
+  })
+  readonly options: ConstructorParameters<typeof Coordinator>[0]
+  readonly coordinator: Coordinator
+  readonly router: Router
+
+  constructor(self = 'a', pendingBytesMax = 10_000) {
+    this.self = self
+    const { clock, random, routing } = this
+    const entriesOf = ({ kind }: KeyEntry): AskedEntries =>
+      kind === FrameKind.read ? this.reads : kind === FrameKind.replicate ? this.merges : this.writes
+    const common = { clock, random, localShards: {} as LocalShards, durability: 'sync' } as const
+    this.options = {
+      ...common,
+      self,
+      routing,
+      routes: new Routes(self, routing),
+      replicas: { of: (node) => ({ submit: (...call) => entriesOf(call[0]).add(node, ...call) }) },
+      hints: {
+        missed: (node) => this.hinted.push(`key for ${node}`),
+        missedHere: (node) => this.hinted.push(`exchange with ${node}`),
+        keep: (node) => this.hinted.push(`set for ${node}`),
+      },
+      promises: promisesOf(),
+      reachability: { requested: () => {}, isOverdue: () => false },
+      bucketOf: () => this.bucket,
+      pendingBytesMax,
+    }
+    this.coordinator = new Coordinator(this.options)
+    this.router = new Router({
+      ...common,
+      member: self,
+      // It is empty, so every request needs the coordinator.
+      sharedRouting: new SharedRouting(),
+      service: this.coordinator,
+      lists: { list: () => assert.fail('No list is expected') },
+    })
+  }
+
+  readonly #record = (error: SunwiseError | undefined, response: { receipt: Receipt } | undefined): void =>
+    void this.results.push(error === undefined ? nodesIn(response!.receipt) : `${error.code} ${error.outcome}`)
+
+  get(options: ReadOptions = {}): this {
+    this.router.get(this.bucket, this.key, options, this.#record)
+    return this
+  }
+
+  put(options: WriteRequestOptions = {}, valueBytes = 1): this {
+    this.router.mutate(
+      this.bucket,
+      { op: 'put', key: this.key, value: new Uint8Array(valueBytes), options },
+      this.#record,
+    )
+    return this
+  }
+
+  /** Responds like a replica that has nothing of the key. Returns the time of the write's stamp. */
+  assignDot(node: string, closedMs = 0, reportedMs = closedMs): number {
+    const { entry, handler, token } = this.writes.take(node)
+    const mutation = decodeMutation(entry.body)!
+    const dot = { actor: this.actors.indexOf(1, 2), counter: mutation.context === undefined ? 1 : 2 }
+    const { timeUs } = mutation.stamp!
+    const set = timeUs < 1000 * closedMs ? emptyVersionSet : apply(emptyVersionSet, mutation, dot, this.actors)
+    assert.ok(typeof set !== 'string')
+    const result = resultOf(ResultFlag.durable, encodeSet(set, this.actors))
+    result.closedMs = reportedMs
+    handler.onResult(result, token)
+    result.release()
+    return timeUs
+  }
+
+  /** Lets every replica acknowledge the records that it was sent. */
+  ackAll(): void {
+    for (const node of this.merges.nodes) this.merges.respond(node, ack)
+  }
+
+  tick(): void {
+    this.coordinator.tick()
+  }
+
+  /** Advances the clock in steps of 10 ms, with a tick after each. */
+  pass(durationMs: number): void {
+    for (let passedMs = 0; passedMs < durationMs; passedMs += 10) {
+      this.clock.advance(10)
+      this.tick()
+    }
+  }
+
+  assertReleased(): void {
+    assert.deepEqual([this.coordinator.pendingCount, this.coordinator.pendingBytes], [0, 0], 'The budget is released')
+  }
+}

@@ -1,0 +1,138 @@
+/** Tests the limits of a coordinator. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { FrameKind } from '../../src/batch/frame.ts'
+import { Limits } from '../../src/config.ts'
+import { retryDelayMs, suspectWaitMs } from '../../src/replication/quorum.ts'
+import { decodeMutation } from '../../src/versions/mutation-codec.ts'
+import { usedArrayBufferBytes } from '../support/array-buffers.ts'
+import { bucketOf } from '../support/bucket.ts'
+import { textOf } from '../support/bytes.ts'
+import { ack, CoordinatorFixture, failure } from './coordinator-fixture.ts'
+
+test('Coordinator limits the bytes of pending writes and releases them afterwards', () => {
+  const fixture = new CoordinatorFixture()
+  const { writes, results, coordinator } = fixture
+  fixture.groups = [['a']]
+  fixture.put({}, 20_000)
+  assert.equal(writes.nodes.length, 1, 'A write of any size is admitted when none is pending')
+  writes.respond('a', failure('TIMEOUT'))
+  assert.deepEqual(results.splice(0), ['TIMEOUT none'])
+  fixture.assertReleased()
+  fixture.put({}, 6000).put({}, 6000)
+  assert.deepEqual([results, writes.nodes], [['OVERLOADED none'], ['a']])
+  fixture.put({}, 2900)
+  assert.deepEqual([writes.nodes.length, coordinator.pendingBytes], [2, 6144 + 3072], 'Buffers count in full')
+  for (const node of writes.nodes) writes.respond(node, failure('TIMEOUT'))
+  fixture.assertReleased()
+})
+
+test('Coordinator limits the number of pending requests', () => {
+  const fixture = new CoordinatorFixture('a', Limits.pendingBytesMax)
+  for (let count = 0; count <= Limits.pendingRequestsMax; count++) fixture.get({ r: 1 })
+  assert.deepEqual(fixture.results, ['OVERLOADED none'])
+})
+
+test('Coordinator refuses a level above the number of replicas that the key has now', () => {
+  const fixture = new CoordinatorFixture()
+  fixture.groups = [['a', 'b']]
+  assert.deepEqual(fixture.get({ r: 3 }).put({ w: 3 }).results, ['QUORUM_NOT_MET none', 'QUORUM_NOT_MET none'])
+  fixture.assertReleased()
+})
+
+test('Coordinator: the caller may reuse the key and the value once mutate() returns', () => {
+  const fixture = new CoordinatorFixture()
+  const shared = Buffer.from('key value')
+  const write = { op: 'put', key: shared.subarray(0, 3), value: shared.subarray(4), options: { w: 'one' } } as const
+  let context: Uint8Array | undefined
+  fixture.router.mutate(fixture.bucket, write, (_, response) => {
+    context = response!.context
+  })
+  shared.fill(0xff)
+  // The second replica gets the write from the coordinator's own memory.
+  fixture.writes.respond('a', failure('DISK_FULL'))
+  assert.equal(textOf(decodeMutation(fixture.writes.waiting[0]!.entry.body)!.operand), 'value')
+  fixture.assignDot('b')
+  assert.deepEqual(
+    fixture.merges.waiting.map(({ entry }) => textOf(entry.key)),
+    ['key', 'key'],
+  )
+  // A context is valid only for its own key.
+  assert.ok(context !== undefined)
+  assert.deepEqual([fixture.put({ context }).results, fixture.writes.nodes], [[], ['a']])
+})
+
+test('Coordinator: writes that wait for a hung replica retain only their own memory', () => {
+  const fixture = new CoordinatorFixture('a', 1 << 20)
+  const before = usedArrayBufferBytes()
+  const [count, waitingOfEach] = [10_000, 50]
+  for (let index = 0; index < count; index++) {
+    fixture.put({}, 200).assignDot('a')
+    if (index % waitingOfEach === 0) fixture.merges.take('c')
+    fixture.ackAll()
+  }
+  assert.equal(fixture.coordinator.pendingCount, count / waitingOfEach)
+  const held = usedArrayBufferBytes() - before
+  assert.ok(held < 1024 * 1024, `${count / waitingOfEach} small writes hold ${held} bytes`)
+})
+
+test('Coordinator: a call to a silent replica does not retain a write that another one applied', () => {
+  const fixture = new CoordinatorFixture('elsewhere')
+  const before = usedArrayBufferBytes()
+  const silent = Array.from({ length: 100 }, () => {
+    const { handler, token } = fixture.put({}, 100_000).writes.take('a')
+    fixture.pass(150)
+    fixture.assignDot('b')
+    fixture.ackAll()
+    return { handler, token }
+  })
+  assert.ok(usedArrayBufferBytes() - before < 2 * 1024 * 1024)
+  fixture.assertReleased()
+  fixture.put()
+  for (const { handler, token } of silent) handler.onResult(ack, token)
+  assert.deepEqual([fixture.results.length, fixture.merges.nodes], [100, []], 'A late result ends no other write')
+})
+
+test('Coordinator: requests for a leader count as pending until they end', () => {
+  const fixture = new CoordinatorFixture('elsewhere')
+  const { writes, results, coordinator } = fixture
+  fixture.bucket = bucketOf({ consistency: 'strong' })
+  fixture.put({}, 6000).put({}, 6000)
+  assert.deepEqual(results.splice(0), ['OVERLOADED none'])
+  assert.deepEqual(
+    writes.waiting.map(({ entry }) => entry.kind),
+    [FrameKind.apply],
+  )
+  fixture.get({ r: 1 })
+  assert.equal(coordinator.pendingCount, 2, 'A small read is still admitted')
+  fixture.clock.advance(Limits.timeoutMsDefault + 1)
+  fixture.tick()
+  for (const node of writes.nodes) writes.respond(node, failure('TIMEOUT', 'unknown'))
+  assert.deepEqual(results.sort(), ['TIMEOUT none', 'TIMEOUT unknown'])
+  fixture.assertReleased()
+})
+
+test('Coordinator waits for a suspected node only if the request needs it, and only briefly', () => {
+  for (const op of ['get', 'put'] as const) {
+    /** Returns how long a quorum request waits while c is suspected. */
+    const waitedMs = ({ down = 'b', returnsAtMs = -1, timeoutMs = 5000 }): number => {
+      const fixture = new CoordinatorFixture()
+      const { reads, writes, results, coordinator } = fixture
+      fixture.down.add(down)
+      fixture.suspects.add('c')
+      fixture[op]({ timeoutMs })
+      let passedMs = 0
+      for (; reads.nodes.length + writes.nodes.length + results.length === 0 && passedMs < 5000; passedMs += 10) {
+        assert.ok(coordinator.pendingBytes > 0, 'A waiting request counts against the budget')
+        if (passedMs === returnsAtMs) fixture.suspects.clear()
+        fixture.pass(10)
+      }
+      if (results.length > 0) fixture.assertReleased()
+      return passedMs
+    }
+    assert.equal(waitedMs({ down: 'elsewhere' }), 0)
+    assert.equal(waitedMs({ returnsAtMs: 2 * retryDelayMs }), 3 * retryDelayMs)
+    assert.equal(waitedMs({}), suspectWaitMs)
+    assert.equal(waitedMs({ timeoutMs: 300 }), 300 - retryDelayMs)
+  }
+})

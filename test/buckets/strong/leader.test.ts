@@ -1,0 +1,123 @@
+/** How a leader handles large records, with a shard that responds at once. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ByteBudget } from '../../../src/base/byte-budget.ts'
+import { bucketIdOf } from '../../../src/base/ids.ts'
+import { FrameWriter } from '../../../src/batch/batch.ts'
+import { KeyEntry } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
+import { handlerOf } from '../../../src/batch/operation.ts'
+import { Result } from '../../../src/batch/result.ts'
+import { StepKind } from '../../../src/buckets/strong/apply.ts'
+import { Leader } from '../../../src/buckets/strong/leader.ts'
+import { Routes } from '../../../src/replication/replica/routes.ts'
+import type { Routing } from '../../../src/replication/replica/routing.ts'
+import type { ResolvedBucket } from '../../../src/replication/requests.ts'
+import { bareMutation } from '../../../src/versions/mutation.ts'
+import { encodeRequestTail, requestBytes, writeRequest } from '../../../src/versions/strong/request-codec.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { usedArrayBufferBytes } from '../../support/array-buffers.ts'
+import { bucketOf } from '../../support/bucket.ts'
+import { bytesOf } from '../../support/bytes.ts'
+
+const record = new Uint8Array(1024 * 1024)
+const ack = new Result().create(0, 0)
+
+/** Returns the result of a step. A request gets a response, and writes `record`. */
+function stepped({ positions, bucketId, key }: KeyEntry): Result {
+  const frames = new FrameWriter()
+  const written = new KeyEntry().create(FrameKind.replicate, bucketId, key, record.length)
+  for (const frame of positions === StepKind.run ? [ack, written] : []) frame.copyTo(frames.append(frame.bytes))
+  return new Result().createWith(0, frames.written)
+}
+
+/** `sent` has the calls that acknowledge the records in flight. */
+function leaderFixture() {
+  const sent: (() => void)[] = []
+  const terms = new Map<number, number>()
+  const routing = {
+    epoch: 0,
+    changedAt: () => 0,
+    siteOf: () => 'default',
+    readersOf: () => ['self'],
+    writersOf: () => [['self']],
+    epochsAt: () => ({ epoch: 0, minEpoch: 0 }),
+    holds: () => true,
+  } as Partial<Routing> as Routing
+  type Parts = ConstructorParameters<typeof Leader>[0]
+  const parts: Partial<Parts> = {
+    clock: new SimClock(),
+    routing: () => routing,
+    routes: new Routes('self', () => routing),
+    budget: new ByteBudget(2 ** 30),
+    refusal: () => undefined,
+    bucketOf: () => strong(1),
+    promises: {
+      of: (partition) => terms.get(partition) ?? 0,
+      highestOf: () => assert.fail(),
+      learn: (partition, term) => void terms.set(partition, Math.max(term, terms.get(partition) ?? 0)),
+      promise: (_partition, _term, done) => done(undefined),
+    },
+    localShards: {
+      isResyncing: () => false,
+      readerOf: () => assert.fail(),
+      hashOf: ({ slot }) => slot,
+      submit: (entry, handler, token) => handler.onResult(stepped(entry), token),
+    },
+  }
+  const leader = new Leader(
+    parts as Parts,
+    { read: () => assert.fail() },
+    {
+      replicate(_entry, { length }, _holder, _flags, _stampUs, handler, token) {
+        if (length === record.length) sent.push(() => handler.onResult(ack, token))
+        else handler.onResult(ack, token)
+      },
+    },
+  )
+  let responses = 0
+  const handler = handlerOf((result) => {
+    assert.ifError(result instanceof Result ? undefined : result)
+    responses++
+  })
+  const write = (bucket: ResolvedBucket, name: string, value: Uint8Array, ...others: string[]): void => {
+    const key = bytesOf(name)
+    const checks = others.map((other) => ({ key: bytesOf(other), mutation: bareMutation('check') }))
+    const request = { writer: undefined, operations: [{ key, mutation: bareMutation('put', value) }, ...checks] }
+    const tail = encodeRequestTail(request)
+    const entry = new KeyEntry().create(FrameKind.apply, bucket.id, key, requestBytes(request, tail))
+    writeRequest(entry.u8, entry.bodyStart, request, tail)
+    entry.deadline = parts.clock!.monotonicMs() + 1000
+    leader.submit(entry, handler, 0)
+  }
+  return { sent, write, responses: () => responses }
+}
+
+const strong = (id: number): ResolvedBucket =>
+  bucketOf({ id: bucketIdOf(id), replicationFactor: 1, consistency: 'strong' })
+
+test('Leader: large records of small requests wait for the window of their own bucket', () => {
+  const { sent, write, responses } = leaderFixture()
+  for (let index = 0; index < 10; index++) write(strong(1), `key ${index}`, bytesOf('small'))
+  assert.equal(sent.length, 2)
+  write(strong(2), 'other', bytesOf('small'))
+  assert.equal(sent.length, 3)
+  while (sent.length > 0) sent.shift()!()
+  assert.equal(responses(), 11)
+})
+
+test('Leader: records as large as their requests need no window', () => {
+  const { sent, write } = leaderFixture()
+  for (let index = 0; index < 10; index++) write(strong(1), `key ${index}`, record)
+  assert.equal(sent.length, 10)
+})
+
+test('Leader: requests and runs that have ended keep no large buffers', () => {
+  const { sent, write, responses } = leaderFixture()
+  const before = usedArrayBufferBytes()
+  for (let index = 0; index < 32; index++) write(strong(1), `{${index}}a`, record, `{${index}}b`)
+  while (sent.length > 0) sent.shift()!()
+  const keptBytes = usedArrayBufferBytes() - before
+  assert.equal(responses(), 32)
+  assert.ok(keptBytes < 8 * record.length, `${keptBytes} bytes are still in use`)
+})
