@@ -364,7 +364,11 @@ export class ClusterMember {
     this.#lists = new QuorumList(common)
     this.inspector = new KeyInspector({ ...common, actors: this.#lists.actors })
     this.router = new Router({ ...options, member: nodeId, localShards, service: this.coordinator, lists: this.#lists })
-    this.notices = new MemberNotices({ ...common, send: (to, bytes) => this.#peers.send(to, Channel.notices, bytes) })
+    this.notices = new MemberNotices({
+      ...common,
+      readScopeOf: (id) => this.coordinator.readScopeOf(id),
+      send: (to, bytes) => this.#peers.send(to, Channel.notices, bytes),
+    })
     this.#resyncList = new ResyncList(catalog)
     this.replicaManager = new ReplicaManager({
       self: nodeId,
@@ -420,7 +424,7 @@ export class ClusterMember {
       server,
       credit,
       repairFirst,
-      leader: this.coordinator.leader,
+      leader: this.coordinator.kinds.strong.leader,
       relays: this.coordinator.relays,
     })
     const liveBuckets = (): Iterable<ResolvedBucket> => this.#buckets.values()
@@ -902,7 +906,7 @@ export class ClusterMember {
     }
     this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.reachability, this.stalledDisks)
     this.#recordMembers(topology)
-    this.coordinator.leader.retain((id) => this.#buckets.has(id))
+    this.coordinator.kinds.strong.leader.retain((id) => this.#buckets.has(id))
     this.replicaManager.adopt(topology)
     this.transfers.adopt(topology)
     this.#publishRouting()

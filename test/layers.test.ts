@@ -26,6 +26,8 @@ const coreMayImport: Record<string, readonly string[]> = {
   redis: ['base', 'config.ts', 'versions', 'cluster'],
   shard: [...basics, 'notices', 'versions', 'cluster', 'storage', 'batch'],
   replication: [...basics, 'notices', 'versions', 'cluster', 'storage', 'batch', 'redis', 'shard'],
+  buckets: [...basics, 'versions', 'cluster', 'storage', 'batch', 'redis', 'shard', 'replication'],
+  'member.ts': [...basics, 'cluster', 'storage', 'batch', 'replication', 'buckets'],
 }
 const core = Object.keys(coreMayImport)
 /** All layers from low to high. Every file and folder directly in src/ needs a row. */
@@ -129,6 +131,30 @@ test('Layers: the subfolders of a folder do not import each other in circles', (
     for (const other of uses.get(folder) ?? []) visit(other, [...path, folder])
   }
   for (const folder of uses.keys()) visit(folder, [])
+})
+
+test('Layers: replication/ and shard/ do not ask for the kind of a bucket', () => {
+  const asks = /(?<!ResultFlag|this)\.(consistency|conflict)\b|\b(consistency|conflict)(, \w+)* \}|\bforKind\b/
+  const askers = files.filter((file) => asks.test(codeOf(readFileSync(join(root, file), 'utf8'))))
+  assert.ok(askers.includes('buckets/kind.ts'))
+  assert.deepEqual(
+    askers.filter((file) => ['replication', 'shard'].includes(top(file))),
+    [],
+  )
+})
+
+test('Layers: each kind of bucket has the same entry points, and the available kind needs no other', () => {
+  for (const kind of ['available', 'merging', 'strong'])
+    for (const name of ['request', 'coordinator', 'apply']) assert.ok(files.includes(`buckets/${kind}/${name}.ts`))
+  for (const file of files.filter((each) => each.startsWith('buckets/available/')))
+    for (const target of importsOf(file)) assert.doesNotMatch(target, /^\.\.\/(merging|strong)\//, file)
+})
+
+test('Layers: the files that explain a degraded write are few, and mention neither leaders nor edits', () => {
+  const section = readFileSync(join(root, 'ARCHITECTURE.md'), 'utf8').split('## One write')[1]!.split('\n#')[0]!
+  const named = new Set([...section.matchAll(/`([\w/-]+\.ts)/g)].map(([, file]) => file!))
+  assert.ok(named.size > 5 && named.size <= 12, [...named].join())
+  for (const file of named) assert.doesNotMatch(readFileSync(join(root, file), 'utf8'), /leader|(?<!cr)edit/i, file)
 })
 
 test('Layers: no clock, timer, randomness or promise in the core', () => {

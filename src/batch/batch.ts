@@ -159,7 +159,7 @@ function isPeerEntry(entry: KeyEntry): boolean {
   const { kind, keyBytes, keyStart } = entry
   return (
     kind >= FrameKind.read &&
-    kind <= FrameKind.takeOver &&
+    kind <= FrameKind.edit &&
     entry.bytes > entryHeaderBytes &&
     keyBytes > 0 &&
     keyBytes <= Limits.keyBytesMax &&

@@ -20,11 +20,11 @@
  *     apply      run a strong request         strong/request-codec.ts       its response
  *     replicate  merge a record               record | dot set or node      causal context, or empty
  *     takeOver   lead the key's partition     empty                         empty
+ *     edit       change a merging value       merging/edit-codec.ts         outcomes, and record
  *     step       run several strong requests  entries (shard/strong/)       results and entries
  *     keepHint   store a hint                 its value (hint-record.ts)    empty
  *     dropHint   remove a hint                empty                         empty
  *
- * The result of a `write` in a merging bucket is in versions/merging/edit-codec.ts.
  * A record is a portable record (storage/portable-record.ts). A digest is u32 low, u32 high, and
  * the u32 epoch in which it was read.
  */

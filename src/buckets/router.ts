@@ -1,12 +1,7 @@
 /**
  * Takes the requests of clients. Every serving thread has one router, in an embedded store, a single
  * server and a cluster member alike. It checks a request, writes it as an entry (batch/entry.ts), and
- * builds the response from the entry's result:
- *
- *   key-reads.ts         reads
- *   key-writes.ts        writes in available buckets
- *   key-edits.ts         writes in merging buckets
- *   strong-requests.ts   what a strong bucket must order
+ * builds the response from the entry's result. It does so through the part for the bucket's kind (kind.ts).
  *
  * A single node gives the entries to its shards, whose ack meets every level. A member gives them to
  * its coordinator, on the node thread. Lists are no entries, because they are about whole partitions.
@@ -14,16 +9,10 @@
  * The class has no thread. Its owner drives the shards and the service.
  */
 
+import { ByteBudget } from '../base/byte-budget.ts'
 import { noBytes } from '../base/bytes.ts'
-import {
-  checkBatch,
-  checkCommandSequence,
-  checkList,
-  checkRead,
-  checkTimeout,
-  checkTransaction,
-  checkWrite,
-} from '../replication/checks.ts'
+import type { SunwiseError } from '../base/errors.ts'
+import { checkBatch, checkList, checkRead, checkTimeout, checkWrite } from '../replication/checks.ts'
 import { QuorumList } from '../replication/coordinator/quorum-list.ts'
 import type {
   BatchRequestOptions,
@@ -46,13 +35,15 @@ import type {
 } from '../replication/requests.ts'
 import { type BatchTarget, runBatch } from '../replication/router/batch.ts'
 import type { EntryOptions, RouterParts } from '../replication/router/client-entry.ts'
-import { KeyReads, type ReadOrder } from '../replication/router/key-reads.ts'
+import type { ReadOrder } from '../replication/router/key-reads.ts'
 import { Mutations } from '../replication/router/mutations.ts'
 import { ResponseBuilder } from '../replication/router/response-builder.ts'
-import { KeyWrites } from './available/request.ts'
-import { KeyEdits } from './merging/request.ts'
+import { AvailableRequests } from './available/request.ts'
+import type { BucketRequests, ByKind } from './kind.ts'
+import { forKind } from './kind.ts'
+import { MergingRequests } from './merging/request.ts'
+import { checkReserved } from './strong/checks.ts'
 import { StrongRequests } from './strong/request.ts'
-import { WholeTransactionList } from './strong/whole-transaction-list.ts'
 
 export type RouterOptions = EntryOptions & {
   /** Lists the replicas, or has the node thread do so. */
@@ -60,23 +51,22 @@ export type RouterOptions = EntryOptions & {
 }
 
 const noOptions: WriteRequestOptions = {}
+const heldRecordBytesMax = 4 * 2 ** 20
 
 export class Router implements DataRequests {
   readonly #parts: RouterParts
   readonly #lists: RouterOptions['lists']
-  readonly #reads: KeyReads
-  readonly #writes: KeyWrites
-  readonly #edits: KeyEdits
   readonly #strong: StrongRequests
+  readonly #kinds: ByKind<BucketRequests>
 
   constructor(options: RouterOptions) {
     const responses = new ResponseBuilder(options)
-    this.#parts = { ...options, responses, mutations: new Mutations({ ...options, mac: () => responses.mac }) }
+    const mutations = new Mutations({ ...options, mac: () => responses.mac })
+    const parts = { ...options, responses, mutations, heldRecords: new ByteBudget(heldRecordBytesMax) }
+    this.#parts = parts
     this.#lists = options.lists
-    this.#reads = new KeyReads(this.#parts)
-    this.#writes = new KeyWrites(this.#parts)
-    this.#edits = new KeyEdits(this.#parts)
-    this.#strong = new StrongRequests(this.#parts)
+    this.#strong = new StrongRequests(parts)
+    this.#kinds = { available: new AvailableRequests(parts), merging: new MergingRequests(parts), strong: this.#strong }
   }
 
   get(
@@ -88,16 +78,14 @@ export class Router implements DataRequests {
   ): void {
     const problem = checkRead(bucket, key, options)
     if (problem !== undefined) done(problem, undefined)
-    else this.#reads.get(bucket, key, options, done, order)
+    else forKind(bucket, this.#kinds).get(bucket, key, options, done, order)
   }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
-    const { op, key, value = noBytes, options = noOptions } = write
-    const problem = checkWrite(bucket, op, key, value, options)
+    const { key, value = noBytes, options = noOptions } = write
+    const problem = checkWrite(bucket, key, value, options)
     if (problem !== undefined) done(problem, undefined)
-    else if (bucket.consistency === 'strong') this.#strong.mutate(bucket, write, options, done)
-    else if (bucket.conflict === 'merge') this.#edits.mutate(bucket, write, options, done)
-    else this.#writes.mutate(bucket, write, options, done)
+    else forKind(bucket, this.#kinds).mutate(bucket, write, options, done)
   }
 
   batch(
@@ -125,15 +113,11 @@ export class Router implements DataRequests {
     options: TransactRequestOptions,
     done: Callback<TransactionResponse>,
   ): void {
-    const problem = checkTransaction(bucket, operations, options)
-    if (problem !== undefined) done(problem, undefined)
-    else this.#strong.transact(bucket, operations, options, done)
+    this.#strong.transact(bucket, operations, options, done)
   }
 
   runCommandSequence(bucket: ResolvedBucket, request: CommandSequenceRequest, done: Callback<Uint8Array>): void {
-    const problem = checkCommandSequence(bucket, request)
-    if (problem !== undefined) done(problem, undefined)
-    else this.#strong.runCommandSequence(bucket, request, done)
+    this.#strong.runCommandSequence(bucket, request, done)
   }
 
   list(bucket: ResolvedBucket, options: ListRequestOptions, respond: Callback<ListPage>): void {
@@ -145,14 +129,13 @@ export class Router implements DataRequests {
     if (problem !== undefined) return done(problem, undefined)
     const lists = this.#lists
     if (!(lists instanceof QuorumList)) return lists.list(bucket, options, done)
-    const { responses, member } = this.#parts
-    if (options.wholeTransactions === true && bucket.consistency === 'strong') {
-      return new WholeTransactionList({ ...this.#parts, lists, strong: this.#strong }, bucket, options, done).run()
-    }
     // A single node lists even a bucket whose default level needs more replicas.
-    const r = options.r ?? (member === undefined ? 'one' : bucket.r)
-    lists.list(bucket, { ...options, r }, (error, page) =>
-      done(error, page && responses.ofPage(bucket, page, lists.actors)),
-    )
+    const r = options.r ?? (this.#parts.member === undefined ? 'one' : bucket.r)
+    forKind(bucket, this.#kinds).list(bucket, { ...options, r }, done, lists)
   }
+}
+
+/** Returns why clients cannot use a key, if its bucket keeps a record of its own under it. */
+export function checkInternalKey(bucket: ResolvedBucket, key: Uint8Array): SunwiseError | undefined {
+  return bucket.consistency === 'strong' ? checkReserved(key) : undefined
 }

@@ -1,28 +1,22 @@
-/** Validates requests before any work is done. No I/O. */
+/** Checks the limits that requests have in all buckets, before any work is done. No I/O. */
 
-import { equalBytes, isSameBytes, noBytes } from '../base/bytes.ts'
+import { equalBytes } from '../base/bytes.ts'
 import { isExpiryMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
-import { slotOfKey, slotOfTag, tagOrKeyOf } from '../cluster/slots.ts'
-import { Limits, transactionBytesMax } from '../config.ts'
-import { isReservedKey } from '../storage/reserved-keys.ts'
+import { slotOfTag } from '../cluster/slots.ts'
+import { Limits } from '../config.ts'
 import type { Ballot } from '../versions/ballot.ts'
 import { withoutIndex } from '../versions/collection-format.ts'
 import { contentTypeCodeOf, contentTypeSpelledOut, mergingContentType } from '../versions/content-types.ts'
-import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
 import { etagOfText } from '../versions/strong/key-metadata.ts'
-import { acksNeeded, checkLevel } from './quorum.ts'
+import { checkLevel } from './quorum.ts'
 import type {
-  CommandSequenceRequest,
   ETag,
   ListRequestOptions,
   QuorumLevel,
   ReadOptions,
   ResolvedBucket,
-  TransactOperation,
-  TransactRequestOptions,
-  WriteOperation,
   WriteRequestOptions,
 } from './requests.ts'
 
@@ -33,16 +27,11 @@ export function checkRead(
   key: Uint8Array,
   { r, timeoutMs }: ReadOptions,
 ): SunwiseError | undefined {
-  return (
-    checkKey(key) ??
-    checkCall(r, bucket, 'r', timeoutMs) ??
-    (bucket.consistency === 'strong' ? checkStrong(bucket, key, r, 'r') : undefined)
-  )
+  return checkKey(key) ?? checkCall(r, bucket, 'r', timeoutMs)
 }
 
 export function checkWrite(
   bucket: ResolvedBucket,
-  op: MutationKind,
   key: Uint8Array,
   value: Uint8Array,
   options: WriteRequestOptions,
@@ -53,124 +42,8 @@ export function checkWrite(
     checkCall(options.w, bucket, 'w', options.timeoutMs) ??
     checkContentType(options.contentType ?? '') ??
     checkTtl(options) ??
-    checkIfMatch(options.ifMatch) ??
-    (op === 'edit' && bucket.conflict !== 'merge' ? needsMergingBucket(bucket) : undefined) ??
-    (bucket.consistency === 'strong' ? checkStrongWrite(bucket, key, options) : checkAvailable(bucket, op, options))
+    checkIfMatch(options.ifMatch)
   )
-}
-
-export function checkTransaction(
-  bucket: ResolvedBucket,
-  operations: readonly TransactOperation[],
-  { timeoutMs, idempotencyKey }: TransactRequestOptions,
-): SunwiseError | undefined {
-  if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a transaction')
-  if (operations.length === 0) return new SunwiseError('BAD_REQUEST', 'Cannot run a transaction without operations')
-  if (operations.length > Limits.transactionOperationsMax) {
-    const message = `Cannot run a transaction of ${operations.length} operations: the limit is ${Limits.transactionOperationsMax}`
-    return new SunwiseError('REQUEST_TOO_LARGE', message)
-  }
-  const first = operations[0]!.key
-  // Different tags can share a slot by chance, but an idempotency key belongs to one tag.
-  const isTogether = (key: Uint8Array): boolean =>
-    idempotencyKey === undefined
-      ? slotOfKey(key, 0, key.length) === slotOfKey(first, 0, first.length)
-      : isSameBytes(tagOrKeyOf(key), tagOrKeyOf(first))
-  let bytes = 0
-  for (const [index, operation] of operations.entries()) {
-    const { op, key, value = noBytes, options = {} } = operation as WriteOperation
-    const problem = checkWrite(bucket, op, key, value, options) ?? (isTogether(key) ? undefined : crossSlot())
-    if (problem !== undefined)
-      return new SunwiseError(problem.code, problem.message, { extra: { ...problem.extra, operation: index } })
-    bytes += value.length
-  }
-  return checkTransactionBytes(bucket, bytes) ?? checkTimeout(timeoutMs)
-}
-
-export function checkCommandSequence(
-  bucket: ResolvedBucket,
-  { key, checks, value, options }: CommandSequenceRequest,
-): SunwiseError | undefined {
-  if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a command sequence')
-  const problem =
-    checks.length === 0
-      ? checkRead(bucket, key, options)
-      : checkTransaction(bucket, [{ op: 'get', key }, ...checks], options)
-  return problem ?? checkTransactionBytes(bucket, value.length, commandSequenceSpareBytes)
-}
-
-/**
- * Extra bytes allowed for a Redis command sequence, so that the largest value fits together with
- * its key and options.
- */
-const commandSequenceSpareBytes = 2 * Limits.keyBytesMax
-
-function checkTransactionBytes(bucket: ResolvedBucket, bytes: number, spareBytes = 0): SunwiseError | undefined {
-  const bytesMax = transactionBytesMax(bucket.valueBytesMax, spareBytes)
-  if (bytes <= bytesMax) return undefined
-  return new SunwiseError(
-    'REQUEST_TOO_LARGE',
-    `Cannot write ${bytes} bytes in one transaction: the limit is ${bytesMax}. Split the transaction`,
-  )
-}
-
-function crossSlot(): SunwiseError {
-  const advice = 'give them the same tag, which is the part in braces, as in "{acme}:alice" and "{acme}:bob"'
-  return new SunwiseError('CROSS_SLOT', `The keys of a transaction must be stored together: ${advice}`)
-}
-
-/**
- * Refuses writes that need a strong bucket. A single node refuses them too, so that an application
- * does not break when it moves to a cluster.
- */
-function checkAvailable(
-  bucket: ResolvedBucket,
-  op: MutationKind,
-  { ifMatch, ifNoneMatch, idempotencyKey, context }: WriteRequestOptions,
-): SunwiseError | undefined {
-  if (bucket.conflict !== 'merge') {
-    if (MutationKinds[op].isAvailable !== true) return needsStrongBucket(bucket, op, ', or one with conflict "merge"')
-  } else if (context !== undefined) {
-    const message = `Cannot use a context in the merging bucket "${bucket.name}": its values merge by themselves`
-    return new SunwiseError('BAD_CONTEXT', message)
-  }
-  if (idempotencyKey !== undefined) return needsStrongBucket(bucket, 'an idempotency key')
-  return ifMatch === undefined && ifNoneMatch === undefined ? undefined : needsStrongBucket(bucket, 'a condition')
-}
-
-function needsMergingBucket({ name }: ResolvedBucket): SunwiseError {
-  const message = `Cannot edit a key of the bucket "${name}": create a bucket with conflict "merge"`
-  return new SunwiseError('NEEDS_MERGING_BUCKET', message)
-}
-
-function needsStrongBucket({ name }: ResolvedBucket, what: string, otherwise = ''): SunwiseError {
-  const advice = `use the bucket "strong", or create a bucket with consistency "strong"${otherwise}`
-  return new SunwiseError('NEEDS_STRONG_BUCKET', `Cannot use ${what} in the available bucket "${name}": ${advice}`)
-}
-
-function checkStrongWrite(
-  bucket: ResolvedBucket,
-  key: Uint8Array,
-  { w, context }: WriteRequestOptions,
-): SunwiseError | undefined {
-  if (context === undefined) return checkStrong(bucket, key, w, 'w')
-  return new SunwiseError(
-    'BAD_CONTEXT',
-    `Cannot use a context in the strong bucket "${bucket.name}": use ifMatch with the ETag`,
-  )
-}
-
-function checkStrong(
-  { name, replicationFactor }: ResolvedBucket,
-  key: Uint8Array,
-  level: QuorumLevel | undefined,
-  use: 'r' | 'w',
-): SunwiseError | undefined {
-  if (isReservedKey(key))
-    return new SunwiseError('BAD_KEY', 'In a strong bucket, no key may begin with the bytes FF FF 00')
-  if (level === undefined || acksNeeded(level, replicationFactor) <= acksNeeded('quorum', replicationFactor))
-    return undefined
-  return new SunwiseError('BAD_QUORUM', `Cannot use ${use}=${level} in the strong bucket "${name}": it uses majorities`)
 }
 
 export function checkValue(bucket: ResolvedBucket, value: Uint8Array): SunwiseError | undefined {

@@ -2,11 +2,11 @@
 import type { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
 import type { Service } from '../batch/entry.ts'
-import type { Promises } from '../buckets/strong/promises.ts'
 import type { Durability } from '../config.ts'
 import type { Clock } from '../env.ts'
 import type { ActorRegistry } from '../versions/actor-registry.ts'
 import type { PauseGuard } from './pause-guard.ts'
+import type { Acceptor } from './replica/acceptor.ts'
 import type { HintSink } from './replica/replica.ts'
 import type { Routes } from './replica/routes.ts'
 import type { Routing } from './replica/routing.ts'
@@ -22,7 +22,7 @@ export type CoordinatorOptions = {
   readonly routes: Routes
   readonly replicas: { of(node: string): Service }
   readonly hints: HintSink
-  readonly promises: Pick<Promises, 'of' | 'highestOf' | 'learn' | 'promise'>
+  readonly promises: Pick<Acceptor, 'of' | 'highestOf' | 'learn' | 'promise'>
   /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
   readonly bucketOf: (id: number) => ResolvedBucket | undefined
   /** Durability of repairs in buckets that do not set one. */

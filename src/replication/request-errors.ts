@@ -1,6 +1,8 @@
 /** The errors of requests that need replicas, and which of them are worth another try. */
+import type { ErrorCode, Outcome } from '../base/errors.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { preferQuorumLevel } from './quorum.ts'
+import type { Routing } from './replica/routing.ts'
 
 /** Why a replica cannot store data until an operator acts, by error code. */
 const capacityTexts: Readonly<Partial<Record<ErrorCode, string>>> = {

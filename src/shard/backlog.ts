@@ -77,7 +77,7 @@ export class Backlog {
    */
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
     if ((this.#bytes === 0 && this.#excessBytes < Limits.shardTurnBytes) || !takesTurns(u8[start]!)) return 'runs'
-    const { hash, user, bucketId } = new KeyEntry().moveTo(u8, i32, start)
+    const { keyHash: hash, user, bucketId } = new KeyEntry().moveTo(u8, i32, start)
     const id = user >>> 0 || -bucketId
     const queue = this.#keys.get(hash)?.queue ?? this.#queues.get(id) ?? { commands: [], bytes: 0, hadExcess: false }
     // The rule of server/shared-budget.ts: a queue gets its share of what the others leave.

@@ -67,7 +67,7 @@ export class RequestLink implements NodeThread {
   submit(entry: KeyEntry, handler: Handler, token: number): void {
     const target = this.#begin(entry.bytes)
     if (target instanceof SunwiseError) return handler.onResult(target, token)
-    const isWrite = entry.kind === FrameKind.write || entry.has(EntryFlag.changes)
+    const isWrite = entry.kind === FrameKind.write || entry.kind === FrameKind.edit || entry.has(EntryFlag.changes)
     entry.id = this.#calls.start(handler, token, nodeThread, entry.deadline + graceMs, isWrite)
     entry.copyTo(target)
     this.#links.commitTo(nodeThread)

@@ -84,9 +84,6 @@ export function plainMutationBytes(u8: Uint8Array, at: number, bytes: number): n
   return typeBytes + operandBytes > bytes ? -1 : MutationAt.type + pad4(typeBytes) + pad4(operandBytes)
 }
 
-/** Whether the mutation at `at` is for a merging bucket. */
-export const isEditAt = (u8: Uint8Array, at: number): boolean => u8[at + MutationAt.kind] === MutationKinds.edit.code
-
 /** Writes `mutationBytes` bytes to `into` at `at`. Only a context or a condition allocates. */
 export function writeMutation(into: Uint8Array, at: number, mutation: Mutation): void {
   const { kind, operand, contentType, expiresAtMs, stamp } = mutation

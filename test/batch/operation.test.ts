@@ -150,17 +150,12 @@ class RandomOperation extends Operation {
 
   #stop(request: Request): void {
     const other: Service = { submit: (_entry, handler, token) => handler.onResult(failure, token) }
-    const draw = this.#world.random.below(3)
+    const draw = this.#world.random.below(2)
     request.hasEnded = true
     request.wanted.clear()
     if (this.hasResponded) this.end()
     else if (draw === 0) this.finish(failure)
-    else if (draw === 1) this.handOver(other, this.entry)
-    else {
-      const respond = this.detach()
-      this.end()
-      respond(failure)
-    }
+    else this.handOver(other, this.entry)
   }
 }
 

@@ -2,6 +2,7 @@
 
 import { keyText } from '../../src/base/bytes.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
+import type { Service } from '../../src/batch/entry.ts'
 import { EntryFlag } from '../../src/batch/entry.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
 import { Result } from '../../src/batch/result.ts'

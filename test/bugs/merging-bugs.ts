@@ -167,7 +167,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'lists a key whose siblings remove each other',
-    patch: patchOf('replication/coordinator/quorum-list.ts')("(list.bucket.conflict === 'merge' ?", '(false ?'),
+    patch: patchOf('buckets/merging/request.ts')('{ valuesOf: mergedVersions }', '{}'),
     test: simTest('a deleted key is purged, and a list leaves out siblings that remove each other'),
   },
 

@@ -2,7 +2,7 @@
 
 import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
-import { KeyWrites } from '../../src/buckets/available/request.ts'
+import { AvailableRequests } from '../../src/buckets/available/request.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { hintBucketId } from '../../src/config.ts'
 import { isSoleHolder } from '../../src/replication/replica/shared-routing.ts'
@@ -70,8 +70,8 @@ function hideTables(fromDeletes: boolean): void {
 
 /** Makes a member write like a single node while it believes that it is the only holder of the key. */
 function writeAlone(): void {
-  const mutating = during(KeyWrites, 'mutate')
-  withArguments(KeyWrites, (parts) => {
+  const mutating = during(AvailableRequests, 'mutate')
+  withArguments(AvailableRequests, (parts) => {
     const isAlone = (): boolean => {
       const key = mutating()?.[1].key
       return key !== undefined && isSoleHolder(parts.sharedRouting.at(partitionOfKey(key)))

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { QuorumPlan } from '../../src/replication/quorum.ts'
 import {
   acksNeeded,
   acksOfLevel,

@@ -65,7 +65,18 @@ function headOf(clock: SimClock, kind: string, flags: string, bodyBytes: number)
 
 test('Command: frame kinds and header sizes have fixed values', () => {
   assert.deepEqual(FrameKind, {
-    ...{ read: 1, prepare: 2, write: 3, apply: 4, replicate: 5, takeOver: 6, step: 7, keepHint: 8, dropHint: 9 },
+    ...{
+      read: 1,
+      prepare: 2,
+      write: 3,
+      apply: 4,
+      replicate: 5,
+      takeOver: 6,
+      edit: 7,
+      step: 8,
+      keepHint: 9,
+      dropHint: 10,
+    },
     ...{ list: 16, track: 17, compare: 18, drop: 19, subscribe: 20, request: 29, cancel: 30, broadcast: 31 },
     ...{ result: 128, failure: 129, page: 130, notice: 131 },
   })

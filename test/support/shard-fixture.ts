@@ -10,12 +10,12 @@ import { bucketIdOf } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { KeyEntry } from '../../src/batch/entry.ts'
 import type { Result as EntryResult } from '../../src/batch/result.ts'
+import { appliersOf } from '../../src/buckets/appliers.ts'
 import type { Router } from '../../src/buckets/router.ts'
 import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
 import { zstd } from '../../src/os/native-codecs.ts'
-import { runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import type {
@@ -179,7 +179,7 @@ export class ShardFixture {
       this.#queuedBytes.push(0)
       this.shards.push(
         new Shard(
-          { ...all, runCommandSequence, syncedEnd: options.syncedEnds?.[shard] },
+          { ...all, appliersOf, syncedEnd: options.syncedEnds?.[shard] },
           clock,
           {
             beginResponse: (thread, bytes) => {

@@ -7,9 +7,11 @@
  */
 import { type ErrorCode, messageOf, SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
 import { ResultFlag } from '../../batch/result.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
 import { Limits } from '../../config.ts'
+import type { Applier } from '../../shard/entry-writer.ts'
 import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from '../../shard/entry-writer.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf, twoWordsAt } from '../../storage/record.ts'
@@ -29,7 +31,8 @@ import {
   type VersionSet,
 } from '../../versions/version-set.ts'
 
-export class AvailableWrites {
+export class AvailableApplier implements Applier {
+  readonly kinds = [FrameKind.write]
   readonly #writer: EntryWriter
   readonly #counts: { siblingWarnings: number }
 
@@ -38,8 +41,7 @@ export class AvailableWrites {
     this.#writer = writer
   }
 
-  /** Applies a mutation. @throws TABLE_CORRUPT, DISK_FAILED */
-  write(): Obstacle {
+  apply(): Obstacle {
     const writer = this.#writer
     const { u8, i32, bodyStart: at, bodyBytes } = writer.entry
     const isReplicated = writer.entry.has(EntryFlag.replicated)

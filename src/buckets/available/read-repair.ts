@@ -11,14 +11,17 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import type { Handler } from '../../batch/entry.ts'
 import { KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { DurabilityNumber } from '../../config.ts'
 import { QuorumCall } from '../../replication/coordinator/quorum-call.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, hasPosition, nodesIn, positionsIn } from '../../replication/masks.ts'
 import { acksOfGroups } from '../../replication/quorum.ts'
+import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { lacksCapacity } from '../../replication/request-errors.ts'
 
 /** What a read has found. Its masks refer to `route`. */

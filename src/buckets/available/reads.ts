@@ -12,11 +12,15 @@
  * **Other records that differ** are merged, and a quorum gets the merged record before the client does
  * (read-repair.ts).
  */
+import type { Handler, KeyEntry, Service } from '../../batch/entry.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { noNodes } from '../../replication/coordinator/quorum-call.ts'
+import type { ReadServices } from '../../replication/coordinator/quorum-read.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { countOf, maskOfPositions, positionsIn } from '../../replication/masks.ts'
 import { acksOfGroups } from '../../replication/quorum.ts'
+import type { Stamp } from '../../versions/stamp.ts'
 import { compareStamps } from '../../versions/stamp.ts'
 import { digest, isSameDigest } from '../../versions/version-set.ts'
 import { ReadRepairs } from './read-repair.ts'

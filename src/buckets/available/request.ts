@@ -1,23 +1,40 @@
-/** Writes a key of an available bucket for a client. */
+/** Turns the requests to an available bucket into entries, and their results into responses. */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
-import { DurabilityNumber, Limits } from '../../config.ts'
-import { checkLevel, levelCodeOf } from '../../replication/quorum.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
+import { Limits } from '../../config.ts'
+import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
+import { ReceiptUse } from '../../replication/receipts.ts'
 import type {
   Callback,
+  ListPage,
+  ListRequestOptions,
   ResolvedBucket,
   WriteOperation,
   WriteRequestOptions,
   WriteResponse,
 } from '../../replication/requests.ts'
-import { ClientEntry, type RouterParts } from '../../replication/router/client-entry.ts'
+import { ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
+import { KeyReads } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
+import type { RecordFormat } from '../../replication/router/response-builder.ts'
+import { digestETagOf } from '../../replication/router/response-builder.ts'
+import { decodeContext } from '../../versions/context.ts'
 import { bareMutation, type Mutation } from '../../versions/mutation.ts'
-import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
+import type { BucketRequests } from '../kind.ts'
+import { checkPutOrDelete, checkUnordered } from '../wrong-kind.ts'
+import { SummaryResponse } from './summary-response.ts'
+
+export const availableFormat: RecordFormat = {
+  use: ReceiptUse.read,
+  hasContext: true,
+  valuesOf: (responses, record, form, { conflict }) => responses.versionsOf(record, form, true, conflict === 'lww'),
+  etagOf: digestETagOf,
+}
 
 /** A waiting write keeps no larger entry. It needs only the key. */
 const keptBytesMax = 2 * Limits.keyBytesMax + 1024
@@ -35,15 +52,8 @@ class KeyWrite extends ClientEntry<WriteResponse> {
     options: WriteRequestOptions,
     done: Callback<WriteResponse>,
   ): void {
-    const { member, durability } = this.parts
-    const entry = this.entry.create(FrameKind.write, bucket.id, key, mutationBytes(mutation))
-    writeMutation(entry.u8, entry.bodyStart, mutation)
-    entry.level = levelCodeOf(options.w ?? bucket.w)
-    entry.durability = DurabilityNumber[options.durability ?? bucket.durability ?? durability]
-    // Even the only member of a cluster replicates: it may have been started from old files, and
-    // wrongly believe that it is alone.
-    if (member !== undefined)
-      entry.flags = EntryFlag.replicated | (options.identity?.isRepeat === true ? EntryFlag.repeat : 0)
+    const entry = this.createWrite(FrameKind.write, bucket, key, mutation, options)
+    if (entry.has(EntryFlag.replicated) && options.identity?.isRepeat === true) entry.flags |= EntryFlag.repeat
     this.#isDelete = mutation.kind === 'delete'
     this.#needsResponse = options.needsResponse !== false
     this.#borrows = options.borrows === true
@@ -63,39 +73,81 @@ class KeyWrite extends ClientEntry<WriteResponse> {
     if (!(result instanceof Result)) return this.deliver(result, undefined)
     const { responses, sharedRouting, onDegraded } = this.parts
     const { entry } = this
-    if (result.receiptBytes > 0 && responses.confirmationOf(result, sharedRouting.at(entry.partition)).isDegraded)
-      onDegraded?.('write')
-    this.deliver(
-      undefined,
-      this.#needsResponse ? responses.ofSummary(entry, result, this.#isDelete, this.#borrows) : undefined,
-    )
+    if (result.receiptBytes === 0 && !this.#needsResponse) return this.deliver(undefined, undefined)
+    const confirmation = responses.confirmationOf(result, sharedRouting.at(entry.partition))
+    if (confirmation.isDegraded) onDegraded?.('write')
+    if (!this.#needsResponse) return this.deliver(undefined, undefined)
+    this.deliver(undefined, new SummaryResponse(responses, entry, result, confirmation, this.#isDelete, this.#borrows))
   }
 }
 
-export class KeyWrites {
-  readonly #parts: RouterParts
+export class AvailableRequests extends KeyReads implements BucketRequests {
   /** The mutation of each write, until it has become an entry. */
   readonly #mutation: Writable<Mutation> = bareMutation('put')
   readonly #writes: OperationPool<KeyWrite>
 
   constructor(parts: RouterParts) {
-    this.#parts = parts
+    super(parts, availableFormat)
     this.#writes = new OperationPool(() => new KeyWrite(parts))
   }
 
-  /** Runs a write that is checked. */
   mutate(
     bucket: ResolvedBucket,
     write: WriteOperation,
     options: WriteRequestOptions,
     done: Callback<WriteResponse>,
   ): void {
-    const { member, mutations } = this.#parts
-    const problem =
-      member === undefined ? checkLevel(options.w ?? bucket.w, bucket.replicationFactor, 1, 'w') : undefined
-    const mutation = problem ?? mutations.available(bucket, write, member !== undefined, this.#mutation)
+    const { parts } = this
+    const mutation =
+      checkPutOrDelete(bucket, write.op) ??
+      checkUnordered(bucket, options) ??
+      checkWriteLevel(parts, bucket, options) ??
+      stampedMutation(parts, bucket, write, this.#mutation)
     if (mutation instanceof SunwiseError) done(mutation, undefined)
     else this.#writes.take().write(bucket, write.key, mutation, options, done)
     this.#mutation.operand = noBytes
   }
+
+  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {
+    const { responses } = this.parts
+    lists.list(bucket, options, (error, page) =>
+      done(error, page && responses.ofPage(bucket, page, lists.actors, this.format)),
+    )
+  }
+}
+
+type Stamping = Pick<RouterParts, 'mutations' | 'responses' | 'member'>
+const noOptions: WriteRequestOptions = {}
+
+/**
+ * Makes `into` the mutation for a write, or returns BAD_CONTEXT. Its operand is still the caller's memory.
+ * A single node needs no stamp to order writes, so its mutation gets one only if it has a context. A retry
+ * then finds the write by the stamp's id, and a read knows that the value had a context
+ * (versions/version-set.ts: returnedVersions).
+ */
+export function stampedMutation(
+  { mutations, responses, member }: Stamping,
+  bucket: ResolvedBucket,
+  write: WriteOperation,
+  into: Writable<Mutation>,
+): Mutation | SunwiseError {
+  const { op, key, options = noOptions } = write
+  const token = options.context
+  const given =
+    token && decodeContext(responses.mac, token, 0, token.length, partitionOfKey(key), bucket.id, key, 0, key.length)
+  if (typeof given === 'string') {
+    const message = `Cannot use the context (${given}): send the context from the last read of this key, unchanged`
+    return new SunwiseError('BAD_CONTEXT', message)
+  }
+  const context = bucket.conflict === 'lww' ? undefined : given
+  const isReplicated = member !== undefined
+  const needsStamp = isReplicated || (context !== undefined && (op === 'put' || options.identity !== undefined))
+  mutations.of(bucket, write, into)
+  into.stamp = needsStamp ? mutations.stampOf(options, context && token) : undefined
+  into.isBlind = isReplicated && context === undefined
+  into.context = context
+  // The first attempt of a retried write may still arrive, so the key needs a dedup id. A blind
+  // write needs none, because the earlier stamp of its first attempt loses anyway.
+  into.needsDedupId = isReplicated && options.identity?.isRepeat === true && context !== undefined
+  return into
 }

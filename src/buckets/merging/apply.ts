@@ -1,12 +1,14 @@
 /**
- * Applies the `write` entries of merging buckets. It merges the record that the receiver has read, joins
+ * Applies the `edit` entries of a shard. It merges the record that the receiver has read, joins
  * the states of all siblings, applies the edits, and replaces the siblings with one new version
- * (versions/merging/state.ts). Other replicas merge that version like any other (available-writes.ts).
+ * (versions/merging/state.ts). Other replicas merge that version like any other (shard/record-merges.ts).
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
+import { FrameKind } from '../../batch/frame.ts'
 import { Limits } from '../../config.ts'
+import type { Applier } from '../../shard/entry-writer.ts'
 import { type EntryWriter, malformed, noActorIndex, type Obstacle } from '../../shard/entry-writer.ts'
 import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../../storage/record.ts'
@@ -24,7 +26,8 @@ import { add, covers, digest, joinWithDotSet, type VersionSet } from '../../vers
 const countersPerDot = Limits.editsPerRoundMax + 1
 const noDigest = { low: 0, high: 0 }
 
-export class MergingWrites {
+export class MergingApplier implements Applier {
+  readonly kinds = [FrameKind.edit]
   readonly #writer: EntryWriter
 
   constructor(writer: EntryWriter) {
@@ -33,8 +36,7 @@ export class MergingWrites {
 
   readonly #indexOf = (low: number, high: number): number => this.#writer.store.actors.indexOf(low, high)
 
-  /** @throws TABLE_CORRUPT, DISK_FAILED */
-  write(): Obstacle {
+  apply(): Obstacle {
     const writer = this.#writer
     const { store, entry } = writer
     const { partition } = entry
@@ -53,14 +55,14 @@ export class MergingWrites {
     if (typeof read === 'string') return read === 'actor' ? noActorIndex() : malformed('record')
     const dotSet = store.dotSetOf(partition)
     const readStampUs = read.versions.reduce((latest, { stamp }) => Math.max(latest, stamp?.timeUs ?? 0), 0)
-    return this.#apply(
+    return this.#edit(
       edits,
       isKnown || dotSet === undefined ? stored : joinWithDotSet(stored, read, dotSet),
       readStampUs,
     )
   }
 
-  #apply(edits: EditOperand, set: VersionSet, readStampUs: number): Obstacle {
+  #edit(edits: EditOperand, set: VersionSet, readStampUs: number): Obstacle {
     const { writes, valueBytesMax } = edits
     const writer = this.#writer
     const { store, entry, result } = writer

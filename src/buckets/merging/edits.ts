@@ -209,7 +209,7 @@ export class Edits implements Service, WriteServices {
     this.#rounds = new OperationPool(() => new Round(this, parts), parts.budget)
   }
 
-  /** Runs a `write` entry with one edit, in a bucket that exists. The result is its outcome. */
+  /** Runs an `edit` entry with one edit, in a bucket that exists. The result is its outcome. */
   submit(entry: KeyEntry, handler: Handler, token: number): void {
     const request = new Request(entry, handler, token, this.#parts.clock.monotonicMs())
     const name = `${entry.bucketId} ${laneOf(entry)} ${keyText(entry.key)}`

@@ -1,27 +1,34 @@
-/** Writes a key of a merging bucket for a client. */
+/** Turns the requests to a merging bucket into entries, and their results into responses. */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
-import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
-import { DurabilityNumber, Limits } from '../../config.ts'
-import { checkLevel, levelCodeOf } from '../../replication/quorum.ts'
+import { Limits } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
+import type { FoundPage } from '../../replication/found.ts'
 import { ReceiptUse } from '../../replication/receipts.ts'
 import type {
   Callback,
+  ListPage,
+  ListRequestOptions,
   ResolvedBucket,
   WriteOperation,
   WriteRequestOptions,
   WriteResponse,
 } from '../../replication/requests.ts'
-import { ClientEntry, type RouterParts } from '../../replication/router/client-entry.ts'
+import { ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
+import { KeyReads } from '../../replication/router/key-reads.ts'
+import type { RecordFormat } from '../../replication/router/response-builder.ts'
+import { digestETagOf } from '../../replication/router/response-builder.ts'
 import { encodeCounter } from '../../versions/counter.ts'
-import type { Edit, EditRefusal } from '../../versions/merging/edit.ts'
+import type { Edit, EditRefusal, EditWrite } from '../../versions/merging/edit.ts'
 import { decodeOutcome, encodeEdit } from '../../versions/merging/edit-codec.ts'
 import { bareMutation } from '../../versions/mutation.ts'
-import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
-import { digestText } from '../../versions/version-set.ts'
-import { editOf, totalsJsonOf } from './values.ts'
+import { digestText, modifiedAtMsOf } from '../../versions/version-set.ts'
+import type { BucketRequests } from '../kind.ts'
+import { checkUnordered } from '../wrong-kind.ts'
+import { editOf, mergedVersions, totalsJsonOf } from './values.ts'
 
 const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
   WRONG_TYPE:
@@ -69,14 +76,14 @@ class KeyEdit extends ClientEntry<WriteResponse> {
     options: WriteRequestOptions,
     done: Callback<WriteResponse>,
   ): void {
-    const { member, durability, mutations } = this.parts
-    const write = mutations.attemptOf(edit, options)
-    const mutation = bareMutation('edit', encodeEdit(write, bucket.valueBytesMax))
-    const entry = this.entry.create(FrameKind.write, bucket.id, key, mutationBytes(mutation))
-    writeMutation(entry.u8, entry.bodyStart, mutation)
-    entry.level = levelCodeOf(options.w ?? bucket.w)
-    entry.durability = DurabilityNumber[options.durability ?? bucket.durability ?? durability]
-    if (member !== undefined) entry.flags = EntryFlag.replicated
+    const write = attemptOf(this.parts, edit, options)
+    this.createWrite(
+      FrameKind.edit,
+      bucket,
+      key,
+      bareMutation('edit', encodeEdit(write, bucket.valueBytesMax)),
+      options,
+    )
     this.#isRepeat = write.isRepeat
     this.#isPut = edit.clears
     this.#counters =
@@ -133,30 +140,72 @@ class KeyEdit extends ClientEntry<WriteResponse> {
   }
 }
 
-export class KeyEdits {
-  readonly #parts: RouterParts
+/** Returns one attempt of a client's write. */
+function attemptOf(
+  { clock, mutations }: RouterParts,
+  edit: Edit,
+  { identity, user = '' }: WriteRequestOptions,
+): EditWrite {
+  const nowMs = Math.floor(clock.epochMs())
+  return {
+    edit,
+    writer: identity === undefined ? 0 : mutations.scopedId(identity.id, user),
+    sequence: identity?.sequence ?? 0,
+    openFrom: identity?.openFrom ?? 0,
+    timeUs: mutations.nextUs(),
+    // A client's clock that is far ahead must not make the key remember the write for ever.
+    firstMs:
+      identity === undefined ? nowMs : Math.min(mutations.timeMsOf(identity, nowMs), nowMs + Limits.stampAgeMsMax),
+    isRepeat: identity?.isRepeat === true,
+  }
+}
+
+/** A client sees the join of all siblings as one value. */
+function formatOf(clock: Clock): RecordFormat {
+  const valuesOf: RecordFormat['valuesOf'] = (responses, { set, cursor }, { isStoredForm }) => {
+    const { u8, start, length } = cursor.value
+    const versions = set?.versions ?? [{ tombstone: cursor.isTombstone, value: u8.subarray(start, start + length) }]
+    return mergedVersions({ versions }, clock.epochMs(), isStoredForm)?.map((version) => {
+      const { value, contentType, expiresAtMs } = version
+      return responses.responseValueOf(responses.copyOf(value), contentType, expiresAtMs, modifiedAtMsOf(version), {})
+    })
+  }
+  return { use: ReceiptUse.read, hasContext: false, valuesOf, etagOf: digestETagOf }
+}
+
+function needsNoContext({ name }: ResolvedBucket): SunwiseError {
+  const message = `Cannot use a context in the merging bucket "${name}": its values merge by themselves`
+  return new SunwiseError('BAD_CONTEXT', message)
+}
+
+export class MergingRequests extends KeyReads implements BucketRequests {
   readonly #edits: OperationPool<KeyEdit>
 
   constructor(parts: RouterParts) {
-    this.#parts = parts
+    super(parts, formatOf(parts.clock))
     this.#edits = new OperationPool(() => new KeyEdit(parts))
   }
 
-  /** Runs a write that is checked. */
   mutate(
     bucket: ResolvedBucket,
     write: WriteOperation,
     options: WriteRequestOptions,
     done: Callback<WriteResponse>,
   ): void {
-    const { member, mutations } = this.#parts
-    const problem =
-      member === undefined ? checkLevel(options.w ?? bucket.w, bucket.replicationFactor, 1, 'w') : undefined
-    const mutation = mutations.of(bucket, write)
+    if (options.context !== undefined) return done(needsNoContext(bucket), undefined)
+    const problem = checkUnordered(bucket, options) ?? checkWriteLevel(this.parts, bucket, options)
+    const mutation = this.parts.mutations.of(bucket, write)
     const hasExpiry = (options.ttlMs ?? options.expiresAtMs) !== undefined
     const edit =
       problem ?? (write.edit ? { ...write.edit, expiresAtMs: mutation.expiresAtMs } : editOf(mutation, hasExpiry))
     if (edit instanceof SunwiseError) done(edit, undefined)
     else this.#edits.take().edit(bucket, write.key, edit, options, done)
+  }
+
+  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {
+    const listed: Callback<FoundPage> = (error, page) =>
+      done(error, page && this.parts.responses.ofPage(bucket, page, lists.actors, this.format))
+    // Only the values tell whether a key exists, because its siblings may remove each other.
+    lists.list(bucket, options, listed, { valuesOf: mergedVersions })
   }
 }

@@ -26,6 +26,8 @@ import { Result, ResultFlag } from '../../batch/result.ts'
 import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
 import { leadMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
+import { runCommandSequence } from '../../redis/command-sequence.ts'
+import type { Applier } from '../../shard/entry-writer.ts'
 import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from '../../shard/entry-writer.ts'
 import { needsMoreSpace } from '../../shard/record-growth.ts'
 import { type FoundRecord, KeptRecords } from '../../storage/found-record.ts'
@@ -49,13 +51,7 @@ import {
   keysOfRequest,
   type StepRequest,
 } from '../../versions/strong/request-codec.ts'
-import {
-  type CommandSequenceOutput,
-  contentOf,
-  runStep,
-  type StepInput,
-  type StepOutput,
-} from '../../versions/strong/step.ts'
+import { contentOf, runStep, type StepInput, type StepOutput } from '../../versions/strong/step.ts'
 import {
   covers,
   type Digest,
@@ -79,18 +75,6 @@ export const StepKind = {
   installIntent: 2,
   deleteIntent: 3,
 } as const
-
-/**
- * Runs the operand of a mutation of the kind `commandSequence`, as redis/command-sequence.ts does.
- * `leadMs` is how far store time is ahead of the clients' time. Returns undefined if the operand is
- * malformed.
- */
-export type RunCommandSequence = (
-  operand: Uint8Array,
-  nowMs: number,
-  contentOf: (key: string) => Content | undefined,
-  leadMs: number,
-) => CommandSequenceOutput | undefined
 
 /** A key of a step, with what it holds before. */
 type Loaded = { readonly key: Uint8Array; readonly hash: number; readonly old: FoundRecord; set: VersionSet }
@@ -118,10 +102,10 @@ const spareBytes = 4096
  */
 const workBytesPerMs = 128 * 1024
 
-export class StrongWrites {
+export class StrongApplier implements Applier {
+  readonly kinds = [FrameKind.apply, FrameKind.step]
   readonly #writer: EntryWriter
   readonly #store: ShardStore
-  readonly #runCommandSequence: RunCommandSequence
   readonly #commandFailed: (thrown: unknown) => void
   readonly #hash: KeyHash
   readonly #undoLogs = new UndoLogs()
@@ -137,10 +121,9 @@ export class StrongWrites {
   /** The last sequence of a ballot. -1 until the first step of this run. */
   #sequence = -1
 
-  constructor(writer: EntryWriter, runCommandSequence: RunCommandSequence, commandFailed: (thrown: unknown) => void) {
+  constructor(writer: EntryWriter, commandFailed: (thrown: unknown) => void) {
     this.#writer = writer
     this.#store = writer.store
-    this.#runCommandSequence = runCommandSequence
     this.#commandFailed = commandFailed
     this.#hash = new KeyHash(writer.store.options.hashSeed)
   }
@@ -150,7 +133,6 @@ export class StrongWrites {
     this.#undoLogs.tick(this.#writer.clock.monotonicMs())
   }
 
-  /** Applies the current entry. @throws TABLE_CORRUPT, DISK_FAILED */
   apply(): Obstacle {
     const { entry, clock, time } = this.#writer
     const { partition, term } = entry
@@ -356,7 +338,7 @@ export class StrongWrites {
   /** A command sequence works on a copy of its keys. So the shard can go on after a bug in it. */
   readonly #tryCommandSequence: NonNullable<StepInput['commandSequence']> = (operand, nowMs, contentOf) => {
     try {
-      return this.#runCommandSequence(operand, nowMs, contentOf, leadMsOf(this.#writer.clock))
+      return runCommandSequence(operand, nowMs, contentOf, leadMsOf(this.#writer.clock))
     } catch (thrown) {
       this.#commandFailed(thrown)
       return undefined

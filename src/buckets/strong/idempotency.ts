@@ -1,5 +1,6 @@
 /**
- * Identifies a request that has an idempotency key, by two hashes under the cluster's key:
+ * Identifies a request, so that it applies only once. A client numbers its writes, or gives a request an
+ * idempotency key. Such a request has two hashes under the cluster's key:
  *
  * - The **record key** hashes the idempotency key and its scope, which is the user and the tag. The
  *   record belongs to the bucket, and stores the first response (versions/strong/responses.ts).
@@ -10,15 +11,40 @@
 import { ByteWriter } from '../../base/bytes.ts'
 import type { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey, tagOrKeyOf } from '../../cluster/slots.ts'
-import type { TransactOperation, WriteOperation } from '../../replication/requests.ts'
+import type { TransactOperation, WriteOperation, WriteRequestOptions } from '../../replication/requests.ts'
+import type { RouterParts } from '../../replication/router/client-entry.ts'
 import { idempotencyRecordKeyOf } from '../../storage/reserved-keys.ts'
 import { encodeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
-import type { StrongOperation } from '../../versions/strong/request-codec.ts'
+import type { StrongOperation, Writer } from '../../versions/strong/request-codec.ts'
+import { isWrite } from '../../versions/strong/request-codec.ts'
 
 /** The first word of each hash keeps it apart from all others: 'IDK0', 'IDK1' and 'IDFP'. */
 const recordKeyDomains = [0x304b4449, 0x314b4449]
 const fingerprintDomain = 0x50464449
+
+/**
+ * Returns the identity that the client gave a request, if any. `operations` are made from `requested`. A
+ * request that changes nothing needs no identity.
+ */
+export function writerOf(
+  { clock, mutations, responses }: Pick<RouterParts, 'clock' | 'mutations' | 'responses'>,
+  { identity, idempotencyKey, user = '' }: WriteRequestOptions,
+  operations: readonly StrongOperation[],
+  requested: readonly TransactOperation[],
+): Writer | undefined {
+  if ((identity ?? idempotencyKey) === undefined || !operations.some(isWrite)) return undefined
+  const nowMs = Math.floor(clock.epochMs())
+  const isRepeat = identity?.isRepeat === true
+  if (idempotencyKey !== undefined) {
+    const recordKey = recordKeyOf(responses.mac, user, idempotencyKey, operations[0]!.key)
+    const fingerprint = fingerprintOf(responses.mac, operations, requested)
+    return { id: fingerprint, recordKey, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
+  }
+  const { id, sequence = 0, openFrom = 0 } = identity!
+  const timeMs = mutations.timeMsOf(identity!, nowMs)
+  return { id: mutations.scopedId(id, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
+}
 
 /** Returns the key of the record for an idempotency key. `key` is any key of the request. */
 export function recordKeyOf(mac: SipHash, user: string, idempotencyKey: string, key: Uint8Array): Uint8Array {

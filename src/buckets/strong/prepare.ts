@@ -8,12 +8,17 @@
  * body is the digest of that record.
  */
 import { assert } from '../../base/assert.ts'
+import type { SunwiseError } from '../../base/errors.ts'
+import type { Handler, KeyEntry } from '../../batch/entry.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
+import type { ReadServices } from '../../replication/coordinator/quorum-read.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { firstPosition } from '../../replication/masks.ts'
+import type { RouteScope } from '../../replication/replica/routes.ts'
 import { epochOf } from './term.ts'
 
 /** If the last replicas take longer than this, the majority is enough. */

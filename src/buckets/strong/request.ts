@@ -1,7 +1,7 @@
 /**
- * Turns writes, transactions and command sequences of strong buckets into `apply` entries, and their
- * results into responses. A single node gives the entries to its shard, and a member to their leader
- * (../strong/leader-requests.ts).
+ * Turns the requests to a strong bucket into entries, and their results into responses. Writes, transactions
+ * and command sequences become `apply` entries. A single node gives these to its shard, and a member to
+ * their leader (leader-requests.ts).
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { noBytes } from '../../base/bytes.ts'
@@ -11,10 +11,17 @@ import { FrameKind } from '../../batch/frame.ts'
 import { OperationPool } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
+import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
+import type { FoundPage } from '../../replication/found.ts'
+import { levelCodeOf } from '../../replication/quorum.ts'
 import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
 import type {
   Callback,
   CommandSequenceRequest,
+  ListPage,
+  ListRequestOptions,
+  ReadOptions,
+  ReadResponse,
   ResolvedBucket,
   TransactionResponse,
   TransactOperation,
@@ -25,6 +32,8 @@ import type {
   WriteResponse,
 } from '../../replication/requests.ts'
 import { ClientEntry, type RouterParts } from '../../replication/router/client-entry.ts'
+import type { ReadOrder } from '../../replication/router/key-reads.ts'
+import { KeyReads } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
 import { intentKeyOf } from '../../storage/reserved-keys.ts'
 import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
@@ -36,8 +45,14 @@ import {
   writeRequest,
 } from '../../versions/strong/request-codec.ts'
 import { encodeUndoRequest, type UndoRequest } from '../../versions/strong/undo-codec.ts'
+import type { BucketRequests } from '../kind.ts'
+import { checkCommandSequence, checkMajority, checkReserved, checkStrongWrite, checkTransaction } from './checks.ts'
+import { writerOf } from './idempotency.ts'
+import { staleFormat, strongPage, strongReadResponse, strongWriteResponse } from './responses.ts'
 import { resultsIn } from './results.ts'
+import { LinearizableGets, StrongGet } from './strong-get.ts'
 import type { Undone } from './whole-transaction-list.ts'
+import { WholeTransactionList } from './whole-transaction-list.ts'
 
 /** Builds a response. The values of `results` are valid only during the call. */
 type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response
@@ -140,13 +155,42 @@ class StrongRequest extends ClientEntry<unknown> {
   }
 }
 
-export class StrongRequests {
+export class StrongRequests implements BucketRequests {
   readonly #parts: RouterParts
   readonly #requests: OperationPool<StrongRequest>
+  readonly #gets: KeyReads
+  readonly #staleGets: KeyReads
 
   constructor(parts: RouterParts) {
     this.#parts = parts
     this.#requests = new OperationPool(() => new StrongRequest(parts))
+    this.#gets = new LinearizableGets(parts)
+    this.#staleGets = new KeyReads(parts, staleFormat, StrongGet)
+  }
+
+  get(
+    bucket: ResolvedBucket,
+    key: Uint8Array,
+    options: ReadOptions,
+    done: Callback<ReadResponse>,
+    order: ReadOrder,
+  ): void {
+    const problem = checkReserved(key) ?? checkMajority(bucket, options.r, 'r')
+    if (problem !== undefined) done(problem, undefined)
+    else if (levelCodeOf(options.r ?? bucket.r) === 1) this.#staleGets.get(bucket, key, options, done, order)
+    else this.#gets.get(bucket, key, options, done, order)
+  }
+
+  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {
+    const { responses } = this.#parts
+    if (options.wholeTransactions === true)
+      return new WholeTransactionList({ ...this.#parts, lists, strong: this }, bucket, options, done).run()
+    const listed: Callback<FoundPage> = (error, page) =>
+      done(error, page && strongPage(responses, bucket, page, lists.actors))
+    const { r = bucket.r } = options
+    // A majority is that of the replicas that may lead, and never degrades.
+    if (r === 'all' || levelCodeOf(r) === 1) lists.list(bucket, options, listed)
+    else lists.list(bucket, { ...options, r: typeof r === 'number' ? r : 'quorum' }, listed, { scope: 'strong' })
   }
 
   #take<Response>(build: Build<Response> | undefined): StrongRequest {
@@ -156,7 +200,7 @@ export class StrongRequests {
   }
 
   readonly #written: Build<WriteResponse> = (results, confirmation) =>
-    this.#parts.responses.ofStrongWrite(results[0]!, confirmation)
+    strongWriteResponse(this.#parts.responses, results[0]!, confirmation)
 
   mutate(
     bucket: ResolvedBucket,
@@ -164,12 +208,14 @@ export class StrongRequests {
     options: WriteRequestOptions,
     done: Callback<WriteResponse>,
   ): void {
+    const problem = checkStrongWrite(bucket, write.op, write.key, options)
+    if (problem !== undefined) return done(problem, undefined)
     const { mutations } = this.#parts
     const { operations } = single
     singleOperation.key = write.key
     mutations.of(bucket, write, singleOperation.mutation)
     const hasWriter = (options.identity ?? options.idempotencyKey) !== undefined
-    single.writer = hasWriter ? mutations.writerOf(options, operations, [write]) : undefined
+    single.writer = hasWriter ? writerOf(this.#parts, options, operations, [write]) : undefined
     const request = this.#take(options.needsResponse === false ? undefined : this.#written)
     request.isSingle = true
     request.send(bucket, single, options, done)
@@ -182,15 +228,17 @@ export class StrongRequests {
     options: TransactRequestOptions,
     done: Callback<TransactionResponse>,
   ): void {
+    const problem = checkTransaction(bucket, requested, options)
+    if (problem !== undefined) return done(problem, undefined)
     const { mutations, responses } = this.#parts
     const kinds = requested.map(({ op }) => op)
     const operations = requested.map((each) => ({ key: each.key, mutation: mutations.of(bucket, each) }))
-    const writer = mutations.writerOf(options, operations, requested)
+    const writer = writerOf(this.#parts, options, operations, requested)
     this.#take<TransactionResponse>((results, confirmation) => {
       const resultOf = (op: TransactOperation['op'], index: number): TransactOperationResult => {
         if (op === 'check') return { op }
-        if (op === 'get') return { op, response: responses.ofStrongRead(results[index]!, confirmation, options) }
-        return { op, response: responses.ofStrongWrite(results[index]!, confirmation) }
+        if (op === 'get') return { op, response: strongReadResponse(responses, results[index]!, confirmation, options) }
+        return { op, response: strongWriteResponse(responses, results[index]!, confirmation) }
       }
       return { results: kinds.map(resultOf), receipt: confirmation.receiptFor(ReceiptUse.linearizable, undefined) }
     }).send(bucket, { writer, slotLock: options.slotLock, operations }, options, done)
@@ -201,11 +249,13 @@ export class StrongRequests {
     commandSequence: CommandSequenceRequest,
     done: Callback<Uint8Array>,
   ): void {
+    const problem = checkCommandSequence(bucket, commandSequence)
+    if (problem !== undefined) return done(problem, undefined)
     const { key, checks, value, neverGrows, options } = commandSequence
     const { mutations } = this.#parts
     const operations = checks.map((check) => ({ key: check.key, mutation: mutations.of(bucket, check) }))
     operations.push({ key, mutation: bareMutation('commandSequence', value) })
-    const writer = mutations.writerOf(options, operations, checks)
+    const writer = writerOf(this.#parts, options, operations, checks)
     const request = this.#take(outputOf)
     request.neverGrows = neverGrows
     request.send(bucket, { writer, operations }, options, done)

@@ -6,9 +6,14 @@
  * it is chosen (chosen-records.ts). Otherwise the read goes to the leader. Even a record that all replicas
  * have may still lose against the intent of a transaction that found the key absent.
  */
+import type { SunwiseError } from '../../base/errors.ts'
+import type { Service } from '../../batch/entry.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
+import type { ReadServices } from '../../replication/coordinator/quorum-read.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
+import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf } from '../../replication/masks.ts'
+import type { PartitionRoute, RouteScope } from '../../replication/replica/routes.ts'
 import { isTransientForRead } from '../../replication/request-errors.ts'
 import { toStrongGet } from './strong-get.ts'
 import { epochOf } from './term.ts'

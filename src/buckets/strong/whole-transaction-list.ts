@@ -20,12 +20,12 @@
 import { AssertionError } from '../../base/assert.ts'
 import { ByteReader, ByteWriter, copyOf, keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey, partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { badCursor } from '../../replication/checks.ts'
+import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
 import { CursorCodec, type CursorPosition, type CursorScope } from '../../replication/cursor.ts'
 import type { FoundPage } from '../../replication/found.ts'
 import type {
@@ -36,12 +36,13 @@ import type {
   Receipt,
   ResolvedBucket,
 } from '../../replication/requests.ts'
+import type { ResponseBuilder } from '../../replication/router/response-builder.ts'
 import { compareKeys } from '../../shard/key-range.ts'
 import { withoutIndex } from '../../versions/collection-format.ts'
 import { etagText } from '../../versions/strong/key-metadata.ts'
 import type { KeyState } from '../../versions/strong/request-codec.ts'
 import { decodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
-import type { ActorTable } from '../../versions/version-set.ts'
+import { strongPage } from './responses.ts'
 
 /** The response of an undo log. It has no value if there is no such log. */
 export type Undone = { readonly value: Uint8Array | undefined; readonly receipt: Receipt }
@@ -49,13 +50,8 @@ export type Undone = { readonly value: Uint8Array | undefined; readonly receipt:
 export type WholeTransactionListOptions = {
   readonly clock: Clock
   readonly random: Random
-  /** Implemented by coordinator/quorum-list.ts. */
-  readonly lists: {
-    readonly actors: ActorTable
-    hasMajority(partition: number, scope: 'strong'): boolean
-    list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<FoundPage>, endPartition: number): void
-  }
-  /** Implemented by router/strong-requests.ts. */
+  readonly lists: Pick<QuorumList, 'actors' | 'hasMajority' | 'list'>
+  /** Implemented by request.ts. */
   readonly strong: {
     undo(
       bucket: ResolvedBucket,
@@ -65,11 +61,7 @@ export type WholeTransactionListOptions = {
       done: Callback<Undone>,
     ): void
   }
-  /** Implemented by router/response-builder.ts. */
-  readonly responses: {
-    readonly mac: SipHash
-    ofPage(bucket: ResolvedBucket, page: FoundPage, actors: ActorTable): ListPage
-  }
+  readonly responses: ResponseBuilder
 }
 
 /** Where a page begins. Within a partition, `token` identifies the partition's open undo log. */
@@ -148,18 +140,17 @@ export class WholeTransactionList {
     const { prefix, limit, values, timeoutMs } = this.#request
     const listed: Callback<FoundPage> = (error, found) => {
       if (found === undefined) return this.#fail(error)
-      const page = responses.ofPage(this.#bucket, found, lists.actors)
+      const page = strongPage(responses, this.#bucket, found, lists.actors)
       // No undo log has the empty token. So if the majority returns, the partition is listed again.
       const next = { ...found.end, token: noBytes, window: firstWindow }
       const cursor = next.partition < this.#endPartition ? this.#cursorOf(next) : undefined
       this.#done(undefined, { ...page, cursor, receipt: page.receipt && { ...page.receipt, degraded: true } })
     }
     lists.list(
-      // In an available bucket, `quorum` counts the replicas of this site.
-      { ...this.#bucket, consistency: 'available' },
+      this.#bucket,
       { prefix, limit, values, timeoutMs, r: 'quorum', start: this.#start },
       (error, found) => this.#continue(() => listed(error, found)),
-      this.#endPartition,
+      { scope: 'site', endPartition: this.#endPartition },
     )
   }
 
@@ -175,7 +166,7 @@ export class WholeTransactionList {
     const listed: Callback<FoundPage> = (error, found) => {
       if (found === undefined) return this.#fail(error)
       const { end } = found
-      const page = responses.ofPage(this.#bucket, found, lists.actors)
+      const page = strongPage(responses, this.#bucket, found, lists.actors)
       const reads = this.#tokens.slice(0, end.partition - first + (end.after ? 1 : 0)).map((token, at) => ({
         kind: UndoKind.read,
         token: token!,
@@ -189,7 +180,7 @@ export class WholeTransactionList {
       this.#bucket,
       { ...options, start: { partition: first, after } },
       (error, found) => this.#continue(() => listed(error, found)),
-      endPartition,
+      { scope: r === 'all' ? 'everySite' : 'strong', endPartition },
     )
   }
 

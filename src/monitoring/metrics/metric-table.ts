@@ -355,7 +355,7 @@ export const metricTable = {
     cluster(
       'sunwise_led_partitions',
       'Partitions in which this node leads strong buckets',
-      (member) => member.coordinator.leader.leadership.ledCount,
+      (member) => member.coordinator.kinds.strong.leader.leadership.ledCount,
     ),
     cluster(
       'sunwise_left_over_partitions',

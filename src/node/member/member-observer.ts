@@ -79,7 +79,7 @@ export class MemberObserver implements MemberView {
   }
 
   get ledPartitions(): number {
-    return this.#options.member()?.coordinator.leader.leadership.ledCount ?? 0
+    return this.#options.member()?.coordinator.kinds.strong.leader.leadership.ledCount ?? 0
   }
 
   get resyncing(): readonly number[] {

@@ -6,9 +6,13 @@
  * These **fallbacks** serve no reads, and do not count towards the level. They only keep the write from
  * being lost with the disk of A. So the write succeeds without them, if they fail or there are none.
  */
+import type { SunwiseError } from '../../base/errors.ts'
+import type { KeyEntry } from '../../batch/entry.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { hintEntryOf } from '../replica/replica.ts'
+import type { Routing } from '../replica/routing.ts'
 import { stalledLast } from '../replica/routing.ts'
+import type { ReceiptNode } from '../requests.ts'
 
 /** A write asks at most this many fallbacks, however many refuse. */
 const askedMax = 16

@@ -22,6 +22,8 @@ import { SunwiseError } from '../../base/errors.ts'
 import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { Operation } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
+import type { Clock } from '../../env.ts'
+import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
 import {
   acksOfGroups,
@@ -33,6 +35,7 @@ import {
   shortGroups,
   suspectWaitMs,
 } from '../quorum.ts'
+import type { PartitionRoute, RouteScope } from '../replica/routes.ts'
 import { scopeOfLevelCode } from '../replica/routes.ts'
 import { healthOf } from '../replica/routing.ts'
 import { isStarting, isTransient, tooLate, withOutcome } from '../request-errors.ts'

@@ -15,6 +15,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
+import type { Service } from '../../batch/entry.ts'
 import { KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result } from '../../batch/result.ts'
@@ -26,6 +27,7 @@ import { acksOfLevel, preferQuorumLevel, quorumLevel, suspectWaitMs } from '../q
 import type { PartitionRoute } from '../replica/routes.ts'
 import { bucketsChanged, clientGone, concernsOneReplica, tooLate, withOutcome } from '../request-errors.ts'
 import type { ResolvedBucket } from '../requests.ts'
+import type { ResponseTimes } from './quorum-call.ts'
 import { QuorumCall } from './quorum-call.ts'
 import type { Replications } from './replications.ts'
 

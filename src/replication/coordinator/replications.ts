@@ -13,6 +13,7 @@
  */
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import type { Service } from '../../batch/entry.ts'
 import { EntryFlag, type Handler, type KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet } from '../../batch/key-record.ts'
@@ -27,7 +28,8 @@ import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { countOf, firstPosition, hasPosition, maskOf, nodesIn, positionsIn, positionsMax } from '../masks.ts'
 import { acksOfLevel, bypassedReplicas, meetsLevel, preferQuorumLevel } from '../quorum.ts'
 import { encodeReceipt } from '../receipts.ts'
-import { type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
+import type { RouteScope } from '../replica/routes.ts'
+import type { ScopeKind } from '../replica/routing.ts'
 import type { ReplicaRefusal } from '../request-errors.ts'
 import { lacksCapacity } from '../request-errors.ts'
 import { Fallbacks } from './fallbacks.ts'
@@ -46,7 +48,7 @@ type Conflict = {
 }
 
 class Replication extends QuorumCall {
-  routeScope: RouteScope = 'site'
+  readonly #scope: RouteScope | undefined
   /** A replica that has the record already, and the flags of its result. */
   holder: string | undefined = undefined
   holderFlags = 0
@@ -64,8 +66,13 @@ class Replication extends QuorumCall {
   #fallbacksUntilMs = 0
   readonly #result = new Result()
 
+  constructor(parts: CoordinatorParts, scope: RouteScope | undefined) {
+    super(parts)
+    this.#scope = scope
+  }
+
   protected override get scope(): RouteScope {
-    return this.routeScope
+    return this.#scope ?? super.scope
   }
 
   protected begin(): void {
@@ -162,7 +169,7 @@ class Replication extends QuorumCall {
     const isDegraded = this.isDegraded(this.counted)
     // A fallback may fail at once, and the write has then responded already.
     if (isDegraded && (this.#awaitsFallbacks() || this.hasResponded)) return
-    const isRelay = this.routeScope === 'relay'
+    const isRelay = this.#scope === 'relay'
     const flags = isDegraded && isRelay ? ResultFlag.degraded : 0
     const result = this.#conflict === undefined ? this.#result.create(flags, 0) : this.#resultOf(this.#conflict)
     if (result instanceof Result && !isRelay) result.setReceipt(this.#receipt(isDegraded))
@@ -296,12 +303,10 @@ class Replication extends QuorumCall {
 
 export class Replications {
   readonly #replications: OperationPool<Replication>
-  /** Those for other sites. They have their own budget, so that a site that catches up cannot crowd out clients. */
-  readonly #relays: OperationPool<Replication>
 
-  constructor(parts: CoordinatorParts) {
-    this.#replications = new OperationPool(() => new Replication(parts), parts.budget)
-    this.#relays = new OperationPool(() => new Replication(parts), new ByteBudget(relayBytesMax))
+  /** Without a `scope`, the level of each entry decides which replicas count. */
+  constructor(parts: CoordinatorParts, scope?: ScopeKind) {
+    this.#replications = new OperationPool(() => new Replication(parts, scope), parts.budget)
   }
 
   /**
@@ -326,15 +331,27 @@ export class Replications {
       record.length,
     )
     record.copyTo(own.i32, own.bodyStart >>> 2)
-    replication.routeScope = entry.hasTerm ? 'strong' : scopeOfLevelCode(entry.level)
     replication.holder = holder
     replication.holderFlags = holderFlags
     replication.stampUs = stampUs
     replication.start(handler, token)
   }
 
-  /** Replicates the record of an entry from another site within this one. This node's own replica must store it. */
-  relay(entry: KeyEntry, handler: Handler, token: number): void {
+  tick(nowMs: number): void {
+    this.#replications.tick(nowMs)
+  }
+}
+
+/** Replicates the records that other sites send within this one. This node's own replica must store them. */
+export class Relays implements Service {
+  readonly #relays: OperationPool<Replication>
+
+  constructor(parts: CoordinatorParts) {
+    // They have their own budget, so that a site that catches up cannot crowd out clients.
+    this.#relays = new OperationPool(() => new Replication(parts, 'relay'), new ByteBudget(relayBytesMax))
+  }
+
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
     const { running, budget } = this.#relays
     if (running.length >= Limits.siteWritesPendingMax || !budget!.admits(entry.bytes)) {
       const message = 'Cannot relay the write: too many writes of other sites are in progress'
@@ -345,12 +362,10 @@ export class Replications {
     own.flags &= EntryFlag.repair | EntryFlag.handoff
     own.level = preferQuorumLevel
     own.term = 0
-    replication.routeScope = 'relay'
     replication.start(handler, token)
   }
 
   tick(nowMs: number): void {
-    this.#replications.tick(nowMs)
     this.#relays.tick(nowMs)
   }
 }

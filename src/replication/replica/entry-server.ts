@@ -80,7 +80,7 @@ class PeerEntry extends Operation {
     this.#endHandoff = isRecord && entry.has(EntryFlag.handoff) ? credit.begin(peer) : undefined
     const refusal = this.refusal ?? (isRecord ? this.#whyNotMerged() : undefined)
     if (refusal !== undefined) return this.#send(refusal)
-    if (kind === FrameKind.write) entry.flags |= EntryFlag.replicated
+    if (kind === FrameKind.write || kind === FrameKind.edit) entry.flags |= EntryFlag.replicated
     if (isRecord && entry.has(EntryFlag.relay)) this.call(relays, entry)
     else this.call(kind === FrameKind.apply || kind === FrameKind.takeOver ? leader : replicas.own, entry)
   }

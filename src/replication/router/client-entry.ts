@@ -1,9 +1,14 @@
-/** What the router's reads, writes and strong requests share. */
+/** What the requests of all buckets share on the thread that serves their client. */
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import type { Service } from '../../batch/entry.ts'
+import type { KeyEntry, Service } from '../../batch/entry.ts'
+import { EntryFlag } from '../../batch/entry.ts'
 import { nobody, Operation } from '../../batch/operation.ts'
-import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
+import { type Durability, DurabilityNumber, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
+import type { Mutation } from '../../versions/mutation.ts'
+import { mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
+import { checkLevel, levelCodeOf } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { Callback, ClientSignal, ResolvedBucket, WriteRequestOptions } from '../requests.ts'
 import type { Mutations } from './mutations.ts'
@@ -20,7 +25,21 @@ export type EntryOptions = ResponseBuilderOptions & {
   readonly onDegraded?: (operation: 'read' | 'write') => void
 }
 
-export type RouterParts = EntryOptions & { readonly mutations: Mutations; readonly responses: ResponseBuilder }
+export type RouterParts = EntryOptions & {
+  readonly mutations: Mutations
+  readonly responses: ResponseBuilder
+  /** The memory of the records that waiting reads hold. At its limit, reads leave their own replica to the coordinator. */
+  readonly heldRecords: ByteBudget
+}
+
+/** Refuses a level that a single node cannot meet. In a cluster, the coordinator knows the replicas. */
+export function checkWriteLevel(
+  { member }: RouterParts,
+  bucket: ResolvedBucket,
+  { w = bucket.w }: WriteRequestOptions,
+) {
+  return member === undefined ? checkLevel(w, bucket.replicationFactor, 1, 'w') : undefined
+}
 
 /** A client's request, from the moment it becomes an entry until its callback has the response. */
 export abstract class ClientEntry<Response> extends Operation {
@@ -51,6 +70,24 @@ export abstract class ClientEntry<Response> extends Operation {
     this.#done = done
     this.#signal = options.signal
     this.start(nobody, 0)
+  }
+
+  /** Writes an entry of a kind that has a mutation as its body, with the client's level and durability. */
+  protected createWrite(
+    kind: number,
+    bucket: ResolvedBucket,
+    key: Uint8Array,
+    mutation: Mutation,
+    options: WriteRequestOptions,
+  ): KeyEntry {
+    const entry = this.entry.create(kind, bucket.id, key, mutationBytes(mutation))
+    writeMutation(entry.u8, entry.bodyStart, mutation)
+    entry.level = levelCodeOf(options.w ?? bucket.w)
+    entry.durability = DurabilityNumber[options.durability ?? bucket.durability ?? this.parts.durability]
+    // Even the only member of a cluster replicates: it may have been started from old files, and
+    // wrongly believe that it is alone.
+    if (this.parts.member !== undefined) entry.flags = EntryFlag.replicated
+    return entry
   }
 
   protected begin(): void {

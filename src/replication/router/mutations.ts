@@ -1,19 +1,12 @@
-/** Turns the writes of clients into mutations (versions/mutation.ts), and gives them their stamps. */
+/** Turns the writes of clients into mutations (versions/mutation.ts), and gives them times and ids. */
 
 import { noBytes } from '../../base/bytes.ts'
-import { SunwiseError } from '../../base/errors.ts'
 import type { SipHash } from '../../base/siphash.ts'
-import { fingerprintOf, recordKeyOf } from '../../buckets/strong/idempotency.ts'
-import { partitionOfKey } from '../../cluster/slots.ts'
 import { leadMsOf } from '../../cluster/time/store-clock.ts'
-import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
-import { type Context, decodeContext } from '../../versions/context.ts'
-import type { Edit, EditWrite } from '../../versions/merging/edit.ts'
 import { bareMutation, type Condition, type Mutation } from '../../versions/mutation.ts'
 import { idOfHash, type Stamp } from '../../versions/stamp.ts'
 import { timeMsMax } from '../../versions/strong/key-metadata.ts'
-import { isWrite, type StrongOperation, type Writer } from '../../versions/strong/request-codec.ts'
 import { parseETags } from '../checks.ts'
 import type {
   ResolvedBucket,
@@ -65,47 +58,8 @@ export class Mutations {
     return into
   }
 
-  /**
-   * Returns the identity that the client gave a request to a strong bucket, if any. `operations` are
-   * made from `requested`. A request that changes nothing needs no identity.
-   */
-  writerOf(
-    options: WriteRequestOptions,
-    operations: readonly StrongOperation[],
-    requested: readonly TransactOperation[],
-  ): Writer | undefined {
-    const { identity, idempotencyKey, user = '' } = options
-    if ((identity ?? idempotencyKey) === undefined || !operations.some(isWrite)) return undefined
-    const { clock, mac } = this.#options
-    const nowMs = Math.floor(clock.epochMs())
-    const isRepeat = identity?.isRepeat === true
-    if (idempotencyKey !== undefined) {
-      const recordKey = recordKeyOf(mac(), user, idempotencyKey, operations[0]!.key)
-      const fingerprint = fingerprintOf(mac(), operations, requested)
-      return { id: fingerprint, recordKey, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
-    }
-    const { id, sequence = 0, openFrom = 0 } = identity!
-    const timeMs = this.#timeMsOf(identity!, nowMs)
-    return { id: this.#scopedId(id, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
-  }
-
-  /** Returns an attempt of a write in a merging bucket. */
-  attemptOf(edit: Edit, { identity, user = '' }: WriteRequestOptions): EditWrite {
-    const nowMs = Math.floor(this.#options.clock.epochMs())
-    return {
-      edit,
-      writer: identity === undefined ? 0 : this.#scopedId(identity.id, user),
-      sequence: identity?.sequence ?? 0,
-      openFrom: identity?.openFrom ?? 0,
-      timeUs: this.#nextUs(),
-      // A client's clock that is far ahead must not make the key remember the write for ever.
-      firstMs: identity === undefined ? nowMs : Math.min(this.#timeMsOf(identity, nowMs), nowMs + Limits.stampAgeMsMax),
-      isRepeat: identity?.isRepeat === true,
-    }
-  }
-
   /** Returns the time under which a key remembers an attempt of a numbered write. */
-  #timeMsOf({ isRepeat, issuedAtMs: clientMs }: WriteIdentity, nowMs: number): number {
+  timeMsOf({ isRepeat, issuedAtMs: clientMs }: WriteIdentity, nowMs: number): number {
     const { clock } = this.#options
     // A retry must never get a later time than its first attempt, whatever the nodes' clocks show.
     // A key that has evicted the first attempt from its reply cache then refuses the retry. The
@@ -116,40 +70,13 @@ export class Mutations {
     return isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
   }
 
-  /**
-   * Returns the mutation for a write in an available bucket, or BAD_CONTEXT. Its operand is still the
-   * caller's memory. A sole replica needs no stamp to order writes, so its mutation gets one only if it
-   * has a context. A retry then finds the write by the stamp's id, and a read knows that the value had
-   * a context (versions/version-set.ts: returnedVersions).
-   */
-  available(
-    bucket: ResolvedBucket,
-    write: WriteOperation,
-    isReplicated: boolean,
-    into: Writable<Mutation> = bareMutation(write.op),
-  ): Mutation | SunwiseError {
-    const { op, key, options = noOptions } = write
-    const given = options.context && this.#contextIn(bucket, key, options.context)
-    if (given instanceof SunwiseError) return given
-    const context = bucket.conflict === 'lww' ? undefined : given
-    const needsStamp = isReplicated || (context !== undefined && (op === 'put' || options.identity !== undefined))
-    const stamp = needsStamp ? this.#stampOf(options, context && options.context) : undefined
-    // The first attempt of a retried write may still arrive, so the key needs a dedup id. A blind
-    // write needs none, because the earlier stamp of its first attempt loses anyway.
-    const mayHaveDuplicates = isReplicated && options.identity?.isRepeat === true && context !== undefined
-    this.of(bucket, write, into)
-    into.stamp = stamp
-    into.isBlind = isReplicated && context === undefined
-    into.context = context
-    into.needsDedupId = mayHaveDuplicates
-    return into
+  /** Returns the stamp of a write. All attempts of a client's write get the same id. */
+  stampOf(options: WriteRequestOptions, context: Uint8Array | undefined): Stamp {
+    return { timeUs: this.nextUs(), id: this.#idOf(options, context) }
   }
 
-  #stampOf(options: WriteRequestOptions, context: Uint8Array | undefined): Stamp {
-    return { timeUs: this.#nextUs(), id: this.#idOf(options, context) }
-  }
-
-  #nextUs(): number {
+  /** Returns the present time in microseconds, above all that this thread has returned in this millisecond. */
+  nextUs(): number {
     // The clock has whole milliseconds. The microseconds keep the order of this node's writes.
     const nowMs = Math.floor(this.#options.clock.epochMs())
     this.#lastUs = nowMs === this.#lastMs ? this.#lastUs + 1 : 1000 * nowMs
@@ -163,7 +90,7 @@ export class Mutations {
     const { id, sequence = 0 } = identity
     // The difference wraps around, so that it is a safe integer above 0 for any `id` and `sequence`
     // that a client sends.
-    return this.#scopedId(id - sequence + (id > sequence ? 0 : Number.MAX_SAFE_INTEGER), user, context)
+    return this.scopedId(id - sequence + (id > sequence ? 0 : Number.MAX_SAFE_INTEGER), user, context)
   }
 
   /**
@@ -172,7 +99,7 @@ export class Mutations {
    * the context: otherwise a client that uses an id twice could lose both the second write and the
    * versions that it replaced.
    */
-  #scopedId(id: number, user: string, context?: Uint8Array): number {
+  scopedId(id: number, user: string, context?: Uint8Array): number {
     if (user === '' && context === undefined) return id
     const hash = this.#options.mac()
     hash.start()
@@ -190,23 +117,6 @@ export class Mutations {
     if (expiresAtMs !== undefined) return expiresAtMs + leadMsOf(this.#options.clock)
     const ttlMs = ownTtlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
     return ttlMs === Number.POSITIVE_INFINITY ? 0 : this.#options.clock.epochMs() + Math.ceil(ttlMs)
-  }
-
-  #contextIn({ id }: ResolvedBucket, key: Uint8Array, token: Uint8Array): Context | SunwiseError {
-    const decoded = decodeContext(
-      this.#options.mac(),
-      token,
-      0,
-      token.length,
-      partitionOfKey(key),
-      id,
-      key,
-      0,
-      key.length,
-    )
-    if (typeof decoded !== 'string') return decoded
-    const message = `Cannot use the context (${decoded}): send the context from the last read of this key, unchanged`
-    return new SunwiseError('BAD_CONTEXT', message)
   }
 }
 

@@ -1,13 +1,13 @@
 /**
  * A node that is in no cluster: a topology with one member, which holds every partition forever.
  */
-import type { RouterOptions } from '../../buckets/router.ts'
 import { defaultSiteName } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 import { QuorumList } from '../coordinator/quorum-list.ts'
 import { OwnReplica } from '../replica/own-replica.ts'
 import type { Routing } from '../replica/routing.ts'
 import { SharedRouting } from '../replica/shared-routing.ts'
+import type { EntryOptions } from './client-entry.ts'
 
 const self = 'this node'
 const replicas = [self]
@@ -32,9 +32,9 @@ const routing: Routing = {
 
 /** Returns the options of its router that differ from those of a member. The caller ticks `lists`. */
 export function standalone(
-  { clock, localShards }: Pick<RouterOptions, 'clock' | 'localShards'>,
+  { clock, localShards }: Pick<EntryOptions, 'clock' | 'localShards'>,
   clusterKey: Uint8Array,
-): Pick<RouterOptions, 'member' | 'sharedRouting' | 'service'> & { readonly lists: QuorumList } {
+): Pick<EntryOptions, 'member' | 'sharedRouting' | 'service'> & { readonly lists: QuorumList } {
   const own = new OwnReplica({ clock, localShards })
   // Lists never buffer responses for other replicas here, so the usual lower limit is not needed.
   const listsMax = Limits.pendingRequestsMax

@@ -9,9 +9,7 @@ import { decodeNoticeMessage, messageInFrame } from '../../notices/notice-messag
 import { NoticePublisher } from '../../notices/publisher.ts'
 import { NoticeSubscriber } from '../../notices/subscriber.ts'
 import type { Later, NoticeSource, Topic } from '../../notices/topic.ts'
-import { quorumOf } from '../coordinator/quorum-list.ts'
 import type { Routing, ScopeKind } from '../replica/routing.ts'
-import type { ResolvedBucket } from '../requests.ts'
 import { subscriberOfShards } from './shard-notices.ts'
 
 export type MemberNoticesOptions = {
@@ -21,7 +19,8 @@ export type MemberNoticesOptions = {
   readonly defer: Later
   readonly shards: Shards
   readonly routing: () => Pick<Routing, 'writersOf' | 'isAlive'>
-  readonly bucketOf: (id: number) => ResolvedBucket | undefined
+  /** Returns which replicas the reads of a bucket use. Undefined if there is no such bucket. */
+  readonly readScopeOf: (bucketId: number) => ScopeKind | undefined
   readonly send: (nodeId: string, message: Uint8Array) => void
 }
 
@@ -81,9 +80,8 @@ export class MemberNotices {
   }
 
   #replicasOf({ bucketId }: Topic): readonly string[] {
-    const bucket = this.#options.bucketOf(bucketId)
-    if (bucket === undefined) return []
-    const scope = quorumOf(bucket, bucket.r).replicaScope
+    const scope = this.#options.readScopeOf(bucketId)
+    if (scope === undefined) return []
     if (!this.#replicas.has(scope)) {
       const routing = this.#options.routing()
       const groups = Array.from({ length: Limits.partitions }, (_, partition) => routing.writersOf(partition, scope))

@@ -14,7 +14,6 @@ import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { Later, NoticeSource } from '../../notices/topic.ts'
 import { bytesOf } from '../../redis/binary-text.ts'
-import { isReservedKey } from '../../storage/reserved-keys.ts'
 import { checkList, checkRead } from '../checks.ts'
 import type { DataRequests, ListPage, ReadResponse, ResolvedBucket } from '../requests.ts'
 import { SharedRequests } from './shared-requests.ts'
@@ -27,6 +26,8 @@ export type WatchersOptions = {
   readonly router: () => Pick<DataRequests, 'get' | 'list'>
   /** Returns the present properties of a bucket, or undefined if it was deleted. */
   readonly current: (bucket: ResolvedBucket) => ResolvedBucket | undefined
+  /** Returns an error for the key of a record that its bucket keeps for itself. Such keys begin with the byte FF. */
+  readonly checkInternalKey: (bucket: ResolvedBucket, key: Uint8Array) => SunwiseError | undefined
   /** Default: `Limits.watchBytesMax`. */
   readonly bytesMax?: number
 }
@@ -71,7 +72,9 @@ export class Watchers {
    * @throws SunwiseError `BAD_KEY`, `BAD_QUORUM`, `OVERLOADED`
    */
   watch(bucket: ResolvedBucket, key: Uint8Array, isPrefix: boolean, consumer: WatchConsumer): Watch {
-    const problem = isPrefix ? checkList(bucket, { prefix: key, limit: 1, values: false }) : checkRead(bucket, key, {})
+    const problem = isPrefix
+      ? checkList(bucket, { prefix: key, limit: 1, values: false })
+      : (checkRead(bucket, key, {}) ?? this.#options.checkInternalKey(bucket, key))
     if (problem !== undefined) throw problem
     if (!this.#budgets.watchers.fits(watcherBytes + key.length))
       throw new SunwiseError('OVERLOADED', `Cannot watch: this thread has ${this.count} watchers; use another node`)
@@ -107,7 +110,7 @@ export class Watchers {
   }
 
   #open(bucket: ResolvedBucket): BucketWatchers {
-    const { notices } = this.#options
+    const { notices, checkInternalKey } = this.#options
     const router = this.#options.router()
     const { id } = bucket
     const watched: BucketWatchers = {
@@ -116,7 +119,7 @@ export class Watchers {
       clock: this.#clock,
       changes: this.#budgets.changes,
       memos: this.#budgets.memos,
-      isInternal: (key) => bucket.consistency === 'strong' && key[0] === '\xff' && isReservedKey(bytesOf(key)),
+      isInternal: (key) => key[0] === '\xff' && checkInternalKey(bucket, bytesOf(key)) !== undefined,
       read: (key, done) =>
         this.#reads.request(`${id} ${key}`, (got) => router.get(watched.bucket, bytesOf(key), {}, got), done),
       list: (prefix, cursor, done) => {

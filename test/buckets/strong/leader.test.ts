@@ -67,7 +67,7 @@ function leaderFixture() {
   }
   const leader = new Leader(
     parts as Parts,
-    { read: () => assert.fail() },
+    { prepare: () => assert.fail() },
     {
       replicate(_entry, { length }, _holder, _flags, _stampUs, handler, token) {
         if (length === record.length) sent.push(() => handler.onResult(ack, token))

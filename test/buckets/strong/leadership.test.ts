@@ -8,7 +8,7 @@ import type { Attempt, SimClient } from '../../sim/cluster/sim-client.ts'
 import type { SimNode } from '../../sim/cluster/sim-node.ts'
 import { isolate, key, simCluster } from '../../sim/cluster/strong-cluster.ts'
 
-const ledBy = ({ node }: SimNode): number => node.coordinator.leader.leadership.ledCount
+const ledBy = ({ node }: SimNode): number => node.coordinator.kinds.strong.leader.leadership.ledCount
 const shortWait = { leadershipWaitMs: 4000 }
 
 /** Returns keys whose preferred replica is `node`. */

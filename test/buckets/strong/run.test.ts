@@ -130,8 +130,8 @@ test('Run: a record that all replicas have is not read while an intent will repl
   sim.passUntilNoticed()
   client.put(second, b, 'old')
   const next = sim.replicasOf(key)[positionOf(termAt(second))]!
-  refuseEntries(next, ({ kind, positions }) =>
-    kind === FrameKind.step && positions === StepKind.installIntent ? 'silent' : undefined,
+  refuseEntries(next, ({ kind, stepKind }) =>
+    kind === FrameKind.step && stepKind === StepKind.installIntent ? 'silent' : undefined,
   )
   transact(
     client,

@@ -3,12 +3,15 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { KeyRecord } from '../../../src/batch/key-record.ts'
+import { availableFormat, stampedMutation } from '../../../src/buckets/available/request.ts'
+import { writerOf } from '../../../src/buckets/strong/idempotency.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import type { WriteRequestOptions } from '../../../src/replication/requests.ts'
 import { Mutations } from '../../../src/replication/router/mutations.ts'
 import { ResponseBuilder } from '../../../src/replication/router/response-builder.ts'
 import type { Mutation } from '../../../src/versions/mutation.ts'
+import { bareMutation } from '../../../src/versions/mutation.ts'
 import { emptyKeyMetadata, type KeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
 import { earlierResponse, withoutOldResponses, withResponse } from '../../../src/versions/strong/responses.ts'
 import { emptyVersionSet } from '../../../src/versions/version-set.ts'
@@ -29,12 +32,15 @@ function fixture(bucket = bucketOf({ replicationFactor: 3 }), seed = 'node') {
   const responses = new ResponseBuilder({ member: 'a', clock, sharedRouting: new SharedRouting() })
   const mutations = new Mutations({ clock, random: new SeededRandom(seed), mac: () => responses.mac })
   const put = (options: WriteRequestOptions) => ({ op: 'put', key, value: key, options }) as const
+  const parts = { clock, mutations, responses }
+  const stamped = (options: WriteRequestOptions, member: string | undefined) =>
+    stampedMutation({ ...parts, member }, bucket, put(options), bareMutation('put'))
   return {
     clock,
-    mutations,
-    replicated: (options: WriteRequestOptions = {}) => accepted(mutations.available(bucket, put(options), true)),
-    alone: (options: WriteRequestOptions = {}) => accepted(mutations.available(bucket, put(options), false)),
-    attempt: (options: WriteRequestOptions) => mutations.available(bucket, put(options), true),
+    parts,
+    replicated: (options: WriteRequestOptions = {}) => accepted(stamped(options, 'a')),
+    alone: (options: WriteRequestOptions = {}) => accepted(stamped(options, undefined)),
+    attempt: (options: WriteRequestOptions) => stamped(options, 'a'),
     contextOf(counter: number, ofKey = key): Uint8Array {
       const record = new KeyRecord()
       record.set = { ...emptyVersionSet, vector: [{ actor: 0, counter }] }
@@ -48,7 +54,7 @@ function fixture(bucket = bucketOf({ replicationFactor: 3 }), seed = 'node') {
         partitionOfKey(ofKey),
         record,
         confirmation,
-        0,
+        availableFormat,
         {},
       )
       assert.ok(!(response instanceof Error))
@@ -147,10 +153,10 @@ test("Mutations: a time of expiry comes before the write's ttl, and that before 
 
 test('Mutations: no clock makes the repeat of a numbered write run again in a strong bucket', () => {
   const offsetsMs = [-86_400_000, -45_000, 0, 45_000, 86_400_000]
-  const nodeAt = (offsetMs: number): Mutations => {
-    const { clock, mutations } = fixture()
+  const nodeAt = (offsetMs: number) => {
+    const { clock, parts } = fixture()
     clock.jumpEpoch(offsetMs)
-    return mutations
+    return parts
   }
   const nowMs = new SimClock().epochMs()
   for (const [client, first, leader, second] of offsetsMs.flatMap((a) =>
@@ -159,25 +165,25 @@ test('Mutations: no clock makes the repeat of a numbered write run again in a st
     const identity = { id: 7, sequence: 1, openFrom: 1, issuedAtMs: nowMs + client }
     const stored = withResponse(
       emptyKeyMetadata,
-      nodeAt(first).writerOf({ identity }, puts, [])!,
+      writerOf(nodeAt(first), { identity }, puts, [])!,
       Uint8Array.of(0),
     ) as KeyMetadata
-    const repeat = nodeAt(second).writerOf({ identity: { ...identity, isRepeat: true } }, puts, [])!
+    const repeat = writerOf(nodeAt(second), { identity: { ...identity, isRepeat: true } }, puts, [])!
     const response = earlierResponse(withoutOldResponses(stored, nowMs + leader), repeat, 0)
     assert.ok(response !== undefined, `offsets ${[client, first, leader, second]}`)
   }
 })
 
 test('Mutations: a request that changes nothing has no writer, so a reader leaves no stored response', () => {
-  const { mutations } = fixture()
+  const { parts } = fixture()
   const reads = [operationOf('get', 'key'), operationOf('check', 'key')]
-  assert.equal(mutations.writerOf({ identity: { id: 7 }, idempotencyKey: 'once' }, reads, []), undefined)
+  assert.equal(writerOf(parts, { identity: { id: 7 }, idempotencyKey: 'once' }, reads, []), undefined)
 })
 
 test('Mutations: two users who send the same id are two writers of a strong key', () => {
-  const { mutations } = fixture()
+  const { parts } = fixture()
   const ids = [undefined, 'ada', 'bob', 'ada'].map(
-    (user) => mutations.writerOf({ identity: { id: 7 }, user }, puts, [])!.id,
+    (user) => writerOf(parts, { identity: { id: 7 }, user }, puts, [])!.id,
   )
   assert.deepEqual([new Set(ids).size, ids[1]], [3, ids[3]])
 })

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { KeyRecord } from '../../../src/batch/key-record.ts'
+import { availableFormat } from '../../../src/buckets/available/request.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
@@ -32,7 +33,17 @@ test('A read of a key that 500 actors wrote returns a bounded context that cover
   record.set = { ...emptyVersionSet, versions: [version], vector }
   record.actors = { lowOf: (index: number) => index, highOf: () => 0 }
   const bucket = bucketOf({ name: 'some' })
-  const response = responses.ofRecord(bucket, key, 0, 1, partitionOfKey(key), record, responses.own(0, true), 0, {})
+  const response = responses.ofRecord(
+    bucket,
+    key,
+    0,
+    1,
+    partitionOfKey(key),
+    record,
+    responses.own(0, true),
+    availableFormat,
+    {},
+  )
   assert.ok(!(response instanceof Error))
   const { context } = response
   assert.ok(context !== undefined && context.length <= Limits.contextBytesMax)

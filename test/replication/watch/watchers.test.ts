@@ -5,6 +5,7 @@ import { keyText } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { checkInternalKey } from '../../../src/buckets/router.ts'
 import { bucketInForce, newBucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import { Limits } from '../../../src/config.ts'
 import { TopicTable } from '../../../src/notices/topic-table.ts'
@@ -34,6 +35,7 @@ class Fixture {
   constructor(bytesMax: number = Limits.watchBytesMax) {
     const { events } = this
     this.watchers = new Watchers({
+      checkInternalKey,
       clock: { monotonicMs: () => events.nowMs as MonotonicMs, epochMs: () => events.nowMs as EpochMs },
       later: (run) => events.after(0, run),
       notices: this.table,

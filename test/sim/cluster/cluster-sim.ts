@@ -412,7 +412,7 @@ export class ClusterSim {
       node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
       node.stabilityPauseMs = options.stabilityPauseMs
     }
-    this.network.asksForDot = (bytes) => hasKind(bytes, FrameKind.write, FrameKind.apply)
+    this.network.asksForDot = (bytes) => hasKind(bytes, FrameKind.write, FrameKind.edit, FrameKind.apply)
     if (options.lagsOnlyMerges === true) this.network.canLag = (bytes) => hasKind(bytes, FrameKind.replicate)
     // Otherwise the keys of a transaction would nearly always arrive together.
     if (options.faults.length > 0)

@@ -96,7 +96,7 @@ test('Merging: a hedged increment counts once, also after later ones of its writ
   let held: Uint8Array | undefined
   // The first replica hears only of the first attempt, and only at the end.
   sim.network.deliver = (from, to, bytes) => {
-    if (to === first.name && hasKind(bytes, FrameKind.write)) held ??= bytes
+    if (to === first.name && hasKind(bytes, FrameKind.edit)) held ??= bytes
     else if (to !== first.name || !hasKind(bytes, FrameKind.replicate)) deliver(from, to, bytes)
   }
   const hedged = cluster.begin(receiver, 'increment', '1')
@@ -113,7 +113,7 @@ test('Merging: a hedged increment counts once, also after later ones of its writ
 function muteFirstReplica({ sim, replicas: [first] }: Cluster): () => void {
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
-    const isCutOff = from === first.name || (to === first.name && !hasKind(bytes, FrameKind.write))
+    const isCutOff = from === first.name || (to === first.name && !hasKind(bytes, FrameKind.edit))
     if (!isCutOff || bytes[0] !== Channel.data) deliver(from, to, bytes)
   }
   return () => {
@@ -139,7 +139,7 @@ test('Merging: a key that remembers too many hedged rounds stops growing, and re
   const [first, , receiver] = cluster.replicas
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
-    const isLate = to === first.name && hasKind(bytes, FrameKind.write)
+    const isLate = to === first.name && hasKind(bytes, FrameKind.edit)
     sim.events.after(isLate ? 700 : 0, () => deliver(from, to, bytes))
   }
   const hedged = Array.from({ length: 20 }, () => {
@@ -189,7 +189,7 @@ test('Merging: an increment is not hedged while its replica is only busy', () =>
   const [first, , receiver] = cluster.replicas
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
-    const isLate = to === first.name && hasKind(bytes, FrameKind.write)
+    const isLate = to === first.name && hasKind(bytes, FrameKind.edit)
     sim.events.after(isLate ? 400 : 0, () => deliver(from, to, bytes))
   }
   const slow = cluster.begin(receiver, 'increment', '1')
@@ -219,7 +219,7 @@ test('Merging: a delete removes the increments that its replica has missed', () 
   const { network } = cluster.sim
   const { deliver } = network
   network.deliver = (from, to, bytes) => {
-    if (to !== first.name || !hasKind(bytes, FrameKind.write, FrameKind.replicate)) deliver(from, to, bytes)
+    if (to !== first.name || !hasKind(bytes, FrameKind.edit, FrameKind.replicate)) deliver(from, to, bytes)
   }
   cluster.write(second, 'increment', '5')
   cluster.write(first, 'delete')

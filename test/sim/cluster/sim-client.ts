@@ -223,7 +223,7 @@ export const diskFull = new SunwiseError('DISK_FULL', 'Refused by the test', { o
 /** Makes a node refuse all new data of its keys, as with a full disk. */
 export function fillDisk(node: SimNode): () => void {
   return refuseEntries(node, ({ kind }) =>
-    kind === FrameKind.write || kind === FrameKind.replicate ? diskFull : undefined,
+    kind === FrameKind.write || kind === FrameKind.edit || kind === FrameKind.replicate ? diskFull : undefined,
   )
 }
 

@@ -9,6 +9,7 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EventName } from '../../../src/base/events.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
+import { appliersOf } from '../../../src/buckets/appliers.ts'
 import { Router } from '../../../src/buckets/router.ts'
 import { partitionOfKey, partitionOfSlot } from '../../../src/cluster/slots.ts'
 import { StoreClock } from '../../../src/cluster/time/store-clock.ts'
@@ -19,7 +20,6 @@ import { type Durability, Limits } from '../../../src/config.ts'
 import type { Catalog, Clock, JobWorld } from '../../../src/env.ts'
 import { ClusterMember } from '../../../src/member.ts'
 import { zstd } from '../../../src/os/native-codecs.ts'
-import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
 import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Peer } from '../../../src/replication/replica/peer-network.ts'
@@ -470,7 +470,7 @@ export class SimNode {
         preallocate: true,
         syncIntervalMs: this.#options.syncIntervalMs,
         partitionOfSlot,
-        runCommandSequence,
+        appliersOf,
         isRetiredBucket: (bucketId) => isRetired(this.#buckets, bucketId),
         resyncList: readResyncList(this.#catalog),
         tables: this.#tables(),
@@ -523,7 +523,7 @@ export class SimNode {
     links.serve(
       0,
       (from, u8, i32, start, bytes) => {
-        const isWrite = u8[start] === FrameKind.write
+        const isWrite = u8[start] === FrameKind.write || u8[start] === FrameKind.edit
         if (isWrite) {
           const limit = (start >>> 2) + 4
           i32[limit] = Math.min(i32[limit]!, this.versionSetBytesMax)

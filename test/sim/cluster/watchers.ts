@@ -8,6 +8,7 @@ import { WatchedKeys } from '../../../src/api/watched-keys.ts'
 import { keyText } from '../../../src/base/bytes.ts'
 import { keyStateOf } from '../../../src/base/key-state.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { checkInternalKey } from '../../../src/buckets/router.ts'
 import { Limits } from '../../../src/config.ts'
 import type { ClusterMember } from '../../../src/member.ts'
 import type { ReadResponse } from '../../../src/replication/requests.ts'
@@ -170,6 +171,7 @@ export class SimWatchers {
     const hub =
       this.#hubs.get(member) ??
       new Watchers({
+        checkInternalKey,
         clock: at.runClock,
         later: (run) => this.#sim.events.after(0, () => at.act((now) => now === member && run())),
         notices: member.notices.source,

@@ -1,0 +1,66 @@
+/**
+ * There are three kinds of buckets, each with a folder:
+ *
+ *     available/   keeps concurrent writes as siblings, or the last of them
+ *     merging/     has counters, sets and maps whose concurrent changes merge
+ *     strong/      orders all requests for a key, by Paxos
+ *
+ * Each folder has the same three entry points, one for each place that a request passes:
+ *
+ *     request.ts       on the thread that serves the client   `BucketRequests`      chosen in router.ts
+ *     coordinator.ts   on the node thread of a member         `BucketCoordinator`   chosen in coordinator.ts
+ *     apply.ts         in a shard                             `Applier`             listed in appliers.ts
+ *
+ * They are built on replication/ and shard/, which know none of them.
+ */
+import type { Service } from '../batch/entry.ts'
+import type { QuorumList } from '../replication/coordinator/quorum-list.ts'
+import type { ScopeKind } from '../replication/replica/routing.ts'
+import type {
+  Callback,
+  ListPage,
+  ListRequestOptions,
+  ReadOptions,
+  ReadResponse,
+  ResolvedBucket,
+  WriteOperation,
+  WriteRequestOptions,
+  WriteResponse,
+} from '../replication/requests.ts'
+import type { ReadOrder } from '../replication/router/key-reads.ts'
+
+export type ByKind<Part> = { readonly available: Part; readonly merging: Part; readonly strong: Part }
+
+/** Returns the part for the kind of a bucket. */
+export function forKind<Part>({ consistency, conflict }: ResolvedBucket, parts: ByKind<Part>): Part {
+  return consistency === 'strong' ? parts.strong : conflict === 'merge' ? parts.merging : parts.available
+}
+
+/**
+ * Turns requests into entries, and their results into responses (replication/requests.ts: DataRequests).
+ * The router has checked the limits that all buckets share.
+ */
+export type BucketRequests = {
+  get(
+    bucket: ResolvedBucket,
+    key: Uint8Array,
+    options: ReadOptions,
+    done: Callback<ReadResponse>,
+    order: ReadOrder,
+  ): void
+  mutate(
+    bucket: ResolvedBucket,
+    write: WriteOperation,
+    options: WriteRequestOptions,
+    done: Callback<WriteResponse>,
+  ): void
+  list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void
+}
+
+/** Runs those entries on the replicas of their keys. */
+export type BucketCoordinator = Service & {
+  /** Returns which replicas count for the level of an entry. */
+  scopeOf(level: number): ScopeKind
+  /** Handles deadlines, retries and hedges. */
+  tick(nowMs: number): void
+}

@@ -1,0 +1,111 @@
+/** Checks requests to strong buckets, beyond the limits of all buckets (replication/checks.ts). */
+import { isSameBytes, noBytes } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { slotOfKey, tagOrKeyOf } from '../../cluster/slots.ts'
+import { Limits, transactionBytesMax } from '../../config.ts'
+import { checkRead, checkTimeout, checkWrite } from '../../replication/checks.ts'
+import { acksNeeded } from '../../replication/quorum.ts'
+import type {
+  CommandSequenceRequest,
+  QuorumLevel,
+  ResolvedBucket,
+  TransactOperation,
+  TransactRequestOptions,
+  WriteOperation,
+  WriteRequestOptions,
+} from '../../replication/requests.ts'
+import { isReservedKey } from '../../storage/reserved-keys.ts'
+import type { MutationKind } from '../../versions/mutation.ts'
+import { needsMergingBucket, needsStrongBucket } from '../wrong-kind.ts'
+
+export function checkStrongWrite(
+  bucket: ResolvedBucket,
+  op: MutationKind,
+  key: Uint8Array,
+  { w, context }: WriteRequestOptions,
+): SunwiseError | undefined {
+  if (op === 'edit') return needsMergingBucket(bucket)
+  if (context === undefined) return checkReserved(key) ?? checkMajority(bucket, w, 'w')
+  return new SunwiseError(
+    'BAD_CONTEXT',
+    `Cannot use a context in the strong bucket "${bucket.name}": use ifMatch with the ETag`,
+  )
+}
+
+export function checkReserved(key: Uint8Array): SunwiseError | undefined {
+  if (!isReservedKey(key)) return undefined
+  return new SunwiseError('BAD_KEY', 'In a strong bucket, no key may begin with the bytes FF FF 00')
+}
+
+export function checkMajority(
+  { name, replicationFactor }: ResolvedBucket,
+  level: QuorumLevel | undefined,
+  use: 'r' | 'w',
+): SunwiseError | undefined {
+  if (level === undefined || acksNeeded(level, replicationFactor) <= acksNeeded('quorum', replicationFactor))
+    return undefined
+  return new SunwiseError('BAD_QUORUM', `Cannot use ${use}=${level} in the strong bucket "${name}": it uses majorities`)
+}
+
+export function checkTransaction(
+  bucket: ResolvedBucket,
+  operations: readonly TransactOperation[],
+  { timeoutMs, idempotencyKey }: TransactRequestOptions,
+): SunwiseError | undefined {
+  if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a transaction')
+  if (operations.length === 0) return new SunwiseError('BAD_REQUEST', 'Cannot run a transaction without operations')
+  if (operations.length > Limits.transactionOperationsMax) {
+    const message = `Cannot run a transaction of ${operations.length} operations: the limit is ${Limits.transactionOperationsMax}`
+    return new SunwiseError('REQUEST_TOO_LARGE', message)
+  }
+  const first = operations[0]!.key
+  // Different tags can share a slot by chance, but an idempotency key belongs to one tag.
+  const isTogether = (key: Uint8Array): boolean =>
+    idempotencyKey === undefined
+      ? slotOfKey(key, 0, key.length) === slotOfKey(first, 0, first.length)
+      : isSameBytes(tagOrKeyOf(key), tagOrKeyOf(first))
+  let bytes = 0
+  for (const [index, operation] of operations.entries()) {
+    const { op, key, value = noBytes, options = {} } = operation as WriteOperation
+    const problem =
+      checkWrite(bucket, key, value, options) ??
+      checkStrongWrite(bucket, op, key, options) ??
+      (isTogether(key) ? undefined : crossSlot())
+    if (problem !== undefined)
+      return new SunwiseError(problem.code, problem.message, { extra: { ...problem.extra, operation: index } })
+    bytes += value.length
+  }
+  return checkTransactionBytes(bucket, bytes) ?? checkTimeout(timeoutMs)
+}
+
+export function checkCommandSequence(
+  bucket: ResolvedBucket,
+  { key, checks, value, options }: CommandSequenceRequest,
+): SunwiseError | undefined {
+  if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a command sequence')
+  const problem =
+    checks.length === 0
+      ? (checkRead(bucket, key, options) ?? checkReserved(key))
+      : checkTransaction(bucket, [{ op: 'get', key }, ...checks], options)
+  return problem ?? checkTransactionBytes(bucket, value.length, commandSequenceSpareBytes)
+}
+
+/**
+ * Extra bytes allowed for a Redis command sequence, so that the largest value fits together with
+ * its key and options.
+ */
+const commandSequenceSpareBytes = 2 * Limits.keyBytesMax
+
+function checkTransactionBytes(bucket: ResolvedBucket, bytes: number, spareBytes = 0): SunwiseError | undefined {
+  const bytesMax = transactionBytesMax(bucket.valueBytesMax, spareBytes)
+  if (bytes <= bytesMax) return undefined
+  return new SunwiseError(
+    'REQUEST_TOO_LARGE',
+    `Cannot write ${bytes} bytes in one transaction: the limit is ${bytesMax}. Split the transaction`,
+  )
+}
+
+function crossSlot(): SunwiseError {
+  const advice = 'give them the same tag, which is the part in braces, as in "{acme}:alice" and "{acme}:bob"'
+  return new SunwiseError('CROSS_SLOT', `The keys of a transaction must be stored together: ${advice}`)
+}

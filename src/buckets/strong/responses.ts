@@ -1,0 +1,89 @@
+/** Builds the responses of strong buckets, from records and from what a leader returns. */
+import { u64At } from '../../base/bytes.ts'
+import type { KeyRecord } from '../../batch/key-record.ts'
+import type { FoundPage } from '../../replication/found.ts'
+import type { Confirmation } from '../../replication/receipts.ts'
+import { ReceiptUse } from '../../replication/receipts.ts'
+import type { ETag, ListPage, ReadResponse, ResolvedBucket, WriteResponse } from '../../replication/requests.ts'
+import type { RecordFormat, ResponseBuilder, ValueForm } from '../../replication/router/response-builder.ts'
+import { noValues } from '../../replication/router/response-builder.ts'
+import { isReservedKey } from '../../storage/reserved-keys.ts'
+import { etagText, MetadataAt } from '../../versions/strong/key-metadata.ts'
+import type { StrongOperationResult } from '../../versions/strong/request-codec.ts'
+import type { ActorTable } from '../../versions/version-set.ts'
+
+/** The ETag is the ballot of the key's last change. */
+function etagOf({ set, cursor }: KeyRecord, hasValue: boolean): ETag | undefined {
+  const u8 = set === undefined ? cursor.metadata.u8 : set.metadata
+  const at = set === undefined ? cursor.metadata.start : 0
+  if (!hasValue || u8 === undefined) return undefined
+  return etagText({ term: u64At(u8, at + MetadataAt.term), sequence: u64At(u8, at + MetadataAt.sequence) })
+}
+
+/** For lists, and for reads that accept an old value. */
+export const staleFormat: RecordFormat = {
+  use: ReceiptUse.stale,
+  hasContext: false,
+  valuesOf: (responses, record, form) => responses.versionsOf(record, form, true),
+  etagOf,
+}
+
+/** Such a read has checked the expiry already, and must not come to another result a moment later. */
+export const linearizableFormat: RecordFormat = {
+  use: ReceiptUse.linearizable,
+  hasContext: false,
+  valuesOf: (responses, record, form) => responses.versionsOf(record, form, false),
+  etagOf,
+}
+
+export function strongReadResponse(
+  responses: ResponseBuilder,
+  { etag, modifiedAtMs, expiresAtMs, returned }: StrongOperationResult,
+  confirmation: Confirmation,
+  form: ValueForm,
+): ReadResponse {
+  const values =
+    returned === undefined
+      ? noValues
+      : [
+          responses.responseValueOf(
+            responses.copyOf(returned.value),
+            returned.contentType,
+            expiresAtMs,
+            modifiedAtMs,
+            form,
+          ),
+        ]
+  const receipt = confirmation.receiptFor(ReceiptUse.linearizable, values.length)
+  return { values, etag: etag && etagText(etag), context: undefined, receipt }
+}
+
+export function strongWriteResponse(
+  responses: ResponseBuilder,
+  { existed, modifiedAtMs, etag, expiresAtMs, returned }: StrongOperationResult,
+  confirmation: Confirmation,
+): WriteResponse {
+  const siblings = modifiedAtMs === undefined ? 0 : 1
+  return {
+    etag: etag && etagText(etag),
+    context: undefined,
+    siblings,
+    existed,
+    modifiedAtMs: responses.wallMs(modifiedAtMs),
+    value: returned && responses.copyOf(returned.value),
+    expiresAtMs: responses.wallMs(expiresAtMs),
+    receipt: confirmation.receiptFor(ReceiptUse.linearizable, siblings),
+  }
+}
+
+/** Leaves out the records that the bucket keeps for itself. */
+export function strongPage(
+  responses: ResponseBuilder,
+  bucket: ResolvedBucket,
+  found: FoundPage,
+  actors: ActorTable,
+): ListPage {
+  const page = responses.ofPage(bucket, found, actors, staleFormat)
+  const keys = page.keys.filter(({ key }) => !isReservedKey(key))
+  return { ...page, keys, ...(page.receipt && { receipt: { ...page.receipt, linearizable: false } }) }
+}
