@@ -1,7 +1,7 @@
 /**
  * A **batch** is what one node sends to another in one turn of its event loop: entries (entry.ts) and
  * results (result.ts) for any buckets and partitions, in one buffer. Between threads, the ring buffer
- * is that buffer, and publishing it ends the batch. Version 4, little-endian:
+ * is that buffer, and publishing it ends the batch. Version 5, little-endian:
  *
  *     0 u32 version   4 u32 epoch of the sender
  *     8 u64 when the batch began, in store time
@@ -18,7 +18,7 @@ import { entryHeaderBytes, KeyEntry, peerFlags } from './entry.ts'
 import { Frame, FrameKind, isResponseKind } from './frame.ts'
 import { Result, resultHeaderBytes } from './result.ts'
 
-export const batchVersion = 4
+export const batchVersion = 5
 export const batchHeaderBytes = 20
 
 /** Appends frames to a growing buffer. */

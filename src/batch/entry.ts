@@ -3,14 +3,12 @@
  * and is the only form in which such a request travels. batch.ts has the version of this format.
  *
  *      0 u8 FrameKind   1 u8 level (bits 0-3) and durability (bits 4-5)   2 u16 slot   4 u32 id
- *      8 u32 bucketId
- *     12 u32 to a shard: the key's hash. To a peer: the minEpoch of the partition. To the
- *        coordinator: a hash of the bucket's settings
- *     16 u32 bytesMax   20 u16 keyBytes   22 u16 EntryFlag   24 u32 bodyBytes
- *     28 i32 deadline: low bits of the sender's monotonic time in ms
- *     32 u32 user: a hash of the name, or 0 (shard/backlog.ts)
- *     36 u32 to the coordinator: when the request began, like the deadline. From it: `positions`
- *     40 u64 term   48 key padded | body padded
+ *      8 u32 bucketId   12 u32 keyHash   16 u32 bytesMax   20 u16 keyBytes   22 u16 EntryFlag
+ *     24 u32 bodyBytes   28 i32 deadline   32 u32 user   36 i32 began   40 u64 term
+ *     48 u32 minEpoch   52 u32 settingsHash   56 u16 silent   58 u16 stepKind
+ *     60 key padded | body padded
+ *
+ * Each field has one meaning, which its accessor describes. A receiver ignores those that it does not need.
  *
  *     kind       asks to                      body                          body of the result
  *
@@ -26,7 +24,7 @@
  *     dropHint   remove a hint                empty                         empty
  *
  * A record is a portable record (storage/portable-record.ts). A digest is u32 low, u32 high, and
- * the u32 epoch in which it was read.
+ * the u32 epoch in which it was read. From a router, a read in a term also has the u64 term of that record.
  */
 import { copyBytes, copyWords, pad4 } from '../base/bytes.ts'
 import type { SunwiseError } from '../base/errors.ts'
@@ -37,9 +35,9 @@ import type { Span } from '../storage/record-cursor.ts'
 import { Frame } from './frame.ts'
 import type { Result } from './result.ts'
 
-export const entryHeaderBytes = 48
+export const entryHeaderBytes = 60
 export const digestBytes = 12
-/** Position of the hash, in words. */
+/** Position of `keyHash`, in words. */
 export const hashWord = 3
 
 export const EntryFlag = {
@@ -136,20 +134,31 @@ export class KeyEntry extends Frame {
     return this.i32[(this.start >>> 2) + 2]! >>> 0
   }
 
-  get hash(): number {
+  /** For a shard: the hash under which it stores the key. */
+  get keyHash(): number {
     return this.i32[(this.start >>> 2) + hashWord]!
   }
 
-  set hash(hash: number) {
+  set keyHash(hash: number) {
     this.i32[(this.start >>> 2) + hashWord] = hash
   }
 
+  /** For a peer: the oldest epoch at which it may serve the entry (cluster/topology/replica-sets.ts). */
   get minEpoch(): number {
-    return this.hash >>> 0
+    return this.i32[(this.start >>> 2) + 12]! >>> 0
   }
 
   set minEpoch(epoch: number) {
-    this.hash = epoch
+    this.i32[(this.start >>> 2) + 12] = epoch
+  }
+
+  /** For the coordinator: a hash of the bucket's settings with which the router made the entry. */
+  get settingsHash(): number {
+    return this.i32[(this.start >>> 2) + 13]!
+  }
+
+  set settingsHash(hash: number) {
+    this.i32[(this.start >>> 2) + 13] = hash
   }
 
   /** Maximum combined size of the key's versions, or of all records of a step. */
@@ -186,6 +195,7 @@ export class KeyEntry extends Frame {
     return timeNear(this.deadline, nowMs)
   }
 
+  /** A hash of the user's name, or 0 (shard/backlog.ts). */
   get user(): number {
     return this.i32[(this.start >>> 2) + 8]!
   }
@@ -194,27 +204,34 @@ export class KeyEntry extends Frame {
     this.i32[(this.start >>> 2) + 8] = hash
   }
 
-  /**
-   * A bit for each of some replicas of the partition. Apply, takeOver: those that do not respond to
-   * the sender. Prepare: those to read. A step has its kind here.
-   */
-  get positions(): number {
-    return this.i32[(this.start >>> 2) + 9]!
-  }
-
-  set positions(positions: number) {
-    this.i32[(this.start >>> 2) + 9] = positions
-  }
-
+  /** For the coordinator: when the request began, in the same form as the deadline. */
   set began(timeMs: number) {
-    this.positions = timeMs
+    this.i32[(this.start >>> 2) + 9] = timeMs
   }
 
   beganMs(nowMs: number): number {
-    return timeNear(this.positions, nowMs)
+    return timeNear(this.i32[(this.start >>> 2) + 9]!, nowMs)
   }
 
-  /** The leader's term, or the highest that the sender knows. 0: none. A hint has its time here. */
+  /** Apply, takeOver: the mask of the replicas whose place as the leader the receiver may take. */
+  get silent(): number {
+    return this.i32[(this.start >>> 2) + 14]! & 0xffff
+  }
+
+  set silent(mask: number) {
+    this.i32[(this.start >>> 2) + 14] = (mask & 0xffff) | (this.stepKind << 16)
+  }
+
+  /** Step: what it does (buckets/strong/apply.ts: StepKind). */
+  get stepKind(): number {
+    return this.i32[(this.start >>> 2) + 14]! >>> 16
+  }
+
+  set stepKind(kind: number) {
+    this.i32[(this.start >>> 2) + 14] = this.silent | (kind << 16)
+  }
+
+  /** The highest term of the partition that the sender knows. For a leader, that is its own. 0: none. */
   get term(): number {
     return twoWordsAt(this.i32, (this.start >>> 2) + 10)
   }

@@ -42,7 +42,7 @@ function stageHint(writer: EntryWriter, value: Uint8Array | undefined): Obstacle
   // No write has the counter 0, so a hint uses no dot.
   const dot = { actor: store.actor, counter: 0 }
   const content = value && { expiresAtMs: 0, contentType: ContentTypes[0]!, value }
-  const version = versionOf(content, dot, value && { timeUs: 1000 * entry.term, id: 0 }, false)
+  const version = versionOf(content, dot, value && { timeUs: 1000 * Math.floor(writer.time.epochMs()), id: 0 }, false)
   const set = { versions: [version], vector: [dot], lastBlindStamp: undefined, dedupIds: noDedupIds }
   const bytes = recordBytesOf(set, entry.keyBytes)
   if (bytes > store.recordBytesMax) {

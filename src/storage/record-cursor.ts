@@ -10,6 +10,7 @@
 
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { copyWords, noBytes, noWords, pad4, u16At } from '../base/bytes.ts'
+import { sequenceOfStamp, storeBallotIn, termOfStamp } from '../versions/ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { MutationAt } from '../versions/mutation-codec.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
@@ -103,6 +104,20 @@ export class RecordCursor implements ActorTable {
   /** The result of `seen`, and its vectors by their length. */
   readonly #seen: { vector: Vector; lastBlindStamp: Stamp | undefined } = { vector: [], lastBlindStamp: undefined }
   readonly #vectors: { readonly actor: number; counter: number }[][] = []
+
+  /** The ballot of a strong record, which it stores in the place of a stamp (versions/ballot.ts). */
+  get term(): number {
+    return this.isBlind ? termOfStamp(this.stamp) : 0
+  }
+
+  get sequence(): number {
+    return sequenceOfStamp(this.stamp)
+  }
+
+  setBallot(term: number, sequence: number): void {
+    this.isBlind = this.hasStamp = true
+    storeBallotIn(this.stamp, term, sequence)
+  }
 
   /** Loads the record of an absent key. */
   clear(): void {

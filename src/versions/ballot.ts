@@ -24,6 +24,12 @@ export function stampOfBallot(term: number, sequence: number): Stamp {
   return { timeUs: term, id: sequence }
 }
 
+/** Like `stampOfBallot`, without allocating. */
+export function storeBallotIn(stamp: { timeUs: number; id: number }, term: number, sequence: number): void {
+  stamp.timeUs = term
+  stamp.id = sequence
+}
+
 /** Returns the term in the stamp of a strong record, or 0 if the key has no record. */
 export function termOfStamp(stamp: Stamp | undefined): number {
   return stamp?.timeUs ?? 0

@@ -40,11 +40,15 @@ const fields = {
   bytesMax: 0x100,
   deadline: 0x44,
   user: 5,
-  positions: 6,
+  began: 6,
+  keyHash: 8,
+  settingsHash: 9,
+  silent: 0xa,
+  stepKind: 0xb,
   term: 2 ** 40,
 } as const
 const head = (kind: string, flags: string, bodyBytes: string): string =>
-  `${kind} 22 e500 01000000 07000000 03000000 00010000 0500 ${flags} ${bodyBytes}000000 44000000 05000000 06000000 0000000000010000 6b65792d31000000`
+  `${kind} 22 e500 01000000 07000000 08000000 00010000 0500 ${flags} ${bodyBytes}000000 44000000 05000000 06000000 0000000000010000 03000000 09000000 0a00 0b00 6b65792d31000000`
 
 const receipt = encodeReceipt(4, 3, 1, true, [
   { node: 'n1', isFallback: false, isDurable: true },
@@ -86,6 +90,7 @@ const golden: readonly (readonly [KeyEntry | Result, string])[] = [
     `${head('05', '2000', '3e')} ${recordHex} 6e310000`,
   ],
   [entryOf(FrameKind.takeOver, key, none, fields), head('06', '0000', '00')],
+  [entryOf(FrameKind.edit, key, none, fields), head('07', '0000', '00')],
   [
     result,
     hex(
@@ -118,7 +123,7 @@ const whole = batchOf(...golden.map(([frame]) => frame))
 
 test('Batch: every kind of frame between nodes has a fixed encoding', () => {
   for (const [frame, bytes] of golden) assert.equal(toHex(bytesOfFrame(frame)), hex(bytes))
-  assert.equal(toHex(whole), hex('04000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
+  assert.equal(toHex(whole), hex('05000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
   const flags = (names: string) => Object.fromEntries(names.split(' ').map((name, bit) => [name, 1 << bit]))
   assert.partialDeepStrictEqual(ResultFlag, flags('durable hadValue resyncing same conflict response mayHaveApplied'))
 })
@@ -130,8 +135,10 @@ test('ReceivedBatch: returns the header and the frames that were written', () =>
   const frames = framesOf(batch)
   assert.deepEqual(batchOf(...frames), whole)
   const [entry, acked, failed] = [frames[0], frames.at(-2), frames.at(-1)] as [KeyEntry, Result, Result]
-  for (const [name, value] of Object.entries({ ...fields, durability: 2, key }))
+  const { began, ...others } = fields
+  for (const [name, value] of Object.entries({ ...others, durability: 2, key }))
     assert.deepEqual(entry[name as 'id'], value, name)
+  assert.equal(entry.beganMs(0), began)
   assert.equal(batch.timeoutMsOf(entry), 0x33)
   assert.deepEqual([acked.credit, acked.closedMs, acked.term, acked.bootId], [3, 2 ** 40 + 4, 5, 6])
   assert.deepEqual(new ReceiptCache().of(acked.receiptIn(new Span())).receiptFor(ReceiptUse.read, 1), {

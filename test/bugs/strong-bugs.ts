@@ -108,8 +108,8 @@ const found: readonly Omit<Bug, 'test'>[] = [
     name: 'leaves half a transaction after a change of leader',
     plant: () =>
       wrap(LocalShards, 'submit', (original, entry, ...rest) => {
-        const isClaim = entry.kind === FrameKind.step && entry.positions === StepKind.claimIntent
-        if (isClaim) entry.positions = StepKind.deleteIntent
+        const isClaim = entry.kind === FrameKind.step && entry.stepKind === StepKind.claimIntent
+        if (isClaim) entry.stepKind = StepKind.deleteIntent
         original(entry, ...rest)
       }),
     foundBySeed: 14,

@@ -24,7 +24,11 @@ type Numbers =
   | 'flags'
   | 'deadline'
   | 'user'
-  | 'positions'
+  | 'began'
+  | 'silent'
+  | 'stepKind'
+  | 'keyHash'
+  | 'settingsHash'
   | 'term'
 export type EntryFields = Partial<Pick<KeyEntry, Numbers> & { readonly durability: Durability }>
 

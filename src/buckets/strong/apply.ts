@@ -159,14 +159,14 @@ export class StrongApplier implements Applier {
     if (!writer.loadOld() || isReservedKey(entry.u8, entry.keyStart)) return uncommon
     const exists = record.count > 0
     if (exists && record.metadata.length === 0) return uncommon
-    const oldTerm = exists ? record.stamp.timeUs : 0
+    const oldTerm = exists ? record.term : 0
     if (term > 0 && oldTerm > term) return laterLeader(oldTerm)
     if (term > oldTerm && !entry.has(EntryFlag.prepared)) return this.#askToPrepare()
     const counter = store.nextCounter(partition)
     if (record.covers(store.actor, counter)) return 'actor'
     const ballotTerm = term > 0 ? term : oldTerm
     const epochMs = Math.floor(writer.time.epochMs())
-    const sequence = this.#nextSequence(exists && oldTerm === ballotTerm ? record.stamp.id : 0, epochMs)
+    const sequence = this.#nextSequence(exists && oldTerm === ballotTerm ? record.sequence : 0, epochMs)
     const oldLength = exists && !record.isTombstone ? record.value.length : -1
     const { horizonMs } = store.times.current
     const { bodyStart, bodyBytes } = entry
@@ -185,9 +185,7 @@ export class StrongApplier implements Applier {
     ) {
       return uncommon
     }
-    record.isBlind = record.hasStamp = true
-    record.stamp.timeUs = ballotTerm
-    record.stamp.id = sequence + 1
+    record.setBallot(ballotTerm, sequence + 1)
     record.setDot(store.actor, counter, store.actors)
     const bytes = record.bytes(entry.keyBytes)
     if (!record.isValid || bytes > store.recordBytesMax) return uncommon
@@ -431,7 +429,7 @@ export class StrongApplier implements Applier {
 function stepOf(entry: KeyEntry): Step | undefined {
   const { term, partition, bucketId, start, bodyStart, bodyBytes } = entry
   const isStep = entry.kind === FrameKind.step
-  const kind = isStep ? entry.positions : StepKind.run
+  const kind = isStep ? entry.stepKind : StepKind.run
   const step: Step = {
     kind,
     term,

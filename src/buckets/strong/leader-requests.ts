@@ -175,12 +175,12 @@ class LeaderRequest extends Operation {
     const { up, stalled } = this.#health
     const { candidates, self } = this.#route
     if (leader < 0) return -1
-    entry.positions = 0
+    entry.silent = 0
     if (this.#isProtected(leader, nowMs)) return hasPosition(up, leader) ? leader : -1
     const silent = this.#silent | this.#avoided
-    entry.positions = this.#silent
+    entry.silent = this.#silent
     if (!hasPosition(silent, leader)) return leader
-    entry.positions = silent & candidates
+    entry.silent = silent & candidates
     const others = candidates & ~silent
     // All nodes learn of a stalled disk, so they can choose the same successor.
     const preferred = (hasPosition(stalled, leader) ? others : others & ~self) || others

@@ -135,7 +135,7 @@ export class Leader implements Service {
       return handler.onResult(bucket ? malformed() : bucketNotHere(bucketId, false), token)
     const problem = this.leadership.isTransferring(partition)
       ? notLeader(partition, promises.of(partition))
-      : (refusal(entry.bytes) ?? this.#terms.take(partition, entry.term, entry.positions))
+      : (refusal(entry.bytes) ?? this.#terms.take(partition, entry.term, entry.silent))
     if (problem !== undefined) handler.onResult(problem, token)
     else this.#requests.submit(entry, handler, token)
   }

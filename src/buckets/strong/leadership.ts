@@ -148,7 +148,7 @@ export class Leadership {
     this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: true })
     const entry = new KeyEntry().create(FrameKind.takeOver, 0, intentKeyOf(partition), 0)
     entry.term = promises.of(partition)
-    entry.positions = routes.of(partition, 'strong').self
+    entry.silent = routes.of(partition, 'strong').self
     entry.deadline = nowMs + takeOverMsMax
     const handler = handlerOf((result) => {
       const preferred = this.#preferredOf(node, nowMs)
@@ -164,11 +164,11 @@ export class Leadership {
   }
 
   /** Runs a `takeOver` entry: takes a new term, unless this node could not serve the partition well. */
-  takeOver({ partition, term: known, positions }: KeyEntry, handler: Handler, token: number): void {
+  takeOver({ partition, term: known, silent }: KeyEntry, handler: Handler, token: number): void {
     const { promises, localShards } = this.#parts
     promises.learn(partition, known)
     const isFit = localShards.readerOf(partition).isFull !== true && this.#reachesAll(partition)
-    const problem = isFit ? this.#terms.take(partition, known, positions, true) : wrongEpoch()
+    const problem = isFit ? this.#terms.take(partition, known, silent, true) : wrongEpoch()
     if (problem !== undefined) return handler.onResult(problem, token)
     const { number } = this.#terms.current(partition)!
     // The old leader must not learn of a term that this node could forget.

@@ -242,7 +242,7 @@ export class Run extends Operation {
     }
     const entry = this.entry.create(FrameKind.step, bucketId, intentKeyOf(partition), parts.length)
     entry.u8.set(parts.written, entry.bodyStart)
-    entry.positions = this.#kind
+    entry.stepKind = this.#kind
     entry.user = requests[0]?.entry.user ?? 0
     parts.clear()
     return entry

@@ -4,13 +4,14 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { KeyEntry } from '../../batch/entry.ts'
-import { EntryFlag } from '../../batch/entry.ts'
+import { digestBytes, EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { quorumLevel } from '../../replication/quorum.ts'
 import { isSoleHolder } from '../../replication/replica/shared-routing.ts'
 import type { RouterParts } from '../../replication/router/client-entry.ts'
 import { KeyRead, KeyReads } from '../../replication/router/key-reads.ts'
+import { putTwoWords } from '../../storage/record.ts'
 import { bareMutation } from '../../versions/mutation.ts'
 import { requestBytes, writeRequest } from '../../versions/strong/request-codec.ts'
 import { linearizableFormat, strongReadResponse } from './responses.ts'
@@ -33,7 +34,11 @@ export class StrongGet extends KeyRead {
     const { entry } = this
     if (entry.has(EntryFlag.inTerm)) {
       entry.level = quorumLevel
-      if (entry.has(EntryFlag.hasDigest)) entry.term = this.reads.record.term
+      putTwoWords(
+        entry.i32,
+        (entry.bodyStart + digestBytes) >>> 2,
+        entry.has(EntryFlag.hasDigest) ? this.reads.record.term : 0,
+      )
     }
     // A record that is not settled would have to be read again, after later writes.
     if (entry.has(EntryFlag.afterWrites)) toStrongGet(entry)
@@ -63,6 +68,8 @@ export class StrongGet extends KeyRead {
 
 export class LinearizableGets extends KeyReads {
   override readonly entryFlags = EntryFlag.inTerm
+  /** The term of this node's record follows its digest. */
+  override readonly bodyBytes = digestBytes + 8
 
   constructor(parts: RouterParts) {
     super(parts, linearizableFormat, StrongGet)

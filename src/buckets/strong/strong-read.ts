@@ -8,6 +8,7 @@
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { Service } from '../../batch/entry.ts'
+import { digestBytes } from '../../batch/entry.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import type { ReadServices } from '../../replication/coordinator/quorum-read.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
@@ -15,6 +16,7 @@ import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf } from '../../replication/masks.ts'
 import type { PartitionRoute, RouteScope } from '../../replication/replica/routes.ts'
 import { isTransientForRead } from '../../replication/request-errors.ts'
+import { twoWordsAt } from '../../storage/record.ts'
 import { toStrongGet } from './strong-get.ts'
 import { epochOf } from './term.ts'
 
@@ -35,6 +37,13 @@ export class StrongRead extends QuorumRead {
     this.#leaders = leaders
   }
 
+  protected override begin(): void {
+    const { entry } = this
+    this.#preReadTerm = twoWordsAt(entry.i32, (entry.bodyStart + digestBytes) >>> 2)
+    entry.resizeBody(digestBytes)
+    super.begin()
+  }
+
   protected override get scope(): RouteScope {
     return 'strong'
   }
@@ -50,7 +59,6 @@ export class StrongRead extends QuorumRead {
     // that this read would skip.
     if (this.groups.length > 1) return this.#askLeader()
     this.#stage = routing().changedAt(entry.partition)
-    this.#preReadTerm = entry.term
     this.#promisedMax = this.#chosen = 0
     entry.term = promises.highestOf(entry.partition)
     super.onReachable(nowMs)

@@ -106,7 +106,7 @@ export class EpochGate {
   #submitIfCurrent(entry: KeyEntry, handler: Handler, token: number): void {
     const { member } = this.#options
     const bucket = member.bucket(entry.bucketId)
-    if (bucket !== undefined && settingsHashOf(bucket) !== entry.hash) handler.onResult(bucketsChanged(), token)
+    if (bucket !== undefined && settingsHashOf(bucket) !== entry.settingsHash) handler.onResult(bucketsChanged(), token)
     else member.coordinator.submit(entry, handler, token)
   }
 

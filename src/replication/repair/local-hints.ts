@@ -107,7 +107,6 @@ export class LocalHints {
     entry.flags = EntryFlag.afterWrites
     entry.durability = DurabilityNumber[durability]
     entry.deadline = Math.ceil(this.#clock.monotonicMs() + timeoutMs)
-    entry.term = Math.floor(this.#clock.epochMs())
     const handler = handlerOf((result) =>
       result instanceof Result ? done(undefined, decode(result)) : done(result, undefined),
     )

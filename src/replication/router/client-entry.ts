@@ -64,7 +64,7 @@ export abstract class ClientEntry<Response> extends Operation {
     entry.deadline = Math.ceil(nowMs + (options.timeoutMs ?? Limits.timeoutMsDefault))
     entry.began = options.beganMs ?? nowMs
     entry.user = hashOfText(options.user)
-    if (this.parts.member !== undefined) entry.hash = settingsHashOf(bucket)
+    if (this.parts.member !== undefined) entry.settingsHash = settingsHashOf(bucket)
     entry.bytesMax = versionSetBytesMax(bucket.valueBytesMax)
     this.bucket = bucket
     this.#done = done

@@ -51,8 +51,8 @@ export class KeyRead extends ClientEntry<ReadResponse> {
     way: 'local' | 'ordered' | 'peeked' | 'remote',
     done: Callback<ReadResponse>,
   ): void {
-    const { record, entryFlags } = this.reads
-    const entry = this.entry.create(FrameKind.read, bucket.id, key, digestBytes)
+    const { record, entryFlags, bodyBytes } = this.reads
+    const entry = this.entry.create(FrameKind.read, bucket.id, key, bodyBytes)
     const word = entry.bodyStart >>> 2
     entry.level = levelCodeOf(options.r ?? bucket.r)
     entry.flags = entryFlags | (way === 'ordered' ? EntryFlag.afterWrites : 0)
@@ -120,6 +120,7 @@ export class KeyReads {
   /** The record of each read, until the next one. */
   readonly record = new KeyRecord()
   readonly entryFlags: number = 0
+  readonly bodyBytes: number = digestBytes
   protected readonly parts: RouterParts
   readonly #reads: OperationPool<KeyRead>
 

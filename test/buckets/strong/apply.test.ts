@@ -325,7 +325,7 @@ class Replica extends Run {
       bucketId: strongBucket.id,
       term,
       flags,
-      positions: kind,
+      stepKind: kind,
       bytesMax: 1 << 20,
       durability: 'sync',
     } as const

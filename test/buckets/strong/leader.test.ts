@@ -24,10 +24,10 @@ const record = new Uint8Array(1024 * 1024)
 const ack = new Result().create(0, 0)
 
 /** Returns the result of a step. A request gets a response, and writes `record`. */
-function stepped({ positions, bucketId, key }: KeyEntry): Result {
+function stepped({ stepKind, bucketId, key }: KeyEntry): Result {
   const frames = new FrameWriter()
   const written = new KeyEntry().create(FrameKind.replicate, bucketId, key, record.length)
-  for (const frame of positions === StepKind.run ? [ack, written] : []) frame.copyTo(frames.append(frame.bytes))
+  for (const frame of stepKind === StepKind.run ? [ack, written] : []) frame.copyTo(frames.append(frame.bytes))
   return new Result().createWith(0, frames.written)
 }
 

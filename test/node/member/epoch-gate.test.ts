@@ -47,7 +47,7 @@ async function outcomesOf(learned: Partial<Learned>, ttlMsOfThread = 1): Promise
   const gate = gateOf(state)
   const outcomeOf = (result: unknown): string => (result instanceof SunwiseError ? result.code : 'ran')
   const entry = entryOf(FrameKind.write, Uint8Array.of(1), new Uint8Array(0), { deadline: 5000 })
-  entry.hash = settingsHashOf({ ttlMs: ttlMsOfThread } as ResolvedBucket)
+  entry.settingsHash = settingsHashOf({ ttlMs: ttlMsOfThread } as ResolvedBucket)
   const write = new Promise((onResult) => gate.submit(entry, { onResult, isAborted: () => true }, 0))
   entry.u8.fill(0)
   const list = new Promise((done) => gate.list({ op: 'list', bucketId: 1, options: { limit: 1, values: false } }, done))
