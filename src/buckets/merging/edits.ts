@@ -15,6 +15,7 @@
  * The key remembers such a round until the horizon passes it, which takes as long as any replica is away. If
  * it remembers too many, this node sends its rounds without an id, and to one replica only.
  */
+import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
@@ -220,6 +221,10 @@ export class Edits implements Service, WriteServices {
   }
 
   #nextRound(queue: Queue): void {
+    assert(
+      queue.sent.every(({ handler }) => handler === undefined),
+      'A key must have one round at a time',
+    )
     const waiting = queue.waiting.filter(({ handler }) => handler !== undefined)
     if (waiting.length === 0) return void this.#queues.delete(queue.name)
     let count = 1

@@ -13,6 +13,7 @@
  * Every write has a writer and a sequence: its client's, or else this node's. So it counts once,
  * however many leaders get it (versions/strong/responses.ts).
  */
+import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { Operation, OperationPool } from '../../batch/operation.ts'
@@ -60,7 +61,10 @@ class LeaderRequest extends Operation {
   later: LeaderRequest | undefined = undefined
   #startedMs = 0
   #deadlineMs = 0
-  /** When its client asked, if the request got a later time than that and was not sent since. Otherwise infinite. */
+  /**
+   * When the client sent the write. `#send` waits if the process was paused after that. Infinite once the
+   * write has been sent with its current time.
+   */
   #askedMs = 0
   /** When to make the next attempt, if there is no reason before. */
   #retryAtMs = 0
@@ -157,6 +161,7 @@ class LeaderRequest extends Operation {
     const term = promises.of(entry.partition)
     const position = this.#choose(leaderOf(routes, entry.partition, term), nowMs)
     if (position < 0) return this.#wait(this.#failure, nowMs)
+    assert(hasPosition(route.candidates, position), 'Only a candidate may be asked to lead')
     entry.term = this.#term = term
     this.#position = position
     this.#attempt = (this.#attempt + 1) & attemptsMask
@@ -211,6 +216,7 @@ class LeaderRequest extends Operation {
   protected receive(result: Result | SunwiseError, attempt: number): void {
     const { entry } = this
     if (result instanceof Result || result.outcome === 'none') this.#unknown--
+    assert(this.#unknown >= 0, 'Only an attempt that was sent can end')
     if (result instanceof Result) return this.#onResponse(result)
     const nowMs = this.#parts.pauses.now()
     this.#refresh()

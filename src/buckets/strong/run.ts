@@ -6,6 +6,11 @@
  *    majority first promises the term and returns its records, and the step starts again with them.
  * 2. A majority accepts the new records. If nothing was written, the majority only confirms the term.
  *
+ *     promising ──▶ stepping ──────▶ accepting ──▶ the next step, or the end
+ *                    │    ▲  │          ▲
+ *                    ▼    │  ▼          │
+ *                 preparing  windowed ──┘
+ *
  * While a partition moves, that means a majority of the old replicas and a majority of the new.
  *
  * **Requests fail alone.** If a record misses its majority, only the requests of its run fail, and the
@@ -93,6 +98,21 @@ const tickMsMax = 200
 /** A lost message would hold up the run. So calls are repeated after this time, or later under load. */
 const resendMsMin = 300
 
+/**
+ * What a run waits for: this node's own promise, the shard, the records of a majority, space in its
+ * bucket's window (leader.ts), or the acks of a majority.
+ */
+type Phase = 'new' | 'promising' | 'stepping' | 'preparing' | 'windowed' | 'accepting'
+
+const phasesAfter: Readonly<Record<Phase, readonly Phase[]>> = {
+  new: ['promising', 'stepping'],
+  promising: ['stepping'],
+  stepping: ['accepting', 'preparing', 'windowed'],
+  preparing: ['stepping'],
+  windowed: ['accepting'],
+  accepting: ['stepping'],
+}
+
 const noRequests: readonly LedRequest[] = []
 const done = new Result().create(0, 0)
 const span = new Span()
@@ -111,7 +131,7 @@ export class Run extends Operation {
   hash = 0
 
   #kind: number = StepKind.run
-  #phase: 'promising' | 'stepping' | 'preparing' | 'windowed' | 'accepting' = 'stepping'
+  #phase: Phase = 'new'
   #deadlineMs = 0
   /** The shard may have written records for this run, so a failure has an unknown outcome. */
   #mayHaveWritten = false
@@ -147,6 +167,7 @@ export class Run extends Operation {
       nowMs + Limits.timeoutMsDefault,
       first === undefined ? 0 : first.entry.deadlineMs(nowMs),
     )
+    this.#phase = 'new'
     this.#mayHaveWritten = false
     this.#tickMs = nowMs
     this.#diskMs = 0
@@ -170,23 +191,40 @@ export class Run extends Operation {
   #promise(): void {
     const token = this.tokenFor(0)
     this.#kind = StepKind.claimIntent
-    this.#phase = 'promising'
+    this.#enter('promising')
     this.#parts.promises.promise(this.queue.partition, this.term.number, (error) => this.onResult(error ?? done, token))
   }
 
-  protected receive(result: Result | SunwiseError, index: number): void {
-    const phase = this.#phase
-    if (phase === 'stepping' && this.#kind <= StepKind.claimIntent) {
-      if (result instanceof Result ? result.has(ResultFlag.needsPrepare) : result.outcome === 'none')
-        this.#mayHaveWritten = false
+  #enter(phase: Phase): void {
+    assert(phasesAfter[this.#phase].includes(phase), 'A run must take its phases in order')
+    this.#phase = phase
+  }
+
+  protected receive(response: Result | SunwiseError, index: number): void {
+    switch (this.#phase) {
+      case 'promising':
+        return this.#succeeded(response) ? this.#step(StepKind.claimIntent, false) : undefined
+      case 'stepping':
+        return this.#onStepped(response)
+      case 'preparing':
+        return this.#onPrepared(response, index)
+      case 'windowed':
+        return this.#succeeded(response) ? this.#beginRound('accepting', this.#callCount) : undefined
+      case 'accepting':
+        return this.#onAccepted(response, index)
+      case 'new':
+        assert(false, 'A run must make no call before its first phase')
     }
-    if ((phase === 'preparing' || phase === 'accepting') && this.#hasResponded[index]) return
-    // This also checks that this node's own replica has not promised a later term.
-    if (!this.#continues(result instanceof Result ? undefined : result) || !(result instanceof Result)) return
-    if (phase === 'promising') this.#step(StepKind.claimIntent, false)
-    else if (phase === 'stepping') this.#onStepped(result)
-    else if (phase === 'windowed') this.#beginRound('accepting', this.#callCount)
-    else this.#onMajority(result, index)
+  }
+
+  /** Fails the run after an error, or if this node's own replica has promised a later term. */
+  #succeeded(response: Result | SunwiseError): response is Result {
+    return this.#continues(response instanceof Result ? undefined : response)
+  }
+
+  /** Whether the step writes the keys of an intent, or deletes it. An earlier step has then stored that intent. */
+  get #followsIntent(): boolean {
+    return this.#kind === StepKind.installIntent || this.#kind === StepKind.deleteIntent
   }
 
   /** The request that is the whole step. Undefined if there are several, or it has several keys. */
@@ -214,10 +252,10 @@ export class Run extends Operation {
     const entry = single ?? this.#stepEntry()
     // A sole replica has nobody to read. The keys of an intent need no read either: nothing else is
     // written to them until the intent is deleted.
-    if (isPrepared || kind > StepKind.claimIntent || countOf(routes.of(queue.partition, 'strong').writers) === 1)
+    if (isPrepared || this.#followsIntent || countOf(routes.of(queue.partition, 'strong').writers) === 1)
       entry.flags |= EntryFlag.prepared
     entry.bytesMax = this.bytesMax
-    this.#phase = 'stepping'
+    this.#enter('stepping')
     this.#mayHaveWritten = true
     this.#diskMs = 0
     this.call(localShards, this.#inTerm(entry))
@@ -258,8 +296,12 @@ export class Run extends Operation {
     return this.#frames.open(result, result.bodyStart, result.bodyStart + result.bodyBytes)
   }
 
-  #onStepped(result: Result): void {
+  #onStepped(result: Result | SunwiseError): void {
+    const hasWrittenNothing = result instanceof Result ? result.has(ResultFlag.needsPrepare) : result.outcome === 'none'
+    if (hasWrittenNothing && !this.#followsIntent) this.#mayHaveWritten = false
+    if (!this.#succeeded(result)) return
     if (result.has(ResultFlag.needsPrepare)) {
+      assert(!this.#followsIntent, 'The keys of an intent must need no prepare')
       this.#keys = this.#single === undefined ? this.#keysOfStep() : undefined
       this.#groups = this.#parts.routes.of(this.queue.partition, 'strong').groups
       return this.#beginRound('preparing', (this.#keys?.length ?? 1) * this.#groups.length)
@@ -287,14 +329,14 @@ export class Run extends Operation {
 
   #enterWindow(): void {
     const token = this.tokenFor(0)
-    this.#phase = 'windowed'
+    this.#enter('windowed')
     this.#parts.enterWindow(this, this.#stepped.bodyBytes, () => this.onResult(done, token))
   }
 
   #beginRound(phase: 'preparing' | 'accepting', calls: number): void {
     const nowMs = this.#parts.clock.monotonicMs()
     this.nextRound()
-    this.#phase = phase
+    this.#enter(phase)
     this.#callCount = this.#callsLeft = calls
     for (let index = 0; index < calls; index++) this.#hasResponded[index] = false
     this.#roundBeganMs = nowMs
@@ -344,25 +386,36 @@ export class Run extends Operation {
     return this.#inTerm(entry)
   }
 
-  #onMajority(result: Result, index: number): void {
-    const { rounds, clock } = this.#parts
-    this.#hasResponded[index] = true
-    if (this.#phase === 'accepting') {
-      if (this.#kind === StepKind.run && index === 0) this.#receipt.copy(result)
-    } else if (result.has(ResultFlag.unanimous) || !result.has(ResultFlag.same)) {
+  #onPrepared(result: Result | SunwiseError, index: number): void {
+    // A call that was repeated has two responses.
+    if (this.#hasResponded[index] || !this.#succeeded(result)) return
+    if (result.has(ResultFlag.unanimous) || !result.has(ResultFlag.same)) {
       const known = this.#prepareEntry(index).resizeBody(result.bodyBytes)
       if (!result.has(ResultFlag.unanimous)) known.kind = FrameKind.replicate
       result.bodyIn(span).copyTo(known.i32, known.bodyStart >>> 2)
       known.copyTo(this.#known.append(known.bytes))
       this.hold(known.bytes)
     }
-    if (--this.#callsLeft > 0) return
-    rounds.averageMs += (clock.monotonicMs() - this.#roundBeganMs - rounds.averageMs) / 16
-    if (this.#phase === 'preparing') this.#step(this.#kind, true)
-    else this.#onAccepted()
+    if (this.#endsRound(index)) this.#step(this.#kind, true)
   }
 
-  #onAccepted(): void {
+  #onAccepted(result: Result | SunwiseError, index: number): void {
+    if (this.#hasResponded[index] || !this.#succeeded(result)) return
+    if (this.#kind === StepKind.run && index === 0) this.#receipt.copy(result)
+    if (this.#endsRound(index)) this.#endStep()
+  }
+
+  /** Records that a call has its majority. Returns whether it was the last one of the round. */
+  #endsRound(index: number): boolean {
+    const { rounds, clock } = this.#parts
+    assert(index < this.#callCount && this.#callsLeft > 0, 'Only a call of the round can end it')
+    this.#hasResponded[index] = true
+    if (--this.#callsLeft > 0) return false
+    rounds.averageMs += (clock.monotonicMs() - this.#roundBeganMs - rounds.averageMs) / 16
+    return true
+  }
+
+  #endStep(): void {
     const { queue, term } = this
     const kind = this.#kind
     this.#parts.leaveWindow(this)
@@ -387,6 +440,7 @@ export class Run extends Operation {
   #respond(): void {
     const { requests } = this
     const frames = this.#framesOf(this.#ran)
+    assert(this.#phase === 'accepting' && this.#callsLeft === 0, 'A response must wait for a majority')
     this.requests = noRequests
     for (let index = 0; index < requests.length; index++) {
       const response = this.#response.copy(frames.next() as Result).setReceipt(this.#receipt.receiptIn(span))
