@@ -19,7 +19,7 @@
  *     replicate  merge a record               record | dot set or node      causal context, or empty
  *     takeOver   lead the key's partition     empty                         empty
  *     edit       change a merging value       merging/edit-codec.ts         outcomes, and record
- *     step       run several strong requests  entries (shard/strong/)       results and entries
+ *     step       run several strong requests  entries (buckets/strong/)     results and entries
  *     keepHint   store a hint                 its value (hint-record.ts)    empty
  *     dropHint   remove a hint                empty                         empty
  *
@@ -32,7 +32,7 @@ import { partitionOfSlot, slotOfKey } from '../cluster/slots.ts'
 import type { FrameTarget } from '../env.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { Span } from '../storage/record-cursor.ts'
-import { Frame } from './frame.ts'
+import { Frame, FrameKind } from './frame.ts'
 import type { Result } from './result.ts'
 
 export const entryHeaderBytes = 60
@@ -180,6 +180,11 @@ export class KeyEntry extends Frame {
 
   has(flag: number): boolean {
     return (this.flags & flag) !== 0
+  }
+
+  /** Whether the entry is a read whose records no terms order. */
+  get isPlainRead(): boolean {
+    return this.kind === FrameKind.read && !this.has(EntryFlag.inTerm)
   }
 
   /** The low bits of the deadline. Set it to a time of the monotonic clock, in whole milliseconds. */

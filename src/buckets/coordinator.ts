@@ -9,86 +9,99 @@ import { ByteBudget } from '../base/byte-budget.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { Handler, KeyEntry, Service } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
+import { KeyRecord } from '../batch/key-record.ts'
+import { OperationPool } from '../batch/operation.ts'
 import { Limits } from '../config.ts'
-import { ReadServices } from '../replication/coordinator/quorum-read.ts'
 import { Relays } from '../replication/coordinator/replications.ts'
 import type { CoordinatorOptions, CoordinatorParts } from '../replication/coordinator-parts.ts'
+import { noSettlements } from '../replication/coordinator-parts.ts'
 import { countOf } from '../replication/masks.ts'
 import { PauseGuard } from '../replication/pause-guard.ts'
 import { checkLevel, levelCodeOf } from '../replication/quorum.ts'
 import type { ScopeKind } from '../replication/replica/routing.ts'
-import { bucketNotHere } from '../replication/request-errors.ts'
+import { bucketNotHere, bucketsChanged } from '../replication/request-errors.ts'
 import type { ResolvedBucket } from '../replication/requests.ts'
+import { ResponseTimes } from '../replication/response-times.ts'
 import { SiteLinks } from '../replication/site-links.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
-import { AvailableCoordinator } from './available/coordinator.ts'
+import { availableCoordinator } from './available/coordinator.ts'
 import type { BucketCoordinator, ByKind } from './kind.ts'
 import { forKind } from './kind.ts'
-import { MergingCoordinator } from './merging/coordinator.ts'
-import type { StrongOptions } from './strong/coordinator.ts'
-import { StrongCoordinator } from './strong/coordinator.ts'
+import { mergingCoordinator } from './merging/coordinator.ts'
+import type { StrongCoordinator, StrongOptions } from './strong/coordinator.ts'
+import { strongCoordinator } from './strong/coordinator.ts'
 
 export class Coordinator implements Service {
   readonly kinds: ByKind<BucketCoordinator> & { readonly strong: StrongCoordinator }
   /** Send records to other sites, and replicate theirs in this one. */
   readonly siteLinks: SiteLinks
   readonly relays: Relays
-  readonly settledReads: Readonly<ReadServices['settled']>
-  readonly #parts: CoordinatorParts
+  readonly parts: CoordinatorParts
+  readonly #pools: { tick(nowMs: number): void }[] = []
 
   constructor(options: CoordinatorOptions & StrongOptions) {
+    const actors = new ActorRegistry()
+    const budget = new ByteBudget(options.pendingBytesMax ?? Limits.pendingBytesMax)
     this.siteLinks = new SiteLinks(options)
-    const parts = {
+    const parts: CoordinatorParts & StrongOptions = {
       ...options,
+      actors,
+      budget,
+      record: new KeyRecord(actors),
+      readTimes: new ResponseTimes(),
+      settledReads: noSettlements(),
       siteLinks: this.siteLinks,
-      actors: new ActorRegistry(),
-      budget: new ByteBudget(options.pendingBytesMax ?? Limits.pendingBytesMax),
       pauses: new PauseGuard(options.clock),
-      refusal: (bytes: number) => this.#refusal(bytes),
+      refusal: (bytes) => this.#refusal(bytes),
+      poolOf: (create, own = budget) => {
+        const pool = new OperationPool(create, own)
+        this.#pools.push(pool)
+        return pool
+      },
     }
-    const services = new ReadServices(parts.actors)
-    this.#parts = parts
-    this.settledReads = services.settled
+    this.parts = parts
     this.relays = new Relays(parts)
     this.kinds = {
-      available: new AvailableCoordinator(parts, services),
-      merging: new MergingCoordinator(parts, services),
-      strong: new StrongCoordinator(parts, services),
+      available: availableCoordinator(parts),
+      merging: mergingCoordinator(parts),
+      strong: strongCoordinator(parts),
     }
   }
 
   /** Number of unfinished requests, including completed writes that still wait for replicas. */
   get pendingCount(): number {
-    return this.#parts.budget.requests
+    return this.parts.budget.requests
   }
 
   /** Memory that unfinished requests hold. */
   get pendingBytes(): number {
-    return this.#parts.budget.bytes
+    return this.parts.budget.bytes
   }
 
   /** Returns which replicas the reads of a bucket use by default. Undefined if there is no such bucket. */
   readScopeOf(bucketId: number): ScopeKind | undefined {
-    const bucket = this.#parts.bucketOf(bucketId)
+    const bucket = this.parts.bucketOf(bucketId)
     return bucket && forKind<BucketCoordinator>(bucket, this.kinds).scopeOf(levelCodeOf(bucket.r))
   }
 
   /** Runs an entry of the router, which has checked it. */
   submit(entry: KeyEntry, handler: Handler, token: number): void {
     // The router's copy of the bucket may be older or newer than the topology.
-    const bucket = this.#parts.bucketOf(entry.bucketId)
+    const bucket = this.parts.bucketOf(entry.bucketId)
     if (bucket === undefined) return handler.onResult(bucketNotHere(entry.bucketId, true), token)
     const coordinator = forKind<BucketCoordinator>(bucket, this.kinds)
+    const service = coordinator.serviceOf(entry)
     const problem =
       this.#checkLevel(entry, bucket) ?? this.#refusal(entry.bytes) ?? this.#farRefusal(entry, coordinator)
     if (problem !== undefined) handler.onResult(problem, token)
-    else coordinator.submit(entry, handler, token)
+    else if (service === undefined) handler.onResult(bucketsChanged(), token)
+    else service.submit(entry, handler, token)
   }
 
   /** Checks a level against the number of replicas that the key has now. */
   #checkLevel({ level, kind, partition }: KeyEntry, { replicationFactor }: ResolvedBucket): SunwiseError | undefined {
     if (level <= 1 || level > Limits.replicasMax) return undefined
-    const { groups, readGroups } = this.#parts.routes.of(partition, 'site')
+    const { groups, readGroups } = this.parts.routes.of(partition, 'site')
     const isRead = kind === FrameKind.read
     return checkLevel(
       level,
@@ -100,7 +113,7 @@ export class Coordinator implements Service {
 
   /** Requests in progress are never refused, although they may grow, for example by the records of replicas. */
   #refusal(bytes: number): SunwiseError | undefined {
-    const { budget } = this.#parts
+    const { budget } = this.parts
     if (budget.requests >= Limits.pendingRequestsMax) {
       const message = `Cannot accept the request: ${Limits.pendingRequestsMax} requests are already in progress; try again`
       return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
@@ -112,7 +125,7 @@ export class Coordinator implements Service {
 
   /** Keeps half of the budget from requests that wait for another site, so that a slow link fails no others. */
   #farRefusal(entry: KeyEntry, coordinator: BucketCoordinator): SunwiseError | undefined {
-    const { budget, routes } = this.#parts
+    const { budget, routes } = this.parts
     if (2 * budget.requests < Limits.pendingRequestsMax && 2 * budget.bytes < budget.bytesMax) return undefined
     const { writers, near } = routes.of(entry.partition, coordinator.scopeOf(entry.level))
     if ((writers & ~near) === 0) return undefined
@@ -122,11 +135,9 @@ export class Coordinator implements Service {
 
   /** Handles deadlines, retries and hedges. */
   tick(): void {
-    const nowMs = this.#parts.pauses.now()
-    this.kinds.available.tick(nowMs)
-    this.kinds.merging.tick(nowMs)
-    this.kinds.strong.tick(nowMs)
-    this.relays.tick(nowMs)
+    const nowMs = this.parts.pauses.now()
+    for (const pool of this.#pools) pool.tick(nowMs)
+    for (const kind of Object.values(this.kinds)) kind.tick?.(nowMs)
     this.siteLinks.tick(nowMs)
   }
 }

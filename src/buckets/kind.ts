@@ -13,7 +13,7 @@
  *
  * They are built on replication/ and shard/, which know none of them.
  */
-import type { Service } from '../batch/entry.ts'
+import type { KeyEntry, Service } from '../batch/entry.ts'
 import type { QuorumList } from '../replication/coordinator/quorum-list.ts'
 import type { ScopeKind } from '../replication/replica/routing.ts'
 import type {
@@ -58,9 +58,11 @@ export type BucketRequests = {
 }
 
 /** Runs those entries on the replicas of their keys. */
-export type BucketCoordinator = Service & {
+export type BucketCoordinator = {
+  /** Returns what runs an entry. Undefined if the entry was made for another kind of bucket. */
+  serviceOf(entry: KeyEntry): Service | undefined
   /** Returns which replicas count for the level of an entry. */
   scopeOf(level: number): ScopeKind
-  /** Handles deadlines, retries and hedges. */
-  tick(nowMs: number): void
+  /** Handles the timers that belong to no operation. */
+  tick?(nowMs: number): void
 }

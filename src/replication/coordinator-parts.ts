@@ -2,8 +2,10 @@
 import type { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
 import type { Service } from '../batch/entry.ts'
+import type { KeyRecord } from '../batch/key-record.ts'
+import type { Operation, OperationPool } from '../batch/operation.ts'
 import type { Durability } from '../config.ts'
-import type { Clock } from '../env.ts'
+import type { Clock, Random } from '../env.ts'
 import type { ActorRegistry } from '../versions/actor-registry.ts'
 import type { PauseGuard } from './pause-guard.ts'
 import type { Acceptor } from './replica/acceptor.ts'
@@ -11,12 +13,14 @@ import type { HintSink } from './replica/replica.ts'
 import type { Routes } from './replica/routes.ts'
 import type { Routing } from './replica/routing.ts'
 import type { ResolvedBucket } from './requests.ts'
+import type { ResponseTimes } from './response-times.ts'
 import type { SiteLinks } from './site-links.ts'
 
 export type CoordinatorOptions = {
   /** This node. */
   readonly self: string
   readonly clock: Clock
+  readonly random: Random
   /** Returns the current topology. */
   readonly routing: () => Routing
   readonly routes: Routes
@@ -33,10 +37,25 @@ export type CoordinatorOptions = {
   readonly pendingBytesMax?: number
 }
 
+/**
+ * `quorum`: a further replica agreed. `median`: the middle one of blind versions was taken. `repair`:
+ * stale replicas were written. `proof`: a replica proved the record of an earlier term chosen.
+ * `leader`: the leader was asked. One read can count twice, such as for `quorum` and `proof`.
+ */
+export const noSettlements = () => ({ quorum: 0, median: 0, repair: 0, proof: 0, leader: 0 })
+export const readSettlements = Object.keys(noSettlements()) as (keyof CoordinatorParts['settledReads'])[]
+
 export type CoordinatorParts = CoordinatorOptions & {
   /** Resolves the actor indices in decoded version sets. */
   readonly actors: ActorRegistry
+  /** For a record that a method reads before it returns. */
+  readonly record: KeyRecord
+  readonly readTimes: ResponseTimes
+  /** Number of reads that their first quorum could not settle, by what settled them. */
+  readonly settledReads: ReturnType<typeof noSettlements>
   readonly budget: ByteBudget
+  /** Returns a new pool, whose operations get the coordinator's ticks. Its default budget is the one above. */
+  readonly poolOf: <Type extends Operation>(create: () => Type, budget?: ByteBudget) => OperationPool<Type>
   readonly pauses: PauseGuard
   readonly siteLinks: Pick<SiteLinks, 'send'>
   /** Returns why a new request of this size is refused, or undefined if it is accepted. */

@@ -21,12 +21,12 @@ import {
   recordHeaderBytes,
   recordKeyBytes,
 } from '../storage/record.ts'
-import { endOfIdempotencyRecords, isIdempotencyRecordKey } from '../storage/reserved-keys.ts'
 import { type MergeInput, MergingIterator, type MergingIteratorOptions } from '../storage/tables/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
 import { type BucketRange, isInRange, startOf } from './key-range.ts'
+import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './reserved-keys.ts'
 import { passEntriesMax } from './sorted-keys-cache.ts'
 
 /** Selects the keys of a page. */

@@ -1,9 +1,9 @@
 /** Decides which records of a strong bucket a full disk refuses, on the leader and on replicas. */
-import { isReservedKey } from '../storage/reserved-keys.ts'
 import type { Content } from '../versions/mutation.ts'
 import { decodeIntent } from '../versions/strong/request-codec.ts'
 import { contentOf } from '../versions/strong/step.ts'
 import type { VersionSet } from '../versions/version-set.ts'
+import { isReservedKey } from './reserved-keys.ts'
 
 /**
  * Whether a key's next value needs more space. A full disk refuses only such writes, although other

@@ -12,7 +12,6 @@ import { ResultFlag } from '../batch/result.ts'
 import { decodeSet, encodeSet, portableBytesAt } from '../storage/portable-record.ts'
 import { recordBytesOf, recordHeaderBytes } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
-import { isReservedKey } from '../storage/reserved-keys.ts'
 import { DotSet } from '../versions/dot-set.ts'
 import { isEmptyState } from '../versions/merging/state-codec.ts'
 import { compareStamps } from '../versions/stamp.ts'
@@ -23,6 +22,7 @@ import { agreesWith, counterOf, hasValue, isDeleted, joinWithDotSet, joinWithDot
 import type { EntryWriter, Obstacle } from './entry-writer.ts'
 import { malformed, noActorIndex, uncommon } from './entry-writer.ts'
 import { needsMoreSpace } from './record-growth.ts'
+import { isReservedKey } from './reserved-keys.ts'
 
 export class RecordMerges {
   readonly #writer: EntryWriter

@@ -167,7 +167,7 @@ export function recordExpiry(u8: Uint8Array, i32: Int32Array, at: number): numbe
 }
 
 /**
- * Whether the record at `at` is neither a tombstone nor has a key of storage/reserved-keys.ts.
+ * Whether the record at `at` is neither a tombstone nor has a key of shard/reserved-keys.ts.
  */
 export function isClientValue(u8: Uint8Array, at: number): boolean {
   const key = at + recordHeaderBytes

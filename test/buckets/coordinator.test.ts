@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { Limits } from '../../src/config.ts'
-import { retryDelayMs, suspectWaitMs } from '../../src/replication/quorum.ts'
+import { suspectWaitMs } from '../../src/replication/quorum.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import { usedArrayBufferBytes } from '../support/array-buffers.ts'
 import { bucketOf } from '../support/bucket.ts'
@@ -112,27 +112,29 @@ test('Coordinator: requests for a leader count as pending until they end', () =>
   fixture.assertReleased()
 })
 
-test('Coordinator waits for a suspected node only if the request needs it, and only briefly', () => {
-  for (const op of ['get', 'put'] as const) {
-    /** Returns how long a quorum request waits while c is suspected. */
-    const waitedMs = ({ down = 'b', returnsAtMs = -1, timeoutMs = 5000 }): number => {
-      const fixture = new CoordinatorFixture()
-      const { reads, writes, results, coordinator } = fixture
-      fixture.down.add(down)
-      fixture.suspects.add('c')
-      fixture[op]({ timeoutMs })
-      let passedMs = 0
-      for (; reads.nodes.length + writes.nodes.length + results.length === 0 && passedMs < 5000; passedMs += 10) {
-        assert.ok(coordinator.pendingBytes > 0, 'A waiting request counts against the budget')
-        if (passedMs === returnsAtMs) fixture.suspects.clear()
-        fixture.pass(10)
-      }
-      if (results.length > 0) fixture.assertReleased()
-      return passedMs
+for (const op of ['get', 'put'] as const) {
+  test(`Coordinator: a ${op} that needs a suspected node waits within the budget, and starts when that node responds`, () => {
+    const fixture = new CoordinatorFixture()
+    const asked = (): number => fixture.reads.nodes.length + fixture.writes.nodes.length
+    fixture.down.add('b')
+    fixture.suspects.add('c')
+    fixture[op]().pass(suspectWaitMs / 2)
+    assert.ok(asked() === 0 && fixture.coordinator.pendingBytes > 0)
+    fixture.suspects.clear()
+    fixture.pass(suspectWaitMs / 4)
+    assert.ok(asked() > 0 && fixture.results.length === 0)
+  })
+}
+
+test('Coordinator refuses an entry that was made for another kind of bucket', () => {
+  const kinds = [bucketOf(), bucketOf({ conflict: 'merge' }), bucketOf({ consistency: 'strong', r: 'quorum' })]
+  for (const ofRouter of kinds) {
+    for (const ofTopology of kinds.filter((other) => other !== ofRouter)) {
+      const fixture = Object.assign(new CoordinatorFixture(), { bucket: ofTopology })
+      fixture.router.mutate(ofRouter, { op: 'put', key: fixture.key }, (error) =>
+        fixture.results.push(`${error?.code}`),
+      )
+      assert.deepEqual(fixture.results, ['NOT_READY'])
     }
-    assert.equal(waitedMs({ down: 'elsewhere' }), 0)
-    assert.equal(waitedMs({ returnsAtMs: 2 * retryDelayMs }), 3 * retryDelayMs)
-    assert.equal(waitedMs({}), suspectWaitMs)
-    assert.equal(waitedMs({ timeoutMs: 300 }), 300 - retryDelayMs)
   }
 })

@@ -354,7 +354,7 @@ export const bugs: readonly Bug[] = [
     patch: {
       file: 'src/buckets/available/reads.ts',
       find: 'current: this.acks & ~stale',
-      replace: 'current: this.route.readers & ~stale',
+      replace: 'current: this.groups[0] & ~stale',
     },
     test: {
       file: 'test/buckets/available/reads.test.ts',

@@ -17,10 +17,10 @@ import { encodeReceipt } from '../../src/replication/receipts.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
 import { Routes } from '../../src/replication/replica/routes.ts'
+import { isReservedKey } from '../../src/shard/reserved-keys.ts'
 import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
 import { MemtableReader } from '../../src/storage/memory/memtable-reader.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
-import { isReservedKey } from '../../src/storage/reserved-keys.ts'
 import { isInTransactionAt } from '../../src/versions/strong/key-metadata.ts'
 import { decodeResponse, isWrite } from '../../src/versions/strong/request-codec.ts'
 import { withResponse } from '../../src/versions/strong/responses.ts'
@@ -153,7 +153,7 @@ const chosenTest = (name: string) => ({
   name: `Chosen records: ${name}`,
 })
 const proofOfRead = {
-  file: 'test/buckets/available/reads.test.ts',
+  file: 'test/buckets/strong/strong-read.test.ts',
   name: 'Reads: a strong record of an earlier term needs the proof of an agreeing replica, and no later stage',
 }
 const chosenRecords = 'src/buckets/strong/chosen-records.ts'

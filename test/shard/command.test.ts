@@ -59,7 +59,8 @@ function headOf(clock: SimClock, kind: string, flags: string, bodyBytes: number)
     hashOf(bucket.id, key),
     `00008000 0500 ${flags} ${u32(bodyBytes)}`, // greatest version set | bytes of the key
     `${u32(clock.monotonicMs() + 5000)} 00000000 ${u32(clock.monotonicMs())}`, // deadline | user | began
-    `${u64(0)} 6b65792d31000000`, // term | key
+    `${u64(0)} 00000000 00000000 0000 0000`, // term | minEpoch | settings | silent | kind of step
+    '6b65792d31000000',
   )
 }
 
@@ -238,7 +239,7 @@ test('Command: commands on hints have a fixed encoding', () => {
       hashOf(0xffff_fffe, fromHex(hintKey)),
       `00000000 0c00 0010 ${u32(bodyBytes)}`, // bytes of the key | after earlier writes
       `${u32(clock.monotonicMs() + 1000)} 00000000 00000000`,
-      '00100000 00020000', // when it was left
+      '00'.repeat(20),
       hintKey,
     )
   hints.keep(about, emptyRecord, 'sync', 1000, ignored)
@@ -247,8 +248,8 @@ test('Command: commands on hints have a fixed encoding', () => {
   hints.list({ partition: 7, after: Uint8Array.of(1, 2, 3, 4) }, true, 0x1000, 1000, ignored)
   fixture.settle()
   assert.deepEqual(sent, [
-    head('08 20', emptyRecord.length) + toHex(emptyRecord),
-    head('09 00', 0),
+    head('09 20', emptyRecord.length) + toHex(emptyRecord),
+    head('0a 00', 0),
     head('01 00', 0),
     hex(
       '10 03 0100', // with values, behind a key | one partition

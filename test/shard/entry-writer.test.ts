@@ -33,7 +33,7 @@ function hexOf(result: Result, isStep: boolean): string {
   const frames = new FrameReader().open(result, result.bodyStart, isStep ? result.receiptStart : result.bodyStart)
   for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
     if (frame instanceof KeyEntry)
-      Object.assign(frame, { id: 0, durability: 0, hash: 0, bytesMax: 0, deadline: 0, term: 0 })
+      Object.assign(frame, { id: 0, durability: 0, keyHash: 0, bytesMax: 0, deadline: 0, term: 0 })
   }
   result.id = 0
   return toHex(bytesOfFrame(result))
@@ -190,7 +190,7 @@ class Draws {
     const edit = { ...noEdit, ...(this.#random.chance(1, 4) ? { clears: true } : increment) }
     const write = { edit, writer: 0, sequence: 0, openFrom: 0, isRepeat: false, timeUs: 1000 * nowMs, firstMs: nowMs }
     const mutation = bareMutation('edit', encodeEdit(write, 1000).slice())
-    return writeEntry(bytesOf(key), nowMs, mutation, { flags: EntryFlag.replicated })
+    return Object.assign(writeEntry(bytesOf(key), nowMs, mutation), { kind: FrameKind.edit })
   }
 
   #apply(key: string, term: number): KeyEntry {

@@ -14,11 +14,9 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Handler } from '../../batch/entry.ts'
 import { KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { DurabilityNumber } from '../../config.ts'
 import { QuorumCall } from '../../replication/coordinator/quorum-call.ts'
-import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, hasPosition, nodesIn, positionsIn } from '../../replication/masks.ts'
 import { acksOfGroups } from '../../replication/quorum.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
@@ -47,15 +45,25 @@ export type Divergence = {
 /** If a stale replica takes longer than this, another one gets the record too. */
 const slowMs = 200
 
-class ReadRepair extends QuorumCall {
-  divergence: Divergence | undefined = undefined
+export class ReadRepair extends QuorumCall {
+  #divergence: Divergence | undefined = undefined
   /** The replicas that have no space for the record, and the error of the last one. */
   #full = 0
   #fullCode = ''
   readonly #result = new Result()
 
+  /** Repairs what the `read` entry has found. The result is that of the read. */
+  repair(divergence: Divergence, read: KeyEntry, handler: Handler, token: number): void {
+    const { bucketOf, durability } = this.parts
+    const entry = this.entry.derive(read, FrameKind.replicate, 0, divergence.record.length)
+    entry.u8.set(divergence.record, entry.bodyStart)
+    entry.durability = DurabilityNumber[bucketOf(read.bucketId)?.durability ?? durability]
+    this.#divergence = divergence
+    this.start(handler, token)
+  }
+
   protected begin(): void {
-    const { route, groups, excluded, current, durable, stale } = this.divergence!
+    const { route, groups, excluded, current, durable, stale } = this.#divergence!
     const nowMs = this.parts.clock.monotonicMs()
     assert(stale !== 0 && (stale & current) === 0, 'A repair must have a stale replica')
     this.#full = 0
@@ -71,7 +79,7 @@ class ReadRepair extends QuorumCall {
 
   protected override clear(): void {
     super.clear()
-    this.divergence = undefined
+    this.#divergence = undefined
     this.#result.release()
   }
 
@@ -90,7 +98,7 @@ class ReadRepair extends QuorumCall {
 
   protected onQuorum(): void {
     const { route, acks } = this
-    const { isDegraded, withOtherVersions } = this.divergence!
+    const { isDegraded, withOtherVersions } = this.#divergence!
     const repaired = countOf(acks & withOtherVersions & ~this.#full)
     const receipt = route.receiptOf(route.readers, acks, this.durable, isDegraded || this.isDegraded(acks), repaired)
     this.finish(this.#result.createWith(0, this.entry.body).setReceipt(receipt))
@@ -111,7 +119,7 @@ class ReadRepair extends QuorumCall {
   }
 
   #readAgain(excluded: readonly string[]): void {
-    const { reads } = this.divergence!
+    const { reads } = this.#divergence!
     const read = new KeyEntry().deriveRead(this.entry, FrameKind.read, 0)
     this.handOver({ submit: (...call) => reads.submit(...call, excluded) }, read)
     read.release()
@@ -121,34 +129,9 @@ class ReadRepair extends QuorumCall {
     const needed = acksOfGroups(this.groups, this.level)
     const [acks, replicas] = [countOf(this.acks), countOf(this.route.readers)]
     const why = `they differ, and ${nodesIn(this.nodes, full).join(', ')} cannot store the newer version (${this.#fullCode})`
-    const { isForWrite } = this.divergence!
+    const { isForWrite } = this.#divergence!
     const [action, advice] = isForWrite ? ['write to', 'See "sunwise status"'] : ['read from', 'Read with a lower r']
     const message = `Cannot ${action} ${needed} of the key's ${replicas} replicas: ${why}. ${advice}`
     return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra: { needed, acks, replicas } })
-  }
-}
-
-export class ReadRepairs {
-  readonly #parts: CoordinatorParts
-  readonly #repairs: OperationPool<ReadRepair>
-
-  constructor(parts: CoordinatorParts) {
-    this.#parts = parts
-    this.#repairs = new OperationPool(() => new ReadRepair(parts), parts.budget)
-  }
-
-  /** Repairs what the `read` entry has found. The result is that of the read. */
-  start(divergence: Divergence, read: KeyEntry, handler: Handler, token: number): void {
-    const { bucketOf, durability } = this.#parts
-    const repair = this.#repairs.take()
-    const entry = repair.entry.derive(read, FrameKind.replicate, 0, divergence.record.length)
-    entry.u8.set(divergence.record, entry.bodyStart)
-    entry.durability = DurabilityNumber[bucketOf(read.bucketId)?.durability ?? durability]
-    repair.divergence = divergence
-    repair.start(handler, token)
-  }
-
-  tick(nowMs: number): void {
-    this.#repairs.tick(nowMs)
   }
 }

@@ -13,9 +13,8 @@
  * (read-repair.ts).
  */
 import type { Handler, KeyEntry, Service } from '../../batch/entry.ts'
-import { OperationPool } from '../../batch/operation.ts'
+import type { OperationPool } from '../../batch/operation.ts'
 import { noNodes } from '../../replication/coordinator/quorum-call.ts'
-import type { ReadServices } from '../../replication/coordinator/quorum-read.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { countOf, maskOfPositions, positionsIn } from '../../replication/masks.ts'
@@ -23,7 +22,7 @@ import { acksOfGroups } from '../../replication/quorum.ts'
 import type { Stamp } from '../../versions/stamp.ts'
 import { compareStamps } from '../../versions/stamp.ts'
 import { digest, isSameDigest } from '../../versions/version-set.ts'
-import { ReadRepairs } from './read-repair.ts'
+import { ReadRepair } from './read-repair.ts'
 
 /** A write of this age is no longer on its way, so a replica that lacks it needs a repair. */
 const raceMs = 1000
@@ -32,8 +31,8 @@ class AvailableRead extends QuorumRead {
   protected override readonly isRequest: boolean = true
   readonly #reads: AvailableReads
 
-  constructor(reads: AvailableReads, parts: CoordinatorParts, services: ReadServices) {
-    super(parts, services)
+  constructor(reads: AvailableReads, parts: CoordinatorParts) {
+    super(parts)
     this.#reads = reads
   }
 
@@ -48,8 +47,8 @@ class AvailableRead extends QuorumRead {
 
   /** Whether the records probably differ only because a write has not arrived everywhere yet. */
   get #racesWrite(): boolean {
-    const { record } = this.services
-    const sinceUs = 1000 * (this.parts.clock.epochMs() - raceMs)
+    const { record, clock } = this.parts
+    const sinceUs = 1000 * (clock.epochMs() - raceMs)
     const isRecent = (position: number): boolean =>
       record.loadBody(this.recordAt(position)) === undefined && record.stampUs > sinceUs
     return this.groups.length === 1 && positionsIn(this.acks).some(isRecent)
@@ -57,7 +56,7 @@ class AvailableRead extends QuorumRead {
 
   /** Responds with the R-th latest of at least 2R - 1 blind versions. Returns false if there are none such. */
   #settleByMedian(): boolean {
-    const { record, settled } = this.services
+    const { record, settledReads } = this.parts
     const needed = acksOfGroups(this.groups, this.level)
     if (countOf(this.acks) < 2 * needed - 1) return false
     const responses: { readonly position: number; readonly stamp: Stamp }[] = []
@@ -67,7 +66,7 @@ class AvailableRead extends QuorumRead {
       responses.push({ position, stamp: { ...record.cursor.stamp } })
     }
     const latest = responses.sort((a, b) => compareStamps(b.stamp, a.stamp)).slice(0, needed)
-    settled.median++
+    settledReads.median++
     this.respondWith(this.recordAt(latest.at(-1)!.position), maskOfPositions(latest.map(({ position }) => position)))
     return true
   }
@@ -92,8 +91,8 @@ class AvailableRead extends QuorumRead {
       isForWrite: !this.isRequest,
       reads: this.#reads,
     }
-    this.services.settled.repair++
-    this.handOver({ submit: (...call) => this.#reads.repairs.start(divergence, ...call) }, this.entry)
+    this.parts.settledReads.repair++
+    this.handOver({ submit: (...call) => this.#reads.repairs.take().repair(divergence, ...call) }, this.entry)
   }
 }
 
@@ -108,13 +107,13 @@ class ReadBeforeWrite extends AvailableRead {
 }
 
 export class AvailableReads implements Service {
-  readonly repairs: ReadRepairs
+  readonly repairs: OperationPool<ReadRepair>
   readonly #reads: OperationPool<AvailableRead>
 
-  constructor(parts: CoordinatorParts, services: ReadServices, use: 'forClients' | 'beforeWrites') {
+  constructor(parts: CoordinatorParts, use: 'forClients' | 'beforeWrites') {
     const Read = use === 'forClients' ? AvailableRead : ReadBeforeWrite
-    this.#reads = new OperationPool(() => new Read(this, parts, services), parts.budget)
-    this.repairs = new ReadRepairs(parts)
+    this.#reads = parts.poolOf(() => new Read(this, parts))
+    this.repairs = parts.poolOf(() => new ReadRepair(parts))
   }
 
   /** Runs a `read` entry, without the replicas of `excluded`. */
@@ -123,10 +122,5 @@ export class AvailableReads implements Service {
     read.excluded = excluded
     read.entry.copy(entry)
     read.start(handler, token)
-  }
-
-  tick(nowMs: number): void {
-    this.#reads.tick(nowMs)
-    this.repairs.tick(nowMs)
   }
 }

@@ -19,16 +19,16 @@ import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { decodedSet } from '../../batch/key-record.ts'
-import { OperationPool } from '../../batch/operation.ts'
+import type { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
 import { Limits } from '../../config.ts'
-import { ResponseTimes } from '../../replication/coordinator/quorum-call.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { countOf } from '../../replication/masks.ts'
 import { eachLevel } from '../../replication/quorum.ts'
 import { withOutcome } from '../../replication/request-errors.ts'
+import { ResponseTimes } from '../../replication/response-times.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import { twoWordsAt } from '../../storage/record.ts'
 import { RecordCursor, Span } from '../../storage/record-cursor.ts'
@@ -279,15 +279,11 @@ export class Writes implements Service, WriteServices {
   constructor(parts: CoordinatorParts, reads: Writes['reads'], replications: Writes['replications']) {
     this.reads = reads
     this.replications = replications
-    this.#writes = new OperationPool(() => new Write(this, parts), parts.budget)
+    this.#writes = parts.poolOf(() => new Write(this, parts))
   }
 
   /** Runs a `write` entry with a stamp, in a bucket that exists. The result is its summary. */
   submit(entry: KeyEntry, handler: Handler, token: number): void {
     this.#writes.submit(entry, handler, token)
-  }
-
-  tick(nowMs: number): void {
-    this.#writes.tick(nowMs)
   }
 }

@@ -19,16 +19,15 @@ import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
-import { OperationPool } from '../../batch/operation.ts'
+import type { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
-import type { Random } from '../../env.ts'
-import { ResponseTimes } from '../../replication/coordinator/quorum-call.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { firstPosition } from '../../replication/masks.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { bucketNotHere, clientGone, tooLate } from '../../replication/request-errors.ts'
+import { ResponseTimes } from '../../replication/response-times.ts'
 import { decodeSet } from '../../storage/portable-record.ts'
 import { Span } from '../../storage/record-cursor.ts'
 import { type EditIdentity, noIdentity } from '../../versions/merging/edit.ts'
@@ -37,8 +36,6 @@ import { hasTooManyWrites } from '../../versions/merging/state-codec.ts'
 import { bareMutation } from '../../versions/mutation.ts'
 import { MutationAt, mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
-
-type Parts = CoordinatorParts & { readonly random: Random }
 
 /** A round takes further writes while it is smaller than this. */
 const roundBytesMax = Limits.mergingValueBytesMax
@@ -81,7 +78,7 @@ class Round extends ReplicatedWrite {
   /** The result of the replica that assigned the dot. */
   readonly #assigned = new Result()
 
-  constructor(edits: Edits, parts: Parts) {
+  constructor(edits: Edits, parts: CoordinatorParts) {
     super(edits, parts)
     this.#edits = edits
   }
@@ -195,7 +192,7 @@ export class Edits implements Service, WriteServices {
   readonly times = new ResponseTimes()
   readonly result = new Result()
   readonly span = new Span()
-  readonly #parts: Parts
+  readonly #parts: CoordinatorParts
   readonly #rounds: OperationPool<Round>
   /** The keys that have a round. The budget counts their writes. */
   readonly #queues = new Map<string, Queue>()
@@ -203,11 +200,11 @@ export class Edits implements Service, WriteServices {
   readonly #writers = new Map<number, number>()
   #lastSequence = 0
 
-  constructor(parts: Parts, reads: Edits['reads'], replications: Edits['replications']) {
+  constructor(parts: CoordinatorParts, reads: Edits['reads'], replications: Edits['replications']) {
     this.#parts = parts
     this.reads = reads
     this.replications = replications
-    this.#rounds = new OperationPool(() => new Round(this, parts), parts.budget)
+    this.#rounds = parts.poolOf(() => new Round(this, parts))
   }
 
   /** Runs an `edit` entry with one edit, in a bucket that exists. The result is its outcome. */
@@ -275,7 +272,6 @@ export class Edits implements Service, WriteServices {
   }
 
   tick(nowMs: number): void {
-    this.#rounds.tick(nowMs)
     if (this.#queues.size === 0) return
     // A round lasts until the latest deadline of its writes.
     const late = [...this.#queues.values()]

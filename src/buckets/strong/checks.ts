@@ -14,7 +14,7 @@ import type {
   WriteOperation,
   WriteRequestOptions,
 } from '../../replication/requests.ts'
-import { isReservedKey } from '../../storage/reserved-keys.ts'
+import { isReservedKey } from '../../shard/reserved-keys.ts'
 import type { MutationKind } from '../../versions/mutation.ts'
 import { needsMergingBucket, needsStrongBucket } from '../wrong-kind.ts'
 

@@ -8,7 +8,7 @@
  * ballot, and wins as soon as a leader reads B. So x = 1 is not chosen.
  *
  * A leader can make a rival only before it has the record. So the proof needs no clock, only the
- * attestations that stability rounds collect anyway (../repair/stability-rounds.ts):
+ * attestations that stability rounds collect anyway (replication/repair/stability-rounds.ts):
  *
  * 1. A round finds the dots that are **everywhere**, and those that are **anywhere**. The latter include
  *    all rivals of the former. That fails if a replica has a gap, because it cannot attest the dots behind it.
@@ -29,7 +29,7 @@ import { Result } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
-import { intentKeyOf } from '../../storage/reserved-keys.ts'
+import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { type Attested, type Spread, spreadOf } from '../../versions/stability.ts'
 import { type ActorTable, descends } from '../../versions/version-set.ts'
 

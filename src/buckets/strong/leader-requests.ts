@@ -16,11 +16,10 @@
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
-import { Operation, OperationPool } from '../../batch/operation.ts'
+import { Operation, type OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { Limits } from '../../config.ts'
-import type { Random } from '../../env.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../replication/masks.ts'
 import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../replication/quorum.ts'
@@ -39,7 +38,6 @@ import { Backoff } from './backoff.ts'
 import { leaderOf } from './term.ts'
 
 export type LeaderRequestsOptions = {
-  readonly random: Random
   readonly reachability: Pick<Reachability, 'requested' | 'isOverdue'>
 }
 
@@ -324,18 +322,13 @@ export class LeaderRequests implements Service {
   constructor(parts: Parts, leader: Service) {
     this.#parts = parts
     this.leader = leader
-    this.#requests = new OperationPool(() => new LeaderRequest(this, parts), parts.budget)
+    this.#requests = parts.poolOf(() => new LeaderRequest(this, parts))
     this.#writerId = (parts.random.u32() >>> 11) * 0x1_0000_0000 + parts.random.u32()
   }
 
   /** Has the leader of its partition run an `apply` entry. */
   submit(entry: KeyEntry, handler: Handler, token: number): void {
     this.#requests.submit(entry, handler, token)
-  }
-
-  /** Handles deadlines, retries and silent leaders. */
-  tick(nowMs: number): void {
-    this.#requests.tick(nowMs)
   }
 
   /** Makes this node the writer of a request. */

@@ -18,7 +18,7 @@ import { bitOf, firstPosition } from '../../replication/masks.ts'
 import type { LocalShards } from '../../replication/replica/local-shards.ts'
 import { healthOf } from '../../replication/replica/routing.ts'
 import { wrongEpoch } from '../../replication/request-errors.ts'
-import { intentKeyOf } from '../../storage/reserved-keys.ts'
+import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { leaderOf } from './term.ts'
 import type { Terms } from './terms.ts'
 

@@ -12,9 +12,8 @@ import type { SunwiseError } from '../../base/errors.ts'
 import type { Handler, KeyEntry } from '../../batch/entry.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { OperationPool } from '../../batch/operation.ts'
+import type { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
-import type { ReadServices } from '../../replication/coordinator/quorum-read.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { firstPosition } from '../../replication/masks.ts'
@@ -66,7 +65,7 @@ class Prepare extends QuorumRead {
 
   #mayBeUnanimous(agreed: Result, silent: number): boolean {
     if (!this.#hasFullReplica || (silent & ~(this.waiting | this.askable)) !== 0) return false
-    const { record } = this.services
+    const { record } = this.parts
     record.loadBody(agreed)
     // A replica of another stage may have a later record that none of these has seen.
     return epochOf(record.term) === epochOf(this.entry.term) && this.route.groups.length === 1
@@ -86,8 +85,8 @@ class Prepare extends QuorumRead {
 export class Prepares {
   readonly #prepares: OperationPool<Prepare>
 
-  constructor(parts: CoordinatorParts, services: ReadServices) {
-    this.#prepares = new OperationPool(() => new Prepare(parts, services), parts.budget)
+  constructor(parts: CoordinatorParts) {
+    this.#prepares = parts.poolOf(() => new Prepare(parts))
   }
 
   /** Prepares the key of any entry in its term, on a majority of the replicas in the mask `group`. */
@@ -96,9 +95,5 @@ export class Prepares {
     prepare.entry.deriveRead(entry, FrameKind.prepare, EntryFlag.inTerm)
     prepare.group[0] = group
     prepare.start(handler, token)
-  }
-
-  tick(nowMs: number): void {
-    this.#prepares.tick(nowMs)
   }
 }

@@ -35,7 +35,7 @@ import { ClientEntry, type RouterParts } from '../../replication/router/client-e
 import type { ReadOrder } from '../../replication/router/key-reads.ts'
 import { KeyReads } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
-import { intentKeyOf } from '../../storage/reserved-keys.ts'
+import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import {
   encodeRequestTail,

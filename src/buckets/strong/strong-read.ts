@@ -10,7 +10,6 @@ import type { SunwiseError } from '../../base/errors.ts'
 import type { Service } from '../../batch/entry.ts'
 import { digestBytes } from '../../batch/entry.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
-import type { ReadServices } from '../../replication/coordinator/quorum-read.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf } from '../../replication/masks.ts'
@@ -32,8 +31,8 @@ export class StrongRead extends QuorumRead {
   #chosen = 0
 
   /** `leaders` takes an `apply` entry to the leader of its partition. */
-  constructor(parts: CoordinatorParts, services: ReadServices, leaders: Service) {
-    super(parts, services)
+  constructor(parts: CoordinatorParts, leaders: Service) {
+    super(parts)
     this.#leaders = leaders
   }
 
@@ -78,8 +77,7 @@ export class StrongRead extends QuorumRead {
   }
 
   protected onAgreement(acks: number): void {
-    const { clock, routing } = this.parts
-    const { record, settled } = this.services
+    const { clock, routing, record, settledReads } = this.parts
     const agreed = this.agreedBy(acks)
     if (agreed !== undefined) record.loadBody(agreed)
     const term = agreed === undefined ? this.#preReadTerm : record.term
@@ -90,7 +88,7 @@ export class StrongRead extends QuorumRead {
     // The router has no proofs, but this node may have the only one.
     if (!isChosen && this.isPreRead) return this.askAgain(this.route.self)
     if (!isChosen || (agreed !== undefined && !record.isSettled(clock))) return this.#askLeader()
-    if (!isOfLatestTerm) settled.proof++
+    if (!isOfLatestTerm) settledReads.proof++
     this.respondWith(agreed, acks)
   }
 
@@ -114,7 +112,7 @@ export class StrongRead extends QuorumRead {
   }
 
   #askLeader(): void {
-    this.services.settled.leader++
+    this.parts.settledReads.leader++
     this.handOver(this.#leaders, toStrongGet(this.entry))
   }
 }

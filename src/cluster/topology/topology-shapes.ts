@@ -67,7 +67,7 @@ const level = v.union([oneOf(levelNames), replicaCount], levelRule)
 
 /** What users can set for a bucket, with the defaults for a new one. */
 export const bucketPropertiesShape = v.object({
-  /** In a `strong` bucket a leader orders the writes of a key (replication/strong/). */
+  /** In a `strong` bucket a leader orders the writes of a key (buckets/strong/). */
   consistency: v.optional(oneOf(['available', 'strong']), 'available'),
   /** The levels of reads and writes (replication/requests.ts). In a strong bucket, the default is `quorum`. */
   r: v.optional(level, 'prefer-quorum'),

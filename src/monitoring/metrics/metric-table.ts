@@ -16,7 +16,7 @@ import { siteNamesOf } from '../../cluster/topology/sites.ts'
 import type { ClusterMember } from '../../member.ts'
 import { residentBytes } from '../../os/resident-memory.ts'
 import { version } from '../../os/version.ts'
-import { readSettlements } from '../../replication/coordinator/quorum-read.ts'
+import { readSettlements } from '../../replication/coordinator-parts.ts'
 import { repairKinds } from '../../replication/repair/repair-budget.ts'
 import type { SiteLag } from '../../replication/repair/reports.ts'
 import {
@@ -375,7 +375,7 @@ export const metricTable = {
     cluster(
       'sunwise_reads_settled_total',
       'Times that a read needed more than its first replicas: another quorum, a median, a repair, a proof or the leader',
-      (member, { by }) => member.coordinator.settledReads[by],
+      (member, { by }) => member.coordinator.parts.settledReads[by],
       { by: readSettlements },
     ),
     cluster(

@@ -19,10 +19,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { Operation } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
-import type { Clock } from '../../env.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
 import {
@@ -39,18 +37,7 @@ import type { PartitionRoute, RouteScope } from '../replica/routes.ts'
 import { scopeOfLevelCode } from '../replica/routes.ts'
 import { healthOf } from '../replica/routing.ts'
 import { isStarting, isTransient, tooLate, withOutcome } from '../request-errors.ts'
-
-/** The response times of other nodes for one kind of call. */
-export class ResponseTimes extends LatencyEstimate {
-  #sampledMs = 0
-
-  /** The calls of one batch take the same time, so one in each millisecond is enough. */
-  sample(askedMs: number, clock: Clock): void {
-    if (Math.floor(askedMs) === this.#sampledMs) return
-    this.#sampledMs = Math.floor(askedMs)
-    this.record(clock.monotonicMs() - askedMs)
-  }
-}
+import type { ResponseTimes } from '../response-times.ts'
 
 export const noNodes: readonly string[] = []
 const never = Number.POSITIVE_INFINITY

@@ -9,38 +9,16 @@
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, EntryFlag } from '../../batch/entry.ts'
-import { decodedSet, KeyRecord } from '../../batch/key-record.ts'
+import { decodedSet } from '../../batch/key-record.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
-import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import { DigestSum, emptyVersionSet, isSameDigest, join, readDigest } from '../../versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, firstPosition, hasPosition, maskOfPositions, positionsIn, positionsMax } from '../masks.ts'
-import { preferQuorumLevel } from '../quorum.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
-import { isStarting, isTransientForRead } from '../request-errors.ts'
-import { QuorumCall, ResponseTimes } from './quorum-call.ts'
-
-/**
- * `quorum`: a further replica agreed. `median`: the middle one of blind versions was taken. `repair`:
- * stale replicas were written. `proof`: a replica proved the record of an earlier term chosen.
- * `leader`: the leader was asked. One read can count twice, such as for `quorum` and `proof`.
- */
-export const readSettlements = ['quorum', 'median', 'repair', 'proof', 'leader'] as const
-export type ReadSettlement = (typeof readSettlements)[number]
-
-/** What the reads of a node share. */
-export class ReadServices {
-  readonly times = new ResponseTimes()
-  /** Number of reads that their first quorum could not settle, by what settled them. */
-  readonly settled: Record<ReadSettlement, number> = { quorum: 0, median: 0, repair: 0, proof: 0, leader: 0 }
-  readonly record: KeyRecord
-
-  constructor(actors: ActorRegistry) {
-    this.record = new KeyRecord(actors)
-  }
-}
+import { isTransientForRead } from '../request-errors.ts'
+import { QuorumCall } from './quorum-call.ts'
 
 /** The join of the records that a read has collected. */
 export type MergedRecords = {
@@ -54,7 +32,6 @@ export type MergedRecords = {
 const sum = new DigestSum()
 
 export abstract class QuorumRead extends QuorumCall {
-  protected readonly services: ReadServices
   /** Whether the read is a request of its own, and no step of a write. */
   protected readonly isRequest: boolean = false
   /** Whether replicas may leave out a record that has the same digest. Digests do not cover dedup ids. */
@@ -70,9 +47,8 @@ export abstract class QuorumRead extends QuorumCall {
   readonly #records: Result[] = []
   readonly #digests = new Int32Array(2 * positionsMax)
 
-  constructor(parts: CoordinatorParts, services: ReadServices) {
-    super(parts, services.times)
-    this.services = services
+  constructor(parts: CoordinatorParts) {
+    super(parts, parts.readTimes)
   }
 
   /** Called when the replicas of `acks` are enough, and have the same record. */
@@ -139,16 +115,14 @@ export abstract class QuorumRead extends QuorumCall {
     super.send(position)
   }
 
-  /** A replica that lost data can respond once it is repaired. One whose connection was lost may be back. */
   protected override mayRetry(failure: SunwiseError): boolean {
-    const mayBeBack = failure.code === 'TIMEOUT' && this.level === preferQuorumLevel
-    return isTransientForRead(failure) || isStarting(this.level, failure) || mayBeBack
+    return isTransientForRead(failure) || super.mayRetry(failure)
   }
 
   protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
     if (!(response instanceof Result)) return response
     if (hasPosition(this.#compared, position) && response.has(ResultFlag.same)) return undefined
-    const { record } = this.services
+    const { record } = this.parts
     const malformed = record.loadBody(response)
     if (malformed !== undefined) return malformed
     record.readDigest(sum, this.entry.has(EntryFlag.inTerm))
@@ -221,7 +195,7 @@ export abstract class QuorumRead extends QuorumCall {
       .map((position) => this.#sameAs(position))
       .find((same) => this.suffice(same))
     if (agreeing === undefined) return false
-    this.services.settled.quorum++
+    this.parts.settledReads.quorum++
     this.onAgreement(agreeing)
     return true
   }

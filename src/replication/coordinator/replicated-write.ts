@@ -27,7 +27,7 @@ import { acksOfLevel, preferQuorumLevel, quorumLevel, suspectWaitMs } from '../q
 import type { PartitionRoute } from '../replica/routes.ts'
 import { bucketsChanged, clientGone, concernsOneReplica, tooLate, withOutcome } from '../request-errors.ts'
 import type { ResolvedBucket } from '../requests.ts'
-import type { ResponseTimes } from './quorum-call.ts'
+import type { ResponseTimes } from '../response-times.ts'
 import { QuorumCall } from './quorum-call.ts'
 import type { Replications } from './replications.ts'
 

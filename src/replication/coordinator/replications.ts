@@ -17,7 +17,7 @@ import type { Service } from '../../batch/entry.ts'
 import { EntryFlag, type Handler, type KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet } from '../../batch/key-record.ts'
-import { OperationPool } from '../../batch/operation.ts'
+import type { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import { emptyRecord, encodeSet } from '../../storage/portable-record.ts'
@@ -306,7 +306,7 @@ export class Replications {
 
   /** Without a `scope`, the level of each entry decides which replicas count. */
   constructor(parts: CoordinatorParts, scope?: ScopeKind) {
-    this.#replications = new OperationPool(() => new Replication(parts, scope), parts.budget)
+    this.#replications = parts.poolOf(() => new Replication(parts, scope))
   }
 
   /**
@@ -336,10 +336,6 @@ export class Replications {
     replication.stampUs = stampUs
     replication.start(handler, token)
   }
-
-  tick(nowMs: number): void {
-    this.#replications.tick(nowMs)
-  }
 }
 
 /** Replicates the records that other sites send within this one. This node's own replica must store them. */
@@ -348,7 +344,7 @@ export class Relays implements Service {
 
   constructor(parts: CoordinatorParts) {
     // They have their own budget, so that a site that catches up cannot crowd out clients.
-    this.#relays = new OperationPool(() => new Replication(parts, 'relay'), new ByteBudget(relayBytesMax))
+    this.#relays = parts.poolOf(() => new Replication(parts, 'relay'), new ByteBudget(relayBytesMax))
   }
 
   submit(entry: KeyEntry, handler: Handler, token: number): void {
@@ -363,9 +359,5 @@ export class Relays implements Service {
     own.level = preferQuorumLevel
     own.term = 0
     replication.start(handler, token)
-  }
-
-  tick(nowMs: number): void {
-    this.#relays.tick(nowMs)
   }
 }

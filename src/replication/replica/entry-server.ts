@@ -28,7 +28,7 @@ export type EntryServerOptions = {
   readonly replicas: Pick<Replicas, 'own'>
   readonly batches: Pick<PeerBatches, 'respond'>
   readonly promises: Pick<Acceptor, 'admit'>
-  /** Runs `apply` and `takeOver` entries (../strong/leader.ts). */
+  /** Runs `apply` and `takeOver` entries (buckets/strong/leader.ts). */
   readonly leader: Service
   /** Runs entries with the flag `relay` (../coordinator/replications.ts). */
   readonly relays: Service

@@ -1,6 +1,6 @@
 /**
  * The replicas of a partition as positions, so that any set of them is a bit mask. The positions are
- * the same on every node and in every scope, and terms use them too (../strong/term.ts).
+ * the same on every node and in every scope, and terms use them too (buckets/strong/term.ts).
  */
 import type { Outcome, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'

@@ -2,11 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { EntryFlag } from '../../../src/batch/entry.ts'
 import { type Result, ResultFlag } from '../../../src/batch/result.ts'
-import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
 import { retryDelayMs } from '../../../src/replication/quorum.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
-import { emptyKeyMetadata, encodeKeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
 import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { ack, CoordinatorFixture, failure, nodesIn, resultOf } from '../coordinator-fixture.ts'
 
@@ -165,7 +163,11 @@ test('Reads: a read that races a write takes the quorum that agrees, and repairs
   for (const [expected, agesMs] of Object.entries({ ac: [20, 10, 20], bc: [20, 10, 10] })) {
     const fixture = raceOf(...agesMs)
     assert.deepEqual([fixture.results, fixture.merges.nodes], [[expected], []])
-    assert.deepEqual(fixture.coordinator.settledReads, { ...fixture.coordinator.settledReads, quorum: 1, repair: 0 })
+    assert.deepEqual(fixture.coordinator.parts.settledReads, {
+      ...fixture.coordinator.parts.settledReads,
+      quorum: 1,
+      repair: 0,
+    })
     fixture.assertReleased()
   }
 })
@@ -207,47 +209,4 @@ test('Reads: the wait for the third replica grows with the age of the read, but 
     for (; fixture.merges.nodes.length === 0 && waitedMs < timeoutMs; waitedMs += 10) fixture.pass(10)
     assert.equal(waitedMs, expectedMs)
   }
-})
-
-test('Reads: a strong record of an earlier term needs the proof of an agreeing replica, and no later stage', () => {
-  const [early, late, ofNextStage] = [nextTerm(firstTerm(1), 0), nextTerm(firstTerm(1) + 16, 1), firstTerm(2)]
-  const strongOf = (counter: number, term: number, flags = 0): Result => {
-    const actors = new ActorRegistry()
-    const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: new Uint8Array(1) }
-    const version = {
-      actor: actors.indexOf(1, 1),
-      counter,
-      stamp: { timeUs: early, id: counter },
-      isBlind: true,
-      ...value,
-    }
-    const metadata = encodeKeyMetadata(emptyKeyMetadata)
-    return Object.assign(resultOf(flags, encodeSet({ ...add(emptyVersionSet, version), metadata }, actors)), { term })
-  }
-  const { chosen } = ResultFlag
-  const cases = [
-    ['proof', strongOf(1, late), strongOf(1, late, chosen)],
-    ['leader', strongOf(1, late), strongOf(1, late)],
-    ['leader', strongOf(1, ofNextStage), strongOf(1, late, chosen)],
-    ['leader', strongOf(1, late, chosen), strongOf(2, late), strongOf(2, late)],
-    ['proof', strongOf(1, late), strongOf(2, late), strongOf(2, late, chosen)],
-  ] as const
-  for (const [expected, ...results] of cases) {
-    const fixture = new CoordinatorFixture('elsewhere')
-    fixture.bucket = { ...fixture.bucket, consistency: 'strong' }
-    fixture.get()
-    for (const [at, result] of results.entries()) fixture.reads.respond('abc'[at]!, result)
-    assert.deepEqual(
-      [fixture.coordinator.settledReads[expected], fixture.results.length],
-      [1, Number(expected === 'proof')],
-    )
-  }
-})
-
-test('Reads: a strong read goes to the leader if two replicas do not serve yet', () => {
-  const fixture = new CoordinatorFixture('elsewhere')
-  fixture.bucket = { ...fixture.bucket, consistency: 'strong' }
-  const { reads, writes, results } = fixture.get()
-  for (const node of ['a', 'b']) reads.respond(node, failure('SHARD_UNAVAILABLE'))
-  assert.deepEqual([results, writes.nodes], [[], ['a']])
 })

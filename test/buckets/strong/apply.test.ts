@@ -18,9 +18,9 @@ import type {
   TransactRequestOptions,
   WriteRequestOptions,
 } from '../../../src/replication/requests.ts'
+import { intentKeyOf } from '../../../src/shard/reserved-keys.ts'
 import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
-import { intentKeyOf } from '../../../src/storage/reserved-keys.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { readKeySample } from '../../../src/storage/tables/key-sample.ts'
 import { Seek } from '../../../src/storage/tables/table-finder.ts'

@@ -14,7 +14,7 @@ import type {
   WriteOperation,
   WriteRequestOptions,
 } from '../../../src/replication/requests.ts'
-import { intentKeyOf } from '../../../src/storage/reserved-keys.ts'
+import { intentKeyOf } from '../../../src/shard/reserved-keys.ts'
 import { bucketOf } from '../../support/bucket.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { CoordinatorFixture } from '../coordinator-fixture.ts'
@@ -26,22 +26,25 @@ const value = bytesOf('value')
 const get: TransactOperation = { op: 'get', key }
 
 /** Returns the error with which the router refuses a request at once. */
-function refusalBy(request: (router: Router, done: Callback<unknown>) => void): SunwiseError | undefined {
+function refusalBy(
+  bucket: ResolvedBucket,
+  request: (router: Router, done: Callback<unknown>) => void,
+): SunwiseError | undefined {
   let refusal: SunwiseError | undefined
-  request(new CoordinatorFixture().router, (error) => {
+  request(Object.assign(new CoordinatorFixture('elsewhere'), { bucket }).router, (error) => {
     refusal = error
   })
   return refusal
 }
 
 const readRefusal = (bucket: ResolvedBucket, key: Uint8Array, options: ReadOptions) =>
-  refusalBy((router, done) => router.get(bucket, key, options, done))
+  refusalBy(bucket, (router, done) => router.get(bucket, key, options, done))
 const writeRefusal = (
   bucket: ResolvedBucket,
   op: WriteOperation['op'],
   key: Uint8Array,
   options: WriteRequestOptions,
-) => refusalBy((router, done) => router.mutate(bucket, { op, key, value, options }, done))
+) => refusalBy(bucket, (router, done) => router.mutate(bucket, { op, key, value, options }, done))
 
 test('Checks: conditions, touch and transactions need a strong bucket, also with one replica', () => {
   const problemsIn = (bucket: typeof strong) => [

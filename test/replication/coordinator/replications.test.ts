@@ -1,12 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
 import { Result, ResultFlag } from '../../../src/batch/result.ts'
 import { Replications } from '../../../src/replication/coordinator/replications.ts'
-import { PauseGuard } from '../../../src/replication/pause-guard.ts'
 import { allLevel, preferQuorumLevel, quorumLevel, retryDelayMs } from '../../../src/replication/quorum.ts'
 import { ReceiptCache, ReceiptUse } from '../../../src/replication/receipts.ts'
 import { emptyRecord } from '../../../src/storage/portable-record.ts'
@@ -23,15 +21,8 @@ function describe(result: Result): string {
 }
 
 class Fixture extends CoordinatorFixture {
-  readonly budget = new ByteBudget(10_000)
-  readonly #replications = new Replications({
-    ...this.options,
-    actors: this.actors,
-    budget: this.budget,
-    pauses: new PauseGuard(this.clock),
-    siteLinks: { send: () => assert.fail('There is no other site') },
-    refusal: () => undefined,
-  })
+  readonly budget = this.coordinator.parts.budget
+  readonly #replications = new Replications(this.coordinator.parts)
 
   /** Sends a record whose dot replica a has assigned. It may take 5 s. */
   start({ level = quorumLevel, term = 0, isChecked = false, holderFlags = ack.flags } = {}): this {
@@ -47,14 +38,6 @@ class Fixture extends CoordinatorFixture {
     const record = resultOf(0, emptyRecord).bodyIn(new Span())
     this.#replications.replicate(entry, record, 'a', holderFlags, isChecked ? 1_000_000 : 0, handler, 0)
     return this
-  }
-
-  override tick(): void {
-    this.#replications.tick(this.clock.monotonicMs())
-  }
-
-  override assertReleased(): void {
-    assert.deepEqual([this.budget.requests, this.budget.bytes], [0, 0], 'The budget is released')
   }
 }
 

@@ -235,7 +235,7 @@ export class SimNode {
 
   /** Number of reads in all runs of the node that their first quorum could not settle, by what settled them. */
   get settledReads(): Counts {
-    return sumOfCounts([this.#settledBefore, this.#run?.node.coordinator.settledReads ?? {}])
+    return sumOfCounts([this.#settledBefore, this.#run?.node.coordinator.parts.settledReads ?? {}])
   }
 
   get isUp(): boolean {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
-import { idempotencyRecordKeyOf, intentKeyOf, isReservedKey } from '../../src/storage/reserved-keys.ts'
+import { idempotencyRecordKeyOf, intentKeyOf, isReservedKey } from '../../src/shard/reserved-keys.ts'
 import { fromHex } from '../support/bytes.ts'
 
 test('intentKeyOf() returns the first reserved key of each partition, whichever is asked for first', () => {

@@ -1,0 +1,14 @@
+import { LatencyEstimate } from '../base/latency-estimate.ts'
+import type { Clock } from '../env.ts'
+
+/** The response times of other nodes for one kind of call. */
+export class ResponseTimes extends LatencyEstimate {
+  #sampledMs = 0
+
+  /** The calls of one batch take the same time, so one in each millisecond is enough. */
+  sample(askedMs: number, clock: Clock): void {
+    if (Math.floor(askedMs) === this.#sampledMs) return
+    this.#sampledMs = Math.floor(askedMs)
+    this.record(clock.monotonicMs() - askedMs)
+  }
+}
