@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { decodedSet } from '../../../src/batch/key-record.ts'
 import { ResultFlag } from '../../../src/batch/result.ts'
-import { quorumLevel, retryDelayMs } from '../../../src/replication/quorum.ts'
+import { retryDelayMs } from '../../../src/replication/quorum.ts'
+import { emptyRecord } from '../../../src/storage/portable-record.ts'
+import type { VersionSet } from '../../../src/versions/version-set.ts'
 import { ack, CoordinatorFixture, conflict, failure, resultOf } from '../coordinator-fixture.ts'
 
 const repeat = { identity: { id: 7, isRepeat: true } }
@@ -146,16 +149,21 @@ test('Writes heeds the conflict of a replica that has just lost the key in a mov
   assert.deepEqual([fixture.results, fixture.writes.nodes], [[], ['a']], 'A second pass follows')
 })
 
-test('Writes: a repeat that needs no majority does not wait long for one', () => {
-  for (const options of [{ w: 'one' }, {}] as const) {
-    const fixture = new Fixture().put({ ...options, ...repeat })
-    const { level, deadline } = fixture.reads.waiting[0]!.entry
-    const waitMs = deadline - fixture.clock.monotonicMs()
-    fixture.pass(waitMs)
-    const seen = [level, waitMs, fixture.reads.waiting[3]?.entry.level, fixture.results]
-    if (Object.keys(options).length > 0) assert.deepEqual(seen, [quorumLevel, 1000, 1, []])
-    else assert.deepEqual(seen, [quorumLevel, 5000, undefined, ['TIMEOUT none']])
+test('Writes: a repeat with w=one goes on after one replica has said that it has no earlier attempt', () => {
+  const fixture = new Fixture().put({ w: 'one', ...repeat })
+  for (let passedMs = 0; passedMs < 2500 && fixture.writes.nodes.length === 0; passedMs += 10) {
+    if (fixture.reads.nodes.includes('a')) fixture.reads.respond('a', resultOf(0, emptyRecord))
+    fixture.pass(10)
   }
+  fixture.assignDot('a')
+  assert.deepEqual(fixture.results, ['a'])
+})
+
+test('Writes: a repeat with w=quorum fails if only one replica says that it has no earlier attempt', () => {
+  const fixture = new Fixture().put(repeat)
+  fixture.reads.respond('a', resultOf(0, emptyRecord))
+  fixture.pass(5000)
+  assert.deepEqual([fixture.results, fixture.writes.nodes], [['TIMEOUT none'], []])
 })
 
 test('Writes charges the budget for a write while it reads', () => {
@@ -167,21 +175,18 @@ test('Writes charges the budget for a write while it reads', () => {
 
 // The replica that assigns the dot.
 
-test('Writes prefers its own replica, then those that serve reads, and skips unreachable ones', () => {
-  for (const [down, expected] of [
-    ['elsewhere', 'cbad'],
-    ['b', 'cad'],
-  ] as const) {
-    const fixture = new Fixture('c')
-    fixture.groups = [
-      ['b', 'a', 'c'],
-      ['d', 'a', 'c'],
-    ]
-    fixture.suspects.add(down)
-    fixture.put().pass(2000)
-    assert.equal(fixture.writes.nodes.join(''), expected)
-  }
-})
+/** Returns the order in which the node c asks for a dot, if nobody responds. The key moves from b to d. */
+function orderOfAssigners(unreachable: string): string[] {
+  const fixture = new Fixture('c')
+  fixture.groups = [[...'bac'], [...'dac']]
+  fixture.suspects.add(unreachable)
+  fixture.put().pass(2000)
+  return fixture.writes.nodes
+}
+
+test('Writes asks its own replica for the dot first', () => assert.equal(orderOfAssigners('')[0], 'c'))
+test('Writes asks a replica that is still being filled last', () => assert.equal(orderOfAssigners('').at(-1), 'd'))
+test('Writes asks no replica that it cannot reach', () => assert.deepEqual(orderOfAssigners('b').sort(), [...'acd']))
 
 test('Writes asks one replica for a dot', () => {
   const fixture = new Fixture('elsewhere').put()
@@ -221,27 +226,33 @@ test('Writes stops to ask a second replica once it has learned that the first us
   assert.deepEqual([asked[0], asked.at(-1)], [2, 1])
 })
 
-test('Writes makes a write with a context recognize its duplicates, if a replica may have one', () => {
-  const first = new Fixture()
-  let context: Uint8Array | undefined
-  first.router.mutate(first.bucket, { op: 'put', key: first.key, options: { w: 1 } }, (_, response) => {
-    context = response!.context
-  })
-  first.assignDot('a')
-  /** A record with a new dedup id goes to all replicas, even to the one that has assigned the dot. */
-  const mergesAfter = (delay: (fixture: Fixture) => void): string => {
+/** What happens to replica a before b assigns the dot, and whether a may then have applied the write too. */
+const firstReplicas: Record<string, [before: (fixture: Fixture) => void, mayHaveDuplicate: boolean]> = {
+  'has refused it': [({ writes }) => writes.respond('a', failure('DISK_FULL')), false],
+  'has failed with an unknown outcome': [({ writes }) => writes.respond('a', failure('INTERNAL', 'unknown')), true],
+  'is still silent': [(fixture) => fixture.pass(100), true],
+}
+
+for (const [scenario, [before, mayHaveDuplicate]] of Object.entries(firstReplicas)) {
+  test(`Writes: a write with a context gets ${mayHaveDuplicate ? 'a' : 'no'} dedup id if its first replica ${scenario}`, () => {
+    const first = new Fixture()
+    let context: Uint8Array | undefined
+    first.router.mutate(first.bucket, { op: 'put', key: first.key, options: { w: 1 } }, (_, response) => {
+      context = response!.context
+    })
+    first.assignDot('a')
     const fixture = new Fixture('elsewhere').put({ context })
-    delay(fixture)
+    before(fixture)
     fixture.assignDot('b')
-    return fixture.merges.nodes.join('')
-  }
-  const delays: ((fixture: Fixture) => void)[] = [
-    ({ writes }) => writes.respond('a', failure('DISK_FULL')),
-    ({ writes }) => writes.respond('a', failure('INTERNAL', 'unknown')),
-    (fixture) => fixture.pass(100),
-  ]
-  assert.deepEqual(delays.map(mergesAfter), ['ac', 'abc', 'abc'])
-})
+    const sent = decodedSet(fixture.merges.waiting[0]!.entry.body, fixture.actors) as VersionSet
+    assert.equal(sent.dedupIds.length > 0, mayHaveDuplicate)
+    assert.equal(
+      fixture.merges.nodes.includes('b'),
+      mayHaveDuplicate,
+      'The replica that assigned the dot needs the id, too',
+    )
+  })
+}
 
 test('Writes asks the next replica at once after a failure that concerns only one', () => {
   for (const [self, codes] of [
