@@ -67,7 +67,7 @@ export class ReplicaHealth {
   up = 0
   /** Silent, but not known to be down. */
   suspect = 0
-  /** Silent for more than a second. */
+  /** Silent for so long that a request may leave them out. */
   gone = 0
   /** Their disks hang, so requests use them only if they must. */
   stalled = 0
@@ -110,6 +110,7 @@ export function planQuorum(
   const counted = countedGroups(groups, level, health)
   if (meetsLevel(counted, level, able)) return counted === groups ? 'proceed' : 'degrade'
   if (leftMs <= retryDelayMs) return 'fail'
+  // Once the silent replicas are gone, the request will degrade. Until then, they may still return.
   if (meetsLevel(groupsWithout(groups, level, ~health.up, health.resyncing), level, able)) return 'wait'
   const hopedFor = able | (health.suspect & ~health.refused)
   return waitedMs < suspectWaitMs && meetsLevel(counted, level, hopedFor) ? 'wait' : 'fail'

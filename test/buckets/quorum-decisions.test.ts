@@ -160,6 +160,7 @@ const rows: Record<string, [Situation, Decision, Partial<Record<Request, Decisio
     'succeeds',
     { read: 'degrades', list: 'degrades' },
   ],
+  // A list decides anew only when it repeats its round.
   'prefer-quorum, and the last replica resyncs': [
     { level: 'prefer-quorum', states: ['resyncing', 'gone', 'gone'] },
     'degrades',

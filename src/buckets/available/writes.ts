@@ -10,7 +10,8 @@
  * clocks say.
  *
  * **A late write** keeps its stamp, so it loses to the writes that followed it. That is why a write
- * takes a new stamp only while its client still waits.
+ * takes a new stamp only while its client still waits. A replica refuses stamps before its **closed time**,
+ * about a minute ago, because it may have purged a tombstone that would defeat them.
  *
  * **A retry** first reads a quorum. If it finds its id, it only makes sure that W replicas have that
  * record. Otherwise it writes above all that it read, in one pass.

@@ -9,7 +9,8 @@
  *   ping       a member is pinged if a response is overdue, or if it has not responded for a while
  *   silent     a member is silent if it has not responded for `silenceMs`, or if its connection was
  *              lost. It stays silent until it responds, whatever gossip says
- *   gone       a member has been silent for `silenceMs`. Requests that may degrade leave it out
+ *   gone       a silent member, `silenceMs` after a response was due or its connection was lost.
+ *              Requests that may degrade leave it out
  *   gossip     a member that gossip suspects or declares dead stays alive while it responds here
  *
  * The object has no thread, clock or socket of its own: its caller reports events and calls `tick`.

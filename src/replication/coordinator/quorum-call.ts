@@ -119,6 +119,7 @@ export abstract class QuorumCall extends Operation {
   /** Starts the time of the call. A request waits for suspects only in its first step. */
   protected open(nowMs: number, isFirstStep: boolean): void {
     this.deadlineMs = this.entry.deadlineMs(nowMs)
+    // A later step counts as having waited long enough.
     this.#beganMs = isFirstStep ? nowMs : nowMs - suspectWaitMs
     this.hasWaited = false
   }

@@ -36,7 +36,7 @@ import { Fallbacks } from './fallbacks.ts'
 import { QuorumCall } from './quorum-call.ts'
 
 /** Replicas that are silent for this long get hints, and are not waited for if the level is met without them. */
-const silentMs = 1000
+const lateMs = 1000
 const relayBytesMax = 4 * Limits.siteBytesPendingMax
 
 /** What the replicas that reported a conflict have said. */
@@ -58,7 +58,7 @@ class Replication extends QuorumCall {
   /** The replicas that must get the record, and those of them for which this node has stored a hint. */
   #writers = 0
   #hinted = 0
-  /** Whether `silentMs` have passed. */
+  /** Whether `lateMs` have passed. */
   #isLate = false
   #conflict: Conflict | undefined = undefined
   #refusals: ReplicaRefusal[] | undefined = undefined
@@ -167,8 +167,8 @@ class Replication extends QuorumCall {
   protected onQuorum(): void {
     if (this.route.epoch !== this.parts.routing().epoch) return this.#followTopology()
     const isDegraded = this.isDegraded(this.counted)
-    // A fallback may fail at once, and the write has then responded already.
-    if (isDegraded && (this.#awaitsFallbacks() || this.hasResponded)) return
+    // A fallback may fail before the call to it returns, and the write has then responded already.
+    if (isDegraded && (this.#askFallbacks() === 'waits' || this.hasResponded)) return
     const isRelay = this.#scope === 'relay'
     const flags = isDegraded && isRelay ? ResultFlag.degraded : 0
     const result = this.#conflict === undefined ? this.#result.create(flags, 0) : this.#resultOf(this.#conflict)
@@ -178,18 +178,18 @@ class Replication extends QuorumCall {
     this.count()
   }
 
-  /** Asks a fallback for each replica that is gone. Returns whether the response must still wait for one. */
-  #awaitsFallbacks(): boolean {
+  /** Asks a fallback for each replica that is gone. Says whether the response must still wait for one. */
+  #askFallbacks(): 'waits' | 'done' {
     const { clock, routing, replicas } = this.parts
     const nowMs = clock.monotonicMs()
     if (this.#fallbacks === undefined) {
-      this.#fallbacksUntilMs = nowMs + Math.min(silentMs, (this.deadlineMs - nowMs) / 2)
+      this.#fallbacksUntilMs = nowMs + Math.min(lateMs, (this.deadlineMs - nowMs) / 2)
       this.#fallbacks = new Fallbacks(routing, this.entry, (node, hint, index) =>
         this.call(replicas.of(node), hint, positionsMax + index),
       )
     }
     this.#fallbacks.replace(nodesIn(this.nodes, this.#writers & this.health.gone))
-    return this.#fallbacks.waiting > 0 && nowMs < this.#fallbacksUntilMs
+    return this.#fallbacks.waiting > 0 && nowMs < this.#fallbacksUntilMs ? 'waits' : 'done'
   }
 
   /** The current replicas must have the record, not the earlier ones. Those that are both keep their acks. */
@@ -240,7 +240,7 @@ class Replication extends QuorumCall {
   }
 
   protected override get hedgeDelayMs(): number {
-    return silentMs
+    return lateMs
   }
 
   protected override onSlow(): void {

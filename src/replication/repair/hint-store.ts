@@ -17,7 +17,7 @@
  *
  * Memory is limited to `bytesMax`. Beyond that, a replica's own hint is dropped and its partition
  * is marked dirty, so that it is soon compared with the target (repair-tracker.ts). A fallback's
- * hint is refused, because it would count as an acknowledgement. After a restart, hints are loaded
+ * hint is refused, because a receipt would report it as a copy. After a restart, hints are loaded
  * as space allows (hint-loader.ts). Dirty flags do not survive a restart, but all partitions are
  * compared again then.
  *
