@@ -246,6 +246,14 @@ export const bugs: readonly Bug[] = [
     test: proofOfRead,
   },
   {
+    name: 'keeps the proof of a replica that is asked again',
+    patch: { file: reads, find: 'this.#chosen &= ~bitOf(position)', replace: '' },
+    test: {
+      ...proofOfRead,
+      name: 'Reads: the proof of a replica does not hold for another record that it returns later',
+    },
+  },
+  {
     name: 'trusts a proof after a promise of a later stage',
     patch: { file: reads, find: 'epochOf(this.#promisedMax) <= this.#stage', replace: 'true' },
     test: proofOfRead,

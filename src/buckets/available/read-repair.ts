@@ -27,7 +27,7 @@ export type Divergence = {
   /** The merged record. It is valid only until the repair has started. */
   readonly record: Uint8Array
   readonly route: PartitionRoute
-  /** The groups that the read has counted, and the replicas that it did not use. */
+  /** The groups of the read, whether it has left replicas out of them, and those that it must not use. */
   readonly groups: readonly number[]
   readonly isDegraded: boolean
   readonly excluded: readonly string[]
@@ -104,17 +104,21 @@ export class ReadRepair extends QuorumCall {
     this.finish(this.#result.createWith(0, this.entry.body).setReceipt(receipt))
   }
 
-  /** After a change of the topology, other replicas may have other records. */
-  protected override retry(nowMs: number): void {
-    if (this.route === this.currentRoute) super.retry(nowMs)
-    else this.#readAgain(this.excluded)
+  /** Other replicas may have other records. */
+  protected override startOver(): void {
+    this.#readAgain(this.excluded)
   }
 
   protected override onTooFew(): void {
-    const full = this.#full & this.refused
-    if (full === 0) this.fail(this.notMet(this.acks))
-    else if (this.excluded.length === 0 && this.suffice(this.refused))
-      this.#readAgain(nodesIn(this.nodes, ~this.refused))
+    const { refused, nodes } = this
+    const { stale } = this.#divergence!
+    const full = this.#full & refused
+    const mayReadAgain = this.excluded.length === 0
+    // A replica that takes no writes now may still have the record already.
+    const isUnreadLeft = (refused & ~full & ~stale) !== 0 && this.suffice(~(refused & stale))
+    if (mayReadAgain && isUnreadLeft && (refused & stale) !== 0) this.#readAgain(nodesIn(nodes, refused & stale))
+    else if (full === 0) this.fail(this.notMet(this.acks))
+    else if (mayReadAgain && this.suffice(refused)) this.#readAgain(nodesIn(nodes, ~refused))
     else this.fail(this.#tooFullToAgree(full))
   }
 

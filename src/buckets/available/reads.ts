@@ -81,7 +81,7 @@ class AvailableRead extends QuorumRead {
     const divergence = {
       record: this.result.body,
       route: this.route,
-      groups: this.groups,
+      groups: this.wanted,
       isDegraded: this.isDegraded(this.acks),
       excluded: this.excluded,
       current: this.acks & ~stale,

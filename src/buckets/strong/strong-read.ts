@@ -70,6 +70,8 @@ export class StrongRead extends QuorumRead {
 
   protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
     if (response instanceof Result) {
+      // A replica that is asked again may return another record, for which its first proof does not hold.
+      this.#chosen &= ~bitOf(position)
       if (response.has(ResultFlag.chosen)) this.#chosen |= bitOf(position)
       this.#promisedMax = Math.max(this.#promisedMax, response.term)
     }

@@ -67,6 +67,8 @@ export abstract class QuorumCall extends Operation {
   /** The groups that must meet the level, and what is left of them if the call degrades. */
   protected wanted!: readonly number[]
   protected groups!: readonly number[]
+  /** Whether `groups` has changed since the last tick. */
+  #hasRegrouped = false
   protected readonly health = new ReplicaHealth()
   /** Each replica that was asked is `waiting`, among the `acks`, `refused`, or to be retried. */
   protected asked = 0
@@ -177,7 +179,9 @@ export abstract class QuorumCall extends Operation {
     health.gone &= ~acks
     health.refused = this.refused | (acks & ~this.counted)
     this.groups = countedGroups(this.wanted, this.level, health)
-    return this.groups !== before && this.groups.join() !== before.join()
+    const hasChanged = this.groups !== before && this.groups.join() !== before.join()
+    this.#hasRegrouped ||= hasChanged
+    return hasChanged
   }
 
   // The calls.
@@ -186,6 +190,7 @@ export abstract class QuorumCall extends Operation {
   protected callReplicas(nowMs: number, atOnce = 0): void {
     assert(this.#phase === 'idle' && this.waiting === 0, 'A call must select its replicas before it asks them')
     this.#phase = 'calling'
+    this.#hasRegrouped = false
     this.#wakeAtMs = never
     this.hedgeAtMs = nowMs + this.hedgeDelayMs
     if (this.askAll(atOnce)) this.advance()
@@ -339,17 +344,27 @@ export abstract class QuorumCall extends Operation {
       this.#phase = 'idle'
       return this.#afterWaiting!(nowMs)
     }
-    const hasChanged = this.refresh()
-    if (isDue) {
+    this.refresh()
+    if (this.#hasRegrouped) {
+      this.#hasRegrouped = false
+      // A replica that was gone may have lost its entry, and may now be one of the few that count.
+      if (this.suffice(this.counted)) this.advance()
+      else this.startOver(nowMs)
+    } else if (isDue) {
       this.#wakeAtMs = never
       this.retry(nowMs)
-    } else if (hasChanged) this.advance()
-    else if (this.hedgeAtMs <= nowMs) this.onSlow(nowMs)
+    } else if (this.hedgeAtMs <= nowMs) this.onSlow(nowMs)
   }
 
-  /** Asks the replicas that refused only for the moment. After a change of the topology, the call starts over. */
+  /** Repeats the call with the replicas that count now. */
+  protected startOver(nowMs: number): void {
+    this.hasWaited = true
+    this.awaitQuorum(nowMs)
+  }
+
+  /** Asks the replicas that refused only for the moment, unless the topology has changed. */
   protected retry(nowMs: number): void {
-    if (this.route !== this.currentRoute) return this.awaitQuorum(nowMs)
+    if (this.route !== this.currentRoute) return this.startOver(nowMs)
     const due = this.toRetry
     this.toRetry = 0
     this.asked &= ~due

@@ -254,6 +254,11 @@ class Replication extends QuorumCall {
     if (!this.hasResponded) this.advance()
   }
 
+  /** The acks so far stay valid, and a second copy of the record would not arrive sooner than the first. */
+  protected override startOver(): void {
+    this.advance()
+  }
+
   protected override retry(nowMs: number): void {
     if (!this.hasResponded && this.route !== this.currentRoute) this.#followTopology()
     if (!this.hasResponded) super.retry(nowMs)

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { EntryFlag } from '../../../src/batch/entry.ts'
 import { type Result, ResultFlag } from '../../../src/batch/result.ts'
 import { retryDelayMs } from '../../../src/replication/quorum.ts'
+import type { Receipt } from '../../../src/replication/requests.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
@@ -79,6 +80,39 @@ test('Read repair: the read fails if full replicas differ, too', () => {
   fixture.merges.respond('b', failure('DISK_FULL'))
   assert.deepEqual(fixture.results, ['QUORUM_NOT_MET none'])
   fixture.assertReleased()
+})
+
+test('Read repair: a third replica that takes no writes still counts if it has the record', () => {
+  const fixture = divergedRead()
+  fixture.merges.respond('b', failure('DISK_FULL'))
+  fixture.merges.respond('c', failure('DISK_FAILED'))
+  for (const node of ['a', 'c']) fixture.reads.respond(node, newer)
+  assert.deepEqual(fixture.results, ['ac'])
+})
+
+test('Read repair: the response is degraded if only one replica has the record, although two have responded', () => {
+  const fixture = new CoordinatorFixture('elsewhere')
+  let receipt: Receipt | undefined
+  fixture.router.get(fixture.bucket, fixture.key, { r: 'prefer-quorum' }, (_error, response) => {
+    receipt = response!.receipt
+  })
+  fixture.pass(60)
+  fixture.down.add('b').add('c')
+  fixture.reads.respond('c', failure('TIMEOUT'))
+  fixture.reads.respond('b', older)
+  fixture.reads.respond('a', newer)
+  assert.deepEqual([receipt?.acks, receipt?.degraded], [1, true])
+})
+
+test('Reads: a replica that was gone is asked again if it returns as the only one', () => {
+  const fixture = new CoordinatorFixture('elsewhere').get({ r: 'prefer-quorum' })
+  for (const node of 'abc') fixture.down.add(node)
+  fixture.pass(100)
+  fixture.reads.waiting.length = 0
+  fixture.down.delete('a')
+  fixture.pass(100)
+  fixture.reads.respond('a', newer)
+  assert.deepEqual(fixture.results, ['a'])
 })
 
 test('Read repair: after a change of the topology, the new replicas are read', () => {

@@ -1,30 +1,34 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { digestBytes, EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import type { Result } from '../../../src/batch/result.ts'
 import { ResultFlag } from '../../../src/batch/result.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
+import { putTwoWords } from '../../../src/storage/record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { emptyKeyMetadata, encodeKeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
 import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { CoordinatorFixture, failure, resultOf } from '../coordinator-fixture.ts'
 
-test('Reads: a strong record of an earlier term needs the proof of an agreeing replica, and no later stage', () => {
-  const [early, late, ofNextStage] = [nextTerm(firstTerm(1), 0), nextTerm(firstTerm(1) + 16, 1), firstTerm(2)]
-  const strongOf = (counter: number, term: number, flags = 0): Result => {
-    const actors = new ActorRegistry()
-    const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: new Uint8Array(1) }
-    const version = {
-      actor: actors.indexOf(1, 1),
-      counter,
-      stamp: { timeUs: early, id: counter },
-      isBlind: true,
-      ...value,
-    }
-    const metadata = encodeKeyMetadata(emptyKeyMetadata)
-    return Object.assign(resultOf(flags, encodeSet({ ...add(emptyVersionSet, version), metadata }, actors)), { term })
+const [early, late, ofNextStage] = [nextTerm(firstTerm(1), 0), nextTerm(firstTerm(1) + 16, 1), firstTerm(2)]
+const strongOf = (counter: number, term: number, flags = 0): Result => {
+  const actors = new ActorRegistry()
+  const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: new Uint8Array(1) }
+  const version = {
+    actor: actors.indexOf(1, 1),
+    counter,
+    stamp: { timeUs: early, id: counter },
+    isBlind: true,
+    ...value,
   }
-  const { chosen } = ResultFlag
+  const metadata = encodeKeyMetadata(emptyKeyMetadata)
+  return Object.assign(resultOf(flags, encodeSet({ ...add(emptyVersionSet, version), metadata }, actors)), { term })
+}
+const { chosen } = ResultFlag
+
+test('Reads: a strong record of an earlier term needs the proof of an agreeing replica, and no later stage', () => {
   const cases = [
     ['proof', strongOf(1, late), strongOf(1, late, chosen)],
     ['leader', strongOf(1, late), strongOf(1, late)],
@@ -50,4 +54,21 @@ test('Reads: a strong read goes to the leader if two replicas do not serve yet',
   const { reads, writes, results } = fixture.get()
   for (const node of ['a', 'b']) reads.respond(node, failure('SHARD_UNAVAILABLE'))
   assert.deepEqual([results, writes.nodes], [[], ['a']])
+})
+
+test('Reads: the proof of a replica does not hold for another record that it returns later', () => {
+  const fixture = new CoordinatorFixture('a')
+  const { reads, results } = fixture
+  fixture.groups = [[...'bacde']]
+  fixture.bucket = { ...fixture.bucket, consistency: 'strong', replicationFactor: 5 }
+  // The router has read a record of the early term in epoch 1, and b proves that one chosen.
+  const entry = new KeyEntry().create(FrameKind.read, fixture.bucket.id, fixture.key, digestBytes + 8)
+  entry.flags = EntryFlag.inTerm | EntryFlag.hasDigest
+  entry.deadline = fixture.clock.monotonicMs() + 5000
+  entry.i32.set([11, 12, 1], entry.bodyStart >>> 2)
+  putTwoWords(entry.i32, (entry.bodyStart + digestBytes) >>> 2, early)
+  fixture.coordinator.submit(entry, { onResult: () => results.push('responded') }, 0)
+  reads.respond('b', Object.assign(resultOf(ResultFlag.same | chosen), { term: late }))
+  for (const node of ['c', 'a', 'b']) reads.respond(node, strongOf(2, late))
+  assert.deepEqual([results, fixture.coordinator.parts.settledReads.leader], [[], 1])
 })
