@@ -221,7 +221,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   keyBytesMax: 'Length of a key. An empty or longer key: `BAD_KEY`',
   hintTargetBytesMax: undefined,
   storedKeyBytesMax: undefined,
-  hintBytesMax: undefined,
+  hintBytesMax: 'Memory for the hints of a node, which has only their keys. Beyond it, comparisons find the rest',
   hintedCountersMax: undefined,
   hintAgeMsMax: undefined,
   repairBytesPerSecondDefault: undefined,

@@ -88,6 +88,9 @@ export function largeTable(evidence: LargeEvidence): string {
   return lines.join('\n')
 }
 
+/** A member of a cluster needs a tenth more memory than a single node. */
+const memberFactor = 1.1
+
 /** Returns what each node needs in clusters that hold a billion keys. */
 export function billionTable({ sizes, keyBytes, valueBytes }: LargeEvidence): string {
   const largest = sizes.at(-1)!
@@ -105,7 +108,7 @@ export function billionTable({ sizes, keyBytes, valueBytes }: LargeEvidence): st
       `${text(liveBytes / 1e9)} GB`,
       `${text((overwriteFactor * liveBytes + memoryGiB * GiB) / 1e9)} GB`,
       `${memoryGiB} GiB`,
-      `${Math.ceil(residentBytesMax(memoryGiB * GiB) / GiB)} GiB`,
+      `${Math.ceil((memberFactor * residentBytesMax(memoryGiB * GiB)) / GiB)} GiB`,
     ]
   })
   const nodesFor = (keysPerNode: number): number =>
