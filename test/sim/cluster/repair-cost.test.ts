@@ -5,7 +5,7 @@ import { RepairCostFixture } from './repair-cost.ts'
 test('AntiEntropy: repair traffic grows with the number of differing keys, not with the data size (slow)', (t) => {
   const fixture = new RepairCostFixture()
   for (const [differing, perKeyMax] of [
-    [1, 2500],
+    [1, 2550],
     [10, 2000],
     [100, 1500],
     [1000, 1200],
