@@ -80,7 +80,7 @@ for (const consistency of ['available', 'strong'] as const) {
       for (let atMs = 1000; atMs < 15_000; atMs += 3000) {
         sim.events.after(atMs, () => {
           const running = sim.nodes.filter(({ isUp }) => isUp)
-          if (running.length === 0) return
+          if (running.length === 0 || sim.isHealed) return
           const node = random.pick(running)
           node.hangDisk()
           sim.events.after(random.between(2500, 6000), () => node.resumeDisk())
@@ -88,6 +88,8 @@ for (const consistency of ['available', 'strong'] as const) {
       }
       for (let atMs = 0; atMs < 20_000; atMs += 100) {
         sim.events.after(atMs, () => {
+          // Once the faults of a run are over, its requests must succeed.
+          if (sim.isHealed) for (const node of sim.nodes) node.resumeDisk()
           stalls += sim.nodes.filter((each) => each.isUp && each.node.stalledDisks.has(each.nodeId)).length
         })
       }
