@@ -159,8 +159,9 @@ export class AntiEntropy {
     const nowMs = this.#options.clock.monotonicMs()
     const { urgent, routine } = this.#searching
     for (const exchange of [...urgent, ...routine]) exchange.tick(nowMs)
-    if (nowMs >= this.#nextTurnMs) this.#beginTurn(nowMs)
+    // Urgent pairs come first. Otherwise frequent turns would always hold their partitions.
     if (nowMs >= this.#nextUrgentMs) this.#beginUrgent(nowMs)
+    if (nowMs >= this.#nextTurnMs) this.#beginTurn(nowMs)
     if (this.#gaps.size > 0) this.#beginGaps()
   }
 

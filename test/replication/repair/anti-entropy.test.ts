@@ -51,6 +51,8 @@ class Fixture {
   /** The resets of `own` at each moment when the shard ended a resync. */
   readonly resetsAtEnd: number[] = []
   epoch = 1
+  /** The pause after each routine exchange. */
+  pauseMs = 500
   /** Partitions whose roots differ at first. Their search finds nothing. */
   readonly differing = new Set<number>()
   /** Whether the peers respond to the requests of searches. */
@@ -113,7 +115,7 @@ class Fixture {
     bucketOf: () => undefined,
     isRetiredBucket: () => false,
     durability: 'sync',
-    pauseMsAfter: (exchanges) => 500 * exchanges,
+    pauseMsAfter: (exchanges) => this.pauseMs * exchanges,
     isMovingIn: (_partition, peer) => peer === 'new',
     leaveToTransfer: () => false,
   })
@@ -217,6 +219,15 @@ test('AntiEntropy: retries a dirty pair until it succeeds without blocking the o
   fixture.tracker.markDirty(9, 'n1')
   fixture.pass(500)
   assert.equal(fixture.tracker.dirtyCount, 0, 'Partitions of other nodes are not compared')
+})
+
+test('AntiEntropy: routine exchanges without a pause do not keep a dirty pair waiting', () => {
+  const fixture = new Fixture()
+  fixture.pauseMs = 0
+  fixture.pass(1000)
+  fixture.tracker.markDirty(3, 'former replica')
+  fixture.pass(500)
+  assert.equal(fixture.tracker.dirtyCount, 0)
 })
 
 test('AntiEntropy: a move and a pair that is always dirty take turns, and routine exchanges go on', () => {
