@@ -17,8 +17,11 @@ export const slowDiskKinds = ['slowDisk'] as const
 
 /** At the highest price, a few blocks take longer than an exchange waits. */
 const pricesMsPerByte = [0, 0, 0, 0.002, 0.002, 0.01, 0.05, 0.3]
-/** The first writes fill the memory of a node. Later ones overwrite them, which causes compactions. */
-const ballast = { keys: 60, writesPerStrike: 6, pauseMs: 1000, valueBytes: 2000 }
+/**
+ * The first writes fill the memory of a node. Later ones overwrite them, which causes compactions.
+ * During a move five replicas may each name a write, and a record must have space for all five.
+ */
+const ballast = { keys: 80, writesPerStrike: 8, pauseMs: 1000, valueBytes: 1500 }
 /** In the final check, it takes this long to read all tables of a node. */
 const finalPassMs = 6000
 const limitMs = 120_000
