@@ -268,7 +268,11 @@ export class ReplicaExchange {
         this.#options.window.record(Math.max(set.length, theirs.length))
         // Do not send back what the peer already has.
         const isThereToo = isHere ? isSameBytes(set, theirs) : this.#hasSeen(theirs, set)
-        if (recordVersionCount(set, 0) === 0 || isThereToo) return done(isHere, true)
+        // A record without versions is in no tree, so the peer never asks for it. But its vector may
+        // be the only trace that the peer's versions were replaced.
+        const hasNews =
+          recordVersionCount(set, 0) > 0 || (recordVersionCount(theirs, 0) > 0 && !isSameBytes(set, emptyRecord))
+        if (!hasNews || isThereToo) return done(isHere, true)
         peer.merge({ ...merge, set, isRelayed: this.#isRelayed }, this.#call, (error) => {
           if (error !== undefined && lacksCapacity(error.code)) this.#isOneFull = true
           done(isHere, error === undefined)

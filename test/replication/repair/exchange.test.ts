@@ -13,11 +13,12 @@ import type { LocalShards } from '../../../src/replication/replica/local-shards.
 import type { Replica } from '../../../src/replication/replica/replica.ts'
 import type { ResolvedBucket } from '../../../src/replication/requests.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
-import { emptyRecord } from '../../../src/storage/portable-record.ts'
+import { emptyRecord, encodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
 import { encodeStable, nothingStable } from '../../../src/versions/stability.ts'
+import { emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { replicasOf } from '../replicas-double.ts'
 
@@ -81,6 +82,10 @@ class Fixture {
   readsFailed = 0
   /** This node hands its data over, and has no space for the keys that the peer returns at once. */
   isFull = false
+  /** This node's shards, the peer's record of each key, and the records that were sent to the peer. */
+  shards = shards
+  theirs = emptyRecord
+  readonly sent: Uint8Array[] = []
   readonly #underWay = { keys: 0 }
 
   begin(partition: number): ReplicaExchange {
@@ -92,7 +97,7 @@ class Fixture {
         clock: new SimClock(),
         localShards: shards,
         replicas: {
-          own: replicasOf('n0', this.isFull ? fullShards : shards).own,
+          own: replicasOf('n0', this.isFull ? fullShards : this.shards).own,
           of: () => this.#peerOf(partition) as Replica,
         },
         budget: { throttle: () => ({ admit: (_bytes, send) => send(), charge: () => {} }) },
@@ -122,14 +127,18 @@ class Fixture {
         this.readsFailed++
         return done(gone, undefined)
       }
-      this.reads.push({ partition, respond: () => done(undefined, { bootId: 1, isDurable: true, set: emptyRecord }) })
+      this.reads.push({ partition, respond: () => done(undefined, { bootId: 1, isDurable: true, set: this.theirs }) })
       this.mostReads = Math.max(this.mostReads, this.reads.length)
     },
     compare: ({ of, numbers }, _call, done) => {
       const result = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
       done(undefined, { bootId: 1, stable, result })
     },
-    merge: () => assert.fail('This node has nothing to send'),
+    merge: ({ set }, _call, done) => {
+      assert.notEqual(this.shards, shards, 'This node has nothing to send')
+      this.sent.push(set.slice())
+      done(undefined, { credit: 0, isDegraded: false })
+    },
   })
 }
 
@@ -176,4 +185,21 @@ test('Exchange: ends after a few keys if the peer is lost', () => {
   const exchange = fixture.begin(1)
   assert.deepEqual(fixture.ended, [exchange])
   assert.ok(exchange.isPartial && exchange.repaired === 0 && fixture.readsFailed < 100)
+})
+
+test('Exchange: sends a record without versions if its vector replaces a version of the peer', () => {
+  const dot = { actor: actors.indexOf(1, 2), counter: 4 }
+  const replaced = { ...emptyVersionSet, vector: [dot] }
+  const version = { ...dot, tombstone: false, expiresAtMs: 0, stamp: undefined, isBlind: false }
+  const held = new Result().createWith(ResultFlag.durable, encodeSet(replaced, actors))
+  const fixture = new Fixture()
+  fixture.keys = 1
+  fixture.theirs = encodeSet({ ...replaced, versions: [{ ...version, contentType: 'a/b', value: noBytes }] }, actors)
+  fixture.shards = {
+    ...shards,
+    submit: ({ kind }, handler, token) => handler.onResult(kind === FrameKind.read ? held : ack, token),
+  }
+  fixture.begin(1)
+  fixture.reads.shift()!.respond()
+  assert.deepEqual(fixture.sent, [encodeSet(replaced, actors).slice()])
 })
