@@ -113,8 +113,8 @@ export class AntiEntropy {
   #isDirtyFirst = true
   /** When a pair whose exchange failed may try again. */
   readonly #retryAtMs = new Map<string, number>()
-  /** Pairs whose dot sets have a gap, the oldest first. At most one entry for each pair. */
-  readonly #gaps = new Map<string, Pair>()
+  /** Pairs that get a routine exchange once their partition is free, the oldest first. Each is listed once. */
+  readonly #due = new Map<string, Pair>()
   /**
    * Counters of exchanges that ended, that left something out and that found differences, and of
    * repaired keys.
@@ -161,27 +161,28 @@ export class AntiEntropy {
     for (const exchange of [...urgent, ...routine]) exchange.tick(nowMs)
     // Urgent pairs come first. Otherwise frequent turns would always hold their partitions.
     if (nowMs >= this.#nextUrgentMs) this.#beginUrgent(nowMs)
-    if (nowMs >= this.#nextTurnMs) this.#beginTurn(nowMs)
-    if (this.#gaps.size > 0) this.#beginGaps()
+    if (nowMs >= this.#nextTurnMs) this.#nextTurn(nowMs)
+    if (this.#due.size > 0) this.#beginDue()
   }
 
   /** Compares a pair before its turn, because this node's dot set has a gap that the peer's has not. */
   closeGap(partition: number, peer: string): void {
-    this.#gaps.set(pairName(partition, peer), { partition, peer })
+    this.#due.set(pairName(partition, peer), { partition, peer })
   }
 
-  /** Begins the routine exchanges with the next peer. Pairs that cannot begin wait for the next round. */
-  #beginTurn(nowMs: number): void {
+  /** Makes all pairs of the next peer due. */
+  #nextTurn(nowMs: number): void {
     const { partitions, pauseMsAfter } = this.#options
     const pairs = partitions.held
-      .filter(({ partition }) => partitions.isTouched(partition) && !this.#underWay.has(partition))
+      .filter(({ partition }) => partitions.isTouched(partition))
       .flatMap(({ partition, others }) => others.map((peer) => ({ partition, peer })))
     const byPeer = Map.groupBy(pairs.filter(this.#isRoutine), ({ peer }) => peer)
     const peers = [...byPeer.keys()].sort()
     this.#lastPeer = peers.find((peer) => peer > this.#lastPeer) ?? peers[0] ?? this.#lastPeer
-    const exchanges = (byPeer.get(this.#lastPeer) ?? []).map((pair) => this.#create(pair, false))
-    this.#nextTurnMs = nowMs + pauseMsAfter(Math.max(1, exchanges.length))
-    this.#compareRoots(exchanges, 'exchanges')
+    const due = byPeer.get(this.#lastPeer) ?? []
+    for (const pair of due) this.#due.set(pairName(pair.partition, pair.peer), pair)
+    const beginNow = due.filter(({ partition }) => !this.#underWay.has(partition))
+    this.#nextTurnMs = nowMs + pauseMsAfter(Math.max(1, beginNow.length))
   }
 
   /** Whether a pair gets routine exchanges now. A move compares its new replicas by itself. */
@@ -191,11 +192,11 @@ export class AntiEntropy {
     return isShared && routing().isAlive(peer) && !partitions.isBusy(partition) && !isMovingIn(partition, peer)
   }
 
-  #beginGaps(): void {
+  #beginDue(): void {
     const exchanges: ReplicaExchange[] = []
-    for (const [name, pair] of this.#gaps) {
+    for (const [name, pair] of this.#due) {
       if (this.#underWay.has(pair.partition)) continue
-      this.#gaps.delete(name)
+      this.#due.delete(name)
       if (this.#isRoutine(pair)) exchanges.push(this.#create(pair, false))
     }
     this.#compareRoots(exchanges, 'exchanges')
@@ -377,7 +378,7 @@ export class AntiEntropy {
     this.keysRepaired += repaired
     if (exchange.isDiffering) this.differing++
     if (!isPartial && !isPeerResyncing) {
-      this.#gaps.delete(pairName(partition, peer))
+      this.#due.delete(pairName(partition, peer))
       return tracker.equal(begun)
     }
     this.partial++

@@ -230,6 +230,24 @@ test('AntiEntropy: routine exchanges without a pause do not keep a dirty pair wa
   assert.equal(fixture.tracker.dirtyCount, 0)
 })
 
+test('AntiEntropy: a pair whose partition is busy at each of its turns is still compared', () => {
+  const fixture = new Fixture()
+  fixture.held = [
+    { partition: 1, others: ['n1', 'n2'] },
+    { partition: 3, others: ['n2'] },
+  ]
+  // Each exchange with n1 lasts until the turn of n2 has passed.
+  for (let round = 0; round < 5; round++) {
+    for (let ms = 0; ms < 1500; ms += tickMs) {
+      fixture.clock.advance(tickMs)
+      fixture.exchanges.tick()
+      if (fixture.exchanges.comparedWith(1) !== 'n1') fixture.respond()
+    }
+    fixture.respond()
+  }
+  assert.equal(fixture.tracker.statusOf(1, 'n2').state, 'equal')
+})
+
 test('AntiEntropy: a move and a pair that is always dirty take turns, and routine exchanges go on', () => {
   const fixture = new Fixture()
   fixture.pass(500)
