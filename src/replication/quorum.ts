@@ -67,7 +67,7 @@ export class ReplicaHealth {
   up = 0
   /** Silent, but not known to be down. */
   suspect = 0
-  /** Silent for so long that a request may leave them out. */
+  /** Unreachable for long enough that a request may skip them. */
   gone = 0
   /** Their disks hang, so requests use them only if they must. */
   stalled = 0

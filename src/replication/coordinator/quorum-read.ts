@@ -165,7 +165,7 @@ export abstract class QuorumRead extends QuorumCall {
     this.advance()
   }
 
-  /** Returns the record on which replicas agree. Undefined if only the router has it. */
+  /** Returns the record that these replicas agree on, or undefined if the router has already read it. */
   protected agreedBy(acks: number): Result | undefined {
     return this.isPreRead ? undefined : this.#records[firstPosition(this.#held & acks)]
   }
