@@ -337,6 +337,21 @@ describe('the linearizability checker', () => {
     assert.equal(checkLinearizable(history, { stepsMax: 150 }).kind, 'linearizable')
   })
 
+  it('needs few steps for a slow increment whose total two unknown increments could skip', () => {
+    const counted = Array.from({ length: 30 }, (_, index) => index + 4).flatMap((total) => [
+      call(10 * total, 10 * total + 1, add(1), unknown),
+      call(10 * total + 2, 10 * total + 3, add(1), { value: `${total}` }),
+    ])
+    const history = [
+      call(0, 1, add(1), unknown),
+      call(0, 1, add(1), unknown),
+      call(2, 900, add(1), { value: '2' }),
+      call(3, 4, add(1), { value: '3' }),
+      ...counted,
+    ]
+    assert.equal(checkLinearizable(history, { stepsMax: 150 }).kind, 'linearizable')
+  })
+
   it('says so if it gives up, and names the calls', () => {
     const evenIncrements = Array.from({ length: 30 }, (_, index) => call(0, 1, add(2 * index), unknown))
     const verdict = checkLinearizable([...evenIncrements, call(2, 3, get(), { value: '7' })], { stepsMax: 1000 })

@@ -14,6 +14,7 @@
  *   - A call with an unknown outcome has succeeded if a value that only it writes was read.
  *   - Any other call with an unknown outcome is placed only directly before a call it can affect.
  *     Unknown calls on unrelated keys are not tried for it.
+ *   - Short chains of unknown calls are tried first, so that they do not take the place of a slow call.
  *   - Of equal calls with unknown outcomes, the one that started first is placed first. Values that
  *     nobody read count as equal.
  */
@@ -401,14 +402,17 @@ class Search {
 
     let groups = candidates.map((entry) => ({ entry, related: relatedCalls(from.optional, entry) }))
     for (const { select, ignoresExpiry } of ATTEMPTS) {
-      for (const { entry, related } of groups) {
-        for (const { position, chain } of this.#afterUnknownCalls(from, select(related), ignoresExpiry)) {
-          if (canAffect(chain, entry))
-            for (const state of this.#apply(position, entry)) yield this.#place(position, entry, state)
-          yield undefined
-        }
-      }
+      yield* inTurns(groups.map(({ entry, related }) => this.#placeAfter(from, select(related), entry, ignoresExpiry)))
       if (!ignoresExpiry) groups = groups.filter(({ related }) => select(related).length < related.length)
+    }
+  }
+
+  /** Places `entry` after each chain of the `usable` calls, and yields undefined between two chains. */
+  *#placeAfter(from: Position, usable: readonly Entry[], entry: Entry, ignoresExpiry: boolean) {
+    for (const { position, chain } of this.#afterUnknownCalls(from, usable, ignoresExpiry)) {
+      if (canAffect(chain, entry))
+        for (const state of this.#apply(position, entry)) yield this.#place(position, entry, state)
+      yield undefined
     }
   }
 
@@ -435,6 +439,18 @@ class Search {
           yield queue.at(-1)!
         }
       }
+    }
+  }
+}
+
+/** Yields one value of each iterator in turn, until all have ended. */
+function* inTurns<T>(iterators: readonly Iterator<T>[]): Generator<T> {
+  const left = new Set(iterators)
+  while (left.size > 0) {
+    for (const iterator of left) {
+      const next = iterator.next()
+      if (next.done) left.delete(iterator)
+      else yield next.value
     }
   }
 }
