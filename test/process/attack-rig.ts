@@ -3,13 +3,13 @@
  * memory, and the users `mallory` and `alice`. Alice uses Redis database 1, and Mallory database 0.
  */
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { residentBytesMax } from '../../src/config.ts'
 import { basic } from '../server/auth/fake-users.ts'
+import { builtProgram } from '../support/built-program.ts'
 import { commandText, RespClient } from '../support/redis.ts'
 import { temporaryDirectory, temporaryPath } from '../support/temporary-directory.ts'
 import { within } from '../support/wait.ts'
@@ -76,19 +76,6 @@ export class Attacker implements Disposable {
   }
 }
 
-/** Builds the program in a temporary directory. From the sources, each thread would also hold a compiler. */
-function buildProgram(): string {
-  const project = join(import.meta.dirname, '..', '..')
-  const copy = temporaryDirectory()
-  for (const name of ['src', 'deploy', 'package.json', 'tsconfig.json'])
-    cpSync(join(project, name), join(copy, name), { recursive: true })
-  symlinkSync(join(project, 'node_modules'), join(copy, 'node_modules'))
-  execFileSync(process.execPath, [join(copy, 'deploy', 'build.ts'), '--program'])
-  return join(copy, 'dist', 'main.js')
-}
-
-let program: string | undefined
-
 /** Starts the node, and returns it with the tokens of its users. */
 async function startNode(
   held: AsyncDisposableStack,
@@ -96,8 +83,7 @@ async function startNode(
   const file = join(temporaryDirectory(), 'admin')
   writeFileSync(file, `root:${password}\n`, { mode: 0o600 })
   const flags = ['--shards', '2', '--memory', `${memoryMiB}mb`, '--admin-file', file, ...redisFlags]
-  program ??= buildProgram()
-  const server = held.use(await ServerProcess.start(temporaryPath(), { flags, program }))
+  const server = held.use(await ServerProcess.start(temporaryPath(), { flags, program: builtProgram() }))
   await server.untilServing()
   const manage = async (method: string, path: string, body: object): Promise<{ token: string }> => {
     const headers = { authorization: basic('root', password), 'content-type': 'application/json' }

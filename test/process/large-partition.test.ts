@@ -14,6 +14,7 @@ import type { Bucket } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
 import { residentBytesMax } from '../../src/config.ts'
 import { succeed } from '../cli/run-command.ts'
+import { builtProgram } from '../support/built-program.ts'
 import { forEachConcurrently, range } from '../support/concurrency.ts'
 import { type Resp, RespClient } from '../support/redis.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -77,13 +78,15 @@ class Trial implements AsyncDisposable {
     const founders = names.map((name) => ({
       directory: join(this.#root, name),
       flags: [...flags, ...identityOf(name)],
+      program: builtProgram(),
     }))
     for (const [index, server] of (await foundCluster(this.held, founders)).entries()) this.#add(names[index]!, server)
   }
 
   /** Starts a node. A member that ran before gets its name and its address again. */
   async start(name: string, { flags: own = this.#flags.get(name) ?? [], env = {} }: StartOptions = {}) {
-    const server = this.held.use(await ServerProcess.start(join(this.#root, name), { flags: [...flags, ...own], env }))
+    const options = { flags: [...flags, ...own], env, program: builtProgram() }
+    const server = this.held.use(await ServerProcess.start(join(this.#root, name), options))
     this.#add(name, server)
     await server.untilServing()
     return server
