@@ -5,7 +5,6 @@
  */
 import { assert } from './assert.ts'
 import { copyBytes } from './bytes.ts'
-import type { RingRegion } from './ring-buffer.ts'
 import {
   FrameKind,
   firstPrefixBytes,
@@ -15,6 +14,7 @@ import {
   headerOf,
   kindShift,
   pad8,
+  type RingRegion,
   ringHeaderBytes,
   stampMask,
 } from './ring-buffer.ts'

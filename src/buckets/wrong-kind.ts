@@ -4,8 +4,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { ResolvedBucket, WriteRequestOptions } from '../replication/requests.ts'
-import type { MutationKind } from '../versions/mutation.ts'
-import { MutationKinds } from '../versions/mutation.ts'
+import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
 
 /** Refuses any write but a put or a delete. */
 export function checkPutOrDelete(bucket: ResolvedBucket, op: MutationKind): SunwiseError | undefined {

@@ -1,6 +1,5 @@
 /** The errors of requests that need replicas, and which of them are worth another try. */
-import type { ErrorCode, Outcome } from '../base/errors.ts'
-import { SunwiseError } from '../base/errors.ts'
+import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { preferQuorumLevel } from './quorum.ts'
 import type { Routing } from './replica/routing.ts'
 

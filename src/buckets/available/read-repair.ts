@@ -11,8 +11,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { Handler } from '../../batch/entry.ts'
-import { KeyEntry } from '../../batch/entry.ts'
+import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { DurabilityNumber } from '../../config.ts'

@@ -1,11 +1,9 @@
 /** Turns the result of a put or a delete into its response. */
 import { copyBytes, u32At, u64At } from '../../base/bytes.ts'
 import type { KeyEntry } from '../../batch/entry.ts'
-import type { Result } from '../../batch/result.ts'
-import { ResultFlag } from '../../batch/result.ts'
+import { type Result, ResultFlag } from '../../batch/result.ts'
 import { SummaryAt } from '../../batch/write-summary.ts'
-import type { Confirmation } from '../../replication/receipts.ts'
-import { ReceiptUse } from '../../replication/receipts.ts'
+import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
 import type { ETag, Receipt, WriteResponse } from '../../replication/requests.ts'
 import type { ResponseBuilder } from '../../replication/router/response-builder.ts'
 import { signContext } from '../../versions/context.ts'

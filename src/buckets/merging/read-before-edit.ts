@@ -2,8 +2,7 @@
  * Reads what a quorum has of a key, so that an edit sees it. The read repairs nothing, because the edit
  * replicates all that it has read. The result may be `degraded`.
  */
-import type { Result } from '../../batch/result.ts'
-import { ResultFlag } from '../../batch/result.ts'
+import { type Result, ResultFlag } from '../../batch/result.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 
 export class ReadBeforeEdit extends QuorumRead {

@@ -16,8 +16,7 @@ import type { RouterParts } from '../../replication/router/client-entry.ts'
 import { idempotencyRecordKeyOf } from '../../shard/reserved-keys.ts'
 import { encodeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
-import type { StrongOperation, Writer } from '../../versions/strong/request-codec.ts'
-import { isWrite } from '../../versions/strong/request-codec.ts'
+import { isWrite, type StrongOperation, type Writer } from '../../versions/strong/request-codec.ts'
 
 /** The first word of each hash keeps it apart from all others: 'IDK0', 'IDK1' and 'IDFP'. */
 const recordKeyDomains = [0x304b4449, 0x314b4449]

@@ -9,8 +9,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import type { Handler, KeyEntry } from '../../batch/entry.ts'
-import { EntryFlag } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, type KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import type { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'

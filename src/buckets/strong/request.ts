@@ -32,8 +32,7 @@ import type {
   WriteResponse,
 } from '../../replication/requests.ts'
 import { ClientEntry, type RouterParts } from '../../replication/router/client-entry.ts'
-import type { ReadOrder } from '../../replication/router/key-reads.ts'
-import { KeyReads } from '../../replication/router/key-reads.ts'
+import { KeyReads, type ReadOrder } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
@@ -51,8 +50,7 @@ import { writerOf } from './idempotency.ts'
 import { staleFormat, strongPage, strongReadResponse, strongWriteResponse } from './responses.ts'
 import { resultsIn } from './results.ts'
 import { LinearizableGets, StrongGet } from './strong-get.ts'
-import type { Undone } from './whole-transaction-list.ts'
-import { WholeTransactionList } from './whole-transaction-list.ts'
+import { type Undone, WholeTransactionList } from './whole-transaction-list.ts'
 
 /** Builds a response. The values of `results` are valid only during the call. */
 type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response

@@ -3,8 +3,7 @@
  * transaction, cannot be returned. The read then becomes a request that is ordered with the key's writes.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import type { KeyEntry } from '../../batch/entry.ts'
-import { digestBytes, EntryFlag } from '../../batch/entry.ts'
+import { digestBytes, EntryFlag, type KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { quorumLevel } from '../../replication/quorum.ts'

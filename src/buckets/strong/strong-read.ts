@@ -7,8 +7,7 @@
  * have may still lose against the intent of a transaction that found the key absent.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import type { Service } from '../../batch/entry.ts'
-import { digestBytes } from '../../batch/entry.ts'
+import { digestBytes, type Service } from '../../batch/entry.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'

@@ -10,8 +10,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import type { KeyEntry } from '../../batch/entry.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { hintEntryOf } from '../replica/replica.ts'
-import type { Routing } from '../replica/routing.ts'
-import { stalledLast } from '../replica/routing.ts'
+import { type Routing, stalledLast } from '../replica/routing.ts'
 import type { ReceiptNode } from '../requests.ts'
 
 /** A write asks at most this many fallbacks, however many refuse. */

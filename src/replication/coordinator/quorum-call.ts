@@ -33,8 +33,7 @@ import {
   shortGroups,
   suspectWaitMs,
 } from '../quorum.ts'
-import type { PartitionRoute, RouteScope } from '../replica/routes.ts'
-import { scopeOfLevelCode } from '../replica/routes.ts'
+import { type PartitionRoute, type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
 import { healthOf } from '../replica/routing.ts'
 import { isStarting, isTransient, tooLate, withOutcome } from '../request-errors.ts'
 import type { ResponseTimes } from '../response-times.ts'

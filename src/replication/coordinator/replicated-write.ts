@@ -15,8 +15,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
-import type { Service } from '../../batch/entry.ts'
-import { KeyEntry } from '../../batch/entry.ts'
+import { KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result } from '../../batch/result.ts'
 import { versionSetBytesMax } from '../../config.ts'

@@ -13,8 +13,7 @@
  */
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { Service } from '../../batch/entry.ts'
-import { EntryFlag, type Handler, type KeyEntry } from '../../batch/entry.ts'
+import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import type { OperationPool } from '../../batch/operation.ts'
@@ -30,8 +29,7 @@ import { acksOfLevel, bypassedReplicas, meetsLevel, preferQuorumLevel } from '..
 import { encodeReceipt } from '../receipts.ts'
 import type { RouteScope } from '../replica/routes.ts'
 import type { ScopeKind } from '../replica/routing.ts'
-import type { ReplicaRefusal } from '../request-errors.ts'
-import { lacksCapacity } from '../request-errors.ts'
+import { lacksCapacity, type ReplicaRefusal } from '../request-errors.ts'
 import { Fallbacks } from './fallbacks.ts'
 import { QuorumCall } from './quorum-call.ts'
 

@@ -1,8 +1,7 @@
 /** What the requests of all buckets share on the thread that serves their client. */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import type { KeyEntry, Service } from '../../batch/entry.ts'
-import { EntryFlag } from '../../batch/entry.ts'
+import { EntryFlag, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { nobody, Operation } from '../../batch/operation.ts'
 import { type Durability, DurabilityNumber, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
