@@ -25,15 +25,15 @@ import { findBucket } from './key-routes.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { problemOf, problemOfError, problemSchema } from './problem.ts'
 import { parametersOf } from './query.ts'
-import { checkBodyEncoding, readBody } from './request-body.ts'
+import { type BodySink, checkBodyEncoding, readBody } from './request-body.ts'
 import { acceptsLines, mediaTypeOf } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
-import { type Route, type RouteInput, writeErrors } from './route.ts'
+import { type Route, type RouteInput, responding, writeErrors } from './route.ts'
 import { integer, listOf, named, object, text, versionMembers } from './schemas.ts'
 import { readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
 
 /** An operation has a dozen fields and a list of etags as members. */
-export const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: 256 }
+const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: 256 }
 
 type Result = DataOperationResult | { readonly op: 'check' }
 
@@ -78,51 +78,6 @@ class ResultWriter {
     }
     this.#valueBytes += bytes
     return `{"status":${response.values.length > 1 ? 300 : 200}${receipt}${readMembers(response)}}`
-  }
-}
-
-/** The operations of one request in order: those to apply, and the errors of the others. */
-class BatchPlan {
-  readonly operations: DataOperation[] = []
-  readonly #errors: (SunwiseError | undefined)[] = []
-  readonly #valueBytesMax: number
-  readonly #writeError: SunwiseError | undefined
-  readonly #isRepeat: boolean
-
-  /** `writeError` refuses each write. */
-  constructor(valueBytesMax: number, writeError: SunwiseError | undefined, isRepeat: boolean) {
-    this.#isRepeat = isRepeat
-    this.#writeError = writeError
-    this.#valueBytesMax = valueBytesMax
-  }
-
-  get length(): number {
-    return this.#errors.length
-  }
-
-  /** Adds one parsed element. Returns an error only if the whole request has to be refused. */
-  add(element: unknown): SunwiseError | undefined {
-    if (this.#errors.length === Limits.batchOperationsMax) {
-      return new SunwiseError('REQUEST_TOO_LARGE', `A batch may have at most ${Limits.batchOperationsMax} operations`)
-    }
-    try {
-      const operation = batchOperationOf(element, this.#valueBytesMax, this.#isRepeat)
-      if (operation.op !== 'get' && this.#writeError !== undefined) throw this.#writeError
-      this.operations.push(operation)
-      this.#errors.push(undefined)
-    } catch (thrown) {
-      if (!(thrown instanceof SunwiseError)) throw thrown
-      this.#errors.push(thrown)
-    }
-    return undefined
-  }
-
-  /**
-   * Combines the results of the applied operations with the errors of the others, in request order.
-   */
-  merge(results: readonly DataOperationResult[]): DataOperationResult[] {
-    let next = 0
-    return this.#errors.map((error) => (error === undefined ? results[next++]! : { op: 'get', error }))
   }
 }
 
@@ -198,24 +153,39 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
   const inLines = mediaType === lineType
   const outLines = inLines || acceptsLines(request.fields.accept)
   const writeError = caller.may('write', bucket.name) ? undefined : forbidden(caller, 'write', bucket.name)
-  const plan = new BatchPlan(
-    Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax),
-    writeError,
-    query.isRepeat,
-  )
-  const elements = new JsonElements(inLines ? 'lines' : 'array', elementLimits, (element) => plan.add(element))
-  /** Refuses the whole request and names the faulty operation. */
-  const refuse = (error: SunwiseError): void => {
-    request.fail(
-      new SunwiseError(error.code, error.message, { outcome: 'none', extra: { index: plan.length, ...error.extra } }),
-    )
+  const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
+  /** The operations to apply. */
+  const operations: DataOperation[] = []
+  /** For each operation of the request, in order: the error that refuses it, or undefined if it is applied. */
+  const errors: (SunwiseError | undefined)[] = []
+
+  const add = (element: unknown): void => {
+    if (errors.length === Limits.batchOperationsMax) {
+      throw new SunwiseError('REQUEST_TOO_LARGE', `A batch may have at most ${Limits.batchOperationsMax} operations`)
+    }
+    try {
+      const operation = batchOperationOf(element, valueBytesMax, query.isRepeat)
+      if (operation.op !== 'get' && writeError !== undefined) throw writeError
+      operations.push(operation)
+      errors.push(undefined)
+    } catch (thrown) {
+      if (!(thrown instanceof SunwiseError)) throw thrown
+      errors.push(thrown)
+    }
   }
+
+  /** Combines the results of the applied operations with the errors of the others, in request order. */
+  const respond = responding(request, (results: readonly DataOperationResult[]) => {
+    recordReads(httpContext, results)
+    httpContext.counters.batch(results)
+    let next = 0
+    const all = errors.map((error): Result => (error === undefined ? results[next++]! : { op: 'get', error }))
+    writeResults(request, outLines, query.receipt, all)
+  })
+
   const run = (): void => {
     if (request.failWithoutQuorum()) return
-    if (plan.operations.length === 0) {
-      writeResults(request, outLines, query.receipt, plan.merge([]))
-      return
-    }
+    if (operations.length === 0) return respond(undefined, [])
     const { timeoutMs, r, w, durability } = query
     const options = {
       timeoutMs,
@@ -225,36 +195,35 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
       user: caller.name || undefined,
       signal: request.connection.signal,
     }
-    request.whenCapacityIsFree(
-      bytesExpected(httpContext, plan.operations),
-      plan.operations.length,
-      timeoutMs,
-      (ended) =>
-        httpContext.router.batch(bucket, plan.operations, options, (failure, results) => {
-          try {
-            if (results === undefined) request.crash(failure)
-            else {
-              recordReads(httpContext, results)
-              httpContext.counters.batch(results)
-              writeResults(request, outLines, query.receipt, plan.merge(results))
-            }
-          } catch (thrown) {
-            request.crash(thrown)
-          }
-          ended()
-        }),
+    request.whenCapacityIsFree(bytesExpected(httpContext, operations), operations.length, timeoutMs, (ended) =>
+      httpContext.router.batch(bucket, operations, options, (failure, results) => {
+        respond(failure, results)
+        ended()
+      }),
     )
   }
+
+  readOperations(request, inLines ? 'lines' : 'array', {
+    add,
+    // Refuses the whole request and names the faulty operation.
+    fault: ({ code, message, extra }) => request.failWith(code, message, 'none', { index: errors.length, ...extra }),
+    end: () => authorize(request, operations.every(({ op }) => op === 'get') ? 'read' : 'write', bucket.name, run),
+  })
+}
+
+/** Like `BodySink`. `add` receives each parsed element, and can throw a SunwiseError to refuse the request. */
+type OperationSink = Pick<BodySink, 'end' | 'fault'> & { add(element: unknown): void }
+
+/** Parses the body of a batch or a transaction while it arrives. */
+export function readOperations(request: NodeHttpRequest, form: 'array' | 'lines', sink: OperationSink): void {
+  const elements = new JsonElements(form, elementLimits, sink.add)
   readBody(request, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', {
     chunk: (bytes) => elements.feed(bytes),
-    fault: refuse,
+    fault: sink.fault,
     end() {
       const error = elements.end()
-      if (error !== undefined) {
-        refuse(error)
-        return
-      }
-      authorize(request, plan.operations.every(({ op }) => op === 'get') ? 'read' : 'write', bucket.name, run)
+      if (error === undefined) sink.end()
+      else sink.fault(error)
     },
   })
 }
@@ -306,20 +275,11 @@ export function writeResults(
   if (results.some(isDegraded)) headers.push('Sunwise-Degraded', '1')
   const stream = new ResponseStream(request, 200, headers)
   const writer = new ResultWriter(withReceipts)
-  let index = 0
+  const separatorAfter = (index: number): string => (lines ? '\n' : index + 1 < results.length ? ',' : '')
+  const textOf = (result: Result, index: number): string => writer.text(result) + separatorAfter(index)
   if (!lines) stream.write('[')
-  const go = (): void => {
-    while (index < results.length) {
-      const text = writer.text(results[index]!)
-      const end = lines ? '\n' : index + 1 < results.length ? ',' : ''
-      index++
-      if (!stream.write(text + end)) {
-        stream.whenReady(go)
-        return
-      }
-    }
+  stream.writeEach(results, textOf, () => {
     if (!lines) stream.write(']')
     stream.end()
-  }
-  go()
+  })
 }

@@ -87,13 +87,13 @@ function parseList(bytes: Buffer): readonly unknown[] | undefined {
 /** Parses one body. Call `feed` for each chunk, then `end`. */
 export class JsonElements {
   readonly #splitter: JsonSplitter
-  readonly #take: (element: unknown) => SunwiseError | undefined
+  readonly #take: (element: unknown) => void
   /** Adjacent elements that are not parsed yet: their buffer, and `from, to, topMembers` of each. */
   #runBytes: Buffer | undefined
   #run: number[] = []
 
-  /** `take` receives each parsed element in order. It can return an error to stop. */
-  constructor(form: 'array' | 'lines', limits: JsonLimits, take: (element: unknown) => SunwiseError | undefined) {
+  /** `take` receives each parsed element in order. It can throw a SunwiseError to stop. */
+  constructor(form: 'array' | 'lines', limits: JsonLimits, take: (element: unknown) => void) {
     this.#take = take
     this.#splitter = new JsonSplitter(form, limits, {
       element: (bytes, from, to, topMembers) => {
@@ -145,12 +145,11 @@ export class JsonElements {
     const values = run.length > 3 ? parseList(bytes.subarray(run[0], run.at(-2))) : undefined
     for (let at = 0; at < run.length; at += 3) {
       const topMembers = run[at + 2]!
-      const error = this.#take(
+      this.#take(
         values?.length === run.length / 3
           ? checkNames(values[at / 3], topMembers)
           : parseElement(bytes.subarray(run[at], run[at + 1]), topMembers),
       )
-      if (error !== undefined) throw error
     }
   }
 }

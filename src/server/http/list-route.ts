@@ -26,7 +26,7 @@ import { errorOf, problemOfError } from './problem.ts'
 import { parametersOf, type Query } from './query.ts'
 import { acceptsLines } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
-import { type Route, readErrors } from './route.ts'
+import { type Route, readErrors, responding } from './route.ts'
 import { base64url, flag, listOf, named, object, text, versionMembers } from './schemas.ts'
 import { keyMember, pushReceipt, readMembers, valueBytesOf } from './stored-value.ts'
 
@@ -46,6 +46,9 @@ const readObjectBytes = 1200
 function listedText(listed: ListResponseKey): string {
   return `{${keyMember(listed.key)}${listed.response === undefined ? '' : readMembers(listed.response)}}`
 }
+
+const listedItem = (listed: ListResponseKey, index: number): string => (index === 0 ? '' : ',') + listedText(listed)
+const listedLine = (listed: ListResponseKey): string => `${listedText(listed)}\n`
 
 /** Returns the memory that a page uses while it is written. */
 function bytesOf(page: ListPage): number {
@@ -146,38 +149,20 @@ export function listOptionsOf(
 
 function respondWithPage(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
   const options = listOptionsOf(query, query.limit ?? Limits.listLimitDefault, query.cursor)
-  requestPage(request, bucket, options, (error, page) => {
-    try {
-      if (page === undefined) {
-        request.crash(error)
-        return
-      }
-      if (!request.reserveResponse(bytesOf(page))) return request.failOverloaded()
-      const headers = ['Content-Type', 'application/json']
-      if (page.receipt !== undefined) pushReceipt(headers, page.receipt)
-      const stream = new ResponseStream(request, 200, headers)
-      let index = 0
-      stream.write('{"keys":[')
-      const go = (): void => {
-        while (index < page.keys.length) {
-          const comma = index === 0 ? '' : ','
-          const text = comma + listedText(page.keys[index]!)
-          index++
-          if (!stream.write(text)) {
-            stream.whenReady(go)
-            return
-          }
-        }
-        const cursor = page.cursor === undefined ? '' : `,"cursor":"${encodeBase64Url(page.cursor)}"`
-        const degraded = page.receipt?.degraded === true ? ',"degraded":true' : ''
-        stream.write(`]${cursor},"complete":${page.cursor === undefined}${degraded}}`)
-        stream.end()
-      }
-      go()
-    } catch (thrown) {
-      request.crash(thrown)
-    }
-  })
+  const respond = (page: ListPage): void => {
+    if (!request.reserveResponse(bytesOf(page))) return request.failOverloaded()
+    const headers = ['Content-Type', 'application/json']
+    if (page.receipt !== undefined) pushReceipt(headers, page.receipt)
+    const stream = new ResponseStream(request, 200, headers)
+    stream.write('{"keys":[')
+    stream.writeEach(page.keys, listedItem, () => {
+      const cursor = page.cursor === undefined ? '' : `,"cursor":"${encodeBase64Url(page.cursor)}"`
+      const degraded = page.receipt?.degraded === true ? ',"degraded":true' : ''
+      stream.write(`]${cursor},"complete":${page.cursor === undefined}${degraded}}`)
+      stream.end()
+    })
+  }
+  requestPage(request, bucket, options, responding(request, respond))
 }
 
 function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
@@ -204,16 +189,7 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
           stream.addHeaderIfUnsent('Sunwise-Degraded', '1')
           stream.write('{"degraded":true}\n')
         }
-        let index = 0
-        const go = (): void => {
-          while (index < page.keys.length) {
-            const text = `${listedText(page.keys[index]!)}\n`
-            index++
-            if (!stream.write(text)) {
-              stream.whenReady(go)
-              return
-            }
-          }
+        stream.writeEach(page.keys, listedLine, () => {
           left -= page.keys.length
           if (page.cursor === undefined || left <= 0) stream.end()
           else {
@@ -221,8 +197,7 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
             stream.flush()
             stream.whenReady(() => authorize(request, 'read', bucket.name, () => nextPage(page.cursor), fail))
           }
-        }
-        go()
+        })
       } catch (thrown) {
         request.crash(thrown)
       }

@@ -49,6 +49,20 @@ export class ResponseStream {
     return false
   }
 
+  /**
+   * Writes the text of each item, and waits for the client after each part. Then calls `done`, unless
+   * the client has disconnected during a wait.
+   */
+  writeEach<Item>(items: readonly Item[], textOf: (item: Item, index: number) => string, done: () => void): void {
+    const writeFrom = (first: number): void => {
+      for (let index = first; index < items.length; index++) {
+        if (!this.write(textOf(items[index]!, index))) return this.whenReady(() => writeFrom(index + 1))
+      }
+      done()
+    }
+    writeFrom(0)
+  }
+
   /** Sends the collected text. */
   flush(): void {
     if (this.over || this.#pending.length === 0) return

@@ -7,18 +7,17 @@
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { TransactOperation } from '../../replication/requests.ts'
+import type { TransactionResponse, TransactOperation } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize } from './access.ts'
 import { transactionOperationOf, transactionOperationSchema } from './batch-operation.ts'
-import { bytesExpected, elementLimits, resultSchema, writeResults } from './batch-route.ts'
-import { JsonElements } from './json-elements.ts'
+import { bytesExpected, readOperations, resultSchema, writeResults } from './batch-route.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { identityOf, parametersOf } from './query.ts'
-import { checkBodyEncoding, readBody } from './request-body.ts'
+import { checkBodyEncoding } from './request-body.ts'
 import { mediaTypeOf } from './request-fields.ts'
-import { type Route, type RouteInput, writeErrors } from './route.ts'
+import { type Route, type RouteInput, responding, writeErrors } from './route.ts'
 import { listOf } from './schemas.ts'
 
 export const transactionRoute: Route = {
@@ -65,13 +64,18 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
   const idempotencyKey = checkIdempotencyKey(fields.idempotencyKey)
   const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
   const operations: TransactOperation[] = []
-  const elements = new JsonElements('array', elementLimits, (element) =>
-    addOperation(operations, element, valueBytesMax),
+
+  const add = (element: unknown): void => {
+    if (operations.length === Limits.transactionOperationsMax) {
+      throw new SunwiseError('REQUEST_TOO_LARGE', `A transaction may have at most ${operations.length} operations`)
+    }
+    operations.push(transactionOperationOf(element, valueBytesMax))
+  }
+
+  const respond = responding<TransactionResponse>(request, ({ results }) =>
+    writeResults(request, false, query.receipt, results),
   )
-  const refuse = ({ code, message, extra }: SunwiseError): void =>
-    request.fail(
-      new SunwiseError(code, message, { outcome: 'none', extra: { ...extra, operation: operations.length } }),
-    )
+
   const run = (): void => {
     if (request.failWithoutQuorum()) return
     const options = {
@@ -83,37 +87,18 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
     }
     request.whenCapacityIsFree(bytesExpected(httpContext, operations), 1, timeoutMs, (ended) =>
       httpContext.router.transact(bucket, operations, options, (failure, response) => {
-        try {
-          if (response === undefined) request.crash(failure)
-          else writeResults(request, false, query.receipt, response.results)
-        } catch (thrown) {
-          request.crash(thrown)
-        }
+        respond(failure, response)
         ended()
       }),
     )
   }
-  readBody(request, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', {
-    chunk: (bytes) => elements.feed(bytes),
-    fault: refuse,
+  readOperations(request, 'array', {
+    add,
+    fault: ({ code, message, extra }) =>
+      request.failWith(code, message, 'none', { ...extra, operation: operations.length }),
     end() {
-      const error = elements.end()
-      if (error !== undefined) return refuse(error)
       const isWrite = operations.some(({ op }) => op !== 'get' && op !== 'check')
       authorize(request, isWrite ? 'write' : 'read', bucket.name, run)
     },
   })
-}
-
-function addOperation(all: TransactOperation[], element: unknown, valueBytesMax: number): SunwiseError | undefined {
-  if (all.length === Limits.transactionOperationsMax) {
-    return new SunwiseError('REQUEST_TOO_LARGE', `A transaction may have at most ${all.length} operations`)
-  }
-  try {
-    all.push(transactionOperationOf(element, valueBytesMax))
-    return undefined
-  } catch (thrown) {
-    if (thrown instanceof SunwiseError) return thrown
-    throw thrown
-  }
 }
