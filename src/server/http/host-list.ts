@@ -59,16 +59,8 @@ export function badHost(host: string | undefined): SunwiseError {
 
 /** Returns the name in a Host field without its port, or undefined if the field is malformed. */
 function hostNameOf(host: string): string | undefined {
-  const bracket = host.startsWith('[') ? host.indexOf(']') : -1
-  if (host.startsWith('[') && bracket === -1) return undefined
-  const colon = bracket === -1 ? host.indexOf(':') : host.indexOf(':', bracket)
-  const name = colon === -1 ? host : host.slice(0, colon)
-  if (colon !== -1) {
-    const port = host.slice(colon + 1)
-    if (port.length === 0 || port.length > 5 || !/^[0-9]+$/.test(port)) return undefined
-  } else if (bracket !== -1 && bracket !== host.length - 1) return undefined
-  if (bracket !== -1 && (name !== host.slice(0, bracket + 1) || !isIPv6(name.slice(1, -1)))) return undefined
-  // Only an address in brackets can have a zone.
-  if (bracket === -1 && name.includes('%')) return undefined
+  // Only an address in brackets can have colons, or a zone after a `%`.
+  const name = /^(\[[^\]]*\]|[^:%]*)(?::\d{1,5})?$/.exec(host)?.[1]
+  if (name === undefined || (name.startsWith('[') && !isIPv6(name.slice(1, -1)))) return undefined
   return normalAddress(name)
 }

@@ -28,7 +28,6 @@ export class NodeHttpRequest extends HttpRequest {
   readonly hasBody: boolean
   /** Whether the whole body was passed on. The request may be applied from then on. */
   bodyTaken = false
-  #continueSent = false
   #onDisconnect: (() => void) | undefined
 
   constructor(
@@ -47,18 +46,9 @@ export class NodeHttpRequest extends HttpRequest {
     this.hasBody = (length !== undefined && length !== '0') || this.fields.transferEncoding !== undefined
   }
 
-  /** Whether the client waits for `100 Continue` before it sends the body. */
-  get expectsContinue(): boolean {
-    return (
-      !this.#continueSent && this.fields.expect !== undefined && this.fields.expect.toLowerCase() === '100-continue'
-    )
-  }
-
-  /** Sends `100 Continue` to a client that waits for it. */
+  /** Sends `100 Continue` to a client that waits for it before it sends the body. Call it once. */
   allowBody(): void {
-    if (!this.expectsContinue || this.gone) return
-    this.response.writeContinue()
-    this.#continueSent = true
+    if (this.fields.expect?.toLowerCase() === '100-continue' && !this.gone) this.response.writeContinue()
   }
 
   /**
