@@ -26,7 +26,8 @@ import { KeyDecoder } from './target.ts'
 
 const errors: readonly ErrorCode[] = ['CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT']
 
-function clusterOf({ httpContext: { cluster } }: NodeHttpRequest): ClusterRequests {
+function clusterOf(request: NodeHttpRequest): ClusterRequests {
+  const { cluster } = request.httpContext.services
   if (cluster !== undefined) return cluster
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }

@@ -13,5 +13,5 @@ export const devLinkRoute: Route<{ readonly isCut: boolean }> = {
   responses: {
     200: jsonResponse('The new state of the link', whole({ site: text, isCut: flag, roundTripMs: integer })),
   },
-  handle: (request, { body }) => request.httpContext.setDevLink!(body.isCut, responding(request)),
+  handle: (request, { body }) => request.httpContext.services.setDevLink!(body.isCut, responding(request)),
 }

@@ -3,14 +3,11 @@
  * few counters such as the next request id and the bytes of request bodies.
  */
 
-import type { ClusterRequests } from '../../cluster/admin-requests.ts'
-import type { UserAdmin } from '../../cluster/topology/users.ts'
-import type { Clock, Logger } from '../../env.ts'
+import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import type { Admission } from '../admission.ts'
 import type { ClientCounters } from '../client-counters.ts'
 import { withJsonCollections } from '../json-collections.ts'
-import type { ListQueue } from '../list-queue.ts'
 import type { Listener } from '../listener.ts'
 import type { Scheduler } from '../scheduler.ts'
 import type { HealthSource, RequestServices, ServerLimits } from '../services.ts'
@@ -44,27 +41,18 @@ export type HttpContextOptions = RequestServices & {
 
 /** The shared state of one server's requests. */
 export class HttpContext {
+  /** The services that requests for keys use are also fields below. `router` adds JSON collections. */
+  readonly services: Omit<RequestServices, 'router'>
   readonly health: HealthSource
-  readonly status: RequestServices['status']
-  readonly metrics: () => Promise<string>
-  readonly setDevLink: RequestServices['setDevLink']
-  readonly version: string
-  readonly nodeId: string
   readonly hosts: HostList
-  readonly authenticator: RequestServices['authenticator']
   readonly credentials: HttpCredentials
   readonly router: DataRequests
-  readonly lists: ListQueue
-  readonly watchers: RequestServices['watchers']
   readonly watchEvents: WatchEvents
   readonly buckets: BucketAdmin
-  readonly users: UserAdmin
-  readonly cluster: ClusterRequests | undefined
   readonly clock: Clock
   readonly listener: Listener
   readonly limits: ServerLimits
   readonly counters: ClientCounters
-  readonly logger: Logger | undefined
   /** Lists and batches that run, or wait for memory. */
   readonly budgetQueue: BudgetQueue
   readonly scheduler: Scheduler
@@ -83,27 +71,17 @@ export class HttpContext {
   readonly arriving = new Set<ArrivingBody>()
 
   constructor(options: HttpContextOptions, listener: Listener) {
+    this.services = options
     this.listener = listener
     this.health = options.health
-    this.status = options.status
-    this.metrics = options.metrics
-    this.setDevLink = options.setDevLink
-    this.version = options.version
-    this.nodeId = options.nodeId
     this.hosts = new HostList(options.allowedHosts)
-    this.authenticator = options.authenticator
     this.credentials = new HttpCredentials(options.authenticator)
     this.router = withJsonCollections(options.router)
-    this.lists = options.lists
-    this.watchers = options.watchers
     this.watchEvents = new WatchEvents(options.admission.responses)
     this.buckets = options.buckets
-    this.users = options.users
-    this.cluster = options.cluster
     this.clock = options.clock
     this.limits = options.limits
     this.counters = options.counters
-    this.logger = options.logger
     this.budgetQueue = new BudgetQueue(options.limits.pendingResponseBytesMax, options.admission.requests)
     this.scheduler = options.scheduler
     this.admission = options.admission

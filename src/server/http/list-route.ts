@@ -80,7 +80,7 @@ export function requestPage(
   done: Callback<ListPage>,
 ): void {
   request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, (ended) =>
-    request.httpContext.lists.list(request.user, bucket, options, (error, page) => {
+    request.httpContext.services.lists.list(request.user, bucket, options, (error, page) => {
       done(error, page)
       ended()
     }),

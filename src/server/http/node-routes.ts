@@ -78,7 +78,8 @@ export const nodeRoutes: readonly Route[] = [
     query: parametersOf('status'),
     responses: { 200: jsonResponse('The status, as this node sees it', documents.status) },
     errors: ['OVERLOADED'],
-    handle: (request, { query }) => request.httpContext.status(query.sinceMs, request.requester, responding(request)),
+    handle: (request, { query }) =>
+      request.httpContext.services.status(query.sinceMs, request.requester, responding(request)),
   },
   {
     operationId: 'getMetrics',
@@ -90,7 +91,7 @@ export const nodeRoutes: readonly Route[] = [
     responses: { 200: { description: 'Prometheus exposition format 0.0.4', content: { 'text/plain': text } } },
     handle(request) {
       const headers = ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8']
-      request.httpContext
+      request.httpContext.services
         .metrics()
         .then((metrics) => request.respond(200, headers, Buffer.from(metrics)))
         .catch((error: unknown) => request.crash(error))
@@ -106,7 +107,7 @@ export const nodeRoutes: readonly Route[] = [
       200: jsonResponse('The version', whole({ name: text, version: text, api: text, nodeId: text })),
     },
     handle(request) {
-      const { version, nodeId } = request.httpContext
+      const { version, nodeId } = request.httpContext.services
       respondWith(request, { name: 'sunwise', version, api: 'v1', nodeId })
     },
   },

@@ -23,7 +23,7 @@ const getOpenApi: Route = {
   responses: { 200: jsonResponse('An OpenAPI 3.1 document', { type: 'object' }) },
   handle(request) {
     openApi ??= import('./api-document.ts').then(({ apiDocument }) =>
-      apiDocument(routesByTag, request.httpContext.version),
+      apiDocument(routesByTag, request.httpContext.services.version),
     )
     openApi.then((document) => respondWith(request, document)).catch((thrown) => request.crash(thrown))
   },

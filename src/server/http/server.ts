@@ -20,6 +20,7 @@ const appLoadMs = 3000
 export type HttpServerOptions = HttpContextOptions &
   ListenerOptions & { readonly timeouts?: Partial<HttpTimeouts> | undefined }
 
+/** Call `listen` to start it. */
 export class HttpServer {
   readonly #listener: Listener
   readonly #httpContext: HttpContext
@@ -57,7 +58,7 @@ export class HttpServer {
     setTimeout(() => {
       if (!this.#listener.isListening) return
       this.#loadApp().catch((error) =>
-        this.#httpContext.logger?.emit('node.error', {
+        this.#httpContext.services.logger?.emit('node.error', {
           what: 'The HTTP routes could not be loaded',
           error: stackOf(error),
         }),
@@ -86,13 +87,10 @@ export class HttpServer {
   }
 
   async #loadApp(): Promise<App> {
-    this.#loading ??= import('./app.ts').then(({ createApp }) => createApp(this.#httpContext.setDevLink !== undefined))
+    this.#loading ??= import('./app.ts').then(({ createApp }) =>
+      createApp(this.#httpContext.services.setDevLink !== undefined),
+    )
     this.#app = await this.#loading
     return this.#app
   }
-}
-
-/** Creates a server. Call `listen` to start it. */
-export function createHttpServer(options: HttpServerOptions): HttpServer {
-  return new HttpServer(options)
 }

@@ -1,7 +1,7 @@
 /** HTTP as a row of protocols.ts: the server of one thread, and its warm-up. */
 import { setTimeout as delay } from 'node:timers/promises'
 import type { ProtocolServer, Services } from '../services.ts'
-import { createHttpServer, type HttpServerOptions } from './server.ts'
+import { HttpServer, type HttpServerOptions } from './server.ts'
 import { warmUp } from './warm-up.ts'
 
 const warmUpPollMs = 50
@@ -19,7 +19,7 @@ export function createServer(services: Services): ProtocolServer {
     health: { ...health, readyProblems },
     requestIdPrefix: `${nodeId.slice(0, 4)}${thread.toString(36)}${Math.floor(Math.random() * 46656).toString(36)}-`,
   }
-  const server = createHttpServer(options)
+  const server = new HttpServer(options)
 
   /**
    * Starts when the node can serve. Stops when the first client arrives, to free the CPU for it.

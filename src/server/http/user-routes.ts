@@ -49,13 +49,15 @@ const unconfirmed = {
 const changed = named('UsersChanged', whole({ unconfirmed }))
 const changedUser = named('ChangedUser', whole({ ...userMembers, unconfirmed }))
 
+const usersOf = (request: NodeHttpRequest) => request.httpContext.services.users
+
 /** Makes a change, and responds with `document` and the members that have not applied it. */
 function change(request: NodeHttpRequest, change: UserChange, document: object = {}): void {
   const respond = ({ created, unconfirmed }: UserChangeResult): void => {
     const status = created || change.type === 'createToken' ? 201 : 200
     request.respondJson(status, [], JSON.stringify({ ...document, unconfirmed }))
   }
-  request.httpContext.users.change(change, request.requester, responding(request, respond))
+  usersOf(request).change(change, request.requester, responding(request, respond))
 }
 
 const credentialTypeOf = (request: NodeHttpRequest) => secretOf(request.fields.authorization ?? '')?.type
@@ -115,7 +117,7 @@ const postSession: Route = {
     withCaller(request, (caller) => {
       if (credentialTypeOf(request) === 'session')
         throw new SunwiseError('FORBIDDEN', 'A session cannot be extended. Log in with your password or token')
-      const created = request.httpContext.authenticator.createSession(caller)
+      const created = request.httpContext.services.authenticator.createSession(caller)
       if (created === undefined)
         throw new SunwiseError('USER_NOT_FOUND', 'Cannot create a session: requests need no login here')
       request.respondJson(201, ['Cache-Control', 'no-store'], JSON.stringify(created))
@@ -129,7 +131,7 @@ const listUsers: Route = {
   access: 'admin',
   summary: 'Lists users and their roles',
   responses: { 200: jsonResponse('All users', whole({ users: listOf(whole(userMembers)) })) },
-  handle: (request) => respondWith(request, { users: request.httpContext.users.all().map(describeUser) }),
+  handle: (request) => respondWith(request, { users: usersOf(request).all().map(describeUser) }),
 }
 
 const putUser: Route<{ readonly role: Role; readonly buckets?: string[] | null; readonly password?: string }> = {
@@ -193,7 +195,7 @@ const listTokens: Route = {
   responses: { 200: jsonResponse('The tokens, without their secrets', whole({ tokens: listOf(whole(tokenMembers)) })) },
   handle: (request) =>
     withCaller(request, (caller) => {
-      const tokens = request.httpContext.users
+      const tokens = usersOf(request)
         .tokens()
         .filter(({ user }) => caller.may('admin') || user === caller.name)
       respondWith(request, { tokens: tokens.map(describeToken) })
@@ -239,7 +241,7 @@ const revokeToken: Route = {
   errors: [...errors, 'TOKEN_NOT_FOUND'],
   handle: (request, { params: { id } }) =>
     withCaller(request, (caller) => {
-      const isAllowed = caller.may('admin') || request.httpContext.users.findToken(id)?.user === caller.name
+      const isAllowed = caller.may('admin') || usersOf(request).findToken(id)?.user === caller.name
       if (!isAllowed) throw forbidden(caller, 'admin', undefined)
       change(request, { type: 'revokeToken', id })
     }),
@@ -264,10 +266,12 @@ const backUpUsers: Route = {
     ),
   },
   handle(request) {
-    const users = request.httpContext.users
+    const users = usersOf(request)
       .all()
       .map((user) => ({ ...describeUser(user), passwordHash: withoutSessionSecret(user.passwordHash) }))
-    const tokens = request.httpContext.users.tokens().map((token) => ({ ...describeToken(token), hash: token.hash }))
+    const tokens = usersOf(request)
+      .tokens()
+      .map((token) => ({ ...describeToken(token), hash: token.hash }))
     request.respondJson(200, ['Cache-Control', 'no-store'], JSON.stringify({ users, tokens }))
   },
 }

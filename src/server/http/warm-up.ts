@@ -10,7 +10,7 @@ import { randomUUID } from 'node:crypto'
 import { connect } from 'node:net'
 import { Admission } from '../admission.ts'
 import { ClientCounters, createCounterMemory } from '../client-counters.ts'
-import { createHttpServer, type HttpServerOptions } from './server.ts'
+import { HttpServer, type HttpServerOptions } from './server.ts'
 
 const connections = 16
 const value = 'x'.repeat(100)
@@ -21,7 +21,7 @@ export async function warmUp(options: HttpServerOptions, isOver: () => boolean):
   const admission = new Admission({ ...options.admission.options, limits })
   const { authenticator, token } = options.authenticator.withSoleToken('default')
   const counters = new ClientCounters(createCounterMemory(['http'], 1), 'http')
-  const server = createHttpServer({ ...options, authenticator, admission, counters })
+  const server = new HttpServer({ ...options, authenticator, admission, counters })
   const { host, port } = await server.listen({ host: '127.0.0.1', port: 0 })
   await Promise.all(Array.from({ length: connections }, () => sendRequests(host, port, token, isOver)))
   await server.drain(0)

@@ -54,7 +54,7 @@ export const watchRoute: Route = {
     if (request.method === 'HEAD') return request.respond(200, headers, undefined)
     const key = query.key ?? query.prefix ?? new Uint8Array(0)
     const stream = new WatchStream(request, bucket.name, query, (consumer) =>
-      request.httpContext.watchers.watch(bucket, key, query.key === undefined, consumer),
+      request.httpContext.services.watchers.watch(bucket, key, query.key === undefined, consumer),
     )
     stream.begin(request.stream(headers, stream))
   },

@@ -21,7 +21,7 @@ import {
   operationNames,
   results,
 } from '../../../src/server/client-counters.ts'
-import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
+import { HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
 import { ListQueue } from '../../../src/server/list-queue.ts'
 import { Scheduler } from '../../../src/server/scheduler.ts'
 import { type ServerLimits, serverLimitsOf } from '../../../src/server/services.ts'
@@ -116,7 +116,7 @@ export class Harness {
       allowedHosts: ['kv.example'],
       ...options,
     }
-    this.server = createHttpServer(this.options)
+    this.server = new HttpServer(this.options)
   }
 
   static async start(options: Partial<HttpServerOptions> = {}, path?: RequestPath): Promise<Harness> {
