@@ -11,7 +11,7 @@
  *             Empty if the sequence exceeds its limit on work. It has then changed nothing.
  */
 import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
-import { ByteReader, ByteWriter, putU32 } from '../base/bytes.ts'
+import { ByteReader, ByteWriter, putU32, putU64 } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import type { Content } from '../versions/mutation.ts'
 import type { CommandSequenceOutput } from '../versions/strong/step.ts'
@@ -63,10 +63,7 @@ export function encodeCommandSequence({
   bytes[1] = (mayStop ? Flag.mayStop : 0) | (isHeavy ? Flag.isHeavy : 0) | (ttlMs === undefined ? 0 : Flag.hasTtl)
   putU32(bytes, 2, seed)
   putU32(bytes, 6, valueBytesMax)
-  if (ttlMs !== undefined) {
-    putU32(bytes, headBytes, ttlMs % 2 ** 32)
-    putU32(bytes, headBytes + 4, Math.floor(ttlMs / 2 ** 32))
-  }
+  if (ttlMs !== undefined) putU64(bytes, headBytes, ttlMs)
   for (const { command, args } of calls) {
     putU32(bytes, at, args.length)
     at += 4

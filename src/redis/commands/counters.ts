@@ -9,7 +9,7 @@ import type { Keyspace } from '../keyspace.ts'
 import { Refusal } from '../reply.ts'
 import { WorkCost } from '../work.ts'
 import { counterEdit } from './edits.ts'
-import { commandsOf } from './group.ts'
+import { type CommandEntry, commandsOf } from './group.ts'
 
 /** Adds two signed 64-bit integers. */
 export function checkedSum(a: bigint, b: bigint): bigint {
@@ -31,10 +31,12 @@ function increment(keyspace: Keyspace, key: string, amount: bigint): bigint {
   return total
 }
 
-function decrementBy(keyspace: Keyspace, args: Args): bigint {
+const incrementOf = (args: Args): bigint => bigIntegerOf(args[2]!)
+
+function decrementOf(args: Args): bigint {
   const amount = -bigIntegerOf(args[2]!)
   if (!isInRange(amount)) throw new Refusal('ERR decrement would overflow')
-  return increment(keyspace, args[1]!, amount)
+  return amount
 }
 
 function incrementByFloat(keyspace: Keyspace, args: Args): string {
@@ -46,43 +48,18 @@ function incrementByFloat(keyspace: Keyspace, args: Args): string {
   return total
 }
 
+/** Returns the part of a declaration that adds an amount to the integer in a key. */
+const adding = (amountOf: (args: Args) => bigint): Pick<CommandEntry, 'role' | 'run' | 'merging'> => ({
+  role: 'write',
+  run: (keyspace, args) => increment(keyspace, args[1]!, amountOf(args)),
+  merging: counterEdit(amountOf),
+})
+
 export const counterCommands = commandsOf('string', [
-  {
-    name: 'incr',
-    arity: 2,
-    role: 'write',
-    syntax: 'key',
-    summary: 'Adds 1 to an integer.',
-    run: (keyspace, args) => increment(keyspace, args[1]!, 1n),
-    merging: counterEdit(() => 1n),
-  },
-  {
-    name: 'decr',
-    arity: 2,
-    role: 'write',
-    syntax: 'key',
-    summary: 'Subtracts 1 from an integer.',
-    run: (keyspace, args) => increment(keyspace, args[1]!, -1n),
-    merging: counterEdit(() => -1n),
-  },
-  {
-    name: 'incrby',
-    arity: 3,
-    role: 'write',
-    syntax: 'key increment',
-    summary: 'Adds to an integer.',
-    run: (keyspace, args) => increment(keyspace, args[1]!, bigIntegerOf(args[2]!)),
-    merging: counterEdit((args) => BigInt(args[2]!)),
-  },
-  {
-    name: 'decrby',
-    arity: 3,
-    role: 'write',
-    syntax: 'key decrement',
-    summary: 'Subtracts from an integer.',
-    run: decrementBy,
-    merging: counterEdit((args) => -BigInt(args[2]!)),
-  },
+  { ...adding(() => 1n), name: 'incr', arity: 2, syntax: 'key', summary: 'Adds 1 to an integer.' },
+  { ...adding(() => -1n), name: 'decr', arity: 2, syntax: 'key', summary: 'Subtracts 1 from an integer.' },
+  { ...adding(incrementOf), name: 'incrby', arity: 3, syntax: 'key increment', summary: 'Adds to an integer.' },
+  { ...adding(decrementOf), name: 'decrby', arity: 3, syntax: 'key decrement', summary: 'Subtracts from an integer.' },
   {
     name: 'incrbyfloat',
     arity: 3,

@@ -37,10 +37,7 @@ const tooLate = refusalOf(
 
 function transactionOf(client: RedisClient): Transaction {
   if (client.transaction === undefined) {
-    const reset = (): void => {
-      client.resets.delete(reset)
-      endTransaction(client)
-    }
+    const reset = (): void => endTransaction(client)
     const memory = new Reservation(client.server.services.admission.bodies)
     client.transaction = { queued: undefined, isSpoiled: false, watched: [], memory, reset }
     client.resets.add(reset)
