@@ -130,14 +130,11 @@ export async function ifConditionHolds<Result>(write: Promise<Result>): Promise<
   try {
     return await write
   } catch (error) {
-    if (hasCode(error, 'PRECONDITION_FAILED')) return undefined
+    // Unlike `instanceof`, this works if a bundler has loaded the package twice.
+    if ((error as Partial<SunwiseError> | undefined)?.code === 'PRECONDITION_FAILED') return undefined
     throw error
   }
 }
-
-/** Unlike `instanceof`, this works if a bundler has loaded the package twice. */
-const hasCode = (error: unknown, code: SunwiseError['code']): boolean =>
-  (error as Partial<SunwiseError> | undefined)?.code === code
 
 /**
  * Returns the error to pass to a web framework. Frameworks respond with the `status` of an error,
