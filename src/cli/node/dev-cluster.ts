@@ -65,13 +65,8 @@ export type DevLayout = {
 
 /** Returns the nodes that `dev` should run. @throws SunwiseError `BAD_CONFIG` */
 export function devLayoutOf(context: CommandContext): DevLayout {
-  const countOf = (option: string, min: number, max: number): number | undefined => {
-    const parse = (text: string): number | undefined => {
-      const count = integerFrom(min)(text)
-      return count !== undefined && count <= max ? count : undefined
-    }
-    return parsedOption(context, option, parse, `a number from ${min} to ${max}`)
-  }
+  const countOf = (option: string, min: number, max: number): number | undefined =>
+    parsedOption(context, option, integerFrom(min, max), `a number from ${min} to ${max}`)
   const siteCount = countOf('sites', 2, siteNames.length)
   const nodes = countOf('nodes', 1, Math.floor(devNodesMax / (siteCount ?? 1)))
   if (siteCount === undefined) return { count: nodes ?? 1, sites: undefined }
@@ -174,9 +169,8 @@ class DevCluster {
   /** Number of early exits in a row, by node. */
   readonly #ends: number[] = []
   readonly #restarts = new Set<NodeJS.Timeout>()
-  readonly #settled: () => void
   /** Resolves when no node runs and none will be restarted. */
-  readonly #allEnded: Promise<void>
+  readonly #allEnded = Promise.withResolvers<void>()
   #isReady = false
   #isAnnounced = false
   #isStopping = false
@@ -191,9 +185,6 @@ class DevCluster {
     this.#directory = context.settings.dataDir!
     this.#words = commonWords(context, count)
     this.#ports = [...readPeerPorts(this.#directory)]
-    const { promise, resolve } = Promise.withResolvers<void>()
-    this.#allEnded = promise
-    this.#settled = resolve
   }
 
   /**
@@ -286,16 +277,8 @@ class DevCluster {
     return directoryClient(join(this.#directory, nameOf(index)), { attemptsMax: 1 })
   }
 
-  /** Lets all nodes finish their running requests and stop. */
-  stop(): void {
-    this.#end('SIGTERM')
-  }
-
-  kill(): void {
-    this.#end('SIGKILL')
-  }
-
-  #end(signal: 'SIGTERM' | 'SIGKILL'): void {
+  /** Stops all nodes. With SIGTERM, they finish their running requests first. */
+  stop(signal: 'SIGTERM' | 'SIGKILL' = 'SIGTERM'): void {
     this.#isStopping = true
     for (const restart of this.#restarts) clearTimeout(restart)
     this.#restarts.clear()
@@ -303,13 +286,19 @@ class DevCluster {
     this.#settle()
   }
 
+  #fail(what: string, error: unknown): void {
+    this.logger.emit('node.error', { what, error: String(error) })
+    this.#hasFailed = true
+    this.stop()
+  }
+
   #settle(): void {
-    if (this.#isStopping && this.#nodes.every((node) => node === undefined)) this.#settled()
+    if (this.#isStopping && this.#nodes.every((node) => node === undefined)) this.#allEnded.resolve()
   }
 
   /** Resolves when all nodes have ended. Returns false if one of them failed. */
   async ended(): Promise<boolean> {
-    await this.#allEnded
+    await this.#allEnded.promise
     return !this.#hasFailed
   }
 
@@ -318,8 +307,7 @@ class DevCluster {
    * another's port.
    */
   async #settledPorts(count: number): Promise<number[]> {
-    const isThere = (index: number): boolean => existsSync(join(this.#directory, nameOf(index)))
-    if (this.#ports[0] === undefined && isThere(1))
+    if (this.#ports[0] === undefined && existsSync(join(this.#directory, nameOf(1))))
       throw new SunwiseError(
         'DIRECTORY_UNUSABLE',
         `The nodes in ${this.#directory} cannot find each other: dev.json, which lists their ports, is missing or damaged`,
@@ -340,7 +328,7 @@ class DevCluster {
     return ports
   }
 
-  #spawn(index: number, peerPort: number, seeds: string): DevProcess {
+  #spawn(index: number, peerPort: number, seeds: string): void {
     const name = nameOf(index)
     const links = this.#links
     const own = [
@@ -368,7 +356,6 @@ class DevCluster {
       this.#onEnd(index, how, performance.now() - startedMs)
       this.#settle()
     })
-    return node
   }
 
   /** Logs a line of a node. The routine events of the start would only hide the examples. */
@@ -388,9 +375,7 @@ class DevCluster {
     try {
       writePeerPorts(this.#directory, this.#ports, this.#sites)
     } catch (error) {
-      this.logger.emit('node.error', { what: `cannot save the port of ${nameOf(index)}`, error: String(error) })
-      this.#hasFailed = true
-      this.stop()
+      this.#fail(`cannot save the port of ${nameOf(index)}`, error)
     }
   }
 
@@ -411,11 +396,7 @@ class DevCluster {
     log(`exited unexpectedly (${how}): restarting it in ${restartMs / 1000} s`)
     const restart = setTimeout(() => {
       this.#restarts.delete(restart)
-      this.#startAgain(index).catch((error: unknown) => {
-        this.logger.emit('node.error', { what: `cannot restart ${name}`, error: String(error) })
-        this.#hasFailed = true
-        this.stop()
-      })
+      this.#startAgain(index).catch((error: unknown) => this.#fail(`cannot restart ${name}`, error))
     }, restartMs)
     this.#restarts.add(restart)
   }
@@ -464,7 +445,7 @@ export async function devClusterCommand(context: CommandContext, layout: DevLayo
   const release = terminal.onSignal((signal) => {
     signals++
     if (signals > 1) {
-      cluster.kill()
+      cluster.stop('SIGKILL')
       terminal.exit(1)
     } else {
       cluster.logger.emit('node.stopping', { signal })

@@ -34,18 +34,13 @@ export function encodePeerPorts(ports: PeerPorts, sites?: readonly string[]): st
 
 /** Parses the file's content. Returns no ports if it is invalid. */
 export function decodePeerPorts(text: string): PeerPorts {
-  let content: unknown
   try {
-    content = JSON.parse(text)
+    const { version: found, peerPorts } = JSON.parse(text)
+    if (found !== version || !Array.isArray(peerPorts)) return []
+    return peerPorts.map((port) => (Number.isInteger(port) && port > 0 && port < 65_536 ? port : undefined))
   } catch {
     return []
   }
-  if (typeof content !== 'object' || content === null) return []
-  const { version: found, peerPorts } = content as Record<string, unknown>
-  if (found !== version || !Array.isArray(peerPorts)) return []
-  return peerPorts.map((port: unknown) =>
-    typeof port === 'number' && Number.isInteger(port) && port > 0 && port < 65_536 ? port : undefined,
-  )
 }
 
 const fileOf = (directory: string): string => join(directory, 'dev.json')
