@@ -258,8 +258,8 @@ test('The configuration files of docs/configuration.md are valid', () => {
   assert.ok(blocks.length > 0)
   for (const block of blocks) {
     const content = JSON.parse(block) as Record<string, unknown>
-    const { origins } = resolveSettings({ flags: {}, environment: {}, file: { path: 'config.json', content } })
-    for (const name of Object.keys(content)) assert.equal(origins[name as keyof typeof origins], 'file')
+    const { values } = resolveSettings({ flags: {}, environment: {}, file: { path: 'config.json', content } })
+    for (const name of Object.keys(content)) assert.ok(name in values, name)
   }
 })
 

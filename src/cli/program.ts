@@ -75,10 +75,7 @@ function addSettings(command: Command, names: readonly SettingName[]): void {
   for (const name of [...names, 'output'] as const) {
     const { flag, short, argument, env, help, fallback } = SettingTable[name]
     const flags = `${short === undefined ? '' : `${short}, `}${flag}${argument === undefined ? '' : ` ${argument}`}`
-    const notes = [fallback === undefined || fallback === '' ? '' : `default: ${fallback}`, `env: ${env}`].filter(
-      (text) => text !== '',
-    )
-    command.option(flags, `${help} (${notes.join(', ')})`)
+    command.option(flags, `${help} (${fallback ? `default: ${fallback}, ` : ''}env: ${env})`)
   }
   if (names.includes('endpoint'))
     command.option(

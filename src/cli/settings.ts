@@ -82,17 +82,13 @@ function parseWeight(text: string): number | undefined {
   return weight >= 0.01 && weight <= 100 ? weight : undefined
 }
 
-function parseHosts(text: string): readonly string[] | undefined {
-  const names = text.split(',').map((name) => name.trim())
-  if (text.trim() === '') return []
-  return names.every((name) => /^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)$/.test(name)) ? names : undefined
-}
-
-function parseAddresses(text: string): readonly string[] | undefined {
-  if (text.trim() === '') return []
-  const addresses = text.split(',').map((address) => address.trim())
-  return addresses.every((address) => parsePeerAddress(address) !== undefined) ? addresses : undefined
-}
+/** Returns a parser of comma-separated lists, which may be empty. */
+const listWhere =
+  (isValid: (item: string) => boolean) =>
+  (text: string): readonly string[] | undefined => {
+    const items = text.trim() === '' ? [] : text.split(',').map((item) => item.trim())
+    return items.every(isValid) ? items : undefined
+  }
 
 function parseFile(text: string): string | undefined {
   return text.includes('\0') ? undefined : text
@@ -174,7 +170,7 @@ const rows = {
     help: 'comma-separated addresses of the nodes of the cluster, the same on each host. This node joins them',
     expected: 'comma-separated host:port addresses',
     fallback: '',
-    parse: parseAddresses,
+    parse: listWhere((address) => parsePeerAddress(address) !== undefined),
     isList: true,
   },
   name: {
@@ -297,7 +293,7 @@ const rows = {
     help: 'comma-separated host names that clients may use, besides localhost, the address and the names in --tls-cert',
     expected: 'comma-separated host names',
     fallback: '',
-    parse: parseHosts,
+    parse: listWhere((name) => /^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)$/.test(name)),
     isList: true,
   },
   salvage: {
@@ -405,13 +401,9 @@ export type SettingSources = {
   readonly fallbacks?: Partial<Record<SettingName, string>>
 }
 
-/** The source of a value. */
-export type SettingOrigin = 'flag' | 'environment' | 'file' | 'default'
-
 /** The values of all settings. A value is undefined if it was not given and has no default. */
 export type ResolvedSettings = {
   readonly values: Partial<SettingValues> & Omit<SettingValues, 'dataDir' | 'redis' | 'peer' | 'weight'>
-  readonly origins: Readonly<Record<SettingName, SettingOrigin>>
   readonly warnings: readonly string[]
 }
 
@@ -490,27 +482,26 @@ export function resolveSettings(sources: SettingSources): ResolvedSettings {
   const { variables, warnings } = ownVariablesOf(sources.environment)
   const file = checkKeys(sources)
   const values: Record<string, unknown> = {}
-  const origins = {} as Record<SettingName, SettingOrigin>
   for (const name of settingNames) {
     const setting = SettingTable[name]
-    const candidates: [SettingOrigin, string, unknown][] = [
-      ['flag', setting.flag, sources.flags[name]],
-      ['environment', setting.env, variables[setting.env]],
-      ['file', `"${name}" in ${sources.file?.path}`, Object.hasOwn(file, name) ? file[name] : undefined],
-      ['default', `default of ${setting.flag}`, sources.fallbacks?.[name] ?? setting.fallback],
+    const candidates: [source: string, raw: unknown][] = [
+      [setting.flag, sources.flags[name]],
+      [setting.env, variables[setting.env]],
+      [`"${name}" in ${sources.file?.path}`, Object.hasOwn(file, name) ? file[name] : undefined],
+      [`default of ${setting.flag}`, sources.fallbacks?.[name] ?? setting.fallback],
     ]
-    const found = candidates.find(([, , raw]) => raw !== undefined)
-    origins[name] = found?.[0] ?? 'default'
+    const found = candidates.find(([, raw]) => raw !== undefined)
     if (found === undefined) continue
-    refuseUrlAsPath(found[1], setting.argument, found[2])
-    const text = textOf(found[2], setting.isList === true)
+    const [source, raw] = found
+    refuseUrlAsPath(source, setting.argument, raw)
+    const text = textOf(raw, setting.isList === true)
     const value = text === undefined ? undefined : setting.parse(text)
     if (value === undefined) {
       const expected = typeof setting.expected === 'string' ? setting.expected : setting.expected(text ?? '')
-      const shown = name === 'endpoint' ? withoutSecrets(text ?? JSON.stringify(found[2])) : found[2]
-      throw new SunwiseError('BAD_CONFIG', `${found[1]} is ${quoted(shown)}; expected ${expected}`)
+      const shown = name === 'endpoint' ? withoutSecrets(text ?? JSON.stringify(raw)) : raw
+      throw new SunwiseError('BAD_CONFIG', `${source} is ${quoted(shown)}; expected ${expected}`)
     }
     values[name] = value
   }
-  return { values: values as ResolvedSettings['values'], origins, warnings }
+  return { values: values as ResolvedSettings['values'], warnings }
 }

@@ -69,16 +69,14 @@ test('Settings: flags take precedence over environment, file and default', () =>
     for (const [sources, origin, expected] of cases) {
       const resolved = resolve(sources)
       assert.deepEqual(resolved.values[name], expected, `${name} from ${origin}`)
-      assert.equal(resolved.origins[name], origin, name)
     }
   }
 })
 
 test('Settings: every default passes its own check', () => {
-  const { values, origins } = resolve({})
+  const { values } = resolve({})
   for (const name of names) {
     assert.equal(values[name] === undefined, SettingTable[name].fallback === undefined, name)
-    assert.equal(origins[name], 'default')
   }
   assert.deepEqual(values.http, { host: '127.0.0.1', port: 7070 })
   assert.deepEqual([values.memory, values.durability, values.shards], [1024 ** 3, 'sync', 0])
