@@ -316,11 +316,11 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
   const listed: AsyncIterable<ListedKey & Partial<ListedEntry>> = client.bucket().list({
     values,
     onDegraded: degradedWarner(context, 'read'),
-    ...(r === undefined ? {} : { r }),
+    r,
     reverse: context.options['reverse'] === true,
     ...Object.fromEntries(bounds),
-    ...(prefix === undefined || prefix === '' ? {} : { prefix: keyOf(context, prefix) }),
-    ...(limit === undefined ? {} : { limit }),
+    prefix: prefix ? keyOf(context, prefix) : undefined,
+    limit,
   })
   for await (const { keyBytes: key, values: stored, etag } of listed) {
     const winner = stored?.[0]

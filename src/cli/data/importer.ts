@@ -63,7 +63,6 @@ export type ImporterOptions = {
    * the bucket's time to live does not apply. Each write is synced on a majority of its replicas.
    */
   readonly isRestore?: boolean
-  readonly signal?: AbortSignal
   /** Called once per record, in any order. `error` is undefined if the record was stored. */
   readonly onResult?: (ordinal: number, record: ImportRecord, error: SunwiseError | undefined) => void
 }
@@ -90,8 +89,7 @@ export class Importer {
   constructor(client: HttpClient, options: ImporterOptions) {
     this.#transport = client.transport(options.bucket)
     this.#options = options
-    const { signal, isRestore } = options
-    this.#shared = isRestore ? { signal, w: 'quorum', durability: 'sync' } : { signal }
+    this.#shared = options.isRestore ? { w: 'quorum', durability: 'sync' } : {}
   }
 
   /** All records up to this ordinal are settled: sending them again would not help. */
@@ -189,7 +187,7 @@ export class Importer {
         return
       }
       if (refusal === undefined) return
-      if (this.#options.signal?.aborted || performance.now() + pauseMs > giveUpAt) {
+      if (performance.now() + pauseMs > giveUpAt) {
         // A refusal that lasts this long is caused by the server, not by the record.
         this.#fail(refused, refusal)
         return
