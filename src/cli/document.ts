@@ -3,7 +3,8 @@ import { SunwiseError } from '../base/errors.ts'
 import type { HttpClient } from '../client/http-client.ts'
 import type { ClusterStatus } from '../cluster/status.ts'
 import type { CommandContext } from './command-context.ts'
-import { print } from './terminal.ts'
+import { formatDuration } from './quantity.ts'
+import { note, print } from './terminal.ts'
 
 export type Row = Readonly<Record<string, unknown>>
 
@@ -30,4 +31,16 @@ export function blockedText(document: Row): string {
 /** Prints a document as JSON with `-o json`, else the result of `text`. */
 export async function show(context: CommandContext, document: unknown, text: () => string): Promise<void> {
   await print(context.terminal.stdout, context.output === 'json' ? `${JSON.stringify(document)}\n` : text())
+}
+
+/** Prints the result of work that has run since `startedMs`: `fields` as JSON, or `text` on stderr. */
+export async function showDone(
+  context: CommandContext,
+  fields: object,
+  text: string,
+  startedMs: number,
+): Promise<void> {
+  const elapsedMs = Math.round(performance.now() - startedMs)
+  if (context.output === 'json') await print(context.terminal.stdout, `${JSON.stringify({ ...fields, elapsedMs })}\n`)
+  else note(context.terminal, `${text} in ${formatDuration(elapsedMs)}`)
 }

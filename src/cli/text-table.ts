@@ -1,7 +1,7 @@
-/** Formats rows as a table whose columns are as wide as their longest entry. */
+/** Formats rows as a table whose columns are as wide as their longest entry. A missing entry is `-`. */
 
-export function textTable(heads: readonly string[], rows: readonly (readonly string[])[]): string {
-  const lines = [heads, ...rows]
+export function textTable(heads: readonly string[], rows: readonly (readonly unknown[])[]): string {
+  const lines = [heads, ...rows.map((row) => row.map((entry) => String(entry ?? '-')))]
   const widths = heads.map((_, column) => Math.max(...lines.map((line) => line[column]!.length)))
   const lineOf = (line: readonly string[]): string =>
     line

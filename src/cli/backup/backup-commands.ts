@@ -4,9 +4,9 @@ import { SunwiseError } from '../../base/errors.ts'
 import { backupsKeptDefault } from '../../config.ts'
 import { type CommandContext, parsedOption } from '../command-context.ts'
 import { staleWarning } from '../data/exporter.ts'
-import { show } from '../document.ts'
+import { show, showDone } from '../document.ts'
 import type { ExitCode } from '../failure.ts'
-import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { formatBytes, formatCount } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
 import { note, print } from '../terminal.ts'
 import {
@@ -72,13 +72,6 @@ function warningOf(manifest: Manifest): string | undefined {
   return `warning: ${lacks} writes that were degraded, or acknowledged by less than a majority.${names}`
 }
 
-/** Prints the result of a command that has run since `startedMs`. */
-async function report(context: CommandContext, fields: object, text: string, startedMs: number): Promise<void> {
-  const elapsedMs = Math.round(performance.now() - startedMs)
-  if (context.output === 'json') await print(context.terminal.stdout, `${JSON.stringify({ ...fields, elapsedMs })}\n`)
-  else note(context.terminal, `${text} in ${formatDuration(elapsedMs)}`)
-}
-
 /** Adds a backup to `directory`. SIGINT aborts it, and a second one ends the process at once. */
 export async function backupCreateCommand(context: CommandContext, directory: string): Promise<void> {
   const { terminal } = context
@@ -96,7 +89,7 @@ export async function backupCreateCommand(context: CommandContext, directory: st
     if (warning !== undefined) note(terminal, warning)
     warnIfStale(context, manifest)
     const { fields, text } = summaryOf(number, manifest)
-    await report(context, fields, `backup ${number}: ${text}`, startedMs)
+    await showDone(context, fields, `backup ${number}: ${text}`, startedMs)
   } finally {
     release()
   }
@@ -133,7 +126,7 @@ export async function backupVerifyCommand(context: CommandContext, directory: st
   const findings = (await verifyBackup(context, backup)).map(({ message }) => message)
   const ok = findings.length === 0
   if (context.output !== 'json') for (const finding of findings) await print(context.terminal.stdout, `${finding}\n`)
-  await report(context, { number, ok, findings }, `backup ${number} is ${ok ? 'intact' : 'damaged'}; read`, startedMs)
+  await showDone(context, { number, ok, findings }, `backup ${number} is ${ok ? 'intact' : 'damaged'}; read`, startedMs)
   return ok ? 0 : 1
 }
 
@@ -150,6 +143,6 @@ export async function backupRestoreCommand(context: CommandContext, directory: s
   if (counts.failed > 0) parts.push(`${formatCount(counts.failed)} more FAILED`)
   parts.push(counted(counts.users, 'user'), counted(counts.tokens, 'token'))
   const text = `backup ${number} of ${created}: ${parts.join(', ')}; restored`
-  await report(context, { number, created, buckets, ...counts }, text, startedMs)
+  await showDone(context, { number, created, buckets, ...counts }, text, startedMs)
   return counts.failed === 0 ? 0 : 1
 }

@@ -10,6 +10,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
+import type { ClusterChangeName } from '../../cluster/admin-requests.ts'
 import { Limits } from '../../config.ts'
 import { type CommandContext, clientOf, hasSeveralNodes, textOption } from '../command-context.ts'
 import { blockedText, type Row, rowsOf, show } from '../document.ts'
@@ -20,16 +21,6 @@ import { textTable } from '../text-table.ts'
 import { NodeNames } from './node-names.ts'
 
 const pollMs = 250
-
-/** Returns the node that a word names. See `NodeNames.idOf`. */
-async function nodeOf(
-  client: HttpClient,
-  ...wanted: Parameters<NodeNames['idOf']>
-): Promise<{ readonly nodeId: string; readonly name: string }> {
-  const names = await NodeNames.of(client)
-  const nodeId = names.idOf(...wanted)
-  return { nodeId, name: names.nameOf(nodeId) }
-}
 
 /** Returns the ids of the nodes that the words name, and their comma-separated names. */
 async function nodesOf(
@@ -59,13 +50,11 @@ async function confirm(context: CommandContext, plan: Row): Promise<void> {
   throw new SunwiseError('BAD_CONFIG', 'Nothing was changed: pass --yes to accept these risks', { extra: { risks } })
 }
 
-type Change = Parameters<HttpClient['changeCluster']>[0]
-
 /** Makes or previews a change and prints the result. */
 async function change(
   context: CommandContext,
   client: HttpClient,
-  name: Change,
+  name: ClusterChangeName,
   body: Row,
   done: string,
 ): Promise<void> {
@@ -155,21 +144,17 @@ export async function clusterLeaveCommand(context: CommandContext, ...nodes: str
 /** Cancels the removal or replacement of a node. */
 export async function clusterStayCommand(context: CommandContext, node: string): Promise<void> {
   await using client = clientOf(context)
-  const { nodeId, name } = await nodeOf(client, node, 'leaving')
-  await change(context, client, 'stay', { nodeId }, `${name} stays`)
+  const names = await NodeNames.of(client)
+  const nodeId = names.idOf(node, 'leaving')
+  await change(context, client, 'stay', { nodeId }, `${names.nameOf(nodeId)} stays`)
 }
 
 /** Replaces a node with a waiting one. */
 export async function clusterReplaceCommand(context: CommandContext, node: string, by: string): Promise<void> {
   await using client = clientOf(context)
-  const [leaver, joiner] = [await nodeOf(client, node, 'normal'), await nodeOf(client, by, 'waiting')]
-  await change(
-    context,
-    client,
-    'replace',
-    { nodeId: leaver.nodeId, by: joiner.nodeId },
-    `${joiner.name} replaces ${leaver.name}`,
-  )
+  const names = await NodeNames.of(client)
+  const body = { nodeId: names.idOf(node, 'normal'), by: names.idOf(by, 'waiting') }
+  await change(context, client, 'replace', body, `${names.nameOf(body.by)} replaces ${names.nameOf(body.nodeId)}`)
 }
 
 /** Removes nodes that are down and will not come back, waiting nodes, or a site. */
@@ -194,13 +179,14 @@ export async function clusterAdjustCommand(context: CommandContext, node: string
   const { weight, zone } = context.options
   if (weight === undefined && zone === undefined)
     throw new SunwiseError('BAD_CONFIG', 'Nothing to change: give --weight or --zone')
-  const { nodeId, name } = await nodeOf(client, node, 'normal')
+  const names = await NodeNames.of(client)
+  const nodeId = names.idOf(node, 'normal')
   const body = {
     nodeId,
     ...(weight === undefined ? {} : { weight: context.settings.weight }),
     ...(zone === undefined ? {} : { zone: context.settings.zone }),
   }
-  await change(context, client, 'adjust', body, `${name} is adjusted`)
+  await change(context, client, 'adjust', body, `${names.nameOf(nodeId)} is adjusted`)
 }
 
 /** Shows or sets the replication factor. */
@@ -240,9 +226,9 @@ function planText(plan: Row, names: NodeNames): string {
   if (plan['nodes'] === undefined) return verdict
   const nodes = rowsOf(plan, 'nodes').map(({ nodeId, before, after, receives, bytes }) => [
     names.nameOf(nodeId),
-    String(before),
-    String(after),
-    String(receives),
+    before,
+    after,
+    receives,
     typeof bytes === 'number' ? formatBytes(bytes) : '?',
   ])
   const { replicasToMove, bytesToMove, etaMs } = plan

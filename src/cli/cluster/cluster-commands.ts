@@ -15,17 +15,17 @@ function membersTable(members: readonly Row[]): string {
   const showsSites = hasSeveralSites(members)
   const rows = members.map(
     ({ name, nodeId, address, site, zone, weight, state, isAlive, isVoter, partitions, protocol }) => [
-      name === undefined ? '-' : String(name),
-      String(nodeId),
-      String(address),
-      ...(showsSites ? [String(site)] : []),
-      zone === '' ? '-' : String(zone),
-      String(weight),
-      String(state),
+      name,
+      nodeId,
+      address,
+      ...(showsSites ? [site] : []),
+      zone || '-',
+      weight,
+      state,
       state === 'waiting' ? '-' : isAlive === true ? 'up' : 'down',
       isVoter === true ? 'yes' : 'no',
-      String(partitions),
-      protocol === undefined ? '-' : String(protocol),
+      partitions,
+      protocol,
     ],
   )
   const place = showsSites ? ['site', 'zone'] : ['zone']
@@ -58,7 +58,7 @@ export async function clusterRingCommand(context: CommandContext): Promise<void>
     const rows = [...groups.values()]
       .sort((a, b) => b.length - a.length)
       .map((group) => [
-        String(group.length),
+        group.length,
         ...cellsOf(group[0]!),
         rangesText(group.map(({ partition }) => Number(partition))),
       ])
@@ -93,9 +93,9 @@ export async function clusterExplainCommand(context: CommandContext, key: string
     const showsSites = hasSeveralSites(versions)
     const rows = versions.map(({ nodeId, site, error, values, etag }) => [
       nameOf(nodeId),
-      ...(showsSites ? [String(site)] : []),
-      String(error ?? values ?? 0),
-      String(etag ?? '-'),
+      ...(showsSites ? [site] : []),
+      error ?? values ?? 0,
+      etag,
     ])
     const quorums = `reads need ${reads} replicas${readNote}  writes need ${writes}${writeNote}`
     const head = `partition ${document['partition']}  ${quorums}\n`

@@ -2,7 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import type { ClusterStatus, Health, NodeStatus, SiteStatus, Task } from '../../cluster/status.ts'
+import type { ClusterStatus, NodeStatus, SiteStatus, Task } from '../../cluster/status.ts'
 import { type CommandContext, clientOf, durationOption } from '../command-context.ts'
 import { readStatus, show } from '../document.ts'
 import { type ExitCode, reportFailure } from '../failure.ts'
@@ -13,10 +13,7 @@ import { textTable } from '../text-table.ts'
 const pollMs = { wait: 250, watch: 1000 }
 const unwell: ExitCode = 7
 const clearScreen = '\x1b[H\x1b[2J'
-const colors = { ok: 'green', busy: 'green', warning: 'yellow', critical: 'red' } as const satisfies Record<
-  Health,
-  string
->
+const colors = { ok: 'green', busy: 'green', warning: 'yellow', critical: 'red' } as const
 
 export async function statusCommand(context: CommandContext): Promise<ExitCode> {
   const waitMs = durationOption(context, 'wait')

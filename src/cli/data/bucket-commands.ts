@@ -15,8 +15,6 @@ import { parseBytes } from '../quantity.ts'
 import { note, readLine } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
 
-const text = (value: unknown): string => (value === null || value === undefined ? '-' : String(value))
-
 /** Lists the buckets with their properties. */
 export async function bucketListCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
@@ -33,7 +31,7 @@ export async function bucketListCommand(context: CommandContext): Promise<void> 
       'valueBytesMax',
       'nonAtomicMulti',
     ]
-    const rows = rowsOf(document, 'buckets').map((bucket) => columns.map((column) => text(bucket[column])))
+    const rows = rowsOf(document, 'buckets').map((bucket) => columns.map((column) => bucket[column]))
     return textTable(columns, rows)
   })
 }

@@ -5,23 +5,22 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { FileProgress } from '../../data-directory/pinned-files.ts'
 import type { CommandContext } from '../command-context.ts'
+import { showDone } from '../document.ts'
 import type { ExitCode } from '../failure.ts'
 import { ProgressBar } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { note, print } from '../terminal.ts'
 import { devNodeDirectories } from './dev-ports.ts'
 
-/** Shows progress while `work` runs. Returns its result and its duration. */
+/** Shows progress while `work` runs. */
 async function followed<Result>(
   { terminal }: CommandContext,
   label: string,
   work: (onProgress: (progress: FileProgress) => void) => Promise<Result>,
-): Promise<{ readonly result: Result; readonly elapsedMs: number }> {
-  const started = performance.now()
+): Promise<Result> {
   const state = { label, count: 0, unit: 'files', bytes: 0 }
   using _progress = new ProgressBar(terminal, () => state)
-  const result = await work(({ files, ...sizes }) => Object.assign(state, sizes, { count: files }))
-  return { result, elapsedMs: performance.now() - started }
+  return await work(({ files, ...sizes }) => Object.assign(state, sizes, { count: files }))
 }
 
 function directoryOf({ settings }: CommandContext): string {
@@ -35,20 +34,17 @@ function directoryOf({ settings }: CommandContext): string {
 
 /** Copies --data-dir to `directory`. SIGINT aborts the copy, and a second one ends the process. */
 export async function checkpointCommand(context: CommandContext, directory: string): Promise<void> {
-  const { terminal, output } = context
+  const { terminal } = context
   const dataDirectory = directoryOf(context)
   const { createCheckpoint } = await import('../../data-directory/checkpoint.ts')
   const aborting = new AbortController()
   const release = terminal.onSignal(() => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort()))
-  const { result, elapsedMs } = await followed(context, 'checkpoint', (onProgress) =>
+  const startedMs = performance.now()
+  const result = await followed(context, 'checkpoint', (onProgress) =>
     createCheckpoint(dataDirectory, directory, { onProgress, signal: aborting.signal }),
   ).finally(release)
-  if (output === 'json') {
-    await print(terminal.stdout, `${JSON.stringify({ ...result, elapsedMs: Math.round(elapsedMs) })}\n`)
-    return
-  }
   const size = `${formatCount(result.files)} files, ${formatBytes(result.bytes)}`
-  note(terminal, `checkpoint "${directory}": ${size} in ${formatDuration(elapsedMs)}`)
+  await showDone(context, result, `checkpoint "${directory}": ${size}`, startedMs)
 }
 
 /** Checks all tables and logs of the data directory. Returns 1 if something is damaged. */
@@ -58,7 +54,8 @@ export async function verifyCommand(context: CommandContext): Promise<ExitCode> 
   const { checkDirectory } = await import('../../data-directory/directory-check.ts')
   const aborting = new AbortController()
   const release = terminal.onSignal(() => aborting.abort())
-  const { result, elapsedMs } = await followed(context, 'verify', (onProgress) =>
+  const startedMs = performance.now()
+  const result = await followed(context, 'verify', (onProgress) =>
     checkDirectory(dataDirectory, onProgress, aborting.signal),
   ).finally(release)
   const { tables, records, bytes, logs, findings } = result
@@ -75,6 +72,6 @@ export async function verifyCommand(context: CommandContext): Promise<ExitCode> 
       ? 'its logs are in use'
       : `${formatCount(logRecords!)} records in ${formatCount(logs.length)} logs`
   const verdict = isWell ? 'no damage' : 'damage found'
-  note(terminal, `${verdict}; checked ${inTables}; ${inLogs}; read in ${formatDuration(elapsedMs)}`)
+  note(terminal, `${verdict}; checked ${inTables}; ${inLogs}; read in ${formatDuration(performance.now() - startedMs)}`)
   return isWell ? 0 : 1
 }

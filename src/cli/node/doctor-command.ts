@@ -26,9 +26,10 @@ import { listenersOf, type ProtocolName } from '../../server/protocols.ts'
 import { segmentBytesOf } from '../../threads/memory-plan.ts'
 import { type Address, formatAddress } from '../../transport/peer-address.ts'
 import { type CommandContext, tlsFilesOf } from '../command-context.ts'
+import { show } from '../document.ts'
 import type { ExitCode } from '../failure.ts'
 import { formatBytes, formatCount } from '../quantity.ts'
-import { print, styled } from '../terminal.ts'
+import { styled } from '../terminal.ts'
 import { devNodeDirectories } from './dev-ports.ts'
 
 /**
@@ -323,22 +324,16 @@ export async function examine(settings: Examined, deepCheck: DeepCheck | undefin
 
 /** Prints the verdicts. Returns 1 if one of them is bad. */
 export async function doctorCommand(context: CommandContext, deepCheck: DeepCheck | undefined): Promise<ExitCode> {
-  const { terminal, settings, output } = context
+  const { terminal, settings } = context
   const { dataDir = './data/dev' } = settings
   const verdicts = await examine({ ...settings, dataDir, tls: tlsFilesOf(settings) }, deepCheck)
   const isWell = verdicts.every(({ state }) => state !== 'bad')
-  if (output === 'json') {
-    await print(terminal.stdout, `${JSON.stringify({ ok: isWell, verdicts })}\n`)
-    return isWell ? 0 : 1
-  }
   const styles = { ok: 'green', warning: 'yellow', bad: 'red' } as const
   const width = Math.max(...verdicts.map(({ check }) => check.length))
-  for (const { check, state, detail, advice } of verdicts) {
+  const lineOf = ({ check, state, detail, advice }: Verdict): string => {
     const shown = styled(terminal, terminal.stdout, styles[state], state.padEnd(7))
-    await print(
-      terminal.stdout,
-      `${shown}  ${check.padEnd(width)}  ${detail}${advice === undefined ? '' : `; ${advice}`}\n`,
-    )
+    return `${shown}  ${check.padEnd(width)}  ${detail}${advice === undefined ? '' : `; ${advice}`}\n`
   }
+  await show(context, { ok: isWell, verdicts }, () => verdicts.map(lineOf).join(''))
   return isWell ? 0 : 1
 }

@@ -32,11 +32,8 @@ export async function userListCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
   const document = (await client.admin('GET', 'users')).document
   await show(context, document, () => {
-    const rows = rowsOf(document, 'users').map(({ name, role, buckets }) => [
-      String(name),
-      String(role),
-      Array.isArray(buckets) ? buckets.join(',') : '*',
-    ])
+    const scopeOf = (buckets: unknown): string => (Array.isArray(buckets) ? buckets.join(',') : '*')
+    const rows = rowsOf(document, 'users').map(({ name, role, buckets }) => [name, role, scopeOf(buckets)])
     return textTable(['name', 'role', 'buckets'], rows)
   })
 }
@@ -75,8 +72,8 @@ export async function tokenListCommand(context: CommandContext): Promise<void> {
   const document = (await client.admin('GET', 'tokens')).document
   await show(context, document, () => {
     const rows = rowsOf(document, 'tokens').map(({ id, user, createdAtMs, description }) => [
-      String(id),
-      String(user),
+      id,
+      user,
       new Date(Number(createdAtMs)).toISOString().replace(/\.\d+Z$/, 'Z'),
       escapeCommands(String(description ?? '-')),
     ])
