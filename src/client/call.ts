@@ -1,15 +1,9 @@
 /** A request as callers describe it, and the parts of its text that depend on no server. */
 
+import type { CallOptions } from '../api/store.ts'
 import { refusalCodes } from '../api/write-kinds.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { HttpResponse } from './response-parser.ts'
-
-/** The limits of a request. */
-export type HttpCallOptions = {
-  /** Time limit for all attempts together, in milliseconds. */
-  readonly timeoutMs?: number | undefined
-  readonly signal?: AbortSignal | undefined
-}
 
 /** Headers by their lower-case names. Undefined values are left out. */
 export type CallHeaders = Record<string, string | undefined>
@@ -42,7 +36,8 @@ export type HttpCall = {
   readonly isStream?: boolean
   /** Statuses that count as success. */
   readonly accepted: readonly number[]
-  readonly options: HttpCallOptions
+  /** The time limit covers all attempts together. */
+  readonly options: CallOptions
   /** The number of a write. The sender marks it if an attempt other than the last may have been applied. */
   readonly number?: { mayHaveDuplicate: boolean; readonly parameters: string }
   /**

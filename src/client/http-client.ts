@@ -18,7 +18,7 @@ import type { ClusterChangeName, ClusterSubject } from '../cluster/admin-request
 import { Limits } from '../config.ts'
 import type { HttpCall } from './call.ts'
 import { type Json, parseJson } from './http-response.ts'
-import { type HttpCallOptions, HttpSender, type SenderOptions } from './http-sender.ts'
+import { HttpSender, type SenderOptions } from './http-sender.ts'
 import { HttpTransport } from './http-transport.ts'
 
 export type HttpClientOptions = Partial<Omit<SenderOptions, 'endpoints'>> & {
@@ -95,8 +95,8 @@ export class HttpClient {
   }
 
   /** Returns one of the server's documents about the cluster. */
-  async cluster(about: ClusterSubject | 'status', options: HttpCallOptions = {}): Promise<unknown> {
-    return this.#get(`/v1/${about}`, options)
+  async cluster(about: ClusterSubject | 'status'): Promise<unknown> {
+    return this.#get(`/v1/${about}`)
   }
 
   /** Returns where a key is stored, which nodes its requests need, and what each replica has. */
@@ -108,14 +108,14 @@ export class HttpClient {
    * Changes the cluster with `POST /v1/cluster/...`. Resolves when the nodes have agreed on the
    * change. Data moves afterwards. With mode `preview`, only returns the effects of the change.
    */
-  async changeCluster(change: ClusterChangeName, body: Json = {}, options: HttpCallOptions = {}): Promise<unknown> {
+  async changeCluster(change: ClusterChangeName, body: Json = {}): Promise<unknown> {
     const isRead = body['mode'] === 'preview'
-    return this.#document({ method: 'POST', path: `/v1/cluster/${change}`, ...jsonBody(body), isRead, options })
+    return this.#document({ method: 'POST', path: `/v1/cluster/${change}`, ...jsonBody(body), isRead })
   }
 
   /** Starts a comparison of all replicas. Resolves when it has started. */
-  async repair(options: HttpCallOptions = {}): Promise<unknown> {
-    return this.#document({ method: 'POST', path: '/v1/repair', isRead: false, isRepeatable: true, options })
+  async repair(): Promise<unknown> {
+    return this.#document({ method: 'POST', path: '/v1/repair', isRead: false, isRepeatable: true })
   }
 
   /** Returns the size of the largest value that the server accepts. */
@@ -124,16 +124,16 @@ export class HttpClient {
   }
 
   /** Returns the server's version document. */
-  async version(options: HttpCallOptions = {}): Promise<unknown> {
-    return this.#get('/version', options)
+  async version(): Promise<unknown> {
+    return this.#get('/version')
   }
 
-  #get(path: string, options: HttpCallOptions = {}): Promise<unknown> {
-    return this.#document({ method: 'GET', path, isRead: true, options })
+  #get(path: string): Promise<unknown> {
+    return this.#document({ method: 'GET', path, isRead: true })
   }
 
-  async #document(call: Omit<HttpCall, 'accepted'>): Promise<unknown> {
-    return parseJson((await this.#sender.call({ ...call, accepted: [200] })).body)
+  async #document(call: Omit<HttpCall, 'accepted' | 'options'>): Promise<unknown> {
+    return parseJson((await this.#sender.call({ ...call, accepted: [200], options: {} })).body)
   }
 
   /** Epoch of the ring by which requests are routed, or undefined if none is known. */

@@ -100,10 +100,7 @@ export function errorOfProblem(problem: Json, status: number, isRead: boolean): 
   const knownOutcome = outcome === 'none' || outcome === 'partial' || outcome === 'unknown' ? outcome : undefined
   const text = [detail, title].find((part) => typeof part === 'string' && part !== '') ?? `HTTP status ${status}`
   if (!known) return errorOfStatus(status, `${text}`, isRead)
-  return new SunwiseError(code as ErrorCode, `${text}`, {
-    extra,
-    ...(knownOutcome === undefined ? {} : { outcome: knownOutcome }),
-  })
+  return new SunwiseError(code as ErrorCode, `${text}`, { extra, outcome: knownOutcome })
 }
 
 const codeOfStatus: Readonly<Record<number, ErrorCode>> = {
