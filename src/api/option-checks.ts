@@ -42,21 +42,25 @@ const setOf = (names: readonly string[]): Record<string, true> => Object.fromEnt
 const namesOf = <Call extends CallName>(call: Call) =>
   setOf(optionsIn('calls', call).map(({ name }) => name)) as Record<OptionNameIn<'calls', Call>, true>
 
-export const optionsOfGet = new OptionValidator<GetOptions>(namesOf('get'), elsewhere)
-export const optionsOfPut = new OptionValidator<PutOptions>(namesOf('put'), elsewhere)
-export const optionsOfDelete = new OptionValidator<DeleteOptions>(namesOf('delete'), elsewhere)
-export const optionsOfUpdate = new OptionValidator<UpdateOptions>(namesOf('update'), elsewhere)
-export const optionsOfMerge = new OptionValidator<MergeOptions>(namesOf('merge'), elsewhere)
-export const optionsOfBatch = new OptionValidator<BatchOptions>(namesOf('batch'), elsewhere)
-export const optionsOfTouch = new OptionValidator<TouchOptions>(namesOf('touch'), elsewhere)
-export const optionsOfIncrement = new OptionValidator<IncrementOptions>(namesOf('increment'), elsewhere)
-export const optionsOfEdit = new OptionValidator<EditOptions>(namesOf('edit'), elsewhere)
-export const optionsOfTransaction = new OptionValidator<TransactionOptions>(namesOf('transaction'), elsewhere)
-export const optionsOfClear = new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere)
-export const optionsOfWatch = new OptionValidator<WatchOptions>(namesOf('watch'), elsewhere)
-export const optionsOfList = new OptionValidator<ListOptions>(namesOf('list'), elsewhere)
-export const optionsOfListPage = new OptionValidator<ListPageOptions>({ ...namesOf('list'), cursor: true }, elsewhere)
-export const optionsOfBucket = new OptionValidator<BucketOptions>({ schema: true }, { validator: 'schema' })
+/** The validator of the options of each call. */
+export const optionsOf = {
+  get: new OptionValidator<GetOptions>(namesOf('get'), elsewhere),
+  put: new OptionValidator<PutOptions>(namesOf('put'), elsewhere),
+  delete: new OptionValidator<DeleteOptions>(namesOf('delete'), elsewhere),
+  update: new OptionValidator<UpdateOptions>(namesOf('update'), elsewhere),
+  merge: new OptionValidator<MergeOptions>(namesOf('merge'), elsewhere),
+  batch: new OptionValidator<BatchOptions>(namesOf('batch'), elsewhere),
+  touch: new OptionValidator<TouchOptions>(namesOf('touch'), elsewhere),
+  increment: new OptionValidator<IncrementOptions>(namesOf('increment'), elsewhere),
+  edit: new OptionValidator<EditOptions>(namesOf('edit'), elsewhere),
+  transaction: new OptionValidator<TransactionOptions>(namesOf('transaction'), elsewhere),
+  clear: new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere),
+  watch: new OptionValidator<WatchOptions>(namesOf('watch'), elsewhere),
+  list: new OptionValidator<ListOptions>(namesOf('list'), elsewhere),
+  listPage: new OptionValidator<ListPageOptions>({ ...namesOf('list'), cursor: true }, elsewhere),
+  bucket: new OptionValidator<BucketOptions>({ schema: true }, { validator: 'schema' }),
+} as const
+
 /**
  * Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed
  * back.

@@ -1,4 +1,5 @@
 /** Turns the result of the function of an `update` or a `merge` into a write. */
+import { lastExpiryOf } from '../base/key-state.ts'
 import { type FoundValues, type PlainValue, textOfContext } from './results.ts'
 import type { MergeOptions, PutOptions, StoredValue, Value } from './store.ts'
 import { encodeReplacement, encodeValue } from './value-encoding.ts'
@@ -59,6 +60,6 @@ export function replace(
  */
 function latestExpiryOf(values: readonly PlainValue[]): Expiry {
   if (values.length === 0) return {}
-  const expiresAtMs = Math.max(...values.map((value) => value.expiresAtMs ?? Number.POSITIVE_INFINITY))
-  return expiresAtMs === Number.POSITIVE_INFINITY ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }
+  const expiresAtMs = lastExpiryOf(values)
+  return expiresAtMs === undefined ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }
 }

@@ -2,7 +2,7 @@
 import { SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
 import { dateNow, performance, sleep } from '../os/real-time.ts'
-import { degradedReporterOf, optionsOfWatch } from './option-checks.ts'
+import { degradedReporterOf, optionsOf } from './option-checks.ts'
 import type { WatchOptions } from './store.ts'
 import { ownBytesOfKey } from './to-bytes.ts'
 import type { KeyChange, Transport, WatchRequest } from './transport.ts'
@@ -17,7 +17,7 @@ const degradedMs = { first: 500, max: 30_000 } as const
 
 /** @throws SunwiseError `BAD_REQUEST`, `BAD_KEY`, `BAD_TIMEOUT` */
 function requestOf(options: WatchOptions): Omit<WatchRequest, 'degradedMsMax'> {
-  optionsOfWatch.check(options)
+  optionsOf.watch.check(options)
   const { key, prefix, values = true, onReady, signal, timeoutMs = timeoutMsDefault } = options
   checkSignal(signal)
   // A key that is undefined by mistake must not watch the whole bucket.
