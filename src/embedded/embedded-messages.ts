@@ -22,7 +22,10 @@ export type EmbeddedData = {
   readonly cluster: EmbeddedMember | undefined
   readonly http: EmbeddedHttp | undefined
   readonly joinTimeoutMs: number
-  /** Whether the directory is from data-directory/temporary-directory.ts. */
+  /**
+   * Whether the directory is from data-directory/temporary-directory.ts. The store then skips syncs,
+   * and removes its directory when it closes.
+   */
   readonly isTemporary: boolean
 }
 

@@ -9,7 +9,7 @@ import { Worker } from 'node:worker_threads'
 import { BytePool } from '../base/byte-pool.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { ClusterRequests } from '../cluster/admin-requests.ts'
-import { type Config, Limits } from '../config.ts'
+import type { Config } from '../config.ts'
 import { removeTemporaryDirectory } from '../data-directory/temporary-directory.ts'
 import { type LoggedEvent, loggedEvent } from '../monitoring/event-log.ts'
 import { SharedStatus } from '../node/member/shared-status.ts'
@@ -43,13 +43,9 @@ const errorOf = (message: ErrorMessage): SunwiseError =>
 
 type Log = (event: LoggedEvent) => void
 
-type StartOptions = {
-  readonly signal?: AbortSignal | undefined
-  readonly lockTimeoutMs?: number
-  readonly joinTimeoutMs?: number
-  readonly http?: EmbeddedData['http']
-  /** The store then skips syncs, and removes its directory when it closes. */
-  readonly isTemporary?: boolean
+type StartOptions = Omit<EmbeddedData, 'config' | 'cluster'> & {
+  readonly signal: AbortSignal | undefined
+  readonly lockTimeoutMs: number
 }
 
 type SynchronousReads = Pick<LocalReads, 'get' | 'getInto'>
@@ -101,19 +97,13 @@ export class EmbeddedStore {
   static async open(
     config: Config,
     log: Log | undefined,
-    cluster?: EmbeddedMember,
-    {
-      signal,
-      http,
-      isTemporary = false,
-      lockTimeoutMs = 0,
-      joinTimeoutMs = Limits.joinTimeoutMsDefault,
-    }: StartOptions = {},
+    cluster: EmbeddedMember | undefined,
+    { signal, lockTimeoutMs, ...options }: StartOptions,
   ): Promise<EmbeddedStore> {
     const deadlineMs = performance.now() + lockTimeoutMs
     for (;;) {
       try {
-        return await EmbeddedStore.#start({ config, cluster, http, joinTimeoutMs, isTemporary }, log, signal)
+        return await EmbeddedStore.#start({ config, cluster, ...options }, log, signal)
       } catch (error) {
         if ((error as SunwiseError).code !== 'DIRECTORY_LOCKED' || performance.now() >= deadlineMs) throw error
         const reason = `waiting for the lock of "${config.directory}", which is in use`

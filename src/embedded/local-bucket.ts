@@ -38,7 +38,7 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
     const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
     const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
     checkKeyBytes(bytes)
-    const value = this.#embedded.parts.reads.get(bucket.id, keyBytes, 0, bytes)
+    const value = this.#embedded.parts.reads.get(bucket.id, keyBytes, bytes)
     this.#embedded.counters.call(Operation.get, undefined, 0)
     return value
   }
@@ -50,12 +50,12 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
    * `getSync`.
    */
   getInto(key: Key, into: BytesLike): number {
-    const target = targetOf(into)
+    const target = bytesOfBuffer(into, 'target', 'BAD_REQUEST')
     const bucket = this.#transport.bucket()
     const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
     const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
     checkKeyBytes(bytes)
-    const length = this.#embedded.parts.reads.getInto(bucket.id, keyBytes, 0, bytes, target)
+    const length = this.#embedded.parts.reads.getInto(bucket.id, keyBytes, bytes, target)
     this.#embedded.counters.call(Operation.get, undefined, 0)
     return length
   }
@@ -76,10 +76,6 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
     }
     return key.length
   }
-}
-
-function targetOf(into: BytesLike): Uint8Array {
-  return into instanceof Uint8Array && into.length > 0 ? into : bytesOfBuffer(into, 'target', 'BAD_REQUEST')
 }
 
 function checkKeyBytes(bytes: number): void {

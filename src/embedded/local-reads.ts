@@ -59,14 +59,13 @@ export class LocalReads {
 
   /**
    * Returns the value of a key as fresh bytes, or undefined if it has none. Of siblings it returns
-   * the winner.
+   * the winner. The key is the first `keyBytes` bytes of `key`.
    *
    * @throws SHARD_UNAVAILABLE while the shard recovers; OVERLOADED if a writer changes the key all
    * the time; NOT_RESIDENT if only the shard thread can read the key.
    */
-  get(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number): Uint8Array | undefined {
-    this.#locate(bucketId, key, keyStart, keyEnd)
-    const keyBytes = keyEnd - keyStart
+  get(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
+    this.#locate(bucketId, key, keyBytes)
     for (let round = 0; ; round++) {
       this.#waitFor(round)
       const at = this.#slabNext
@@ -75,7 +74,7 @@ export class LocalReads {
         this.#hash.low,
         bucketId,
         key,
-        keyStart,
+        0,
         keyBytes,
         this.#slab,
         this.#slabWords,
@@ -86,11 +85,11 @@ export class LocalReads {
         return new Uint8Array(this.#slab.buffer, at, result)
       }
       if (result === ReadResult.absent) return undefined
-      if (result === ReadResult.special) return this.#getSpecial(bucketId, key, keyStart, keyBytes)
+      if (result === ReadResult.special) return this.#getSpecial(bucketId, key, keyBytes)
       if (result === ReadResult.tooSmall) {
         const needed = this.#reader!.neededBytes
         if (needed > slabValueBytesMax) {
-          const value = this.#getLarge(bucketId, key, keyStart, keyBytes, needed)
+          const value = this.#getLarge(bucketId, key, keyBytes, needed)
           if (value !== undefined) return value
         } else {
           this.#slab = new Uint8Array(slabBytes)
@@ -109,8 +108,8 @@ export class LocalReads {
    *
    * @throws SHARD_UNAVAILABLE, OVERLOADED, NOT_RESIDENT as `get`.
    */
-  getInto(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number, into: Uint8Array): number {
-    this.#locate(bucketId, key, keyStart, keyEnd)
+  getInto(bucketId: number, key: Uint8Array, keyBytes: number, into: Uint8Array): number {
+    this.#locate(bucketId, key, keyBytes)
     if (into !== this.#into) {
       this.#into = into
       const isAligned = (into.byteOffset & 3) === 0
@@ -121,25 +120,25 @@ export class LocalReads {
       this.#hash.low,
       bucketId,
       key,
-      keyStart,
-      keyEnd - keyStart,
+      0,
+      keyBytes,
       into,
       this.#intoWords,
       0,
     )
     if (result >= 0 || result === ReadResult.absent) return result
     if (result === ReadResult.tooSmall) return -2 - this.#reader!.neededBytes
-    const value = this.get(bucketId, key, keyStart, keyEnd)
+    const value = this.get(bucketId, key, keyBytes)
     if (value === undefined) return -1
     if (value.length > into.length) return -2 - value.length
     into.set(value)
     return value.length
   }
 
-  #locate(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number): void {
-    this.#partition = partitionOfSlot(slotOfKey(key, keyStart, keyEnd))
+  #locate(bucketId: number, key: Uint8Array, keyBytes: number): void {
+    this.#partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
     this.#reader = this.#options.readerOf(shardOfPartition(this.#partition, this.#options.shards))
-    this.#hash.update(bucketId, key, keyStart, keyEnd)
+    this.#hash.update(bucketId, key, 0, keyBytes)
   }
 
   /** Call this before each round of a read. */
@@ -151,25 +150,19 @@ export class LocalReads {
     this.#options.pause()
   }
 
-  #getLarge(
-    bucketId: number,
-    key: Uint8Array,
-    keyStart: number,
-    keyBytes: number,
-    neededBytes: number,
-  ): Uint8Array | undefined {
+  #getLarge(bucketId: number, key: Uint8Array, keyBytes: number, neededBytes: number): Uint8Array | undefined {
     const words = new Int32Array((neededBytes + 3) >>> 2)
     const bytes = new Uint8Array(words.buffer)
     const reader = this.#reader!
-    const result = reader.readValue(this.#partition, this.#hash.low, bucketId, key, keyStart, keyBytes, bytes, words, 0)
+    const result = reader.readValue(this.#partition, this.#hash.low, bucketId, key, 0, keyBytes, bytes, words, 0)
     return result >= 0 ? bytes.subarray(0, result) : undefined
   }
 
-  #getSpecial(bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): Uint8Array | undefined {
+  #getSpecial(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
     const reader = this.#reader!
     for (let round = 0; ; round++) {
       this.#waitFor(round)
-      const result = reader.readRecord(this.#partition, this.#hash.low, bucketId, key, keyStart, keyBytes, this.#record)
+      const result = reader.readRecord(this.#partition, this.#hash.low, bucketId, key, 0, keyBytes, this.#record)
       if (result > 0) {
         const set = decodeRecord(this.#recordBytes, this.#record, 0)
         if (set.versions.some(({ contentType }) => contentType === mergingContentType))

@@ -24,21 +24,21 @@ export class MemberReads {
   }
 
   /** As `LocalReads.get`. @throws NOT_RESIDENT also if other nodes must be queried */
-  get(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number): Uint8Array | undefined {
-    const partition = partitionOfSlot(slotOfKey(key, keyStart, keyEnd))
+  get(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
+    const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
     for (;;) {
       const routeWord = this.#routeWordOf(partition)
-      const value = this.#options.reads.get(bucketId, key, keyStart, keyEnd)
+      const value = this.#options.reads.get(bucketId, key, keyBytes)
       if (this.#options.sharedRouting.at(partition) === routeWord) return value
     }
   }
 
   /** As `LocalReads.getInto`. @throws NOT_RESIDENT also if other nodes must be queried */
-  getInto(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number, into: Uint8Array): number {
-    const partition = partitionOfSlot(slotOfKey(key, keyStart, keyEnd))
+  getInto(bucketId: number, key: Uint8Array, keyBytes: number, into: Uint8Array): number {
+    const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
     for (;;) {
       const routeWord = this.#routeWordOf(partition)
-      const result = this.#options.reads.getInto(bucketId, key, keyStart, keyEnd, into)
+      const result = this.#options.reads.getInto(bucketId, key, keyBytes, into)
       if (this.#options.sharedRouting.at(partition) === routeWord) return result
     }
   }
