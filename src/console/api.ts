@@ -4,14 +4,11 @@
 export class ApiError extends Error {
   readonly status: number
   readonly code: string
-  /** All members of the problem document. */
-  readonly problem: Readonly<Record<string, unknown>>
 
-  constructor(status: number, code: string, message: string, problem: Record<string, unknown> = {}) {
+  constructor(status: number, code: string, message: string) {
     super(message)
     this.status = status
     this.code = code
-    this.problem = problem
   }
 }
 
@@ -69,7 +66,7 @@ export async function errorOf(response: Response): Promise<ApiError> {
   // A proxy may respond with a page of its own.
   const problem = await response.json().catch(() => ({}))
   const { code = 'UNREACHABLE', detail = `The request failed with status ${response.status}` } = problem
-  return new ApiError(response.status, code, detail, problem)
+  return new ApiError(response.status, code, detail)
 }
 
 export async function getJson<Result>(path: string, options?: RequestOptions): Promise<Result> {

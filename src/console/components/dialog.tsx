@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact'
 import { useId, useLayoutEffect, useRef } from 'preact/hooks'
-import { useAction } from '../state/requests.ts'
+import { submitting, useAction } from '../state/requests.ts'
 import { Button } from './button.tsx'
 import { ErrorNotice } from './notice.tsx'
 
@@ -32,12 +32,7 @@ export function Dialog({ title, submitLabel, isDangerous, isWide, canSubmit = tr
   }, [])
   return (
     <dialog ref={element} class={isWide ? 'dialog wide' : 'dialog'} aria-labelledby={titleId} onClose={props.onClose}>
-      <form
-        onSubmit={(event) => {
-          event.preventDefault()
-          submit.run()
-        }}
-      >
+      <form onSubmit={submitting(submit.run)}>
         <h2 id={titleId}>{title}</h2>
         <div class="dialog-body stack">
           {props.children}

@@ -3,7 +3,7 @@ import { Button } from '../components/button.tsx'
 import { Field } from '../components/field.tsx'
 import { ErrorNotice, Notice } from '../components/notice.tsx'
 import { Segments } from '../components/segments.tsx'
-import { useAction } from '../state/requests.ts'
+import { submitting, useAction } from '../state/requests.ts'
 import { basicAuthorization, logIn } from '../state/session.ts'
 import { Brand } from './brand.tsx'
 
@@ -27,14 +27,7 @@ export function Login({ reason }: { reason: string | undefined }) {
   return (
     <main class="centered">
       <Brand />
-      <form
-        ref={form}
-        class="login card stack"
-        onSubmit={(event) => {
-          event.preventDefault()
-          submit.run()
-        }}
-      >
+      <form ref={form} class="login card stack" onSubmit={submitting(submit.run)}>
         <div>
           <h1>Log in</h1>
           <p class="muted">to the node at {location.host}</p>

@@ -54,3 +54,11 @@ export function useAction<Inputs extends unknown[]>(act: (...inputs: Inputs) => 
   }
   return { isBusy, error, run }
 }
+
+/** Returns an event handler that calls `run`, and keeps the browser from submitting the form itself. */
+export function submitting(run: () => void): (event: Event) => void {
+  return (event) => {
+    event.preventDefault()
+    run()
+  }
+}

@@ -4,7 +4,7 @@ import { Button } from '../../components/button.tsx'
 import { Icon } from '../../components/icon.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
 import { formatBytes, formatDuration, plural } from '../../format.ts'
-import { useLoad } from '../../state/requests.ts'
+import { submitting, useLoad } from '../../state/requests.ts'
 import { linkTo, navigate, type PageRoute, useRoute } from '../../state/router.ts'
 import { type ListedKeyJson, listKeys } from './key-api.ts'
 
@@ -46,8 +46,7 @@ export function KeyList({ bucket, selected, changes }: Props) {
   const previous = useRef(new Map<string, string | undefined>()).current
   const link = (changed: PageRoute['params']): string =>
     linkTo('keys', { bucket, prefix, cursor, key: selected, ...changed })
-  const search = (event: Event): void => {
-    event.preventDefault()
+  const search = (): void => {
     if (typed === prefix && cursor === undefined) page.reload()
     else navigate(link({ prefix: typed, cursor: undefined }))
   }
@@ -59,7 +58,7 @@ export function KeyList({ bucket, selected, changes }: Props) {
   const isPaged = next !== undefined || cursor !== undefined
   return (
     <section class="card key-list" aria-label="Keys">
-      <form onSubmit={search}>
+      <form onSubmit={submitting(search)}>
         <input
           type="search"
           class="mono"

@@ -9,7 +9,7 @@ import { Field } from '../../components/field.tsx'
 import { ErrorNotice } from '../../components/notice.tsx'
 import { Segments } from '../../components/segments.tsx'
 import { type Column, Table } from '../../components/table.tsx'
-import { type AsyncAction, useAction } from '../../state/requests.ts'
+import { type AsyncAction, submitting, useAction } from '../../state/requests.ts'
 import { decodeUtf8 } from './bytes.ts'
 import { editKey, incrementKey, type KeyTarget, type LoadedValue, touchKey } from './key-api.ts'
 import { ValueFacts, ValueView } from './value-view.tsx'
@@ -128,21 +128,11 @@ function Rows({ target, change, value, kind, mayWrite }: RowsProps) {
   )
 }
 
-function ChangeForm({
-  change,
-  send,
-  children,
-}: {
-  change: Change
-  send(): Promise<unknown>
-  children: ComponentChildren
-}) {
-  const submit = (event: Event): void => {
-    event.preventDefault()
-    change.run(send)
-  }
+type ChangeFormProps = { change: Change; send(): Promise<unknown>; children: ComponentChildren }
+
+function ChangeForm({ change, send, children }: ChangeFormProps) {
   return (
-    <form class="merging-form" onSubmit={submit}>
+    <form class="merging-form" onSubmit={submitting(() => change.run(send))}>
       {children}
     </form>
   )

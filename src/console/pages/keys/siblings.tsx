@@ -1,6 +1,7 @@
 /** Shows the siblings of a key side by side, and resolves them: by keeping one, or by a merge. */
 import type { ComponentChildren } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
+import { lastExpiryOf } from '../../../base/key-state.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
 import { formatBytes, formatCount, plural } from '../../format.ts'
@@ -99,8 +100,7 @@ function Merge({ rows, format, ...props }: Props & { rows: readonly DifferenceRo
   const onToggle = (row: number, column: number): void =>
     setSelection(selection.with(row, toggle(rows[row]!, selection[row]!, column, format)))
   // The merged value has parts of every sibling, so it must not expire before any of them.
-  const latestMs = Math.max(...values.map(({ expiresAtMs }) => expiresAtMs ?? Infinity))
-  const base = { ...values[0]!, expiresAtMs: latestMs === Infinity ? undefined : latestMs }
+  const base = { ...values[0]!, expiresAtMs: lastExpiryOf(values) }
   return (
     <>
       <SiblingTable {...props}>

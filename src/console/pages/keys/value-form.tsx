@@ -5,7 +5,7 @@ import { Button } from '../../components/button.tsx'
 import { Field } from '../../components/field.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { formatBytes, formatDateTime } from '../../format.ts'
-import { useAction } from '../../state/requests.ts'
+import { submitting, useAction } from '../../state/requests.ts'
 import { sizeLimitsOf } from '../buckets/guarantees.ts'
 import type { Bytes } from './bytes.ts'
 import { draftOf, editableBytesMax, editFormatsOf, type Format, parseDraft } from './formats.ts'
@@ -82,10 +82,7 @@ export function ValueForm({ target, version, base, submitLabel, bytesOf, childre
       throw new Error('The value was not saved, because the key has changed')
     }
   })
-  const submit = (event: Event): void => {
-    event.preventDefault()
-    save.run()
-  }
+  const submit = submitting(save.run)
   const kept = isNew
     ? target.bucket.ttl && `After ${target.bucket.ttl}, as the bucket says`
     : base.expiresAtMs && formatDateTime(base.expiresAtMs)

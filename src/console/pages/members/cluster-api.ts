@@ -24,8 +24,6 @@ type PreviewedChange =
   | { readonly type: 'replace'; readonly leaver: string; readonly joiner: Joiner }
 
 export type Cluster = {
-  readonly epoch: number
-  readonly partitions: number
   readonly replicationFactor: number
   readonly members: readonly MemberJson[]
   readonly waiting: readonly Joiner[]

@@ -7,6 +7,9 @@ import { formatBytes, formatCount, formatDuration } from '../../format.ts'
 
 const unknown = <span class="muted">–</span>
 
+const figure = (value: number | undefined, format: typeof formatCount) =>
+  value === undefined ? unknown : format(value)
+
 export function NodeTable({ status: { sites, nodes, atMs } }: { status: ClusterStatus }) {
   const columns: Column<NodeStatus>[] = [
     {
@@ -29,17 +32,9 @@ export function NodeTable({ status: { sites, nodes, atMs } }: { status: ClusterS
     { title: 'Zone', cell: ({ zone }) => zone || unknown },
     { title: 'Version', cell: ({ version }) => version ?? unknown },
     { title: 'Partitions', isRight: true, cell: ({ partitions }) => formatCount(partitions) },
-    {
-      title: 'Leads',
-      isRight: true,
-      cell: ({ ledPartitions: led }) => (led === undefined ? unknown : formatCount(led)),
-    },
-    { title: 'Keys', isRight: true, cell: ({ keys }) => (keys === undefined ? unknown : formatCount(keys)) },
-    {
-      title: 'Memory',
-      isRight: true,
-      cell: ({ memoryBytes }) => (memoryBytes === undefined ? unknown : formatBytes(memoryBytes)),
-    },
+    { title: 'Leads', isRight: true, cell: ({ ledPartitions }) => figure(ledPartitions, formatCount) },
+    { title: 'Keys', isRight: true, cell: ({ keys }) => figure(keys, formatCount) },
+    { title: 'Memory', isRight: true, cell: ({ memoryBytes }) => figure(memoryBytes, formatBytes) },
     {
       title: 'Disk',
       cell: ({ diskBytes: used, diskFreeBytes: free = 0 }) =>

@@ -9,13 +9,8 @@ const severityOf = { fail: 'critical', degrade: 'warning' } as const
 export function Verdict({ status: { health, summary, impacts, problems, nodes, atMs } }: { status: ClusterStatus }) {
   const sentences = summary.split(/(?<=\.) /)
   // The headline has the impact and its cause. The remaining sentences are advice.
-  const rest = sentences.splice(
-    1 +
-      Math.max(
-        0,
-        sentences.findIndex((text) => text.startsWith('Since ')),
-      ),
-  )
+  const causeAt = sentences.findIndex((text) => text.startsWith('Since '))
+  const rest = sentences.splice(1 + Math.max(0, causeAt))
   const headline = sentences.join(' ')
   // A headline about several nodes gives only one start time, so their problems stay in the list.
   const others = problems.filter(
