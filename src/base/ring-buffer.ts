@@ -58,7 +58,6 @@ const ringMagic = 0x31525753 // 'SWR1' in little-endian bytes
 export const stampMask = 0x474e4952 // 'RING'
 /** Offset of the data within a ring buffer. */
 export const ringHeaderBytes = 1024
-const lineBytes = 128
 
 /** Offsets of the header fields, in 4-byte words. */
 export const HeaderWord = {
@@ -91,14 +90,7 @@ export const pad8 = (bytes: number): number => (bytes + 7) & ~7
  */
 export type RingRegion = {
   readonly buffer: SharedArrayBuffer
-  /** A multiple of 128. */
-  readonly byteOffset: number
   readonly capacityBytes: number
-}
-
-/** Returns the shared memory that a ring buffer needs, including its header. */
-export function ringBytesTotal(capacityBytes: number): number {
-  return ringHeaderBytes + capacityBytes
 }
 
 /**
@@ -106,36 +98,21 @@ export function ringBytesTotal(capacityBytes: number): number {
  * GiB.
  */
 export function createRing(capacityBytes: number): RingRegion {
-  assertCapacity(capacityBytes)
-  return createRingAt(new SharedArrayBuffer(ringBytesTotal(capacityBytes)), 0, capacityBytes)
-}
-
-/**
- * Creates a ring buffer inside a larger buffer. Its `ringBytesTotal` bytes must be zero and must
- * never be used for anything else.
- */
-export function createRingAt(buffer: SharedArrayBuffer, byteOffset: number, capacityBytes: number): RingRegion {
-  assertCapacity(capacityBytes)
-  assert(byteOffset % lineBytes === 0, 'A ring buffer must start at a multiple of 128 bytes')
-  assert(byteOffset + ringBytesTotal(capacityBytes) <= buffer.byteLength, 'A ring buffer must lie within its buffer')
-  const header = new Int32Array(buffer, byteOffset, ringHeaderBytes >> 2)
-  assert(header[HeaderWord.magic] === 0, 'A ring buffer must be placed in fresh memory')
-  header[HeaderWord.capacity] = capacityBytes
-  Atomics.store(header, HeaderWord.magic, ringMagic)
-  return { buffer, byteOffset, capacityBytes }
-}
-
-function assertCapacity(capacityBytes: number): void {
   const isPowerOfTwo = Number.isInteger(capacityBytes) && (capacityBytes & (capacityBytes - 1)) === 0
   assert(
     isPowerOfTwo && capacityBytes >= capacityBytesMin && capacityBytes <= capacityBytesMax,
     'The capacity of a ring buffer must be a power of two from 128 B to 1 GiB',
   )
+  const buffer = new SharedArrayBuffer(ringHeaderBytes + capacityBytes)
+  const header = new Int32Array(buffer, 0, ringHeaderBytes >> 2)
+  header[HeaderWord.capacity] = capacityBytes
+  Atomics.store(header, HeaderWord.magic, ringMagic)
+  return { buffer, capacityBytes }
 }
 
 /** Returns the header as words. Asserts that the region holds a ring buffer. */
 export function headerOf(region: RingRegion): Int32Array {
-  const header = new Int32Array(region.buffer, region.byteOffset, ringHeaderBytes >> 2)
+  const header = new Int32Array(region.buffer, 0, ringHeaderBytes >> 2)
   assert(Atomics.load(header, HeaderWord.magic) === ringMagic, 'The region holds no ring buffer')
   assert(header[HeaderWord.capacity] === region.capacityBytes, 'The region holds a ring buffer of another capacity')
   return header

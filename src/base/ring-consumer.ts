@@ -61,8 +61,8 @@ export class RingConsumer {
     this.#header = headerOf(region)
     this.#capacityBytes = region.capacityBytes
     this.#indexMask = region.capacityBytes - 1
-    this.#u8 = new Uint8Array(region.buffer, region.byteOffset + ringHeaderBytes, region.capacityBytes)
-    this.#i32 = new Int32Array(region.buffer, region.byteOffset + ringHeaderBytes, region.capacityBytes >> 2)
+    this.#u8 = new Uint8Array(region.buffer, ringHeaderBytes, region.capacityBytes)
+    this.#i32 = new Int32Array(region.buffer, ringHeaderBytes, region.capacityBytes >> 2)
     this.#messageBytesMax = options.messageBytesMax
     assert(Atomics.load(this.#header, HeaderWord.read) === 0, 'A ring buffer must never have a second consumer')
   }

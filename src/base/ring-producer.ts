@@ -65,8 +65,8 @@ export class RingProducer {
     this.#header = headerOf(region)
     this.#capacityBytes = region.capacityBytes
     this.#indexMask = region.capacityBytes - 1
-    this.#u8 = new Uint8Array(region.buffer, region.byteOffset + ringHeaderBytes, region.capacityBytes)
-    this.#i32 = new Int32Array(region.buffer, region.byteOffset + ringHeaderBytes, region.capacityBytes >> 2)
+    this.#u8 = new Uint8Array(region.buffer, ringHeaderBytes, region.capacityBytes)
+    this.#i32 = new Int32Array(region.buffer, ringHeaderBytes, region.capacityBytes >> 2)
     this.#targetU8 = this.#u8
     this.#targetI32 = this.#i32
     this.#messageBytesMax = options.messageBytesMax

@@ -8,7 +8,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { AssertionError } from '../../src/base/assert.ts'
 import type { RingRegion } from '../../src/base/ring-buffer.ts'
-import { createRing, createRingAt, frameBytesMaxOf, ringBytesTotal } from '../../src/base/ring-buffer.ts'
+import { createRing, frameBytesMaxOf } from '../../src/base/ring-buffer.ts'
 import type { RingHandler } from '../../src/base/ring-consumer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
@@ -51,7 +51,6 @@ const nothing: RingHandler = () => {}
 
 test('createRing() uses the documented layout of header, frames, padding and pieces', () => {
   const { region, producer, consumer } = pairOf(128)
-  assert.equal(ringBytesTotal(128), 1024 + 128)
   assert.equal(region.buffer.byteLength, 1024 + 128)
   assert.equal(hex(region, 0, 8), '53575231 80000000')
   const header = new Int32Array(region.buffer, 0, 256)
@@ -103,45 +102,18 @@ test('createRing() uses the documented layout of header, frames, padding and pie
   assert.equal(consumer.drain(nothing, 10), 2, 'both published messages arrive')
 })
 
-test('createRingAt() puts ring buffers side by side in one buffer', () => {
-  const total = ringBytesTotal(256)
-  const buffer = new SharedArrayBuffer(total * 2)
-  const regions = [createRingAt(buffer, 0, 256), createRingAt(buffer, total, 256)]
-  const seen: number[] = []
-  const pairs = regions.map((region) => ({
-    producer: new RingProducer(region, { outboxBytesMax: 0, messageBytesMax: 16 }),
-    consumer: new RingConsumer(region, { messageBytesMax: 16 }),
-  }))
-  for (let lap = 0; lap < 100; lap++) {
-    for (const [which, { producer }] of pairs.entries()) {
-      assert.ok(producer.reserve(8) >= 0)
-      producer.i32[producer.start >> 2] = which
-      producer.commit()
-      producer.publish()
-    }
-    for (const { consumer } of pairs) consumer.drain((_, i32, start) => seen.push(i32[start >> 2]!), 8)
-  }
-  assert.deepEqual(
-    seen,
-    Array.from({ length: 200 }, (_, index) => index % 2),
-  )
-})
-
-test('Ring buffers refuse invalid capacities and offsets, second owners and foreign memory', () => {
+test('Ring buffers refuse invalid capacities, second owners and foreign memory', () => {
   for (const capacityBytes of [0, 64, 100, 129, 2 ** 31, 127.5, Number.NaN]) {
     assert.throws(() => createRing(capacityBytes), AssertionError)
   }
-  assert.throws(() => createRingAt(new SharedArrayBuffer(4096), 64, 128), AssertionError)
-  assert.throws(() => createRingAt(new SharedArrayBuffer(1024), 0, 128), AssertionError)
   const { region, producer, consumer } = pairOf(128)
-  assert.throws(() => createRingAt(region.buffer, 0, 128), AssertionError)
   producer.reserve(1)
   producer.commit()
   producer.publish()
   consumer.drain(nothing, 1)
   assert.throws(() => new RingProducer(region, { outboxBytesMax: 0, messageBytesMax: 8 }), AssertionError)
   assert.throws(() => new RingConsumer(region, { messageBytesMax: 8 }), AssertionError)
-  const blank = { buffer: new SharedArrayBuffer(2048), byteOffset: 0, capacityBytes: 128 }
+  const blank = { buffer: new SharedArrayBuffer(2048), capacityBytes: 128 }
   assert.throws(() => new RingConsumer(blank, { messageBytesMax: 8 }), AssertionError)
   assert.throws(() => new RingConsumer({ ...region, capacityBytes: 256 }, { messageBytesMax: 8 }), AssertionError)
   assert.throws(
