@@ -126,3 +126,11 @@ export function sleep(delayMs: number, signal?: AbortSignal): Promise<void> {
     signal?.addEventListener('abort', wake)
   })
 }
+
+/** Waits for `work`, but at most `limitMs`. */
+export async function within(limitMs: number, work: Promise<unknown>): Promise<void> {
+  const { promise: late, resolve } = Promise.withResolvers<void>()
+  const timer = setTimeout(resolve, limitMs)
+  await Promise.race([work, late])
+  clearTimeout(timer)
+}

@@ -9,7 +9,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { Jobs } from '../env.ts'
 import { packageRequire } from '../os/package-require.ts'
-import { clearTimeout, setTimeout } from '../os/real-time.ts'
+import { setTimeout, within } from '../os/real-time.ts'
 import { isShortage } from '../os/resource-limits.ts'
 import { moduleUrl, workerOptions } from '../os/worker-options.ts'
 import type { JobRate } from './compaction-throttle.ts'
@@ -74,10 +74,7 @@ export class JobPool implements Jobs {
     const control = new Int32Array(this.#control)
     Atomics.store(control, JobControl.cancelled, 1)
     Atomics.notify(control, JobControl.cancelled)
-    const { promise: late, resolve } = Promise.withResolvers<void>()
-    const timer = setTimeout(resolve, closeMs)
-    await Promise.race([Promise.all(this.#running), late])
-    clearTimeout(timer)
+    await within(closeMs, Promise.all(this.#running))
     await Promise.all([this.#urgent, this.#background].map(async (pool) => (await pool)?.destroy()))
   }
 }

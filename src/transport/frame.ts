@@ -21,6 +21,7 @@
 
 import { assert } from '../base/assert.ts'
 import type { ByteBudget } from '../base/byte-budget.ts'
+import { putU32, u32At } from '../base/bytes.ts'
 import { crc32 } from '../os/native-codecs.ts'
 
 export const frameHeaderBytes = 16
@@ -60,13 +61,13 @@ export type TakeFrame = (type: number, bytes: Uint8Array, start: number, end: nu
  */
 export function sealFrame(bytes: Uint8Array, end: number, version: number, type: number): void {
   assert(end >= frameHeaderBytes && end <= bytes.length, 'A frame must have a header and lie within its buffer')
-  writeU32(bytes, 0, magic)
+  putU32(bytes, 0, magic)
   bytes[8] = version
   bytes[9] = type
   bytes[10] = 0
   bytes[11] = 0
-  writeU32(bytes, 12, end - frameHeaderBytes)
-  writeU32(bytes, 4, crc32(bytes.subarray(8, end)))
+  putU32(bytes, 12, end - frameHeaderBytes)
+  putU32(bytes, 4, crc32(bytes.subarray(8, end)))
 }
 
 export function encodeFrame(version: number, type: number, payload: Uint8Array): Uint8Array {
@@ -108,7 +109,7 @@ export class FrameDecoder {
       let fault: FrameFault | undefined
       if (this.#heldBytes === 0 && left >= frameHeaderBytes) {
         fault = this.#headFault(chunk, at)
-        const bytes = frameHeaderBytes + readU32(chunk, at + 12)
+        const bytes = frameHeaderBytes + u32At(chunk, at + 12)
         if (fault === undefined && left >= bytes) {
           fault = frameFault(chunk, at, at + bytes, take)
           at += bytes
@@ -129,12 +130,12 @@ export class FrameDecoder {
   }
 
   #headFault(bytes: Uint8Array, at: number): FrameFault | undefined {
-    if (readU32(bytes, at) !== magic) return 'magic'
+    if (u32At(bytes, at) !== magic) return 'magic'
     const type = bytes[at + 9]!
     if (type === 0 || type > typeMax) return 'type'
     if (bytes[at + 8] !== (type <= handshakeTypeMax ? 0 : this.version)) return 'version'
     if (bytes[at + 10] !== 0 || bytes[at + 11] !== 0) return 'flags'
-    return readU32(bytes, at + 12) > this.payloadBytesMax ? 'length' : undefined
+    return u32At(bytes, at + 12) > this.payloadBytesMax ? 'length' : undefined
   }
 
   /** Allocates memory for a whole frame of this size. */
@@ -159,7 +160,7 @@ export class FrameDecoder {
     if (this.#reservedBytes === 0) {
       const fault = this.#headFault(this.#buffered, 0)
       if (fault !== undefined) return fault
-      const bytes = frameHeaderBytes + readU32(this.#buffered, 12)
+      const bytes = frameHeaderBytes + u32At(this.#buffered, 12)
       if (bytes > frameHeaderBytes) return this.#hold(bytes)
     }
     const buffered = this.#buffered
@@ -176,17 +177,6 @@ export class FrameDecoder {
 }
 
 function frameFault(bytes: Uint8Array, start: number, end: number, take: TakeFrame): FrameFault | undefined {
-  if (crc32(bytes.subarray(start + 8, end)) !== readU32(bytes, start + 4)) return 'checksum'
+  if (crc32(bytes.subarray(start + 8, end)) !== u32At(bytes, start + 4)) return 'checksum'
   return take(bytes[start + 9]!, bytes, start + frameHeaderBytes, end)
-}
-
-export function writeU32(bytes: Uint8Array, at: number, value: number): void {
-  bytes[at] = value
-  bytes[at + 1] = value >>> 8
-  bytes[at + 2] = value >>> 16
-  bytes[at + 3] = value >>> 24
-}
-
-export function readU32(bytes: Uint8Array, at: number): number {
-  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0
 }

@@ -5,8 +5,8 @@
  */
 
 import type { ByteBudget } from '../base/byte-budget.ts'
-import { copyOf } from '../base/bytes.ts'
-import { type FrameFault, readU32 } from './frame.ts'
+import { copyOf, u32At } from '../base/bytes.ts'
+import type { FrameFault } from './frame.ts'
 
 export const pieceBytesMin = 4096
 /** Size of the header of each entry. */
@@ -36,7 +36,7 @@ export class MessageReader {
     let at = start
     while (at < end && !this.#isEnded) {
       if (end - at < entryHeaderBytes) return 'content'
-      const head = readU32(bytes, at)
+      const head = u32At(bytes, at)
       const continues = head >= continuationBit
       const length = continues ? head - continuationBit : head
       at += entryHeaderBytes

@@ -28,7 +28,7 @@
  */
 
 import type { Socket } from 'node:net'
-import { plainBytes } from '../base/bytes.ts'
+import { plainBytes, putU32, u32At } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import type { Priority } from '../env.ts'
 import { encodeFrame, FrameDecoder, type FrameFault, FrameType, responseBytesMax } from './frame.ts'
@@ -323,8 +323,7 @@ export class OutboundConnection {
 
   #takePong(payload: Uint8Array): FrameFault | undefined {
     const ping = this.#ping
-    if (payload.length !== 4 || ping === undefined) return 'content'
-    if (new DataView(payload.buffer, payload.byteOffset).getUint32(0, true) !== ping.sequence) return 'content'
+    if (payload.length !== 4 || ping === undefined || u32At(payload, 0) !== ping.sequence) return 'content'
     this.#ping = undefined
     this.#replaceAtMs = Number.POSITIVE_INFINITY
     this.#unheardSinceMs = Number.POSITIVE_INFINITY
@@ -354,7 +353,7 @@ export class OutboundConnection {
     this.#ping = ping
     this.#pingDueMs = this.#priority === 'probe' ? Number.POSITIVE_INFINITY : nowMs + Limits.peerPingMs
     const payload = new Uint8Array(4)
-    new DataView(payload.buffer).setUint32(0, ping.sequence, true)
+    putU32(payload, 0, ping.sequence)
     this.#write(encodeFrame(this.#version, FrameType.ping, payload), () => {
       ping.isWritten = true
     })

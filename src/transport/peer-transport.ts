@@ -18,6 +18,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { type CertificateFiles, Limits } from '../config.ts'
 import type { Clock, Logger, Network, Priority, Random } from '../env.ts'
 import { isLoopback } from '../os/address.ts'
+import { within } from '../os/real-time.ts'
 import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
 import { onIdleTicks } from '../os/ticker.ts'
 import type { Peer, Respond } from '../replication/replica/peer-network.ts'
@@ -29,7 +30,7 @@ import { OutboundConnection } from './outbound-connection.ts'
 import { formatAddress, parsePeerAddress } from './peer-address.ts'
 import { readPeerCertificates } from './peer-certificates.ts'
 import type { PeerContext } from './peer-context.ts'
-import { PeerCounters } from './peer-counters.ts'
+import { PeerCounters, type PeerTraffic } from './peer-counters.ts'
 import { PeerSockets } from './peer-sockets.ts'
 import { peerProblemText } from './peer-warnings.ts'
 
@@ -204,6 +205,14 @@ export class PeerTransport implements Network {
     }))
   }
 
+  /** Returns counters of the traffic with other nodes. */
+  traffic(): PeerTraffic {
+    const peers = this.peers()
+    const connected = peers.filter(({ isConnected }) => isConnected).length
+    const queueBytes = peers.reduce((sum, peer) => sum + peer.queueBytes, 0)
+    return { connected, queueBytes, counters: this.counters, certificateExpiryMs: this.certificateExpiryMs }
+  }
+
   /**
    * Returns the protocol version used with the node at an address. Undefined while not connected.
    */
@@ -370,16 +379,4 @@ export class PeerTransport implements Network {
     oldest.close()
     return true
   }
-}
-
-/** Waits for `work`, but at most `limitMs`. */
-async function within(limitMs: number, work: Promise<unknown>): Promise<void> {
-  let timer: NodeJS.Timeout | undefined
-  await Promise.race([
-    work,
-    new Promise((resolve) => {
-      timer = setTimeout(resolve, limitMs)
-    }),
-  ])
-  clearTimeout(timer)
 }

@@ -4,7 +4,8 @@
  */
 import { assert } from '../base/assert.ts'
 import { ByteBudget } from '../base/byte-budget.ts'
-import { FrameType, frameHeaderBytes, sealFrame, writeU32 } from './frame.ts'
+import { putU32 } from '../base/bytes.ts'
+import { FrameType, frameHeaderBytes, sealFrame } from './frame.ts'
 import { continuationBit, entryHeaderBytes, MessageReader } from './message-reader.ts'
 
 export type SendQueueLimits = {
@@ -157,7 +158,7 @@ export class SendQueue {
     const bytes = entryHeaderBytes + end - start
     if (this.#end + bytes > this.#limits.frameBytesMax) this.#close()
     const open = this.#bufferFor(bytes)
-    writeU32(open, this.#end, continues ? end - start + continuationBit : end - start)
+    putU32(open, this.#end, continues ? end - start + continuationBit : end - start)
     open.set(
       start === 0 && end === message.length ? message : message.subarray(start, end),
       this.#end + entryHeaderBytes,

@@ -2,11 +2,12 @@
 
 import { crc32 } from 'node:zlib'
 import { stateOf } from '../../src/api/update-write.ts'
+import { putU32 } from '../../src/base/bytes.ts'
 import { HttpConnection } from '../../src/client/http-connection.ts'
 import { WriteNumbers } from '../../src/client/write-numbers.ts'
 import { loadActor } from '../../src/data-directory/data-directory.ts'
 import { isCopiedRow } from '../../src/data-directory/node-record.ts'
-import { FrameDecoder, frameHeaderBytes, writeU32 } from '../../src/transport/frame.ts'
+import { FrameDecoder, frameHeaderBytes } from '../../src/transport/frame.ts'
 import { isCertificateFor } from '../../src/transport/peer-certificates.ts'
 import type { Bug } from './bug.ts'
 import { certificateTest, clientTest, topologyRegression } from './catchers.ts'
@@ -127,7 +128,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrap(FrameDecoder, 'push', (original, chunk, take) => {
         const sealed = Uint8Array.from(chunk)
-        if (sealed.length >= frameHeaderBytes) writeU32(sealed, 4, crc32(sealed.subarray(8)))
+        if (sealed.length >= frameHeaderBytes) putU32(sealed, 4, crc32(sealed.subarray(8)))
         return original(sealed, take)
       }),
     test: topologyRegression('gossip with a flipped bit. Every single-bit error is detected'),

@@ -5,17 +5,10 @@
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
 import { ByteBudget } from '../../src/base/byte-budget.ts'
+import { putU32, u32At } from '../../src/base/bytes.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { decodeMessage, encodeMessage, type MembershipMessage } from '../../src/cluster/membership/messages.ts'
-import {
-  encodeFrame,
-  FrameDecoder,
-  type FrameFault,
-  FrameType,
-  frameHeaderBytes,
-  readU32,
-  writeU32,
-} from '../../src/transport/frame.ts'
+import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes } from '../../src/transport/frame.ts'
 import { decodeRefused, encodeRefused, helloCodec, welcomeCodec } from '../../src/transport/handshake.ts'
 import { MessageReader, pieceBytesMin } from '../../src/transport/message-reader.ts'
 import { SendQueue } from '../../src/transport/send-queue.ts'
@@ -43,9 +36,9 @@ function framesOf(...lengths: readonly number[]): Uint8Array {
 /** Corrects the checksums of all frames, using the lengths in their headers. */
 function mend(bytes: Uint8Array): void {
   for (let at = 0; at + frameHeaderBytes <= bytes.length; ) {
-    const end = at + frameHeaderBytes + readU32(bytes, at + 12)
+    const end = at + frameHeaderBytes + u32At(bytes, at + 12)
     if (end > bytes.length) return
-    writeU32(bytes, at + 4, crc32(bytes.subarray(at + 8, end)))
+    putU32(bytes, at + 4, crc32(bytes.subarray(at + 8, end)))
     at = end
   }
 }

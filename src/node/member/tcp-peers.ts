@@ -28,7 +28,7 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
   const { listed = [], certificates, insecure = false } = options
   return async ({ nodeId, clusterId, received, returned, lost, foundOtherCluster, logger }) => {
     const { listen, advertise } = await findAdvertisedAddress(options.listen, options.advertise ?? '', listed)
-    const transport = await PeerTransport.listen({
+    return await PeerTransport.listen({
       nodeId,
       clusterId,
       ...listen,
@@ -43,25 +43,5 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
       foundOtherCluster,
       logger,
     })
-    return {
-      address: transport.address,
-      send: (address, bytes, priority) => transport.send(address, bytes, priority),
-      traffic: () => {
-        const peers = transport.peers()
-        const connected = peers.filter(({ isConnected }) => isConnected).length
-        const queueBytes = peers.reduce((sum, peer) => sum + peer.queueBytes, 0)
-        return {
-          connected,
-          queueBytes,
-          counters: transport.counters,
-          certificateExpiryMs: transport.certificateExpiryMs,
-        }
-      },
-      queueBytesOf: (address) => transport.queueBytesOf(address),
-      protocolWith: (address) => transport.protocolWith(address),
-      hasDuplicateAt: (address) => transport.hasDuplicateAt(address),
-      setCluster: (id) => transport.setCluster(id),
-      close: () => transport.close(),
-    }
   }
 }
