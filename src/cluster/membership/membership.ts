@@ -27,6 +27,7 @@
  * transmits its messages. The traffic per member does not grow with the cluster.
  */
 import { assert } from '../../base/assert.ts'
+import { idOf } from '../../base/ids.ts'
 import { Limits } from '../../config.ts'
 import type { Priority, Random } from '../../env.ts'
 import type { MemberState } from './member-state.ts'
@@ -38,21 +39,15 @@ import {
   type MemberUpdate,
   updateBytes,
 } from './messages.ts'
-import { confirmationsWanted, type SuspicionOptions, suspicionMs } from './suspicion.ts'
+import { confirmationsWanted, type SuspicionParameters, suspicionMs } from './suspicion.ts'
 import { UpdateQueue } from './update-queue.ts'
 
-export type MembershipParameters = {
+export type MembershipParameters = SuspicionParameters & {
   /** One member is probed per interval. After the timeout, others are asked to ping it. */
   readonly probeIntervalMs: number
   readonly probeTimeoutMs: number
   /** How many members are asked to ping one that does not respond. */
   readonly indirectProbes: number
-  readonly suspicionMultiplier: number
-  readonly suspicionMaxMultiplier: number
-  /** Minimum length of a suspicion that no other member can confirm. */
-  readonly smallClusterSuspicionMs: number
-  /** Upper bound for a confirmed suspicion, which otherwise grows with the cluster. */
-  readonly suspicionLeastMsMax: number
   readonly gossipIntervalMs: number
   readonly gossipFanout: number
   /** Each update is sent `retransmitMultiplier` x ceil(log10(members + 1)) times. */
@@ -177,7 +172,7 @@ export class Membership {
   readonly #suspects = new Set<Known>()
   /** Number of alive or suspected members, including this node. Updates must reach them all. */
   #reachable = 1
-  readonly #queue: UpdateQueue<MemberUpdate>
+  readonly #queue: UpdateQueue
   readonly #relays = new Map<number, Relay>()
   #order: Known[] = []
   #probe: Probe | undefined
@@ -346,8 +341,7 @@ export class Membership {
         this.#onSuspicion(known, update, nowMs)
         return
       default:
-        if (update.incarnation < known.incarnation || known.state === 'dead' || known.state === 'left') return
-        this.#change(known, update, nowMs)
+        if (update.incarnation >= known.incarnation && isReachable(known)) this.#change(known, update, nowMs)
     }
   }
 
@@ -365,13 +359,13 @@ export class Membership {
   }
 
   #onSuspicion(known: Known, update: MemberUpdate, nowMs: number): void {
-    if (update.incarnation < known.incarnation || known.state === 'dead' || known.state === 'left') return
+    if (update.incarnation < known.incarnation || !isReachable(known)) return
     if (known.state === 'alive' || update.incarnation > known.incarnation) return this.#change(known, update, nowMs)
     const suspicion = known.suspicion!
     if (suspicion.confirmedBy.has(update.from) || suspicion.confirmedBy.size > suspicion.wanted) return
     suspicion.confirmedBy.add(update.from)
     // Forward the confirmation, so that other members count it, too.
-    this.#queue.add(update, updateBytes(update))
+    this.#queue.add(update)
   }
 
   /**
@@ -398,7 +392,7 @@ export class Membership {
     known.suspicion = undefined
     this.#suspects.delete(known)
     if (update.state === 'suspect') {
-      const wanted = confirmationsWanted(this.#reachable, this.#suspicionOptions())
+      const wanted = confirmationsWanted(this.#reachable, this.#parameters)
       known.suspicion = { startMs: nowMs, confirmedBy: new Set([update.from]), wanted, shiftMs: 0 }
       this.#suspects.add(known)
     }
@@ -409,8 +403,7 @@ export class Membership {
   }
 
   #announce({ nodeId, state, incarnation, address }: Known, from: string): void {
-    const update = { nodeId, state, incarnation, from, address }
-    this.#queue.add(update, updateBytes(update))
+    this.#queue.add({ nodeId, state, incarnation, from, address })
   }
 
   // Probes.
@@ -479,12 +472,7 @@ export class Membership {
     if (this.#members.get(target.nodeId) !== target) return
     // If the helpers did not even report a silent target, the fault may be on this side.
     this.#raiseAwareness(helperCount > 0 ? Math.max(0, helperCount - nacks) : 1)
-    if (target.state !== 'alive') {
-      if (target.state === 'suspect')
-        this.#onSuspicion(target, { ...this.#updateOf(target), from: this.#self.nodeId }, nowMs)
-      return
-    }
-    this.#change(target, { ...this.#updateOf(target), state: 'suspect', from: this.#self.nodeId }, nowMs)
+    this.#onSuspicion(target, { ...this.#updateOf(target), state: 'suspect' }, nowMs)
   }
 
   /**
@@ -527,14 +515,12 @@ export class Membership {
   }
 
   #endSuspicions(nowMs: number): void {
-    if (this.#suspects.size === 0) return
-    const options = this.#suspicionOptions()
     for (const member of this.#suspects) {
       const suspicion = member.suspicion!
       const confirmations = suspicion.confirmedBy.size - 1
-      const endMs = suspicion.startMs + suspicion.shiftMs + suspicionMs(this.#reachable, confirmations, options)
-      if (nowMs < endMs) continue
-      this.#change(member, { ...this.#updateOf(member), state: 'dead', from: this.#self.nodeId }, nowMs)
+      const durationMs = suspicionMs(this.#reachable, confirmations, this.#parameters)
+      if (nowMs < suspicion.startMs + suspicion.shiftMs + durationMs) continue
+      this.#change(member, { ...this.#updateOf(member), state: 'dead' }, nowMs)
     }
   }
 
@@ -607,7 +593,7 @@ export class Membership {
       low = (low + hash) >>> 0
       high = (high + Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35)) >>> 0
     }
-    return high.toString(16).padStart(8, '0') + low.toString(16).padStart(8, '0')
+    return idOf(low, high)
   }
 
   // Helpers.
@@ -648,18 +634,6 @@ export class Membership {
 
   #raiseAwareness(by: number): void {
     this.#awareness = Math.min(this.#parameters.awarenessMax - 1, this.#awareness + by)
-  }
-
-  #suspicionOptions(): SuspicionOptions {
-    const { suspicionMultiplier, suspicionMaxMultiplier, probeIntervalMs } = this.#parameters
-    const { smallClusterSuspicionMs, suspicionLeastMsMax } = this.#parameters
-    return {
-      multiplier: suspicionMultiplier,
-      maxMultiplier: suspicionMaxMultiplier,
-      probeIntervalMs,
-      smallClusterMs: smallClusterSuspicionMs,
-      leastMsMax: suspicionLeastMsMax,
-    }
   }
 
   #nextSequence(): number {

@@ -319,13 +319,7 @@ test('Membership: a member that reuses its incarnation at a new address is found
 })
 
 test('suspicionMs() decreases with each confirmation, down to a minimum', () => {
-  const options = {
-    multiplier: membershipDefaults.suspicionMultiplier,
-    maxMultiplier: membershipDefaults.suspicionMaxMultiplier,
-    probeIntervalMs: 1000,
-    smallClusterMs: 8000,
-    leastMsMax: membershipDefaults.suspicionLeastMsMax,
-  }
+  const options = { ...membershipDefaults, probeIntervalMs: 1000, smallClusterSuspicionMs: 8000 }
   assert.deepEqual(
     [0, 1, 2].map((count) => Math.round(suspicionMs(100, count, options))),
     [48_000, 22_763, 8000],
