@@ -13,7 +13,7 @@
 import { Decoder, Encoder } from '@msgpack/msgpack'
 import * as v from 'valibot'
 import { ByteReader, isSameBytes } from './bytes.ts'
-import { SunwiseError } from './errors.ts'
+import { badRow } from './errors.ts'
 import type { Infer } from './shape.ts'
 
 /** Maximum number of values and keys in one message: three times those of the largest topology. */
@@ -57,7 +57,7 @@ export class Codec<Shape extends v.GenericSchema> {
   decodeRow(key: string, row: Uint8Array | undefined): Infer<Shape> | undefined {
     const value = row && this.decode(row)
     if (row === undefined || value !== undefined) return value
-    throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${key}" of the catalog; restore a backup`)
+    throw badRow(key)
   }
 
   #bytesOf(value: unknown): Uint8Array {

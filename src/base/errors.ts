@@ -198,5 +198,9 @@ export function otherFormat(what: string, found: number | string, supported: num
   return new SunwiseError('DIRECTORY_UNUSABLE', message)
 }
 
+export function badRow(key: string, cause?: unknown): SunwiseError {
+  return new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${key}" of the catalog; restore a backup`, { cause })
+}
+
 /** Returns the message of anything that was thrown. */
 export const reasonOf = (thrown: unknown): string => (thrown instanceof Error ? thrown.message : String(thrown))

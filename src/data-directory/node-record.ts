@@ -29,7 +29,7 @@
  *   topology/     the topology log of a member: cluster/topology/topology-log-store.ts
  */
 
-import { otherFormat } from '../base/errors.ts'
+import { badRow, otherFormat } from '../base/errors.ts'
 import { timeRowKey } from '../cluster/time/time-agreement.ts'
 import type { Metadata, TopologyBucket } from '../cluster/topology/topology.ts'
 import { noUsers, type UserSet } from '../cluster/topology/users.ts'
@@ -37,7 +37,6 @@ import { Limits } from '../config.ts'
 import type { Catalog, CatalogEdit } from '../env.ts'
 import { settled } from '../os/settled.ts'
 import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
-import { badRow } from '../storage/tables/table-health.ts'
 
 /**
  * Format version of data directories. Raise it with any format on disk, so that data of another

@@ -7,7 +7,7 @@
  *
  * The catalog row `time` is JSON, because a single node does not load the codec: { era, timeMs }.
  */
-import { SunwiseError } from '../../base/errors.ts'
+import { badRow } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Catalog, Logger } from '../../env.ts'
 import { type Lead, leadMsOf, leadsMax, type StoreClock } from './store-clock.ts'
@@ -69,7 +69,7 @@ export class TimeAgreement {
       this.#floorOffsetMs = timeMs - clock.monotonicMs()
       clock.setLeads(era.leads)
     } catch (cause) {
-      throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read row "time" of the catalog; restore a backup', { cause })
+      throw badRow(timeRowKey, cause)
     }
     clock.shift(Math.max(clock.deviationMs, this.#floorMs - clock.steadyMs))
   }

@@ -2,9 +2,9 @@
  * Reads and writes the tables of a node in its catalog: what a shard loads at its start, what its
  * commits change, and which files no row names. Only the thread that owns the `Catalog` may use it.
  */
-import { SunwiseError } from '../../base/errors.ts'
+import { badRow, SunwiseError } from '../../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk } from '../../env.ts'
-import { badRow, type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
+import { type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
 import {
   clip,
   decodeRow,

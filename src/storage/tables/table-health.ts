@@ -14,12 +14,12 @@
  * Each shard that uses a table records its damage separately, because damage and repairs in its
  * partitions say nothing about those of other shards.
  */
-import { SunwiseError } from '../../base/errors.ts'
+import { badRow, type SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { CatalogEdit, Random } from '../../env.ts'
 import type { BusyRange } from './compaction-policy.ts'
 import type { TableCheck } from './table-check.ts'
-import type { PartitionRange, TableManifest } from './table-manifest.ts'
+import { clip, type PartitionRange, type TableManifest } from './table-manifest.ts'
 
 /** Damage of a table in a range of partitions. None of the table's data there is reliable. */
 export type Damage = PartitionRange & { readonly detail: string }
@@ -196,11 +196,10 @@ export class TableHealth {
   damagedRanges(rows: TableManifest): BusyRange[] {
     if (this.#damage.size === 0) return []
     return rows.rows.flatMap((row) =>
-      this.damageOf(row.tableId).flatMap((damage) => {
-        const firstPartition = Math.max(row.firstPartition, damage.firstPartition)
-        const endPartition = Math.min(row.endPartition, damage.endPartition)
-        return firstPartition < endPartition ? [{ firstPartition, endPartition, newestSequence: row.sequence }] : []
-      }),
+      clip(this.damageOf(row.tableId), row).map(({ detail: _, ...range }) => ({
+        ...range,
+        newestSequence: row.sequence,
+      })),
     )
   }
 
@@ -237,8 +236,4 @@ export function damageOf(key: string, value: Uint8Array): readonly Damage[] {
     throw badRow(key, cause)
   }
   throw badRow(key)
-}
-
-export function badRow(key: string, cause?: unknown): SunwiseError {
-  return new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${key}" of the catalog; restore a backup`, { cause })
 }
