@@ -68,7 +68,7 @@ export const bugs: readonly Bug[] = [
     patch: {
       file: 'src/cluster/topology/topology-log.ts',
       find: 'this.#adopting = topology.epoch',
-      replace: '$&; this.#become(topology, bytes)',
+      replace: '$&; this.#become(topology)',
     },
     test: topologyLogAgrees,
   },

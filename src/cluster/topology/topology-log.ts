@@ -32,7 +32,7 @@
  * before it is durable here.
  */
 import { assert } from '../../base/assert.ts'
-import { SunwiseError } from '../../base/errors.ts'
+import { badRow, type SunwiseError } from '../../base/errors.ts'
 import { noId } from '../../base/ids.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
@@ -135,17 +135,13 @@ export type TopologyLogOptions = {
   forked?(epoch: number, nodeId: string): void
 }
 
-type PastEpoch = { readonly topology: Topology; readonly digest: string }
-
-type Epoch = PastEpoch & { readonly bytes: Uint8Array }
-
 export class TopologyLog {
   readonly #options: TopologyLogOptions
   readonly #parameters: TopologyLogParameters
   #nowMs: number
-  #epoch: Epoch | undefined
+  #topology: Topology | undefined
   /** Earlier epochs, the latest last. */
-  #history: PastEpoch[] = []
+  #history: Topology[] = []
   /** The epoch that is being stored, or 0. */
   #adopting = 0
   #voter: TopologyLogVoter | undefined
@@ -181,7 +177,7 @@ export class TopologyLog {
       store,
       parameters: this.#parameters,
       counter: counterCodec.decodeRow('topology/ballot', stored.ballot) ?? 0,
-      present: () => (this.#adopting === 0 ? this.#epoch?.topology : undefined),
+      present: () => (this.#adopting === 0 ? this.#topology : undefined),
       request: (before, request) => this.#sendRequest(before, request),
       isQuorum: (before, acceptors) => this.#isQuorum(before, acceptors),
       decided: (value) => this.#decided(value),
@@ -189,20 +185,19 @@ export class TopologyLog {
     const vote = voteCodec.decodeRow('topology/vote', stored.vote)
     if (stored.topology === undefined) return
     const topology = decodeTopology(stored.topology)
-    if (topology === undefined)
-      throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read row "topology/topology" of the catalog; restore a backup')
-    this.#epoch = epochOf(topology, stored.topology)
+    if (topology === undefined) throw badRow('topology/topology')
+    this.#topology = topology
     this.#voter = new TopologyLogVoter(store, topology.epoch + 1, vote)
   }
 
   /** The latest epoch that this node has, or undefined. */
   get topology(): Topology | undefined {
-    return this.#epoch?.topology
+    return this.#topology
   }
 
   /** Digest of the current epoch. */
   get digest(): string {
-    return this.#epoch?.digest ?? noId
+    return this.#topology === undefined ? noId : digestOf(this.#topology)
   }
 
   /** The id under which this node votes and proposes, once the topology names it. */
@@ -212,7 +207,7 @@ export class TopologyLog {
 
   /** The voters that are known to use another acceptor id than the topology names. */
   get barred(): readonly string[] {
-    const { members = [], voters = [] } = this.#epoch?.topology ?? {}
+    const { members = [], voters = [] } = this.#topology ?? {}
     const isBarred = (member: TopologyMember): boolean => this.#acceptorOf(member) !== member.acceptor
     return members.filter((member) => isBarred(member) && voters.includes(member.nodeId)).map(({ nodeId }) => nodeId)
   }
@@ -228,12 +223,12 @@ export class TopologyLog {
    * topology, it must name all acceptors.
    */
   found(topology: Topology, done: (error: SunwiseError | undefined) => void): void {
-    assert(this.#epoch === undefined && this.#adopting === 0, 'A node that has a cluster must not found another')
+    assert(this.#topology === undefined && this.#adopting === 0, 'A node that has a cluster must not found another')
     const { nodeId } = this.#options
     const isNamed = topology.members.find((member) => member.nodeId === nodeId)?.acceptor !== undefined
     const members = isNamed ? topology.members : withAcceptor(topology.members, nodeId, this.#acceptor)
     const founded = { ...topology, members }
-    this.#adopt(founded, encodeTopology(founded), done)
+    this.#adopt(founded, done)
   }
 
   /** Queries the seeds for their topology log, and adopts the first one that arrives. */
@@ -247,14 +242,14 @@ export class TopologyLog {
    * node's.
    */
   recordEpoch(epoch: number, address: string): void {
-    if (epoch <= Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0) || this.#nowMs < this.#nextQueryMs) return
+    if (epoch <= Math.max(this.#adopting, this.#topology?.epoch ?? 0) || this.#nowMs < this.#nextQueryMs) return
     this.#nextQueryMs = this.#nowMs + this.#parameters.queryIntervalMs
     this.#sendHave(address)
   }
 
   /** Proposes a change after those that already wait. `done` is called once. */
   change(apply: TopologyChange, done: ChangeDone, whyHopeless?: WhyHopeless): void {
-    if (this.#epoch === undefined)
+    if (this.#topology === undefined)
       return done(failed('NOT_READY', 'Cannot change the cluster: this node has not joined'))
     this.#proposals.add(apply, done, this.#nowMs, whyHopeless)
   }
@@ -264,9 +259,9 @@ export class TopologyLog {
    * permanently lost. Any epoch that they still decide is discarded.
    */
   force(apply: TopologyChange, done: ChangeDone): void {
-    if (this.#epoch === undefined)
+    if (this.#topology === undefined)
       return done(failed('NOT_READY', 'Cannot change the cluster: this node has not joined'))
-    const { topology } = this.#epoch
+    const topology = this.#topology
     // This node votes alone until the others have recorded their acceptor ids again. The recorded
     // acceptors may all have lost their votes.
     const nobody = topology.members.map((member) => ({ ...member, acceptor: undefined }))
@@ -284,15 +279,15 @@ export class TopologyLog {
    * epoch that only an unreachable member knows is discarded.
    */
   recover(done: ChangeDone): void {
-    assert(this.#epoch !== undefined, 'Only a node with a topology knows of barred voters')
-    const members = this.#epoch.topology.members.map((member) => ({ ...member, acceptor: this.#acceptorOf(member) }))
+    assert(this.#topology !== undefined, 'Only a node with a topology knows of barred voters')
+    const members = this.#topology.members.map((member) => ({ ...member, acceptor: this.#acceptorOf(member) }))
     // A discarded epoch may have created buckets. Skip the ids that they may have had, so that
     // their data does not appear in later buckets.
     this.#force(members, (before) => nextOf(before, { nextBucketId: before.nextBucketId + Limits.bucketsMax }), done)
   }
 
   #force(members: readonly TopologyMember[], apply: TopologyChange, done: ChangeDone): void {
-    const { topology } = this.#epoch!
+    const topology = this.#topology!
     const epoch = topology.epoch + forcedEpochJump - 1
     if (epoch > forcedEpochMax) {
       const advice = 'restore a backup into a new cluster'
@@ -304,7 +299,7 @@ export class TopologyLog {
     // continue above those of that stage.
     const partitions = outcome.partitions.map((partition) => ({ ...partition, since: outcome.epoch }))
     const forced = signed({ ...outcome, partitions }, newChange(this.#options.random))
-    this.#adopt(forced, encodeTopology(forced), (error) => {
+    this.#adopt(forced, (error) => {
       if (error !== undefined) return done({ type: 'failed', error })
       this.#broadcast(topology)
       done({ type: 'decided', topology: forced })
@@ -327,8 +322,8 @@ export class TopologyLog {
     this.#nowMs = nowMs
     const message = topologyLogCodec.decode(bytes)
     if (message === undefined || message.sender === this.#options.nodeId) return
-    if (this.#epoch === undefined) return this.#onFirstMessage(from, message)
-    const { clusterId } = this.#epoch.topology
+    if (this.#topology === undefined) return this.#onFirstMessage(from, message)
+    const { clusterId } = this.#topology
     const knowsNone = message.type === 'have' && message.clusterId === noId
     if (message.clusterId !== clusterId && !knowsNone) return
     this.#recordAcceptor(message.sender, message.acceptor)
@@ -361,60 +356,57 @@ export class TopologyLog {
       return
     }
     const topology = decodeTopology(message.value)
-    if (topology?.clusterId === message.clusterId) this.#adopt(topology, message.value)
+    if (topology?.clusterId === message.clusterId) this.#adopt(topology)
   }
 
   #onWhole(value: Uint8Array): void {
     const topology = decodeTopology(value)
-    if (topology?.clusterId === this.#epoch!.topology.clusterId) this.#adopt(topology, value)
+    if (topology?.clusterId === this.#topology!.clusterId) this.#adopt(topology)
   }
 
   #onDelta(from: string, value: Uint8Array): void {
-    const { topology, digest } = this.#epoch!
-    const after = applyDelta(topology, digest, value)
-    if (after !== undefined) return this.#adopt(after, encodeTopology(after))
+    const topology = this.#topology!
+    const after = applyDelta(topology, this.digest, value)
+    if (after !== undefined) return this.#adopt(after)
     // The delta starts from another epoch. If that is later, tell the sender which epoch this node
     // has. If it is earlier, the delta is old.
     if ((baseEpochOf(value) ?? 0) > topology.epoch) this.#sendHave(from)
   }
 
   #compare(from: string, sender: string, epoch: number, digest: string): void {
-    const own = this.#epoch!
-    if (epoch > own.topology.epoch) return this.#sendHave(from)
-    const isLatest = epoch === own.topology.epoch
-    const known = isLatest ? own : this.#history.find((past) => past.topology.epoch === epoch)
-    const isForked = known !== undefined && known.digest !== digest
+    const own = this.#topology!
+    if (epoch > own.epoch) return this.#sendHave(from)
+    const isLatest = epoch === own.epoch
+    const known = isLatest ? own : this.#history.find((past) => past.epoch === epoch)
+    const isForked = known !== undefined && digestOf(known) !== digest
     if (isForked) this.#options.forked?.(epoch, sender)
     if (isLatest) return
     // A delta is useless to a node that has another topology of the same epoch.
-    this.#send(from, isForked ? { type: 'whole', value: own.bytes } : this.#updateSince(epoch))
+    this.#send(from, isForked ? { type: 'whole', value: encodeTopology(own) } : this.#updateSince(epoch))
   }
 
   /** Stores an epoch, then makes it the current one. Ignores epochs that are not newer. */
-  #adopt(topology: Topology, bytes: Uint8Array, done: (error: SunwiseError | undefined) => void = () => {}): void {
-    const newest = Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0)
+  #adopt(topology: Topology, done: (error: SunwiseError | undefined) => void = () => {}): void {
+    const newest = Math.max(this.#adopting, this.#topology?.epoch ?? 0)
     if (topology.epoch <= newest) return done(undefined)
     this.#adopting = topology.epoch
-    this.#options.store.save({ topology: bytes }, (error) => {
+    this.#options.store.save({ topology: encodeTopology(topology) }, (error) => {
       if (this.#adopting === topology.epoch) this.#adopting = 0
       // After an error the epoch is dropped. Other nodes will send it again.
-      if (error === undefined && topology.epoch > (this.#epoch?.topology.epoch ?? 0)) this.#become(topology, bytes)
+      if (error === undefined && topology.epoch > (this.#topology?.epoch ?? 0)) this.#become(topology)
       done(error)
     })
   }
 
-  #become(topology: Topology, bytes: Uint8Array): void {
-    const before = this.#epoch
-    if (before !== undefined) {
-      const past = { topology: before.topology, digest: before.digest }
-      this.#history = [...this.#history, past].slice(-Limits.topologyHistoryMax)
-    }
-    this.#epoch = epochOf(topology, bytes)
+  #become(topology: Topology): void {
+    const before = this.#topology
+    if (before !== undefined) this.#history = [...this.#history, before].slice(-Limits.topologyHistoryMax)
+    this.#topology = topology
     for (const [nodeId, acceptor] of this.#unnamed) this.#recordAcceptor(nodeId, acceptor)
     if (this.#voter === undefined)
       this.#voter = new TopologyLogVoter(this.#options.store, topology.epoch + 1, undefined)
     else this.#voter.moveTo(topology.epoch + 1)
-    this.#options.changed?.(topology, before?.topology)
+    this.#options.changed?.(topology, before)
     this.#proposals.conclude(topology)
     this.#proposals.proposeNext()
   }
@@ -423,31 +415,28 @@ export class TopologyLog {
     // A random interval keeps nodes from sending at the same moment.
     const share = 0.5 + this.#options.random.u32() / 2 ** 32
     this.#nextSyncMs = this.#nowMs + share * this.#parameters.syncIntervalMs
-    const others = this.#epoch?.topology.members.filter(({ nodeId }) => nodeId !== this.#options.nodeId) ?? []
+    const others = this.#topology?.members.filter(({ nodeId }) => nodeId !== this.#options.nodeId) ?? []
     if (others.length > 0) this.#sendHave(this.#addressOf(others[this.#options.random.u32() % others.length]!))
-    else if (this.#epoch === undefined) for (const seed of this.#seeds) this.#sendHave(seed)
+    else if (this.#topology === undefined) for (const seed of this.#seeds) this.#sendHave(seed)
   }
 
   #sendHave(address: string): void {
-    this.#send(address, { type: 'have', epoch: this.#epoch?.topology.epoch ?? 0, digest: this.digest })
-  }
-
-  #sendUpdate(address: string, since: number): void {
-    this.#send(address, this.#updateSince(since))
+    this.#send(address, { type: 'have', epoch: this.#topology?.epoch ?? 0, digest: this.digest })
   }
 
   /** Returns the difference to an earlier epoch, or the whole topology if that is smaller. */
   #updateSince(since: number): TopologyLogContent {
-    const { topology, bytes, digest } = this.#epoch!
-    const known = this.#history.find((epoch) => epoch.topology.epoch === since)
-    const delta = known === undefined ? undefined : encodeDelta(known.topology, known.digest, topology, digest)
+    const topology = this.#topology!
+    const bytes = encodeTopology(topology)
+    const known = this.#history.find(({ epoch }) => epoch === since)
+    const delta = known === undefined ? undefined : encodeDelta(known, digestOf(known), topology, this.digest)
     if (delta === undefined || delta.length >= bytes.length) return { type: 'whole', value: bytes }
     return { type: 'delta', value: delta }
   }
 
   /** Sends the current epoch to its members and to those of the epoch before. */
   #broadcast(before: Topology): void {
-    const members = [...before.members, ...this.#epoch!.topology.members]
+    const members = [...before.members, ...this.#topology!.members]
     const addresses = new Map(members.map((member) => [member.nodeId, this.#addressOf(member)]))
     addresses.delete(this.#options.nodeId)
     const update = this.#updateSince(before.epoch)
@@ -457,8 +446,8 @@ export class TopologyLog {
   // Voting.
 
   #onRequest(from: string, epoch: number, request: TopologyLogRequest): void {
-    const { topology } = this.#epoch!
-    if (epoch <= topology.epoch) return this.#sendUpdate(from, epoch - 1)
+    const topology = this.#topology!
+    if (epoch <= topology.epoch) return this.#send(from, this.#updateSince(epoch - 1))
     // This node lags behind. It requests the epochs that it lacks, and the proposer will query
     // again.
     if (epoch > topology.epoch + 1) return this.#sendHave(from)
@@ -466,7 +455,7 @@ export class TopologyLog {
   }
 
   #vote(epoch: number, request: TopologyLogRequest, respond: (response: TopologyLogResponse) => void): void {
-    const { topology } = this.#epoch!
+    const topology = this.#topology!
     if (this.#voter!.epoch !== epoch || this.#adopting !== 0) return
     if (this.#options.remembersVotes?.(topology.voters) === false) return
     if (request.type === 'accept' && !isSuccessor(topology, request.value)) return
@@ -485,7 +474,7 @@ export class TopologyLog {
   }
 
   #recordAcceptor(nodeId: string, acceptor: string): void {
-    const member = this.#epoch!.topology.members.find((each) => each.nodeId === nodeId)
+    const member = this.#topology!.members.find((each) => each.nodeId === nodeId)
     if (member === undefined || member.acceptor === acceptor) this.#unnamed.delete(nodeId)
     else this.#unnamed.set(nodeId, acceptor)
   }
@@ -510,7 +499,7 @@ export class TopologyLog {
 
   /** Proposes to name this node's acceptor, if the topology names another one or none. */
   #nameAcceptor(): void {
-    const topology = this.#epoch?.topology
+    const topology = this.#topology
     if (topology === undefined || this.#isNaming || this.#nowMs < this.#nextNamingMs) return
     const { nodeId } = this.#options
     if (!topology.members.some((member) => member.nodeId === nodeId) || this.#isNamed(topology)) return
@@ -554,11 +543,11 @@ export class TopologyLog {
   }
 
   #decided(value: Uint8Array): void {
-    const before = this.#epoch!.topology
+    const before = this.#topology!
     const topology = decodeTopology(value)
     assert(topology?.epoch === before.epoch + 1, 'Voters must accept only a valid successor of the topology')
-    this.#adopt(topology, value, (error) => {
-      if (error === undefined && this.#epoch!.topology.epoch === topology.epoch) this.#broadcast(before)
+    this.#adopt(topology, (error) => {
+      if (error === undefined && this.#topology!.epoch === topology.epoch) this.#broadcast(before)
     })
   }
 
@@ -569,14 +558,10 @@ export class TopologyLog {
   }
 
   #send(address: string, content: TopologyLogContent): void {
-    const clusterId = this.#epoch?.topology.clusterId ?? noId
+    const clusterId = this.#topology?.clusterId ?? noId
     const { nodeId: sender, send } = this.#options
     send(address, topologyLogCodec.encode({ ...content, clusterId, sender, acceptor: this.#acceptor }))
   }
-}
-
-function epochOf(topology: Topology, bytes: Uint8Array): Epoch {
-  return { topology, bytes, digest: digestOf(topology) }
 }
 
 /**
