@@ -16,7 +16,7 @@ import type { Infer } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import type { moveProgressShape } from './move-messages.ts'
 import { majorityOf } from './paxos.ts'
-import { type GroupChange, groupChangesOf } from './replica-sets.ts'
+import { type GroupChange, groupChangesOf, hasMajority } from './replica-sets.ts'
 import { replicasFor, type SiteOf, siteLookupOf } from './sites.ts'
 import {
   isSettled,
@@ -212,12 +212,6 @@ function catchesUp({ from, to }: GroupChange, nodeId: string): boolean {
   return to.includes(nodeId) && (to.length < from.length || !from.includes(nodeId))
 }
 
-function hasMajority(list: readonly string[], isCounted: (nodeId: string) => boolean): boolean {
-  let count = 0
-  for (const nodeId of list) if (isCounted(nodeId)) count++
-  return count * 2 > list.length
-}
-
 export type MoveProgress = Infer<typeof moveProgressShape>
 
 /** Partitions that cannot move until nodes that are down come back, or are removed by force. */
@@ -233,8 +227,7 @@ export function blockedMovesOf(
   topology: Topology,
   isResponsive: (nodeId: string) => boolean,
 ): BlockedMoves | undefined {
-  const missing = topology.partitions
-    .filter((partition) => !isSettled(partition) || partition.stage !== 'stable')
+  const missing = unsettledOf(topology)
     .map((partition) => missingOf(partition, isResponsive, siteLookupOf(topology)))
     .filter((nodes) => nodes.length > 0)
   if (missing.length === 0) return undefined

@@ -93,13 +93,17 @@ export function groupChangesOf(partition: PartitionState, siteOf: SiteOf): reado
   return changes
 }
 
+export function hasMajority(group: Group, isCounted: (nodeId: string) => boolean): boolean {
+  let count = 0
+  for (const nodeId of group) if (isCounted(nodeId)) count++
+  return count * 2 > group.length
+}
+
 /** Returns the partitions without a majority of a site's replicas that respond. */
 export function quorumsMissing(topology: Topology, isResponsive: (nodeId: string) => boolean, site: string): number[] {
   const siteOf = siteLookupOf(topology)
   const hasQuorum = (partition: PartitionState): boolean =>
-    ackGroups(partition, { kind: 'site', site }, siteOf).every(
-      (group) => group.filter(isResponsive).length * 2 > group.length,
-    )
+    ackGroups(partition, { kind: 'site', site }, siteOf).every((group) => hasMajority(group, isResponsive))
   return topology.partitions.flatMap((partition, id) => (hasQuorum(partition) ? [] : id))
 }
 

@@ -52,8 +52,8 @@ export type MemberChange =
   | {
       readonly type: 'adjust'
       readonly nodeId: string
-      readonly weight?: number
-      readonly zone?: string
+      readonly weight?: number | undefined
+      readonly zone?: string | undefined
       readonly address?: string
       readonly name?: string
     }

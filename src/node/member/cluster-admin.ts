@@ -12,7 +12,7 @@ import type {
   RedisAddress,
 } from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
-import { planOfHome, planOfReplicationFactor } from '../../cluster/topology/change-plan.ts'
+import { type ChangePlan, planOfHome, planOfReplicationFactor } from '../../cluster/topology/change-plan.ts'
 import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
@@ -169,28 +169,22 @@ export class ClusterAdmin {
     if (refused !== undefined) return done(errorOfRefusal(refused), undefined)
     const propose: Propose = (apply) =>
       member.requestChange((before) => check(before, requester) ?? apply(before), changed)
+    const preview = (planFor: (current: Topology) => ChangePlan | TopologyRefusal): void =>
+      this.#plan(member, (context) => planDocument(context, [], planFor(context.topology)), done)
     switch (change.type) {
       case 'member':
         return this.#changeMember(member, topology, change, requester, propose, done, changed)
       case 'replicas': {
         const { replicationFactor, mode } = change
         if (mode === 'now') return propose((before) => changeReplicationFactor(before, replicationFactor))
-        return this.#plan(
-          member,
-          (context) => planDocument(context, [], planOfReplicationFactor(context.topology, replicationFactor, isAlive)),
-          done,
-        )
+        return preview((current) => planOfReplicationFactor(current, replicationFactor, isAlive))
       }
       case 'home': {
         const { site, spans, mode } = change
         const unreachable = homeRefusalOf(topology, site, isAlive)
         if (unreachable !== undefined) return done(errorOfRefusal(unreachable), undefined)
         if (mode === 'now') return propose((before) => changeHome(before, site, spans))
-        return this.#plan(
-          member,
-          (context) => planDocument(context, [], planOfHome(context.topology, site, spans, isAlive)),
-          done,
-        )
+        return preview((current) => planOfHome(current, site, spans, isAlive))
       }
       case 'recover':
         return this.#recover(member, changed)

@@ -7,7 +7,7 @@ import { compareNames } from '../../cluster/names.ts'
 import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
-import { readSet } from '../../cluster/topology/replica-sets.ts'
+import { hasMajority, readSet } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf, siteNamesOf } from '../../cluster/topology/sites.ts'
 import {
   isRefusal,
@@ -134,8 +134,7 @@ export function sitePlanDocument(
  */
 function survivingHomeOf(topology: Topology, lost: string, isAlive: (nodeId: string) => boolean): string | undefined {
   const spanning = topology.partitions.filter(({ oldSpans }) => oldSpans)
-  if (spanning.length === 0 || spanning.some(({ old }) => 2 * old.filter(isAlive).length <= old.length))
-    return undefined
+  if (spanning.length === 0 || spanning.some(({ old }) => !hasMajority(old, isAlive))) return undefined
   const members = placedMembers(topology)
   const isWhole = (name: string): boolean => members.every(({ nodeId, site }) => site !== name || isAlive(nodeId))
   return siteNamesOf({ members, home: topology.home }).find((name) => name !== lost && isWhole(name))

@@ -2,8 +2,7 @@
 
 import type { MemberIntent } from '../../cluster/admin-requests.ts'
 import { defaultSiteName } from '../../cluster/names.ts'
-import { majorityOf } from '../../cluster/topology/paxos.ts'
-import { readGroups } from '../../cluster/topology/replica-sets.ts'
+import { hasMajority, readGroups } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import {
   isRefusal,
@@ -48,11 +47,9 @@ export function homeRefusalOf(
   const cannot = `Cannot make "${site}" the home`
   if (!members.some((member) => member.site === site && isAlive(member.nodeId)))
     return refusal('BAD_SITE', `${cannot}: it is unreachable. Check the link and its nodes`)
-  const hasMajority = (partition: PartitionState): boolean =>
-    readGroups(partition, strongScope, siteLookupOf(topology)).every(
-      (group) => group.filter(isAlive).length >= majorityOf(group.length),
-    )
-  if (partitions.some(hasMajority)) return undefined
+  const canMove = (partition: PartitionState): boolean =>
+    readGroups(partition, strongScope, siteLookupOf(topology)).every((group) => hasMajority(group, isAlive))
+  if (partitions.some(canMove)) return undefined
   const where = topology.spans ? 'all sites' : `their home "${home}"`
   const why = `the strong buckets need a majority of their replicas in ${where} to move, and have none`
   const advice = `If a site is lost for good, its removal moves the home: sunwise cluster remove --site ${topology.spans ? 'SITE' : home} --force`
@@ -112,17 +109,7 @@ export function memberChangesOf(
       const node = waitingNode(intent.by)
       return node === undefined ? unknownJoiner(intent.by) : [joinOf(node, intent.nodeId)]
     }
-    case 'adjust': {
-      const { nodeId, weight, zone } = intent
-      return [
-        {
-          type: 'adjust',
-          nodeId,
-          ...(weight === undefined ? {} : { weight }),
-          ...(zone === undefined ? {} : { zone }),
-        },
-      ]
-    }
+    case 'adjust':
     case 'stay':
       return [intent]
   }
