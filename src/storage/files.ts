@@ -1,5 +1,6 @@
 /** Short uses of a file. */
 
+import { SunwiseError } from '../base/errors.ts'
 import type { Disk, DiskFile } from '../env.ts'
 
 /** Opens an existing file for the duration of `use`. */
@@ -13,3 +14,13 @@ export function withFile<Result>(disk: Disk, path: string, use: (file: DiskFile)
 }
 
 export const fileSizeOf = (disk: Disk, path: string): number => withFile(disk, path, (file) => file.sizeNow())
+
+/** Closes and removes an unfinished file. If that fails, the next start removes it. */
+export function abandon(disk: Disk, file: DiskFile | undefined, path: string): void {
+  try {
+    file?.close()
+    disk.removeNow(path)
+  } catch (error) {
+    if (!(error instanceof SunwiseError)) throw error
+  }
+}

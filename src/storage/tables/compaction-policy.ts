@@ -246,16 +246,17 @@ export function pickCompaction(
 }
 
 /**
- * Returns the compaction of everything in a range, whatever the policy says. `salvage` replaces
- * damaged tables, `drop` removes unwanted data.
+ * Returns the compaction of all `rows` in a range, whatever the policy says. `salvage` replaces
+ * damaged tables, `drop` removes unwanted data. A caller that leaves out older rows must reset
+ * `isLast`.
  */
 export function fullCompaction(
-  reason: 'salvage' | 'drop' | 'index',
-  rows: TableManifest,
+  reason: CompactionReason,
+  rows: readonly TableRow[],
   stats: StatsById,
   range: PartitionRange,
 ): Compaction {
-  const inputs = clip(rows.rows, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
+  const inputs = clip(rows, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
   assert(inputs.length > 0, 'A compaction must have input tables')
   return {
     ...range,
@@ -497,7 +498,8 @@ class CompactionPicker {
         isGrowing = true
       }
     }
-    return this.#compaction({ firstPartition, endPartition }, candidate.reason, [...inputs], hiddenBytes, level, isLast)
+    const compaction = fullCompaction(candidate.reason, [...inputs], this.#stats, { firstPartition, endPartition })
+    return { ...compaction, hiddenBytes, outputLevel: level, isLast }
   }
 
   /**
@@ -555,28 +557,6 @@ class CompactionPicker {
     const stack = this.#rows.rowsOf(partition)
     const sequenceMin = candidate.oldest === stack.length - 1 ? 0 : stack[candidate.oldest]!.sequence
     return this.#rows.rowsOf(at).findLastIndex(({ sequence }) => sequence >= sequenceMin)
-  }
-
-  #compaction(
-    range: PartitionRange,
-    reason: CompactionReason,
-    rows: readonly TableRow[],
-    hiddenBytes: number,
-    outputLevel: number,
-    isLast: boolean,
-  ): Compaction {
-    const inputs = clip(rows, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
-    assert(inputs.length > 0, 'A compaction must have inputs')
-    return {
-      ...range,
-      reason,
-      inputs,
-      inputBytes: inputs.reduce((sum, row) => sum + bytesOf(this.#stats, row), 0),
-      hiddenBytes,
-      outputLevel,
-      outputSequence: inputs[0]!.sequence,
-      isLast,
-    }
   }
 
   #scoreOf(row: TableRow): TableScore {

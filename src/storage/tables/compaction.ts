@@ -10,13 +10,14 @@ import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
 import { addTo, type SharedCounter } from '../../base/shared-counter.ts'
 import type { Crc32, DiskFile, JobWorld } from '../../env.ts'
+import { abandon } from '../files.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import type { ActorId } from '../log/log-control.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import { MemtableReader } from '../memory/memtable-reader.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import type { ShardMemory } from '../shard-memory.ts'
-import { abandon, type StorageTools } from './flush.ts'
+import type { StorageTools } from './flush.ts'
 import {
   type LateMergeInput,
   type MergeCounts,
@@ -172,8 +173,8 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
     return { tables: outputs, counts: iterator.counts }
   } catch (error) {
     writer?.abandon()
-    if (file !== undefined) abandon(world, file, input.outputs[outputs.length]!.path)
-    for (const { output } of outputs) abandon(world, { close: () => {} }, input.outputs[output]!.path)
+    if (file !== undefined) abandon(disk, file, input.outputs[outputs.length]!.path)
+    for (const { output } of outputs) abandon(disk, undefined, input.outputs[output]!.path)
     throw error
   } finally {
     tables.closeAll()

@@ -18,6 +18,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Crc32, JobWorld } from '../../env.ts'
 import type { Stable } from '../../versions/stability.ts'
+import { abandon } from '../files.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import type { ActorId } from '../log/log-control.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
@@ -117,18 +118,8 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
     return { table, deadShare: sampled === 0 ? 0 : known / sampled }
   } catch (error) {
     writer?.abandon()
-    abandon(world, file, input.path)
+    abandon(disk, file, input.path)
     throw error
-  }
-}
-
-/** Removes an unfinished file. If that fails, the next start removes it. */
-export function abandon(world: JobWorld, file: { close(): void }, path: string): void {
-  try {
-    file.close()
-    world.disk.removeNow(path)
-  } catch (error) {
-    if (!(error instanceof SunwiseError)) throw error
   }
 }
 

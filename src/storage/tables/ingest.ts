@@ -14,13 +14,14 @@ import type { DiskFile, JobWorld } from '../../env.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { DotSet } from '../../versions/dot-set.ts'
 import { counterOf, type VersionSet } from '../../versions/version-set.ts'
+import { abandon } from '../files.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { MemtableReader, ReadResult } from '../memory/memtable-reader.ts'
 import { EntryReader } from '../page-entries.ts'
 import { decodeSet } from '../portable-record.ts'
 import { encodeRecord, recordBytesOf } from '../record.ts'
 import { RecordCursor } from '../record-cursor.ts'
-import { abandon, type FlushInput, type StorageTools } from './flush.ts'
+import type { FlushInput, StorageTools } from './flush.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
 import { TableFinder } from './table-finder.ts'
 import { flushReader } from './table-view.ts'
@@ -96,7 +97,7 @@ export function ingest(input: IngestInput, world: JobWorld, tools: StorageTools,
     return output
   } catch (error) {
     job?.abandon()
-    abandon(world, file, input.path)
+    abandon(world.disk, file, input.path)
     throw error
   }
 }

@@ -4,7 +4,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { JobWorld } from '../../env.ts'
-import { abandon } from './flush.ts'
+import { abandon } from '../files.ts'
 
 /** The kernel reads whole pages, so one bad sector fails all reads of its page. */
 const pageBytes = 4096
@@ -60,7 +60,7 @@ export class SalvageReader {
       file.readNow(page, 0, pageBytes, 0)
       this.#hasProbed = true
     } finally {
-      abandon(this.#world, file, this.#probePath)
+      abandon(this.#world.disk, file, this.#probePath)
     }
   }
 }

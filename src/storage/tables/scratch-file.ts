@@ -5,6 +5,7 @@
 import type { BufferAllocator } from '../../base/buffer-allocator.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Disk, DiskFile } from '../../env.ts'
+import { abandon } from '../files.ts'
 import { WordBuffer } from './word-buffer.ts'
 
 export class ScratchFile {
@@ -54,13 +55,7 @@ export class ScratchFile {
 
   /** Removes the file. If that fails, the next start removes it. */
   remove(): void {
-    const file = this.#file
+    if (this.#file !== undefined) abandon(this.#disk, this.#file, this.#path)
     this.#file = undefined
-    try {
-      file?.close()
-      if (file !== undefined) this.#disk.removeNow(this.#path)
-    } catch (error) {
-      if (!(error instanceof SunwiseError)) throw error
-    }
   }
 }

@@ -57,6 +57,7 @@
  * Each record replaces all older records of its key.
  */
 import { pad4 } from '../../base/bytes.ts'
+import { idOf } from '../../base/ids.ts'
 import type { Crc32 } from '../../env.ts'
 import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
@@ -135,7 +136,7 @@ export function sortByte(bucketId: number, u8: Uint8Array, keyStart: number, ind
 
 /** Formats a table id as 16 lower-case hexadecimal characters. */
 export function tableIdText(id: TableId): string {
-  return (id.high >>> 0).toString(16).padStart(8, '0') + (id.low >>> 0).toString(16).padStart(8, '0')
+  return idOf(id.low >>> 0, id.high >>> 0)
 }
 
 /** Parses what `tableIdText` returns. Undefined for any other text. */

@@ -126,7 +126,7 @@ export class TableRewrites {
       }
       let endPartition = partition + 1
       while (dropped.has(endPartition)) endPartition++
-      return fullCompaction('drop', rows(), stats, { firstPartition: partition, endPartition })
+      return fullCompaction('drop', rows().rows, stats, { firstPartition: partition, endPartition })
     }
     return undefined
   }
@@ -152,7 +152,7 @@ export class TableRewrites {
         if (bytes > compactionDefaults.sliceBytesMin) break
         if (damaged.has(next)) last = next
       }
-      const compaction = fullCompaction('salvage', rows, stats, { firstPartition: first, endPartition: last + 1 })
+      const compaction = fullCompaction('salvage', rows.rows, stats, { firstPartition: first, endPartition: last + 1 })
       if (freeBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= freeBytes) return compaction
     }
     return undefined
@@ -180,7 +180,7 @@ export class TableRewrites {
       bytes += this.#bytesOf(endPartition)
       if (bytes > bytesMax) break
     }
-    const compaction = fullCompaction('index', rows, stats, { firstPartition, endPartition })
+    const compaction = fullCompaction('index', rows.rows, stats, { firstPartition, endPartition })
     if (freeBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= freeBytes) return compaction
     this.#firstChoice = endPartition
     return undefined

@@ -332,10 +332,8 @@ export class Tables {
     jobs.run('ingest', input, (error, output) => {
       if (this.#isClosed) return
       this.view.unpin(flushReader)
-      done(
-        error,
-        error === undefined ? { ...(output as IngestOutput), tableId: tableIdText(named.tableId) } : undefined,
-      )
+      if (error !== undefined) return done(error, undefined)
+      done(undefined, { ...(output as IngestOutput), tableId: tableIdText(named.tableId) })
     })
   }
 
@@ -536,21 +534,13 @@ export class Tables {
     const before = this.#rows
     const after = before.apply(edit)
     const added = edit.add.map(({ stats }) => stats)
-    const takeBack = (): void => {
-      for (const { tableId } of added) {
-        const table = this.#open.get(tableId)
-        this.#open.delete(tableId)
-        this.#stats.delete(tableId)
-        if (table !== undefined) this.view.leave(table)
-      }
-    }
     try {
       for (const stats of added) {
         this.#stats.set(stats.tableId, stats)
         this.#openTable(stats.tableId)
       }
     } catch (error) {
-      takeBack()
+      for (const { tableId } of added) this.#leave(tableId)
       for (const { tableId } of added) this.#remove(this.#pathOf(tableId))
       return done(error as SunwiseError)
     }
@@ -563,7 +553,7 @@ export class Tables {
     ]
     this.#options.commit(edits, unnamed, (error, orphans) => {
       if (error !== undefined) {
-        takeBack()
+        for (const { tableId } of added) this.#leave(tableId)
         // After any other error the catalog may or may not have the rows. Keep the files: the next
         // start decides.
         if (error.code === 'DISK_FULL' || error.code === 'OVERLOADED') {
@@ -576,11 +566,8 @@ export class Tables {
       for (const tableId of orphans) this.#orphans.add(tableId)
       this.#publish()
       for (const tableId of unnamed) {
-        const table = this.#open.get(tableId)!
-        this.#open.delete(tableId)
-        this.#stats.delete(tableId)
         this.health.forget(tableId)
-        this.view.leave(table)
+        this.#leave(tableId)
       }
       done(undefined)
     })
@@ -644,6 +631,14 @@ export class Tables {
       this.health.unreadable(text, error.message)
       this.#options.report(error)
     }
+  }
+
+  /** Forgets a table. Its file is closed once no thread reads it. */
+  #leave(tableId: string): void {
+    const table = this.#open.get(tableId)
+    this.#open.delete(tableId)
+    this.#stats.delete(tableId)
+    if (table !== undefined) this.view.leave(table)
   }
 
   #openTable(text: string): void {

@@ -134,7 +134,7 @@ test('CompactionScheduler: frees the space of dropped partitions while flushes g
     scene.schedule.flushBegan(scene.nowMs + pickMs)
     return scene.pick()
   }
-  const drop = fullCompaction('drop', scene.rows, scene.stats, { firstPartition: 0, endPartition: 1 })
+  const drop = fullCompaction('drop', scene.rows.rows, scene.stats, { firstPartition: 0, endPartition: 1 })
   scene.rows = scene.rows.apply({ remove: drop.inputs, add: [] })
   assert.equal(pickUnderLoad(), undefined, 'Other waste waits for an idle shard')
   scene.schedule.begin(drop, scene.nowMs, scene.nowMs)
