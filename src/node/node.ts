@@ -84,12 +84,13 @@ import { workerFailure } from '../threads/thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from '../threads/thread-links.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { MetadataRegistry } from './metadata-registry.ts'
+import type { Serving } from './serving.ts'
 import { ShardThreads } from './shard-threads.ts'
 
 export type NodeOptions = {
   readonly config: Config
   /** Left out if the node has no listeners. */
-  readonly serving?: Omit<ServingInit, 'nodeId' | 'warnings'>
+  readonly serving?: Serving
   /** The node thread listens (member-runner.ts) instead of the workers. Default: false. */
   readonly listensItself?: boolean
   /**

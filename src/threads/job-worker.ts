@@ -17,21 +17,21 @@ import { Limits } from '../config.ts'
 import type { JobWorld } from '../env.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
-import { type CompactionInput, type CompactionOutput, compact } from '../storage/tables/compaction.ts'
-import { type FlushInput, type FlushOutput, flush, type StorageTools } from '../storage/tables/flush.ts'
-import { type IngestInput, type IngestOutput, ingest } from '../storage/tables/ingest.ts'
-import { checkTableFile, type TableCheck, type TableCheckInput } from '../storage/tables/table-check.ts'
+import { compact } from '../storage/tables/compaction.ts'
+import { flush, type StorageTools } from '../storage/tables/flush.ts'
+import { type IngestInput, ingest } from '../storage/tables/ingest.ts'
+import { checkTableFile } from '../storage/tables/table-check.ts'
 import { JobBursts } from './compaction-throttle.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
 
 const tools: StorageTools = { crc32: nativeCrc32, codec: zstd }
 
 /** The jobs of the pool, by kind. */
-const jobs: Readonly<Record<string, (input: never, world: JobWorld) => unknown>> = {
-  flush: (input: FlushInput, world: JobWorld): FlushOutput => flush(input, world, tools),
-  ingest: (input: IngestInput, world: JobWorld): IngestOutput => ingest(input, world, tools, slotInPartition),
-  check: (input: TableCheckInput, world: JobWorld): TableCheck => checkTableFile(input, world, tools),
-  compact: (input: CompactionInput, world: JobWorld): CompactionOutput => compact(input, world, tools),
+const jobs: Readonly<Record<string, (input: never, world: JobWorld, tools: StorageTools) => unknown>> = {
+  flush,
+  ingest: (input: IngestInput, world) => ingest(input, world, tools, slotInPartition),
+  check: checkTableFile,
+  compact,
 }
 
 const niceness = 10
@@ -57,7 +57,7 @@ export function runJob(task: JobTask): JobResult {
   if (job === undefined)
     return { error: { code: 'INTERNAL', message: `There is no job "${task.kind}"` }, output: undefined }
   try {
-    return { error: undefined, output: job(task.input as never, worldOf(task)) }
+    return { error: undefined, output: job(task.input as never, worldOf(task), tools) }
   } catch (error) {
     if (error instanceof SunwiseError) {
       return { error: { code: error.code, message: error.message }, output: undefined }

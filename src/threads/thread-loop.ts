@@ -42,8 +42,6 @@ export class ThreadLoop {
   #isAsleep = false
   #isStopped = false
   #lastWorkMs = 0
-  /** The longest iteration so far, in milliseconds. */
-  longestIterationMs = 0
   iterations = 0
 
   /** `work` drains the ring buffers and handles the frames. */
@@ -81,12 +79,10 @@ export class ThreadLoop {
       this.#isAsleep = false
       this.#links.awake()
     }
-    const startMs = performance.now()
     const result = this.#work()
     this.#links.publish()
     const endMs = performance.now()
     this.iterations++
-    if (endMs - startMs > this.longestIterationMs) this.longestIterationMs = endMs - startMs
     if (result === 'worked') this.#lastWorkMs = endMs
     if (this.#isScheduled) return
     if (result === 'blocked') this.#waitAMoment()

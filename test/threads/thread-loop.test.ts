@@ -100,7 +100,6 @@ test('ThreadLoop keeps running without a bell while there is work', async () => 
   await until('the work is done', () => fixture.busyIterations === 0)
   assert.ok(fixture.loop.iterations >= 100)
   assert.equal(fixture.workerBell.bellsHeard, 0)
-  assert.ok(fixture.loop.longestIterationMs >= 0)
 })
 
 test('ThreadLoop loses no message that arrives while it falls asleep', async () => {
