@@ -21,6 +21,7 @@
  */
 import { existsSync, readFileSync, readSync } from 'node:fs'
 import { join } from 'node:path'
+import { u64At } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 
 /** Name of LMDB's data file. */
@@ -43,7 +44,10 @@ const integerKeys = 0x08
  * trailing pages that were allocated and freed in the same transaction.
  */
 const bytesBehindMax = 64 * 1024 * 1024
-/** LMDB's root number of an empty tree. */
+/**
+ * LMDB's root number of an empty tree. Numbers above 2^53 lose digits when they are read. That is
+ * harmless, because no other one is valid.
+ */
 const noPage = 2 ** 64
 
 type Tree = {
@@ -68,16 +72,16 @@ export function checkCatalogFile(directory: string): void {
   const path = join(directory, catalogFileName)
   if (!existsSync(path)) throw damaged(path, 'it is missing')
   const bytes = readFileSync(path)
-  const metas = [readMeta(bytes, 0, path), undefined]
-  const { pageBytes } = metas[0]!
-  metas[1] = readMeta(bytes, pageBytes, path)
-  if (metas[1].pageBytes !== pageBytes) throw damaged(path, 'its two meta pages disagree on the page size')
+  const first = readMeta(bytes, 0, path)
+  const { pageBytes } = first
+  const second = readMeta(bytes, pageBytes, path)
+  if (second.pageBytes !== pageBytes) throw damaged(path, 'its two meta pages disagree on the page size')
   // LMDB writes the two meta pages in turn. A wrong transaction number could bring back an old
   // state.
-  const isConsecutive = Math.abs(metas[0]!.transaction - metas[1].transaction) === 1 && metas[0]!.transaction % 2 === 0
-  const isTrue = [metas[0]!, metas[1]].every((meta) => hasOwnRoots(bytes, meta))
+  const isConsecutive = Math.abs(first.transaction - second.transaction) === 1 && first.transaction % 2 === 0
+  const isTrue = [first, second].every((meta) => hasOwnRoots(bytes, meta))
   if (!isConsecutive || !isTrue) throw damaged(path, 'the transaction numbers of its meta pages are wrong')
-  const newest = metas[0]!.transaction >= metas[1].transaction ? metas[0]! : metas[1]
+  const newest = first.transaction >= second.transaction ? first : second
   const walk = new TreeWalk(bytes, pageBytes, path)
   for (const tree of newest.trees) walk.check(tree)
   if (newest.lastPage < walk.highestPage || newest.lastPage * pageBytes > bytes.length + bytesBehindMax) {
@@ -103,11 +107,6 @@ function damaged(path: string, why: string): SunwiseError {
   return new SunwiseError('CATALOG_CORRUPT', `Cannot use the catalog "${path}": ${why}; restore a backup`)
 }
 
-/** Numbers above 2^53 lose digits. That is harmless, because none of them is valid. */
-function readU64(bytes: Buffer, at: number): number {
-  return bytes.readUInt32LE(at) + bytes.readUInt32LE(at + 4) * 2 ** 32
-}
-
 function readMeta(bytes: Buffer, at: number, path: string): Meta {
   if (bytes.length < at + 512) throw damaged(path, `it ends at byte ${bytes.length}, before its meta pages do`)
   if (bytes.readUInt16LE(at + 18) !== metaFlag || bytes.readUInt32LE(at + 24) !== magic) {
@@ -130,12 +129,12 @@ function readMeta(bytes: Buffer, at: number, path: string): Meta {
   const tree = (start: number): Tree => ({
     hasOrderedBytes: (bytes.readUInt16LE(start + 4) & integerKeys) === 0,
     depth: bytes.readUInt16LE(start + 6),
-    entries: readU64(bytes, start + 32),
-    root: readU64(bytes, start + 40),
+    entries: u64At(bytes, start + 32),
+    root: u64At(bytes, start + 40),
   })
   return {
-    transaction: readU64(bytes, at + 152),
-    lastPage: readU64(bytes, at + 144),
+    transaction: u64At(bytes, at + 152),
+    lastPage: u64At(bytes, at + 144),
     pageBytes,
     trees: [tree(at + 48), tree(at + 96)],
   }
@@ -148,7 +147,7 @@ function readMeta(bytes: Buffer, at: number, path: string): Meta {
 function hasOwnRoots(bytes: Buffer, { transaction, pageBytes, trees }: Meta): boolean {
   return trees.every(({ root }) => {
     const start = root * pageBytes
-    return root === noPage || start + pageBytes > bytes.length || readU64(bytes, start + 8) <= transaction
+    return root === noPage || start + pageBytes > bytes.length || u64At(bytes, start + 8) <= transaction
   })
 }
 
@@ -198,7 +197,7 @@ class TreeWalk {
       if (this.#reached.has(next)) throw damaged(this.#path, `page ${next} is used twice`)
       this.#reached.add(next)
     }
-    if (readU64(this.#bytes, start) !== page || this.#bytes.readUInt16LE(start + 18) !== flags) {
+    if (u64At(this.#bytes, start) !== page || this.#bytes.readUInt16LE(start + 18) !== flags) {
       throw damaged(this.#path, `page ${page} has an invalid header`)
     }
     return start
@@ -253,7 +252,7 @@ class TreeWalk {
     }
     if (flags !== inOverflowPages) return
     const pages = Math.ceil((pageHeaderBytes + valueBytes) / this.#pageBytes)
-    const first = readU64(this.#bytes, value)
+    const first = u64At(this.#bytes, value)
     const start = this.#startOf(first, pages, overflowFlag)
     if (this.#bytes.readUInt32LE(start + 20) < pages)
       throw damaged(this.#path, `page ${first} is too short for its value`)
