@@ -18,7 +18,7 @@ import { compareStamps } from '../versions/stamp.ts'
 import { isInTransactionAt } from '../versions/strong/key-metadata.ts'
 import { contentOf } from '../versions/strong/step.ts'
 import type { VersionSet } from '../versions/version-set.ts'
-import { agreesWith, counterOf, hasValue, isDeleted, joinWithDotSet, joinWithDotSets } from '../versions/version-set.ts'
+import { agreesWith, counterOf, hasValue, isDeleted, joinWithDotSet } from '../versions/version-set.ts'
 import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from './entry-writer.ts'
 import { needsMoreSpace } from './record-growth.ts'
 import { isReservedKey } from './reserved-keys.ts'
@@ -87,8 +87,7 @@ export class RecordMerges {
     if (typeof theirs === 'string') return malformed('dot set')
     const local = store.setOf(store.found)
     const sent = writer.withoutOldIds(incoming)
-    const merged =
-      theirs === undefined ? joinWithDotSet(local, sent, dotSet) : joinWithDotSets(local, sent, dotSet, theirs)
+    const merged = joinWithDotSet(local, sent, dotSet, theirs)
     const next = merged === local ? local : writer.withoutOldIds(merged)
     const knowsMore = entry.has(EntryFlag.checked) && !agreesWith(next, sent)
     const causalContext = knowsMore ? encodeSet(withoutContent(next), store.actors) : undefined

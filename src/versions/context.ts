@@ -30,13 +30,11 @@
  */
 import { putU16, putU32, putU64, u16At, u32At, u64At } from '../base/bytes.ts'
 import type { SipHash } from '../base/siphash.ts'
+import { Limits } from '../config.ts'
 import { type Stamp, stampBytes } from './stamp.ts'
 import type { ActorTable, ReturnedSet, Seen, Vector } from './version-set.ts'
 
 const Flag = { always: 1, lastBlindStamp: 2, dot: 4 } as const
-
-/** A longer token is refused unread. Equals `Limits.contextBytesMax`, which a test checks. */
-export const contextTokenBytesMax = 940
 
 const headerBytes = 5
 const entryBytes = 14
@@ -50,7 +48,7 @@ const macDomain = 0x32585443
 
 /** Maximum number of actors in the vector of a token, whatever else it has: 64. */
 export const contextEntriesMax = Math.floor(
-  (contextTokenBytesMax - contextBytes(0, Flag.lastBlindStamp | Flag.dot)) / entryBytes,
+  (Limits.contextBytesMax - contextBytes(0, Flag.lastBlindStamp | Flag.dot)) / entryBytes,
 )
 
 /**
@@ -160,7 +158,7 @@ export function signContext(
 /**
  * Returns what the token `bytes[start, end)` covers, or why it is refused.
  *
- * Safe for hostile bytes: never throws, reads at most `contextTokenBytesMax` bytes, and allocates
+ * Safe for hostile bytes: never throws, reads at most `Limits.contextBytesMax` bytes, and allocates
  * only for a genuine token.
  */
 export function decodeContext(
@@ -175,7 +173,7 @@ export function decodeContext(
   keyEnd: number,
 ): Context | ContextFault {
   const length = end - start
-  if (length < headerBytes + macBytes || length > contextTokenBytesMax) return 'length'
+  if (length < headerBytes + macBytes || length > Limits.contextBytesMax) return 'length'
   const flags = bytes[start]!
   if ((flags & ~(Flag.lastBlindStamp | Flag.dot)) !== Flag.always) return 'flags'
   const count = u16At(bytes, start + 3)

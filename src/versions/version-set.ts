@@ -44,6 +44,7 @@
 import { assert } from '../base/assert.ts'
 import { noBytes } from '../base/bytes.ts'
 import { sorted } from '../base/sorted.ts'
+import { DefaultType } from './content-types.ts'
 import { compareStamps, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
 
 /** Index of an actor in this node's actor table, a u16. An actor is one incarnation of one node. */
@@ -143,9 +144,6 @@ export const emptyVersionSet: VersionSet = Object.freeze({
   dedupIds: noDedupIds,
 })
 
-/** Content type of a version whose value has expired. */
-const tombstoneContentType = 'application/octet-stream'
-
 // Vectors.
 
 /** Returns the counter up to which `vector` covers `actor`, or 0 for an unknown actor. */
@@ -206,15 +204,9 @@ export function compareDots(a: VectorEntry, b: VectorEntry): number {
 /** Returns a set in which `rename` has replaced each actor index. */
 export function renameActors(set: VersionSet, rename: (actor: ActorIndex) => ActorIndex): VersionSet {
   if (set.vector.every(({ actor }) => rename(actor) === actor)) return set
-  const versions = sorted(
-    set.versions.map((version) => ({ ...version, actor: rename(version.actor) })),
-    compareDots,
-  )
-  const vector = sorted(
-    set.vector.map(({ actor, counter }) => ({ actor: rename(actor), counter })),
-    compareDots,
-  )
-  return { ...set, versions, vector }
+  const versions = set.versions.map((version) => ({ ...version, actor: rename(version.actor) }))
+  const vector = set.vector.map(({ actor, counter }) => ({ actor: rename(actor), counter }))
+  return { ...set, versions: sorted(versions, compareDots), vector: sorted(vector, compareDots) }
 }
 
 /**
@@ -355,21 +347,16 @@ export function join(a: VersionSet, b: VersionSet): VersionSet {
  *
  * `dotSet` must not contain the dots of `incoming` yet. The result may have no versions at all. If
  * `local` had none either, there is nothing to store.
+ *
+ * `theirDotSet` is the dot set that the other replica had before it sent `incoming`. A dot that it
+ * covers and `incoming` lacks was replaced or deleted there. So it is dropped here, too, even if the
+ * other replica has nothing left of the key.
  */
-export function joinWithDotSet(local: VersionSet, incoming: VersionSet, dotSet: DotCover): VersionSet {
-  return joinSets(local, incoming, dotSet)
-}
-
-/**
- * Like `joinWithDotSet`, but also uses the dot set that the other replica had before it sent
- * `incoming`. A dot that this dot set covers and `incoming` lacks was replaced or deleted there. So
- * it is dropped here, too, even if the other replica has nothing left of the key.
- */
-export function joinWithDotSets(
+export function joinWithDotSet(
   local: VersionSet,
   incoming: VersionSet,
   dotSet: DotCover,
-  theirDotSet: DotCover,
+  theirDotSet?: DotCover,
 ): VersionSet {
   return joinSets(local, incoming, dotSet, theirDotSet)
 }
@@ -498,7 +485,7 @@ export function expire(set: VersionSet, nowMs: number, graceMs: number): Version
   if (!set.versions.some(isOver)) return set
   const versions = set.versions.map((version) =>
     isOver(version)
-      ? { ...version, tombstone: true, expiresAtMs: 0, contentType: tombstoneContentType, value: noBytes }
+      ? { ...version, tombstone: true, expiresAtMs: 0, contentType: DefaultType.bytes, value: noBytes }
       : version,
   )
   return { ...set, versions }

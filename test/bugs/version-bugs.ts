@@ -3,7 +3,7 @@
 import { ByteReader } from '../../src/base/bytes.ts'
 import { decodeContext } from '../../src/versions/context.ts'
 import { stableOf } from '../../src/versions/stability.ts'
-import { join, joinVectors, joinWithDotSet, joinWithDotSets, replace } from '../../src/versions/version-set.ts'
+import { join, joinVectors, joinWithDotSet, replace } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { allFaults, responses } from './catchers.ts'
 import { overriding, wrapFunction } from './inject.ts'
@@ -31,14 +31,10 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'overwrites local versions with those of another replica',
-    plant() {
-      wrapFunction(joinWithDotSet, (original, local, incoming, dotSet) =>
-        local.versions.length > 0 ? incoming : original(local, incoming, dotSet),
-      )
-      wrapFunction(joinWithDotSets, (original, local, incoming, ...rest) =>
+    plant: () =>
+      wrapFunction(joinWithDotSet, (original, local, incoming, ...rest) =>
         local.versions.length > 0 ? incoming : original(local, incoming, ...rest),
-      )
-    },
+      ),
     test: allFaults,
   },
   {

@@ -29,10 +29,14 @@ import type { Bug } from './bug.ts'
 import { batchesTest, randomSweep } from './catchers.ts'
 import { during, overriding, wrap, wrapFunction } from './inject.ts'
 
-/** Changes the sets that reads and replicas merge. */
+/** Changes the sets that reads and replicas merge, except in exchanges. */
 function changeMerges(change: (set: VersionSet) => VersionSet): void {
   wrapFunction(join, (original, a, b) => original(change(a), change(b)))
-  wrapFunction(joinWithDotSet, (original, local, incoming, dotSet) => original(change(local), change(incoming), dotSet))
+  wrapFunction(joinWithDotSet, (original, local, incoming, dotSet, theirs) =>
+    theirs === undefined
+      ? original(change(local), change(incoming), dotSet)
+      : original(local, incoming, dotSet, theirs),
+  )
 }
 
 const duplicates = (name: string) => ({

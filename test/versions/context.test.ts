@@ -8,7 +8,6 @@ import {
   type ContextFault,
   contextBytes,
   contextEntriesMax,
-  contextTokenBytesMax,
   contextVectorOf,
   decodeContext,
   encodeSeen,
@@ -60,7 +59,7 @@ const contextOf = (vector: ContextEntry[], dot?: ContextEntry, lastBlindStamp?: 
 })
 
 function encoded(returned: Vector, dot?: VectorEntry, lastBlindStamp?: Stamp, table = actors): Uint8Array {
-  const into = new Uint8Array(contextTokenBytesMax)
+  const into = new Uint8Array(Limits.contextBytesMax)
   const seen = seenOf(returned, dot, lastBlindStamp)
   encodeSeen(into, 0, partition, seen, table)
   signContext(siphash, into, seenBytes(seen), bucketId, key, 0, key.length)
@@ -165,7 +164,7 @@ test('decodeContext() accepts a token with the maximum number of actors', () => 
   const many = Array.from({ length: contextEntriesMax }, (_, index) => ({ actor: index + 1, counter: 1 }))
   const dot = { actor: 0, counter: 2 }
   const largest = encoded(many, dot, lastBlindStamp)
-  assert.ok(largest.length <= contextTokenBytesMax && largest.length > contextTokenBytesMax - 14)
+  assert.ok(largest.length <= Limits.contextBytesMax && largest.length > Limits.contextBytesMax - 14)
   assert.equal((decodedAs(largest) as Context).vector.length, contextEntriesMax)
 })
 
@@ -206,10 +205,9 @@ test('decodeContext() rejects truncated, extended and bit-flipped tokens', () =>
 })
 
 test('decodeContext() rejects oversized tokens and random bytes', () => {
-  assert.equal(contextTokenBytesMax, Limits.contextBytesMax)
   const long = new Uint8Array(contextBytes(contextEntriesMax + 3))
   long[0] = 1
-  assert.ok(long.length > contextTokenBytesMax)
+  assert.ok(long.length > Limits.contextBytesMax)
   assert.equal(decodedAs(long), 'length')
   assert.equal(decodedAs(new Uint8Array(1_000_000)), 'length')
   fc.assert(
@@ -273,7 +271,7 @@ test('The context of a key with a long history is bounded, and replaces exactly 
   for (let actor = 2; actor < 500; actor++) read = update(read, undefined, versionOf(actor, 1))
   read = update(read, [], versionOf(0, 1))
   const context = contextVectorOf(read)
-  assert.ok(encoded(context).length <= contextTokenBytesMax)
+  assert.ok(encoded(context).length <= Limits.contextBytesMax)
   const unseen = update(read, [], versionOf(499, 2))
   assert.deepEqual(dotsOf(update(unseen, context, versionOf(500, 1))), ['499.2', '500.1'])
   // A replica that missed the whole history ends with the same versions after a repair.
