@@ -19,7 +19,7 @@
  * partition: with its segment, or by a compaction that includes all older tables. The shard merges
  * hints for the same key and target, because only the shard sees all of them.
  */
-import { equalBytes } from '../base/bytes.ts'
+import { isSameBytes, keyText } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import { decodeSet, encodeSet } from '../storage/portable-record.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
@@ -51,8 +51,7 @@ export function decodeHintKey(bytes: Uint8Array): HintKey | undefined {
   const at = 1 + targetBytes
   const keyBytes = bytes.length - at - 4
   if (targetBytes === 0 || keyBytes < 1 || keyBytes > Limits.keyBytesMax) return undefined
-  let target = ''
-  for (const code of bytes.subarray(1, at)) target += String.fromCharCode(code)
+  const target = keyText(bytes.subarray(1, at))
   const bucketId = ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0
   return { target, bucketId, key: bytes.slice(at + 4) }
 }
@@ -73,6 +72,5 @@ export function mergeHintValues(existing: Uint8Array, incoming: Uint8Array): Uin
   if (typeof b === 'string') return existing
   if (typeof a === 'string') return incoming
   const merged = encodeSet(join(a, b), actors)
-  const isSame = merged.length === existing.length && equalBytes(merged, 0, existing, 0, existing.length)
-  return isSame ? existing : merged
+  return isSameBytes(merged, existing) ? existing : merged
 }

@@ -92,7 +92,7 @@ export const bugs: readonly Bug[] = [
     patch: {
       file: 'src/replication/repair/hint-store.ts',
       find: '#slowDown(hint: Hint): void {',
-      replace: '$& return this.#drop(hint, () => {});',
+      replace: "$& return this.#drop(hint, 'delivered');",
     },
     test: clusterSimTest('hints reach their targets despite lost messages'),
   },

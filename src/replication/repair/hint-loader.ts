@@ -6,7 +6,7 @@
  * The loader may also find hints of this run, which the store already knows. Hints that this run
  * adds behind the loader's position are in memory. So one pass finds all older hints.
  */
-import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import { encodeHintKey } from '../../shard/hint-record.ts'
 import type { HintCursor, ListedHint, LocalHints } from './local-hints.ts'
@@ -28,6 +28,7 @@ export class HintLoader {
   /** Where to continue. Undefined: everything was read. */
   #cursor: HintCursor | undefined = { partition: 0, after: undefined }
   #isReading = false
+  /** Whether the loader waits for space in the store. */
   #isFull = false
   #slicesLeft = 0
   #notBeforeMs = 0
@@ -41,11 +42,6 @@ export class HintLoader {
   /** Whether all hints of earlier runs were loaded. */
   get isDone(): boolean {
     return this.#cursor === undefined
-  }
-
-  /** Whether the loader waits for space in the store. */
-  get isFull(): boolean {
-    return this.#isFull
   }
 
   /** Call this when hints were removed, so that loading continues. */
@@ -95,8 +91,7 @@ export class HintLoader {
         this.#isFull = true
         return cursor
       }
-      const partition = partitionOfSlot(slotOfKey(hint.key, 0, hint.key.length))
-      cursor = { partition, after: encodeHintKey(hint) }
+      cursor = { partition: partitionOfKey(hint.key), after: encodeHintKey(hint) }
     }
     return undefined
   }

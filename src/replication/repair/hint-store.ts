@@ -67,7 +67,7 @@ export type HintStoreOptions = {
   /** Durability for buckets that set none. */
   readonly durability: Durability
   /** Maximum size of all hints. Default: `Limits.hintBytesMax`. */
-  readonly bytesMax?: number
+  readonly bytesMax?: number | undefined
   /** Maximum age of a hint. Default: `Limits.hintAgeMsMax`. */
   readonly ageMsMax?: number
 }
@@ -133,20 +133,8 @@ type Queue = {
   notBeforeMs: number
 }
 
-/** Statistics on hints. */
-export type HintCounts = {
-  /** All hints stored, including those of earlier runs. */
-  kept: number
-  delivered: number
-  /**
-   * Dropped because there was no space, because they were too old, because other nodes now own the
-   * key and have the data, or because the bucket was deleted.
-   */
-  droppedFull: number
-  droppedOld: number
-  droppedMoved: number
-  droppedDeleted: number
-}
+/** The versions that a hint delivers. `hasOwn`: they all come from this node's own replica. */
+type HintData = { readonly set: Uint8Array; readonly hasOwn: boolean }
 
 export class HintStore implements HintSink {
   readonly #options: HintStoreOptions
@@ -159,9 +147,14 @@ export class HintStore implements HintSink {
   readonly hinted = new HintedCounters()
   #sweepCursor: Iterator<Hint> | undefined
   #bytes = 0
-  readonly counters: HintCounts = {
+  readonly counters = {
+    /** All hints stored, including those of earlier runs. */
     kept: 0,
     delivered: 0,
+    /**
+     * Dropped because there was no space, because they were too old, because other nodes now own the
+     * key and have the data, or because the bucket was deleted.
+     */
     droppedFull: 0,
     droppedOld: 0,
     droppedMoved: 0,
@@ -288,12 +281,7 @@ export class HintStore implements HintSink {
     if (hint.target === from) this.#recordCredit(from, credit, nowMs)
     if (failure !== undefined) this.#wait(hint, nowMs + retryMs)
     else if (hint.revision !== revision) this.#wait(hint, nowMs)
-    else {
-      this.#drop(hint, () => {
-        if (hint.target === from) this.counters.delivered++
-        else this.#tooOld(hint)
-      })
-    }
+    else this.#drop(hint, hint.target === from ? 'delivered' : 'droppedOld')
     this.#deliverTo(hint.target, nowMs)
   }
 
@@ -302,11 +290,6 @@ export class HintStore implements HintSink {
     if (queue === undefined) return
     queue.credit = Math.min(inFlightMax, Math.max(inFlightFirst, credit))
     if (credit === 0) queue.notBeforeMs = nowMs + retryMs
-  }
-
-  #tooOld(hint: Hint): void {
-    this.counters.droppedOld++
-    this.#markDirty(hint)
   }
 
   /** Leaves a hint's write to exchanges. */
@@ -356,7 +339,6 @@ export class HintStore implements HintSink {
 
   /** Checks some hints. Drops old ones, and reassigns those whose target is no longer a replica. */
   #sweep(nowMs: number): void {
-    const { epoch } = this.#options.routing()
     this.#sweepCursor ??= this.#hints.values()
     for (let count = 0; count < sweptMax; count++) {
       const { value: hint, done } = this.#sweepCursor.next()
@@ -367,7 +349,7 @@ export class HintStore implements HintSink {
       if (!hint.isWaiting || hint.notBeforeMs > nowMs) continue
       if (nowMs - hint.leftMs > this.#ageMsMax) {
         this.#expire(hint)
-      } else if (hint.epoch !== epoch && !this.#isReplica(hint, hint.target)) {
+      } else if (!this.#isTargetReplica(hint)) {
         if (this.#queues.get(hint.target)!.busy >= reassignedMax) continue
         // This hint is dropped last, so the hints for the new replicas need additional space.
         if (this.#hasCapacityFor(hint, this.#replicasOf(hint).length)) this.#deliver(hint, nowMs)
@@ -391,7 +373,7 @@ export class HintStore implements HintSink {
     this.#begin(hint)
     // Either the bucket was deleted, or the hint names only a key. This node's replica then has its
     // state, or has handed it over.
-    if (bucket === undefined || hint.setBytes === 0) return this.#drop(hint, () => this.#tooOld(hint))
+    if (bucket === undefined || hint.setBytes === 0) return this.#drop(hint, 'droppedOld')
     this.#send(hint, to!, bucket)
   }
 
@@ -402,25 +384,17 @@ export class HintStore implements HintSink {
     if (bucket === undefined) {
       // This node may not know the bucket yet. Keep the hint until it is too old.
       if (!this.#options.isRetiredBucket(hint.bucketId)) return this.#wait(hint, nowMs + retryMs)
-      return this.#drop(hint, () => {
-        this.counters.droppedDeleted++
-      })
+      return this.#drop(hint, 'droppedDeleted')
     }
     const { revision } = hint
-    const { epoch } = this.#options.routing()
-    if (!this.#isReplica(hint, hint.target)) {
+    if (!this.#isTargetReplica(hint)) {
       // The site was removed. The replicas in this site have the write, or hints of their own.
-      if (siteOfTarget(hint.target) !== undefined) {
-        return this.#drop(hint, () => {
-          this.counters.droppedMoved++
-        })
-      }
+      if (siteOfTarget(hint.target) !== undefined) return this.#drop(hint, 'droppedMoved')
       return this.#readState(hint, (state) => {
         if (state === undefined) this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
         else this.#reassign(hint, revision, bucket, state)
       })
     }
-    hint.epoch = epoch
     this.#send(hint, hint.target, bucket)
   }
 
@@ -468,10 +442,7 @@ export class HintStore implements HintSink {
    * Reads a hint's data: the set in its record, merged with that of this node's own replica.
    * Undefined if it cannot be read now.
    */
-  #readState(
-    hint: Hint,
-    done: (state: { readonly set: Uint8Array; readonly hasOwn: boolean } | undefined) => void,
-  ): void {
+  #readState(hint: Hint, done: (state: HintData | undefined) => void): void {
     const { localHints, replicas } = this.#options
     const { bucketId, key } = hint
     localHints.read(hint, responseTimeoutMs, (_, read) => {
@@ -491,12 +462,7 @@ export class HintStore implements HintSink {
    * Passes the data to all current replicas of the key. Other nodes get hints of their own, this
    * node's replica merges it. The old hint is dropped once all of them have it.
    */
-  #reassign(
-    hint: Hint,
-    revision: number,
-    bucket: ResolvedBucket,
-    { set, hasOwn }: { readonly set: Uint8Array; readonly hasOwn: boolean },
-  ): void {
+  #reassign(hint: Hint, revision: number, bucket: ResolvedBucket, { set, hasOwn }: HintData): void {
     const { self, replicas } = this.#options
     const { bucketId, key } = hint
     const durability = bucket.durability ?? this.#options.durability
@@ -508,11 +474,7 @@ export class HintStore implements HintSink {
       if (--left > 0) return
       if (failed) this.#wait(hint, this.#options.clock.monotonicMs() + retryMs)
       else if (hint.revision !== revision) this.#wait(hint, this.#options.clock.monotonicMs())
-      else {
-        this.#drop(hint, () => {
-          this.counters.droppedMoved++
-        })
-      }
+      else this.#drop(hint, 'droppedMoved')
     }
     if (!isEmptySet(set)) {
       for (const replica of replicaNodes) {
@@ -528,20 +490,21 @@ export class HintStore implements HintSink {
   }
 
   #replicasOf({ bucketId, key }: HintKey): readonly string[] {
-    const bucket = this.#options.bucketOf(bucketId)
-    if (bucket === undefined) return []
-    const partition = partitionOfKey(key)
-    return nodesOf(this.#options.routing().writersOf(partition, 'everySite'))
+    const { bucketOf, routing } = this.#options
+    return bucketOf(bucketId) === undefined ? [] : nodesOf(routing().writersOf(partitionOfKey(key), 'everySite'))
   }
 
-  #isReplica(hint: Hint, node: string): boolean {
+  /** Whether the target still holds the key. The hint remembers that until the epoch changes. */
+  #isTargetReplica(hint: Hint): boolean {
     const { epoch } = this.#options.routing()
     if (hint.epoch === epoch) return true
-    const isSite = siteOfTarget(node) !== undefined
-    if (isSite ? this.#siteOf(node, partitionOfKey(hint.key)) === undefined : !this.#replicasOf(hint).includes(node))
-      return false
-    hint.epoch = epoch
-    return true
+    const { target, key } = hint
+    const isReplica =
+      siteOfTarget(target) === undefined
+        ? this.#replicasOf(hint).includes(target)
+        : this.#siteOf(target, partitionOfKey(key)) !== undefined
+    if (isReplica) hint.epoch = epoch
+    return isReplica
   }
 
   /** Writes the record of a hint that names only its key. No request waits for this. */
@@ -647,7 +610,7 @@ export class HintStore implements HintSink {
   }
 
   /** Removes a hint's record, then the hint itself unless a new write arrived meanwhile. */
-  #drop(hint: Hint, dropped: () => void): void {
+  #drop(hint: Hint, reason: keyof HintStore['counters']): void {
     const { revision } = hint
     this.#options.localHints.drop(hint, responseTimeoutMs, (error) => {
       const nowMs = this.#options.clock.monotonicMs()
@@ -656,7 +619,8 @@ export class HintStore implements HintSink {
       if (error !== undefined) hint.isKept = false
       this.#wait(hint, nowMs + retryMs)
       if (isGone) {
-        dropped()
+        this.counters[reason]++
+        if (reason === 'droppedOld') this.#markDirty(hint)
         this.#forget(hint)
       }
       // Continue only after a success. If the shard refuses everything, the next hint fails at

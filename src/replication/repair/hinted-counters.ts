@@ -21,17 +21,14 @@ export class HintedCounters {
   record(partition: number, set: Uint8Array): void {
     for (const { low, high, counter } of vectorOf(set)) {
       const name = `${high} ${low}`
-      let counters = this.#counters.get(name)
-      const before = counters?.get(partition)
+      const counters = this.#counters.get(name) ?? new Map<number, number>()
+      const before = counters.get(partition)
       if (before !== undefined && before >= counter) continue
       if (before === undefined) {
         if (this.isFull) return
         this.#entries++
       }
-      if (counters === undefined) {
-        counters = new Map()
-        this.#counters.set(name, counters)
-      }
+      this.#counters.set(name, counters)
       counters.set(partition, counter)
     }
   }
