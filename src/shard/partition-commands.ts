@@ -25,7 +25,7 @@ export class PartitionCommands {
     this.#store = store
     this.#responses = responses
     this.#refuse = refuse
-    this.#compare = new PartitionCompare(store, store.actors, epochMs)
+    this.#compare = new PartitionCompare(store, epochMs)
   }
 
   track(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {

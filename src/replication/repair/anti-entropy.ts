@@ -33,40 +33,32 @@
  *
  * Messages and reads count against the repair budget. The class has no thread: `tick` drives it.
  */
-import { ByteWriter } from '../../base/bytes.ts'
-import type { Durability } from '../../config.ts'
-import type { Clock } from '../../env.ts'
+import { u32Bytes } from '../../base/bytes.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
-import type { LocalShards } from '../replica/local-shards.ts'
-import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { ResolvedBucket } from '../requests.ts'
-import { type Direction, type ExchangeOptions, ReplicaExchange, responseTimeoutMs } from './exchange.ts'
+import {
+  type Direction,
+  type ExchangeOptions,
+  type ExchangeParts,
+  ReplicaExchange,
+  responseTimeoutMs,
+} from './exchange.ts'
 import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
-import type { RepairBudget, RepairKind } from './repair-budget.ts'
+import type { RepairKind } from './repair-budget.ts'
 import { type DirtyPair as Pair, pairName, type RepairTracker } from './repair-tracker.ts'
 import { RepairWindow } from './repair-window.ts'
 import { compareRoots } from './root-comparison.ts'
 
-export type AntiEntropyOptions = {
+export type AntiEntropyOptions = ExchangeParts & {
   readonly self: string
-  readonly clock: Clock
-  readonly localShards: Pick<LocalShards, 'compare'>
   readonly routing: () => Routing
   readonly partitions: ComparedPartitions
   readonly tracker: RepairTracker
-  readonly budget: RepairBudget
-  readonly bucketOf: (id: number) => ResolvedBucket | undefined
-  /** Whether a bucket with this id existed and was deleted. */
-  readonly isRetiredBucket: (id: number) => boolean
-  readonly replicas: Pick<Replicas, 'of' | 'own'>
-  readonly durability: Durability
   /** Returns the pause after this many routine exchanges, in milliseconds. */
   readonly pauseMsAfter: (exchanges: number) => number
   /** Whether a move has yet to fill the partition on this node or on the peer. */
   readonly isMovingIn: (partition: number, peer: string) => boolean
-  readonly leaveToTransfer: ExchangeOptions['leaveToTransfer']
 }
 
 /** A partition that this node holds, and the other nodes that hold it. */
@@ -343,10 +335,8 @@ export class AntiEntropy {
     // The generation returns to 0, but the boot id must not return to what it was before the loss:
     // a peer's exchange may still hold the dot set from then.
     own.resets++
-    const writer = new ByteWriter(4)
-    writer.u32(generation)
     // If the shard does not receive this, the next exchange restarts the resync.
-    this.#options.localShards.compare(CompareVerb.resync, partition, writer.toBytes(), responseTimeoutMs, () =>
+    this.#options.localShards.compare(CompareVerb.resync, partition, u32Bytes(generation), responseTimeoutMs, () =>
       own.endResync(generation),
     )
     return true

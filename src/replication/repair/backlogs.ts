@@ -8,7 +8,7 @@ import { siteOfTarget } from '../replica/routing.ts'
 import type { TopologyRouting } from '../replica/topology-routing.ts'
 import type { HintStore } from './hint-store.ts'
 import type { RepairBudget } from './repair-budget.ts'
-import type { RepairStatus, RepairTracker } from './repair-tracker.ts'
+import { type DirtyPair as Pair, pairName, type RepairStatus, type RepairTracker } from './repair-tracker.ts'
 import type { ReplicaManager } from './replica-manager.ts'
 import type { RepairBacklog } from './reports.ts'
 
@@ -24,7 +24,6 @@ export type BacklogsOptions = {
   readonly moves: Pick<MoveDriver, 'reported'>
 }
 
-type Pair = { readonly partition: number; readonly peer: string }
 /** Repair state of a partition with one peer. */
 export type PartitionRepairStatus = RepairStatus & Pair
 
@@ -140,16 +139,10 @@ export class Backlogs {
     const resyncing = replicaManager.held
       .filter(({ isResyncing }) => isResyncing)
       .map((each) => each.others.filter((other) => !each.canResyncWithout(other)))
+    const unrepaired = this.#pendingPairs().map(({ peer }) => [peer])
     return [
       this.#countMoves(),
-      {
-        kind: 'repair',
-        target: undefined,
-        ...countOf(
-          this.#pendingPairs().map(({ peer }) => [peer]),
-          down,
-        ),
-      },
+      { kind: 'repair', target: undefined, ...countOf(unrepaired, down) },
       { kind: 'resync', target: self, ...countOf(resyncing, down) },
       { kind: 'leftOver', target: self, left: replicaManager.leftOver.length, blocked: 0, waitsFor: down },
       ...hints.counts().map(([target, left]) => {
@@ -186,7 +179,7 @@ export class Backlogs {
   #pendingPairs(): readonly Pair[] {
     const repair = this.#repair
     if (repair.pending.length > 0) {
-      const keyOf = ({ partition, peer }: Pair): string => `${partition} ${peer}`
+      const keyOf = ({ partition, peer }: Pair): string => pairName(partition, peer)
       const isOpen = ({ state, equalAsOfMs = -1 }: RepairStatus): boolean =>
         state === 'dirty' || equalAsOfMs < repair.beganMs
       const pending = new Set(repair.pending.map(keyOf))

@@ -9,7 +9,7 @@
  * An exchange ends exactly once: when it is complete, by `cut`, or when a request fails. A late
  * response can still merge versions into a key, which is harmless.
  */
-import { ByteWriter, isSameBytes } from '../../base/bytes.ts'
+import { isSameBytes, u32Bytes } from '../../base/bytes.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
@@ -32,7 +32,8 @@ import { type KeyDifference, TreeSearch } from './tree-search.ts'
 /** A move waits until the peer has all data of this node (push), or the reverse (pull). */
 export type Direction = 'push' | 'pull'
 
-export type ExchangeOptions = {
+/** The parts of this node that exchanges use. */
+export type ExchangeParts = {
   readonly clock: Clock
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   /** Reads and updates the dot sets of this node's partitions. */
@@ -43,6 +44,11 @@ export type ExchangeOptions = {
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
   readonly durability: Durability
+  /** Called when many keys differ. Returns true if a transfer brings them, which ends the exchange. */
+  readonly leaveToTransfer: (partition: number, peer: string) => boolean
+}
+
+export type ExchangeOptions = ExchangeParts & {
   readonly actors: ActorRegistry
   /** Number of keys that all exchanges of this node are repairing. */
   readonly underWay: { keys: number }
@@ -52,8 +58,6 @@ export type ExchangeOptions = {
   readonly window: Pick<RepairWindow, 'size' | 'record'>
   /** Whether the peer is in another site. It then passes what it gets on to the other replicas there. */
   readonly isToOtherSite?: boolean
-  /** Called when many keys differ. Returns true if a transfer brings them, which ends the exchange. */
-  readonly leaveToTransfer: (partition: number, peer: string) => boolean
   /** Called when this node has lost data of the partition, before anything is compared. */
   readonly resyncing: (exchange: ReplicaExchange) => void
   /** Called if the roots are not known to be equal. The exchange waits for a call of `search`. */
@@ -315,19 +319,11 @@ export class ReplicaExchange {
   #finish(): void {
     if (this.lacksHere) return this.#end()
     // The shard refuses the dot set after a newer loss of data, which the dot set would hide.
-    const writer = new ByteWriter(4 + this.#theirs.dotSet.length)
-    writer.u32(this.generation)
-    writer.raw(this.#theirs.dotSet)
-    this.#options.localShards.compare(
-      CompareVerb.joinDotSet,
-      this.partition,
-      writer.toBytes(),
-      responseTimeoutMs,
-      (error) => {
-        if (error !== undefined && !lacksCapacity(error.code) && error.code !== 'OVERLOADED') return this.cut()
-        this.lacksHere = error !== undefined
-        this.#end()
-      },
-    )
+    const payload = u32Bytes(this.generation, this.#theirs.dotSet)
+    this.#options.localShards.compare(CompareVerb.joinDotSet, this.partition, payload, responseTimeoutMs, (error) => {
+      if (error !== undefined && !lacksCapacity(error.code) && error.code !== 'OVERLOADED') return this.cut()
+      this.lacksHere = error !== undefined
+      this.#end()
+    })
   }
 }

@@ -17,16 +17,11 @@
  */
 import type { Clock } from '../../env.ts'
 
-export const repairStates = ['unknown', 'equal', 'behind', 'dirty'] as const
-export type RepairState = (typeof repairStates)[number]
-
 /** The state of a partition on this node and one peer. */
 export type RepairStatus = {
-  readonly state: RepairState
+  readonly state: 'unknown' | 'equal' | 'behind' | 'dirty'
   /** Wall-clock time. Both sides have all writes that either had then. Undefined: not known. */
   readonly equalAsOfMs: number | undefined
-  /** Epoch in which the exchange that proved it began. 0: none. */
-  readonly epoch: number
 }
 
 type Entry = {
@@ -36,7 +31,6 @@ type Entry = {
    * -1: none.
    */
   receivedMs: number
-  epoch: number
   /**
    * Start epochs of the last exchange that received all of the peer's data (`receivedIn`), and of
    * the last that sent all of this node's data (`sentIn`). 0: none.
@@ -65,7 +59,9 @@ export type Begun = {
 
 export type DirtyPair = { readonly partition: number; readonly peer: string }
 
-const unknown: RepairStatus = { state: 'unknown', equalAsOfMs: undefined, epoch: 0 }
+const unknown: RepairStatus = { state: 'unknown', equalAsOfMs: undefined }
+/** The part of an entry that exchanges have proved, before the first one. */
+const nothingProved = { equalAsOfMs: undefined, receivedMs: -1, receivedIn: 0, sentIn: 0 }
 
 export class RepairTracker {
   readonly #clock: Clock
@@ -125,13 +121,7 @@ export class RepairTracker {
 
   /** Discards all proofs, because this node may have lost data of any partition. */
   invalidate(): void {
-    for (const entry of this.#entries.values()) {
-      entry.equalAsOfMs = undefined
-      entry.receivedMs = -1
-      entry.epoch = 0
-      entry.receivedIn = 0
-      entry.sentIn = 0
-    }
+    for (const entry of this.#entries.values()) Object.assign(entry, nothingProved)
   }
 
   begin(partition: number, peer: string, epoch: number): Begun {
@@ -167,7 +157,6 @@ export class RepairTracker {
     const entry = this.#entryOf(name)
     entry.equalAsOfMs = asOfMs
     entry.receivedMs = monotonicMs
-    entry.epoch = epoch
     entry.receivedIn = epoch
     entry.sentIn = epoch
     if (entry.missed < number) entry.missed = 0
@@ -194,25 +183,16 @@ export class RepairTracker {
   statusOf(partition: number, peer: string): RepairStatus {
     const entry = this.#entries.get(pairName(partition, peer))
     if (entry === undefined) return unknown
-    const { equalAsOfMs, epoch, missed, dirtiedAt } = entry
+    const { equalAsOfMs, missed, dirtiedAt } = entry
     const proved = equalAsOfMs === undefined ? 'unknown' : 'equal'
     const state = dirtiedAt > 0 ? 'dirty' : missed > 0 ? 'behind' : proved
-    return { state, equalAsOfMs, epoch }
+    return { state, equalAsOfMs }
   }
 
   #entryOf(name: string): Entry {
     let entry = this.#entries.get(name)
     if (entry === undefined) {
-      entry = {
-        equalAsOfMs: undefined,
-        receivedMs: -1,
-        epoch: 0,
-        receivedIn: 0,
-        sentIn: 0,
-        missed: 0,
-        dirtiedAt: 0,
-        lacksSinceMs: Number.POSITIVE_INFINITY,
-      }
+      entry = { ...nothingProved, missed: 0, dirtiedAt: 0, lacksSinceMs: Number.POSITIVE_INFINITY }
       this.#entries.set(name, entry)
     }
     return entry

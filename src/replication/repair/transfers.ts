@@ -32,7 +32,7 @@ import { partitionOfKey, shardOfPartition } from '../../cluster/slots.ts'
 import { isMovingIn } from '../../cluster/topology/moves.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 import { type Durability, Limits } from '../../config.ts'
-import type { Catalog, Clock, Crc32, Shards } from '../../env.ts'
+import type { Catalog, CatalogEdit, Clock, Crc32, Shards } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { compareKeys } from '../../shard/key-range.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
@@ -510,10 +510,8 @@ export class Transfers {
     this.#isChanged = false
     this.#nextSaveMs = nowMs + saveIntervalMs
     const value = transfersCodec.encode([...this.#transfers.values()])
-    const edit =
-      this.#transfers.size === 0
-        ? ({ op: 'delete', key: rowKey } as const)
-        : ({ op: 'put', key: rowKey, value } as const)
+    const edit: CatalogEdit =
+      this.#transfers.size === 0 ? { op: 'delete', key: rowKey } : { op: 'put', key: rowKey, value }
     // If this commit is lost, the next run fetches some chunks again.
     this.#options.catalog.commit([edit], () => {
       this.#isSaving = false

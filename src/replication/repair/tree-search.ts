@@ -17,7 +17,7 @@
  * A request that times out is repeated with twice the timeout, because the disk may be slow, or the
  * peer's repair budget spent. The search loses nothing that it has found.
  */
-import { ByteReader, equalBytes, keyText } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, equalBytes, keyText } from '../../base/bytes.ts'
 import type { Clock } from '../../env.ts'
 import { isLeaf, leafOfNode, parentOf, treeArity, treeLeaves } from '../../versions/hash-tree.ts'
 import { type CompareRequest, type CompareResponse, comparedNodesMax } from '../replica/partition-messages.ts'
@@ -203,12 +203,9 @@ export class TreeSearch {
 }
 
 function encodeNumbers(numbers: readonly number[]): Uint8Array {
-  const bytes = new Uint8Array(2 * numbers.length)
-  for (const [index, number] of numbers.entries()) {
-    bytes[2 * index] = number
-    bytes[2 * index + 1] = number >>> 8
-  }
-  return bytes
+  const writer = new ByteWriter(2 * numbers.length)
+  for (const number of numbers) writer.u16(number)
+  return writer.written
 }
 
 type ListedKey = Pick<KeyDifference, 'bucketId' | 'key'> & Readonly<Record<'leaf' | 'low' | 'high', number>>

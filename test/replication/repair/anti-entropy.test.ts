@@ -258,7 +258,7 @@ test('AntiEntropy: a move and a pair that is always dirty take turns, and routin
     return fixture.pass(tickMs)
   }).flat()
   assert.ok(begun.slice(0, 3).includes('3 n1'), 'The move does not wait for the dirty pair')
-  assert.equal(fixture.tracker.statusOf(3, 'n1').epoch, 5)
+  for (const isSent of [false, true]) assert.equal(fixture.tracker.exchangedIn(3, 'n1', isSent), 5)
   assert.ok(begun.filter((name) => name === '3 n2').length > 50)
   assert.ok(begun.includes('1 n1') && begun.includes('1 n2'))
 })
@@ -284,7 +284,7 @@ test('AntiEntropy: compares all partitions of a move in a message per peer, with
   assert.ok(cut.every((partition) => fixture.exchanges.comparedWith(partition) === undefined))
   fixture.respond()
   const epochsOf = (partition: number): number[] =>
-    ['n1', 'n2'].map((peer) => fixture.tracker.statusOf(partition, peer).epoch)
+    ['n1', 'n2'].flatMap((peer) => [false, true].map((isSent) => fixture.tracker.exchangedIn(partition, peer, isSent)))
   assert.ok(cut.every((partition) => epochsOf(partition).every((epoch) => epoch === 0)))
   fixture.pass(5000)
   assert.ok(partitions.every((partition) => epochsOf(partition).every((epoch) => epoch === 5)))

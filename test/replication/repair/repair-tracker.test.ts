@@ -20,11 +20,8 @@ test('RepairTracker: records equality with the start time and epoch of the excha
   const begun = tracker.begin(partition, peer, 4)
   clock.advance(500)
   tracker.equal(begun)
-  assert.deepEqual(tracker.statusOf(partition, peer), {
-    state: 'equal',
-    equalAsOfMs: beganMs,
-    epoch: 4,
-  })
+  assert.deepEqual(tracker.statusOf(partition, peer), { state: 'equal', equalAsOfMs: beganMs })
+  for (const isSent of [false, true]) assert.equal(tracker.exchangedIn(partition, peer, isSent), 4)
   assert.equal(tracker.statusOf(partition, 'n2').state, 'unknown')
 })
 
