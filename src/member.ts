@@ -148,8 +148,8 @@ export type ClusterMemberOptions = LeadershipOptions & {
   /** Maximum size of all hints. Default: `Limits.hintBytesMax`. */
   readonly hintBytesMax?: number
   readonly membership?: Partial<MembershipParameters>
-  /** Describes this node to operators, with its history after `sinceMs`. Default: says nothing. */
-  readonly describe?: (sinceMs: number | undefined) => NodeDescription
+  /** Describes this node to operators, with its history after `sinceMs`. */
+  readonly describe: (sinceMs: number | undefined) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedRouting: SharedRouting
   /** Lets the entries and results of one turn of the event loop share a batch. */
@@ -168,18 +168,6 @@ export type ClusterMemberOptions = LeadershipOptions & {
   readonly forked?: (epoch: number, nodeId: string) => void
 }
 
-const noDescription: NodeDescription = {
-  version: '',
-  url: undefined,
-  redis: undefined,
-  figures: {},
-  isStarting: false,
-  findings: [],
-  impaired: { offline: [], full: [], resyncing: [] },
-  usage: [],
-  samples: undefined,
-  events: undefined,
-}
 const notServing = new SunwiseError('SHARD_UNAVAILABLE', 'The node does not serve yet', { outcome: 'none' })
 const incarnationKey = 'incarnation'
 export const incarnationCodec = new Codec(1, uint)
@@ -212,7 +200,6 @@ export class ClusterMember {
   readonly repairs: RepairTracker
   readonly oversized: OversizedKeys
   readonly repairBudget: RepairBudget
-  readonly hintCredit: HintCredit
   readonly membership: Membership
   readonly reachability: Reachability
   readonly stalledDisks: StalledDisks
@@ -292,19 +279,13 @@ export class ClusterMember {
       this.clockSync.admits(to)
       return this.#peers.send(to, Channel.data, bytes)
     }
-    const buckets = {
-      bucketOf: (id: number): ResolvedBucket | undefined => this.#buckets.get(id),
-      isRetiredBucket: (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(routing().topology, id),
-    }
     this.repairs = new RepairTracker(wallClockOf(clock))
     this.repairBudget = new RepairBudget(clock, options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault)
-    this.hintCredit = new HintCredit(clock)
     this.oversized = new OversizedKeys({
       clock,
       tracker: this.repairs,
       othersOf: (each) => this.replicaManager.othersOf(each),
     })
-    const repair = { tracker: this.repairs, budget: this.repairBudget, oversized: this.oversized }
     this.calls = new PeerCalls({
       clock,
       random,
@@ -313,20 +294,22 @@ export class ClusterMember {
         return send(to, bytes)
       },
     })
-    this.localShards = new LocalShards({
+    const repairFirst = (partition: number): void => this.exchanges.repairFirst(partition)
+    const localShards = new LocalShards({
       ...options,
       isResyncPending: (partition) => this.replicaManager.isResyncPending(partition),
-      refused: (partition) => this.exchanges.repairFirst(partition),
+      refused: repairFirst,
       readForRepair: (bytes) => this.repairBudget.charge('reads', bytes),
       promised: (partition) => this.promises.of(partition),
       proofOf: (bucketId, partition) => this.#chosenRecords.proofOf(bucketId, partition),
     })
-    this.#chosenRecords = new ChosenRecords({ clock, localShards: this.localShards })
+    this.localShards = localShards
+    this.#chosenRecords = new ChosenRecords({ clock, localShards })
     const promises = new Promises({ catalog, routing, advance: (done) => this.#rollback.advance(done) })
     this.promises = promises
     const routes = new Routes(nodeId, routing)
     this.#routes = routes
-    const batches = new PeerBatches({
+    this.batches = new PeerBatches({
       ...options,
       routes,
       promises,
@@ -337,30 +320,33 @@ export class ClusterMember {
         return send(to, bytes)
       },
     })
-    this.batches = batches
-    const replicas = new Replicas({
-      clock,
-      batches,
-      promises,
+    // The options that the parts below share. Each part declares the ones that it uses.
+    const shared = {
+      ...options,
       self: nodeId,
-      localShards: this.localShards,
-      budget: this.repairBudget,
-      hints: { keep: (...hint) => this.hints.keep(...hint) },
-      calls: this.calls,
       routing,
-    })
-    this.replicas = replicas
-    const common = { ...options, ...repair, ...buckets, self: nodeId, routing, routes, send, replicas, promises }
-    const bytesMax = options.hintBytesMax ?? Limits.hintBytesMax
-    this.hints = new HintStore({ ...common, localHints: new LocalHints(this.localShards, common.clock), bytesMax })
-    this.clockSync = new ClockSync({
-      self: nodeId,
-      time: options.time,
-      isAlive: (other) => this.isAlive(other),
-      send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes),
-    })
-    const { localShards, hints, hintCredit: credit } = this
-    this.coordinator = new Coordinator({ ...common, hints, localShards, reachability: this.reachability })
+      routes,
+      send,
+      promises,
+      localShards,
+      calls: this.calls,
+      batches: this.batches,
+      tracker: this.repairs,
+      budget: this.repairBudget,
+      oversized: this.oversized,
+      repairFirst,
+      isAlive: (other: string): boolean => this.isAlive(other),
+      isCopying: (partition: number): boolean => this.transfers.isCopying(partition),
+      bucketOf: (id: number): ResolvedBucket | undefined => this.#buckets.get(id),
+      isRetiredBucket: (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(routing().topology, id),
+    }
+    this.replicas = new Replicas({ ...shared, hints: { keep: (...hint) => this.hints.keep(...hint) } })
+    const common = { ...shared, replicas: this.replicas }
+    const localHints = new LocalHints(localShards, clock)
+    const hints = new HintStore({ ...common, localHints, bytesMax: options.hintBytesMax })
+    this.hints = hints
+    this.clockSync = new ClockSync({ ...common, send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes) })
+    this.coordinator = new Coordinator({ ...common, hints, reachability: this.reachability })
     this.#lists = new QuorumList(common)
     this.inspector = new KeyInspector({ ...common, actors: this.#lists.actors })
     this.router = new Router({ ...options, member: nodeId, localShards, service: this.coordinator, lists: this.#lists })
@@ -371,19 +357,14 @@ export class ClusterMember {
     })
     this.#resyncList = new ResyncList(catalog)
     this.replicaManager = new ReplicaManager({
-      self: nodeId,
-      localShards: this.localShards,
+      ...common,
       resyncList: this.#resyncList,
-      isAlive: (other) => routing().isAlive(other),
       exchangedIn: (partition, peer, isSent) => this.repairs.exchangedIn(partition, peer, isSent),
-      repairFirst: (partition) => this.exchanges.repairFirst(partition),
       isCompared: (partition) => this.exchanges.comparedWith(partition) !== undefined,
-      isCopying: (partition) => this.transfers.isCopying(partition),
       forget: (partition) => this.repairs.forget(partition),
     })
     this.exchanges = new AntiEntropy({
       ...common,
-      localShards: this.localShards,
       pauseMsAfter: (exchanges) => options.exchangePauseMs * Math.max(exchanges, options.exchangesPerPauseMin ?? 1),
       isMovingIn: (partition, peer) => isMovingIn(routing().topology.partitions[partition]!, [nodeId, peer]),
       partitions: this.replicaManager,
@@ -392,56 +373,37 @@ export class ClusterMember {
     })
     this.#stability = new StabilityRounds({
       ...common,
-      localShards: this.localShards,
       holdersOf: (partition) => this.replicaManager.holdersOf(partition),
       members: () => this.#peers.members.keys(),
       changedAt: (partition) => routing().changedAt(partition),
-      isAlive: (other) => this.isAlive(other),
       chosenRecords: this.#chosenRecords,
       pauseMs: options.stabilityPauseMs,
       onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),
     })
-    const repairFirst = (partition: number): void => this.exchanges.repairFirst(partition)
-    const resetsOf = (partition: number): number => this.replicaManager.resetsOf(partition)
-    const handedOverEpoch = (): number => this.replicaManager.handedOverEpoch
     this.#bootId = random.u32()
-    const bootId = (): number => this.#bootId
-    const { congestion } = this.calls
-    const server = new ReplicaServer({
+    this.#server = new ReplicaServer({
       ...common,
-      bootId,
-      localShards,
-      congestion,
-      repairFirst,
-      isCopying: (partition) => this.transfers.isCopying(partition),
-      resetsOf,
-      handedOverEpoch,
+      congestion: this.calls.congestion,
+      bootId: () => this.#bootId,
+      resetsOf: (partition) => this.replicaManager.replicaOf(partition).resets,
+      handedOverEpoch: () => this.replicaManager.handedOverEpoch,
     })
-    this.#server = server
     this.#entryServer = new EntryServer({
       ...common,
-      batches,
-      server,
-      credit,
-      repairFirst,
+      server: this.#server,
+      credit: new HintCredit(clock),
       leader: this.coordinator.kinds.strong.leader,
       relays: this.coordinator.relays,
     })
     const liveBuckets = (): Iterable<ResolvedBucket> => this.#buckets.values()
     const isOnResyncList = (partition: number): boolean => this.#resyncList.has(partition)
-    this.transfers = new Transfers({ ...common, localShards, isOnResyncList, buckets: liveBuckets })
+    this.transfers = new Transfers({ ...common, isOnResyncList, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
-      self: nodeId,
-      actor: options.actor,
+      ...common,
       isActorNew: options.mayLackWrites === true,
       isNew: catalog.get('topology/topology') === undefined,
       foundsAlone: options.founds?.members.length === 1,
       positionOffset: options.positionOffset ?? 0,
-      catalog,
-      clock,
-      random,
-      calls: this.calls,
-      localShards,
       hints,
       isUrgent: (other) => this.#peers.members.has(nodeId) && this.isAlive(other),
       lacksData: () => this.#lacksData(),
@@ -501,11 +463,10 @@ export class ClusterMember {
       hasRestarted: this.topologyLog.topology !== undefined,
     })
     this.reports = new Reports({
-      self: nodeId,
-      calls: this.calls,
+      ...common,
       report: ({ startsRepair, sinceMs }) => {
         if (startsRepair === true) this.backlogs.repairAll()
-        const description = options.describe?.(sinceMs) ?? noDescription
+        const description = options.describe(sinceMs)
         return { ...description, epoch: routing().epoch, backlogs: this.backlogs.list(), lags: this.siteLags() }
       },
       send: (to, bytes) => this.#peers.send(to, Channel.reports, bytes),

@@ -48,7 +48,6 @@ export class ReplicaManager implements ComparedPartitions {
   /** Subsets of the replicas, so that a tick need not visit all of them: see `#select`. */
   #untracked: readonly PartitionReplica[] = []
   #moving: readonly PartitionReplica[] = []
-  #leftOver: readonly PartitionReplica[] = []
   /** Requests to the shards from before the last `adopt` that have not ended. */
   #before: ReadonlySet<number> = new Set()
   /** Commands that the shards have not responded to yet. */
@@ -64,6 +63,8 @@ export class ReplicaManager implements ComparedPartitions {
 
   /** The replicas that this node shares with other nodes. */
   held: readonly PartitionReplica[] = []
+  /** The replicas that this node no longer holds and has not dropped yet. */
+  leftOver: readonly PartitionReplica[] = []
   /** The latest epoch in which this node has settled. 0: none. */
   epoch = 0
 
@@ -100,7 +101,7 @@ export class ReplicaManager implements ComparedPartitions {
   #select(): void {
     this.#untracked = this.held.filter(({ initialDotSet }) => initialDotSet !== undefined)
     this.#moving = this.held.filter(({ wanted }) => wanted !== undefined)
-    this.#leftOver = this.#replicas.filter((each) => !each.isHeld && each.state !== 'empty')
+    this.leftOver = this.#replicas.filter((each) => !each.isHeld && each.state !== 'empty')
   }
 
   /**
@@ -132,10 +133,6 @@ export class ReplicaManager implements ComparedPartitions {
     return isHeld ? [this.#options.self, ...others] : []
   }
 
-  resetsOf(partition: number): number {
-    return this.replicaOf(partition).resets
-  }
-
   isTouched(partition: number): boolean {
     return this.#options.localShards.isTouched(partition)
   }
@@ -145,19 +142,14 @@ export class ReplicaManager implements ComparedPartitions {
   }
 
   get wanted(): readonly WantedPartition[] {
-    return [...this.#moving, ...this.#leftOver]
+    return [...this.#moving, ...this.leftOver]
       .filter(({ partition, wanted }) => wanted !== undefined && !this.isBusy(partition))
       .map(({ wanted }) => wanted!)
   }
 
-  /** Partitions that this node no longer holds and has not dropped yet. */
-  get leftOver(): readonly number[] {
-    return numbersOf(this.#leftOver)
-  }
-
   /** An epoch by which this node has handed over all partitions that it had lost, or 0. */
   get handedOverEpoch(): number {
-    return this.hasScanned && this.#leftOver.length === 0 ? this.epoch : 0
+    return this.hasScanned && this.leftOver.length === 0 ? this.epoch : 0
   }
 
   /** Whether all partitions were checked for data since the start. */
@@ -167,7 +159,7 @@ export class ReplicaManager implements ComparedPartitions {
 
   /** Whether ticks have nothing to do but look for new damage. */
   get isAtRest(): boolean {
-    const left = this.#untracked.length + this.#moving.length + this.#leftOver.length
+    const left = this.#untracked.length + this.#moving.length + this.leftOver.length
     if (left > 0 || !this.hasScanned || this.epoch !== this.#topology?.epoch) return false
     // A node that joined lists all partitions, and those of other nodes stay on the list.
     return !this.#options.resyncList.all.values().some((partition) => this.replicaOf(partition).isHeld)
@@ -312,10 +304,10 @@ export class ReplicaManager implements ComparedPartitions {
 
   /** Drops data that was handed over. Repeats each batch until its drop is on stable storage. */
   #drop(): void {
-    if (this.#isDropping || this.#leftOver.length === 0) return
+    if (this.#isDropping || this.leftOver.length === 0) return
     const { localShards, resyncList, isCompared, forget } = this.#options
-    const gone = this.#leftOver.filter(({ state }) => state === 'gone')
-    for (const each of gone.length === 0 ? this.#leftOver : []) {
+    const gone = this.leftOver.filter(({ state }) => state === 'gone')
+    for (const each of gone.length === 0 ? this.leftOver : []) {
       // A running exchange would treat the missing data as deleted.
       if (isCompared(each.partition) || !each.finishHandoff()) continue
       forget(each.partition)

@@ -20,6 +20,7 @@ import { type Durability, Limits } from '../../../src/config.ts'
 import type { Catalog, Clock, JobWorld } from '../../../src/env.ts'
 import { ClusterMember } from '../../../src/member.ts'
 import { zstd } from '../../../src/os/native-codecs.ts'
+import type { NodeDescription } from '../../../src/replication/repair/reports.ts'
 import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Peer } from '../../../src/replication/replica/peer-network.ts'
@@ -112,6 +113,18 @@ const shardStartsMs = [5, 50, 500] as const
 const damageCodes = new Set<string>(['LOG_CORRUPT', 'TABLE_CORRUPT', 'CATALOG_CORRUPT'])
 /** The hash seed of all stores in the cluster. */
 export const hashSeed = { low: 5, high: 6 }
+const noDescription: NodeDescription = {
+  version: '',
+  url: undefined,
+  redis: undefined,
+  figures: {},
+  isStarting: false,
+  findings: [],
+  impaired: { offline: [], full: [], resyncing: [] },
+  usage: [],
+  samples: undefined,
+  events: undefined,
+}
 const noBuckets: KnownBuckets = { live: new Set(), below: 0 }
 
 /** State that lives as long as the process. */
@@ -335,6 +348,7 @@ export class SimNode {
       nodeId: this.nodeId,
       address: this.name,
       random: this.#random.fork(`node ${this.starts}`),
+      describe: () => noDescription,
       isDiskStalled: () => this.#diskHealth.isStalled,
       catalog,
       time,
