@@ -70,11 +70,6 @@ export class Coordinator implements Service {
     return this.parts.budget.requests
   }
 
-  /** Memory that unfinished requests hold. */
-  get pendingBytes(): number {
-    return this.parts.budget.bytes
-  }
-
   /** Returns which replicas the reads of a bucket use by default. Undefined if there is no such bucket. */
   readScopeOf(bucketId: number): ScopeKind | undefined {
     const bucket = this.parts.bucketOf(bucketId)
@@ -100,12 +95,8 @@ export class Coordinator implements Service {
     if (level <= 1 || level > Limits.replicasMax) return undefined
     const { groups, readGroups } = this.parts.routes.of(partition, 'site')
     const isRead = kind === FrameKind.read
-    return checkLevel(
-      level,
-      replicationFactor,
-      Math.min(...(isRead ? readGroups : groups).map(countOf)),
-      isRead ? 'r' : 'w',
-    )
+    const replicas = Math.min(...(isRead ? readGroups : groups).map(countOf))
+    return checkLevel(level, replicationFactor, replicas, isRead ? 'r' : 'w')
   }
 
   /** Requests in progress are never refused, although they may grow, for example by the records of replicas. */

@@ -7,6 +7,7 @@ import { decodedSet } from '../batch/key-record.ts'
 import { partitionOfKey } from '../cluster/slots.ts'
 import { Limits } from '../config.ts'
 import type { Clock } from '../env.ts'
+import { nodesOf } from '../replication/quorum.ts'
 import type { ReplicaReadResponse } from '../replication/replica/replica.ts'
 import type { Replicas } from '../replication/replica/replicas.ts'
 import type { Routing } from '../replication/replica/routing.ts'
@@ -38,6 +39,7 @@ export type KeyInspectorOptions = {
 
 /** Maximum number of inspections that wait for replicas. */
 const inspectionsMax = 64
+const call = { purpose: 'client', timeoutMs: Limits.timeoutMsDefault / 2 } as const
 
 export class KeyInspector {
   readonly #options: KeyInspectorOptions
@@ -52,50 +54,39 @@ export class KeyInspector {
    * deadline are reported with `TIMEOUT`.
    */
   inspect(bucket: ResolvedBucket, key: Uint8Array, done: Callback<readonly InspectedReplica[]>): void {
-    const { replicas } = this.#options
     const routing = this.#options.routing()
     if (this.#pending >= inspectionsMax)
       return done(new SunwiseError('OVERLOADED', 'Too many keys are inspected at once; try again'), undefined)
     const partition = partitionOfKey(key)
-    const nodes = [
-      ...new Set([routing.readersOf(partition, 'everySite'), ...routing.writersOf(partition, 'everySite')].flat()),
-    ]
+    const nodes = nodesOf([routing.readersOf(partition, 'everySite'), ...routing.writersOf(partition, 'everySite')])
     const results: InspectedReplica[] = []
+    let left = nodes.length
     this.#pending++
-    const responded = (result: InspectedReplica): void => {
-      results.push(result)
-      if (results.length < nodes.length) return
-      this.#pending--
-      done(
-        undefined,
-        nodes.map((node) => results.find(({ nodeId }) => nodeId === node)!),
-      )
-    }
-    const request = { bucketId: bucket.id, key }
-    const call = { purpose: 'client', timeoutMs: Limits.timeoutMsDefault / 2 } as const
-    for (const node of nodes) {
-      if (!routing.isAlive(node)) responded({ nodeId: node, error: 'TIMEOUT' })
-      else {
-        replicas
-          .of(node)
-          .read(request, call, (error, response) =>
-            responded(
-              response === undefined ? { nodeId: node, error: error!.code } : this.#describe(bucket, node, response),
-            ),
-          )
-      }
+    for (const [index, nodeId] of nodes.entries()) {
+      this.#read(bucket, key, nodeId, (result) => {
+        results[index] = result
+        if (--left > 0) return
+        this.#pending--
+        done(undefined, results)
+      })
     }
   }
 
+  #read(bucket: ResolvedBucket, key: Uint8Array, nodeId: string, done: (result: InspectedReplica) => void): void {
+    const { routing, replicas } = this.#options
+    if (!routing().isAlive(nodeId)) return done({ nodeId, error: 'TIMEOUT' })
+    replicas.of(nodeId).read({ bucketId: bucket.id, key }, call, (error, response) => {
+      done(response === undefined ? { nodeId, error: error!.code } : this.#describe(bucket, nodeId, response))
+    })
+  }
+
   #describe(bucket: ResolvedBucket, nodeId: string, { set: bytes, isDurable }: ReplicaReadResponse): InspectedReplica {
-    const { actors } = this.#options
+    const { actors, clock } = this.#options
     const set = decodedSet(bytes, actors)
     if (set instanceof SunwiseError) return { nodeId, error: set.code }
     if (set.versions.length === 0) return { nodeId, values: 0, isDurable }
-    const values = (bucket.conflict === 'merge' ? mergedVersions : liveVersions)(
-      set,
-      this.#options.clock.epochMs(),
-    )?.length
+    const valuesOf = bucket.conflict === 'merge' ? mergedVersions : liveVersions
+    const values = valuesOf(set, clock.epochMs())?.length
     if (values === undefined) return { nodeId, error: 'INTERNAL' }
     return { nodeId, etag: digestText(digest(set, actors)), values, isDurable }
   }

@@ -13,7 +13,7 @@
  * The mac ties a cursor to its list. With another prefix, a loop that deletes what it lists would
  * delete other keys. The page size, the timeout and `r` may differ between pages.
  */
-import { copyOf } from '../base/bytes.ts'
+import { copyOf, noBytes, putU16, putU32, u16At, u32At } from '../base/bytes.ts'
 import type { SipHash } from '../base/siphash.ts'
 import type { ListBounds } from '../shard/key-range.ts'
 
@@ -40,7 +40,7 @@ export type CursorPosition = {
 /** Returns the position in the cursor of a page, without checking it. Not for whole transactions. */
 export function positionIn(cursor: Uint8Array): CursorPosition {
   const after = cursor[1] === 1 ? copyOf(cursor, headBytes, cursor.length - macBytes) : undefined
-  return { partition: cursor[2]! | (cursor[3]! << 8), after }
+  return { partition: u16At(cursor, 2), after }
 }
 
 export class CursorCodec {
@@ -51,17 +51,16 @@ export class CursorCodec {
   }
 
   encode(scope: CursorScope, position: CursorPosition): Uint8Array {
-    const key = position.after ?? new Uint8Array(0)
+    const key = position.after ?? noBytes
     const bytes = new Uint8Array(headBytes + key.length + macBytes)
-    const view = new DataView(bytes.buffer)
-    view.setUint8(0, version)
-    view.setUint8(1, position.after === undefined ? 0 : 1)
-    view.setUint16(2, position.partition, true)
+    bytes[0] = version
+    bytes[1] = position.after === undefined ? 0 : 1
+    putU16(bytes, 2, position.partition)
     bytes.set(key, headBytes)
     const end = bytes.length - macBytes
     this.#sign(scope, bytes, end)
-    view.setUint32(end, this.#mac.low, true)
-    view.setUint32(end + 4, this.#mac.high, true)
+    putU32(bytes, end, this.#mac.low)
+    putU32(bytes, end + 4, this.#mac.high)
     return bytes
   }
 
@@ -69,11 +68,9 @@ export class CursorCodec {
   decode(scope: CursorScope, bytes: Uint8Array): CursorPosition | undefined {
     const end = bytes.length - macBytes
     if (end < headBytes) return undefined
-    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
     this.#sign(scope, bytes, end)
-    if (view.getUint32(end, true) !== this.#mac.low || view.getUint32(end + 4, true) !== this.#mac.high)
-      return undefined
-    return view.getUint8(0) === version ? positionIn(bytes) : undefined
+    if (u32At(bytes, end) !== this.#mac.low || u32At(bytes, end + 4) !== this.#mac.high) return undefined
+    return bytes[0] === version ? positionIn(bytes) : undefined
   }
 
   #sign({ bucketId, prefix, bounds, values, wholeTransactions }: CursorScope, bytes: Uint8Array, end: number): void {

@@ -146,22 +146,12 @@ export function checkLevel(
 ): SunwiseError | undefined {
   if (typeof level === 'string') return undefined
   if (!Number.isInteger(level) || level < 1 || level > replicationFactor) {
-    return new SunwiseError(
-      'BAD_QUORUM',
-      `Cannot use ${name}=${level}: it must be an integer from 1 to the number of replicas, ${replicationFactor}`,
-    )
+    const message = `Cannot use ${name}=${level}: it must be an integer from 1 to the number of replicas, ${replicationFactor}`
+    return new SunwiseError('BAD_QUORUM', message)
   }
-  if (level > replicas) {
-    return new SunwiseError(
-      'QUORUM_NOT_MET',
-      `Cannot reach ${name}=${level}: ${replicas} of ${replicationFactor} replicas exist now`,
-      {
-        outcome: 'none',
-        extra: { needed: level, replicas },
-      },
-    )
-  }
-  return undefined
+  if (level <= replicas) return undefined
+  const message = `Cannot reach ${name}=${level}: ${replicas} of ${replicationFactor} replicas exist now`
+  return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra: { needed: level, replicas } })
 }
 
 /** Returns the nodes of all groups, each once. */

@@ -184,6 +184,10 @@ export class CoordinatorFixture {
   }
 
   assertReleased(): void {
-    assert.deepEqual([this.coordinator.pendingCount, this.coordinator.pendingBytes], [0, 0], 'The budget is released')
+    assert.deepEqual(
+      [this.coordinator.pendingCount, this.coordinator.parts.budget.bytes],
+      [0, 0],
+      'The budget is released',
+    )
   }
 }

@@ -54,7 +54,7 @@ for (const [kind, properties] of Object.entries(kinds)) {
     sim.pass(3000)
     assertSeen([])
     assert.deepEqual(
-      sim.nodes.map(({ node }) => node.coordinator.pendingBytes),
+      sim.nodes.map(({ node }) => node.coordinator.parts.budget.bytes),
       [0, 0, 0, 0],
     )
   })

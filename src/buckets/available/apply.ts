@@ -179,14 +179,8 @@ export class AvailableApplier implements Applier {
       result.createWith(0, encodeSet(set, store.actors)).closedMs = this.#writer.closedMs(nowMs)
     else {
       const written = set.versions.findLast((version) => version.actor === actor)
-      summarizeSet(
-        result,
-        entry.partition,
-        returnedToWriter(set, written),
-        store.actors,
-        liveVersions(set, nowMs),
-        written,
-      )
+      const returned = returnedToWriter(set, written)
+      summarizeSet(result, entry.partition, returned, store.actors, liveVersions(set, nowMs), written)
     }
   }
 

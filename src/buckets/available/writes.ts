@@ -136,12 +136,8 @@ class Write extends ReplicatedWrite {
     if (!isAlone) return this.#onDecodedDot(result, replica)
     this.outcome = 'partial'
     this.#incomplete = undefined
-    summarizeRecord(
-      this.#summary,
-      entry.partition,
-      record,
-      record.isLive(record.expiresAtMs === 0 ? 0 : clock.epochMs()),
-    )
+    const isLive = record.isLive(record.expiresAtMs === 0 ? 0 : clock.epochMs())
+    summarizeRecord(this.#summary, entry.partition, record, isLive)
     this.replicate(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
   }
 
@@ -234,14 +230,8 @@ class Write extends ReplicatedWrite {
     const live = returnedVersions(set, clock.epochMs(), actors, this.bucket.conflict === 'lww')
     const isOwn = (version: VersionSet['versions'][number]): boolean => version.stamp?.id === stamp.id
     const written = set.versions.find(isOwn)
-    summarizeSet(
-      this.#summary,
-      this.entry.partition,
-      returnedToWriter(set, written, replaced),
-      actors,
-      live,
-      live.find(isOwn) ?? written,
-    )
+    const returned = returnedToWriter(set, written, replaced)
+    summarizeSet(this.#summary, this.entry.partition, returned, actors, live, live.find(isOwn) ?? written)
   }
 
   protected onReplicated(result: Result): void {

@@ -169,22 +169,9 @@ export class StrongApplier implements Applier {
     const sequence = this.#nextSequence(exists && oldTerm === ballotTerm ? record.sequence : 0, epochMs)
     const oldLength = exists && !record.isTombstone ? record.value.length : -1
     const { horizonMs } = store.times.current
-    const { bodyStart, bodyBytes } = entry
     const nowMs = Math.max(epochMs, horizonMs)
-    if (
-      !this.#common.run(
-        record,
-        entry,
-        bodyStart,
-        bodyBytes,
-        ballotTerm,
-        sequence,
-        nowMs,
-        term > 0 ? horizonMs : undefined,
-      )
-    ) {
-      return uncommon
-    }
+    const closedMs = term > 0 ? horizonMs : undefined
+    if (!this.#common.run(record, entry, ballotTerm, sequence, nowMs, closedMs)) return uncommon
     record.setBallot(ballotTerm, sequence + 1)
     record.setDot(store.actor, counter, store.actors)
     const bytes = record.bytes(entry.keyBytes)
@@ -381,20 +368,11 @@ export class StrongApplier implements Applier {
     let address = store.allocate(bytes, grows ? growthBytes : 0, grows || isNew ? 'grow' : 'delete')
     if (address === 0) return 'space'
     for (const [index, { key, hash, old }] of loaded.entries()) {
-      const { u8, i32 } = store.arena
-      const slab = address >>> wordsPerSlabBits
+      const u8 = store.arena.u8[address >>> wordsPerSlabBits]!
+      const i32 = store.arena.i32[address >>> wordsPerSlabBits]!
+      const at = (address & slabWordMask) << 2
       const slot = slotOfKey(key, 0, key.length)
-      const size = encodeRecord(
-        u8[slab]!,
-        i32[slab]!,
-        (address & slabWordMask) << 2,
-        slot,
-        bucketId,
-        key,
-        0,
-        key.length,
-        sets[index]!,
-      )
+      const size = encodeRecord(u8, i32, at, slot, bucketId, key, 0, key.length, sets[index]!)
       store.useCounter(partition, counter + index)
       store.stage(address, hash, true, old)
       address += size >>> 2

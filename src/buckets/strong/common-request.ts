@@ -3,6 +3,7 @@
  * a common record. It must produce the same record and response as versions/strong/step.ts does.
  */
 import { putU32, putU64 } from '../../base/bytes.ts'
+import type { KeyEntry } from '../../batch/entry.ts'
 import { Frame } from '../../batch/frame.ts'
 import { twoWordsAt } from '../../storage/record.ts'
 import { type RecordCursor, Span } from '../../storage/record-cursor.ts'
@@ -35,21 +36,20 @@ export class CommonRequest {
   }
 
   /**
-   * Turns `record` into the key's next record, except for its dot and stamp. The request is the `bytes`
-   * at `start`, and its change gets the ETag (`term`, `sequence`). Returns false if it is not common.
+   * Turns `record` into the key's next record, except for its dot and stamp. The request is the body
+   * of `entry`, and its change gets the ETag (`term`, `sequence`). Returns false if it is not common.
    */
   run(
     record: RecordCursor,
-    { u8, i32 }: Pick<Frame, 'u8' | 'i32'>,
-    start: number,
-    bytes: number,
+    entry: KeyEntry,
     term: number,
     sequence: number,
     nowMs: number,
     closedMs: number | undefined,
   ): boolean {
+    const { u8, i32, bodyStart: start, bodyBytes } = entry
     const at = start + RequestAt.mutation
-    const mutationBytes = bytes - RequestAt.mutation
+    const mutationBytes = bodyBytes - RequestAt.mutation
     if (mutationBytes < MutationAt.type || i32[(start >>> 2) + 1] !== mutationBytes) return false
     if ((i32[start >>> 2]! & ~RequestFlag.writer) !== 0 || i32[at >>> 2]! >>> 16 !== 0) return false
     if (plainMutationBytes(u8, at, mutationBytes) !== mutationBytes || record.metadata.length > metadataBytesMax)

@@ -260,13 +260,8 @@ export class Leader implements Service {
     const nowMs = clock.monotonicMs()
     const taken = takeRequests(waiting, isExclusive, nowMs < queue.separatesUntilMs)
     const late = taken.filter(({ entry }) => entry.deadlineMs(nowMs) <= nowMs)
-    if (late.length < taken.length)
-      this.#start(
-        queue,
-        term,
-        taken.filter((request) => !late.includes(request)),
-        isExclusive,
-      )
+    const inTime = taken.filter((request) => !late.includes(request))
+    if (inTime.length > 0) this.#start(queue, term, inTime, isExclusive)
     if (late.length > 0) refuse(late, tooLate())
     return true
   }

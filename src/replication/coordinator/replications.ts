@@ -327,12 +327,8 @@ export class Replications {
     token: number,
   ): void {
     const replication = this.#replications.take()
-    const own = replication.entry.derive(
-      entry,
-      FrameKind.replicate,
-      stampUs === 0 ? 0 : EntryFlag.checked,
-      record.length,
-    )
+    const flags = stampUs === 0 ? 0 : EntryFlag.checked
+    const own = replication.entry.derive(entry, FrameKind.replicate, flags, record.length)
     record.copyTo(own.i32, own.bodyStart >>> 2)
     replication.holder = holder
     replication.holderFlags = holderFlags

@@ -166,7 +166,7 @@ test('Reads: a read that is repeated counts the memory of a record once', () => 
     for (const node of ['b', 'c']) fixture.reads.respond(node, failure('RESYNCING'))
     fixture.epoch++
     fixture.pass(retryDelayMs)
-    return fixture.coordinator.pendingBytes
+    return fixture.coordinator.parts.budget.bytes
   })
   assert.ok(held[0]! > 1000 && held[2] === held[0], `${held}`)
 })

@@ -71,7 +71,7 @@ test('Writes keeps the stamp when it retries after the replicas were in another 
   const stampedUs = 1000 * fixture.clock.epochMs()
   for (const node of ['a', 'b', 'c']) fixture.writes.respond(node, failure('WRONG_EPOCH'))
   fixture.pass(retryDelayMs - 10)
-  assert.ok(fixture.writes.nodes.length === 0 && fixture.coordinator.pendingBytes > 0)
+  assert.ok(fixture.writes.nodes.length === 0 && fixture.coordinator.parts.budget.bytes > 0)
   fixture.pass(10)
   assert.equal(fixture.assignDot('a'), stampedUs)
   assert.deepEqual(fixture.reads.nodes, [], 'A first attempt reads nothing')
@@ -168,7 +168,7 @@ test('Writes: a repeat with w=quorum fails if only one replica says that it has 
 
 test('Writes charges the budget for a write while it reads', () => {
   const fixture = new Fixture().put(repeat, 5000)
-  assert.ok(fixture.coordinator.pendingBytes > 5000)
+  assert.ok(fixture.coordinator.parts.budget.bytes > 5000)
   fixture.pass(5000)
   fixture.assertReleased()
 })

@@ -192,7 +192,7 @@ test('Batches: a silent replica delays reads only until the next one is asked', 
   assert.ok(fixture.read(fixture.nodes[0], keys).every((response) => textOf(response) === 'old'))
   assert.ok(fixture.sim.events.nowMs - beganMs < 200, `${fixture.sim.events.nowMs - beganMs} ms`)
   assert.deepEqual([fixture.receiversOf(FrameKind.read).length, fixture.returnedKeys], [3, []])
-  assert.equal(fixture.nodes[0].node.coordinator.pendingBytes, 0)
+  assert.equal(fixture.nodes[0].node.coordinator.parts.budget.bytes, 0)
 })
 
 test('Batches: a batch has a largest size, and the records that reads hold have a limit', () => {

@@ -1350,7 +1350,7 @@ export class ClusterSim {
       this.nodes.every(
         ({ node: { pendingCount, coordinator, hints, repairs } }) =>
           // The calls of a failed run count only by their bytes, until their deadline.
-          pendingCount + coordinator.pendingBytes === 0 &&
+          pendingCount + coordinator.parts.budget.bytes === 0 &&
           hints.count === 0 &&
           !hints.isLoading &&
           repairs.dirtyCount === 0,
@@ -1485,7 +1485,7 @@ export class ClusterSim {
     for (const node of this.nodes) node.checkTrees()
     for (const { name, node } of this.nodes) {
       assert.equal(node.pendingCount, 0, `${name} has operations left`)
-      assert.equal(node.coordinator.pendingBytes, 0, `${name} counts bytes of operations that ended`)
+      assert.equal(node.coordinator.parts.budget.bytes, 0, `${name} counts bytes of operations that ended`)
       assert.equal(node.hints.count, 0, `${name} has hints left`)
       for (const { site, lagMs } of node.siteLags()) assert.equal(lagMs, 0, `${name} still reports a lag of ${site}`)
       const isIdle = (): boolean => node.exchanges.isIdle && node.localShards.pendingCount === 0

@@ -88,7 +88,7 @@ test('Coordinator: a write retries until the nodes agree on the replicas of its 
   }
   for (const { node } of sim.nodes) {
     assert.ok(sim.passUntil(() => node.pendingCount === 0, 5000))
-    assert.equal(node.coordinator.pendingBytes, 0)
+    assert.equal(node.coordinator.parts.budget.bytes, 0)
   }
 })
 
