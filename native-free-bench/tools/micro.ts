@@ -105,7 +105,7 @@ const functions: Readonly<Record<string, (index: number) => void>> = {
     sink += encodeContext()
   },
   'decodeContext, one actor': () => {
-    const entries = decodeContext(mac, token, 0, tokenBytes, partition, bucketId, keys, 0, keyBytes)
+    const entries = decodeContext(mac, token.subarray(0, tokenBytes), bucketId, keys.subarray(0, keyBytes), partition)
     if (typeof entries === 'string') throw new Error(`The context is refused: ${entries}`)
     sink += entries.vector.length
   },

@@ -24,7 +24,6 @@ import type {
   ReadResponse,
   ResolvedBucket,
   WriteOperation,
-  WriteRequestOptions,
   WriteResponse,
 } from '../replication/requests.ts'
 import type { ReadOrder } from '../replication/router/key-reads.ts'
@@ -48,12 +47,7 @@ export type BucketRequests = {
     done: Callback<ReadResponse>,
     order: ReadOrder,
   ): void
-  mutate(
-    bucket: ResolvedBucket,
-    write: WriteOperation,
-    options: WriteRequestOptions,
-    done: Callback<WriteResponse>,
-  ): void
+  mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void
 }
 

@@ -30,13 +30,12 @@ import type {
   TransactOperation,
   TransactRequestOptions,
   WriteOperation,
-  WriteRequestOptions,
   WriteResponse,
 } from '../replication/requests.ts'
 import { type BatchTarget, runBatch } from '../replication/router/batch.ts'
 import type { EntryOptions, RouterParts } from '../replication/router/client-entry.ts'
 import type { ReadOrder } from '../replication/router/key-reads.ts'
-import { Mutations } from '../replication/router/mutations.ts'
+import { Mutations, noWriteOptions } from '../replication/router/mutations.ts'
 import { ResponseBuilder } from '../replication/router/response-builder.ts'
 import { AvailableRequests } from './available/request.ts'
 import { type BucketRequests, type ByKind, forKind } from './kind.ts'
@@ -49,7 +48,6 @@ export type RouterOptions = EntryOptions & {
   readonly lists: QuorumList | Pick<DataRequests, 'list'>
 }
 
-const noOptions: WriteRequestOptions = {}
 const heldRecordBytesMax = 4 * 2 ** 20
 
 export class Router implements DataRequests {
@@ -81,10 +79,10 @@ export class Router implements DataRequests {
   }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
-    const { key, value = noBytes, options = noOptions } = write
+    const { key, value = noBytes, options = noWriteOptions } = write
     const problem = checkWrite(bucket, key, value, options)
     if (problem !== undefined) done(problem, undefined)
-    else forKind(bucket, this.#kinds).mutate(bucket, write, options, done)
+    else forKind(bucket, this.#kinds).mutate(bucket, write, done)
   }
 
   batch(

@@ -150,13 +150,13 @@ export function signContext(
   keyStart: number,
   keyEnd: number,
 ): void {
-  authenticate(siphash, token, 0, bytes, bucketId, key, keyStart, keyEnd)
+  authenticate(siphash, token, bytes, bucketId, key, keyStart, keyEnd)
   putU32(token, bytes, siphash.low)
   putU32(token, bytes + 4, siphash.high)
 }
 
 /**
- * Returns what the token `bytes[start, end)` covers, or why it is refused.
+ * Returns what a token covers, or why it is refused.
  *
  * Safe for hostile bytes: never throws, reads at most `Limits.contextBytesMax` bytes, and allocates
  * only for a genuine token.
@@ -164,23 +164,19 @@ export function signContext(
 export function decodeContext(
   siphash: SipHash,
   bytes: Uint8Array,
-  start: number,
-  end: number,
-  partition: number,
   bucketId: number,
   key: Uint8Array,
-  keyStart: number,
-  keyEnd: number,
+  partition: number,
 ): Context | ContextFault {
-  const length = end - start
+  const { length } = bytes
   if (length < headerBytes + macBytes || length > Limits.contextBytesMax) return 'length'
-  const flags = bytes[start]!
+  const flags = bytes[0]!
   if ((flags & ~(Flag.lastBlindStamp | Flag.dot)) !== Flag.always) return 'flags'
-  const count = u16At(bytes, start + 3)
+  const count = u16At(bytes, 3)
   if (length !== contextBytes(count, flags)) return 'length'
-  if (u16At(bytes, start + 1) !== partition) return 'partition'
-  const macAt = end - macBytes
-  authenticate(siphash, bytes, start, macAt, bucketId, key, keyStart, keyEnd)
+  if (u16At(bytes, 1) !== partition) return 'partition'
+  const macAt = length - macBytes
+  authenticate(siphash, bytes, macAt, bucketId, key, 0, key.length)
   // Compare both halves before deciding, so that the timing does not show how much of a guess was
   // right.
   if (((u32At(bytes, macAt) ^ siphash.low) | (u32At(bytes, macAt + 4) ^ siphash.high)) !== 0) return 'code'
@@ -194,22 +190,16 @@ export function decodeContext(
     }
     entries.push(entry)
   }
-  const lastBlindStampAt = start + headerBytes
   const lastBlindStamp =
-    flags & Flag.lastBlindStamp
-      ? { timeUs: u64At(bytes, lastBlindStampAt), id: u64At(bytes, lastBlindStampAt + 8) }
-      : undefined
+    flags & Flag.lastBlindStamp ? { timeUs: u64At(bytes, headerBytes), id: u64At(bytes, headerBytes + 8) } : undefined
   const dot = flags & Flag.dot ? entryAt(bytes, entriesStart - entryBytes) : undefined
   return dot?.counter === 0 ? 'form' : { vector: entries, lastBlindStamp, dot }
 }
 
-/**
- * Computes the mac of the token `bytes[start, end)`, which excludes the mac itself, into `siphash`.
- */
+/** Computes the mac of a token into `siphash`. The mac itself begins at `end`. */
 function authenticate(
   siphash: SipHash,
   bytes: Uint8Array,
-  start: number,
   end: number,
   bucketId: number,
   key: Uint8Array,
@@ -218,7 +208,7 @@ function authenticate(
 ): void {
   siphash.start()
   siphash.updateU32(macDomain)
-  siphash.update(bytes, start, end)
+  siphash.update(bytes, 0, end)
   siphash.updateU32(bucketId)
   siphash.update(key, keyStart, keyEnd)
   siphash.finish()

@@ -12,9 +12,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'accepts a context without authenticating it',
     plant: () =>
-      wrapFunction(decodeContext, (original, siphash, bytes, start, end, ...rest) => {
-        const mac = new ByteReader(bytes, Math.max(start, end - 8), end)
-        return original(overriding(siphash, { low: mac.u32(), high: mac.u32() }), bytes, start, end, ...rest)
+      wrapFunction(decodeContext, (original, siphash, bytes, ...rest) => {
+        const mac = new ByteReader(bytes, Math.max(0, bytes.length - 8))
+        return original(overriding(siphash, { low: mac.u32(), high: mac.u32() }), bytes, ...rest)
       }),
     test: {
       file: 'test/versions/context.test.ts',

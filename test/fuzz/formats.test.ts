@@ -64,7 +64,7 @@ fuzz('a context is accepted only as it was given out', () => {
   return {
     inputs,
     check: (input) => {
-      const decoded = decodeContext(siphash, input, 0, input.length, 12, 3, key, 0, key.length)
+      const decoded = decodeContext(siphash, input, 3, key, 12)
       if (typeof decoded === 'string') {
         assert.ok(!isAmong(input, inputs), `A genuine context is refused: ${decoded}`)
         return false

@@ -71,17 +71,7 @@ function decodedAs(
   change: { hash?: SipHash; partition?: number; bucketId?: number; key?: Uint8Array } = {},
 ): Context | ContextFault {
   const requested = { hash: siphash, partition, bucketId, key, ...change }
-  return decodeContext(
-    requested.hash,
-    token,
-    0,
-    token.length,
-    requested.partition,
-    requested.bucketId,
-    requested.key,
-    0,
-    requested.key.length,
-  )
+  return decodeContext(requested.hash, token, requested.bucketId, requested.key, requested.partition)
 }
 
 test('encodeSeen() writes a stable format, sorted by actor id', () => {
@@ -138,7 +128,7 @@ test('decodeContext() returns the encoded vector with actor ids', () => {
   )
 })
 
-test('encodeSeen() and decodeContext() stay within the given byte ranges', () => {
+test('encodeSeen() and signing stay within the given byte ranges', () => {
   const into = new Uint8Array(100).fill(0xee)
   const padded = new Uint8Array(20).fill(0xdd)
   padded.set(key, 5)
@@ -147,7 +137,7 @@ test('encodeSeen() and decodeContext() stay within the given byte ranges', () =>
   signContext(siphash, into.subarray(9), seenBytes(seenOf(vector)), bucketId, padded, 5, 5 + key.length)
   assert.deepEqual(into.slice(9, 9 + bytes), encoded(vector))
   assert.ok(into.every((byte, at) => (at >= 9 && at < 9 + bytes) || byte === 0xee))
-  const decoded = decodeContext(siphash, into, 9, 9 + bytes, partition, bucketId, padded, 5, 5 + key.length)
+  const decoded = decodeContext(siphash, into.subarray(9, 9 + bytes), bucketId, key, partition)
   assert.deepEqual(decoded, contextOf(entries))
 })
 

@@ -21,6 +21,7 @@ import type {
 import { ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
 import { KeyReads } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
+import { noWriteOptions } from '../../replication/router/mutations.ts'
 import { digestETagOf, type RecordFormat } from '../../replication/router/response-builder.ts'
 import { decodeContext } from '../../versions/context.ts'
 import { bareMutation, type Mutation } from '../../versions/mutation.ts'
@@ -90,12 +91,8 @@ export class AvailableRequests extends KeyReads implements BucketRequests {
     this.#writes = new OperationPool(() => new KeyWrite(parts))
   }
 
-  mutate(
-    bucket: ResolvedBucket,
-    write: WriteOperation,
-    options: WriteRequestOptions,
-    done: Callback<WriteResponse>,
-  ): void {
+  mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+    const { options = noWriteOptions } = write
     const { parts } = this
     const mutation =
       checkPutOrDelete(bucket, write.op) ??
@@ -116,7 +113,6 @@ export class AvailableRequests extends KeyReads implements BucketRequests {
 }
 
 type Stamping = Pick<RouterParts, 'mutations' | 'responses' | 'member'>
-const noOptions: WriteRequestOptions = {}
 
 /**
  * Makes `into` the mutation for a write, or returns BAD_CONTEXT. Its operand is still the caller's memory.
@@ -130,10 +126,9 @@ export function stampedMutation(
   write: WriteOperation,
   into: Writable<Mutation>,
 ): Mutation | SunwiseError {
-  const { op, key, options = noOptions } = write
+  const { op, key, options = noWriteOptions } = write
   const token = options.context
-  const given =
-    token && decodeContext(responses.mac, token, 0, token.length, partitionOfKey(key), bucket.id, key, 0, key.length)
+  const given = token && decodeContext(responses.mac, token, bucket.id, key, partitionOfKey(key))
   if (typeof given === 'string') {
     const message = `Cannot use the context (${given}): send the context from the last read of this key, unchanged`
     return new SunwiseError('BAD_CONTEXT', message)

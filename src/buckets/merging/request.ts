@@ -19,6 +19,7 @@ import type {
 } from '../../replication/requests.ts'
 import { ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
 import { KeyReads } from '../../replication/router/key-reads.ts'
+import { noWriteOptions } from '../../replication/router/mutations.ts'
 import { digestETagOf, type RecordFormat } from '../../replication/router/response-builder.ts'
 import { encodeCounter } from '../../versions/counter.ts'
 import type { Edit, EditRefusal, EditWrite } from '../../versions/merging/edit.ts'
@@ -76,13 +77,8 @@ class KeyEdit extends ClientEntry<WriteResponse> {
     done: Callback<WriteResponse>,
   ): void {
     const write = attemptOf(this.parts, edit, options)
-    this.createWrite(
-      FrameKind.edit,
-      bucket,
-      key,
-      bareMutation('edit', encodeEdit(write, bucket.valueBytesMax)),
-      options,
-    )
+    const mutation = bareMutation('edit', encodeEdit(write, bucket.valueBytesMax))
+    this.createWrite(FrameKind.edit, bucket, key, mutation, options)
     this.#isRepeat = write.isRepeat
     this.#isPut = edit.clears
     this.#counters =
@@ -185,12 +181,8 @@ export class MergingRequests extends KeyReads implements BucketRequests {
     this.#edits = new OperationPool(() => new KeyEdit(parts))
   }
 
-  mutate(
-    bucket: ResolvedBucket,
-    write: WriteOperation,
-    options: WriteRequestOptions,
-    done: Callback<WriteResponse>,
-  ): void {
+  mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+    const { options = noWriteOptions } = write
     if (options.context !== undefined) return done(needsNoContext(bucket), undefined)
     const problem = checkUnordered(bucket, options) ?? checkWriteLevel(this.parts, bucket, options)
     const mutation = this.parts.mutations.of(bucket, write)

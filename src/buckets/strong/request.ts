@@ -28,12 +28,12 @@ import type {
   TransactOperationResult,
   TransactRequestOptions,
   WriteOperation,
-  WriteRequestOptions,
   WriteResponse,
 } from '../../replication/requests.ts'
 import { ClientEntry, type RouterParts } from '../../replication/router/client-entry.ts'
 import { KeyReads, type ReadOrder } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
+import { noWriteOptions } from '../../replication/router/mutations.ts'
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import {
@@ -200,12 +200,8 @@ export class StrongRequests implements BucketRequests {
   readonly #written: Build<WriteResponse> = (results, confirmation) =>
     strongWriteResponse(this.#parts.responses, results[0]!, confirmation)
 
-  mutate(
-    bucket: ResolvedBucket,
-    write: WriteOperation,
-    options: WriteRequestOptions,
-    done: Callback<WriteResponse>,
-  ): void {
+  mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+    const { options = noWriteOptions } = write
     const problem = checkStrongWrite(bucket, write.op, write.key, options)
     if (problem !== undefined) return done(problem, undefined)
     const { mutations } = this.#parts
@@ -268,15 +264,11 @@ export class StrongRequests implements BucketRequests {
     done: Callback<Undone>,
   ): void {
     const operations = [{ key: intentKeyOf(partition), mutation: bareMutation('undo', encodeUndoRequest(request)) }]
+    const options = { timeoutMs: deadlineMs - this.#parts.clock.monotonicMs() }
     this.#take<Undone>(([result], confirmation) => ({
       value: result!.returned && pooledCopyOf(result!.returned.value),
       receipt: confirmation.receiptFor(ReceiptUse.write, undefined),
-    })).send(
-      bucket,
-      { writer: undefined, operations },
-      { timeoutMs: deadlineMs - this.#parts.clock.monotonicMs() },
-      done,
-    )
+    })).send(bucket, { writer: undefined, operations }, options, done)
   }
 }
 

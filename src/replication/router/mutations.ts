@@ -32,7 +32,8 @@ const idDomain = 0x44495257
  * far longer than a client may retry a write (`Limits.repeatMsMax`).
  */
 const earlierLeadAgeMs = 600_000
-const noOptions: WriteRequestOptions = {}
+
+export const noWriteOptions: WriteRequestOptions = {}
 
 export class Mutations {
   readonly #options: MutationsOptions
@@ -49,7 +50,7 @@ export class Mutations {
     operation: TransactOperation,
     into: Writable<Mutation> = bareMutation(operation.op),
   ): Mutation {
-    const { op, value = noBytes, options = noOptions } = operation as WriteOperation
+    const { op, value = noBytes, options = noWriteOptions } = operation as WriteOperation
     into.kind = op
     into.operand = value
     into.contentType = options.contentType ?? ''

@@ -47,6 +47,6 @@ test('A read of a key that 500 actors wrote returns a bounded context that cover
   assert.ok(!(response instanceof Error))
   const { context } = response
   assert.ok(context !== undefined && context.length <= Limits.contextBytesMax)
-  const decoded = decodeContext(responses.mac, context, 0, context.length, partitionOfKey(key), bucket.id, key, 0, 1)
+  const decoded = decodeContext(responses.mac, context, bucket.id, key, partitionOfKey(key))
   assert.ok(typeof decoded !== 'string' && decoded.vector.some(({ low, counter }) => low === 3 && counter === 9))
 })

@@ -51,7 +51,7 @@ test('Router: a context is signed with the key of the cluster', () => {
   const key = Buffer.from('key')
   const context = new SimClient(sim).get(sim.nodes[0]!, 'key').context!
   const mac = new SipHash(clusterKey)
-  const decoded = decodeContext(mac, context, 0, context.length, partitionOfKey(key), sim.bucket.id, key, 0, key.length)
+  const decoded = decodeContext(mac, context, sim.bucket.id, key, partitionOfKey(key))
   assert.equal(typeof decoded, 'object')
 })
 
