@@ -585,13 +585,10 @@ export class ClusterMember {
     const nowMs = this.#options.clock.monotonicMs()
     const body = bytes.subarray(1)
     switch (bytes[0]) {
-      case Channel.membership:
-        return this.membership.receive(
-          from.address,
-          body,
-          nowMs,
-          respond && ((ack) => respond(framed(Channel.membership, ack))),
-        )
+      case Channel.membership: {
+        const acknowledge = respond && ((ack: Uint8Array) => respond(framed(Channel.membership, ack)))
+        return this.membership.receive(from.address, body, nowMs, acknowledge)
+      }
       case Channel.topologyLog:
         return this.#isChecking ? undefined : this.topologyLog.receive(from.address, body, nowMs)
       case Channel.moves:

@@ -121,10 +121,8 @@ export function checkFunction(call: 'update' | 'merge', next: unknown): void {
  */
 export function degradedReporterOf({ onDegraded }: GetOptions): (response: Pick<Page, 'receipt'>) => void {
   if (onDegraded !== undefined && typeof onDegraded !== 'function') {
-    throw new SunwiseError(
-      'BAD_REQUEST',
-      `The option 'onDegraded' is of type ${typeof onDegraded}; expected a function`,
-    )
+    const message = `The option 'onDegraded' is of type ${typeof onDegraded}; expected a function`
+    throw new SunwiseError('BAD_REQUEST', message)
   }
   return (response) => {
     if (onDegraded !== undefined && response.receipt?.degraded === true) onDegraded()
@@ -134,10 +132,8 @@ export function degradedReporterOf({ onDegraded }: GetOptions): (response: Pick<
 /** @throws BAD_TTL */
 export function checkTouchTtl(ttlMs: number): void {
   if (typeof ttlMs === 'number') return
-  throw new SunwiseError(
-    'BAD_TTL',
-    `The ttlMs of a touch is of type ${typeof ttlMs}; expected milliseconds or Infinity`,
-  )
+  const message = `The ttlMs of a touch is of type ${typeof ttlMs}; expected milliseconds or Infinity`
+  throw new SunwiseError('BAD_TTL', message)
 }
 
 /** Checks the arguments of a transaction. @throws BAD_REQUEST */

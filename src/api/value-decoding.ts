@@ -27,10 +27,8 @@ export function decodeValue(stored: StoredValue, key: Key): unknown {
   const text = stored.text()
   if (form === 'text') return text
   if (parseCounter(text) !== undefined && String(Number(text)) !== text) {
-    throw new SunwiseError(
-      'INTEGER_OVERFLOW',
-      `${cannotDecode(key)}: a number would round ${text}. Read it with get and text()`,
-    )
+    const message = `${cannotDecode(key)}: a number would round ${text}. Read it with get and text()`
+    throw new SunwiseError('INTEGER_OVERFLOW', message)
   }
   return parseStored(stored, key, text)
 }

@@ -59,10 +59,9 @@ export class PinLease {
   async pin(): Promise<NodePin> {
     const node = this.#node
     if (this.#present !== undefined) {
-      throw new SunwiseError(
-        'OVERLOADED',
-        'Cannot read the files: another checkpoint or verify is running on this directory; wait until it finishes',
-      )
+      const message =
+        'Cannot read the files: another checkpoint or verify is running on this directory; wait until it finishes'
+      throw new SunwiseError('OVERLOADED', message)
     }
     const problem = node.problem()
     if (problem !== undefined) throw new SunwiseError('NOT_READY', `Cannot read the files: ${problem}`)

@@ -34,10 +34,8 @@ export function checkEncryption(security: ClientSecurity): void {
   const { tls, behindTlsProxy, insecure } = security
   const host = exposedHostOf(security)
   if (insecure || host === undefined || tls !== undefined || behindTlsProxy === true) return
-  throw new SunwiseError(
-    'ADDRESS_REFUSED',
-    `Other machines can reach ${host}, so it needs TLS: give --tls-cert and --tls-key from "sunwise cert", or --behind-tls-proxy if a proxy ends TLS, or --insecure in a lab`,
-  )
+  const message = `Other machines can reach ${host}, so it needs TLS: give --tls-cert and --tls-key from "sunwise cert", or --behind-tls-proxy if a proxy ends TLS, or --insecure in a lab`
+  throw new SunwiseError('ADDRESS_REFUSED', message)
 }
 
 /** Returns the error for a server that must not be open, and has no users. */

@@ -84,10 +84,8 @@ function checkRange(options: ListRequestOptions): SunwiseError | undefined {
     if (bound.length > Limits.keyBytesMax) return checkKey(bound)
     // A bound without the tag would select all keys or none.
     if (bound.length >= tagEnd && equalBytes(bound, 0, prefix, 0, tagEnd)) continue
-    return new SunwiseError(
-      'BAD_KEY',
-      `Cannot list with this ${name}: give a whole key, which begins with the prefix's tag`,
-    )
+    const message = `Cannot list with this ${name}: give a whole key, which begins with the prefix's tag`
+    return new SunwiseError('BAD_KEY', message)
   }
   return undefined
 }
@@ -164,10 +162,8 @@ function checkTtl({ ttlMs, expiresAtMs }: WriteRequestOptions): SunwiseError | u
     return new SunwiseError('BAD_TTL', `Cannot use the expiry ${expiresAtMs}: ${rule}`)
   }
   if (ttlMs === undefined || ttlMs === Infinity || isDuration(ttlMs, Limits.ttlMsMax)) return undefined
-  return new SunwiseError(
-    'BAD_TTL',
-    `Cannot use a time to live of ${ttlMs} ms: it must be above 0 and at most ${Limits.ttlMsMax}`,
-  )
+  const message = `Cannot use a time to live of ${ttlMs} ms: it must be above 0 and at most ${Limits.ttlMsMax}`
+  return new SunwiseError('BAD_TTL', message)
 }
 
 /** Checks the length of an If-Match list. A truncated list would refuse allowed writes. */

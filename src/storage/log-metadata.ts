@@ -125,8 +125,6 @@ export function replayControl(
 }
 
 function damaged(directory: string, what: string): SunwiseError {
-  return new SunwiseError(
-    'LOG_CORRUPT',
-    `Cannot recover the commit log in "${directory}": its ${what} record is inconsistent; restore a backup`,
-  )
+  const message = `Cannot recover the commit log in "${directory}": its ${what} record is inconsistent; restore a backup`
+  return new SunwiseError('LOG_CORRUPT', message)
 }

@@ -51,10 +51,8 @@ export function segmentBytesOf(
   while (bytes > least && bytes * 32 > budget) bytes /= 2
   if (bytes * segmentsMin > budget) {
     const memoryMiB = Math.ceil((bytes * segmentsMin * config.shards) / (1024 * 1024))
-    throw new SunwiseError(
-      'BAD_CONFIG',
-      `Cannot run ${config.shards} shards with values up to ${config.valueBytesMax} bytes in ${config.memoryBytes} bytes of memory: give at least --memory ${memoryMiB}mb, or fewer shards`,
-    )
+    const message = `Cannot run ${config.shards} shards with values up to ${config.valueBytesMax} bytes in ${config.memoryBytes} bytes of memory: give at least --memory ${memoryMiB}mb, or fewer shards`
+    throw new SunwiseError('BAD_CONFIG', message)
   }
   return bytes
 }

@@ -93,10 +93,8 @@ export class RequestLink implements NodeThread {
 
   #begin(bytes: number): FrameTarget | SunwiseError {
     if (bytes > Limits.ringMessageBytesMax) {
-      return new SunwiseError(
-        'REQUEST_TOO_LARGE',
-        `Cannot run a request of ${bytes} bytes: the limit is ${Limits.ringMessageBytesMax}`,
-      )
+      const message = `Cannot run a request of ${bytes} bytes: the limit is ${Limits.ringMessageBytesMax}`
+      return new SunwiseError('REQUEST_TOO_LARGE', message)
     }
     const target = this.#calls.count < Limits.pendingRequestsMax ? this.#links.beginTo(nodeThread, bytes) : undefined
     return (

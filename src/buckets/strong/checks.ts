@@ -99,10 +99,8 @@ const commandSequenceSpareBytes = 2 * Limits.keyBytesMax
 function checkTransactionBytes(bucket: ResolvedBucket, bytes: number, spareBytes = 0): SunwiseError | undefined {
   const bytesMax = transactionBytesMax(bucket.valueBytesMax, spareBytes)
   if (bytes <= bytesMax) return undefined
-  return new SunwiseError(
-    'REQUEST_TOO_LARGE',
-    `Cannot write ${bytes} bytes in one transaction: the limit is ${bytesMax}. Split the transaction`,
-  )
+  const message = `Cannot write ${bytes} bytes in one transaction: the limit is ${bytesMax}. Split the transaction`
+  return new SunwiseError('REQUEST_TOO_LARGE', message)
 }
 
 function crossSlot(): SunwiseError {

@@ -41,18 +41,11 @@ export function strongReadResponse(
   confirmation: Confirmation,
   form: ValueForm,
 ): ReadResponse {
+  const value = returned && responses.copyOf(returned.value)
   const values =
-    returned === undefined
+    value === undefined
       ? noValues
-      : [
-          responses.responseValueOf(
-            responses.copyOf(returned.value),
-            returned.contentType,
-            expiresAtMs,
-            modifiedAtMs,
-            form,
-          ),
-        ]
+      : [responses.responseValueOf(value, returned!.contentType, expiresAtMs, modifiedAtMs, form)]
   const receipt = confirmation.receiptFor(ReceiptUse.linearizable, values.length)
   return { values, etag: etag && etagText(etag), context: undefined, receipt }
 }

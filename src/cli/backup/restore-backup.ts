@@ -95,10 +95,8 @@ function checkBuckets(manifest: Manifest, present: readonly BucketSettings[], se
     const { name } = settings
     if (largestValueBytes > serverMax) {
       const what = `it has a value of ${formatBytes(largestValueBytes)}`
-      throw new SunwiseError(
-        'VALUE_TOO_LARGE',
-        `Cannot restore bucket "${name}": ${what}. Raise --value-max on all nodes`,
-      )
+      const message = `Cannot restore bucket "${name}": ${what}. Raise --value-max on all nodes`
+      throw new SunwiseError('VALUE_TOO_LARGE', message)
     }
     for (const property of ['consistency', 'conflict'] as const) {
       if (!present.some((bucket) => bucket.name === name && bucket[property] !== settings[property])) continue

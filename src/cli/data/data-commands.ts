@@ -111,10 +111,8 @@ async function valueArgument(context: CommandContext, argument: string | undefin
   }
   if (argument === '-') return await readValue(context.terminal.stdin)
   if (argument!.includes(replacement)) {
-    throw new SunwiseError(
-      'BAD_REQUEST',
-      'The value is not UTF-8 or has U+FFFD; give it with --file, or - for standard input',
-    )
+    const message = 'The value is not UTF-8 or has U+FFFD; give it with --file, or - for standard input'
+    throw new SunwiseError('BAD_REQUEST', message)
   }
   return Buffer.from(argument!)
 }
@@ -180,10 +178,8 @@ export async function putCommand(context: CommandContext, argument: string, valu
 async function deletePrefix(context: CommandContext, argument: string): Promise<void> {
   const { w, durability, ...ofOneKey } = writeRequestOf(context)
   if (Object.values(ofOneKey).some((value) => value !== undefined)) {
-    throw new SunwiseError(
-      'BAD_REQUEST',
-      '--context, --if-match and --idempotency-key are for one key, not for --prefix',
-    )
+    const message = '--context, --if-match and --idempotency-key are for one key, not for --prefix'
+    throw new SunwiseError('BAD_REQUEST', message)
   }
   // An unset variable of a script must not empty the bucket.
   if (argument === '' && context.options['all'] !== true) {

@@ -251,10 +251,8 @@ export class Importer {
     for (const sibling of record.siblings.toReversed()) await put(sibling, context)
     if ((await put(record, context)).siblings <= record.siblings.length + 1) return undefined
     // A replica had values that the first write did not see. The next attempt sees them.
-    return new SunwiseError(
-      'NOT_READY',
-      'Cannot replace the values of the key: it has further ones. Stop other writers',
-    )
+    const message = 'Cannot replace the values of the key: it has further ones. Stop other writers'
+    return new SunwiseError('NOT_READY', message)
   }
 
   #writeOf({ ttlMs, expiresAtMs, contentType }: ImportValue): WriteRequest {

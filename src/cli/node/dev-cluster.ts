@@ -111,18 +111,14 @@ function checkSettings({ settings }: CommandContext, { count, sites }: DevLayout
     const siteCount = new Set(kept).size
     const flags =
       kept === undefined ? 'without --sites' : `with --sites ${siteCount} --nodes ${kept.length / siteCount}`
-    throw new SunwiseError(
-      'BAD_CONFIG',
-      `The cluster in ${dataDir} has other sites: run it ${flags}, or give another --data-dir`,
-    )
+    const message = `The cluster in ${dataDir} has other sites: run it ${flags}, or give another --data-dir`
+    throw new SunwiseError('BAD_CONFIG', message)
   }
   for (const protocol of ['http', 'redis'] as const) {
     const address = settings[protocol]
     if (address === undefined || address.port + count - 1 <= 65_535) continue
-    throw new SunwiseError(
-      'BAD_CONFIG',
-      `--${protocol} ${formatAddress(address)} does not leave ${count} consecutive ports; choose a lower port`,
-    )
+    const message = `--${protocol} ${formatAddress(address)} does not leave ${count} consecutive ports; choose a lower port`
+    throw new SunwiseError('BAD_CONFIG', message)
   }
   if (existsSync(join(dataDir!, nameOf(count))))
     throw new SunwiseError(

@@ -87,10 +87,8 @@ export async function startCommand(
   const { terminal, settings } = context
   const { dataDir } = settings
   if (dataDir === undefined) {
-    throw new SunwiseError(
-      'BAD_CONFIG',
-      'start needs --data-dir (or SUNWISE_DATA_DIR, or "dataDir" in the --config file)',
-    )
+    const message = 'start needs --data-dir (or SUNWISE_DATA_DIR, or "dataDir" in the --config file)'
+    throw new SunwiseError('BAD_CONFIG', message)
   }
   const nodes = devNodeDirectories(dataDir)
   if (nodes.length > 0)

@@ -59,12 +59,8 @@ export async function tokenCreateCommand(context: CommandContext, user: string):
   await using client = clientOf(context)
   const description = textOption(context, 'description')
   const { document: result } = await client.admin('POST', 'tokens', { user, description })
-  await report(
-    context,
-    result,
-    `token ${result['id']} created for ${user}; it is shown only once`,
-    `${result['token']}\n`,
-  )
+  const message = `token ${result['id']} created for ${user}; it is shown only once`
+  await report(context, result, message, `${result['token']}\n`)
 }
 
 export async function tokenListCommand(context: CommandContext): Promise<void> {

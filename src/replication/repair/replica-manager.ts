@@ -202,13 +202,8 @@ export class ReplicaManager implements ComparedPartitions {
       this.#select()
     }
     this.#isTracking = true
-    this.#options.localShards.track(
-      numbersOf(group),
-      initialDotSet !== 'all',
-      responseTimeoutMs,
-      done,
-      initialDotSet === 'resync',
-    )
+    const areEmpty = initialDotSet !== 'all'
+    this.#options.localShards.track(numbersOf(group), areEmpty, responseTimeoutMs, done, initialDotSet === 'resync')
   }
 
   /** After a start, finds the partitions that have data here, including those no longer held. */

@@ -40,12 +40,8 @@ export class RemoteReplica extends Replica {
   }
 
   page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void {
-    this.#options.calls.request(
-      this.#node,
-      { ...request, ...this.#headOf(request.partitions, call), type: 'list' },
-      call,
-      done,
-    )
+    const message = { ...request, ...this.#headOf(request.partitions, call), type: 'list' } as const
+    this.#options.calls.request(this.#node, message, call, done)
   }
 
   /**

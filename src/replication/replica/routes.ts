@@ -225,14 +225,8 @@ export class Routes {
     const group = groups.find((each) => !meetsLevel([each], level, acks)) ?? groups[0]!
     const [site, ...others] = new Set(nodesIn(nodes, group).map((node) => routing.siteOf(node)))
     const where = others.length === 0 && site !== routing.siteOf(this.#self) ? site : undefined
-    const error = quorumNotMet(
-      acksOfLevel(level, countOf(group)),
-      countOf(group & acks),
-      countOf(group),
-      outcome,
-      refusals,
-      where,
-    )
+    const needed = acksOfLevel(level, countOf(group))
+    const error = quorumNotMet(needed, countOf(group & acks), countOf(group), outcome, refusals, where)
     // At the other levels, only a strong bucket needs another site.
     return withSiteAdvice(error, routing, nodesIn(nodes, group), level < eachLevel)
   }

@@ -27,10 +27,8 @@ function adviceFor(name: string): string {
  */
 export function checkUnknownFields({ unknownName, otherCondition }: RequestFields, isRead: boolean): void {
   if (unknownName !== undefined) {
-    throw new SunwiseError(
-      'BAD_REQUEST',
-      `The request header ${quote(unknownName)} is not supported${adviceFor(unknownName)}`,
-    )
+    const message = `The request header ${quote(unknownName)} is not supported${adviceFor(unknownName)}`
+    throw new SunwiseError('BAD_REQUEST', message)
   }
   if (otherCondition !== undefined && !isRead) {
     const advice = 'to make the write of a key conditional, send its ETag in If-Match'

@@ -51,12 +51,8 @@ export const nodeRoutes: readonly Route[] = [
     handle(request) {
       // Tells clients to pipeline. Proxies, which serve requests one by one, remove such headers.
       const headers = ['Keep-Alive', `pipeline=${pipelineDepthMax}`]
-      respondWithHealth(
-        request,
-        reasonsNotReady(request.httpContext),
-        request.httpContext.health.readyWarnings?.(),
-        headers,
-      )
+      const warnings = request.httpContext.health.readyWarnings?.()
+      respondWithHealth(request, reasonsNotReady(request.httpContext), warnings, headers)
     },
   },
   {

@@ -149,10 +149,8 @@ export function isHeaderText(text: string): boolean {
 export function checkContentType(text: string): string | undefined {
   if (text.length === 0) return undefined
   if (text.length <= Limits.contentTypeBytesMax && isHeaderText(text) && text.trim() === text) return text
-  throw new SunwiseError(
-    'BAD_REQUEST',
-    `The content type ${quote(text)} must be at most ${Limits.contentTypeBytesMax} visible ASCII characters`,
-  )
+  const message = `The content type ${quote(text)} must be at most ${Limits.contentTypeBytesMax} visible ASCII characters`
+  throw new SunwiseError('BAD_REQUEST', message)
 }
 
 /** Returns the media type of a content type, in lower case and without parameters. */

@@ -312,11 +312,8 @@ class Recovery {
     for (const segment of listSegments(disk, directory)) {
       const path = `${directory}/${segmentFileName(segment)}`
       if (segment >= arena.segments) {
-        throw new SunwiseError(
-          'LOG_CORRUPT',
-          `Cannot recover the commit log: "${path}" is not a valid segment name (numbers go up to ${arena.segments - 1}); move it away`,
-          { extra: { path } },
-        )
+        const message = `Cannot recover the commit log: "${path}" is not a valid segment name (numbers go up to ${arena.segments - 1}); move it away`
+        throw new SunwiseError('LOG_CORRUPT', message, { extra: { path } })
       }
       const file = disk.openNow(path)
       const slab = arena.slabOfSegment(segment)

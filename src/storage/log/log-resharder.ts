@@ -232,10 +232,8 @@ class LogResharder {
   #mapped(actorMap: readonly number[], actor: number): number {
     const index = actorMap[actor]
     if (index === undefined) {
-      throw new SunwiseError(
-        'LOG_CORRUPT',
-        `A record names actor ${actor}, which its log does not define; restore a backup`,
-      )
+      const message = `A record names actor ${actor}, which its log does not define; restore a backup`
+      throw new SunwiseError('LOG_CORRUPT', message)
     }
     return index
   }
@@ -254,10 +252,8 @@ class LogResharder {
   #track(partition: number, bytes: Uint8Array): void {
     const dotSet = DotSet.decode(bytes, 0, bytes.length, (low, high) => this.#actorIndex({ low, high }))
     if (typeof dotSet === 'string') {
-      throw new SunwiseError(
-        'LOG_CORRUPT',
-        `The dot set of partition ${partition} in the log is damaged (${dotSet}); restore a backup`,
-      )
+      const message = `The dot set of partition ${partition} in the log is damaged (${dotSet}); restore a backup`
+      throw new SunwiseError('LOG_CORRUPT', message)
     }
     const present = this.#tracked.get(partition)
     if (present === undefined) this.#tracked.set(partition, dotSet)
