@@ -9,26 +9,19 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type {
-  Callback,
-  ListPage,
-  ListRequestOptions,
-  ListResponseKey,
-  ResolvedBucket,
-} from '../../replication/requests.ts'
+import type { ListResponseKey, ResolvedBucket } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, refuse } from './access.ts'
-import { encodeBase64Url } from './base64.ts'
 import { slowClientsDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
+import { bytesOf, listedText, listOptionsOf, requestPage, respondWithPage } from './list-page.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { errorOf, problemOfError } from './problem.ts'
 import { parametersOf, type Query } from './query.ts'
 import { acceptsLines } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
-import { type Route, readErrors, responding } from './route.ts'
+import { type Route, readErrors } from './route.ts'
 import { base64url, flag, listOf, named, object, text, versionMembers } from './schemas.ts'
-import { keyMember, pushReceipt, readMembers, valueBytesOf } from './stored-value.ts'
 
 /**
  * Keys per page of a stream. With values there are fewer, because a whole page is in memory at
@@ -36,56 +29,8 @@ import { keyMember, pushReceipt, readMembers, valueBytesOf } from './stored-valu
  */
 const streamPageKeys = 1000
 const streamPageValues = 64
-/**
- * Approximate heap overhead of a listed key in bytes, without and with its value. The bytes of the
- * key and the value are counted separately.
- */
-const keyObjectBytes = 200
-const readObjectBytes = 1200
 
-function listedText(listed: ListResponseKey): string {
-  return `{${keyMember(listed.key)}${listed.response === undefined ? '' : readMembers(listed.response)}}`
-}
-
-const listedItem = (listed: ListResponseKey, index: number): string => (index === 0 ? '' : ',') + listedText(listed)
 const listedLine = (listed: ListResponseKey): string => `${listedText(listed)}\n`
-
-/** Returns the memory that a page uses while it is written. */
-function bytesOf(page: ListPage): number {
-  return page.keys.reduce(
-    (sum, { key, response }) =>
-      sum + key.length + (response ? valueBytesOf(response) + readObjectBytes : keyObjectBytes),
-    0,
-  )
-}
-
-/**
- * Returns the maximum memory that a page needs while it is built. Keys and values count twice,
- * because they are copied once.
- */
-function pageBytesMax({ limit, values }: ListRequestOptions): number {
-  const { listResponseBytesMax, keyBytesMax } = Limits
-  return values
-    ? limit * readObjectBytes + 2 * listResponseBytesMax
-    : limit * keyObjectBytes + 2 * Math.min(listResponseBytesMax, limit * keyBytesMax)
-}
-
-/**
- * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
- */
-export function requestPage(
-  request: NodeHttpRequest,
-  bucket: ResolvedBucket,
-  options: ListRequestOptions,
-  done: Callback<ListPage>,
-): void {
-  request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, (ended) =>
-    request.httpContext.services.lists.list(request.user, bucket, options, (error, page) => {
-      done(error, page)
-      ended()
-    }),
-  )
-}
 
 const listedKey = named('ListedKey', object({ key: text, key64: base64url, ...versionMembers }))
 
@@ -118,51 +63,12 @@ export const listRoute: Route = {
     const bucket = findBucket(request.httpContext, params.bucket)
     checkQuorum('r', query.r, bucket)
     if (request.failWithoutQuorum()) return
-    if (!acceptsLines(request.fields.accept)) respondWithPage(request, bucket, query)
+    const limit = query.limit ?? Limits.listLimitDefault
+    if (!acceptsLines(request.fields.accept))
+      respondWithPage(request, bucket, listOptionsOf(query, limit, query.cursor))
     else if (request.method === 'HEAD') request.respond(200, ['Content-Type', 'application/x-ndjson'], undefined)
     else streamKeys(request, bucket, query)
   },
-}
-
-export function listOptionsOf(
-  query: Readonly<Query>,
-  limit: number,
-  cursor: Uint8Array | undefined,
-): ListRequestOptions {
-  const { prefix, gt, gte, lt, lte, reverse, r, timeoutMs } = query
-  return {
-    prefix,
-    gt,
-    gte,
-    lt,
-    lte,
-    reverse,
-    cursor,
-    limit,
-    wholeTransactions: query.wholeTransactions === true,
-    localFallback: query.localFallback === true,
-    values: query.values === true,
-    r,
-    timeoutMs,
-  }
-}
-
-function respondWithPage(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
-  const options = listOptionsOf(query, query.limit ?? Limits.listLimitDefault, query.cursor)
-  const respond = (page: ListPage): void => {
-    if (!request.reserveResponse(bytesOf(page))) return request.failOverloaded()
-    const headers = ['Content-Type', 'application/json']
-    if (page.receipt !== undefined) pushReceipt(headers, page.receipt)
-    const stream = new ResponseStream(request, 200, headers)
-    stream.write('{"keys":[')
-    stream.writeEach(page.keys, listedItem, () => {
-      const cursor = page.cursor === undefined ? '' : `,"cursor":"${encodeBase64Url(page.cursor)}"`
-      const degraded = page.receipt?.degraded === true ? ',"degraded":true' : ''
-      stream.write(`]${cursor},"complete":${page.cursor === undefined}${degraded}}`)
-      stream.end()
-    })
-  }
-  requestPage(request, bucket, options, responding(request, respond))
 }
 
 function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {

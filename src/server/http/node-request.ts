@@ -5,7 +5,6 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { scratchBytesMax } from '../../base/scratch-bytes.ts'
-import { Limits } from '../../config.ts'
 import type { Output } from '../output.ts'
 import { bufferOf } from './base64.ts'
 import { linesOf, takeFields } from './header-lines.ts'
@@ -49,43 +48,6 @@ export class NodeHttpRequest extends HttpRequest {
   /** Sends `100 Continue` to a client that waits for it before it sends the body. Call it once. */
   allowBody(): void {
     if (this.fields.expect?.toLowerCase() === '100-continue' && !this.gone) this.response.writeContinue()
-  }
-
-  /**
-   * Calls `act` when the thread has capacity for its `operations`, and `bytes` of memory for the data
-   * it reads. `act` must call `ended` to release them. If `act` throws, or if no capacity becomes free
-   * within half of the request's timeout, the error goes to `fail`, which by default responds with it.
-   */
-  whenCapacityIsFree(
-    bytes: number,
-    operations: number,
-    timeoutMs: number | undefined,
-    act: (ended: () => void) => void,
-    fail: (thrown: unknown) => void = (thrown) => this.crash(thrown),
-  ): void {
-    const { budgetQueue } = this.httpContext
-    const need = { user: this.user, bytes, operations }
-    let isReserved = true
-    // This function is called twice if `act` calls it and then throws.
-    const ended = (): void => {
-      if (!isReserved) return
-      isReserved = false
-      budgetQueue.end(need)
-    }
-    const begin = (): void => {
-      if (this.gone) {
-        this.abandon()
-        return ended()
-      }
-      try {
-        act(ended)
-      } catch (thrown) {
-        ended()
-        fail(thrown)
-      }
-    }
-    const waitMs = (timeoutMs ?? Limits.timeoutMsDefault) / 2
-    budgetQueue.take(need, waitMs, begin, fail)
   }
 
   respond(status: number, headers: string[], body: Uint8Array | undefined): void {

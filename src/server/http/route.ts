@@ -8,6 +8,7 @@ import type { ErrorCode } from '../../base/errors.ts'
 import type { Action } from '../auth/caller.ts'
 import { refuse } from './access.ts'
 import type { RequestHeaderName, ResponseHeaderName } from './header-names.ts'
+import type { HttpRequest } from './http-request.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import type { Query } from './query.ts'
 import type { ObjectSchema, Schema } from './schemas.ts'
@@ -66,13 +67,13 @@ export function jsonResponse(description: string, schema: Schema): RouteResponse
 }
 
 /** Responds with a JSON document and status 200. */
-export function respondWith(request: NodeHttpRequest, document: unknown): void {
+export function respondWith(request: HttpRequest, document: unknown): void {
   request.respondJson(200, [], JSON.stringify(document))
 }
 
 /** Returns a callback that passes a result to `respond`, and responds to all errors itself. */
 export function responding<Result>(
-  request: NodeHttpRequest,
+  request: HttpRequest,
   respond: (result: Result) => void = (result) => respondWith(request, result),
 ): (error: unknown, result?: Result) => void {
   return (error, result) => {

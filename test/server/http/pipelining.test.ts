@@ -4,6 +4,7 @@ import { connect, Socket } from 'node:net'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { WriteOperation } from '../../../src/replication/requests.ts'
+import { Handover } from '../../../src/server/http/handover.ts'
 import { Scheduler } from '../../../src/server/scheduler.ts'
 import { until, untilSteady } from '../../support/wait.ts'
 import { scale, seed } from '../../tier.ts'
@@ -187,3 +188,22 @@ for (const [what, request] of [
     socket.destroy()
   })
 }
+
+test('A short list among pipelined requests sees the writes before it and none after it, without fastify', async (t) => {
+  await using harness = await Harness.start()
+  shuffleOperations(harness.router, new SeededRandom(`lists ${seed}`))
+  const handedOver = t.mock.method(Handover.prototype, 'begin')
+  const requests = [...'abcdef'].flatMap((name) => [
+    withBody(`PUT /v1/kv/default/%7Bt%7D${name}`, name),
+    head('GET /v1/kv/default?prefix=%7Bt%7D&reverse=1&limit=2&values=1'),
+  ])
+  const text = await harness.raw([requests.join('')], {
+    enough: (sofar) => sofar.match(/"complete":\w+}/g)?.length === 6,
+  })
+  const pages = text.match(/{"keys":.*?"complete":\w+}/g)!.map((page) => JSON.parse(page).keys as { value: string }[])
+  assert.deepEqual(
+    pages.map((keys) => keys.map(({ value }) => value).join('')),
+    ['a', 'ba', 'cb', 'dc', 'ed', 'fe'],
+  )
+  assert.equal(handedOver.mock.callCount(), 0)
+})

@@ -1,0 +1,110 @@
+/** One page of a list, on the fast path (key-routes.ts) or from fastify (list-route.ts). */
+import { Limits } from '../../config.ts'
+import type {
+  Callback,
+  ListPage,
+  ListRequestOptions,
+  ListResponseKey,
+  ResolvedBucket,
+} from '../../replication/requests.ts'
+import { encodeBase64Url } from './base64.ts'
+import type { HttpRequest } from './http-request.ts'
+import { NodeHttpRequest } from './node-request.ts'
+import type { Query } from './query.ts'
+import { ResponseStream } from './response-stream.ts'
+import { responding } from './route.ts'
+import { keyMember, pushReceipt, readMembers, valueBytesOf } from './stored-value.ts'
+
+/**
+ * Approximate heap overhead of a listed key in bytes, without and with its value. The bytes of the
+ * key and the value are counted separately.
+ */
+const keyObjectBytes = 200
+const readObjectBytes = 1200
+
+export function listedText(listed: ListResponseKey): string {
+  return `{${keyMember(listed.key)}${listed.response === undefined ? '' : readMembers(listed.response)}}`
+}
+
+const listedItem = (listed: ListResponseKey, index: number): string => (index === 0 ? '' : ',') + listedText(listed)
+
+/** Returns the memory that a page uses while it is written. */
+export function bytesOf(page: ListPage): number {
+  return page.keys.reduce(
+    (sum, { key, response }) =>
+      sum + key.length + (response ? valueBytesOf(response) + readObjectBytes : keyObjectBytes),
+    0,
+  )
+}
+
+/**
+ * Returns the maximum memory that a page needs while it is built. Keys and values count twice,
+ * because they are copied once.
+ */
+function pageBytesMax({ limit, values }: ListRequestOptions): number {
+  const { listResponseBytesMax, keyBytesMax } = Limits
+  return values
+    ? limit * readObjectBytes + 2 * listResponseBytesMax
+    : limit * keyObjectBytes + 2 * Math.min(listResponseBytesMax, limit * keyBytesMax)
+}
+
+/**
+ * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
+ */
+export function requestPage(
+  request: HttpRequest,
+  bucket: ResolvedBucket,
+  options: ListRequestOptions,
+  done: Callback<ListPage>,
+): void {
+  request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, (ended) =>
+    request.httpContext.services.lists.list(request.user, bucket, options, (error, page) => {
+      done(error, page)
+      ended()
+    }),
+  )
+}
+
+export function listOptionsOf(
+  query: Readonly<Query>,
+  limit: number,
+  cursor: Uint8Array | undefined,
+): ListRequestOptions {
+  const { prefix, gt, gte, lt, lte, reverse, r, timeoutMs } = query
+  return {
+    prefix,
+    gt,
+    gte,
+    lt,
+    lte,
+    reverse,
+    cursor,
+    limit,
+    wholeTransactions: query.wholeTransactions === true,
+    localFallback: query.localFallback === true,
+    values: query.values === true,
+    r,
+    timeoutMs,
+  }
+}
+
+/** Responds with one page. Never throws after it has requested the page. */
+export function respondWithPage(request: HttpRequest, bucket: ResolvedBucket, options: ListRequestOptions): void {
+  const respond = (page: ListPage): void => {
+    if (!request.reserveResponse(bytesOf(page))) return request.failOverloaded()
+    const headers = ['Content-Type', 'application/json']
+    if (page.receipt !== undefined) pushReceipt(headers, page.receipt)
+    const cursor = page.cursor === undefined ? '' : `,"cursor":"${encodeBase64Url(page.cursor)}"`
+    const degraded = page.receipt?.degraded === true ? ',"degraded":true' : ''
+    const end = `]${cursor},"complete":${page.cursor === undefined}${degraded}}`
+    if (!(request instanceof NodeHttpRequest))
+      return request.respond(200, headers, Buffer.from(`{"keys":[${page.keys.map(listedText).join()}${end}`))
+    const stream = new ResponseStream(request, 200, headers)
+    stream.write('{"keys":[')
+    stream.writeEach(page.keys, listedItem, () => {
+      stream.write(end)
+      stream.end()
+    })
+  }
+  requestPage(request, bucket, options, responding(request, respond))
+}
