@@ -19,7 +19,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { Calls } from '../batch/calls.ts'
 import { EntryFlag, type Handler, KeyEntry, type Service } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
-import { handlerOf, nobody, Operation, OperationPool } from '../batch/operation.ts'
+import { handlerOf } from '../batch/operation.ts'
 import { Result, resultHeaderBytes } from '../batch/result.ts'
 import type { ClusterRequest } from '../cluster/admin-requests.ts'
 import { Limits } from '../config.ts'
@@ -154,53 +154,41 @@ export type RequestServerOptions = {
   readonly log: (thrown: unknown) => void
 }
 
-/** An entry of any thread. Its bytes are valid only in `begin`. */
-class ServedEntry extends Operation {
+/** Sends results to another thread. The token of each is the id of its entry. */
+class Caller implements Handler {
+  /** The ids of the entries whose client has gone. */
+  readonly #cancelled = new Set<number>()
+  readonly #caller: number
   readonly #options: RequestServerOptions
   readonly #failure = new Result()
-  /** -1 if the entry is of the node thread itself. */
-  caller = -1
-  id = 0
-  isCancelled = false
 
-  constructor(options: RequestServerOptions) {
-    super()
+  constructor(caller: number, options: RequestServerOptions) {
+    this.#caller = caller
     this.#options = options
   }
 
-  protected begin(): void {
-    this.id = this.entry.id
-    this.isCancelled = false
-    try {
-      this.call(this.#options.member, this.entry)
-    } catch (thrown) {
-      const error = errorOf(thrown, this.#options.log)
-      if (!this.hasEnded) this.receive(error)
-    }
+  /** A cancel frame may cross its result. Such an id stays until it is used again, or until newer ones displace it. */
+  cancel(id: number): void {
+    if (this.#cancelled.add(id).size > Limits.pendingRequestsMax) this.forget(this.#cancelled.values().next().value!)
   }
 
-  override isAborted(): boolean {
-    return this.isCancelled || super.isAborted()
+  forget(id: number): void {
+    if (this.#cancelled.size > 0) this.#cancelled.delete(id)
   }
 
-  protected receive(response: Result | SunwiseError): void {
-    try {
-      this.#deliver(response)
-    } catch (thrown) {
-      errorOf(thrown, this.#options.log)
-    }
+  isAborted(id: number): boolean {
+    return this.#cancelled.has(id)
   }
 
-  #deliver(response: Result | SunwiseError): void {
-    const { explain, links } = this.#options
-    const error = response instanceof Result ? undefined : explain(response)
-    if (this.caller < 0) return this.finish(error ?? response)
-    this.end()
+  onResult(response: Result | SunwiseError, id: number): void {
+    const links = this.#options.links()
+    this.forget(id)
+    const error = response instanceof Result ? undefined : this.#options.explain(response)
     const result = error === undefined ? (response as Result) : this.#failure.createFailure(error, error.message)
-    const target = links().beginResponse(this.caller, result.bytes)
-    result.id = this.id
+    const target = links.beginResponse(this.#caller, result.bytes)
+    result.id = id
     if (target !== undefined) result.copyTo(target)
-    if (target !== undefined) links().commitResponse(this.caller)
+    if (target !== undefined) links.commitResponse(this.#caller)
     this.#failure.release()
   }
 }
@@ -209,21 +197,40 @@ class ServedEntry extends Operation {
  * The receiving end, which also takes the requests of the node thread's own clients. An exception
  * fails only its request, with INTERNAL.
  */
-export class RequestServer implements NodeThread {
+export class RequestServer implements NodeThread, Handler {
   readonly #options: RequestServerOptions
-  readonly #entries: OperationPool<ServedEntry>
+  /** The entries of this thread's own clients. The member has their deadlines. */
+  readonly #calls = new Calls()
+  readonly #callers = new Map<number, Caller>()
   readonly #received = new KeyEntry()
 
   constructor(options: RequestServerOptions) {
     this.#options = options
-    this.#entries = new OperationPool(() => new ServedEntry(options))
   }
 
-  submit({ u8, i32, start }: KeyEntry, handler: Handler, token: number, caller = -1): void {
-    const served = this.#entries.take()
-    served.caller = caller
-    served.entry.moveTo(u8, i32, start)
-    served.start(handler, token)
+  submit(entry: KeyEntry, handler: Handler, token: number): void {
+    this.#run(entry, this, this.#calls.start(handler, token, nodeThread, 0, false))
+  }
+
+  onResult(result: Result | SunwiseError, id: number): void {
+    try {
+      this.#calls.end(id, result instanceof Result ? result : this.#options.explain(result))
+    } catch (thrown) {
+      errorOf(thrown, this.#options.log)
+    }
+  }
+
+  isAborted(id: number): boolean {
+    return this.#calls.targetOf(id) !== undefined && this.#calls.isAborted(id)
+  }
+
+  /** If the member throws after it has responded, the second result matches no call. */
+  #run(entry: KeyEntry, handler: Handler, id: number): void {
+    try {
+      this.#options.member.submit(entry, handler, id)
+    } catch (thrown) {
+      handler.onResult(errorOf(thrown, this.#options.log), id)
+    }
   }
 
   request(request: NodeThreadRequest, done: Callback<unknown>): void {
@@ -248,11 +255,12 @@ export class RequestServer implements NodeThread {
   /** Handles a frame of another thread. */
   readonly receive = (caller: number, u8: Uint8Array, i32: Int32Array, start: number): void => {
     const { kind, id } = this.#received.moveTo(u8, i32, start)
-    if (kind === FrameKind.request) this.#receiveRequest(caller, id, this.#received)
-    else if (kind !== FrameKind.cancel) this.submit(this.#received, nobody, 0, caller)
-    else
-      for (const served of this.#entries.running)
-        if (served.id === id && served.caller === caller) served.isCancelled = true
+    if (kind === FrameKind.request) return this.#receiveRequest(caller, id, this.#received)
+    if (!this.#callers.has(caller)) this.#callers.set(caller, new Caller(caller, this.#options))
+    const handler = this.#callers.get(caller)!
+    if (kind === FrameKind.cancel) return handler.cancel(id)
+    handler.forget(id)
+    this.#run(this.#received, handler, id)
   }
 
   #receiveRequest(caller: number, id: number, { u8, i32, start }: FrameTarget): void {
