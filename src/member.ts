@@ -64,6 +64,7 @@ import { RollbackCheck } from './replication/repair/rollback-check.ts'
 import { SiteLags } from './replication/repair/site-lags.ts'
 import { StabilityRounds, type StabilityRoundsOptions } from './replication/repair/stability-rounds.ts'
 import { Transfers } from './replication/repair/transfers.ts'
+import { Congestion } from './replication/replica/congestion.ts'
 import { EntryServer } from './replication/replica/entry-server.ts'
 import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
@@ -309,11 +310,12 @@ export class ClusterMember {
     this.promises = promises
     const routes = new Routes(nodeId, routing)
     this.#routes = routes
+    const congestion = new Congestion()
     this.batches = new PeerBatches({
       ...options,
       routes,
       promises,
-      congestion: this.calls.congestion,
+      congestion,
       epoch: () => (this.#routing ?? this.topologyLog.topology!).epoch,
       send: (to, bytes, hasEntries) => {
         if (hasEntries) this.reachability.requested(to)
@@ -348,7 +350,7 @@ export class ClusterMember {
     this.clockSync = new ClockSync({ ...common, send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes) })
     this.coordinator = new Coordinator({ ...common, hints, reachability: this.reachability })
     this.#lists = new QuorumList(common)
-    this.inspector = new KeyInspector({ ...common, actors: this.#lists.actors })
+    this.inspector = new KeyInspector({ ...common, actors: this.coordinator.parts.actors })
     this.router = new Router({ ...options, member: nodeId, localShards, service: this.coordinator, lists: this.#lists })
     this.notices = new MemberNotices({
       ...common,
@@ -383,7 +385,6 @@ export class ClusterMember {
     this.#bootId = random.u32()
     this.#server = new ReplicaServer({
       ...common,
-      congestion: this.calls.congestion,
       bootId: () => this.#bootId,
       resetsOf: (partition) => this.replicaManager.replicaOf(partition).resets,
       handedOverEpoch: () => this.replicaManager.handedOverEpoch,
@@ -392,6 +393,7 @@ export class ClusterMember {
       ...common,
       server: this.#server,
       credit: new HintCredit(clock),
+      congestion,
       leader: this.coordinator.kinds.strong.leader,
       relays: this.coordinator.relays,
     })
@@ -740,7 +742,6 @@ export class ClusterMember {
     const message = decodePartitionMessage(bytes.subarray(dataBodyStart))
     if (message === undefined) return void this.malformed++
     if (!isPartitionRequest(message)) this.reachability.responded(from.nodeId)
-    else if (message.type === 'list') this.wake()
     const isAdmitted = this.#admits(from, bytes, message.epoch)
     if (!isPartitionRequest(message)) {
       if (isAdmitted) this.calls.receive(from.nodeId, message)

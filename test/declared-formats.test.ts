@@ -18,7 +18,7 @@ import { moveCodec } from '../src/cluster/topology/move-messages.ts'
 import { digestOf, encodeDelta, encodeTopology } from '../src/cluster/topology/topology-codec.ts'
 import { topologyLogCodec } from '../src/cluster/topology/topology-log-messages.ts'
 import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/topology-log-store.ts'
-import { hintBucketId, Limits } from '../src/config.ts'
+import { Limits } from '../src/config.ts'
 import { incarnationCodec } from '../src/member.ts'
 import { decodeNoticeMessage, encodeNoticeMessage, ItemKind } from '../src/notices/notice-messages.ts'
 import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
@@ -282,18 +282,6 @@ const summarize = {
   requests: [{ partition: 9, stable: value, isResyncing: true }],
 } as const
 const attest = { ...request, type: 'attest', purpose: 'repair', partitions: [9, 1023] } as const
-const listed = {
-  partitions: [0, 1],
-  bucketId: 7,
-  withValues: true,
-  limit: 1,
-  bytesMax: 0x100,
-  prefix: none,
-  after: undefined,
-}
-const list = { ...request, ...listed, type: 'list' } as const
-const bounds = { from: value, to: value, isReverse: true }
-const page = { ...response, type: 'listResponse', isDurable: true, covered: 2, end: undefined, entries: none } as const
 const tree = { stable: Uint8Array.of(0xbb), bootId: 3 }
 const summary = {
   ...tree,
@@ -324,10 +312,6 @@ format(
     { ...response, ...tree, type: 'compareResponse', result: value },
     attest,
     { ...response, type: 'attestResponse', attested: [value, none], handedOverEpoch: 7 },
-    list,
-    { ...list, prefix: value, after: value, bounds },
-    page,
-    { ...page, end: value, entries: value, checksum: 0x0403_0201, isCongested: true },
     partitionFailure(1, 2, { code: 'QUORUM_NOT_MET', outcome: 'partial' }),
   ],
   [
@@ -335,30 +319,21 @@ format(
     { ...response, type: 'summarizeResponse', summaries: [{ ...summary, root: new Uint8Array(9) }] },
     { ...compare, numbers: new Uint8Array(2 * comparedNodesMax + 1) },
     { ...attest, partitions: upTo(attestedPartitionsMax + 1) },
-    { ...list, limit: 0 },
-    { ...list, limit: Limits.listLimitMax + 1 },
-    { ...list, bytesMax: Limits.listResponseBytesMax + 1 },
-    ...[[], [0, Limits.partitions], [1, 0], [1, 1]].map((partitions) => ({ ...list, partitions })),
-    { ...list, prefix: new Uint8Array(Limits.keyBytesMax + 1) },
-    { ...list, after: none },
-    { ...list, bucketId: hintBucketId },
-    ...[none, new Uint8Array(Limits.keyBytesMax + 2)].map((to) => ({ ...list, bounds: { ...bounds, to } })),
-    { ...page, end: none },
   ],
 )
 
-test('Format of partition messages: the largest ones are accepted, and a page is not copied', () => {
+test('Format of partition messages: the largest ones are accepted, and a payload is not copied', () => {
   for (const message of [
     { ...compare, numbers: new Uint8Array(2 * comparedNodesMax) },
     { ...summarize, requests: upTo(Limits.partitions).map((partition) => ({ ...summarize.requests[0], partition })) },
     { ...attest, partitions: upTo(attestedPartitionsMax) },
-    { ...list, partitions: upTo(Limits.partitions), bounds: { ...bounds, to: new Uint8Array(Limits.keyBytesMax + 1) } },
   ])
     assert.deepEqual(decodePartitionMessage(encodePartitionMessage(message)), message)
-  const bytes = encodePartitionMessage({ ...page, entries: new Uint8Array(Limits.valueBytesMax) })
+  const result = new Uint8Array(Limits.valueBytesMax)
+  const bytes = encodePartitionMessage({ ...response, ...tree, type: 'compareResponse', result })
   const decoded = decodePartitionMessage(bytes)
-  assert.ok(decoded?.type === 'listResponse' && decoded.entries.buffer === bytes.buffer)
-  assert.equal(decoded.entries.length, Limits.valueBytesMax)
+  assert.ok(decoded?.type === 'compareResponse' && decoded.result.buffer === bytes.buffer)
+  assert.equal(decoded.result.length, Limits.valueBytesMax)
 })
 
 test('Format of partition messages: an unknown error code is decoded as INTERNAL', () => {

@@ -1,7 +1,7 @@
 /**
  * A **batch** is what one node sends to another in one turn of its event loop: entries (entry.ts) and
  * results (result.ts) for any buckets and partitions, in one buffer. Between threads, the ring buffer
- * is that buffer, and publishing it ends the batch. Version 5, little-endian:
+ * is that buffer, and publishing it ends the batch. Version 6, little-endian:
  *
  *     0 u32 version   4 u32 epoch of the sender
  *     8 u64 when the batch began, in store time
@@ -18,7 +18,7 @@ import { entryHeaderBytes, KeyEntry, peerFlags } from './entry.ts'
 import { Frame, FrameKind, isResponseKind } from './frame.ts'
 import { Result, resultHeaderBytes } from './result.ts'
 
-export const batchVersion = 5
+export const batchVersion = 6
 export const batchHeaderBytes = 20
 
 /** Appends frames to a growing buffer. */
@@ -157,13 +157,15 @@ export class ReceivedBatch extends FrameReader {
 
 function isPeerEntry(entry: KeyEntry): boolean {
   const { kind, keyBytes, keyStart } = entry
-  return (
+  const isOfKey =
     kind >= FrameKind.read &&
     kind <= FrameKind.edit &&
-    entry.bytes > entryHeaderBytes &&
     keyBytes > 0 &&
+    entry.slot === slotOfKey(entry.u8, keyStart, keyStart + keyBytes)
+  return (
+    (isOfKey || (kind === FrameKind.list && entry.slot < Limits.slots)) &&
+    entry.bytes > entryHeaderBytes &&
     keyBytes <= Limits.keyBytesMax &&
-    entry.slot === slotOfKey(entry.u8, keyStart, keyStart + keyBytes) &&
     // Reserved buckets are private to each node.
     entry.bucketId < hintBucketId &&
     entry.flags <= peerFlags &&

@@ -1,9 +1,9 @@
 /**
- * An **entry** is a request about one key. It has the same bytes in a ring buffer and between nodes,
+ * An **entry** is a request about one key, or about the keys with a prefix. It has the same bytes in a ring buffer and between nodes,
  * and is the only form in which such a request travels. batch.ts has the version of this format.
  *
  *      0 u8 FrameKind   1 u8 level (bits 0-3) and durability (bits 4-5)   2 u16 slot   4 u32 id
- *      8 u32 bucketId   12 u32 keyHash   16 u32 bytesMax   20 u16 keyBytes   22 u16 EntryFlag
+ *      8 u32 bucketId   12 u32 keyHash   16 u32 bytesMax   20 u32 keyBytes (bits 0-11) and EntryFlag
  *     24 u32 bodyBytes   28 i32 deadline   32 u32 user   36 i32 began   40 u64 term
  *     48 u32 minEpoch   52 u32 settingsHash   56 u16 silent   58 u16 stepKind
  *     60 key padded | body padded
@@ -12,7 +12,7 @@
  *
  *     kind       asks to                      body                          body of the result
  *
- *     read       read a key                   digest, or empty              record, unless `same`
+ *     read       read a key                   digest, or empty              record or digest, unless `same`
  *     prepare    promise the term, then read  the same                      the same
  *     write      assign a dot to a mutation   versions/mutation-codec.ts    write-summary.ts, or record
  *     apply      run a strong request         strong/request-codec.ts       its response
@@ -22,6 +22,7 @@
  *     step       run several strong requests  entries (buckets/strong/)     results and entries
  *     keepHint   store a hint                 its value (hint-record.ts)    empty
  *     dropHint   remove a hint                empty                         empty
+ *     list       list keys with this prefix   shard/list-codec.ts           page
  *
  * A record is a portable record (storage/portable-record.ts). A digest is u32 low, u32 high, and
  * the u32 epoch in which it was read. From a router, a read in a term also has the u64 term of that record.
@@ -58,26 +59,28 @@ export const EntryFlag = {
   ignoresClock: 1 << 7,
   /** Replicate: the record is from another site. The node passes it on to the replicas of its own. */
   relay: 1 << 8,
+  /** Read: the result has only the digest of the record, because another replica sends the record. */
+  digestOnly: 1 << 9,
 
   // The other flags never leave their node.
 
   /** Write: an earlier attempt with the same id may have been applied. */
-  repeat: 1 << 9,
+  repeat: 1 << 10,
   /**
    * Write: other replicas will get the record, so that is the result, and a delete always leaves a
    * tombstone. Without this flag, the result is a summary for the client.
    */
-  replicated: 1 << 10,
+  replicated: 1 << 11,
   /** Write, replicate: the partition lost data. The shard repeats this in the result. */
-  resyncing: 1 << 11,
+  resyncing: 1 << 12,
   /** Read: the shard must run it, after all writes that it got earlier. */
-  afterWrites: 1 << 12,
+  afterWrites: 1 << 13,
   /** Read: the record of the digest was on stable storage. */
-  durable: 1 << 13,
+  durable: 1 << 14,
   /** Apply, step: the leader has read the keys from a majority. */
-  prepared: 1 << 14,
+  prepared: 1 << 15,
   /** Apply: the request may change a key. */
-  changes: 1 << 15,
+  changes: 1 << 16,
 } as const
 /** The flags that a peer may set. */
 export const peerFlags = EntryFlag.repeat - 1
@@ -161,7 +164,7 @@ export class KeyEntry extends Frame {
     this.i32[(this.start >>> 2) + 13] = hash
   }
 
-  /** Maximum combined size of the key's versions, or of all records of a step. */
+  /** Maximum combined size of the key's versions, or of all records of a step or a page. */
   get bytesMax(): number {
     return this.i32[(this.start >>> 2) + 4]! >>> 0
   }
@@ -171,15 +174,20 @@ export class KeyEntry extends Frame {
   }
 
   get flags(): number {
-    return this.i32[(this.start >>> 2) + 5]! >>> 16
+    return this.i32[(this.start >>> 2) + 5]! >>> 12
   }
 
   set flags(flags: number) {
-    this.i32[(this.start >>> 2) + 5] = this.keyBytes | (flags << 16)
+    this.i32[(this.start >>> 2) + 5] = this.keyBytes | (flags << 12)
   }
 
   has(flag: number): boolean {
     return (this.flags & flag) !== 0
+  }
+
+  /** Whether the entry may change something. Its outcome is then unknown if no result comes. */
+  get mayWrite(): boolean {
+    return this.kind > FrameKind.prepare && this.kind !== FrameKind.list
   }
 
   /** Whether the entry is a read whose records no terms order. */
@@ -254,7 +262,7 @@ export class KeyEntry extends Frame {
   }
 
   get keyBytes(): number {
-    return this.i32[(this.start >>> 2) + 5]! & 0xffff
+    return this.i32[(this.start >>> 2) + 5]! & 0xfff
   }
 
   get bodyStart(): number {
@@ -287,7 +295,7 @@ export class KeyEntry extends Frame {
     i32[0] = kind | (slotOfKey(key, 0, key.length) << 16)
     i32[2] = bucketId
     i32[5] = key.length
-    i32[(entryHeaderBytes + key.length - 1) >>> 2] = 0
+    if (key.length & 3) i32[(entryHeaderBytes + key.length) >>> 2] = 0
     copyBytes(key, 0, u8, entryHeaderBytes, key.length)
     return this.#setBodyBytes(bodyBytes)
   }

@@ -46,6 +46,8 @@ export const ResultFlag = {
   hedged: 1 << 12,
   /** After a read in a term: every later leader starts from this record (buckets/strong/chosen-records.ts). */
   chosen: 1 << 13,
+  /** After the list of a transfer: transfers slow down the clients of the node (congestion.ts). */
+  congested: 1 << 14,
 } as const
 
 const outcomes: readonly unknown[] = ['none', 'partial', 'unknown']

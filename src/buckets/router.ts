@@ -4,7 +4,7 @@
  * builds the response from the entry's result. It does so through the part for the bucket's kind (kind.ts).
  *
  * A single node gives the entries to its shards, whose ack meets every level. A member gives them to
- * its coordinator, on the node thread. Lists are no entries, because they are about whole partitions.
+ * its coordinator, on the node thread. A list goes to the node thread as it is, and becomes entries there.
  *
  * The class has no thread. Its owner drives the shards and the service.
  */

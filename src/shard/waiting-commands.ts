@@ -11,7 +11,7 @@
  */
 import { pad4 } from '../base/bytes.ts'
 import { hashWord, KeyEntry } from '../batch/entry.ts'
-import { isEntryKind } from '../batch/frame.ts'
+import { isKeyKind } from '../batch/frame.ts'
 import { Limits } from '../config.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/loaded-blocks.ts'
@@ -101,7 +101,7 @@ export class WaitingCommands {
 
   /** Queues a new command if it must wait behind others. Returns true if it was queued. */
   takes(thread: number, u8: Uint8Array, i32: Int32Array, start: number): boolean {
-    if (this.#cold.size > 0 && isEntryKind(u8[start]!)) {
+    if (this.#cold.size > 0 && isKeyKind(u8[start]!)) {
       const cold = this.#cold.get(i32[(start >>> 2) + hashWord]!)
       if (cold !== undefined && cold !== this.#resuming) {
         this.#join(cold, copyOfFrame(thread, u8, start, this.frameBytes))

@@ -98,7 +98,10 @@ function writeText(text: string): void {
   else writer.bytes(Buffer.from(text))
 }
 
-function writeObject(object: Record<string, unknown>): void {
+function writeObject(given: Record<string, unknown>): void {
+  // The response to a read signs its context in a getter, which the loop would not see.
+  const object =
+    'context' in given && !Object.hasOwn(given, 'context') ? { ...given, context: given['context'] } : given
   writer.u8(Tag.object)
   for (const name in object) {
     const value = object[name]

@@ -434,7 +434,7 @@ export function agreesWith(merged: VersionSet, sent: VersionSet): boolean {
 }
 
 /** Whether a version has a value to return at `nowMs`. At `expiresAtMs` itself it has expired. */
-export function isLive(version: Version, nowMs: number): boolean {
+export function isLive(version: Pick<Version, 'tombstone' | 'expiresAtMs'>, nowMs: number): boolean {
   return !version.tombstone && (version.expiresAtMs === 0 || version.expiresAtMs > nowMs)
 }
 

@@ -47,8 +47,8 @@ const fields = {
   stepKind: 0xb,
   term: 2 ** 40,
 } as const
-const head = (kind: string, flags: string, bodyBytes: string): string =>
-  `${kind} 22 e500 01000000 07000000 08000000 00010000 0500 ${flags} ${bodyBytes}000000 44000000 05000000 06000000 0000000000010000 03000000 09000000 0a00 0b00 6b65792d31000000`
+const head = (kind: string, keyBytesAndFlags: string, bodyBytes: string): string =>
+  `${kind} 22 e500 01000000 07000000 08000000 00010000 ${keyBytesAndFlags} ${bodyBytes}000000 44000000 05000000 06000000 0000000000010000 03000000 09000000 0a00 0b00 6b65792d31000000`
 
 const receipt = encodeReceipt(4, 3, 1, true, [
   { node: 'n1', isFallback: false, isDurable: true },
@@ -63,12 +63,12 @@ const writer = writerOf({ id: 0x71, sequence: 0x73, openFrom: 0x72, timeMs: 0x74
 const golden: readonly (readonly [KeyEntry | Result, string])[] = [
   [
     entryOf(FrameKind.read, key, bytesOf('low.highepoc'), { ...fields, flags: EntryFlag.hasDigest | EntryFlag.inTerm }),
-    `${head('01', '0c00', '0c')} 6c6f772e 68696768 65706f63`,
+    `${head('01', '05c00000', '0c')} 6c6f772e 68696768 65706f63`,
   ],
-  [entryOf(FrameKind.prepare, key, none, { ...fields, flags: EntryFlag.repair }), head('02', '0100', '00')],
+  [entryOf(FrameKind.prepare, key, none, { ...fields, flags: EntryFlag.repair }), head('02', '05100000', '00')],
   [
     writeEntry(key, 0, { operand: bytesOf('v'), contentType: '', stamp, isBlind: true }, { ...fields, flags: 0 }),
-    `${head('03', '0000', '28')} 01 00 0300 01000000 0000000000000000 00000000 76000000 ${stampHex}`,
+    `${head('03', '05000000', '28')} 01 00 0300 01000000 0000000000000000 00000000 76000000 ${stampHex}`,
   ],
   [
     applyEntry(
@@ -76,21 +76,22 @@ const golden: readonly (readonly [KeyEntry | Result, string])[] = [
       { ...fields, flags: EntryFlag.mayGrow | EntryFlag.ignoresClock },
     ),
     hex(
-      head('04', 'c000', '40'),
+      head('04', '05000c00', '40'),
       '01000000 18000000 7100000000000000 7300000000000000 7200000000000000 7400000000000000',
       '01 00 0000 01000000 0000000000000000 00000000 76000000',
     ),
   ],
   [
     mergeEntry(key, record, { ...fields, flags: EntryFlag.checked | EntryFlag.handoff }),
-    `${head('05', '1200', '3c')} ${recordHex}`,
+    `${head('05', '05200100', '3c')} ${recordHex}`,
   ],
   [
     mergeEntry(key, Buffer.concat([record, bytesOf('n1')]), { ...fields, flags: EntryFlag.hint }),
-    `${head('05', '2000', '3e')} ${recordHex} 6e310000`,
+    `${head('05', '05000200', '3e')} ${recordHex} 6e310000`,
   ],
-  [entryOf(FrameKind.takeOver, key, none, fields), head('06', '0000', '00')],
-  [entryOf(FrameKind.edit, key, none, fields), head('07', '0000', '00')],
+  [entryOf(FrameKind.takeOver, key, none, fields), head('06', '05000000', '00')],
+  [entryOf(FrameKind.edit, key, none, fields), head('07', '05000000', '00')],
+  [entryOf(FrameKind.read, key, none, { ...fields, flags: EntryFlag.digestOnly }), head('01', '05002000', '00')],
   [
     result,
     hex(
@@ -123,7 +124,7 @@ const whole = batchOf(...golden.map(([frame]) => frame))
 
 test('Batch: every kind of frame between nodes has a fixed encoding', () => {
   for (const [frame, bytes] of golden) assert.equal(toHex(bytesOfFrame(frame)), hex(bytes))
-  assert.equal(toHex(whole), hex('05000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
+  assert.equal(toHex(whole), hex('06000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
   const flags = (names: string) => Object.fromEntries(names.split(' ').map((name, bit) => [name, 1 << bit]))
   assert.partialDeepStrictEqual(ResultFlag, flags('durable hadValue resyncing same conflict response mayHaveApplied'))
 })
@@ -160,8 +161,9 @@ test('ReceivedBatch: refuses a batch with a frame that no peer may send', () => 
     'a short header': whole.subarray(0, batchHeaderBytes - 1),
     'a step': batchOf(changed({ kind: FrameKind.step })),
     'no kind': batchOf(changed({ kind: 0 })),
-    'a page': batchOf(Object.assign(new Result().create(0, 0), { kind: FrameKind.page })),
+    'a notice': batchOf(Object.assign(new Result().create(0, 0), { kind: FrameKind.notice })),
     'the slot of another key': batchOf(changed({ slot: 1 })),
+    'a list in no slot': batchOf(changed({ kind: FrameKind.list, slot: Limits.slots })),
     'a flag of the node': batchOf(changed({ flags: EntryFlag.repeat })),
     'an unknown durability': batchOf(changed({ durability: 3 })),
     'a term that is too high': batchOf(changed({ term: 2 ** 53 })),

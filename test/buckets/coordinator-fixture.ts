@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { type Handler, KeyEntry } from '../../src/batch/entry.ts'
+import { EntryFlag, type Handler, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
+import { KeyRecord } from '../../src/batch/key-record.ts'
 import { Result, ResultFlag } from '../../src/batch/result.ts'
 import { Coordinator } from '../../src/buckets/coordinator.ts'
 import { Router } from '../../src/buckets/router.ts'
@@ -16,7 +17,7 @@ import { emptyRecord, encodeSet } from '../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { apply } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
-import { emptyVersionSet } from '../../src/versions/version-set.ts'
+import { DigestSum, emptyVersionSet } from '../../src/versions/version-set.ts'
 import { promisesOf } from '../replication/replicas-double.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { bucketOf } from '../support/bucket.ts'
@@ -30,6 +31,15 @@ export const ack = resultOf(ResultFlag.durable)
 /** The ack of a replica that knows more of the key. */
 export const conflict = resultOf(ResultFlag.durable, emptyRecord)
 
+/** Returns the result of a replica that was asked only for the digest of its record. */
+export function digestResultOf(result: Result, isInTerm = false): Result {
+  const [record, sum] = [new KeyRecord(), new DigestSum()]
+  assert.equal(record.loadBody(result), undefined)
+  record.readDigest(sum, isInTerm)
+  const body = new Uint8Array(Int32Array.of(sum.low, sum.high).buffer)
+  return Object.assign(resultOf(result.flags, body), { term: result.term })
+}
+
 export const nodesIn = ({ nodes = [] }: Receipt): string => nodes.map(({ node }) => node).join('')
 
 type Asked = { readonly node: string; readonly entry: KeyEntry; readonly handler: Handler; readonly token: number }
@@ -37,12 +47,17 @@ type Asked = { readonly node: string; readonly entry: KeyEntry; readonly handler
 /** Entries that have no result yet. */
 export class AskedEntries {
   readonly waiting: Asked[] = []
+  /** The records of replicas that have sent only a digest. They respond at once if they are asked for more. */
+  readonly #records = new Map<string, Result>()
 
   get nodes(): string[] {
     return this.waiting.map(({ node }) => node)
   }
 
   add(node: string, entry: KeyEntry, handler: Handler, token: number): void {
+    const known = entry.has(EntryFlag.hasDigest) ? this.#records.get(node) : undefined
+    this.#records.delete(node)
+    if (known !== undefined) return handler.onResult(known, token)
     const u8 = entry.u8.slice(entry.start, entry.start + entry.bytes)
     this.waiting.push({ node, entry: new KeyEntry().moveTo(u8, new Int32Array(u8.buffer), 0), handler, token })
   }
@@ -53,8 +68,10 @@ export class AskedEntries {
   }
 
   respond(node: string, result: Result | SunwiseError): void {
-    const { handler, token } = this.take(node)
-    handler.onResult(result, token)
+    const { entry, handler, token } = this.take(node)
+    if (!(result instanceof Result && entry.has(EntryFlag.digestOnly))) return handler.onResult(result, token)
+    this.#records.set(node, result)
+    handler.onResult(digestResultOf(result, entry.has(EntryFlag.inTerm)), token)
   }
 }
 

@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
 import { KeyEntry } from '../../src/batch/entry.ts'
-import { FrameKind } from '../../src/batch/frame.ts'
 import { Result, ResultFlag } from '../../src/batch/result.ts'
 import { summarizeSet } from '../../src/batch/write-summary.ts'
 import type { Router } from '../../src/buckets/router.ts'
@@ -11,6 +10,7 @@ import { type MemtableReader, ReadResult } from '../../src/storage/memory/memtab
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { emptyVersionSet } from '../../src/versions/version-set.ts'
 import { SimClock } from '../sim/sim-clock.ts'
+import { pageResultOf } from '../support/pages.ts'
 import { SingleNode } from '../support/single-node.ts'
 
 export type SentFrame = { readonly shard: number; readonly u8: Uint8Array; readonly i32: Int32Array }
@@ -96,8 +96,7 @@ export class RouterFixture {
 
   /** Responds that `covered` partitions have no keys. */
   respondToList(frame: SentFrame, covered: number): void {
-    const i32 = Int32Array.of(FrameKind.page, frame.i32[1]!, 0, covered)
-    this.front.receive(new Uint8Array(i32.buffer), i32, 0)
+    this.#respond(frame, pageResultOf({ entries: new Uint8Array(0), covered, end: undefined }))
   }
 
   /** Advances the clock and checks deadlines. */

@@ -4,6 +4,7 @@ import { keyText } from '../../src/base/bytes.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { Service } from '../../src/batch/entry.ts'
 import { EntryFlag } from '../../src/batch/entry.ts'
+import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
 import { Result } from '../../src/batch/result.ts'
 import { Writes } from '../../src/buckets/available/writes.ts'
@@ -11,10 +12,10 @@ import { Router } from '../../src/buckets/router.ts'
 import { LeaderRequests } from '../../src/buckets/strong/leader-requests.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
+import { EntryServer } from '../../src/replication/replica/entry-server.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
-import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
 import { bucketNotHere, isTransientForRead, withOutcome } from '../../src/replication/request-errors.ts'
@@ -78,8 +79,8 @@ export const bugs: readonly Bug[] = [
     name: 'confirms digests that differ',
     patch: {
       file: 'src/replication/replica/local-shards.ts',
-      find: 'const isSame = hasDigest &&',
-      replace: 'const isSame = hasDigest || false &&',
+      find: 'const isSame = ',
+      replace: 'const isSame = true || ',
     },
     test: batchesTest('a replica returns only the records that differ'),
     foundBySeed: 1_000_000,
@@ -297,8 +298,8 @@ export const bugs: readonly Bug[] = [
     name: 'skips the rest of a partition after a page',
     patch: {
       file: 'src/replication/coordinator/quorum-list.ts',
-      find: 'list.after = key',
-      replace: '$&; list.partition++',
+      find: "!isLast) return 'part'",
+      replace: "!isLast) return list.partition++, 'part'",
     },
     test: lists,
   },
@@ -318,6 +319,27 @@ export const bugs: readonly Bug[] = [
       replace: 'response.pages[read.partition]',
     },
     test: lists,
+  },
+  {
+    name: 'lists a version that a replica has sent without its value',
+    patch: {
+      file: 'src/replication/listed-records.ts',
+      find: '!version.tombstone && !withValues.versions.includes(version)',
+      replace: 'false',
+    },
+    test: listsOfOthers,
+  },
+  {
+    name: 'responds to a read that has only digests',
+    patch: {
+      file: 'src/replication/coordinator/quorum-read.ts',
+      find: 'const hasRecord = (acks & ~this.#digestsOnly) !== 0',
+      replace: 'const hasRecord = true',
+    },
+    test: {
+      file: 'test/buckets/available/reads.test.ts',
+      name: 'Reads: a digest alone is no response, even if the read degrades to its replica',
+    },
   },
   {
     name: 'lists from one replica whatever r is',
@@ -342,8 +364,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lists a partition that has moved away',
     plant() {
-      const receiving = during(ReplicaServer, 'receive')
-      const isList = () => receiving()?.[1].type === 'list'
+      const receiving = during(EntryServer, 'receive')
+      const isList = () => receiving()?.[2].kind === FrameKind.list
       stubIf(isList, TopologyRouting, 'accepts', true)
       stubIf(isList, TopologyRouting, 'holds', true)
     },

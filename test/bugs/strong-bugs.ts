@@ -235,8 +235,8 @@ export const bugs: readonly Bug[] = [
     name: 'leaves the proof out of a read that the shard serves',
     patch: {
       file: 'src/replication/replica/local-shards.ts',
-      find: 'this.#resultOfRecord(entry, proof, result.has',
-      replace: 'this.#resultOfRecord(entry, undefined, result.has',
+      find: 'this.#complete(own, entry, proof,',
+      replace: 'this.#complete(own, entry, undefined,',
     },
     test: chosenTest('a read that a shard serves carries the proof, too'),
   },

@@ -6,7 +6,6 @@ import type { BucketId } from '../../src/base/ids.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
-import { highHalf, joinHalves, listCommandBytes, pageHeaderBytes } from '../../src/shard/command.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -53,11 +52,11 @@ function recordingNode(shards = 1) {
 }
 
 /** Returns the header and the key of a client's entry. */
-function headOf(clock: SimClock, kind: string, flags: string, bodyBytes: number): string {
+function headOf(clock: SimClock, kind: string, flags: number, bodyBytes: number): string {
   return hex(
     `${kind} ${u16(slot)} 00000000 07000080`, // kind, level and durability | slot | id | bucket
     hashOf(bucket.id, key),
-    `00008000 0500 ${flags} ${u32(bodyBytes)}`, // greatest version set | bytes of the key
+    `00008000 ${u32(5 | (flags << 12))} ${u32(bodyBytes)}`, // greatest version set | bytes of the key, and flags
     `${u32(clock.monotonicMs() + 5000)} 00000000 ${u32(clock.monotonicMs())}`, // deadline | user | began
     `${u64(0)} 00000000 00000000 0000 0000`, // term | minEpoch | settings | silent | kind of step
     '6b65792d31000000',
@@ -79,17 +78,8 @@ test('Command: frame kinds and header sizes have fixed values', () => {
       dropHint: 10,
     },
     ...{ list: 16, track: 17, compare: 18, drop: 19, subscribe: 20, request: 29, cancel: 30, broadcast: 31 },
-    ...{ result: 128, failure: 129, page: 130, notice: 131 },
+    ...{ result: 128, failure: 129, notice: 131 },
   })
-  assert.deepEqual([listCommandBytes, pageHeaderBytes], [36, 16])
-})
-
-test('Command: joinHalves() restores a number from its halves', () => {
-  for (const value of [0, 1, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff, 2 ** 32, 2 ** 41 + 7, 2 ** 48 - 1, 2 ** 53 - 1]) {
-    const low = Int32Array.of(0)
-    low[0] = value
-    assert.equal(joinHalves(low[0], highHalf(value)), value)
-  }
 })
 
 test('Command: a put with all options has a fixed encoding', () => {
@@ -98,7 +88,7 @@ test('Command: a put with all options has a fixed encoding', () => {
   const options = { context, ttlMs: 0x100, contentType: 'x/own', durability: 'interval', w: 1 } as const
   fixture.put(key, bytesOf('value'), options, bucket)
   const expected = hex(
-    headOf(clock, '03 11', '0000', 70),
+    headOf(clock, '03 11', 0, 70),
     '01 01 0900 05000000', // put; content type spelled out; stamp and context | bytes of the value
     '00110000 00020000', // expiry
     '05000000 782f6f776e000000', // content type
@@ -114,7 +104,7 @@ test('Command: a strong request has a fixed encoding', () => {
   fixture.delete(key, { ifNoneMatch: '*' }, { ...bucket, consistency: 'strong' })
   const request = `00000000 14000000 ${u64(0).repeat(4)}` // no writer
   const mutation = `02 00 4000 00000000 ${u64(0)} 00000000` // delete; if-none-match
-  assert.deepEqual(sent, [hex(headOf(clock, '04 00', '0080', 60), request, mutation)])
+  assert.deepEqual(sent, [hex(headOf(clock, '04 00', 0x10000, 60), request, mutation)])
 })
 
 test('Command: deletes, reads and lists have a fixed encoding', () => {
@@ -123,18 +113,17 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
   fixture.wait((done) => router.get(bucket, key, { r: 1 }, done, 'after'))
   fixture.wait((done) => router.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, done))
   assert.deepEqual(sent.slice(0, 3), [
-    hex(headOf(clock, '03 01', '0000', 20), `02 00 0000 00000000 ${u64(0)} 00000000`),
-    hex(headOf(clock, '01 01', '0010', 12), `${u64(0)} 01000000`), // no digest | epoch
+    hex(headOf(clock, '03 01', 0, 20), `02 00 0000 00000000 ${u64(0)} 00000000`),
+    hex(headOf(clock, '01 01', 0x2000, 12), `${u64(0)} 01000000`), // no digest | epoch
     hex(
-      '10 01 0002', // list; with values; for a prefix, all 512 partitions of the shard
-      '00000000 07000080',
-      '4d000000', // limit
-      '00004000', // greatest response
-      '0200 0000', // bytes of the prefix, of the key before
-      '00100000 00020000', // now
-      '0000 0000', // no bounds
-      '6b65a5a5',
+      '10 00 0000 00000000 07000080', // list | first slot | id | bucket
+      hashOf(bucket.id, bytesOf('ke')),
+      `00004000 02000000 ${u32(1051)}`, // greatest response | bytes of the prefix
+      `${u32(clock.monotonicMs() + 5000)} ${'00'.repeat(28)} 6b650000`, // deadline | prefix
+      '01 0002', // with values; for a prefix, all 512 partitions of the shard
       ...Array.from({ length: 512 }, (_, partition) => u16(partition)),
+      `4d000000 ${u64(clock.epochMs())}`, // limit | now
+      '00000000 00000000 00000000 00', // no key before, and no bounds
     ),
   ])
 })
@@ -211,15 +200,14 @@ test('Command: a list response contains version sets and the cursor to continue'
       `${toHex(bytesOf(value))}00 11111111 22222292`,
     ].join('')
   const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${toHex(bytesOf(text))}`
-  const end = (text: string): string => `${u32(text.length)} ${toHex(bytesOf(text))} a5a5a5`
-  const head = (bytes: number, next: number): string => `82 00 0000 00000000 ${u32(bytes)} ${u32(next)}`
-  const more = (partition + 1) | (1 << 16)
+  const head = (bytes: number, covered: number, end = ''): string =>
+    `80 00 0000 00000000 ${u32(8 + end.length + bytes)} ${'00'.repeat(24)} ${u16(covered)} ${u16(end.length)} 00000000 ${toHex(bytesOf(end))}`
   assert.deepEqual(
     responses.slice(3),
     [
       // A sole replica leaves out the sets if only keys are listed.
-      `${head(22, more)} ${bare(names[0]!)} ${bare(names[1]!)} a5a5 ${end(names[1]!)}`,
-      `${head(51, more)} ${entry(names[0]!, 1, 'val')} a5 ${end(names[0]!)}`,
+      `${head(22, partition + 1, names[1])} ${bare(names[0]!)} ${bare(names[1]!)} 00`,
+      `${head(51, partition + 1, names[0])} ${entry(names[0]!, 1, 'val')}`,
       // A prefix is sought in all partitions. Empty ones are skipped, so one response covers them all.
       head(0, 1024),
       // All keys of a hash tag are in one partition.
@@ -237,7 +225,7 @@ test('Command: commands on hints have a fixed encoding', () => {
     hex(
       `${kind} ${u16(slot)} 00000000 feffffff`, // slot of the key that it is about | bucket of hints
       hashOf(0xffff_fffe, fromHex(hintKey)),
-      `00000000 0c00 0010 ${u32(bodyBytes)}`, // bytes of the key | after earlier writes
+      `00000000 0c000002 ${u32(bodyBytes)}`, // bytes of the key | after earlier writes
       `${u32(clock.monotonicMs() + 1000)} 00000000 00000000`,
       '00'.repeat(20),
       hintKey,
@@ -252,15 +240,13 @@ test('Command: commands on hints have a fixed encoding', () => {
     head('0a 00', 0),
     head('01 00', 0),
     hex(
-      '10 03 0100', // with values, behind a key | one partition
-      '00000000 feffffff',
-      '00010000', // hints of a page
-      '00100000', // bytes of a page
-      '0000 0400', // bytes of the prefix, of the key
-      '00100000 00020000', // now
-      '0000 0000', // no bounds
-      '01020304',
-      '0700a5a5',
+      '10 00 7000 00000000 feffffff', // list | first slot | id | bucket of hints
+      hashOf(0xffff_fffe, new Uint8Array(0)),
+      `00100000 00000000 ${u32(33)}`, // bytes of a page | no prefix
+      `${u32(clock.monotonicMs() + 1000)} ${'00'.repeat(28)}`,
+      '01 0100 0700', // with values | one partition
+      `00010000 ${u64(clock.epochMs())}`, // hints of a page | now
+      '04000000 01020304 00000000 00000000 000000', // behind a key | no bounds
     ),
   ])
 })

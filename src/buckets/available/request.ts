@@ -3,7 +3,6 @@ import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { OperationPool } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
@@ -18,7 +17,7 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../replication/requests.ts'
-import { ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
+import { ClientEntries, ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
 import { KeyReads } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
 import { noWriteOptions } from '../../replication/router/mutations.ts'
@@ -63,13 +62,14 @@ class KeyWrite extends ClientEntry<WriteResponse> {
   protected override begin(): void {
     const { entry } = this
     super.begin()
-    if (this.hasEnded || entry.capacity <= keptBytesMax) return
+    // An entry that has ended already has no buffer.
+    if (entry.capacity <= keptBytesMax) return
     head.derive(entry, entry.kind, entry.flags, 0)
     entry.release()
     entry.copy(head)
   }
 
-  protected receive(result: Result | SunwiseError): void {
+  onResult(result: Result | SunwiseError): void {
     if (!(result instanceof Result)) return this.deliver(result, undefined)
     const { responses, sharedRouting, onDegraded } = this.parts
     const { entry } = this
@@ -84,11 +84,11 @@ class KeyWrite extends ClientEntry<WriteResponse> {
 export class AvailableRequests extends KeyReads implements BucketRequests {
   /** The mutation of each write, until it has become an entry. */
   readonly #mutation: Writable<Mutation> = bareMutation('put')
-  readonly #writes: OperationPool<KeyWrite>
+  readonly #writes: ClientEntries<KeyWrite>
 
   constructor(parts: RouterParts) {
     super(parts, availableFormat)
-    this.#writes = new OperationPool(() => new KeyWrite(parts))
+    this.#writes = new ClientEntries(() => new KeyWrite(parts))
   }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
@@ -106,9 +106,7 @@ export class AvailableRequests extends KeyReads implements BucketRequests {
 
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {
     const { responses } = this.parts
-    lists.list(bucket, options, (error, page) =>
-      done(error, page && responses.ofPage(bucket, page, lists.actors, this.format)),
-    )
+    lists.list(bucket, options, (error, page) => done(error, page && responses.ofPage(bucket, page, this.format)))
   }
 }
 

@@ -1,7 +1,6 @@
 /** Turns the requests to a merging bucket into entries, and their results into responses. */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -17,7 +16,7 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../replication/requests.ts'
-import { ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
+import { ClientEntries, ClientEntry, checkWriteLevel, type RouterParts } from '../../replication/router/client-entry.ts'
 import { KeyReads } from '../../replication/router/key-reads.ts'
 import { noWriteOptions } from '../../replication/router/mutations.ts'
 import { digestETagOf, type RecordFormat } from '../../replication/router/response-builder.ts'
@@ -88,7 +87,7 @@ class KeyEdit extends ClientEntry<WriteResponse> {
     this.run(bucket, options, done)
   }
 
-  protected receive(result: Result | SunwiseError): void {
+  onResult(result: Result | SunwiseError): void {
     if (!(result instanceof Result)) {
       const { code, outcome } = result
       const error = code === 'VERSION_SET_TOO_LARGE' ? new SunwiseError(code, recordTooLarge, { outcome }) : result
@@ -157,10 +156,8 @@ function attemptOf(
 
 /** A client sees the join of all siblings as one value. */
 function formatOf(clock: Clock): RecordFormat {
-  const valuesOf: RecordFormat['valuesOf'] = (responses, { set, cursor }, { isStoredForm }) => {
-    const { u8, start, length } = cursor.value
-    const versions = set?.versions ?? [{ tombstone: cursor.isTombstone, value: u8.subarray(start, start + length) }]
-    return mergedVersions({ versions }, clock.epochMs(), isStoredForm)?.map((version) => {
+  const valuesOf: RecordFormat['valuesOf'] = (responses, record, { isStoredForm }) => {
+    return mergedVersions(record, clock.epochMs(), isStoredForm)?.map((version) => {
       const { value, contentType, expiresAtMs } = version
       return responses.responseValueOf(responses.copyOf(value), contentType, expiresAtMs, modifiedAtMsOf(version), {})
     })
@@ -174,11 +171,11 @@ function needsNoContext({ name }: ResolvedBucket): SunwiseError {
 }
 
 export class MergingRequests extends KeyReads implements BucketRequests {
-  readonly #edits: OperationPool<KeyEdit>
+  readonly #edits: ClientEntries<KeyEdit>
 
   constructor(parts: RouterParts) {
     super(parts, formatOf(parts.clock))
-    this.#edits = new OperationPool(() => new KeyEdit(parts))
+    this.#edits = new ClientEntries(() => new KeyEdit(parts))
   }
 
   mutate(bucket: ResolvedBucket, write: WriteOperation, done: Callback<WriteResponse>): void {
@@ -195,7 +192,7 @@ export class MergingRequests extends KeyReads implements BucketRequests {
 
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {
     const listed: Callback<FoundPage> = (error, page) =>
-      done(error, page && this.parts.responses.ofPage(bucket, page, lists.actors, this.format))
+      done(error, page && this.parts.responses.ofPage(bucket, page, this.format))
     // Only the values tell whether a key exists, because its siblings may remove each other.
     lists.list(bucket, options, listed, { valuesOf: mergedVersions })
   }

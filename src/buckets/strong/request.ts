@@ -8,7 +8,6 @@ import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { OperationPool } from '../../batch/operation.ts'
 import { Result } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
@@ -30,7 +29,7 @@ import type {
   WriteOperation,
   WriteResponse,
 } from '../../replication/requests.ts'
-import { ClientEntry, type RouterParts } from '../../replication/router/client-entry.ts'
+import { ClientEntries, ClientEntry, type RouterParts } from '../../replication/router/client-entry.ts'
 import { KeyReads, type ReadOrder } from '../../replication/router/key-reads.ts'
 import type { Writable } from '../../replication/router/mutations.ts'
 import { noWriteOptions } from '../../replication/router/mutations.ts'
@@ -114,12 +113,11 @@ class StrongRequest extends ClientEntry<unknown> {
   }
 
   protected override clear(): void {
-    super.clear()
     this.build = undefined
     this.isSingle = this.neverGrows = false
   }
 
-  protected receive(result: Result | SunwiseError): void {
+  onResult(result: Result | SunwiseError): void {
     if (!(result instanceof Result)) return this.deliver(result, undefined)
     const { responses, sharedRouting } = this.parts
     const setsExpiry = this.#expiries !== none
@@ -155,13 +153,13 @@ class StrongRequest extends ClientEntry<unknown> {
 
 export class StrongRequests implements BucketRequests {
   readonly #parts: RouterParts
-  readonly #requests: OperationPool<StrongRequest>
+  readonly #requests: ClientEntries<StrongRequest>
   readonly #gets: KeyReads
   readonly #staleGets: KeyReads
 
   constructor(parts: RouterParts) {
     this.#parts = parts
-    this.#requests = new OperationPool(() => new StrongRequest(parts))
+    this.#requests = new ClientEntries(() => new StrongRequest(parts))
     this.#gets = new LinearizableGets(parts)
     this.#staleGets = new KeyReads(parts, staleFormat, StrongGet)
   }
@@ -183,8 +181,7 @@ export class StrongRequests implements BucketRequests {
     const { responses } = this.#parts
     if (options.wholeTransactions === true)
       return new WholeTransactionList({ ...this.#parts, lists, strong: this }, bucket, options, done).run()
-    const listed: Callback<FoundPage> = (error, page) =>
-      done(error, page && strongPage(responses, bucket, page, lists.actors))
+    const listed: Callback<FoundPage> = (error, page) => done(error, page && strongPage(responses, bucket, page))
     const { r = bucket.r } = options
     // A majority is that of the replicas that may lead, and never degrades.
     if (r === 'all' || levelCodeOf(r) === 1) lists.list(bucket, options, listed)

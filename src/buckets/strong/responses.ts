@@ -9,7 +9,6 @@ import { noValues } from '../../replication/router/response-builder.ts'
 import { isReservedKey } from '../../shard/reserved-keys.ts'
 import { etagText, MetadataAt } from '../../versions/strong/key-metadata.ts'
 import type { StrongOperationResult } from '../../versions/strong/request-codec.ts'
-import type { ActorTable } from '../../versions/version-set.ts'
 
 /** The ETag is the ballot of the key's last change. */
 function etagOf({ set, cursor }: KeyRecord, hasValue: boolean): ETag | undefined {
@@ -69,13 +68,8 @@ export function strongWriteResponse(
 }
 
 /** Leaves out the records that the bucket keeps for itself. */
-export function strongPage(
-  responses: ResponseBuilder,
-  bucket: ResolvedBucket,
-  found: FoundPage,
-  actors: ActorTable,
-): ListPage {
-  const page = responses.ofPage(bucket, found, actors, staleFormat)
+export function strongPage(responses: ResponseBuilder, bucket: ResolvedBucket, found: FoundPage): ListPage {
+  const page = responses.ofPage(bucket, found, staleFormat)
   const keys = page.keys.filter(({ key }) => !isReservedKey(key))
   return { ...page, keys, ...(page.receipt && { receipt: { ...page.receipt, linearizable: false } }) }
 }

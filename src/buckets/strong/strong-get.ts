@@ -44,8 +44,8 @@ export class StrongGet extends KeyRead {
     super.begin()
   }
 
-  protected override receive(result: Result | SunwiseError): void {
-    if (!(result instanceof Result && result.has(ResultFlag.response))) return super.receive(result)
+  override onResult(result: Result | SunwiseError): void {
+    if (!(result instanceof Result && result.has(ResultFlag.response))) return super.onResult(result)
     const { responses } = this.parts
     const results = resultsIn(result, false, true)
     if (results instanceof SunwiseError) return this.deliver(results, undefined)
@@ -61,7 +61,7 @@ export class StrongGet extends KeyRead {
     const isChecked = !this.entry.has(EntryFlag.inTerm) || result.receiptBytes > 0
     if (isChecked || this.reads.record.isSettled(clock)) return super.onRecord(result)
     this.isLocal = false
-    this.call(service, toStrongGet(this.entry))
+    service.submit(toStrongGet(this.entry), this, 0)
   }
 }
 

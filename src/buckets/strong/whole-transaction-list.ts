@@ -50,7 +50,7 @@ export type Undone = { readonly value: Uint8Array | undefined; readonly receipt:
 export type WholeTransactionListOptions = {
   readonly clock: Clock
   readonly random: Random
-  readonly lists: Pick<QuorumList, 'actors' | 'hasMajority' | 'list'>
+  readonly lists: Pick<QuorumList, 'hasMajority' | 'list'>
   /** Implemented by request.ts. */
   readonly strong: {
     undo(
@@ -140,7 +140,7 @@ export class WholeTransactionList {
     const { prefix, limit, values, timeoutMs } = this.#request
     const listed: Callback<FoundPage> = (error, found) => {
       if (found === undefined) return this.#fail(error)
-      const page = strongPage(responses, this.#bucket, found, lists.actors)
+      const page = strongPage(responses, this.#bucket, found)
       // No undo log has the empty token. So if the majority returns, the partition is listed again.
       const next = { ...found.end, token: noBytes, window: firstWindow }
       const cursor = next.partition < this.#endPartition ? this.#cursorOf(next) : undefined
@@ -166,7 +166,7 @@ export class WholeTransactionList {
     const listed: Callback<FoundPage> = (error, found) => {
       if (found === undefined) return this.#fail(error)
       const { end } = found
-      const page = strongPage(responses, this.#bucket, found, lists.actors)
+      const page = strongPage(responses, this.#bucket, found)
       const reads = this.#tokens.slice(0, end.partition - first + (end.after ? 1 : 0)).map((token, at) => ({
         kind: UndoKind.read,
         token: token!,

@@ -5,6 +5,9 @@
  * Replicas nearly always agree, so each is sent the digest of a record that this node has already, and
  * returns its own only if that differs. The router may have read this node's replica. The entry then has
  * that digest, and the result is `same`.
+ *
+ * A node that is no replica has no record to start from. It asks one replica for the record, and the others
+ * only for their digests. A replica whose digest differs is asked again, for its record.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -42,7 +45,10 @@ export abstract class QuorumRead extends QuorumCall {
   #calledMs = 0
   /** The replicas that were sent a digest. */
   #compared = 0
-  /** The replicas whose records are in `#records`. Each other ack has the digest that it was sent. */
+  /** The replicas that were asked only for their digest, and whether the next ones may be. */
+  #digestsOnly = 0
+  #isFirstCall = false
+  /** The replicas whose records are in `#records`. Of each other ack, only the digest is known. */
   #held = 0
   readonly #records: Result[] = []
   readonly #digests = new Int32Array(2 * positionsMax)
@@ -83,7 +89,7 @@ export abstract class QuorumRead extends QuorumCall {
     const { entry, route } = this
     const word = entry.bodyStart >>> 2
     this.#calledMs = nowMs
-    this.#compared = this.#held = 0
+    this.#compared = this.#digestsOnly = this.#held = 0
     this.isPreRead =
       !this.hasWaited &&
       entry.has(EntryFlag.hasDigest) &&
@@ -96,7 +102,9 @@ export abstract class QuorumRead extends QuorumCall {
       this.recordAck(position, entry.has(EntryFlag.durable) ? ResultFlag.durable : 0)
       this.onPreRead()
     }
+    this.#isFirstCall = true
     this.callReplicas(nowMs)
+    this.#isFirstCall = false
   }
 
   /** Called when the record of the router counts as this node's response. */
@@ -104,9 +112,14 @@ export abstract class QuorumRead extends QuorumCall {
 
   protected override send(position: number): void {
     const { entry } = this
-    const known = this.usesDigests ? this.#held & this.acks || this.acks : 0
-    entry.flags = known === 0 ? entry.flags & ~EntryFlag.hasDigest : entry.flags | EntryFlag.hasDigest
-    this.#compared = known === 0 ? this.#compared & ~bitOf(position) : this.#compared | bitOf(position)
+    const bit = bitOf(position)
+    const known = this.usesDigests ? this.#held & this.acks || this.acks & ~this.#digestsOnly : 0
+    // A later call replaces a replica that is slow or has failed, so it must bring the record.
+    const isRecordComing = this.#isFirstCall && (this.waiting & ~this.#digestsOnly & ~bit) !== 0
+    const flag = known !== 0 ? EntryFlag.hasDigest : this.usesDigests && isRecordComing ? EntryFlag.digestOnly : 0
+    entry.flags = (entry.flags & ~(EntryFlag.hasDigest | EntryFlag.digestOnly)) | flag
+    this.#compared = flag === EntryFlag.hasDigest ? this.#compared | bit : this.#compared & ~bit
+    this.#digestsOnly = flag === EntryFlag.digestOnly ? this.#digestsOnly | bit : this.#digestsOnly & ~bit
     if (known !== 0) {
       const from = 2 * firstPosition(known)
       entry.i32[entry.bodyStart >>> 2] = this.#digests[2 * position] = this.#digests[from]!
@@ -122,6 +135,12 @@ export abstract class QuorumRead extends QuorumCall {
   protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
     if (!(response instanceof Result)) return response
     if (hasPosition(this.#compared, position) && response.has(ResultFlag.same)) return undefined
+    if (hasPosition(this.#digestsOnly, position)) {
+      if (response.bodyBytes !== 8) return new SunwiseError('INTERNAL', 'Cannot read the digest that a replica sent')
+      this.#digests[2 * position] = response.i32[response.bodyStart >>> 2]!
+      this.#digests[2 * position + 1] = response.i32[(response.bodyStart >>> 2) + 1]!
+      return undefined
+    }
     const { record } = this.parts
     const malformed = record.loadBody(response)
     if (malformed !== undefined) return malformed
@@ -150,8 +169,9 @@ export abstract class QuorumRead extends QuorumCall {
 
   protected onQuorum(): void {
     const { acks } = this
-    if (this.#sameAs(firstPosition(acks)) === acks) return this.onAgreement(acks)
-    // These replicas agree with a record that only the router has. They may have changed since.
+    const hasRecord = (acks & ~this.#digestsOnly) !== 0
+    if (hasRecord && this.#sameAs(firstPosition(acks)) === acks) return this.onAgreement(acks)
+    // These replicas have sent only a digest, or agree with a record that only the router has.
     const lacking = positionsIn(this.#held).reduce((mask, position) => mask & ~this.#sameAs(position), acks)
     this.isPreRead = false
     if (lacking !== 0) this.askAgain(lacking)

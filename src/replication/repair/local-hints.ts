@@ -8,8 +8,9 @@ import { Result, ResultFlag } from '../../batch/result.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { decodePage, encodeReplicaListCommand, replicaListSize, type ShardPage } from '../../shard/command-codec.ts'
 import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
+import type { ShardPage } from '../../shard/list-codec.ts'
+import { decodePage, encodeList } from '../../shard/list-codec.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
 import { asViews, decodeRecord } from '../../storage/record.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
@@ -78,17 +79,7 @@ export class LocalHints {
       withValues: true,
       sole: { nowMs: Math.floor(this.#clock.epochMs()), wholePartitions: false },
     }
-    this.#shards.send(
-      {
-        partition,
-        bytes: replicaListSize(request),
-        isRead: true,
-        encode: (target, requestId) => encodeReplicaListCommand(target, requestId, request),
-        decode: (result) => hintPageOf(partition, decodePage(result)),
-      },
-      timeoutMs,
-      done,
-    )
+    this.#send(encodeList(request), timeoutMs, (result) => hintPageOf(partition, decodePage(result)), done)
   }
 
   #submit<Response>(
@@ -106,6 +97,15 @@ export class LocalHints {
     entry.slot = slotOfKey(hint.key, 0, hint.key.length)
     entry.flags = EntryFlag.afterWrites
     entry.durability = DurabilityNumber[durability]
+    this.#send(entry, timeoutMs, decode, done)
+  }
+
+  #send<Response>(
+    entry: KeyEntry,
+    timeoutMs: number,
+    decode: (result: Result) => Response,
+    done: Callback<Response>,
+  ): void {
     entry.deadline = Math.ceil(this.#clock.monotonicMs() + timeoutMs)
     const handler = handlerOf((result) =>
       result instanceof Result ? done(undefined, decode(result)) : done(result, undefined),

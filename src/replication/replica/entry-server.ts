@@ -4,17 +4,21 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { ReceivedBatch } from '../../batch/batch.ts'
+import type { Handler } from '../../batch/entry.ts'
 import { EntryFlag, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { nobody, Operation, OperationPool } from '../../batch/operation.ts'
+import { handlerOf, nobody, Operation, OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
-import type { Clock } from '../../env.ts'
+import type { Clock, Crc32 } from '../../env.ts'
+import { decodeList, isWithinLimits, pageBytes, writePage } from '../../shard/list-codec.ts'
 import { recordHasMetadata, recordHeaderBytes } from '../../storage/record.ts'
 import { hasPosition } from '../masks.ts'
 import { bucketNotHere, isTransient, tooLate, wrongEpoch } from '../request-errors.ts'
 import type { Acceptor } from './acceptor.ts'
+import type { Congestion } from './congestion.ts'
 import type { HintCredit } from './hint-credit.ts'
+import { upTo } from './local-shards.ts'
 import type { PeerBatches } from './peer-batches.ts'
 import { notCompared, type ReplicaServer } from './replica-server.ts'
 import type { Replicas } from './replicas.ts'
@@ -23,10 +27,12 @@ import type { Routing } from './routing.ts'
 
 export type EntryServerOptions = {
   readonly clock: Clock
+  readonly crc32: Crc32
+  readonly congestion: Pick<Congestion, 'recordChunk'>
   readonly routing: () => Routing
   readonly routes: Routes
   readonly replicas: Pick<Replicas, 'own'>
-  readonly batches: Pick<PeerBatches, 'respond'>
+  readonly batches: Pick<PeerBatches, 'respond' | 'responderOf'>
   readonly promises: Pick<Acceptor, 'admit'>
   /** Runs `apply` and `takeOver` entries (buckets/strong/leader.ts). */
   readonly leader: Service
@@ -48,8 +54,8 @@ export type EntryServerOptions = {
 
 const ignored = new Result().create(ResultFlag.durable, 0)
 
-/** An entry of a peer. Its bytes stay in the batch, so they are valid only in `begin`. */
-class PeerEntry extends Operation {
+/** A `replicate` entry of a peer. Its bytes stay in the batch, so they are valid only in `begin`. */
+class PeerMerge extends Operation {
   readonly #options: EntryServerOptions
   peer = ''
   /** Why the entry is not served. */
@@ -58,8 +64,6 @@ class PeerEntry extends Operation {
   #partition = 0
   /** The term of a leader's record, or 0. */
   #term = 0
-  #isRepairRead = false
-  #timeoutMs = 0
   #endHandoff: ((isFine: boolean) => number) | undefined = undefined
 
   constructor(options: EntryServerOptions) {
@@ -68,21 +72,15 @@ class PeerEntry extends Operation {
   }
 
   protected begin(): void {
-    const { entry, peer } = this
-    const { replicas, leader, relays, credit, clock } = this.#options
-    const { kind } = entry
-    const isRecord = kind === FrameKind.replicate
+    const { entry } = this
+    const { replicas, relays, credit } = this.#options
     this.#id = entry.id
     this.#partition = entry.partition
-    this.#term = isRecord ? entry.term : 0
-    this.#isRepairRead = kind === FrameKind.read && entry.has(EntryFlag.repair)
-    if (this.#isRepairRead) this.#timeoutMs = (entry.deadline - clock.monotonicMs()) | 0
-    this.#endHandoff = isRecord && entry.has(EntryFlag.handoff) ? credit.begin(peer) : undefined
-    const refusal = this.refusal ?? (isRecord ? this.#whyNotMerged() : undefined)
-    if (refusal !== undefined) return this.#send(refusal)
-    if (kind === FrameKind.write || kind === FrameKind.edit) entry.flags |= EntryFlag.replicated
-    if (isRecord && entry.has(EntryFlag.relay)) this.call(relays, entry)
-    else this.call(kind === FrameKind.apply || kind === FrameKind.takeOver ? leader : replicas.own, entry)
+    this.#term = entry.term
+    this.#endHandoff = entry.has(EntryFlag.handoff) ? credit.begin(this.peer) : undefined
+    const refusal = this.refusal ?? this.#whyNotMerged()
+    if (refusal !== undefined) this.#send(refusal)
+    else this.call(entry.has(EntryFlag.relay) ? relays : replicas.own, entry)
   }
 
   #whyNotMerged(): Result | SunwiseError | undefined {
@@ -116,22 +114,11 @@ class PeerEntry extends Operation {
   protected receive(result: Result | SunwiseError): void {
     if (!(result instanceof Result)) {
       if (result.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.record(this.#partition)
-      this.#send(result)
-    } else if (this.#isRepairRead) this.#addBootId(new Result().copy(result))
+      return this.#send(result)
+    }
     // A later leader may have read the key before the record became visible, so the promise is checked
     // again. If that fails, the record still stays, like one that repair has brought.
-    else this.#send((this.#term > 0 ? this.#whyNotAccepted() : undefined) ?? result)
-  }
-
-  #addBootId(result: Result): void {
-    const { peer } = this
-    const id = this.#id
-    this.end()
-    this.#options.server.bootIdOf(this.#partition, this.#timeoutMs, (error, bootId = 0) => {
-      result.bootId = bootId
-      this.#options.batches.respond(peer, id, error ?? result)
-      result.release()
-    })
+    this.#send((this.#term > 0 ? this.#whyNotAccepted() : undefined) ?? result)
   }
 
   #send(result: Result | SunwiseError): void {
@@ -144,22 +131,82 @@ class PeerEntry extends Operation {
 
 export class EntryServer {
   readonly #options: EntryServerOptions
-  readonly #entries: OperationPool<PeerEntry>
+  readonly #merges: OperationPool<PeerMerge>
 
   constructor(options: EntryServerOptions) {
     this.#options = options
-    this.#entries = new OperationPool(() => new PeerEntry(options))
+    this.#merges = new OperationPool(() => new PeerMerge(options))
   }
 
   /** Serves an entry of `batch`, and changes its bytes. `nowMs` is on the monotonic clock. */
   receive(peer: string, batch: ReceivedBatch, entry: KeyEntry, nowMs: number): void {
+    const { replicas, leader, batches } = this.#options
+    const { kind, id } = entry
     const timeoutMs = batch.timeoutMsOf(entry)
-    const operation = this.#entries.take()
-    operation.peer = peer
-    operation.refusal = this.#refusal(batch, entry, timeoutMs)
+    const refusal = this.#refusal(batch, entry, timeoutMs)
     entry.deadline = nowMs + timeoutMs
-    operation.entry.moveTo(entry.u8, entry.i32, entry.start)
-    operation.start(nobody, 0)
+    if (kind === FrameKind.replicate) return this.#merge(peer, entry, refusal)
+    // The other entries need no state here: their results go straight into the batch for the peer.
+    const responder = batches.responderOf(peer)
+    if (refusal !== undefined) return responder.onResult(refusal, id)
+    if (kind === FrameKind.list) return this.#list(batch, entry, timeoutMs, responder)
+    if (kind === FrameKind.read && entry.has(EntryFlag.repair)) return this.#readForRepair(entry, timeoutMs, responder)
+    if (kind === FrameKind.write || kind === FrameKind.edit) entry.flags |= EntryFlag.replicated
+    const service = kind === FrameKind.apply || kind === FrameKind.takeOver ? leader : replicas.own
+    service.submit(entry, responder, id)
+  }
+
+  #merge(peer: string, { u8, i32, start }: KeyEntry, refusal: SunwiseError | undefined): void {
+    const merge = this.#merges.take()
+    merge.peer = peer
+    merge.refusal = refusal
+    merge.entry.moveTo(u8, i32, start)
+    merge.start(nobody, 0)
+  }
+
+  /** Adds the boot id to the result. It is read after the record, so it shows any loss before that. */
+  #readForRepair(entry: KeyEntry, timeoutMs: number, responder: Handler): void {
+    const { replicas, server } = this.#options
+    const { id, partition } = entry
+    const handler = handlerOf((found) => {
+      if (!(found instanceof Result)) return responder.onResult(found, id)
+      const result = new Result().copy(found)
+      server.bootIdOf(partition, timeoutMs, (error, bootId = 0) => {
+        result.bootId = bootId
+        responder.onResult(error ?? result, id)
+        result.release()
+      })
+    })
+    replicas.own.submit(entry, handler, 0)
+  }
+
+  /** Lists the requested partitions, up to the first that this node does not serve. */
+  #list({ epoch }: ReceivedBatch, entry: KeyEntry, timeoutMs: number, responder: Handler): void {
+    const { replicas, crc32, congestion, clock } = this.#options
+    const { id } = entry
+    const request = decodeList(entry)
+    if (request === undefined || !isWithinLimits(request))
+      return responder.onResult(new SunwiseError('UNPROCESSABLE', 'The list is malformed'), id)
+    const routing = this.#options.routing()
+    const isRefused = (partition: number): boolean =>
+      !routing.accepts({ epoch, minEpoch: entry.minEpoch }, partition) || !routing.holds(partition)
+    const partitions = upTo(request.partitions, isRefused)
+    if (partitions.length === 0) return responder.onResult(wrongEpoch(), id)
+    const isChunk = entry.has(EntryFlag.repair)
+    replicas.own.page(
+      { ...request, partitions },
+      { purpose: isChunk ? 'repair' : 'client', timeoutMs },
+      (error, page) => {
+        if (page === undefined) return responder.onResult(error!, id)
+        const { entries, isDurable } = page
+        const isCongested = isChunk && congestion.recordChunk(clock.monotonicMs())
+        const flags = (isDurable ? ResultFlag.durable : 0) | (isCongested ? ResultFlag.congested : 0)
+        const result = new Result().create(flags, pageBytes([entries], page.end))
+        writePage(result, [entries], { ...page, checksum: isChunk ? crc32(entries, 0, entries.length) : 0 })
+        responder.onResult(result, id)
+        result.release()
+      },
+    )
   }
 
   #refusal({ epoch, beganAtMs }: ReceivedBatch, entry: KeyEntry, timeoutMs: number): SunwiseError | undefined {

@@ -1,30 +1,27 @@
 /**
- * Calls between nodes about whole partitions: summarize, compare, attest and list. One message is
+ * Calls between nodes about whole partitions: summarize, compare and attest. One message is
  * one request, response or failure. The transport adds checksum, cluster and sender.
  *
  *   the declared fields (base/codec.ts)   payload   u32 length of the payload, little-endian
  *
- * The payload is the `entries` of a page or the `result` of a comparison, and otherwise empty. It
- * may have many MiB, so it bypasses the codec, and the decoder does not copy it.
+ * The payload is the `result` of a comparison, and otherwise empty. It may be large, so it
+ * bypasses the codec, and the decoder does not copy it.
  */
 import * as v from 'valibot'
 import { pooledBytes } from '../../base/byte-pool.ts'
 import { ByteReader, noBytes } from '../../base/bytes.ts'
 import { Codec, messageBytesMax } from '../../base/codec.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
-import { bytes, flag, type Infer, integer, list, maybe, oneOf, text, u32, uint } from '../../base/shape.ts'
-import { hintBucketId, Limits } from '../../config.ts'
+import { bytes, flag, type Infer, integer, list, oneOf, text, u32, uint } from '../../base/shape.ts'
+import { Limits } from '../../config.ts'
 
 /** The first byte. The other messages of the data channel are batches, whose first byte is below 128. */
-const version = 131
+const version = 132
 /** Maximum number of tree nodes or leaves in one request. Its response is many times larger. */
 export const comparedNodesMax = 1024
 /** Maximum number of partitions in one attest request. */
 export const attestedPartitionsMax = 64
 
-const key = bytes(1, Limits.keyBytesMax)
-/** A bound may be the successor of a key, which has one more byte. */
-const bound = bytes(1, Limits.keyBytesMax + 1)
 const encoded = bytes(0, messageBytesMax)
 const partition = integer(0, Limits.partitions - 1)
 const isAscending = (numbers: number[]): boolean => numbers.every((each, at) => at === 0 || each > numbers[at - 1]!)
@@ -102,30 +99,7 @@ const messageShape = v.variant('type', [
     attested: list(encoded, attestedPartitionsMax),
     handedOverEpoch: u32,
   }),
-  // See `ReplicaListRequest` and `StoredPage`.
-  v.object({
-    type: v.literal('list'),
-    ...request,
-    partitions: partitions(Limits.partitions),
-    // Reserved buckets are private to each node.
-    bucketId: integer(0, hintBucketId - 1),
-    withValues: flag,
-    limit: integer(1, Limits.listLimitMax),
-    bytesMax: integer(0, Limits.listResponseBytesMax),
-    prefix: bytes(0, Limits.keyBytesMax),
-    after: maybe(key),
-    bounds: v.optional(v.object({ from: bound, to: bound, isReverse: flag })),
-  }),
-  v.object({
-    type: v.literal('listResponse'),
-    ...response,
-    covered: integer(0, Limits.partitions),
-    end: maybe(key),
-    isDurable: flag,
-    checksum: v.optional(u32),
-    isCongested: v.exactOptional(flag),
-  }),
-  // The response to any request that failed. For a list, it is the failure of the first partition.
+  // The response to any request that failed.
   v.object({ type: v.literal('failure'), ...response, failure: failureShape }),
 ])
 
@@ -150,10 +124,9 @@ export type AttestResponse = {
   /** The node has handed over all partitions that it had lost by this epoch. Only other nodes set it. */
   readonly handedOverEpoch: number
 }
-export type PartitionRequest<Type = string> = Declared<Type & ('summarize' | 'compare' | 'attest' | 'list')>
+export type PartitionRequest<Type = string> = Declared<Type & ('summarize' | 'compare' | 'attest')>
 export type PartitionResponse =
   | (Declared<'compareResponse'> & CompareResponse)
-  | (Declared<'listResponse'> & { readonly entries: Uint8Array })
   | Declared<'summarizeResponse' | 'attestResponse' | 'failure'>
 export type PartitionMessage = PartitionRequest | PartitionResponse
 
@@ -163,7 +136,7 @@ const codec = new Codec(version, messageShape)
 export const isPartitionMessage = (firstByte: number | undefined): boolean => firstByte === version
 
 export function isPartitionRequest(message: { readonly type: string }): message is PartitionRequest {
-  return ['summarize', 'compare', 'attest', 'list'].includes(message.type)
+  return ['summarize', 'compare', 'attest'].includes(message.type)
 }
 
 /** Returns the response that reports a failure of a request. `epoch` is that of this node. */
@@ -185,8 +158,7 @@ export function partitionRefusal({ requestId }: PartitionRequest, epoch: number)
 
 export function encodePartitionMessage(message: PartitionMessage): Uint8Array {
   const fields = codec.encode(message)
-  const payload =
-    message.type === 'listResponse' ? message.entries : message.type === 'compareResponse' ? message.result : noBytes
+  const payload = message.type === 'compareResponse' ? message.result : noBytes
   const end = fields.length + payload.length
   const bytes = pooledBytes(end + 4)
   bytes.set(fields)
@@ -201,7 +173,6 @@ export function decodePartitionMessage(bytes: Uint8Array): PartitionMessage | un
   if (end < 0 || bytes[0] !== version) return undefined
   const start = end - new ByteReader(bytes, end).u32()
   const message = start > 0 ? codec.decode(bytes.subarray(0, start)) : undefined
-  if (message?.type === 'listResponse') return { ...message, entries: bytes.subarray(start, end) }
   if (message?.type === 'compareResponse') return { ...message, result: bytes.subarray(start, end) }
   if (start !== end) return undefined
   if (message?.type !== 'failure' || isKnown(message.failure.code)) return message

@@ -11,6 +11,7 @@ import { FrameKind } from '../../batch/frame.ts'
 import { Result } from '../../batch/result.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
+import { partitionsOfList } from '../../shard/list-codec.ts'
 import { isU53 } from '../../storage/portable-record.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { Congestion } from './congestion.ts'
@@ -46,6 +47,8 @@ type Peer = {
   readonly node: string
   /** The target of its calls. */
   readonly index: number
+  /** Sends the results of the node's entries. Their ids are the tokens. */
+  readonly responder: Handler
   /** The open batch, if it has any bytes. */
   frames: FrameWriter
   epoch: number
@@ -82,6 +85,7 @@ export class PeerBatches {
       peer = {
         node,
         index: this.#peers.length,
+        responder: { onResult: (result, id) => this.respond(node, id, result) },
         frames: new FrameWriter(),
         epoch: 0,
         hasEntries: false,
@@ -101,11 +105,22 @@ export class PeerBatches {
     const copy = this.#entry.moveTo(u8, i32, start)
     entry.copyTo(copy)
     copy.flags &= peerFlags
-    copy.minEpoch = this.#options.routes.minEpochOf(entry.partition)
-    copy.id = this.#calls.start(handler, token, peer.index, entry.deadline, entry.kind > FrameKind.prepare)
+    copy.minEpoch = this.#minEpochOf(entry)
+    copy.id = this.#calls.start(handler, token, peer.index, entry.deadline, entry.mayWrite)
     if (peer.timedId < 0 && !entry.has(EntryFlag.repair | EntryFlag.handoff | EntryFlag.relay)) peer.timedId = copy.id
     peer.hasEntries = true
     if (peer.frames.length >= batchBytesMax) this.#send(peer)
+  }
+
+  #minEpochOf(entry: KeyEntry): number {
+    const { routes } = this.#options
+    if (entry.kind !== FrameKind.list) return routes.minEpochOf(entry.partition)
+    return partitionsOfList(entry).reduce((highest, each) => Math.max(highest, routes.minEpochOf(each)), 0)
+  }
+
+  /** Returns a handler that sends results to a node. The token of each is the id of its entry. */
+  responderOf(node: string): Handler {
+    return this.#peerOf(node).responder
   }
 
   /** Sends the result of a node's entry `id`. */

@@ -13,7 +13,6 @@ import { IntMap } from '../../base/int-map.ts'
 import type { Clock, Random } from '../../env.ts'
 import { lacksCapacity, type ReplicaRefusal, refusalsText } from '../request-errors.ts'
 import type { Callback } from '../requests.ts'
-import { Congestion } from './congestion.ts'
 import { encodePartitionMessage, type PartitionRequest, type PartitionResponse } from './partition-messages.ts'
 import type { ReplicaCall } from './replica.ts'
 
@@ -92,7 +91,6 @@ export type PeerCallsOptions = {
 const idMask = 0x3fff_ffff
 
 export class PeerCalls {
-  readonly congestion = new Congestion()
   readonly #options: PeerCallsOptions
   readonly #calls = new IntMap<PendingCall>()
   #lastId: number
@@ -159,12 +157,7 @@ export class PeerCalls {
   receive(from: string, response: PartitionResponse): boolean {
     const call = this.#take(from, response.requestId, response.type)
     if (call === undefined) return false
-    const { purpose, timeoutMs, throttle } = call.options!
-    throttle?.charge(sizeOf(response))
-    if (purpose === 'client') {
-      const nowMs = this.#options.clock.monotonicMs()
-      this.congestion.recordLatency(nowMs - (call.deadlineMs - timeoutMs), nowMs)
-    }
+    call.options!.throttle?.charge(sizeOf(response))
     const failure = 'failure' in response ? response.failure : undefined
     if (failure === undefined) call.done(undefined, response as never)
     else call.done(refusedBy(from, failure), undefined)
@@ -202,6 +195,5 @@ export class PeerCalls {
 function sizeOf(response: PartitionResponse): number {
   if (response.type === 'summarizeResponse')
     return response.summaries.reduce((sum, { stable, dotSet }) => sum + 96 + stable.length + dotSet.length, 64)
-  if (response.type === 'compareResponse') return 64 + response.stable.length + response.result.length
-  return 64 + (response.type === 'listResponse' ? response.entries.length : 0)
+  return 64 + (response.type === 'compareResponse' ? response.stable.length + response.result.length : 0)
 }

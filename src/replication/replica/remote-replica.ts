@@ -4,8 +4,10 @@
  * Every error is a `CallError` (peer-calls.ts).
  */
 import type { Handler, KeyEntry } from '../../batch/entry.ts'
+import { Result, ResultFlag } from '../../batch/result.ts'
 import type { Clock } from '../../env.ts'
-import type { ReplicaListRequest } from '../../shard/command-codec.ts'
+import type { ReplicaListRequest } from '../../shard/list-codec.ts'
+import { decodePage, encodeList } from '../../shard/list-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
@@ -40,8 +42,11 @@ export class RemoteReplica extends Replica {
   }
 
   page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void {
-    const message = { ...request, ...this.#headOf(request.partitions, call), type: 'list' } as const
-    this.#options.calls.request(this.#node, message, call, done)
+    this.call(encodeList(request), call, (result) => {
+      if (!(result instanceof Result)) return done(result, undefined)
+      const isDurable = result.has(ResultFlag.durable)
+      done(undefined, { ...decodePage(result), isDurable, isCongested: result.has(ResultFlag.congested) })
+    })
   }
 
   /**

@@ -15,10 +15,13 @@ export type PageEntry = { readonly key: Uint8Array; readonly set: Uint8Array }
  * The next keys of a partition on one replica. They are checked, but stay encoded until they are
  * used. An object for each waiting key would survive garbage collections, and make them slow.
  */
-export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'>
+export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'> & {
+  /** The list needs values, but another replica sends them. */
+  readonly isValueless?: boolean | undefined
+}
 
-/** A key and its version sets on all replicas that have it. */
-export type MergedKey = { readonly key: Uint8Array; readonly sets: readonly Uint8Array[] }
+/** A key and its version sets on all replicas that have it. Those of valueless pages are apart. */
+export type MergedKey = { readonly key: Uint8Array; readonly sets: Uint8Array[]; readonly valueless: Uint8Array[] }
 
 /**
  * Merges pages by key, in order, up to the first `end`. `reach` is that end, or undefined if no
@@ -35,7 +38,6 @@ export function mergePages(
   let reach: Uint8Array | undefined
   for (const { end } of pages) if (end !== undefined && (reach === undefined || compare(end, reach) < 0)) reach = end
   const decoded = pages.map(entriesOf)
-  if (pages.length === 1) return { keys: decoded[0]!.map(({ key, set }) => ({ key, sets: [set] })), reach }
   const positions = pages.map(() => 0)
   const keys: MergedKey[] = []
   for (;;) {
@@ -45,14 +47,14 @@ export function mergePages(
       if (key !== undefined && (least === undefined || compare(key, least) < 0)) least = key
     }
     if (least === undefined || (reach !== undefined && compare(least, reach) > 0)) return { keys, reach }
-    const sets: Uint8Array[] = []
+    const merged: MergedKey = { key: least, sets: [], valueless: [] }
     for (const [index, entries] of decoded.entries()) {
       const entry = entries[positions[index]!]
       if (entry === undefined || compare(entry.key, least) !== 0) continue
-      sets.push(entry.set)
+      merged[pages[index]!.isValueless ? 'valueless' : 'sets'].push(entry.set)
       positions[index]!++
     }
-    keys.push({ key: least, sets })
+    keys.push(merged)
   }
 }
 
@@ -60,6 +62,7 @@ export function mergePages(
 export type PageRange = KeySelection & {
   /** The partitions in ascending order. `after` applies to the first one. */
   readonly partitions: readonly number[]
+  readonly isValueless?: boolean | undefined
 }
 
 /**
@@ -67,7 +70,7 @@ export type PageRange = KeySelection & {
  * not match the request, because the bytes of peers are not trusted.
  */
 export function readPages(
-  { partitions, prefix, after, bounds }: PageRange,
+  { partitions, prefix, after, bounds, isValueless }: PageRange,
   { entries: bytes, covered, end, isDurable }: StoredPage,
 ): readonly ReplicaPage[] | undefined {
   if (covered < 1 || covered > partitions.length) return undefined
@@ -102,15 +105,14 @@ export function readPages(
     if (pageStarts.length === covered && isBeforeLastKey) return undefined
     if (covered === 1 && after !== undefined && sign * compareKeys(end, after) <= 0) return undefined
   }
-  // Copies, so that a page does not keep the whole message in memory.
-  const lastEnd = end === undefined ? undefined : copyOf(end)
-  const empty = { entries: noBytes, end: undefined, isDurable }
+  const empty = { entries: noBytes, end: undefined, isDurable, isValueless }
   return partitions.slice(0, covered).map((_, index) => {
     const start = pageStarts[index] ?? bytes.length
     const stop = pageStarts[index + 1] ?? bytes.length
-    const pageEnd = index === covered - 1 ? lastEnd : undefined
+    const pageEnd = index === covered - 1 ? end : undefined
     if (start === stop && pageEnd === undefined) return empty
-    return { entries: copyOf(bytes, start, stop), end: pageEnd, isDurable }
+    // A copy, so that the keys of one partition do not keep those of all others in memory.
+    return { entries: covered === 1 ? bytes : copyOf(bytes, start, stop), end: pageEnd, isDurable, isValueless }
   })
 }
 

@@ -6,13 +6,11 @@
 import { noBytes, u32At } from '../../base/bytes.ts'
 import { messageBytesMax } from '../../base/codec.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { Clock, Crc32 } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
-import { bucketNotHere, wrongEpoch } from '../request-errors.ts'
+import { wrongEpoch } from '../request-errors.ts'
 import type { Callback } from '../requests.ts'
 import type { Acceptor } from './acceptor.ts'
-import type { Congestion } from './congestion.ts'
-import { type LocalShards, upTo } from './local-shards.ts'
+import type { LocalShards } from './local-shards.ts'
 import {
   encodePartitionMessage,
   type PartitionRequest,
@@ -25,14 +23,11 @@ import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
 export type ReplicaServerOptions = {
-  readonly clock: Clock
-  readonly crc32: Crc32
   readonly promises: Pick<Acceptor, 'highestOf'>
   /** Returns a random number that changes with each start of the node. */
   readonly bootId: () => number
   readonly replicas: Pick<Replicas, 'own'>
   readonly localShards: Pick<LocalShards, 'compare'>
-  readonly congestion: Congestion
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
   readonly repairFirst: (partition: number) => void
   /** Whether a transfer is filling the partition on this node. */
@@ -41,11 +36,6 @@ export type ReplicaServerOptions = {
   readonly resetsOf: (partition: number) => number
   /** See `AttestResponse`. */
   readonly handedOverEpoch: () => number
-  /**
-   * Returns whether a deleted bucket had this id. A bucket that this node has not learned of yet is
-   * served like any other.
-   */
-  readonly isRetiredBucket: (id: number) => boolean
   readonly routing: () => Routing
   readonly send: (node: string, bytes: Uint8Array) => boolean
 }
@@ -62,8 +52,7 @@ export class ReplicaServer {
 
   receive(from: string, message: PartitionRequest): void {
     const call = { purpose: message.purpose ?? 'client', timeoutMs: message.timeoutMs } as const
-    if (message.type === 'list') this.#page(from, message, call)
-    else if (message.type === 'attest') this.#attest(from, message, call)
+    if (message.type === 'attest') this.#attest(from, message, call)
     else if (message.type === 'summarize') this.#summarize(from, message, call)
     else this.#compare(from, message, call)
   }
@@ -71,24 +60,7 @@ export class ReplicaServer {
   /** Returns why this node does not serve a request for a partition, or undefined if it does. */
   #refusal(message: PartitionRequest, partition: number): SunwiseError | undefined {
     const routing = this.#options.routing()
-    if (!routing.accepts(message, partition) || !routing.holds(partition)) return wrongEpoch()
-    if (message.type !== 'list' || !this.#options.isRetiredBucket(message.bucketId)) return undefined
-    return bucketNotHere(message.bucketId, true)
-  }
-
-  #page(from: string, message: PartitionRequest<'list'>, call: ReplicaCall): void {
-    const refusal = this.#refusal(message, message.partitions[0]!)
-    if (refusal !== undefined) return this.#fail(from, message, refusal)
-    const partitions = upTo(message.partitions, (partition) => this.#refusal(message, partition) !== undefined)
-    this.#options.replicas.own.page({ ...message, partitions }, call, (error, page) => {
-      if (page === undefined) return this.#fail(from, message, error!)
-      const { crc32, congestion, clock } = this.#options
-      const ofChunk = call.purpose === 'repair' && {
-        checksum: crc32(page.entries, 0, page.entries.length),
-        isCongested: congestion.recordChunk(clock.monotonicMs()),
-      }
-      this.#respond(from, { ...this.#headOf(message), type: 'listResponse', ...page, ...ofChunk })
-    })
+    return routing.accepts(message, partition) && routing.holds(partition) ? undefined : wrongEpoch()
   }
 
   #attest(from: string, message: PartitionRequest<'attest'>, call: ReplicaCall): void {

@@ -16,7 +16,7 @@ import { handlerOf } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { type Durability, DurabilityNumber } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { ReplicaListRequest } from '../../shard/command-codec.ts'
+import type { ReplicaListRequest } from '../../shard/list-codec.ts'
 import type { Callback } from '../requests.ts'
 import type { StoredPage } from './local-shards.ts'
 import type {
@@ -54,7 +54,7 @@ export abstract class Replica implements Service {
   read({ bucketId, key }: ReplicaKey, call: ReplicaCall, done: Callback<ReplicaReadResponse>): void {
     const entry = new KeyEntry().create(FrameKind.read, bucketId, key, digestBytes)
     entry.u8.fill(0, entry.bodyStart, entry.bytes)
-    this.#call(entry, call, (result) => {
+    this.call(entry, call, (result) => {
       if (!(result instanceof Result)) return done(result, undefined)
       done(undefined, {
         set: pooledCopyOf(result.body),
@@ -79,14 +79,15 @@ export abstract class Replica implements Service {
     if (isRelayed === true) entry.flags = EntryFlag.relay
     entry.u8.set(set, entry.bodyStart)
     entry.u8.set(dotSet, entry.bodyStart + set.length)
-    this.#call(entry, call, (result) =>
+    this.call(entry, call, (result) =>
       result instanceof Result
         ? done(undefined, { credit: result.credit, isDegraded: result.has(ResultFlag.degraded) })
         : done(result, undefined),
     )
   }
 
-  #call(entry: KeyEntry, call: ReplicaCall, done: (result: Result | SunwiseError) => void): void {
+  /** Submits an entry, and releases it. */
+  protected call(entry: KeyEntry, call: ReplicaCall, done: (result: Result | SunwiseError) => void): void {
     const throttle = this.isRemote ? call.throttle : undefined
     const handler = handlerOf((result) => {
       if (result instanceof Result) throttle?.charge(result.bytes)

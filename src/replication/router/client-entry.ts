@@ -1,8 +1,9 @@
 /** What the requests of all buckets share on the thread that serves their client. */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag, type KeyEntry, type Service } from '../../batch/entry.ts'
-import { nobody, Operation } from '../../batch/operation.ts'
+import type { Handler } from '../../batch/entry.ts'
+import { EntryFlag, KeyEntry, type Service } from '../../batch/entry.ts'
+import type { Result } from '../../batch/result.ts'
 import { type Durability, DurabilityNumber, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import type { Mutation } from '../../versions/mutation.ts'
@@ -40,17 +41,44 @@ export function checkWriteLevel(
   return member === undefined ? checkLevel(w, bucket.replicationFactor, 1, 'w') : undefined
 }
 
-/** A client's request, from the moment it becomes an entry until its callback has the response. */
-export abstract class ClientEntry<Response> extends Operation {
+/** At most this many unused requests of one class are kept. */
+const idleMax = 4096
+
+/** Reuses the objects of requests, so that a request makes no garbage. */
+export class ClientEntries<Type extends { idle: unknown[] }> {
+  readonly #idle: Type[] = []
+  readonly #create: () => Type
+
+  constructor(create: () => Type) {
+    this.#create = create
+  }
+
+  /** Returns a request, which the caller must `run`. */
+  take(): Type {
+    const request = this.#idle.pop() ?? this.#create()
+    request.idle = this.#idle
+    return request
+  }
+}
+
+/**
+ * A client's request, from the moment it becomes an entry until its callback has the response. It waits for
+ * one result at a time, and whoever runs the entry watches its deadline. So it needs no `Operation`.
+ */
+export abstract class ClientEntry<Response> implements Handler {
+  /** Where it goes once it has ended. */
+  idle: unknown[] = []
+  protected readonly entry = new KeyEntry()
   protected readonly parts: RouterParts
   protected bucket!: ResolvedBucket
   #done: Callback<Response> | undefined = undefined
   #signal: ClientSignal | undefined = undefined
 
   constructor(parts: RouterParts) {
-    super()
     this.parts = parts
   }
+
+  abstract onResult(result: Result | SunwiseError): void
 
   /** Fills the rest of the entry's header, and starts the request. */
   protected run(
@@ -68,7 +96,7 @@ export abstract class ClientEntry<Response> extends Operation {
     this.bucket = bucket
     this.#done = done
     this.#signal = options.signal
-    this.start(nobody, 0)
+    this.begin()
   }
 
   /** Writes an entry of a kind that has a mutation as its body, with the client's level and durability. */
@@ -90,20 +118,27 @@ export abstract class ClientEntry<Response> extends Operation {
   }
 
   protected begin(): void {
-    this.call(this.parts.service, this.entry)
+    this.parts.service.submit(this.entry, this, 0)
   }
 
-  override isAborted(): boolean {
+  isAborted(): boolean {
     return this.#signal?.aborted === true
   }
 
-  protected override clear(): void {
-    this.#done = this.#signal = undefined
-  }
+  /** Releases the buffers and references of the subclass. */
+  protected clear(): void {}
 
+  /** Ends the request. A borrowed response refers to its buffers, so they are released after the callback. */
   protected deliver(error: SunwiseError | undefined, response: Response | undefined): void {
-    this.end()
-    this.#done!(error, response)
+    const done = this.#done!
+    this.#done = this.#signal = undefined
+    try {
+      done(error, response)
+    } finally {
+      this.entry.release()
+      this.clear()
+      if (this.idle.length < idleMax) this.idle.push(this)
+    }
   }
 }
 

@@ -8,7 +8,6 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { KeyRecord } from '../../batch/key-record.ts'
-import { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { DigestSum } from '../../versions/version-set.ts'
@@ -16,7 +15,7 @@ import { checkLevel, levelCodeOf } from '../quorum.ts'
 import type { Peeked } from '../replica/local-shards.ts'
 import { epochInRoute, isOneEnough } from '../replica/shared-routing.ts'
 import type { Callback, QuorumLevel, ReadOptions, ReadResponse, ResolvedBucket } from '../requests.ts'
-import { ClientEntry, type RouterParts } from './client-entry.ts'
+import { ClientEntries, ClientEntry, type RouterParts } from './client-entry.ts'
 import type { RecordFormat } from './response-builder.ts'
 
 const digest = new DigestSum()
@@ -59,7 +58,7 @@ export class KeyRead extends ClientEntry<ReadResponse> {
     digest.low = digest.high = 0
     if (way === 'peeked') {
       record.readDigest(digest, entry.has(EntryFlag.inTerm))
-      this.hold(record.toResult(this.#own, 0).capacity)
+      this.parts.heldRecords.reserve(record.toResult(this.#own, 0).capacity)
       entry.flags |=
         EntryFlag.hasDigest | (this.parts.localShards.readerOf(entry.partition).mayHoldUnsynced ? 0 : EntryFlag.durable)
     }
@@ -73,15 +72,16 @@ export class KeyRead extends ClientEntry<ReadResponse> {
   }
 
   protected override begin(): void {
-    this.call(this.isLocal ? this.parts.localShards : this.parts.service, this.entry)
+    const service = this.isLocal ? this.parts.localShards : this.parts.service
+    service.submit(this.entry, this, 0)
   }
 
   protected override clear(): void {
-    super.clear()
+    this.parts.heldRecords.release(this.#own.capacity)
     this.#own.release()
   }
 
-  protected receive(result: Result | SunwiseError): void {
+  onResult(result: Result | SunwiseError): void {
     const { sharedRouting, member } = this.parts
     const isResult = result instanceof Result
     if (
@@ -90,7 +90,7 @@ export class KeyRead extends ClientEntry<ReadResponse> {
       (!isResult || sharedRouting.at(this.entry.partition) !== this.routeWord)
     ) {
       this.isLocal = false
-      return this.call(this.parts.service, this.entry)
+      return this.parts.service.submit(this.entry, this, 0)
     }
     const failure = isResult ? this.reads.record.loadBody(result.has(ResultFlag.same) ? this.#own : result) : result
     if (failure === undefined) this.onRecord(result as Result)
@@ -122,12 +122,12 @@ export class KeyReads {
   readonly entryFlags: number = 0
   readonly bodyBytes: number = digestBytes
   protected readonly parts: RouterParts
-  readonly #reads: OperationPool<KeyRead>
+  readonly #reads: ClientEntries<KeyRead>
 
   constructor(parts: RouterParts, format: RecordFormat, Read = KeyRead) {
     this.parts = parts
     this.format = format
-    this.#reads = new OperationPool(() => new Read(parts, this), parts.heldRecords)
+    this.#reads = new ClientEntries(() => new Read(parts, this))
   }
 
   /** Whether this node's replica is enough for a level. `routeWord` is from the shared routing. */

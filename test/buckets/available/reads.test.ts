@@ -7,7 +7,7 @@ import type { Receipt } from '../../../src/replication/requests.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
-import { ack, CoordinatorFixture, failure, nodesIn, resultOf } from '../coordinator-fixture.ts'
+import { ack, CoordinatorFixture, digestResultOf, failure, nodesIn, resultOf } from '../coordinator-fixture.ts'
 
 /** Returns the result of a replica that has the write with this counter. */
 function recordOf(counter: number, valueBytes = 1): Result {
@@ -27,6 +27,48 @@ function divergedRead(): CoordinatorFixture {
   fixture.reads.respond('b', older)
   return fixture
 }
+
+/** Responds without the help of the fixture. Returns which of the two flags about digests the entry had. */
+function respondTo({ reads }: CoordinatorFixture, node: string, result: Result): number {
+  const { entry, handler, token } = reads.take(node)
+  handler.onResult(result, token)
+  return entry.flags & (EntryFlag.hasDigest | EntryFlag.digestOnly)
+}
+
+test('Reads: a node that is no replica gets the record once, and a digest from the other replica', () => {
+  const fixture = new CoordinatorFixture('elsewhere').get()
+  assert.equal(respondTo(fixture, 'b', digestResultOf(newer)), EntryFlag.digestOnly)
+  assert.equal(respondTo(fixture, 'a', newer), 0)
+  assert.deepEqual([fixture.results, fixture.reads.nodes], [['ab'], []])
+  fixture.assertReleased()
+})
+
+test('Reads: a replica with another digest is asked for its record', () => {
+  const fixture = new CoordinatorFixture('elsewhere').get()
+  respondTo(fixture, 'a', older)
+  respondTo(fixture, 'b', digestResultOf(newer))
+  assert.deepEqual(fixture.results, [])
+  assert.equal(respondTo(fixture, 'b', newer), EntryFlag.hasDigest)
+  assert.deepEqual(fixture.merges.nodes, ['a'])
+})
+
+test('Reads: if the replica that sends the record is slow, the third one sends it', () => {
+  const fixture = new CoordinatorFixture('elsewhere').get()
+  respondTo(fixture, 'b', digestResultOf(newer))
+  fixture.pass(50)
+  assert.equal(respondTo(fixture, 'c', newer), 0)
+  assert.deepEqual(fixture.results, ['bc'])
+})
+
+test('Reads: a digest alone is no response, even if the read degrades to its replica', () => {
+  const fixture = new CoordinatorFixture('elsewhere').get({ r: 'prefer-quorum' })
+  respondTo(fixture, 'b', digestResultOf(newer))
+  fixture.down.add('a').add('c')
+  fixture.pass(10)
+  assert.deepEqual(fixture.results, [])
+  assert.equal(respondTo(fixture, 'b', newer), 0)
+  assert.deepEqual(fixture.results, ['b'])
+})
 
 test('Reads: a late, stale replica counts for a read only after it was repaired', () => {
   const fixture = new CoordinatorFixture('elsewhere').get()

@@ -3,23 +3,23 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { Calls } from '../../../src/batch/calls.ts'
+import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
+import type { Result } from '../../../src/batch/result.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
 import { Limits } from '../../../src/config.ts'
 import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { Transfers } from '../../../src/replication/repair/transfers.ts'
-import {
-  decodePartitionMessage,
-  type PartitionRequest,
-  partitionFailure,
-} from '../../../src/replication/replica/partition-messages.ts'
-import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
+import { notAnswered, refusedBy } from '../../../src/replication/replica/peer-calls.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
+import type { ReplicaListRequest } from '../../../src/shard/list-codec.ts'
+import { decodeList } from '../../../src/shard/list-codec.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
+import { pageResultOf } from '../../support/pages.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const self = 'n9'
@@ -64,18 +64,14 @@ class Fixture {
   readonly storedPartitions = new Set<number>()
   #received: string[] = []
   #hasUnmerged = false
-  readonly calls: PeerCalls
+  /** The requests to other nodes that have no response yet. */
+  readonly #calls = new Calls()
   readonly transfers: Transfers
   #responses: (() => void)[] = []
 
   constructor(before?: Fixture) {
     this.clock = before?.clock ?? new SimClock()
     this.catalog = before?.catalog ?? new SimCatalog()
-    this.calls = new PeerCalls({
-      clock: this.clock,
-      random: new SeededRandom('transfers'),
-      send: (to, bytes) => this.#send(to, decodePartitionMessage(bytes) as PartitionRequest<'list'>),
-    })
     this.transfers = new Transfers({
       self,
       clock: this.clock,
@@ -84,7 +80,7 @@ class Fixture {
       replicas: replicasOf(
         self,
         { submit: (_entry, handler, token) => handler.onResult(new SunwiseError('OVERLOADED', 'full'), token) },
-        { calls: this.calls },
+        { clock: this.clock, batches: { submit: (...call) => this.#send(...call) } },
       ),
       localShards: {
         touch: () => {},
@@ -152,26 +148,22 @@ class Fixture {
     return result.toBytes()
   }
 
-  #send(to: string, message: PartitionRequest<'list'>): boolean {
-    const { after, bucketId } = message
+  #send(to: string, entry: KeyEntry, handler: Handler, token: number): void {
+    const request = decodeList(entry)!
+    const { after, bucketId } = request
+    const id = this.#calls.start(handler, token, 0, entry.deadline, false)
     this.requested.push({ to, bucketId, after: after === undefined ? '' : `${Buffer.from(after)}` })
-    if (!this.silent.has(to)) this.#responses.push(() => this.#respond(to, message))
-    return true
+    if (!this.silent.has(to)) this.#responses.push(() => this.#calls.end(id, this.#responseOf(to, request)))
   }
 
-  #respond(to: string, { requestId, after, limit }: PartitionRequest<'list'>): void {
-    const head = { type: 'listResponse', requestId, epoch: 5, isDurable: true } as const
-    if (this.failing.has(to)) {
-      const failure = { code: 'NOT_READY', outcome: 'none' } as const
-      this.calls.receive(to, partitionFailure(requestId, 5, failure))
-      return
-    }
+  #responseOf(to: string, { after, limit }: ReplicaListRequest): Result | SunwiseError {
+    if (this.failing.has(to)) return refusedBy(to, { code: 'NOT_READY', outcome: 'none' })
     const first = after === undefined ? 0 : keys.findIndex((key) => key > `${Buffer.from(after)}`)
     const page = first < 0 ? [] : keys.slice(first, first + limit)
     const entries = new ByteWriter()
     for (const key of page) writeEntry(entries, key)
     const end = first + limit < keys.length ? Buffer.from(page.at(-1)!) : undefined
-    this.calls.receive(to, { ...head, covered: 1, end, entries: entries.toBytes(), checksum: 77 })
+    return pageResultOf({ covered: 1, end, entries: entries.toBytes(), checksum: 77 })
   }
 
   /** Stops the responses of a node, also to earlier requests. */
@@ -185,7 +177,7 @@ class Fixture {
     let left = responses
     for (let ms = 0; ms < durationMs; ms += 50) {
       this.clock.advance(50)
-      this.calls.tick()
+      this.#calls.fail(this.#calls.ids(this.clock.monotonicMs()), () => notAnswered('a node', 'timeout', false))
       this.transfers.tick(true)
       while (this.#responses.length > 0 && left-- > 0) this.#responses.shift()!()
     }

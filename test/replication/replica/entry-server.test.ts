@@ -1,6 +1,7 @@
 /** How a replica serves the entries of other nodes, and keeps its promises to leaders. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { SunwiseError } from '../../../src/base/errors.ts'
 import { FrameWriter, ReceivedBatch } from '../../../src/batch/batch.ts'
 import { EntryFlag, type KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
@@ -70,8 +71,11 @@ class Fixture {
       hints: { keep: (target, ...rest) => this.results.push(`hint for ${target}`) && rest[4](undefined, true) },
     }),
     batches: {
-      respond: (_node, _id, result) => this.results.push(result instanceof Result ? result.term || 'ack' : result.code),
+      respond: (_node, _id, result) => this.#record(result),
+      responderOf: () => ({ onResult: (result) => this.#record(result) }),
     },
+    crc32: () => assert.fail('No list is for a transfer'),
+    congestion: { recordChunk: () => assert.fail('No list is for a transfer') },
     promises: this.#promises,
     leader: { submit: () => this.results.push('leader') },
     server: { bootIdOf: () => assert.fail('No read is for a repair') },
@@ -79,6 +83,10 @@ class Fixture {
     repairFirst: () => {},
     isRetiredBucket: (id) => id === 9,
   })
+
+  #record(result: Result | SunwiseError): void {
+    this.results.push(result instanceof Result ? result.term || 'ack' : result.code)
+  }
 
   /** Receives an entry of epoch 1 that was sent `ageMs` ago, with a timeout of a second. */
   receive(kind: number, fields: EntryFields, body = emptyRecord, ageMs = 0): void {

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hintBucketId } from '../../../src/config.ts'
 import {
   decodePartitionMessage,
   encodePartitionMessage,
@@ -10,10 +9,6 @@ import {
 
 const head = { requestId: 0xc000_0001, epoch: 2 }
 const bytes = Uint8Array.of(1, 2)
-const list = {
-  ...{ type: 'list', ...head, minEpoch: 1, timeoutMs: 100, partitions: [3, 4], bucketId: hintBucketId - 1 },
-  ...{ withValues: true, limit: 10, bytesMax: 1000, prefix: bytes, after: undefined },
-} as const satisfies PartitionMessage
 const compared = { stable: bytes, bootId: 5 }
 const summary = {
   ...compared,
@@ -25,8 +20,7 @@ const summary = {
   promised: 9,
 }
 const messages: readonly PartitionMessage[] = [
-  list,
-  { type: 'listResponse', ...head, covered: 1, end: bytes, isDurable: true, entries: Uint8Array.of(7, 8, 9) },
+  { type: 'attest', ...head, minEpoch: 1, timeoutMs: 100, partitions: [3, 4] },
   { type: 'summarizeResponse', ...head, summaries: [summary] },
   { type: 'compareResponse', ...head, ...compared, result: Uint8Array.of(7) },
   partitionFailure(1, 2, { code: 'OVERLOADED', outcome: 'none' }),
@@ -48,9 +42,8 @@ test('decodePartitionMessage() never throws on damaged bytes', () => {
       for (const flip of [1, 0x80, 0xff]) decodePartitionMessage(encoded.with(at, byte ^ flip))
 })
 
-test('decodePartitionMessage() refuses a list of a reserved bucket, and decodes an unknown error as INTERNAL', () => {
+test('decodePartitionMessage() decodes an unknown error as INTERNAL', () => {
   const decoded = (message: PartitionMessage) => decodePartitionMessage(encodePartitionMessage(message))
-  assert.equal(decoded({ ...list, bucketId: hintBucketId }), undefined)
   assert.deepEqual(
     decoded(partitionFailure(1, 2, { code: 'LATER' as never, outcome: 'unknown' })),
     partitionFailure(1, 2, { code: 'INTERNAL', outcome: 'unknown' }),

@@ -5,18 +5,18 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { SunwiseError } from '../../../src/base/errors.ts'
+import type { ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
+import { FrameWriter } from '../../../src/batch/batch.ts'
 import { EntryFlag } from '../../../src/batch/entry.ts'
+import type { Result } from '../../../src/batch/result.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import type { StoredPage } from '../../../src/replication/replica/local-shards.ts'
-import {
-  decodePartitionMessage,
-  encodePartitionMessage,
-  type PartitionMessage,
-} from '../../../src/replication/replica/partition-messages.ts'
-import { dataBodyStart, dataMessage } from '../../../src/replication/replica/peer-network.ts'
+import { dataMessage } from '../../../src/replication/replica/peer-network.ts'
 import type { ListPage, ListRequestOptions } from '../../../src/replication/requests.ts'
+import type { ShardPage } from '../../../src/shard/list-codec.ts'
+import { decodePage, encodeList } from '../../../src/shard/list-codec.ts'
+import { pageResultOf } from '../../support/pages.ts'
 import { scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds } from './cluster-sim.ts'
 import { tapData } from './message-tap.ts'
@@ -192,6 +192,30 @@ test('Lists: a prefix with few keys takes one request per node', () => {
   sim.dispose()
 })
 
+test('Lists: only one replica sends the values of a page, and none if the receiver is a replica', () => {
+  const client = new SimClient(
+    new ClusterSim({ seed: 'values', nodes: 4, operations: 0, faults: [], keys: tagged }),
+  ).start()
+  const { sim } = client
+  const value = 'a value of its own'
+  for (const key of tagged) client.put(sim.nodes[0]!, key, value, { w: 'all' })
+  let copies = 0
+  tapData(sim, ({ type, result }) => {
+    if (type === 'listResult') copies += Buffer.from(result!.body).toString('latin1').split(value).length - 1
+    return true
+  })
+  const copiesByNode = sim.nodes.map((node) => {
+    copies = 0
+    const latest = page(client, node, { prefix: Buffer.from('{tag}'), reverse: true, limit: 10, values: true })
+    assert.ok('keys' in latest)
+    const values = latest.keys.map(({ response }) => `${Buffer.from(response!.values[0]!.value)}`)
+    assert.deepEqual(values, Array(10).fill(value))
+    return copies
+  })
+  assert.deepEqual(copiesByNode.sort(), [0, 0, 0, 10])
+  sim.dispose()
+})
+
 test('Lists: a page fails with the partition that lacks replicas, unless r requests fewer', () => {
   const client = new SimClient(new ClusterSim({ seed: 'few', nodes: 3, operations: 0, faults: [], keys })).start()
   const { sim } = client
@@ -242,49 +266,33 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
   const { sim } = client
   const [first, second] = sim.nodes
   client.put(first!, 'key7', 'key7!', { w: 'all' })
-  const { deliver } = sim.network
-  const responses: PartitionMessage[] = []
-  let change: (message: Extract<PartitionMessage, { type: 'listResponse' }>) => PartitionMessage = (message) => message
-  sim.network.deliver = (from, to, bytes) => {
-    const message = bytes[0] === 1 ? decodePartitionMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (message?.type === 'failure') responses.push(message)
-    if (message?.type !== 'listResponse') return deliver(from, to, bytes)
-    responses.push(message)
-    deliver(from, to, dataMessage(0, 0, encodePartitionMessage(change(message))))
-  }
-  const query = {
-    type: 'list',
-    requestId: 5,
-    epoch: 0,
-    minEpoch: 0,
-    timeoutMs: 1000,
-    partitions: [partitionOfKey(Buffer.from('key7'))],
-    bucketId: 1,
-    withValues: true,
-    limit: 10,
-    bytesMax: 1000,
-    prefix: new Uint8Array(0),
-    after: undefined,
-  } as const
-  const peer = { nodeId: first!.nodeId, address: first!.name }
-  const request = (message: PartitionMessage): PartitionMessage => {
+  const responses: Result[] = []
+  let change = (_page: ShardPage): boolean | ErrorCode | Result => true
+  tapData(sim, ({ type, result }) => {
+    if (result === undefined || (type !== 'listResult' && result.id !== 5)) return true
+    responses.push(result)
+    return change(decodePage(result))
+  })
+  const request = (epoch: number, limit = 10): Result | SunwiseError => {
+    const partitions = [partitionOfKey(Buffer.from('key7'))]
+    const range = { partitions, bucketId: 1, prefix: new Uint8Array(0), after: undefined }
+    const entry = encodeList({ ...range, withValues: true, limit, bytesMax: 1000 })
+    const batch = new FrameWriter()
+    batch.begin(epoch, 0, 0)
+    Object.assign(entry, { id: 5, minEpoch: epoch, deadline: 1000 }).copyTo(batch.append(entry.bytes))
     responses.length = 0
-    second!.receive(peer, dataMessage(0, 0, encodePartitionMessage(message)))
+    second!.receive({ nodeId: first!.nodeId, address: first!.name }, dataMessage(0, 0, batch.written))
     assert.ok(sim.passUntil(() => responses.length > 0, 5000))
-    return responses[0]!
+    return responses[0]!.orError()
   }
-  const refused = request(query)
-  assert.equal(refused.type === 'failure' && refused.failure.code, 'WRONG_EPOCH')
-  const reported = request({ ...query, epoch: 1, minEpoch: 1 })
-  assert.ok(reported.type === 'listResponse')
+  assert.equal((request(0) as SunwiseError).code, 'WRONG_EPOCH')
+  assert.equal((request(1, 0) as SunwiseError).code, 'UNPROCESSABLE')
+  const reported = decodePage(request(1) as Result)
   assert.equal(reported.end, undefined)
   assert.ok(reported.entries.length > 0)
 
   let refusals = 20
-  change = (message) => {
-    if (refusals-- <= 0) return message
-    return { ...message, type: 'failure', failure: { code: 'WRONG_EPOCH', outcome: 'none' } }
-  }
+  change = () => refusals-- <= 0 || 'WRONG_EPOCH'
   assert.deepEqual(listed(client, first!, {}), ['key7'])
   assert.ok(refusals <= 0)
   for (const lie of [
@@ -292,7 +300,7 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
     { entries: reported.entries },
     { end: Uint8Array.of(1), entries: reported.entries },
   ]) {
-    change = (message) => ({ ...message, ...lie })
+    change = (sent) => pageResultOf({ ...sent, ...lie })
     const response = page(client, first!, {})
     assert.ok('code' in response, 'Keys of another partition, or cut off')
     assert.equal(response.code, 'INTERNAL')

@@ -54,9 +54,10 @@ const entryTypes = new Map(Object.entries(FrameKind).map(([type, kind]) => [kind
 
 /**
  * Like `tap`, for each item of the data channel. The rest of a batch arrives without the items that
- * were dropped. If `observe` returns an error code for a result, that failure arrives in its place.
+ * were dropped. If `observe` returns an error code for a result, that failure arrives in its place,
+ * and so does another result.
  */
-export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | ErrorCode): () => void {
+export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | ErrorCode | Result): () => void {
   const { deliver } = sim.network
   const resultTypes = new Map<string, DataItem['type']>()
   const pass = (from: string, to: string, frame: KeyEntry | Result): Uint8Array[] => {
@@ -67,9 +68,10 @@ export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | 
     }
     const fate = observe({ from, to, type: resultTypes.get(`${from} ${to} ${frame.id}`) ?? 'result', result: frame })
     if (typeof fate === 'boolean') return fate ? [frame.u8] : []
-    const failure = new Result().createFailure({ code: fate, outcome: 'none', extra: undefined })
-    failure.id = frame.id
-    return [failure.u8.subarray(0, failure.bytes)]
+    const other =
+      fate instanceof Result ? fate : new Result().createFailure({ code: fate, outcome: 'none', extra: undefined })
+    other.id = frame.id
+    return [other.u8.subarray(0, other.bytes)]
   }
   sim.network.deliver = (from, to, bytes) => {
     if (bytes[0] !== Channel.data) return deliver(from, to, bytes)

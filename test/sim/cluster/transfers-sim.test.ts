@@ -2,12 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
+import { decodePage } from '../../../src/shard/list-codec.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import type { VersionSet } from '../../../src/versions/version-set.ts'
+import { pageResultOf } from '../../support/pages.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { tapData } from './message-tap.ts'
 import { requestChange, SimClient } from './sim-client.ts'
@@ -39,11 +42,12 @@ class Fixture {
     this.sim = sim
     this.client = new SimClient(sim).start()
     for (const key of keys) this.client.put(sim.nodes[0]!, key, paddedOf(key).slice(0, valueBytes), { w: 'all' })
-    tapData(sim, ({ from, message }) => {
-      if (message?.type !== 'listResponse' || message.entries.length === 0) return true
-      this.chunks.push({ from, entries: message.entries, atMs: sim.events.nowMs })
-      this.onChunk(message.entries)
-      return true
+    tapData(sim, ({ from, type, result }) => {
+      const page = type === 'listResult' && result!.kind === FrameKind.result ? decodePage(result!) : undefined
+      if (page === undefined || page.entries.length === 0) return true
+      this.chunks.push({ from, entries: page.entries, atMs: sim.events.nowMs })
+      this.onChunk(page.entries)
+      return pageResultOf(page, result!.flags)
     })
   }
 

@@ -1,0 +1,156 @@
+/**
+ * A `list` entry (batch/entry.ts) asks for the next keys of partitions, until a limit is reached. Its key
+ * is the prefix, which may be empty, and its slot is in its first partition. The body, little-endian:
+ *
+ *     0 u8 ListFlag   1 u16 count   3 count x u16 partition
+ *       u32 limit | u64 now, or 0 to include dead keys | after | from | to
+ *
+ * Each of the last three is a u32 length and a key, and is empty if it is not set.
+ * The body of the result is a **page**:
+ *
+ *     0 u16 number of partitions covered   2 u16 endBytes   4 u32 checksum   8 end | entries
+ *
+ * The entries are those of storage/page-entries.ts. They have values only with `ListFlag.withValues`. Without
+ * that flag and with a `now`, the record of a key with a single version is left out.
+ */
+import { ByteReader, ByteWriter, copyBytes, copyOf, noBytes, u16At } from '../base/bytes.ts'
+import { KeyEntry } from '../batch/entry.ts'
+import { FrameKind } from '../batch/frame.ts'
+import type { Result } from '../batch/result.ts'
+import { Limits } from '../config.ts'
+import type { KeySelection } from './key-range.ts'
+
+/** `whole` does not split partitions between pages. */
+const ListFlag = { withValues: 1, whole: 2, reverse: 4 } as const
+const pageHeadBytes = 8
+const writer = new ByteWriter()
+
+/** A request for a replica's keys, in order. Includes dead keys unless `sole` is set. */
+export type ReplicaListRequest = KeySelection & {
+  /** The partitions to list, in ascending order. `after` applies to the first one. */
+  readonly partitions: readonly number[]
+  readonly bucketId: number
+  readonly limit: number
+  /** Approximate size of the response. It has at least one key. */
+  readonly bytesMax: number
+  readonly withValues: boolean
+  /**
+   * Set if this node's own replica is the only one. The response then has only keys that are live
+   * at `nowMs`, and without `withValues` it may leave out their sets. With `wholePartitions` it
+   * does not split partitions between responses.
+   */
+  readonly sole?: { readonly nowMs: number; readonly wholePartitions: boolean } | undefined
+}
+
+/** Keys of partitions with this replica's version sets, ordered by partition and key. */
+export type ShardPage = {
+  /** Concatenated, in the format of storage/page-entries.ts. */
+  readonly entries: Uint8Array
+  /** Number of requested partitions that are covered, at least 1. */
+  readonly covered: number
+  /** The last covered partition is complete only up to this key, which need not be in the page. */
+  readonly end: Uint8Array | undefined
+  /** The CRC-32 of `entries`, if another node sends them for a transfer. */
+  readonly checksum?: number | undefined
+}
+
+/** Returns the entry for a request. The caller sets its deadline, and releases it. */
+export function encodeList(request: ReplicaListRequest): KeyEntry {
+  const { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, sole } = request
+  writer.clear(Number.POSITIVE_INFINITY)
+  writer.u8(
+    (withValues ? ListFlag.withValues : 0) |
+      (sole?.wholePartitions === true ? ListFlag.whole : 0) |
+      (bounds?.isReverse === true ? ListFlag.reverse : 0),
+  )
+  writer.u16(partitions.length)
+  for (const partition of partitions) writer.u16(partition)
+  writer.u32(limit)
+  writer.u64(Math.floor(sole?.nowMs ?? 0))
+  for (const key of [after, bounds?.from, bounds?.to]) writer.bytes(key ?? noBytes)
+  const entry = new KeyEntry().create(FrameKind.list, bucketId, prefix, writer.length)
+  entry.u8.set(writer.written, entry.bodyStart)
+  entry.slot = partitions[0]! * (Limits.slots / Limits.partitions)
+  entry.bytesMax = bytesMax
+  return entry
+}
+
+/** Returns undefined if the entry is malformed. The request shares no memory with it. */
+export function decodeList(entry: KeyEntry): ReplicaListRequest | undefined {
+  const { u8, keyStart, bodyStart, bucketId, bytesMax } = entry
+  const reader = new ByteReader(u8, bodyStart, bodyStart + entry.bodyBytes)
+  const flags = reader.u8()
+  const partitions = partitionsIn(reader)
+  const limit = reader.u32()
+  const nowMs = reader.u64()
+  const [after, from, to] = [keyIn(reader), keyIn(reader), keyIn(reader)]
+  if (reader.failed || reader.remaining > 0 || partitions[0] !== entry.partition) return undefined
+  const prefix = copyOf(u8, keyStart, keyStart + entry.keyBytes)
+  const bounds = from && to && { from, to, isReverse: (flags & ListFlag.reverse) !== 0 }
+  const sole = nowMs === 0 ? undefined : { nowMs, wholePartitions: (flags & ListFlag.whole) !== 0 }
+  const withValues = (flags & ListFlag.withValues) !== 0
+  return { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, sole }
+}
+
+/** Returns the partitions of a `list` entry that is well formed. */
+export function partitionsOfList({ u8, bodyStart }: KeyEntry): readonly number[] {
+  return partitionsIn(new ByteReader(u8, bodyStart + 1))
+}
+
+function partitionsIn(reader: ByteReader): number[] {
+  const partitions: number[] = []
+  for (let left = reader.u16(); left > 0 && !reader.failed; left--) partitions.push(reader.u16())
+  return partitions
+}
+
+function keyIn(reader: ByteReader): Uint8Array | undefined {
+  const key = reader.view()
+  return key.length === 0 ? undefined : copyOf(key)
+}
+
+/** Whether another node may send this request. */
+export function isWithinLimits({ partitions, after, bounds, limit, bytesMax, sole }: ReplicaListRequest): boolean {
+  return (
+    partitions.every((each, at) => each < Limits.partitions && (at === 0 || each > partitions[at - 1]!)) &&
+    (after?.length ?? 0) <= Limits.keyBytesMax &&
+    // A bound may be the successor of a key, which has one more byte.
+    (bounds === undefined || Math.max(bounds.from.length, bounds.to.length) <= Limits.keyBytesMax + 1) &&
+    limit >= 1 &&
+    limit <= Limits.listLimitMax &&
+    bytesMax <= Limits.listResponseBytesMax &&
+    sole === undefined
+  )
+}
+
+/** Returns the size of a page whose entries are in `parts`. */
+export function pageBytes(parts: readonly Uint8Array[], end: Uint8Array | undefined): number {
+  return parts.reduce((bytes, part) => bytes + part.length, pageHeadBytes + (end?.length ?? 0))
+}
+
+/** Fills the body of a result, which has `pageBytes`. */
+export function writePage(
+  { u8, i32, bodyStart }: Result,
+  parts: readonly Uint8Array[],
+  { covered, end = noBytes, checksum = 0 }: Omit<ShardPage, 'entries'>,
+): void {
+  i32[bodyStart >>> 2] = covered | (end.length << 16)
+  i32[(bodyStart >>> 2) + 1] = checksum
+  let at = bodyStart + pageHeadBytes
+  for (const part of [end, ...parts]) {
+    copyBytes(part, 0, u8, at, part.length)
+    at += part.length
+  }
+}
+
+/** The page shares no memory with the result. A malformed one covers no partition. */
+export function decodePage({ u8, i32, bodyStart, bodyBytes }: Result): ShardPage {
+  const endBytes = bodyBytes < pageHeadBytes ? Number.POSITIVE_INFINITY : u16At(u8, bodyStart + 2)
+  if (pageHeadBytes + endBytes > bodyBytes) return { entries: noBytes, covered: 0, end: undefined }
+  const start = bodyStart + pageHeadBytes + endBytes
+  return {
+    entries: u8.slice(start, bodyStart + bodyBytes),
+    covered: u16At(u8, bodyStart),
+    end: endBytes === 0 ? undefined : copyOf(u8, start - endBytes, start),
+    checksum: i32[(bodyStart >>> 2) + 1]! >>> 0,
+  }
+}
