@@ -2,7 +2,6 @@
  * Reads the records in the pages of a list (shard/list-codec.ts). Replicas nearly always agree on a common
  * record, which then needs no decoding.
  */
-import { copyOf } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { decodedSet, KeyRecord } from '../batch/key-record.ts'
 import { Result } from '../batch/result.ts'
@@ -42,7 +41,7 @@ export class ListedRecords {
     if (set instanceof SunwiseError) return set
     if (set.versions.some((version) => !version.tombstone && !withValues.versions.includes(version)))
       return 'lacksValue'
-    const joined = copyOf(encodeSet(set, this.#actors))
+    const joined = encodeSet(set, this.#actors)
     return this.load(joined) ?? joined
   }
 

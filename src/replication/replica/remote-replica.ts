@@ -5,6 +5,7 @@
  */
 import type { Handler, KeyEntry } from '../../batch/entry.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
+import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ReplicaListRequest } from '../../shard/list-codec.ts'
 import { decodePage, encodeList } from '../../shard/list-codec.ts'
@@ -14,6 +15,7 @@ import type { LocalShards, StoredPage } from './local-shards.ts'
 import type { AttestResponse, CompareRequest, CompareResponse, Summary, SummaryRequest } from './partition-messages.ts'
 import type { PeerBatches } from './peer-batches.ts'
 import type { PeerCalls } from './peer-calls.ts'
+import { refusedBy } from './peer-calls.ts'
 import { Replica, type ReplicaCall } from './replica.ts'
 import type { Routing } from './routing.ts'
 
@@ -44,8 +46,11 @@ export class RemoteReplica extends Replica {
   page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void {
     this.call(encodeList(request), call, (result) => {
       if (!(result instanceof Result)) return done(result, undefined)
+      const page = decodePage(result)
+      if ((page.end?.length ?? 0) > Limits.keyBytesMax)
+        return done(refusedBy(this.#node, { code: 'INTERNAL', outcome: 'none' }), undefined)
       const isDurable = result.has(ResultFlag.durable)
-      done(undefined, { ...decodePage(result), isDurable, isCongested: result.has(ResultFlag.congested) })
+      done(undefined, { ...page, isDurable, isCongested: result.has(ResultFlag.congested) })
     })
   }
 

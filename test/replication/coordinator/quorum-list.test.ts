@@ -8,9 +8,12 @@ import type { FoundPage } from '../../../src/replication/found.ts'
 import type { Replica } from '../../../src/replication/replica/replica.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import type { ListRequestOptions, Receipt } from '../../../src/replication/requests.ts'
+import { writeEntry } from '../../../src/storage/page-entries.ts'
+import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { bucketOf } from '../../support/shard-fixture.ts'
+import { setOf, versionOf } from '../../versions/sets.ts'
 
 const keyOfPartition = new Map(
   Array.from({ length: 20_000 }, (_, index) => bytesOf(`key${index}`)).map((key) => [partitionOfKey(key), key]),
@@ -155,4 +158,69 @@ test('leastReceipt(): a page is only as durable as its least durable partition',
   assert.deepEqual(leastReceipt(of(3, false), of(2, true)), of(2, false))
   assert.deepEqual(leastReceipt(of(2, true), of(3, true)), of(2, true))
   assert.deepEqual(leastReceipt(of(3, true), of(1, true)), of(1, true))
+})
+
+/**
+ * Lists the keys {t}0 to {t}2 with values. Replica b has a later version of the key `later`, and each
+ * round takes 300 ms. `isView`: the page keeps the memory of a response.
+ */
+function listDiffering(later: number, timeoutMs: number) {
+  const clock = new SimClock()
+  const actors = { lowOf: () => 1, highOf: () => 2 }
+  const sent: Uint8Array[] = []
+  const responses: (() => void)[] = []
+  const pageOf =
+    (node: string): Replica['page'] =>
+    ({ withValues, after }, _, done) => {
+      const writer = new ByteWriter()
+      for (let index = after === undefined ? 0 : after.at(-1)! - 47; index < 3; index++) {
+        const counter = node === 'b' && index === later ? 2 : 1
+        const version = versionOf(0, counter, { value: withValues ? bytesOf(`value ${counter}`) : bytesOf('') })
+        writeEntry(writer, bytesOf(`{t}${index}`), 0, 4, encodeSet(setOf([version], [{ actor: 0, counter }]), actors))
+      }
+      const entries = writer.toBytes()
+      sent.push(entries)
+      responses.push(() => done(undefined, { entries, covered: 1, end: undefined, isDurable: true }))
+    }
+  const routing: Partial<Routing> = {
+    epoch: 1,
+    readersOf: () => ['a', 'b'],
+    isAlive: () => true,
+    isStalled: () => false,
+  }
+  let page: FoundPage | undefined
+  new QuorumList({
+    self: 'a',
+    clock,
+    replicas: { of: (node) => ({ page: pageOf(node) }) as Replica },
+    routing: () => routing as Routing,
+    clusterKey: new Uint8Array(16),
+  }).list(bucketOf(), { prefix: bytesOf('{t}'), limit: 9, values: true, r: 'quorum', timeoutMs }, (_error, found) => {
+    page = found
+  })
+  for (let index = 0; index < responses.length; index++) {
+    clock.advance(150)
+    responses[index]!()
+  }
+  const values = page!.found.map(({ record }) => /value \d/.exec(Buffer.from(record).toString('latin1'))?.[0])
+  const isView = page!.found.some(({ record }) => sent.some(({ buffer }) => buffer === record.buffer))
+  return { values, isComplete: page!.cursor === undefined, requests: sent.length, isView }
+}
+
+test('QuorumList: asks again for the value of a version that only the second replica has', () => {
+  assert.deepEqual(listDiffering(1, 5000), {
+    values: ['value 1', 'value 2', 'value 1'],
+    isComplete: true,
+    requests: 4,
+    isView: false,
+  })
+})
+
+test('QuorumList: a late page ends before such a version, unless it would have no key', () => {
+  assert.partialDeepStrictEqual(listDiffering(2, 500), {
+    values: ['value 1', 'value 1'],
+    isComplete: false,
+    requests: 2,
+  })
+  assert.partialDeepStrictEqual(listDiffering(0, 500), { values: ['value 2', 'value 1', 'value 1'], requests: 4 })
 })

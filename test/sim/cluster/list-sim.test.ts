@@ -299,6 +299,7 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
     { entries: reported.entries.subarray(1) },
     { entries: reported.entries },
     { end: Uint8Array.of(1), entries: reported.entries },
+    { end: new Uint8Array(Limits.keyBytesMax + 1).fill(0xff), entries: new Uint8Array(0), covered: 1 },
   ]) {
     change = (sent) => pageResultOf({ ...sent, ...lie })
     const response = page(client, first!, {})
