@@ -12,7 +12,7 @@ import { type TestContext, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Bucket } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
-import { residentBytesMax } from '../../src/config.ts'
+import { Limits, residentBytesMax } from '../../src/config.ts'
 import { succeed } from '../cli/run-command.ts'
 import { builtProgram } from '../support/built-program.ts'
 import { forEachConcurrently, range } from '../support/concurrency.ts'
@@ -49,6 +49,10 @@ const bucketBytes = partitionBytes / buckets.length
 const backgroundBytes = 5e6
 /** A start reads the program and the log, and a small share of the tables. */
 const startBytes = 40e6 + memoryMiB * MiB + 0.1 * partitionBytes
+
+/** The formula with a member's extra tenth, and what docs/limits.md adds for the compaction of a large partition. */
+const peakBytesMax =
+  1.1 * residentBytesMax(Math.max(256, memoryMiB) * MiB) + Limits.compactionBytesPerKey * buckets.length * keys
 
 /** The site of a node is its name without the number. */
 const identityOf = (name: string): string[] => ['--name', name, '--site', name.slice(0, -1)]
@@ -122,7 +126,7 @@ class Trial implements AsyncDisposable {
       `, peak memory ${mb(this.nodes.peakBytes)}, ${Math.round((performance.now() - beganMs) / 1000)} s`
     this.#t.diagnostic(report)
     assert.ok(read - compacted <= allowed && compacted <= compactedBytesMax, report)
-    assert.ok(this.nodes.peakBytes <= 1.1 * residentBytesMax(Math.max(256, memoryMiB) * MiB), report)
+    assert.ok(this.nodes.peakBytes <= peakBytesMax, report)
   }
 
   /** Repeats the puts that fail, because a busy node may refuse some. */
