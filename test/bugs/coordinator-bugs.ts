@@ -130,7 +130,7 @@ export const bugs: readonly Bug[] = [
       replace: '$&; if (this.position >= 0) this.acks |= stale, this.onQuorum()',
     },
     test: slowRepair,
-    foundBySeed: 1_000_000,
+    foundBySeed: 1_000_006,
   },
   {
     name: 'ignores differing responses',

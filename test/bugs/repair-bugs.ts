@@ -189,7 +189,7 @@ export const bugs: readonly Bug[] = [
     name: 'drops a hint for lack of space without marking the pair dirty',
     plant: () => stubIf(during(HintStore, 'missed'), RepairTracker, 'markDirty', undefined),
     test: hintStoreTest("beyond its bytes a replica's hint is dropped and counted, a fallback's refused"),
-    foundBySeed: 1_000_060,
+    foundBySeed: 1_000_166,
   },
   {
     name: 'drops an old hint that is the only copy',

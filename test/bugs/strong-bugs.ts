@@ -65,7 +65,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
           ? original(entry, group, handler, token)
           : handler.onResult(new Result().create(ResultFlag.same, 0), token),
       ),
-    foundBySeed: 8,
+    foundBySeed: 16,
   },
   {
     name: 'needs a majority of only one group during a move',
@@ -102,7 +102,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
       wrapFunction(withResponse, (original, metadata, writer, response) =>
         'code' in decodeResponse(response)! ? metadata : original(metadata, writer, response),
       ),
-    foundBySeed: 10,
+    foundBySeed: 15,
   },
   {
     name: 'leaves half a transaction after a change of leader',
@@ -121,7 +121,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
       wrapFunction(isInTransactionAt, (original, ...args) => !isReading() && original(...args))
       wrapFunction(isSettled, (original, { metadata: _, ...set }, nowMs) => original(set, nowMs))
     },
-    foundBySeed: 94,
+    foundBySeed: 134,
   },
   {
     name: 'answers a read as the leader without confirming its term',
@@ -130,7 +130,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         if (record.length > emptyRecord.length) return original(entry, record, holder, flags, stampUs, handler, token)
         handler.onResult(new Result().create(0, 0).setReceipt(encodeReceipt(1, 1, 0, false, [])), token)
       }),
-    foundBySeed: 8,
+    foundBySeed: 48,
   },
   {
     name: 'runs Redis commands again when a node repeats them at a new leader',
@@ -139,7 +139,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         isWrite,
         (original, operation) => operation.mutation.kind !== 'commandSequence' && original(operation),
       ),
-    foundBySeed: 24,
+    foundBySeed: 80,
   },
 ]
 

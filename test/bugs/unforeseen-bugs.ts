@@ -20,7 +20,7 @@ export const bugs: readonly Bug[] = [
     patch: { file: 'src/buckets/available/apply.ts', find: '|| id - stamp.id', replace: '' },
     plant: () => wrapFunction(compareStamps, (original, a, b) => (a && b ? a.timeUs - b.timeUs : original(a, b))),
     test: randomSweep,
-    foundBySeed: 1,
+    foundBySeed: 2,
   },
   {
     name: 'acknowledges a second pass with the acks of the first',
@@ -68,7 +68,7 @@ export const bugs: readonly Bug[] = [
       replace: "$& this.waiting = 0; if (this.outcome === 'unknown') this.outcome = 'none';",
     },
     test: randomSweep,
-    foundBySeed: 8,
+    foundBySeed: 18,
   },
   {
     name: 'does not say in an ack that the replica lost data',

@@ -95,7 +95,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         agreesWith,
         (original, merged, sent) => merged.versions.every(({ tombstone }) => tombstone) || original(merged, sent),
       ),
-    foundBySeed: 95,
+    foundBySeed: 119,
   },
   {
     name: 'stamps a second pass above the last blind stamp of one replica only',
@@ -158,7 +158,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         const wasAborted = handler.isAborted?.(token) === true
         original(entry, overriding(handler, { isAborted: () => wasAborted }), token)
       }),
-    foundBySeed: 1,
+    foundBySeed: 5,
   },
   {
     name: 'stamps a write again directly after a pause',
@@ -176,7 +176,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         entry.deadline += 2000
         original(entry, handler, token)
       }),
-    foundBySeed: 5,
+    foundBySeed: 9,
   },
 
   // Contexts.
@@ -189,12 +189,12 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         const { values, etag, receipt } = response
         return etag === undefined ? { values, etag, context: undefined, receipt } : response
       }),
-    foundBySeed: 5,
+    foundBySeed: 8,
   },
   {
     name: 'covers the winner in the response to a write that lost',
     plant: () => wrapFunction(returnedToWriter, (original, set, written) => (written ? original(set, written) : set)),
-    foundBySeed: 57,
+    foundBySeed: 108,
   },
   {
     name: 'covers a blind sibling by the last blind stamp in the response to a write',
