@@ -18,7 +18,7 @@ import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
-import { bucketNotHere, isTransientForRead, withOutcome } from '../../src/replication/request-errors.ts'
+import { bucketNotHere, withOutcome } from '../../src/replication/request-errors.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { returnedToWriter } from '../../src/versions/version-set.ts'
@@ -270,7 +270,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'does not retry a read after an epoch mismatch',
-    plant: () => wrapFunction(isTransientForRead, () => false),
+    patch: {
+      file: 'src/replication/coordinator/quorum-read.ts',
+      find: 'isTransientForRead(failure) || super.mayRetry(failure)',
+      replace: 'false',
+    },
     test: topologyRegression('cached ownership. A coordinator with an old epoch is refused until it updates'),
   },
   {

@@ -1,7 +1,6 @@
 /** Deliberate bugs in the Redis protocol. */
 import { Keyspace } from '../../src/redis/keyspace.ts'
 import { Connection } from '../../src/server/connection.ts'
-import { withJsonCollections } from '../../src/server/json-collections.ts'
 import { PauseDetector } from '../../src/server/pause-detector.ts'
 import { checksOf } from '../../src/server/redis/data-calls.ts'
 import type { Bug } from './bug.ts'
@@ -47,8 +46,11 @@ export const bugs: readonly Bug[] = [
       file: 'test/server/json-collections.test.ts',
       name: 'Hashes and sets are JSON for the library, in memory and after a restart',
     },
-    plant: () =>
-      wrapFunction(withJsonCollections, (original, store) => ({ ...original(store), list: store.list.bind(store) })),
+    patch: {
+      file: 'src/replication/router/response-builder.ts',
+      find: 'confirmation, format, {})',
+      replace: 'confirmation, format, { isStoredForm: true })',
+    },
   },
   {
     name: 'keeps what a failed Redis command has written',

@@ -353,10 +353,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'keeps the tombstones of hints',
     plant: () =>
-      wrapFunction(
-        isPurgeable,
-        (original, u8, i32, at, stable) => recordBucket(i32, at) !== hintBucketId && original(u8, i32, at, stable),
-      ),
+      wrap(Purger, 'isDead', (original, partition, u8, i32, at, epochMs) => {
+        return recordBucket(i32, at) !== hintBucketId && original(partition, u8, i32, at, epochMs)
+      }),
     test: hintRecord('memory and log reclaim the space of dropped hints'),
   },
   {

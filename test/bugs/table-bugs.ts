@@ -35,8 +35,8 @@ export const bugs: readonly Bug[] = [
         disk: overriding(disk, { remove: (_, done) => disk.remove('nothing', done) }),
       })),
     test: {
-      file: 'test/storage/space/disk-full-recovery.test.ts',
-      name: '2 shards fill a disk of 4096 KiB with a reserve of 128: growth is refused, deletes succeed, compactions free space, writes are accepted again',
+      file: 'test/storage/space/disk-reserve.test.ts',
+      name: 'DiskReserve.onDiskFull() releases the reserve at once and restores it when space is free',
     },
   },
   {

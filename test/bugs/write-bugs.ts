@@ -76,7 +76,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'ignores what acks say about a first pass',
     plant: () => wrapFunction(agreesWith, () => true),
-    foundBySeed: 25,
+    foundBySeed: 28,
   },
   {
     name: 'accepts an ack with the new version alone, whatever else it has seen',
@@ -86,7 +86,6 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
       file: 'test/sim/cluster/write-order.test.ts',
       name: 'Write order: a write replaces a value of which its witness has only a trace in the vector',
     },
-    foundBySeed: 959,
   },
   {
     name: 'accepts an ack that shows no value',
@@ -214,7 +213,10 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
       find: 'if (this.mayDuplicate) super',
       replace: 'if (false) super',
     },
-    foundBySeed: 97,
+    test: {
+      file: 'test/buckets/available/writes.test.ts',
+      name: 'Writes asks the next replica after 100 ms, but waits a second for its own',
+    },
   },
   {
     name: 'shows each duplicate of a write',

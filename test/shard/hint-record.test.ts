@@ -241,7 +241,7 @@ test('Shard: memory and log reclaim the space of dropped hints', () => {
   }
   const { store } = fixture
   assert.ok(store.recycler.segments > 20, `${store.recycler.segments} segments were recycled`)
-  assert.ok(store.index.entries < 3000, `${store.index.entries} tombstones are left of 4000`)
+  assert.ok(store.index.entries < 100, `${store.index.entries} tombstones are left of 4000`)
   assert.deepEqual(listed(fixture), [])
 })
 

@@ -10,6 +10,7 @@ import { Limits } from '../../../src/config.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
+import { tapData } from './message-tap.ts'
 import { profileOf } from './profile.ts'
 import { fillDisk, requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
@@ -135,7 +136,14 @@ for (const [how, hintBytesMax] of [
     const { error } = client.attempt(east[0]!, 'other', 'x', { w: 'each' })
     assert.deepEqual([error?.code, error?.outcome, error?.extra?.['site']], ['QUORUM_NOT_MET', 'none', 'west'])
     const crossings = countCrossings(sim)
+    let mayCompare = hintBytesMax === undefined
+    tapData(sim, ({ type }) => mayCompare || type !== 'summarize')
     sim.network.mend()
+    if (!mayCompare) {
+      sim.pass(20_000)
+      assert.ok(lagOf(east) > 75_000, `Only the hints have arrived, but the lag is ${lagOf(east)} ms`)
+      mayCompare = true
+    }
     assert.ok(sim.passUntil(() => lagOf(sim.nodes) === 0, 60_000))
     // A lag of 0 promises that every local quorum has the writes.
     for (const key of keys)

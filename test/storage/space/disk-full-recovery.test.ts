@@ -71,7 +71,8 @@ test('Deletes free space on a full disk even if all tombstones fit into memory (
   node.pass(1000)
   fill(node, 0, 9000)
   for (const key of node.liveKeys) assert.equal(node.delete(key), undefined, `${key} can be deleted`)
-  node.pass(30_000)
+  // Too short for the flush of an idle node, which would free the space as well.
+  node.pass(5000)
   assert.equal(node.reserve.isFull, false, `${node.freeBytes} bytes are free, ${node.bytesOfTables} in tables`)
   assert.equal(node.put('more', 'value'), undefined)
   node.readAll()
