@@ -211,7 +211,7 @@ test('Batches: a batch has a largest size, and the records that reads hold have 
   }
   for (const _round of ['first', 'after the memory was released']) {
     unread = 0
-    assert.ok(fixture.read(at, new Array(1000).fill('key0')).every(({ values }) => values[0]!.value.length === 4000))
+    assert.ok(fixture.read(at, new Array(1200).fill('key0')).every(({ values }) => values[0]!.value.length === 4000))
     assert.ok(unread > 0 && unread < 300, `${unread} reads left their own replica to the coordinator`)
   }
 })
