@@ -1363,9 +1363,10 @@ export class ClusterSim {
   /**
    * Whether only hints, and dirty flags for hints that did not fit, could repair replicas. False if
    * partitions move: a hint names only a key, and its node may have dropped the value before the
-   * target is reachable.
+   * target is reachable. The same holds for a site that leaves.
    */
   get #isLeftToHints(): boolean {
+    if (this.options.faults.includes('lastSite')) return false
     if (this.hasMoves || this.nodes.some(({ refusedHints }) => refusedHints > 0)) return false
     return this.nodes.every(({ exchangePauseMs, shardStarts }) => exchangePauseMs > movesMs && shardStarts === 1)
   }
