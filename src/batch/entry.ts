@@ -1,6 +1,7 @@
 /**
- * An **entry** is a request about one key, or about the keys with a prefix. It has the same bytes in a ring buffer and between nodes,
- * and is the only form in which such a request travels. batch.ts has the version of this format.
+ * An **entry** is a request about one key, or about the keys with a prefix. It has the same bytes in a
+ * ring buffer and between nodes, and is the only form in which such a request travels. batch.ts has the
+ * version of this format.
  *
  *      0 u8 FrameKind   1 u8 level (bits 0-3) and durability (bits 4-5)   2 u16 slot   4 u32 id
  *      8 u32 bucketId   12 u32 keyHash   16 u32 bytesMax   20 u32 keyBytes (bits 0-11) and EntryFlag

@@ -142,7 +142,10 @@ class StrongRequest extends ClientEntry<unknown> {
     return true
   }
 
-  /** Whether a value expired on arrival although it has time left. A jump of the time does that, or a slow first attempt. */
+  /**
+   * Whether a value expired on arrival although it has time left. A jump of the time does that, or a
+   * slow first attempt.
+   */
   #expiredEarly(results: readonly StrongOperationResult[]): boolean {
     return results.some(({ expiresAtMs, modifiedAtMs = 0 }, index) => {
       if (expiresAtMs === 0 || expiresAtMs > modifiedAtMs) return false

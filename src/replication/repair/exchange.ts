@@ -209,7 +209,10 @@ export class ReplicaExchange {
     return this.#failedKeys >= failedKeysMax && !mustFinish
   }
 
-  /** Whether a key crosses to the peer's site once for all its replicas. Moves and resyncs need the peer's own errors. */
+  /**
+   * Whether a key crosses to the peer's site once for all its replicas. Moves and resyncs need the
+   * peer's own errors.
+   */
   get #isRelayed(): boolean {
     return (
       this.#options.isToOtherSite === true &&

@@ -28,7 +28,10 @@ export type EntryOptions = ResponseBuilderOptions & {
 export type RouterParts = EntryOptions & {
   readonly mutations: Mutations
   readonly responses: ResponseBuilder
-  /** The memory of the records that waiting reads hold. At its limit, reads leave their own replica to the coordinator. */
+  /**
+   * The memory of the records that waiting reads hold. At its limit, reads leave their own replica to
+   * the coordinator.
+   */
   readonly heldRecords: ByteBudget
 }
 
@@ -63,7 +66,7 @@ export class ClientEntries<Type extends { idle: unknown[] }> {
 
 /**
  * A client's request, from the moment it becomes an entry until its callback has the response. It waits for
- * one result at a time, and whoever runs the entry watches its deadline. So it needs no `Operation`.
+ * one result at a time, and the service that runs the entry enforces the deadline. So it needs no `Operation`.
  */
 export abstract class ClientEntry<Response> implements Handler {
   /** Where it goes once it has ended. */

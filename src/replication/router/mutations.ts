@@ -44,7 +44,10 @@ export class Mutations {
     this.#options = options
   }
 
-  /** Makes `into` the mutation for an operation, without stamp and context. Its operand is still the caller's memory. */
+  /**
+   * Makes `into` the mutation for an operation, without stamp and context. Its operand is still the
+   * caller's memory.
+   */
   of(
     bucket: ResolvedBucket,
     operation: TransactOperation,

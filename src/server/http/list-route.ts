@@ -1,9 +1,9 @@
 /**
  * `GET /v1/kv/{bucket}`: one page of keys or, with `Accept: application/x-ndjson`, the whole bucket
  * with one key per line. A stream requests the next page only when the client has received the one
- * before. It stops when the client disconnects, or loses its role or its credentials. A stream that fails ends with a line
- * `{"problem":...}` and closes the connection in the middle of the response, so that it does not
- * look complete. A stream may degrade after its headers were sent. So it has one line
+ * before. It stops when the client disconnects, or loses its role or its credentials. A stream that
+ * fails ends with a line `{"problem":...}` and closes the connection in the middle of the response, so
+ * that it does not look complete. A stream may degrade after its headers were sent. So it has one line
  * `{"degraded":true}`, before the keys of its first degraded page.
  */
 import { SunwiseError } from '../../base/errors.ts'
