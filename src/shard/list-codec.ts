@@ -21,7 +21,7 @@ import { Limits } from '../config.ts'
 import type { KeySelection } from './key-range.ts'
 
 /** `whole` does not split partitions between pages. */
-const ListFlag = { withValues: 1, whole: 2, reverse: 4 } as const
+const ListFlag = { withValues: 1, whole: 2, reverse: 4, valueless: 8 } as const
 const pageHeadBytes = 8
 const writer = new ByteWriter()
 
@@ -34,6 +34,11 @@ export type ReplicaListRequest = KeySelection & {
   /** Approximate size of the response. It has at least one key. */
   readonly bytesMax: number
   readonly withValues: boolean
+  /**
+   * Another replica sends the values. They still count against `bytesMax`. Otherwise this page would reach
+   * much further than the other, and its further records would be read in vain.
+   */
+  readonly isValueless?: boolean | undefined
   /**
    * Set if this node's own replica is the only one. The response then has only keys that are live
    * at `nowMs`, and without `withValues` it may leave out their sets. With `wholePartitions` it
@@ -56,10 +61,11 @@ export type ShardPage = {
 
 /** Returns the entry for a request. The caller sets its deadline, and releases it. */
 export function encodeList(request: ReplicaListRequest): KeyEntry {
-  const { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, sole } = request
+  const { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, isValueless, sole } = request
   writer.clear(Number.POSITIVE_INFINITY)
   writer.u8(
     (withValues ? ListFlag.withValues : 0) |
+      (isValueless === true ? ListFlag.valueless : 0) |
       (sole?.wholePartitions === true ? ListFlag.whole : 0) |
       (bounds?.isReverse === true ? ListFlag.reverse : 0),
   )
@@ -89,7 +95,8 @@ export function decodeList(entry: KeyEntry): ReplicaListRequest | undefined {
   const bounds = from && to && { from, to, isReverse: (flags & ListFlag.reverse) !== 0 }
   const sole = nowMs === 0 ? undefined : { nowMs, wholePartitions: (flags & ListFlag.whole) !== 0 }
   const withValues = (flags & ListFlag.withValues) !== 0
-  return { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, sole }
+  const isValueless = (flags & ListFlag.valueless) !== 0
+  return { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, isValueless, sole }
 }
 
 /** Returns the partitions of a `list` entry that is well formed. */

@@ -164,13 +164,13 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
       const before = await counts()
       const paths = Array.from(
         { length: 200 },
-        (_, index) => `/v1/kv/default${index % 5 === 0 ? '?limit=1' : '/pooled'}`,
+        (_, index) => `/v1/kv/default${index % 5 === 0 ? '?limit=1000' : '/pooled'}`,
       )
       for (const { status } of await Promise.all(paths.map((path) => requestAt(proxy.port, pool, 'GET', path))))
         assert.equal(status, 200)
       pool.destroy()
       const [handedOver, connections] = (await counts()).map((count, index) => count - before[index]!)
-      assert.equal(handedOver, 40 + 1, 'Only the lists and one scrape were handed over')
+      assert.equal(handedOver, 40 + 1, 'Only the long lists and one scrape were handed over')
       assert.ok(connections! <= 20, `The proxy reuses its connections, but opened ${connections}`)
     })
   }

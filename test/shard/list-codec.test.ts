@@ -14,7 +14,7 @@ import { pageResultOf } from '../support/pages.ts'
 
 const none = new Uint8Array(0)
 const plain: ReplicaListRequest = {
-  ...{ partitions: [3, 0x104], bucketId: 7, limit: 10, bytesMax: 0x100, withValues: true },
+  ...{ partitions: [3, 0x104], bucketId: 7, limit: 10, bytesMax: 0x100, withValues: true, isValueless: false },
   ...{ prefix: none, after: undefined, bounds: undefined, sole: undefined },
 }
 const bounds = { from: Uint8Array.of(0xb1), to: Uint8Array.of(0xb2, 0), isReverse: true }
@@ -30,7 +30,8 @@ test('A list and its page have a fixed encoding', () => {
 })
 
 test('decodeList() reverses the encoding, and refuses other lengths and another first partition', () => {
-  for (const request of [plain, full, { ...plain, sole: { nowMs: 2 ** 41, wholePartitions: false } }]) {
+  const valueless = { ...plain, withValues: false, isValueless: true }
+  for (const request of [plain, full, valueless, { ...plain, sole: { nowMs: 2 ** 41, wholePartitions: false } }]) {
     assert.deepEqual(decodeList(encodeList(request)), request)
     const { body } = encodeList(request)
     for (let bytes = 0; bytes < body.length + 4; bytes++) {

@@ -68,6 +68,19 @@ test('The key orders of lists by prefix stay within their memory, and are droppe
   assert.equal(budget.listBytes, 0)
 })
 
+test('A page whose values another replica sends ends where the page of that replica ends', () => {
+  const lists = new ListFixture({ seed: 5, segments: 48, hasTables: false })
+  lists.put(Array.from({ length: 200 }, (_, index) => `{one}${1000 + index}`))
+  const { fixture } = lists
+  const range = { partitions: [partitionOfKey(bytesOf('{one}'))], prefix: bytesOf('{one}'), after: undefined }
+  const [withValues, valueless, keysOnly] = [{ withValues: true }, { isValueless: true }, {}].map((kind) => {
+    const request = { ...range, bucketId: bucketOf().id, limit: 200, bytesMax: 2000, withValues: false, ...kind }
+    return textOf(fixture.wait<StoredPage>((done) => fixture.replica.list(request, 1000, done)).response!.end!)
+  })
+  assert.equal(valueless, withValues)
+  assert.ok(keysOnly! > withValues!)
+})
+
 test('A small partition with a key order is listed in one piece, also after many deletes', () => {
   const lists = new ListFixture({ seed: 5, segments: 48, hasTables: false })
   const names = Array.from({ length: 3000 }, (_, index) => `{one}${1000 + index}`)

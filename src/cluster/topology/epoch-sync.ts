@@ -8,8 +8,9 @@
  *   catching up  a member that the change did not wait for was stopped, paused or cut off. It
  *                notices each of these itself, and queries all members for their epoch. It has caught
  *                up when a majority of the voters has responded and it has applied the latest
- *                epoch. It aborts after `catchUpMs`, because a node that is cut off must still serve.
- *                Requests wait meanwhile, unless the node was cut off together with its site
+ *                epoch. It aborts if that majority is silent for `catchUpMs`, because a node that is
+ *                cut off must still serve. Requests wait meanwhile, unless the node was cut off together
+ *                with its site
  *
  * Queries are repeated on each tick, so the member that responds keeps no state for them.
  *
@@ -24,6 +25,8 @@ import type { Topology } from './topology.ts'
 /** Longest time that a change waits for a member that does not respond. */
 export const waitMs = 2000
 export const catchUpMs = 1000
+/** The further time in which a node that knows of a later epoch fetches and applies it. A busy node needs seconds. */
+export const fetchMsMax = 4000
 /**
  * A longer gap between two ticks counts as a pause of this process. The gap is shorter than
  * `waitMs`, so a node notices every pause during which a change could have stopped waiting for it.
@@ -167,8 +170,10 @@ export class EpochSync {
     const { nodeId: self, appliedEpoch, isAlive, isSuspect } = this.#options
     if (this.#catchUp !== undefined) {
       const { epochs, untilMs } = this.#catchUp
-      const isDone = this.#isMajority((voter) => epochs.has(voter)) && appliedEpoch() >= Math.max(...epochs.values())
-      if (isDone || nowMs >= untilMs) this.#catchUp = undefined
+      const isOver = this.#isMajority((voter) => epochs.has(voter))
+        ? appliedEpoch() >= Math.max(...epochs.values()) || nowMs >= untilMs + fetchMsMax
+        : nowMs >= untilMs
+      if (isOver) this.#catchUp = undefined
     }
     // A member that has just returned requests the epoch before the failure detector knows of it.
     const mayServe = (nodeId: string): boolean =>

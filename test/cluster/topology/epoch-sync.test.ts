@@ -1,7 +1,14 @@
 /** Changes that wait for all members, and members that catch up with changes that they missed. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { catchUpMs, EpochSync, epochSyncCodec, pauseMs, waitMs } from '../../../src/cluster/topology/epoch-sync.ts'
+import {
+  catchUpMs,
+  EpochSync,
+  epochSyncCodec,
+  fetchMsMax,
+  pauseMs,
+  waitMs,
+} from '../../../src/cluster/topology/epoch-sync.ts'
 import type { TopologyMember } from '../../../src/cluster/topology/topology.ts'
 
 const names = ['a', 'b', 'c']
@@ -117,6 +124,15 @@ test('EpochSync: a member that gets no response stops catching up, and ignores m
   for (const bytes of [[], valid.subarray(0, -1), valid.with(0, 0), [...valid, 0]])
     c.sync.receive('a', Uint8Array.from(bytes), state.nowMs)
   assert.equal(c.recorded, 0)
+  assert.ok(c.sync.isCatchingUp(state.nowMs))
+  pass(tickMs)
+  assert.ok(!c.sync.isCatchingUp(state.nowMs))
+})
+
+test('EpochSync: a member that knows of a later epoch keeps catching up, but not for ever', () => {
+  const { state, c, pass, change } = cluster()
+  change()
+  pass(catchUpMs + fetchMsMax)
   assert.ok(c.sync.isCatchingUp(state.nowMs))
   pass(tickMs)
   assert.ok(!c.sync.isCatchingUp(state.nowMs))

@@ -30,7 +30,7 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
     const paths = Array.from({ length: 12 }, () => `/v1/kv/${bucket}/key${keys++}`)
     const put = (path: string): Promise<void> =>
       until('the write is accepted', async () => {
-        const response = await fixture.request('c', 'PUT', `${path}?w=quorum`, 'value')
+        const response = await fixture.request('c', 'PUT', `${path}?w=quorum&timeout=20s`, 'value')
         assert.ok(response.status === 204 || response.status === 503, response.body.toString())
         return response.status === 204
       })
