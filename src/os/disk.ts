@@ -2,7 +2,7 @@
  * Implements `Disk` with node:fs, below one root directory.
  *
  * `writeNow` copies into the page cache and takes a few microseconds. A sync runs inline while
- * syncs are fast (see `InlineSyncPolicy`), and otherwise on the thread pool. `ReadScheduler` makes
+ * syncs are fast, and otherwise on the thread pool. `ReadScheduler` makes
  * that choice for `readHandle`. All other operations that wait for the device use the pool.
  *
  * Errors: no space or quota is DISK_FULL, no free file descriptor is OVERLOADED, everything else is
@@ -39,13 +39,11 @@ import { Limits } from '../config.ts'
 import type { Disk, DiskFile, Done, ReadDone } from '../env.ts'
 import { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
-import { InlineSyncPolicy } from './inline-sync-policy.ts'
 import { makeDirectories } from './make-directory.ts'
 import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
 import { ReadScheduler, type ScheduledRead } from './read-scheduler.ts'
 import { performance } from './real-time.ts'
 import { isDescriptorShortage } from './resource-limits.ts'
-import { runDelayMs } from './run-delay.ts'
 import { fdatasync, fdatasyncSync, fsync, fsyncSync } from './syncs.ts'
 
 /** Zeros that `zeroFill` writes at a time. */
@@ -94,7 +92,8 @@ export type HostDiskOptions = {
 export class HostDisk implements Disk {
   readonly #root: string
   readonly #pinned: PinnedDirectory | undefined
-  readonly syncPolicy: InlineSyncPolicy = new InlineSyncPolicy()
+  /** The moving average of the durations of small syncs. An unknown disk counts as fast. */
+  syncMs = 0
   readonly timer: DiskTimer
   readonly maySyncInline: boolean
 
@@ -422,6 +421,13 @@ export function syncDirectoryNow(full: string): void {
  * pool does it.
  */
 const inlineBytesMax = 512 * 1024
+/**
+ * Syncs run inline while they take less than this on average. The pool costs two more wake-ups and a dozen
+ * system calls. But on a slower disk, lists and unsynced writes would wait too long for the blocked thread.
+ */
+const inlineSyncMsMax = 2
+/** The weight of a sync in that average. */
+const syncWeight = 1 / 64
 class HostFile implements DiskFile {
   readonly path: string
   readonly handle: number
@@ -534,22 +540,24 @@ class HostFile implements DiskFile {
   sync(done: Done): void {
     this.#checkOpen()
     if (this.#failure !== undefined) return done(this.#failure)
-    const { syncPolicy, timer, maySyncInline } = this.#disk
+    const disk = this.#disk
+    const { timer } = disk
     const startMs = performance.now()
     const isSmall = this.#unsyncedBytes <= inlineBytesMax
+    const measure = (): void => {
+      if (isSmall) disk.syncMs += syncWeight * (performance.now() - startMs - disk.syncMs)
+    }
     this.#unsyncedBytes = 0
-    if (maySyncInline && syncPolicy.isInline && isSmall) {
-      const delayedMs = runDelayMs()
+    if (disk.maySyncInline && disk.syncMs < inlineSyncMsMax && isSmall) {
       this.#syncInline()
-      const durationMs = performance.now() - startMs
-      syncPolicy.add(durationMs - (runDelayMs() - delayedMs), true)
+      measure()
       return done(this.#failure)
     }
     this.#inFlight++
     const call = timer.begin(isSmall ? Limits.diskSlowMs : Limits.diskSlowBulkMs)
     fdatasync(this.handle, (cause) => {
       timer.end(call)
-      if (isSmall) syncPolicy.add(performance.now() - startMs, false)
+      measure()
       if (cause !== null) this.#recordSync(cause)
       this.#onCompleted()
       // The kernel reports a lost page only once. If another sync of this file got the error,

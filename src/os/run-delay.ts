@@ -18,11 +18,11 @@ export function runDelayFile(): number {
 }
 
 /**
- * Returns how many milliseconds a thread was ready to run but had no CPU. Measures the calling
- * thread, or the owner of `file`. Returns 0 if the system does not count this. A call takes a few
+ * Returns how many milliseconds a thread was ready to run but had no CPU. Measures the owner
+ * of `file`. Returns 0 if the system does not count this. A call takes a few
  * microseconds.
  */
-export function runDelayMs(file = runDelayFile()): number {
+export function runDelayMs(file: number): number {
   if (file < 0) return 0
   try {
     const bytes = readSync(file, buffer, 0, buffer.length, 0)

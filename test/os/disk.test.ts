@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { DiskFile } from '../../src/env.ts'
 import { diskError, HostDisk } from '../../src/os/disk.ts'
-import { InlineSyncPolicy } from '../../src/os/inline-sync-policy.ts'
+import { performance } from '../../src/os/real-time.ts'
 import { diskSuite } from '../conformance/disk-suite.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
@@ -41,8 +41,7 @@ test('HostDisk creates files and directories that other users cannot access', (t
 test('HostDisk: a sync on the thread pool works like an inline one and allows writes meanwhile', async (t) => {
   const directory = temporaryDirectory(t)
   const disk = new HostDisk(directory)
-  for (let sync = 0; sync < 2; sync++) disk.syncPolicy.add(50, true)
-  assert.equal(disk.syncPolicy.isInline, false)
+  disk.syncMs = 50
   const file = disk.createNow('a')
   file.writeNow(new Uint8Array([1]), 0, 1, 0)
   let isBack = false
@@ -63,7 +62,7 @@ test('HostDisk: a failed sync on the thread pool is final and fails concurrent s
   skip: !isLinux,
 }, async () => {
   const disk = new HostDisk('/dev')
-  for (let sync = 0; sync < 2; sync++) disk.syncPolicy.add(50, true)
+  disk.syncMs = 50
   const file = disk.openNow('null')
   const results = await Promise.all(
     [1, 2].map(() => new Promise<SunwiseError | undefined>((resolve) => file.sync(resolve))),
@@ -119,66 +118,31 @@ test('diskError() names the operation and path, keeps the cause and marks tempor
   }
 })
 
-test('InlineSyncPolicy stays inline while at most one of the last 128 syncs took 1 ms or more', () => {
-  const syncPolicy = new InlineSyncPolicy()
-  for (let sync = 0; sync < 1000; sync++) {
-    syncPolicy.add(sync % 128 === 5 ? 40 : 0.15, true)
-    assert.equal(syncPolicy.isInline, true, `after ${sync} syncs`)
+test('HostDisk syncs inline while syncs are fast on average, and follows the disk in both directions', async (t) => {
+  const disk = new HostDisk(temporaryDirectory(t))
+  const file = disk.createNow('a')
+  t.after(() => file.close())
+  let [nowMs, stepMs] = [0, 0]
+  t.mock.method(performance, 'now', () => (nowMs += stepMs))
+  /** Returns how many of the syncs ran inline. Each reading of the clock advances it by `durationMs`. */
+  const inlineOf = async (syncs: number, durationMs: number): Promise<number> => {
+    stepMs = durationMs
+    let inline = 0
+    for (let sync = 0; sync < syncs; sync++) {
+      const { promise, resolve } = Promise.withResolvers<void>()
+      let isInline = true
+      file.sync(() => {
+        if (isInline) inline++
+        resolve()
+      })
+      isInline = false
+      await promise
+    }
+    return inline
   }
-  syncPolicy.add(1, true)
-  assert.equal(syncPolicy.isInline, false)
-})
-
-test('InlineSyncPolicy leaves inline mode at the second slow sync, even after few syncs', () => {
-  const syncPolicy = new InlineSyncPolicy()
-  syncPolicy.add(3, true)
-  assert.equal(syncPolicy.isInline, true)
-  syncPolicy.add(0.2, true)
-  syncPolicy.add(3, true)
-  assert.equal(syncPolicy.isInline, false)
-})
-
-/** Returns a policy that slow syncs have just moved to the thread pool. */
-function pooledPolicy(): InlineSyncPolicy {
-  const syncPolicy = new InlineSyncPolicy()
-  for (let sync = 0; sync < 2; sync++) syncPolicy.add(9, true)
-  assert.equal(syncPolicy.isInline, false)
-  return syncPolicy
-}
-
-/**
- * Adds pool syncs of one duration until the policy is inline again, at most `most`. Returns their
- * number.
- */
-function syncsUntilInline(syncPolicy: InlineSyncPolicy, durationMs: number, most = 100_000): number {
-  let syncs = 0
-  for (; !syncPolicy.isInline && syncs < most; syncs++) syncPolicy.add(durationMs, false)
-  return syncs
-}
-
-test('InlineSyncPolicy returns to inline mode when enough pool syncs are fast, even on a busy processor', () => {
-  assert.equal(syncsUntilInline(pooledPolicy(), 5, 50_000), 50_000, 'a slow device stays on the pool')
-  assert.equal(syncsUntilInline(pooledPolicy(), 0.7), 256)
-  const busy = pooledPolicy()
-  for (let sync = 0; sync < 10_000 && !busy.isInline; sync++) busy.add(sync % 9 === 0 ? 0.3 : 4, false)
-  assert.equal(busy.isInline, false, 'fourteen of 128 are fast')
-  for (let sync = 0; sync < 16; sync++) busy.add(0.3, false)
-  assert.equal(busy.isInline, true)
-  // Syncs that started on the pool say nothing about inline syncs.
-  for (let sync = 0; sync < 50; sync++) busy.add(5, false)
-  assert.equal(busy.isInline, true)
-})
-
-test('InlineSyncPolicy backs off after each failed return to inline mode and resets after success', () => {
-  const syncPolicy = pooledPolicy()
-  const waits: number[] = []
-  for (let attempt = 0; attempt < 9; attempt++) {
-    waits.push(syncsUntilInline(syncPolicy, 0.3))
-    for (let sync = 0; sync < 2; sync++) syncPolicy.add(9, true)
-  }
-  assert.deepEqual(waits, [256, 512, 1024, 2048, 4096, 8192, 16_384, 16_384, 16_384])
-  syncsUntilInline(syncPolicy, 0.3)
-  for (let sync = 0; sync < 1024; sync++) syncPolicy.add(0.2, true)
-  for (let sync = 0; sync < 2; sync++) syncPolicy.add(9, true)
-  assert.equal(syncsUntilInline(syncPolicy, 0.3), 128)
+  assert.equal((await inlineOf(20, 0.1)) + (await inlineOf(2, 5)) + (await inlineOf(20, 0.1)), 42)
+  await inlineOf(50, 10)
+  assert.equal(await inlineOf(20, 10), 0)
+  await inlineOf(150, 0.1)
+  assert.equal(await inlineOf(20, 0.1), 20)
 })
