@@ -1,7 +1,10 @@
 /**
- * The main loop of a thread that serves ring buffers. It works while there are frames, then polls
- * for a moment, then announces sleep and waits for the bell. Polling takes a few microseconds,
- * while a wake through the event loop takes 30 to 80. Sockets and timers run between iterations.
+ * The main loop of a thread that serves ring buffers. It works while there are frames, then announces
+ * sleep and waits for the bell. Sockets and timers run between iterations.
+ *
+ * A wake-up through the event loop takes 30 to 80 microseconds. So if its last sleep was very short, the
+ * thread polls for a moment before the next one, like the haltpoll idle driver of Linux. A thread that waits
+ * for a disk or the network would poll in vain.
  *
  * A thread whose frames have to wait for other threads does not keep looping, because those threads
  * may need the CPU. It checks again after `blockedRetryMs`, or when something schedules an
@@ -17,15 +20,17 @@ import type { ThreadLinks } from './thread-links.ts'
  * threads do not starve a third one on two cores.
  */
 const pollMs = 0.02
+/** Polling might have avoided a sleep of this length, which includes the wake-up. */
+const shortSleepMs = 0.15
 
 /** Delay before a thread that is blocked checks again, in milliseconds. */
 const blockedRetryMs = 1
 
 /**
- * The result of an iteration. `worked`: frames were handled. `idle`: there were none. `blocked`:
- * frames have to wait for other threads.
+ * The result of an iteration. `worked`: frames were handled. `idle`: there were none. `unfinished`: another
+ * iteration must follow. `blocked`: frames have to wait for other threads.
  */
-export type IterationResult = 'worked' | 'idle' | 'blocked'
+export type IterationResult = 'worked' | 'idle' | 'unfinished' | 'blocked'
 
 /**
  * Maximum time that an iteration spends on frames, in milliseconds. Sockets and timers run
@@ -38,10 +43,13 @@ export class ThreadLoop {
   readonly #work: () => IterationResult
   #timer: Timer | undefined
   #isScheduled = false
+  #isWorking = false
   #isBlocked = false
-  #isAsleep = false
   #isStopped = false
-  #lastWorkMs = 0
+  /** When the thread announced its sleep. Undefined while it is awake. */
+  #asleepSinceMs: number | undefined
+  #shouldPoll = false
+  #pollsUntilMs = 0
   iterations = 0
 
   /** `work` drains the ring buffers and handles the frames. */
@@ -56,6 +64,11 @@ export class ThreadLoop {
     if (this.#isScheduled || this.#isStopped) return
     this.#isScheduled = true
     setImmediate(this.#scheduled)
+  }
+
+  /** Has frames published. A running iteration does that at its end anyway. */
+  readonly publishSoon = (): void => {
+    if (!this.#isWorking) this.schedule()
   }
 
   stop(): void {
@@ -75,20 +88,22 @@ export class ThreadLoop {
 
   #iterate(): void {
     if (this.#isStopped) return
-    if (this.#isAsleep) {
-      this.#isAsleep = false
+    if (this.#asleepSinceMs !== undefined) {
+      this.#shouldPoll = performance.now() - this.#asleepSinceMs < shortSleepMs
+      this.#asleepSinceMs = undefined
       this.#links.awake()
     }
+    this.#isWorking = true
     const result = this.#work()
+    this.#isWorking = false
     this.#links.publish()
     const endMs = performance.now()
     this.iterations++
-    if (result === 'worked') this.#lastWorkMs = endMs
+    if (result === 'worked' && this.#shouldPoll) this.#pollsUntilMs = endMs + pollMs
     if (this.#isScheduled) return
     if (result === 'blocked') this.#waitAMoment()
-    else if (result === 'worked' || endMs - this.#lastWorkMs < pollMs) this.schedule()
-    else if (this.#links.prepareSleep()) this.#isAsleep = true
-    else this.schedule()
+    else if (result === 'unfinished' || endMs < this.#pollsUntilMs || !this.#links.prepareSleep()) this.schedule()
+    else this.#asleepSinceMs = endMs
   }
 
   #waitAMoment(): void {

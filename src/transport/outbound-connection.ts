@@ -53,9 +53,6 @@ import { StallTimeout } from './stall-timeout.ts'
  */
 const shortStaysMax = 3
 
-/** A message of this size fills a packet, so it gains nothing from waiting for others. */
-const packetBytes = 1400
-
 export class OutboundConnection {
   readonly address: string
   readonly #priority: Priority
@@ -145,8 +142,8 @@ export class OutboundConnection {
     this.usedMs = nowMs
     this.#unheardSinceMs = Math.min(this.#unheardSinceMs, nowMs)
     counters.messagesSent++
-    if (message.length >= packetBytes && this.#state === 'up') this.#flush()
-    else this.#flushSoon()
+    // Messages that follow before this write has ended share the next one.
+    if (this.#state === 'up') this.#flush()
     return true
   }
 

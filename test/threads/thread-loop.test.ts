@@ -1,7 +1,7 @@
 /** ThreadLoop runs while there is work, sleeps without work, and wakes by the bell. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { setImmediate as nextIteration } from 'node:timers/promises'
+import { setTimeout as delay, setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../src/base/ring-buffer.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { Limits } from '../../src/config.ts'
@@ -34,7 +34,8 @@ class Fixture implements Disposable {
       this.behindDrain()
       if (this.busyIterations > 0) this.busyIterations--
       if (this.isBlocked) return 'blocked'
-      return messages > 0 || this.busyIterations > 0 ? 'worked' : 'idle'
+      if (this.busyIterations > 0) return 'unfinished'
+      return messages > 0 ? 'worked' : 'idle'
     })
     this.front.handle(
       () => {},
@@ -90,6 +91,19 @@ test('ThreadLoop sleeps without work and wakes for a message', async () => {
   fixture.send()
   assert.equal(fixture.frontBell.bellsRung, 2)
   await until('the next message wakes it, too', () => fixture.commands === 2)
+})
+
+test('ThreadLoop takes one iteration for a message after a long sleep, also if it responds', async () => {
+  using fixture = new Fixture()
+  fixture.behindDrain = fixture.loop.publishSoon
+  fixture.loop.schedule()
+  await fixture.asleep()
+  await delay(5)
+  const { iterations } = fixture.loop
+  fixture.send()
+  await until('the message wakes the loop', () => fixture.commands === 1)
+  await fixture.asleep()
+  assert.equal(fixture.loop.iterations, iterations + 1)
 })
 
 test('ThreadLoop keeps running without a bell while there is work', async () => {

@@ -281,7 +281,7 @@ export class MemberRunner {
           ? this.#runtime.notices.receive(caller, u8, start)
           : server.receive(caller, u8, i32, start),
       (u8, i32, start) => this.#member?.receiveResponse(u8, i32, start),
-      this.#loop.schedule,
+      this.#loop.publishSoon,
     )
     this.#runtime.connect(init)
     this.#runtime.broadcasts.peers = {
