@@ -3,10 +3,12 @@
  * The shard of a single node writes it, and in a cluster the coordinator.
  *
  *     0 u32 siblings   4 u32 x 2 digest, which is the ETag   12 u64 expiresAtMs   20 u64 modifiedAtMs
- *    28 the context without its mac (versions/context.ts)
+ *    28 the context without its mac (versions/context.ts) | the key
  *
- * The body is empty if the key has no record. A time of 0 means none.
+ * The body is empty if the key has no record. A time of 0 means none. The mac covers the key, which the
+ * summary repeats so that a write need not keep its entry while it waits.
  */
+import { copyBytes } from '../base/bytes.ts'
 import { putTwoWords } from '../storage/record.ts'
 import type { RecordCursor } from '../storage/record-cursor.ts'
 import { contextVectorOf, encodeSeen, seenBytes } from '../versions/context.ts'
@@ -20,6 +22,7 @@ import {
   type Seen,
   type Version,
 } from '../versions/version-set.ts'
+import type { KeyEntry } from './entry.ts'
 import type { Result } from './result.ts'
 
 export const SummaryAt = { siblings: 0, digest: 4, expiresAtMs: 12, modifiedAtMs: 20, context: 28 } as const
@@ -27,25 +30,27 @@ const sum = new DigestSum()
 
 function write(
   result: Result,
-  partition: number,
+  entry: KeyEntry,
   seen: Seen,
   actors: ActorTable,
   siblings: number,
   etag: Digest,
 ): number {
-  const { u8, i32, bodyStart } = result.create(0, SummaryAt.context + seenBytes(seen))
+  const keyAt = SummaryAt.context + seenBytes(seen)
+  const { u8, i32, bodyStart } = result.create(0, keyAt + entry.keyBytes)
   const word = bodyStart >>> 2
   i32[word] = siblings
   i32[word + 1] = etag.low
   i32[word + 2] = etag.high
-  encodeSeen(u8, bodyStart + SummaryAt.context, partition, seen, actors)
+  encodeSeen(u8, bodyStart + SummaryAt.context, entry.partition, seen, actors)
+  copyBytes(entry.u8, entry.keyStart, u8, bodyStart + keyAt, entry.keyBytes)
   return word + 3
 }
 
 /** Writes the summary of a common record that a write has made. */
-export function summarizeRecord(result: Result, partition: number, record: RecordCursor, isLive: boolean): Result {
+export function summarizeRecord(result: Result, entry: KeyEntry, record: RecordCursor, isLive: boolean): Result {
   record.digest(sum, false)
-  const word = write(result, partition, record.seen, record, isLive ? 1 : 0, sum)
+  const word = write(result, entry, record.seen, record, isLive ? 1 : 0, sum)
   const modifiedAtMs = record.isTombstone || !record.hasStamp ? 0 : Math.floor(record.stamp.timeUs / 1000)
   putTwoWords(result.i32, putTwoWords(result.i32, word, isLive ? record.expiresAtMs : 0), modifiedAtMs)
   return result
@@ -54,14 +59,14 @@ export function summarizeRecord(result: Result, partition: number, record: Recor
 /** Writes the summary of any set. `returned` is from `returnedToWriter`, and `live` is what a read returns. */
 export function summarizeSet(
   result: Result,
-  partition: number,
+  entry: KeyEntry,
   returned: ReturnedSet,
   actors: ActorTable,
   live: readonly Version[],
   written: Version | undefined,
 ): Result {
   const seen = { ...returned, vector: contextVectorOf(returned) }
-  const word = write(result, partition, seen, actors, live.length, digest(returned, actors))
+  const word = write(result, entry, seen, actors, live.length, digest(returned, actors))
   const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
   putTwoWords(result.i32, putTwoWords(result.i32, word, expiresAtMs), modifiedAtMsOf(written) ?? 0)
   return result

@@ -190,10 +190,12 @@ test('Write summary: has a fixed encoding, which is the same for a cursor and fo
   const etag = toHex(new Uint8Array(Uint32Array.of(low, high).buffer))
   const expected = hex(
     `01000000 ${etag} 6100000000000000 8000000000000000`,
-    `03 0e00 0100 ${stampHex} a1000000 a2000000 090000000000`,
+    `03 0e00 0100 ${stampHex} a1000000 a2000000 090000000000 6b`,
   )
-  assert.equal(toHex(summarizeRecord(new Result(), 14, cursor, true).body), expected)
-  assert.equal(toHex(summarizeSet(new Result(), 14, set, actors, set.versions, set.versions[0]).body), expected)
+  const entry = new KeyEntry().create(FrameKind.write, 1, Uint8Array.of(0x6b), 0)
+  entry.slot = 14 * (Limits.slots / Limits.partitions)
+  assert.equal(toHex(summarizeRecord(new Result(), entry, cursor, true).body), expected)
+  assert.equal(toHex(summarizeSet(new Result(), entry, set, actors, set.versions, set.versions[0]).body), expected)
 })
 
 fuzz('a batch of any bytes is refused, or has frames, failures and receipts that can be read', () => {

@@ -82,9 +82,9 @@ export class RouterFixture {
 
   /** Responds that the key has seen the counter 9 of one actor. */
   respondToWrite(frame: SentFrame, isDurable = true): void {
-    const { partition } = new KeyEntry().moveTo(frame.u8, frame.i32, 0)
+    const entry = new KeyEntry().moveTo(frame.u8, frame.i32, 0)
     const set = { ...emptyVersionSet, vector: [{ actor: 0, counter: 9 }] }
-    const result = summarizeSet(new Result(), partition, set, actors, [], undefined)
+    const result = summarizeSet(new Result(), entry, set, actors, [], undefined)
     result.flags = isDurable ? ResultFlag.durable : 0
     this.#respond(frame, result)
   }

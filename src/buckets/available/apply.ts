@@ -109,7 +109,7 @@ export class AvailableApplier implements Applier {
     if (isReplicated) {
       result.create(0, record.portableBytes).closedMs = closedMs
       record.storePortable(result.u8, result.i32, result.bodyStart)
-    } else summarizeRecord(result, partition, record, record.isLive(nowMs))
+    } else summarizeRecord(result, entry, record, record.isLive(nowMs))
     return writer.respond((hadValue ? ResultFlag.hadValue : 0) | writer.resyncingFlag, sync, true)
   }
 
@@ -180,7 +180,7 @@ export class AvailableApplier implements Applier {
     else {
       const written = set.versions.findLast((version) => version.actor === actor)
       const returned = returnedToWriter(set, written)
-      summarizeSet(result, entry.partition, returned, store.actors, liveVersions(set, nowMs), written)
+      summarizeSet(result, entry, returned, store.actors, liveVersions(set, nowMs), written)
     }
   }
 

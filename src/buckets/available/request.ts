@@ -1,11 +1,10 @@
 /** Turns the requests to an available bucket into entries, and their results into responses. */
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
+import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result } from '../../batch/result.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
-import { Limits } from '../../config.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
 import { ReceiptUse } from '../../replication/receipts.ts'
 import type {
@@ -35,11 +34,9 @@ export const availableFormat: RecordFormat = {
   etagOf: digestETagOf,
 }
 
-/** A waiting write keeps no larger entry. It needs only the key. */
-const keptBytesMax = 2 * Limits.keyBytesMax + 1024
-const head = new KeyEntry()
-
 class KeyWrite extends ClientEntry<WriteResponse> {
+  #partition = 0
+  #keyBytes = 0
   #isDelete = false
   #needsResponse = true
   #borrows = false
@@ -53,6 +50,8 @@ class KeyWrite extends ClientEntry<WriteResponse> {
   ): void {
     const entry = this.createWrite(FrameKind.write, bucket, key, mutation, options)
     if (entry.has(EntryFlag.replicated) && options.identity?.isRepeat === true) entry.flags |= EntryFlag.repeat
+    this.#partition = entry.partition
+    this.#keyBytes = key.length
     this.#isDelete = mutation.kind === 'delete'
     this.#needsResponse = options.needsResponse !== false
     this.#borrows = options.borrows === true
@@ -60,24 +59,29 @@ class KeyWrite extends ClientEntry<WriteResponse> {
   }
 
   protected override begin(): void {
-    const { entry } = this
     super.begin()
-    // An entry that has ended already has no buffer.
-    if (entry.capacity <= keptBytesMax) return
-    head.derive(entry, entry.kind, entry.flags, 0)
-    entry.release()
-    entry.copy(head)
+    // The next request gets the same buffer, while it is still in the processor's cache.
+    this.entry.release()
   }
 
   onResult(result: Result | SunwiseError): void {
     if (!(result instanceof Result)) return this.deliver(result, undefined)
     const { responses, sharedRouting, onDegraded } = this.parts
-    const { entry } = this
+    const { id } = this.bucket
     if (result.receiptBytes === 0 && !this.#needsResponse) return this.deliver(undefined, undefined)
-    const confirmation = responses.confirmationOf(result, sharedRouting.at(entry.partition))
+    const confirmation = responses.confirmationOf(result, sharedRouting.at(this.#partition))
     if (confirmation.isDegraded) onDegraded?.('write')
     if (!this.#needsResponse) return this.deliver(undefined, undefined)
-    this.deliver(undefined, new SummaryResponse(responses, entry, result, confirmation, this.#isDelete, this.#borrows))
+    const response = new SummaryResponse(
+      responses,
+      id,
+      this.#keyBytes,
+      result,
+      confirmation,
+      this.#isDelete,
+      this.#borrows,
+    )
+    this.deliver(undefined, response)
   }
 }
 

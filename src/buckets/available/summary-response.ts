@@ -1,6 +1,5 @@
 /** Turns the result of a put or a delete into its response. */
-import { copyBytes, u32At, u64At } from '../../base/bytes.ts'
-import type { KeyEntry } from '../../batch/entry.ts'
+import { u32At, u64At } from '../../base/bytes.ts'
 import { type Result, ResultFlag } from '../../batch/result.ts'
 import { SummaryAt } from '../../batch/write-summary.ts'
 import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
@@ -24,30 +23,30 @@ export class SummaryResponse implements WriteResponse {
   readonly receipt: Receipt
   readonly #responses: ResponseBuilder
   readonly #bucketId: number
-  /** The summary (batch/write-summary.ts), and then the key. */
+  /** The summary (batch/write-summary.ts). */
   readonly #bytes: Uint8Array
   readonly #keyStart: number
   readonly #isBorrowed: boolean
 
   constructor(
     responses: ResponseBuilder,
-    entry: KeyEntry,
+    bucketId: number,
+    keyBytes: number,
     result: Result,
     confirmation: Confirmation,
     isDelete: boolean,
     isBorrowed: boolean,
   ) {
     const { bodyStart, bodyBytes } = result
-    const bytes = responses.bytesFor(bodyBytes + entry.keyBytes, isBorrowed)
+    const bytes = responses.bytesFor(bodyBytes, isBorrowed)
     for (let at = 0; at < bodyBytes; at++) bytes[at] = result.u8[bodyStart + at]!
-    copyBytes(entry.u8, entry.keyStart, bytes, bodyBytes, entry.keyBytes)
     this.siblings = bodyBytes === 0 ? 0 : u32At(bytes, SummaryAt.siblings)
     this.existed = isDelete ? result.has(ResultFlag.hadValue) : undefined
     this.receipt = confirmation.receiptFor(ReceiptUse.write, this.siblings)
     this.#responses = responses
-    this.#bucketId = entry.bucketId
+    this.#bucketId = bucketId
     this.#bytes = bytes
-    this.#keyStart = bodyBytes
+    this.#keyStart = bodyBytes === 0 ? 0 : bodyBytes - keyBytes
     this.#isBorrowed = isBorrowed
   }
 

@@ -137,7 +137,7 @@ class Write extends ReplicatedWrite {
     this.outcome = 'partial'
     this.#incomplete = undefined
     const isLive = record.isLive(record.expiresAtMs === 0 ? 0 : clock.epochMs())
-    summarizeRecord(this.#summary, entry.partition, record, isLive)
+    summarizeRecord(this.#summary, entry, record, isLive)
     this.replicate(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
   }
 
@@ -231,7 +231,7 @@ class Write extends ReplicatedWrite {
     const isOwn = (version: VersionSet['versions'][number]): boolean => version.stamp?.id === stamp.id
     const written = set.versions.find(isOwn)
     const returned = returnedToWriter(set, written, replaced)
-    summarizeSet(this.#summary, this.entry.partition, returned, actors, live, live.find(isOwn) ?? written)
+    summarizeSet(this.#summary, this.entry, returned, actors, live, live.find(isOwn) ?? written)
   }
 
   protected onReplicated(result: Result): void {
