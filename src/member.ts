@@ -66,7 +66,6 @@ import { StabilityRounds, type StabilityRoundsOptions } from './replication/repa
 import { Transfers } from './replication/repair/transfers.ts'
 import { Congestion } from './replication/replica/congestion.ts'
 import { EntryServer } from './replication/replica/entry-server.ts'
-import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import {
   decodePartitionMessage,
@@ -392,7 +391,6 @@ export class ClusterMember {
     this.#entryServer = new EntryServer({
       ...common,
       server: this.#server,
-      credit: new HintCredit(clock),
       congestion,
       leader: this.coordinator.kinds.strong.leader,
       relays: this.coordinator.relays,

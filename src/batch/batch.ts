@@ -18,7 +18,7 @@ import { entryHeaderBytes, KeyEntry, peerFlags } from './entry.ts'
 import { Frame, FrameKind, isResponseKind } from './frame.ts'
 import { Result, resultHeaderBytes } from './result.ts'
 
-export const batchVersion = 6
+export const batchVersion = 7
 export const batchHeaderBytes = 20
 
 /** Appends frames to a growing buffer. */

@@ -3,7 +3,7 @@
  * Each entry has its own, so entries fail alone, and a slow one delays no other.
  *
  *      0 u8 FrameKind   2 u16 ResultFlag   4 u32 id   8 u32 bodyBytes
- *     12 u16 receiptBytes   14 u16 credit   16 u64 closedMs   24 u64 term   32 u32 bootId
+ *     12 u32 receiptBytes   16 u64 closedMs   24 u64 term   32 u32 bootId
  *     36 body padded | receipt (replication/receipts.ts)
  *
  * The body of a failure is the JSON of [code, outcome, message or null, extra or null], in ASCII.
@@ -68,15 +68,6 @@ export class Result extends Frame {
     return (this.flags & flag) !== 0
   }
 
-  /** After a handoff: the number of hints that the node accepts at a time (hint-credit.ts). */
-  get credit(): number {
-    return this.i32[(this.start >>> 2) + 3]! >>> 16
-  }
-
-  set credit(credit: number) {
-    this.i32[(this.start >>> 2) + 3] = this.receiptBytes | (credit << 16)
-  }
-
   /**
    * After a write: stamps before this time get no dot. After a merge: tombstones with stamps before it
    * may be gone. Milliseconds since 1970.
@@ -120,7 +111,7 @@ export class Result extends Frame {
   }
 
   get receiptBytes(): number {
-    return this.i32[(this.start >>> 2) + 3]! & 0xffff
+    return this.i32[(this.start >>> 2) + 3]! >>> 0
   }
 
   /** Size of the whole frame. */
@@ -160,7 +151,7 @@ export class Result extends Frame {
   setReceipt(receipt: Span): this {
     const end = this.receiptStart
     receipt.copyTo(this.allocate(end + receipt.length, end).i32, end >>> 2)
-    this.i32[3] = receipt.length | (this.credit << 16)
+    this.i32[3] = receipt.length
     return this
   }
 

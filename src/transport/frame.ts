@@ -29,7 +29,7 @@ export const frameHeaderBytes = 16
  * Protocol versions that this program supports. Two nodes use the highest version that both
  * support.
  */
-export const protocolVersions = { lowest: 24, highest: 24 } as const
+export const protocolVersions = { lowest: 25, highest: 25 } as const
 /** Maximum length of a response on the connection of a message. The ack of a probe must fit. */
 export const responseBytesMax = 2048
 

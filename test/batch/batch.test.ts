@@ -55,7 +55,7 @@ const receipt = encodeReceipt(4, 3, 1, true, [
   { node: 'n2', isFallback: true, isDurable: false },
 ])
 const result = new Result().createWith(ResultFlag.durable | ResultFlag.conflict, bytesOf('abc')).setReceipt(receipt)
-Object.assign(result, { id: 2, credit: 3, closedMs: 2 ** 40 + 4, term: 5, bootId: 6 })
+Object.assign(result, { id: 2, closedMs: 2 ** 40 + 4, term: 5, bootId: 6 })
 const error = new SunwiseError('NOT_LEADER', 'ä', { outcome: 'none', extra: { term: 5 } })
 const failure = new Result().createFailure(error, error.message)
 const writer = writerOf({ id: 0x71, sequence: 0x73, openFrom: 0x72, timeMs: 0x74 })
@@ -95,7 +95,7 @@ const golden: readonly (readonly [KeyEntry | Result, string])[] = [
   [
     result,
     hex(
-      '80 00 1100 02000000 03000000 1c00 0300 0400000000010000 0500000000000000 06000000 61626300',
+      '80 00 1100 02000000 03000000 1c000000 0400000000010000 0500000000000000 06000000 61626300',
       '883f2bea 04000000 03 01 01 02 02 02000000 6e31 01 02000000 6e32 0000', // receipt
     ),
   ],
@@ -124,7 +124,7 @@ const whole = batchOf(...golden.map(([frame]) => frame))
 
 test('Batch: every kind of frame between nodes has a fixed encoding', () => {
   for (const [frame, bytes] of golden) assert.equal(toHex(bytesOfFrame(frame)), hex(bytes))
-  assert.equal(toHex(whole), hex('06000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
+  assert.equal(toHex(whole), hex('07000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
   const flags = (names: string) => Object.fromEntries(names.split(' ').map((name, bit) => [name, 1 << bit]))
   assert.partialDeepStrictEqual(ResultFlag, flags('durable hadValue resyncing same conflict response mayHaveApplied'))
 })
@@ -141,7 +141,7 @@ test('ReceivedBatch: returns the header and the frames that were written', () =>
     assert.deepEqual(entry[name as 'id'], value, name)
   assert.equal(entry.beganMs(0), began)
   assert.equal(batch.timeoutMsOf(entry), 0x33)
-  assert.deepEqual([acked.credit, acked.closedMs, acked.term, acked.bootId], [3, 2 ** 40 + 4, 5, 6])
+  assert.deepEqual([acked.closedMs, acked.term, acked.bootId], [2 ** 40 + 4, 5, 6])
   assert.deepEqual(new ReceiptCache().of(acked.receiptIn(new Span())).receiptFor(ReceiptUse.read, 1), {
     ...{ acks: 1, replicas: 3, degraded: true, durable: false, epoch: 4, siblings: 1, repaired: 1 },
     nodes: [

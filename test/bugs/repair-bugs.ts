@@ -204,10 +204,10 @@ export const bugs: readonly Bug[] = [
     name: 'floods a returning node with hints',
     patch: {
       file: 'src/replication/repair/hint-store.ts',
-      find: 'let skipsLeft =',
-      replace: 'queue.credit = inFlightMax; $&',
+      find: 'if (response === undefined) window.shrink()',
+      replace: 'if (response === undefined) {}',
     },
-    test: hintStoreTest('retries hints that were refused or unacknowledged while others continue'),
+    test: hintStoreTest('has more hints in flight while the target takes them, and fewer after failures'),
   },
   {
     name: 'reports a peer as equal after it missed a write',

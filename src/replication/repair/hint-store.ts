@@ -26,8 +26,9 @@
  *
  * The target of a hint may be a whole site (../site-links.ts). One replica there then relays it.
  *
- * Sending waits for the repair budget. Each target limits its hints in flight (hint-credit.ts): one
- * at first. This node limits their bytes (repair-window.ts). Each response starts the next hints.
+ * Sending waits for the repair budget, and each response starts the next hints. A window limits the hints in
+ * flight to each target (repair-window.ts). A node that returns gets hints from all others at once, so the
+ * window shrinks while the target is away, and whenever a hint fails.
  */
 import { copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -74,14 +75,6 @@ export type HintStoreOptions = {
 
 /** Memory per hint besides its key: two views, an object, and entries in three tables. */
 const hintHeadBytes = 512
-/** Maximum number of hints in flight to a target, even if it accepts more. */
-const inFlightMax = Limits.repairWindowKeysMax
-/** Hints in flight to a target that has not announced a limit yet. */
-const inFlightFirst = 1
-/** Lost responses do not reduce the limit below this, so that some hints get through. */
-const inFlightMin = 4
-/** A site gets this multiple of its limit, because most of the hints in flight are on the link. */
-const siteCreditFactor = Limits.siteWritesPendingMax / inFlightMax
 const responseTimeoutMs = 5000
 const ownCall: ReplicaCall = { purpose: 'handoff', timeoutMs: responseTimeoutMs }
 /** A hint without a response after this time counts as lost. */
@@ -128,9 +121,6 @@ type Queue = {
   readonly window: RepairWindow
   busy: number
   count: number
-  /** Maximum number of hints in flight. None is sent before `notBeforeMs`. */
-  credit: number
-  notBeforeMs: number
 }
 
 /** The versions that a hint delivers. `hasOwn`: they all come from this node's own replica. */
@@ -276,20 +266,12 @@ export class HintStore implements HintSink {
    * Handles a node's response to a hint. `revision` is the value of `hint.revision` when it was
    * sent.
    */
-  #responded(hint: Hint, revision: number, from: string, credit: number, failure?: SunwiseError): void {
+  #responded(hint: Hint, revision: number, from: string, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
-    if (hint.target === from) this.#recordCredit(from, credit, nowMs)
     if (failure !== undefined) this.#wait(hint, nowMs + retryMs)
     else if (hint.revision !== revision) this.#wait(hint, nowMs)
     else this.#drop(hint, hint.target === from ? 'delivered' : 'droppedOld')
     this.#deliverTo(hint.target, nowMs)
-  }
-
-  #recordCredit(target: string, credit: number, nowMs: number): void {
-    const queue = this.#queues.get(target)
-    if (queue === undefined) return
-    queue.credit = Math.min(inFlightMax, Math.max(inFlightFirst, credit))
-    if (credit === 0) queue.notBeforeMs = nowMs + retryMs
   }
 
   /** Leaves a hint's write to exchanges. */
@@ -321,15 +303,12 @@ export class HintStore implements HintSink {
     if (queue === undefined) return
     const routing = this.#options.routing()
     if (!(queue.site === undefined ? routing.isAlive(target) : routing.isSiteAlive(queue.site))) {
-      // The target announces its limit again when it returns.
-      queue.credit = inFlightFirst
+      queue.window.shrink()
       queue.cursor = undefined
       return
     }
-    if (queue.notBeforeMs > nowMs) return
     let skipsLeft = Math.min(skipsMax, queue.waiting.size)
-    const factor = queue.site === undefined ? 1 : siteCreditFactor
-    while (skipsLeft > 0 && queue.busy < Math.min(factor * queue.credit, queue.window.size)) {
+    while (skipsLeft > 0 && queue.busy < queue.window.size) {
       const hint = nextWaiting(queue)
       if (hint === undefined) return
       if (hint.notBeforeMs <= nowMs) this.#deliver(hint, nowMs)
@@ -410,17 +389,19 @@ export class HintStore implements HintSink {
     if (node === undefined) return retry()
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
-      this.#queues.get(hint.target)!.window.record(state.set.length)
       const call: ReplicaCall = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
       replicas.of(node).merge({ ...this.#mergeOf(hint, bucket, state.set), isRelayed }, call, (error, response) => {
+        const { window } = this.#queues.get(hint.target)!
+        if (response === undefined) window.shrink()
+        else window.record(state.set.length)
         // The site's other replicas would lack the write if its relay failed now.
         if (response?.isDegraded === true) this.#markDirty(hint)
         if (response !== undefined && to === hint.target) hint.sinceMs = readMs
-        if (response !== undefined) this.#responded(hint, revision, to, response.credit)
+        if (response !== undefined) this.#responded(hint, revision, to)
         else if (!(error instanceof CallError)) retry()
         else if (error.reason === 'refused' && site !== undefined && routes.avoidRelay(site, node)) retry()
-        else if (error.reason === 'refused') this.#responded(hint, revision, to, error.credit, error)
-        else if (error.reason === 'timeout') this.#slowDown(hint)
+        else if (error.reason === 'refused') this.#responded(hint, revision, to, error)
+        else if (error.reason === 'timeout') this.#wait(hint, clock.monotonicMs())
         else retry()
       })
     })
@@ -429,13 +410,6 @@ export class HintStore implements HintSink {
   #mergeOf({ bucketId, key }: Hint, bucket: ResolvedBucket, set: Uint8Array): MergeRequest {
     const durability = bucket.durability ?? this.#options.durability
     return { bucketId, key, set, durability }
-  }
-
-  /** Lowers the target's limit after a timeout, which suggests too many hints in flight. */
-  #slowDown(hint: Hint): void {
-    const queue = this.#queues.get(hint.target)!
-    queue.credit = Math.min(queue.credit, Math.max(inFlightMin, queue.credit >>> 1))
-    this.#wait(hint, this.#options.clock.monotonicMs())
   }
 
   /**
@@ -584,8 +558,6 @@ export class HintStore implements HintSink {
         window: new RepairWindow(site !== undefined),
         busy: 0,
         count: 0,
-        credit: inFlightFirst,
-        notBeforeMs: 0,
       }
       this.#queues.set(target, queue)
     }

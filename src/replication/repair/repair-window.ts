@@ -25,6 +25,11 @@ export class RepairWindow {
     return Math.min(this.#keysMax, Math.ceil(Limits.repairWindowBytes / this.#bytesPerKey))
   }
 
+  /** Halves the window, because the receiver is overloaded. It grows again with the next keys. */
+  shrink(): void {
+    this.#bytesPerKey = Limits.repairWindowBytes / Math.ceil(this.size / 2)
+  }
+
   /** Updates the estimate with the size of a key's versions. */
   record(bytes: number): void {
     this.#bytesPerKey = Math.max(1, bytes, this.#bytesPerKey * decay)

@@ -14,10 +14,9 @@ import type { Clock, Crc32 } from '../../env.ts'
 import { decodeList, isWithinLimits, pageBytes, writePage } from '../../shard/list-codec.ts'
 import { recordHasMetadata, recordHeaderBytes } from '../../storage/record.ts'
 import { hasPosition } from '../masks.ts'
-import { bucketNotHere, isTransient, tooLate, wrongEpoch } from '../request-errors.ts'
+import { bucketNotHere, tooLate, wrongEpoch } from '../request-errors.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { Congestion } from './congestion.ts'
-import type { HintCredit } from './hint-credit.ts'
 import { upTo } from './local-shards.ts'
 import type { PeerBatches } from './peer-batches.ts'
 import { notCompared, type ReplicaServer } from './replica-server.ts'
@@ -39,8 +38,6 @@ export type EntryServerOptions = {
   /** Runs entries with the flag `relay` (../coordinator/replications.ts). */
   readonly relays: Service
   readonly server: Pick<ReplicaServer, 'bootIdOf'>
-  /** Limits the hints that this node accepts from others. */
-  readonly credit: HintCredit
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
   readonly repairFirst: (partition: number) => void
   /** Learns of partitions with a key that is too large for this node. */
@@ -64,7 +61,6 @@ class PeerMerge extends Operation {
   #partition = 0
   /** The term of a leader's record, or 0. */
   #term = 0
-  #endHandoff: ((isFine: boolean) => number) | undefined = undefined
 
   constructor(options: EntryServerOptions) {
     super()
@@ -73,11 +69,10 @@ class PeerMerge extends Operation {
 
   protected begin(): void {
     const { entry } = this
-    const { replicas, relays, credit } = this.#options
+    const { replicas, relays } = this.#options
     this.#id = entry.id
     this.#partition = entry.partition
     this.#term = entry.term
-    this.#endHandoff = entry.has(EntryFlag.handoff) ? credit.begin(this.peer) : undefined
     const refusal = this.refusal ?? this.#whyNotMerged()
     if (refusal !== undefined) this.#send(refusal)
     else this.call(entry.has(EntryFlag.relay) ? relays : replicas.own, entry)
@@ -122,10 +117,8 @@ class PeerMerge extends Operation {
   }
 
   #send(result: Result | SunwiseError): void {
-    // A hint that was misrouted or came too early is not a sign of overload.
-    const credit = this.#endHandoff?.(result instanceof Result || isTransient(result))
     this.end()
-    this.#options.batches.respond(this.peer, this.#id, result, credit)
+    this.#options.batches.respond(this.peer, this.#id, result)
   }
 }
 

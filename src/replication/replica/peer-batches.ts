@@ -124,14 +124,13 @@ export class PeerBatches {
   }
 
   /** Sends the result of a node's entry `id`. */
-  respond(node: string, id: number, response: Result | SunwiseError, credit = 0): void {
+  respond(node: string, id: number, response: Result | SunwiseError): void {
     const peer = this.#peerOf(node)
     const result = response instanceof Result ? response : this.#failureOf(response)
     const { u8, i32, start } = this.#append(peer, result.bytes)
     const copy = this.#result.moveTo(u8, i32, start)
     result.copyTo(copy)
     copy.id = id
-    copy.credit = credit
     if (peer.frames.length >= batchBytesMax) this.#send(peer)
   }
 
@@ -217,7 +216,7 @@ export class PeerBatches {
     const isTerm = Number.isInteger(term) && isU53(term as number) && Number.isInteger(partition)
     if (isTerm && (partition as number) >>> 0 < Limits.partitions)
       this.#options.promises.learn(partition as number, term as number)
-    this.#calls.end(id, refusedBy(peer.node, response, result.credit))
+    this.#calls.end(id, refusedBy(peer.node, response))
   }
 
   /** Fails the entries of a batch that no process has received. */

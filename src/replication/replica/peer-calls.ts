@@ -30,24 +30,21 @@ export class CallError extends SunwiseError {
    * deadline passed. `lost`: the connection was lost.
    */
   readonly reason: 'unreachable' | 'refused' | 'timeout' | 'lost'
-  /** After a refused handoff: the number of hints that the node accepts at a time. */
-  readonly credit: number
 
-  constructor(reason: CallError['reason'], message: string, { code, outcome, extra }: PeerFailure, credit = 0) {
+  constructor(reason: CallError['reason'], message: string, { code, outcome, extra }: PeerFailure) {
     super(code, message, { outcome, extra })
     this.reason = reason
-    this.credit = credit
   }
 }
 
 /** Returns the error for a failure that a node has reported. */
-export function refusedBy(node: string, failure: PeerFailure, credit = 0): CallError {
+export function refusedBy(node: string, failure: PeerFailure): CallError {
   const { needed, replicas, refusals } = failure.extra ?? {}
   const isRefusal = (each: ReplicaRefusal | null): boolean => typeof each?.node === 'string' && lacksCapacity(each.code)
   const isOfQuorum =
     typeof needed === 'number' && typeof replicas === 'number' && Array.isArray(refusals) && refusals.every(isRefusal)
   const message = isOfQuorum ? refusalsText(needed, replicas, refusals) : `${messageOf(failure.code)} (${node})`
-  return new CallError('refused', message, failure, credit)
+  return new CallError('refused', message, failure)
 }
 
 export function cannotReach(node: string): CallError {

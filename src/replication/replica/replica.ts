@@ -81,7 +81,7 @@ export abstract class Replica implements Service {
     entry.u8.set(dotSet, entry.bodyStart + set.length)
     this.call(entry, call, (result) =>
       result instanceof Result
-        ? done(undefined, { credit: result.credit, isDegraded: result.has(ResultFlag.degraded) })
+        ? done(undefined, { isDegraded: result.has(ResultFlag.degraded) })
         : done(result, undefined),
     )
   }
@@ -161,7 +161,7 @@ export type MergeRequest = ReplicaKey & {
 }
 
 /** See `Result`. */
-export type MergeResponse = { readonly credit: number; readonly isDegraded: boolean }
+export type MergeResponse = { readonly isDegraded: boolean }
 
 /** Keeps hints for an unreachable replica or site (routing.ts), and delivers them when it responds again. */
 export type HintSink = {

@@ -137,7 +137,7 @@ class Fixture {
     merge: ({ set }, _call, done) => {
       assert.notEqual(this.shards, shards, 'This node has nothing to send')
       this.sent.push(set.slice())
-      done(undefined, { credit: 0, isDegraded: false })
+      done(undefined, { isDegraded: false })
     },
   })
 }

@@ -65,7 +65,6 @@ class HintFixture {
   isBucketKnown = true
   isBucketRetired = false
   /** Number of hints that targets accept at a time. */
-  credit = 16
   bytesPerSecond = 1_000_000
   tracker = new RepairTracker(this.clock)
   budget = new RepairBudget(this.clock, this.bytesPerSecond)
@@ -185,7 +184,7 @@ class HintFixture {
   receive({ to, entry }: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
     const result = new Result().create(ResultFlag.durable, 0)
     if (code !== undefined) result.createFailure(new SunwiseError(code, 'Refused', { outcome: 'none' }))
-    this.batches.receive(to, Object.assign(result, { id: entry.id, credit: this.credit }))
+    this.batches.receive(to, Object.assign(result, { id: entry.id }))
   }
 
   respond(sent: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
@@ -303,32 +302,31 @@ test('HintStore: retries hints that were refused or unacknowledged while others 
   const node = new HintFixture('again')
   for (let index = 0; index < 40; index++) node.keep('n1', `k${index}`, setOf('v', 1))
   node.pass()
-  assert.equal(node.sent.length, 1, 'Only one hint is sent before the peer grants credit')
-  node.respond(node.sent.pop()!)
-  assert.equal(node.sent.length, 16, 'The granted number of hints is in flight')
+  assert.equal(node.sent.length, 16)
   const [refused, taken] = node.sent
-  node.respond(refused!, 'OVERLOADED')
   node.respond(taken!)
-  assert.equal(node.sent.length, 18)
+  node.respond(refused!, 'OVERLOADED')
   node.sent = []
   node.pass(1, 500)
   assert.equal(node.sent.length, 0)
   node.pass(1, 5000)
   node.pass(1, 1000)
-  assert.equal(node.drain().length, 38)
+  assert.equal(node.drain().length, 39)
   assert.equal(node.hints.count, 0)
 })
 
-test('HintStore: a lost response does not raise the limit of hints in flight', () => {
-  const node = new HintFixture('lost answer')
-  node.credit = 1
-  for (let index = 0; index < 10; index++) node.keep('n1', `k${index}`, setOf('v', 1))
-  node.pass()
-  node.respond(node.sent.pop()!)
-  assert.equal(node.sent.length, 1)
-  node.sent = []
+test('HintStore: has more hints in flight while the target takes them, and fewer after failures', () => {
+  const node = new HintFixture('window')
+  for (let index = 0; index < 200; index++) node.keep('n1', `k${index}`, setOf('v', 1))
+  node.pass(3)
+  const inFlight = [node.sent.length]
+  for (const each of node.sent.splice(0)) node.respond(each)
+  inFlight.push(node.sent.length)
+  for (const each of node.sent.splice(0)) node.respond(each, 'OVERLOADED')
+  inFlight.push(node.sent.splice(0).length)
   node.pass(1, 5000)
-  assert.equal(node.sent.length, 1)
+  inFlight.push(node.sent.length)
+  assert.deepEqual(inFlight, [16, 45, 1, 1])
 })
 
 test("HintStore: beyond its bytes a replica's hint is dropped and counted, a fallback's refused", () => {

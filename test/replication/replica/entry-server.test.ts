@@ -9,7 +9,6 @@ import { Result } from '../../../src/batch/result.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
 import { Limits } from '../../../src/config.ts'
 import { EntryServer } from '../../../src/replication/replica/entry-server.ts'
-import { HintCredit } from '../../../src/replication/replica/hint-credit.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 import { Routes } from '../../../src/replication/replica/routes.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
@@ -79,7 +78,6 @@ class Fixture {
     promises: this.#promises,
     leader: { submit: () => this.results.push('leader') },
     server: { bootIdOf: () => assert.fail('No read is for a repair') },
-    credit: new HintCredit(this.clock),
     repairFirst: () => {},
     isRetiredBucket: (id) => id === 9,
   })
