@@ -12,12 +12,12 @@ import { ShardFixture, send, strongBucket } from '../support/shard-fixture.ts'
 const key = bytesOf('key')
 const put = (text: string): TransactOperation => ({ op: 'put', key, value: bytesOf(text) })
 
-function heldFixture() {
+function heldFixture(segmentBytes = 65536) {
   const clock = new SimClock()
   const fixture = new ShardFixture({
     disk: new SimDisk(),
     clock,
-    segmentBytes: 65536,
+    segmentBytes,
     actor: { low: 1, high: 1 },
   }).open()
   const begin = (operation: TransactOperation, slotLock?: SlotLock) => {
@@ -51,4 +51,13 @@ test('Shard: writes that wait for a slot lock are limited, and run when it expir
   fixture.tick()
   fixture.settle()
   assert.equal(Number.parseInt(value(), 10), accepted - 1)
+})
+
+test('Shard: asks for another iteration if the writes that waited for a lock exceed one group', () => {
+  const { fixture, begin } = heldFixture(4 * 2 ** 20)
+  const writes = Array.from({ length: 20 }, (_, index) => begin(put(`${index % 10}`.repeat(50_000))))
+  send((done) => fixture.router.transact(strongBucket, [put('last')], { slotLock: { id: 1, ends: true } }, done))
+  fixture.iterationsWanted = 0
+  fixture.iterate()
+  assert.deepEqual([writes.at(-1)!.calls, fixture.iterationsWanted], [0, 1])
 })

@@ -129,6 +129,8 @@ function defaultTables(disk: SimDisk): NonNullable<ShardFixtureOptions['tables']
 
 /** One run of a node. */
 export class ShardFixture {
+  /** How often a shard has asked for another iteration. */
+  iterationsWanted = 0
   readonly options: ShardFixtureOptions
   readonly shards: Shard[] = []
   readonly memories: ShardMemory[] = []
@@ -205,7 +207,7 @@ export class ShardFixture {
             actorIsStale: () => {
               this.actorIsStale++
             },
-            resumed: () => {},
+            resumed: () => this.iterationsWanted++,
             failed: (error) => {
               this.failures.push(error)
             },

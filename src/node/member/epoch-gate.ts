@@ -4,7 +4,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { type Handler, KeyEntry } from '../../batch/entry.ts'
-import { catchUpMs, EpochSync } from '../../cluster/topology/epoch-sync.ts'
+import { catchUpMs, EpochSync, fetchMsMax } from '../../cluster/topology/epoch-sync.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
@@ -77,7 +77,7 @@ export class EpochGate {
   async change(apply: TopologyChange): Promise<SpreadChange> {
     const { member, clock } = this.#options
     // A refusal would otherwise be based on an outdated topology.
-    if (this.isCatchingUp) await new Promise<void>((release) => this.#hold(catchUpMs, release))
+    if (this.isCatchingUp) await new Promise<void>((release) => this.#hold(catchUpMs + fetchMsMax, release))
     const outcome = await new Promise<ChangeOutcome>((resolve) => member.requestChange(apply, resolve))
     const isMade = outcome.type === 'decided' || (outcome.type === 'refused' && outcome.refusal.refused === 'NO_CHANGE')
     if (!isMade) return { outcome, unconfirmed: [] }
