@@ -10,6 +10,7 @@
  *
  * A call is never attempted again after a write that may have applied.
  */
+import { backoffDelay } from '../base/backoff.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import { clearTimeout, performance, setTimeout, sleep } from '../os/real-time.ts'
@@ -21,8 +22,8 @@ import { entryOf, type FoundValues, ValueResult } from './results.ts'
 import type { Entry, Written } from './store.ts'
 import { type Replacement, replace, stateOf } from './update-write.ts'
 
-/** The pause after a conflict is at most `2 ** pauseDoublingsMax` times the attempt's duration. */
-const pauseDoublingsMax = 5
+/** The pause after a conflict is at most a multiple of the attempt's duration, within these bounds. */
+const pauseFactor = { first: 1, max: 32 } as const
 
 /** What the function of a call did in one attempt. With neither field, it left the key unchanged. */
 type Decision = {
@@ -210,7 +211,7 @@ function settle(decisions: readonly Decision[], found: FoundValues, results: rea
 /** Waits after a conflict. More conflicts mean more writers, so it waits longer, but leaves time to try again. */
 function pause({ conflicts, deadlineMs }: PendingUpdate, attemptMs: number): Promise<void> {
   const spareMs = Math.max(0, deadlineMs - performance.now() - 2 * attemptMs)
-  const pauseMsMax = Math.min(attemptMs * 2 ** Math.min(conflicts, pauseDoublingsMax), spareMs / 4)
+  const pauseMsMax = Math.min(attemptMs * backoffDelay(pauseFactor, conflicts), spareMs / 4)
   return sleep(Math.random() * pauseMsMax)
 }
 

@@ -1,4 +1,5 @@
 /** `watch` of a bucket: it opens streams of events, one after the other, and reports their differences. */
+import { backoffDelay } from '../base/backoff.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
 import { dateNow, performance, sleep } from '../os/real-time.ts'
@@ -52,7 +53,7 @@ export async function* changesOf(
     /** The time of the latest event of a list that is not complete. */
     let listedAtMs: number | undefined
     try {
-      const degradedMsMax = Math.min(degradedMs.max, degradedMs.first * 2 ** streams++)
+      const degradedMsMax = backoffDelay(degradedMs, streams++)
       const events = transport.watch({ ...request, degradedMsMax })
       wasOpen = true
       for await (const event of events) {
@@ -82,6 +83,6 @@ export async function* changesOf(
       const mayWait = error.retryable && (hasStarted || options.timeoutMs !== undefined)
       if (!mayWait || performance.now() - lostAtMs >= timeoutMs) throw error
     }
-    await sleep(Math.random() * Math.min(pauseMs.max, pauseMs.first * 2 ** failures, timeoutMs), signal)
+    await sleep(Math.random() * Math.min(backoffDelay(pauseMs, failures), timeoutMs), signal)
   }
 }

@@ -7,6 +7,7 @@
  * A node that is cut off from its peers passes probes and some requests, but stalls on the others.
  * So after a stall only a probe closes the circuit, and the pause also doubles if it stalls again.
  */
+import { backoffDelay } from '../base/backoff.ts'
 
 /** Consecutive failures that open the circuit. */
 const failuresMax = 3
@@ -92,7 +93,6 @@ export class Circuit {
   }
 
   #pause(nowMs: number): void {
-    const whole = Math.min(pauseMs.max, pauseMs.first * 2 ** Math.min(16, this.#probesFailed))
-    this.#probeAtMs = nowMs + whole * (0.5 + this.#random() / 2)
+    this.#probeAtMs = nowMs + backoffDelay(pauseMs, this.#probesFailed) * (0.5 + this.#random() / 2)
   }
 }

@@ -6,11 +6,12 @@
  * A disk recovers more slowly than it stalls. After each relapse it must stay fast for twice as
  * long, so that a disk that comes and goes does not move clients and leaders back and forth.
  */
+import { backoffDelay } from '../base/backoff.ts'
 
 /** Slow samples in a row that make a stall. */
 const stallSamples = 4
 /** Fast samples in a row that end a stall. */
-const recoverySamples = { least: 10, most: 160 } as const
+const recoverySamples = { first: 10, max: 160 } as const
 /** A stall within this many samples after a recovery is a relapse. */
 const relapseSamples = 240
 
@@ -18,7 +19,7 @@ export class DiskHealth {
   isStalled = false
   #slowInRow = 0
   #fastInRow = 0
-  #fastNeeded: number = recoverySamples.least
+  #relapses = 0
   #sinceRecovery = Number.POSITIVE_INFINITY
 
   /** Whether the next sample needs a disk call, even if no request makes one. */
@@ -30,13 +31,12 @@ export class DiskHealth {
     this.#slowInRow = wasSlow ? this.#slowInRow + 1 : 0
     this.#fastInRow = wasSlow ? 0 : this.#fastInRow + 1
     this.#sinceRecovery++
-    if (this.isStalled && this.#fastInRow >= this.#fastNeeded) {
+    if (this.isStalled && this.#fastInRow >= backoffDelay(recoverySamples, this.#relapses)) {
       this.isStalled = false
       this.#sinceRecovery = 0
     } else if (!this.isStalled && this.#slowInRow >= stallSamples) {
       this.isStalled = true
-      const isRelapse = this.#sinceRecovery <= relapseSamples
-      this.#fastNeeded = isRelapse ? Math.min(recoverySamples.most, 2 * this.#fastNeeded) : recoverySamples.least
+      this.#relapses = this.#sinceRecovery <= relapseSamples ? this.#relapses + 1 : 0
     }
   }
 }

@@ -28,6 +28,7 @@
  */
 
 import type { Socket } from 'node:net'
+import { backoffDelay } from '../base/backoff.ts'
 import { plainBytes, putU32, u32At } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import type { Priority } from '../env.ts'
@@ -150,8 +151,8 @@ export class OutboundConnection {
   #dropIfStalled(): void {
     if (this.#state === 'down') return
     const sinceMs = this.#state === 'up' ? this.#ping?.atMs : this.#phaseBeganMs
-    if (sinceMs === undefined || this.#context.nowMs() - sinceMs <= this.#stallTimeout.ms) return
-    this.#stallTimeout.expired()
+    if (sinceMs === undefined || this.#context.nowMs() - sinceMs <= this.#stallTimeout.delayMs) return
+    this.#stallTimeout.grow()
     this.close()
   }
 
@@ -446,7 +447,7 @@ export class OutboundConnection {
     const { counters, random, nowMs, returned, lost } = this.#context
     const wasUp = this.#state === 'up' || this.#state === 'leaving'
     this.#failures = this.#state === 'up' && this.#wasGood() ? 0 : this.#failures + 1
-    const backoffMsMax = Math.min(Limits.peerBackoffMsMax, Limits.peerBackoffMsMin * 2 ** Math.min(16, this.#failures))
+    const backoffMsMax = backoffDelay({ first: Limits.peerBackoffMsMin, max: Limits.peerBackoffMsMax }, this.#failures)
     if (this.#priority === 'bulk') this.#backoffUntilMs = nowMs() + (random.u32() / 0x1_0000_0000) * backoffMsMax
     this.#forget()
     counters.disconnects++

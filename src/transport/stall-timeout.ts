@@ -4,18 +4,16 @@
  * grows on a slow path, where a connection would otherwise be replaced before it is ever
  * established.
  */
+import { ExponentialBackoff } from '../base/backoff.ts'
 import { Limits } from '../config.ts'
 
-export class StallTimeout {
-  ms: number = Limits.peerProbeStallMsMin
-
-  /** Call this when a connection has stalled. */
-  expired(): void {
-    this.ms = Math.min(2 * this.ms, Limits.peerProbeStallMsMax)
+export class StallTimeout extends ExponentialBackoff {
+  constructor() {
+    super({ first: Limits.peerProbeStallMsMin, max: Limits.peerProbeStallMsMax })
   }
 
   /** Call this with each measured round trip. */
   measured(roundTripMs: number): void {
-    this.ms = Math.min(Math.max(2 * roundTripMs, Limits.peerProbeStallMsMin), Limits.peerProbeStallMsMax)
+    this.delayMs = Math.min(Math.max(2 * roundTripMs, Limits.peerProbeStallMsMin), Limits.peerProbeStallMsMax)
   }
 }

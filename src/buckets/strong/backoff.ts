@@ -4,11 +4,13 @@
  * partition changes again soon, this node waits twice as long before it treats the next leader as
  * silent.
  */
+import { backoffDelay } from '../../base/backoff.ts'
 import { hasLeader } from './term.ts'
 
-type Change = { readonly term: number; readonly atMs: number; readonly graceMs: number }
+/** `streak` counts the changes in a row that came soon after the one before. */
+type Change = { readonly term: number; readonly atMs: number; readonly streak: number }
 
-const graceMs = { least: 200, most: 3200 } as const
+const graceMs = { first: 200, max: 3200 } as const
 /** After a term that lasted this long, the next leader gets no grace period. */
 const calmMs = 10_000
 
@@ -21,10 +23,9 @@ export class Backoff {
     let change = this.#changes.get(partition)
     if (change?.term !== term) {
       const isSoon = change !== undefined && hasLeader(change.term) && hasLeader(term) && nowMs - change.atMs < calmMs
-      const nextMs = isSoon ? Math.min(graceMs.most, Math.max(graceMs.least, 2 * change!.graceMs)) : 0
-      change = { term, atMs: nowMs, graceMs: nextMs }
+      change = { term, atMs: nowMs, streak: isSoon ? change!.streak + 1 : 0 }
       this.#changes.set(partition, change)
     }
-    return nowMs < change.atMs + change.graceMs
+    return change.streak > 0 && nowMs < change.atMs + backoffDelay(graceMs, change.streak - 1)
   }
 }

@@ -8,6 +8,7 @@
  * steps, because any change of leader is safe. If the replica is displaced again soon, the next return
  * waits twice as long.
  */
+import { ExponentialBackoff } from '../../base/backoff.ts'
 import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
@@ -30,7 +31,7 @@ export type LeadershipOptions = {
 type Parts = CoordinatorParts & LeadershipOptions & { readonly localShards: Pick<LocalShards, 'readerOf'> }
 
 /** A preferred replica of partitions that this node leads. */
-type Preferred = { healthySinceMs: number; waitMs: number; returnedMs: number }
+type Preferred = { healthySinceMs: number; readonly backoff: ExponentialBackoff; returnedMs: number }
 
 /** A transfer pauses its partition until `untilMs`. Infinite: the pause is over, but the response is missing. */
 type Transfer = { untilMs: number; isAsked: boolean }
@@ -50,7 +51,6 @@ export class Leadership {
   readonly #isBusy: (partition: number) => boolean
   readonly #preferred = new Map<string, Preferred>()
   readonly #transfers = new Map<number, Transfer>()
-  readonly #waitMsMin: number
   #scanAtMs = 0
 
   /** `isBusy` says whether the leader has requests of a partition. */
@@ -58,7 +58,6 @@ export class Leadership {
     this.#parts = parts
     this.#terms = terms
     this.#isBusy = isBusy
-    this.#waitMsMin = parts.leadershipWaitMs ?? waitMsDefault
     terms.onDisplaced = (node) => this.#startWaiting(node)
   }
 
@@ -84,15 +83,19 @@ export class Leadership {
     const nowMs = this.#parts.clock.monotonicMs()
     const preferred = this.#preferredOf(node, nowMs)
     if (preferred.returnedMs > 0) {
-      const isSoon = nowMs - preferred.returnedMs < 2 * preferred.waitMs
-      preferred.waitMs = isSoon ? Math.min(waitMsMax, 2 * preferred.waitMs) : this.#waitMsMin
+      if (nowMs - preferred.returnedMs < 2 * preferred.backoff.delayMs) preferred.backoff.grow()
+      else preferred.backoff.reset()
     }
     preferred.returnedMs = 0
     preferred.healthySinceMs = nowMs
   }
 
   #preferredOf(node: string, nowMs: number): Preferred {
-    const preferred = this.#preferred.get(node) ?? { healthySinceMs: nowMs, waitMs: this.#waitMsMin, returnedMs: 0 }
+    const preferred = this.#preferred.get(node) ?? {
+      healthySinceMs: nowMs,
+      backoff: new ExponentialBackoff({ first: this.#parts.leadershipWaitMs ?? waitMsDefault, max: waitMsMax }),
+      returnedMs: 0,
+    }
     this.#preferred.set(node, preferred)
     return preferred
   }
@@ -132,7 +135,7 @@ export class Leadership {
       if (node === undefined) continue
       wanted.add(node)
       const preferred = this.#preferredOf(node, nowMs)
-      const isDue = nowMs - preferred.healthySinceMs >= preferred.waitMs && this.#transfers.size < transfersMax
+      const isDue = nowMs - preferred.healthySinceMs >= preferred.backoff.delayMs && this.#transfers.size < transfersMax
       if (isDue && !this.#transfers.has(partition) && this.#reachesAll(partition))
         this.#transfers.set(partition, { untilMs: nowMs + pauseMsMax, isAsked: false })
     }

@@ -14,6 +14,7 @@
 
 import { writtenOf } from '../../api/results.ts'
 import { StoreOperation, type Transport, type WriteRequest } from '../../api/transport.ts'
+import { backoffDelay } from '../../base/backoff.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ImportRecord, ImportValue } from './import-record.ts'
@@ -157,8 +158,7 @@ export class Importer {
 
   async #send(batch: Pending[]): Promise<void> {
     const giveUpAt = performance.now() + this.#options.retryMs
-    let pauseMs: number = RETRY_PAUSE_MS.first
-    for (let left = batch; ; pauseMs = Math.min(RETRY_PAUSE_MS.max, pauseMs * 2)) {
+    for (let left = batch, failures = 0; ; failures++) {
       const refused: Pending[] = []
       let refusal: SunwiseError | undefined
       try {
@@ -187,6 +187,7 @@ export class Importer {
         return
       }
       if (refusal === undefined) return
+      const pauseMs = backoffDelay(RETRY_PAUSE_MS, failures)
       if (performance.now() + pauseMs > giveUpAt) {
         // A refusal that lasts this long is caused by the server, not by the record.
         this.#fail(refused, refusal)

@@ -14,7 +14,9 @@
  *              still be made. The result says that, too
  *   hopeless   the same happens earlier if the caller finds that no majority can be reached
  */
+
 import { assert } from '../../base/assert.ts'
+import { type BackoffBounds, backoffDelay } from '../../base/backoff.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
@@ -32,8 +34,7 @@ export type ProposalParameters = {
   readonly resendMs: number
   readonly resendsMax: number
   /** Backoff after a ballot is rejected, with 50% jitter. It doubles with each rejection. */
-  readonly backoffMs: number
-  readonly backoffMsMax: number
+  readonly backoffMs: BackoffBounds
   /** A change that is not decided within this time is abandoned. */
   readonly changeTimeoutMs: number
 }
@@ -176,8 +177,7 @@ export class Proposals {
       if (proposer.isDecided) this.#options.decided(proposer.decision!)
       else this.#sendRequest(proposal)
     } else if (hadRequest && proposer.request === undefined) {
-      const { backoffMs, backoffMsMax } = this.#options.parameters
-      proposal.nextMs = nowMs + this.#jittered(Math.min(backoffMsMax, backoffMs * 2 ** proposal.rejections))
+      proposal.nextMs = nowMs + this.#jittered(backoffDelay(this.#options.parameters.backoffMs, proposal.rejections))
       proposal.rejections++
     }
   }

@@ -76,8 +76,7 @@ export type TopologyLogParameters = ProposalParameters & {
 export const topologyLogDefaults: TopologyLogParameters = {
   resendMs: 200,
   resendsMax: 4,
-  backoffMs: 50,
-  backoffMsMax: 2000,
+  backoffMs: { first: 50, max: 2000 },
   syncIntervalMs: 1000,
   queryIntervalMs: 50,
   changeTimeoutMs: 30_000,

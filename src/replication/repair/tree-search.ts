@@ -17,6 +17,7 @@
  * A request that times out is repeated with twice the timeout, because the disk may be slow, or the
  * peer's repair budget spent. The search loses nothing that it has found.
  */
+import { backoffDelay } from '../../base/backoff.ts'
 import { ByteReader, ByteWriter, equalBytes, keyText } from '../../base/bytes.ts'
 import type { Clock } from '../../env.ts'
 import { isLeaf, leafOfNode, parentOf, treeArity, treeLeaves } from '../../versions/hash-tree.ts'
@@ -56,7 +57,7 @@ export type TreeSearchOptions = {
 }
 
 /** The time that a write needs to reach all replicas, apart from the link between them. */
-const confirmationPauseMs = 50
+const confirmationPauseMs = { first: 50, max: 400 } as const
 /** Leaves that are being written are compared again after twice the pause, but at most this often. */
 const confirmationsMax = 4
 /** Timeouts after which a search fails. Each doubles the time that its requests may take. */
@@ -68,7 +69,6 @@ const emptyHash = keyText(new Uint8Array(hashBytes))
 
 export class TreeSearch {
   readonly #options: TreeSearchOptions
-  #call: ReplicaCall
   /** What this node last knew to be stable (versions/stability.ts). */
   #stable: Uint8Array
   /** The leaves that differ and are not listed yet, in ascending order. */
@@ -83,7 +83,6 @@ export class TreeSearch {
 
   constructor(options: TreeSearchOptions) {
     this.#options = options
-    this.#call = options.call
     this.#stable = options.stable
   }
 
@@ -120,7 +119,7 @@ export class TreeSearch {
   }
 
   #pause(leaves: Differing): void {
-    const pauseMs = confirmationPauseMs * 2 ** this.#confirmations
+    const pauseMs = backoffDelay(confirmationPauseMs, this.#confirmations)
     this.#paused = { untilMs: this.#options.clock.monotonicMs() + pauseMs, leaves }
   }
 
@@ -187,14 +186,13 @@ export class TreeSearch {
     stable: Uint8Array,
     done: (response: CompareResponse) => void,
   ): void {
-    const { partition, own, bootId, isResyncing, ended } = this.#options
+    const { partition, own, bootId, isResyncing, call, ended } = this.#options
+    const timeoutMs = backoffDelay({ first: call.timeoutMs, max: Number.POSITIVE_INFINITY }, this.#timeouts)
     const request = { partition, of, numbers: encodeNumbers(numbers), stable, isResyncing }
-    replica.compare(request, this.#call, (error, response) => {
+    replica.compare(request, { ...call, timeoutMs }, (error, response) => {
       if (this.#isStopped) return
-      if (error?.code === 'TIMEOUT' && ++this.#timeouts < timeoutsMax) {
-        this.#call = { ...this.#call, timeoutMs: 2 * this.#call.timeoutMs }
+      if (error?.code === 'TIMEOUT' && ++this.#timeouts < timeoutsMax)
         return this.#request(replica, of, numbers, stable, done)
-      }
       if (response === undefined || (replica !== own && response.bootId !== bootId)) return ended(false)
       if (replica === own) this.#stable = response.stable
       done(response)

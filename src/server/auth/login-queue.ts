@@ -6,7 +6,9 @@
  * that would be last. Failures never bar a source or a name: that would let an attacker lock users
  * out.
  */
+
 import { isIPv6 } from 'node:net'
+import { backoffDelay } from '../../base/backoff.ts'
 import { Limits } from '../../config.ts'
 
 /** Recent failures and waiting attempts of a source, or of one user name at a source. */
@@ -96,7 +98,7 @@ export class LoginQueue<T extends QueuedLogin> {
   }
 
   delayMsOf(source: string): number {
-    return Math.min(Limits.loginDelayMsMin * 2 ** this.#tallyOf(source).failures, Limits.loginDelayMsMax)
+    return backoffDelay({ first: Limits.loginDelayMsMin, max: Limits.loginDelayMsMax }, this.#tallyOf(source).failures)
   }
 
   #take(replaces: (entry: Entry<T>, chosen: Entry<T>) => boolean): T | undefined {

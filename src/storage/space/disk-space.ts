@@ -23,7 +23,9 @@
  *
  * Not here: files and numbers (disk-reserve.ts), what is refused (memory-budget.ts).
  */
+
 import { assert } from '../../base/assert.ts'
+import { ExponentialBackoff } from '../../base/backoff.ts'
 
 /** What the owner of the reserve must do now. */
 export type ReserveAction = 'release' | 'allocate' | undefined
@@ -52,8 +54,7 @@ export class DiskSpace {
   /** Size that the reserve must have after the action `allocate`. */
   wantedBytes = 0
   #isWithoutReserve = false
-  #backoffUntilMs = Number.NEGATIVE_INFINITY
-  #backoffMs: number = backoffMs.first
+  readonly #backoff = new ExponentialBackoff(backoffMs)
   #normalSinceMs = Number.NEGATIVE_INFINITY
   #mustRelease = false
 
@@ -77,11 +78,11 @@ export class DiskSpace {
   /** Handles a DISK_FULL error. Growth is refused, even if some space remains. */
   onDiskFull(nowMs: number): void {
     if (!this.isFull) {
-      const isSoon = nowMs - this.#normalSinceMs < calmMs
-      this.#backoffMs = isSoon ? Math.min(backoffMs.max, this.#backoffMs * 2) : backoffMs.first
+      if (nowMs - this.#normalSinceMs < calmMs) this.#backoff.grow()
+      else this.#backoff.reset()
       this.isFull = true
     }
-    this.#backoffUntilMs = nowMs + this.#backoffMs
+    this.#backoff.wait(nowMs)
     this.#mustRelease = this.allocatedBytes > 0
   }
 
@@ -96,7 +97,7 @@ export class DiskSpace {
     if (availableBytes < this.lowBytes) this.isFull = true
     this.wantedBytes = this.isFull ? this.reserveBytes : Math.min(this.reserveBytes, reserveBytesFor(dataBytes))
     if (this.#mustRelease) return 'release'
-    if (availableBytes < this.highBytes || nowMs < this.#backoffUntilMs) return undefined
+    if (availableBytes < this.highBytes || !this.#backoff.isDue(nowMs)) return undefined
     if (missingBytes > 0 && this.allocatedBytes < this.wantedBytes) return 'allocate'
     if (this.isFull) {
       this.isFull = false
@@ -119,8 +120,8 @@ export class DiskSpace {
   /** Call when there was no space for the reserve. */
   onAllocationFailed(nowMs: number): void {
     this.isFull = true
-    this.#backoffMs = Math.min(backoffMs.max, this.#backoffMs * 2)
-    this.#backoffUntilMs = nowMs + this.#backoffMs
+    this.#backoff.grow()
+    this.#backoff.wait(nowMs)
   }
 
   /**

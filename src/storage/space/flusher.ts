@@ -16,6 +16,7 @@
  * A crash before the commit changes nothing. After the commit, recovery skips the segments
  * (store.ts), and this machine starts with `retiring`. After an error it pauses and retries.
  */
+import { ExponentialBackoff } from '../../base/backoff.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { CommitLog } from '../log/commit-log.ts'
@@ -78,8 +79,7 @@ export class Flusher {
   /** Size of the index directory of the partition being swept, at the last visit. */
   #sweepSize = 0
   #retireAfter = 0
-  #retryAtMs = 0
-  #retryPauseMs: number = retryMs.first
+  readonly #retry = new ExponentialBackoff(retryMs)
   #nowMs = 0
   /** Maximum segments per flush. Reduced after a DISK_FULL. */
   #segmentsMax = Number.POSITIVE_INFINITY
@@ -176,9 +176,7 @@ export class Flusher {
    */
   retrySpace(): void {
     this.#isSpaceWanted = false
-    if (this.failure?.code !== 'DISK_FULL') return
-    this.#retryAtMs = 0
-    this.#retryPauseMs = retryMs.first
+    if (this.failure?.code === 'DISK_FULL') this.#retry.reset()
   }
 
   /** Advances the state machine. Call it every 20 to 100 ms, and more often the more is written. */
@@ -188,7 +186,7 @@ export class Flusher {
     if (log.failure !== undefined) return
     switch (this.#phase) {
       case 'idle':
-        if (monotonicMs >= this.#retryAtMs && this.isDue) this.#begin()
+        if (this.#retry.isDue(monotonicMs) && this.isDue) this.#begin()
         return
       case 'syncing':
         this.#trySync()
@@ -294,7 +292,7 @@ export class Flusher {
       this.#prepared = undefined
       if (error !== undefined) return this.#failed(error)
       this.failure = undefined
-      this.#retryPauseMs = retryMs.first
+      this.#retry.reset()
       this.#segmentsMax *= 2
       this.#sweepPartition = 0
       this.#sweepPosition = 0
@@ -324,8 +322,7 @@ export class Flusher {
     this.#phase = 'idle'
     // A smaller table may fit. The log can then reuse the files of its segments.
     if (error.code === 'DISK_FULL') this.#segmentsMax = Math.max(1, this.#segments.length >>> 1)
-    this.#retryAtMs = this.#nowMs + this.#retryPauseMs
-    this.#retryPauseMs = Math.min(retryMs.max, this.#retryPauseMs * 2)
+    this.#retry.failed(this.#nowMs)
   }
 }
 

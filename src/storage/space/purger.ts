@@ -10,6 +10,7 @@
  * A purged record stays in the log until its segment is retired, so a restart brings it back. That is
  * harmless as long as later versions of the key also pass through the log: see `isInLog`.
  */
+import { ExponentialBackoff } from '../../base/backoff.ts'
 import { Limits } from '../../config.ts'
 import { expire } from '../../versions/version-set.ts'
 import type { CommitLog } from '../log/commit-log.ts'
@@ -71,7 +72,7 @@ export class Purger {
   #partition: number = Limits.partitions
   #position = 0
   #lapEndedMs = Number.NEGATIVE_INFINITY
-  #pauseMs: number = pauseMs.first
+  readonly #pause = new ExponentialBackoff(pauseMs)
   #hasRetired = false
   /**
    * Two samples of the log's synced position: `latest` from `atMs`, and `earlier` from at least
@@ -138,12 +139,12 @@ export class Purger {
     }
     const written = live.transientAdded - this.#transientSeen
     this.#transientSeen = live.transientAdded
-    if (written > 0) this.#pauseMs = pauseMs.first
+    if (written > 0) this.#pause.reset()
     if (!this.isActive) {
-      const isDue = live.expiring + live.tombstones > 0 && monotonicMs >= this.#lapEndedMs + this.#pauseMs
+      const isDue = live.expiring + live.tombstones > 0 && monotonicMs >= this.#lapEndedMs + this.#pause.delayMs
       if (!isDue && !this.#hasRetired) return
       this.#hasRetired = false
-      this.#pauseMs = Math.min(pauseMs.max, 2 * this.#pauseMs)
+      this.#pause.grow()
       this.#partition = 0
     }
     let left = Math.min(work.most, work.least + work.perRecord * written)
@@ -206,7 +207,7 @@ export class Purger {
     // durable, so a tombstone must be synced before it is purged.
     if (store.isFlushing || !store.log.isBefore(address, this.#synced.earlier)) return
     this.purge(partition, address, hash)
-    this.#pauseMs = pauseMs.first
+    this.#pause.reset()
     if (hasValues) this.expired++
   }
 

@@ -12,6 +12,7 @@
  * A compaction may have to keep records although their purge time is due, because a replica lacks
  * them. They are due again once the horizon has passed that compaction: see `purgeTimesAfter`.
  */
+import { ExponentialBackoff } from '../../base/backoff.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { KnownBuckets } from '../known-buckets.ts'
@@ -118,8 +119,7 @@ export class CompactionScheduler {
   readonly #began = new WeakMap<Compaction, { readonly epochMs: number; readonly horizonsMs: number[] }>()
   #lastFlushMs = Number.NEGATIVE_INFINITY
   #nextPickMs = 0
-  #retryAtMs = 0
-  #retryPauseMs: number = retryMs.first
+  readonly #retry = new ExponentialBackoff(retryMs)
   /** Whether there may be something new to compact. */
   #mayHaveWork = true
   /** Whether partitions were dropped since compaction last had nothing to do. */
@@ -191,8 +191,7 @@ export class CompactionScheduler {
     this.#failedForSpace = false
     this.#tooLarge.length = 0
     this.#mayHaveWork = true
-    this.#retryAtMs = 0
-    this.#retryPauseMs = retryMs.first
+    this.#retry.reset()
   }
 
   /** Takes the state of the disk. Returns whether another compaction may start now. */
@@ -203,7 +202,7 @@ export class CompactionScheduler {
     if (this.#isLowOnSpace && !isLowOnSpace) this.retrySpace()
     this.#isDiskFull = isFull
     this.#isLowOnSpace = isLowOnSpace
-    if (monotonicMs < this.#retryAtMs) return false
+    if (!this.#retry.isDue(monotonicMs)) return false
     if (this.isIdle) return true
     // When disk space is low, only one compaction runs. A `salvage` compaction covers all tables of
     // its partitions.
@@ -340,7 +339,8 @@ export class CompactionScheduler {
    * pause.
    */
   wrote(): void {
-    this.#retryPauseMs = retryMs.first
+    // Another compaction may have failed meanwhile, so its wait goes on.
+    this.#retry.delayMs = retryMs.first
     this.#sliceBytes = Math.min(compactionDefaults.sliceBytesMax, this.#sliceBytes * 2)
   }
 
@@ -357,10 +357,10 @@ export class CompactionScheduler {
     if (code === 'CLOSED') return
     if (code === 'DISK_FULL' && compaction.reason !== 'salvage' && compaction.reason !== 'drop')
       this.#onOutOfSpace(compaction)
-    this.#retryAtMs = monotonicMs + this.#retryPauseMs
+    this.#retry.wait(monotonicMs)
     // The next compaction will be a different or smaller one, so the pause does not grow.
     if (code === 'TABLE_TOO_LARGE') this.#overLimit.push({ compaction, againAtMs: monotonicMs + overLimitRetryMs })
-    else if (code !== 'DISK_FULL') this.#retryPauseMs = Math.min(retryMs.max, this.#retryPauseMs * 2)
+    else if (code !== 'DISK_FULL') this.#retry.grow()
   }
 
   /**

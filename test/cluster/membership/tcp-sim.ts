@@ -87,9 +87,9 @@ export class TcpSim {
     const connections = client.outgoing[priority]
     let connection = connections.get(address)
     if (connection?.isClosed === false && connection.waitsSinceMs !== undefined) {
-      const limitMs = priority === 'probe' ? connection.stallTimeout.ms : Limits.peerDeadMs
+      const limitMs = priority === 'probe' ? connection.stallTimeout.delayMs : Limits.peerDeadMs
       if (nowMs - connection.waitsSinceMs > limitMs) {
-        connection.stallTimeout.expired()
+        connection.stallTimeout.grow()
         close(connection)
       }
     }
