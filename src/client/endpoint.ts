@@ -16,13 +16,13 @@
  * server has said that it runs them concurrently, in headers that proxies remove.
  */
 import { SunwiseError } from '../base/errors.ts'
+import { LinkedList } from '../base/linked-list.ts'
 import { partitionOfKey } from '../cluster/slots.ts'
 import { performance, setImmediate } from '../os/real-time.ts'
 import type { HttpCall, LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'
 import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'
 import { type Attempt, HttpConnection, PIPELINED_BODY_BYTES_MAX, type Target, type Tunnel } from './http-connection.ts'
-import { LinkedList } from './linked-list.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** A request is late after `least` ms plus `factor` times the usual duration, or after `most` ms. */

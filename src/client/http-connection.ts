@@ -13,10 +13,10 @@ import { connect, isIP, Socket } from 'node:net'
 import { Readable } from 'node:stream'
 import type { SecureContext, TLSSocket } from 'node:tls'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
+import { LinkedList } from '../base/linked-list.ts'
 import { keyJsonBytesMax } from '../config.ts'
 import { performance } from '../os/real-time.ts'
 import { type HttpCall, serverTimeoutMs } from './call.ts'
-import { LinkedList } from './linked-list.ts'
 import { type HttpResponse, type ParseFailure, ResponseParser } from './response-parser.ts'
 
 /** Largest response that is read into memory. A larger one fails with RESPONSE_LIMIT. */

@@ -10,9 +10,10 @@
  * It does so too when a write stalls. The writes that overtake it cannot be confirmed, and would soon
  * be more than such a key can remember.
  */
+
+import { LinkedList } from '../base/linked-list.ts'
 import { slotOfKey } from '../cluster/slots.ts'
 import { dateNow } from '../os/real-time.ts'
-import { LinkedList } from './linked-list.ts'
 
 /** The identity of one write, the same in all its attempts. */
 export class WriteNumber {
