@@ -7,17 +7,18 @@ import { keyMember, valueMember } from '../api/key-bytes.ts'
 import { bytesOfKey } from '../api/to-bytes.ts'
 import type { Committed, OperationOrCheck, OperationResult, StoreOperation } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
+import type { WriteNumbers } from '../replication/write-numbers.ts'
 import { decodeIncrement } from '../versions/counter.ts'
 import { type HttpCall, needsNoNumber, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
+import { NumberedWrite } from './numbered-write.ts'
 import { withOptions } from './option-formats.ts'
 import type { HttpResponse } from './response-parser.ts'
-import type { WriteNumber, WriteNumbers } from './write-numbers.ts'
 
 type Part = {
   readonly operation: StoreOperation
   /** Undefined for a read, and once the key has refused to remember the write. */
-  number: WriteNumber | undefined
+  number: NumberedWrite | undefined
   result: OperationResult | undefined
 }
 
@@ -29,7 +30,6 @@ type Common = Pick<HttpCall, 'path' | 'headers' | 'options'>
  * numbers.
  */
 export class BatchRun {
-  readonly #numbers: WriteNumbers
   readonly #common: Common
   readonly #all: readonly Part[]
   /** The operations of the latest call. */
@@ -37,12 +37,11 @@ export class BatchRun {
 
   constructor(operations: readonly StoreOperation[], common: Common, numbers: WriteNumbers) {
     this.#common = common
-    this.#numbers = numbers
     // Check all keys first, so that an invalid key throws before any write number is opened.
     const keys = operations.map(({ op, key }) => (op === 'get' ? undefined : bytesOfKey(key)))
     this.#all = operations.map((operation, index) => {
       const key = keys[index]
-      return { operation, number: key && numbers.open(key), result: undefined }
+      return { operation, number: key && new NumberedWrite(numbers, key), result: undefined }
     })
     this.#open = this.#all
   }
@@ -51,7 +50,7 @@ export class BatchRun {
     for (const { number, result } of this.#all) {
       if (number === undefined) continue
       number.mayHaveDuplicate ||= result === undefined || mayHaveDuplicate(result)
-      this.#numbers.close(number)
+      number.close()
     }
   }
 
@@ -111,7 +110,7 @@ export class BatchRun {
 
   #dropRefusedNumber(part: Part): void {
     if (!isRefusedNumber(part)) return
-    this.#numbers.close(part.number!)
+    part.number!.close()
     part.number = undefined
   }
 }

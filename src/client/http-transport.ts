@@ -29,6 +29,7 @@ import { eventsIn } from './event-stream.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
 import { epochOf, foundIn, KeyResponse, writtenIn } from './key-response.ts'
+import { NumberedWrite } from './numbered-write.ts'
 import { queryOf } from './option-formats.ts'
 import type { HttpResponse } from './response-parser.ts'
 
@@ -105,8 +106,7 @@ export class HttpTransport implements Transport {
     const query = queryOf(op, request)
     const path = this.#pathOf(key, op === 'increment' ? query + queryOfIncrement(value!) : query)
     const headers = headersOf(request, body === undefined ? noHeaders : bodyHeaders)
-    const { writeNumbers } = this.#sender
-    const number = writeNumbers.open(bytes)
+    const number = new NumberedWrite(this.#sender.writeNumbers, bytes)
     const response = this.#sender.call({
       method,
       path: path + number.parameters,
@@ -125,12 +125,12 @@ export class HttpTransport implements Transport {
     return response.then(
       (response) => {
         number.mayHaveDuplicate ||= response.header('sunwise-hedged') !== undefined
-        writeNumbers.close(number)
+        number.close()
         return resultOf(writtenIn(this.#withEpochRecorded(response), op))
       },
       (error) => {
         number.mayHaveDuplicate ||= error?.outcome !== 'none'
-        writeNumbers.close(number)
+        number.close()
         throw error
       },
     )
@@ -150,8 +150,7 @@ export class HttpTransport implements Transport {
     const isRead = operations.every(({ op }) => op === 'get' || op === 'check')
     const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf('transaction', request)}`
     const key = operations[0] && bytesOfKey(operations[0].key)
-    const { writeNumbers } = this.#sender
-    const number = isRead ? undefined : writeNumbers.open(key!)
+    const number = isRead ? undefined : new NumberedWrite(this.#sender.writeNumbers, key!)
     try {
       const response = await this.#sender.call({
         method: 'POST',
@@ -168,7 +167,7 @@ export class HttpTransport implements Transport {
       })
       return committedIn(response, operations, isRead)
     } finally {
-      if (number !== undefined) writeNumbers.close(number)
+      number?.close()
     }
   }
 

@@ -1,11 +1,9 @@
 /** Deliberate bugs in merging buckets: one for each rule. */
-import { Edits } from '../../src/buckets/merging/edits.ts'
-import { WriteNumbers } from '../../src/client/write-numbers.ts'
 import { forEachSurplus } from '../../src/versions/merging/recent-writes.ts'
 import { removeField } from '../../src/versions/merging/state.ts'
 import { stableOf } from '../../src/versions/stability.ts'
 import type { Bug } from './bug.ts'
-import { wrap, wrapFunction } from './inject.ts'
+import { wrapFunction } from './inject.ts'
 
 const stateTest = (name: string) => ({ file: 'test/versions/merging/state.test.ts', name: `Merging: ${name}` })
 const simTest = (name: string) => ({ file: 'test/sim/cluster/merging-sim.test.ts', name: `Merging: ${name}` })
@@ -72,7 +70,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'hedges a round that the key does not remember',
-    patch: patchOf('buckets/merging/edits.ts')('this.#writer = receiver.writer', '$&; this.mayDuplicate = true'),
+    patch: patchOf('buckets/merging/edits.ts')('this.assignDot(nowMs)', 'this.mayDuplicate = true; $&'),
     test: simTest('a key that remembers too many hedged rounds stops growing, and refuses no plain write'),
   },
   {
@@ -92,13 +90,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'lets a receiver confirm a hedged write',
-    plant: () => wrap(Edits, 'retire', () => {}),
+    patch: patchOf('buckets/merging/edits.ts')('this.#number = number', ''),
     test: simTest('a hedged increment counts once, also after later ones of its writer'),
   },
   {
     name: 'lets a client confirm a repeated write',
-    plant: () =>
-      wrap(WriteNumbers, 'close', (original, number) => original(Object.assign(number, { mayHaveDuplicate: false }))),
+    patch: patchOf('client/numbered-write.ts')('if (this.mayHaveDuplicate)', 'if (false)'),
     test: stateTest('a client does not confirm a write that it has repeated'),
   },
 

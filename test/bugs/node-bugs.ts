@@ -4,9 +4,9 @@ import { crc32 } from 'node:zlib'
 import { stateOf } from '../../src/api/update-write.ts'
 import { putU32 } from '../../src/base/bytes.ts'
 import { HttpConnection } from '../../src/client/http-connection.ts'
-import { WriteNumbers } from '../../src/client/write-numbers.ts'
 import { loadActor } from '../../src/data-directory/data-directory.ts'
 import { isCopiedRow } from '../../src/data-directory/node-record.ts'
+import { WriteNumbers } from '../../src/replication/write-numbers.ts'
 import { FrameDecoder, frameHeaderBytes } from '../../src/transport/frame.ts'
 import { isCertificateFor } from '../../src/transport/peer-certificates.ts'
 import type { Bug } from './bug.ts'
@@ -96,8 +96,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'lets a key forget the response to a write that is still open',
     plant: () =>
-      wrap(WriteNumbers, 'open', (original, key) => {
-        const number = original(key)
+      wrap(WriteNumbers, 'open', (original, ...args) => {
+        const number = original(...args)
         return Object.assign(number, { openFrom: number.sequence })
       }),
     test: {

@@ -15,6 +15,7 @@
  * The key remembers such a round until the horizon passes it, which takes as long as any replica is away. If
  * it remembers too many, this node sends its rounds without an id, and to one replica only.
  */
+
 import { assert } from '../../base/assert.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -28,6 +29,7 @@ import { firstPosition } from '../../replication/masks.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { bucketNotHere, clientGone, tooLate } from '../../replication/request-errors.ts'
 import { ResponseTimes } from '../../replication/response-times.ts'
+import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
 import { decodeSet } from '../../storage/portable-record.ts'
 import { Span } from '../../storage/record-cursor.ts'
 import { type EditIdentity, noIdentity } from '../../versions/merging/edit.ts'
@@ -72,8 +74,8 @@ class Round extends ReplicatedWrite {
   protected readonly hedgeMsMin = 600
   readonly #edits: Edits
   queue!: Queue
-  /** This node's id as a writer in this round. */
-  #writer = 0
+  /** This node's number for the round, if it has sent one. */
+  #number: WriteNumber | undefined = undefined
   #flags = 0
   /** The result of the replica that assigned the dot. */
   readonly #assigned = new Result()
@@ -89,7 +91,8 @@ class Round extends ReplicatedWrite {
   }
 
   protected run(): void {
-    this.#writer = this.#flags = 0
+    this.#number = undefined
+    this.#flags = 0
     this.read(this.deadlineMs, (found) => {
       if (!(found instanceof Result)) return this.fail(found)
       this.#flags = found.flags & ResultFlag.degraded
@@ -116,12 +119,20 @@ class Round extends ReplicatedWrite {
     })
     const record = this.#assigned.body
     this.mayDuplicate = !isFull(record)
-    const receiver = this.mayDuplicate ? edits.number(entry, writes.length) : noIdentity
-    this.#writer = receiver.writer
+    const receiver = this.mayDuplicate ? this.#assignNumber(writes.length) : noIdentity
     const mutation = bareMutation('edit', joinEdits(this.bucket.valueBytesMax, receiver, record, writes))
     writeMutation(entry.resizeBody(mutationBytes(mutation)).u8, entry.bodyStart, mutation)
     this.hold(entry.capacity)
     this.assignDot(nowMs)
+  }
+
+  #assignNumber(count: number): EditIdentity {
+    const number = this.#edits.numbers.open(new WriteNumber(), laneOf(this.entry), count)
+    // Only the key's next round can confirm this one, and it begins after this one has ended. If the
+    // number stayed open, a slow round would keep the other keys of its lane from forgetting theirs.
+    number.close()
+    this.#number = number
+    return { writer: number.writeId, sequence: number.sequence, openFrom: number.openFrom }
   }
 
   /** A replica that is still being filled must not edit: late hints may have brought it deleted values. */
@@ -138,7 +149,7 @@ class Round extends ReplicatedWrite {
   protected onDotAssigned(result: Result, replica: string): void {
     if (this.outcome !== 'none') {
       this.#flags |= ResultFlag.hedged
-      this.#edits.retire(this.entry, this.#writer)
+      this.#number?.retireId()
     }
     const { u8, i32, bodyStart, bodyBytes } = this.#assigned.copy(result)
     const recordStart = this.queue.sent.reduce((start) => outcomeEnd(u8, start), bodyStart)
@@ -168,7 +179,7 @@ class Round extends ReplicatedWrite {
 
   protected override finish(result: Result | SunwiseError): void {
     if (result instanceof SunwiseError) {
-      if (result.outcome === 'unknown') this.#edits.retire(this.entry, this.#writer)
+      if (result.outcome === 'unknown') this.#number?.retireId()
       for (const request of this.queue.sent) this.#edits.respond(request, result)
     }
     super.finish(result)
@@ -192,18 +203,17 @@ export class Edits implements Service, WriteServices {
   readonly times = new ResponseTimes()
   readonly result = new Result()
   readonly span = new Span()
+  readonly numbers: WriteNumbers
   readonly #parts: CoordinatorParts
   readonly #rounds: OperationPool<Round>
   /** The keys that have a round. The budget counts their writes. */
   readonly #queues = new Map<string, Queue>()
-  /** This node's ids as a writer, by `laneOf`. */
-  readonly #writers = new Map<number, number>()
-  #lastSequence = 0
 
   constructor(parts: CoordinatorParts, reads: Edits['reads'], replications: Edits['replications']) {
     this.#parts = parts
     this.reads = reads
     this.replications = replications
+    this.numbers = new WriteNumbers(() => idOfHash({ low: parts.random.u32(), high: parts.random.u32() }) || 1)
     this.#rounds = parts.poolOf(() => new Round(this, parts))
   }
 
@@ -254,21 +264,6 @@ export class Edits implements Service, WriteServices {
     this.#parts.budget.leave(entry.capacity)
     entry.release()
     handler.onResult(result, request.token)
-  }
-
-  /** For `Round` only. Returns this node's identity in a round, and reserves `count` sequences. */
-  number(entry: KeyEntry, count: number): EditIdentity {
-    const { random } = this.#parts
-    const writer = this.#writers.get(laneOf(entry)) ?? (idOfHash({ low: random.u32(), high: random.u32() }) || 1)
-    const sequence = this.#lastSequence + 1
-    this.#writers.set(laneOf(entry), writer)
-    this.#lastSequence += count
-    return { writer, sequence, openFrom: sequence }
-  }
-
-  /** For `Round` only. */
-  retire(entry: KeyEntry, writer: number): void {
-    if (this.#writers.get(laneOf(entry)) === writer) this.#writers.delete(laneOf(entry))
   }
 
   tick(nowMs: number): void {

@@ -13,13 +13,13 @@
  * Every write has a writer and a sequence: its client's, or else this node's. So it counts once,
  * however many leaders get it (versions/strong/responses.ts).
  */
+
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { Operation, type OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
-import { Limits } from '../../config.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../replication/masks.ts'
 import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../replication/quorum.ts'
@@ -32,7 +32,9 @@ import {
   tooLate,
   withOutcome,
 } from '../../replication/request-errors.ts'
+import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
 import { putTwoWords, twoWordsAt } from '../../storage/record.ts'
+import { idOfHash } from '../../versions/stamp.ts'
 import { decodeResponse, RequestAt, RequestFlag } from '../../versions/strong/request-codec.ts'
 import { Backoff } from './backoff.ts'
 import { leaderOf } from './term.ts'
@@ -52,11 +54,9 @@ const attemptsMask = 1023
 class LeaderRequest extends Operation {
   readonly #requests: LeaderRequests
   readonly #parts: Parts
-  /** This node's number for the request. 0 if it has another or none. */
-  sequence = 0
-  /** The neighbours among this node's numbered requests to the partition, in the order of their sequences. */
-  earlier: LeaderRequest | undefined = undefined
-  later: LeaderRequest | undefined = undefined
+  readonly #number = new WriteNumber()
+  /** Whether this node is the writer of the request, so that `#number` is open. */
+  #isWriter = false
   #startedMs = 0
   #deadlineMs = 0
   /**
@@ -97,10 +97,21 @@ class LeaderRequest extends Operation {
     this.#deadlineMs = entry.deadlineMs(nowMs)
     this.#askedMs = isWrite ? entry.beganMs(nowMs) : Number.POSITIVE_INFINITY
     this.#route = this.#parts.routes.of(entry.partition, 'strong')
-    this.#silent = this.#failing = this.#transients = this.#unknown = this.sequence = 0
+    this.#silent = this.#failing = this.#transients = this.#unknown = 0
     this.#failure = undefined
-    if (isWrite && (entry.u8[entry.bodyStart]! & RequestFlag.writer) === 0) this.#requests.number(this)
+    this.#isWriter = isWrite && (entry.u8[entry.bodyStart]! & RequestFlag.writer) === 0
+    if (this.#isWriter) this.#assignNumber()
     this.#send(nowMs)
+  }
+
+  #assignNumber(): void {
+    const { u8, i32, bodyStart, partition } = this.entry
+    const { writeId, sequence, openFrom } = this.#requests.numbers.open(this.#number, partition)
+    u8[bodyStart]! |= RequestFlag.writer
+    putTwoWords(i32, (bodyStart + RequestAt.id) >>> 2, writeId)
+    putTwoWords(i32, (bodyStart + RequestAt.sequence) >>> 2, sequence)
+    putTwoWords(i32, (bodyStart + RequestAt.openFrom) >>> 2, openFrom)
+    putTwoWords(i32, (bodyStart + RequestAt.timeMs) >>> 2, Math.floor(this.#parts.clock.epochMs()))
   }
 
   /** Follows the topology and the health of the replicas. Positions of an earlier stage mean nothing in a later one. */
@@ -302,7 +313,7 @@ class LeaderRequest extends Operation {
   }
 
   #finish(result: Result | SunwiseError): void {
-    if (this.sequence !== 0) this.#requests.forget(this)
+    if (this.#isWriter) this.#number.close()
     this.finish(result)
   }
 }
@@ -311,48 +322,19 @@ export class LeaderRequests implements Service {
   readonly backoff = new Backoff()
   /** This node's own leader. */
   readonly leader: Service
-  readonly #parts: Parts
+  /** Each partition is a lane. All keep the same id, because a write in a strong bucket has no duplicates. */
+  readonly numbers: WriteNumbers
   readonly #requests: OperationPool<LeaderRequest>
-  readonly #writerId: number
-  #lastSequence = 0
-  /** By partition: the first and the last of this node's numbered requests that wait for a response. */
-  readonly #first: (LeaderRequest | undefined)[] = new Array(Limits.partitions).fill(undefined)
-  readonly #last: (LeaderRequest | undefined)[] = new Array(Limits.partitions).fill(undefined)
 
   constructor(parts: Parts, leader: Service) {
-    this.#parts = parts
     this.leader = leader
     this.#requests = parts.poolOf(() => new LeaderRequest(this, parts))
-    this.#writerId = (parts.random.u32() >>> 11) * 0x1_0000_0000 + parts.random.u32()
+    const newWriteId = (): number => idOfHash({ high: parts.random.u32(), low: parts.random.u32() })
+    this.numbers = new WriteNumbers(newWriteId, newWriteId())
   }
 
   /** Has the leader of its partition run an `apply` entry. */
   submit(entry: KeyEntry, handler: Handler, token: number): void {
     this.#requests.submit(entry, handler, token)
-  }
-
-  /** Makes this node the writer of a request. */
-  number(request: LeaderRequest): void {
-    const { u8, i32, bodyStart, partition } = request.entry
-    const last = this.#last[partition]
-    request.sequence = ++this.#lastSequence
-    request.earlier = last
-    request.later = undefined
-    if (last === undefined) this.#first[partition] = request
-    else last.later = request
-    this.#last[partition] = request
-    u8[bodyStart]! |= RequestFlag.writer
-    putTwoWords(i32, (bodyStart + RequestAt.id) >>> 2, this.#writerId)
-    putTwoWords(i32, (bodyStart + RequestAt.sequence) >>> 2, request.sequence)
-    putTwoWords(i32, (bodyStart + RequestAt.openFrom) >>> 2, this.#first[partition]!.sequence)
-    putTwoWords(i32, (bodyStart + RequestAt.timeMs) >>> 2, Math.floor(this.#parts.clock.epochMs()))
-  }
-
-  /** Called when a numbered request has ended. */
-  forget({ earlier, later, entry }: LeaderRequest): void {
-    if (earlier === undefined) this.#first[entry.partition] = later
-    else earlier.later = later
-    if (later === undefined) this.#last[entry.partition] = earlier
-    else later.earlier = earlier
   }
 }

@@ -1,10 +1,12 @@
 /** The clients of a merging bucket. merging-history.ts checks what they see. */
+
 import assert from 'node:assert/strict'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { mergedVersions } from '../../../src/buckets/merging/values.ts'
 import { needsNoNumber } from '../../../src/client/call.ts'
-import { type WriteNumber, WriteNumbers } from '../../../src/client/write-numbers.ts'
+import { NumberedWrite } from '../../../src/client/numbered-write.ts'
 import type { QuorumLevel, Receipt, ResponseValue, WriteOperation } from '../../../src/replication/requests.ts'
+import { type WriteNumber, WriteNumbers } from '../../../src/replication/write-numbers.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { hashContentType } from '../../../src/versions/collection-format.ts'
@@ -53,10 +55,11 @@ export class MergingWorkload {
       for (const [node, atMs] of this.#knowledgeOf(from)) known.set(node, Math.max(atMs, known.get(node) ?? 0))
       deliver(from, to, bytes)
     }
+    const newWriteId = (): number => 1 + random.u32()
     let library: WriteNumbers | undefined
     for (let index = 0; index < clients; index++) {
       if (index % clientsPerLibrary === 0)
-        library = options.features?.includes('retries') ? new WriteNumbers(() => 1 + random.u32()) : undefined
+        library = options.features?.includes('retries') ? new WriteNumbers(newWriteId, newWriteId()) : undefined
       const own = library
       const next = (): void => {
         if (this.#started++ >= options.operations) return
@@ -138,7 +141,7 @@ export class MergingWorkload {
       unsettled: 0,
     }
     this.history.writes.push(write)
-    let number = library?.open(key)
+    let number = library && new NumberedWrite(library, key)
     const { clock, offsetMs } = sim.nodes[0]!
     const issuedAtMs = Math.floor(clock.epochMs() - offsetMs)
     const w = this.#drawLevel() ?? (sim.bucket.w === 'one' ? 'one' : undefined)
@@ -149,7 +152,7 @@ export class MergingWorkload {
         return events.after(random.fraction() * 100, () => attempt(sim.anyServing()))
       if (number !== undefined) {
         number.mayHaveDuplicate ||= write.unsettled > (isAnswered ? 1 : 0)
-        library!.close(number)
+        number.close()
       }
       done()
     }
@@ -181,7 +184,7 @@ export class MergingWorkload {
           if (signal.aborted) return
           if (error !== undefined && needsNoNumber(error) && write.unsettled === 0) {
             signal.aborted = true
-            library!.close(number!)
+            number!.close()
             number = undefined
             return attempt(sim.anyServing())
           }

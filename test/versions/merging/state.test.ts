@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 import { afterEach, test } from 'node:test'
 import { noBytes } from '../../../src/base/bytes.ts'
-import { type WriteNumber, WriteNumbers } from '../../../src/client/write-numbers.ts'
+import { NumberedWrite, randomWriteId } from '../../../src/client/numbered-write.ts'
 import { Limits } from '../../../src/config.ts'
+import { type WriteNumber, WriteNumbers } from '../../../src/replication/write-numbers.ts'
 import {
   type Edit,
   type EditRound,
@@ -368,23 +369,23 @@ test('Merging: if one replica refuses a part of a round, the whole duplicate cou
 })
 
 test('Merging: a client does not confirm a write that it has repeated', () => {
-  const numbers = new WriteNumbers()
-  const repeated = Object.assign(numbers.open(Uint8Array.of(1)), { mayHaveDuplicate: true })
+  const numbers = new WriteNumbers(randomWriteId, randomWriteId())
+  const repeated = Object.assign(new NumberedWrite(numbers, Uint8Array.of(1)), { mayHaveDuplicate: true })
   const [east, west] = [1, 2].map((actor) => edited([], actor, plus(1000n), identityOf(repeated)))
-  numbers.close(repeated)
-  const later = edited(east!, 1, plus(1n), identityOf(numbers.open(Uint8Array.of(1))))
+  repeated.close()
+  const later = edited(east!, 1, plus(1n), identityOf(new NumberedWrite(numbers, Uint8Array.of(1))))
   assert.equal(shown(later, west!), 'string =1001')
 })
 
 test('Merging: a stalled write counts once, however many writes of its client overtake it', () => {
-  const numbers = new WriteNumbers()
-  const open = (): WriteNumber => numbers.open(Uint8Array.of(1))
+  const numbers = new WriteNumbers(randomWriteId, randomWriteId())
+  const open = (): WriteNumber => new NumberedWrite(numbers, Uint8Array.of(1))
   const stalled = open()
   let key = edited([], 1, plus(1000n), identityOf(stalled))
   for (let count = 0; count < 300; count++) {
     const number = open()
     key = edited(key, 1, plus(1n), identityOf(number))
-    numbers.close(number)
+    number.close()
   }
   assert.equal(shown(edited(key, 2, plus(1000n), { ...identityOf(stalled), isRepeat: true })), 'string =1300')
 })

@@ -1,0 +1,96 @@
+/**
+ * Numbers the writes of one writer, so that a retried write is applied only once. The writer is a
+ * client, or the node that received a write without a number.
+ *
+ * Suppose writes 7 and 8 are open when write 9 begins. Write 9 then carries `openFrom` 7, which
+ * **confirms** all writes below 7: the writer will not send them again. So a key in a strong bucket
+ * drops their responses from its reply cache, and a key in a merging bucket forgets them.
+ *
+ * The caller groups its writes into **lanes**, and `openFrom` considers only the write's own lane.
+ * So a slow write does not keep the keys of other lanes from forgetting.
+ *
+ * A key in a merging bucket cannot recognize another replica's duplicate of a write that it has
+ * forgotten. So a write that may have a duplicate must never be confirmed, and its lane continues
+ * with a new id. A strong bucket needs no new id, because a key refuses writes below `openFrom`.
+ */
+import { LinkedList } from '../base/linked-list.ts'
+
+/** The identity of one write, the same in all its attempts. Once it is closed, it can be opened again. */
+export class WriteNumber {
+  previous: WriteNumber | undefined = undefined
+  next: WriteNumber | undefined = undefined
+  writeId = 0
+  sequence = 0
+  /** The lowest open sequence of the lane when the write began. */
+  openFrom = 0
+  lane!: Lane
+  /** How many writes its lane had before it. */
+  rank = 0
+
+  /** Lets later writes confirm this one. Call it once, when no further attempt will be sent. */
+  close(): void {
+    this.lane.remove(this)
+  }
+
+  /** Keeps later writes from confirming this one, because it may have a duplicate. */
+  retireId(): void {
+    if (this.lane.writeId === this.writeId) this.lane.writeId = undefined
+  }
+}
+
+/** The open writes of a lane, oldest first. */
+class Lane extends LinkedList<WriteNumber> {
+  /** Undefined if the next write must take a new id. */
+  writeId: number | undefined = undefined
+  openedCount = 0
+}
+
+/** A write has stalled if this many have overtaken it, and two more for each open one. */
+const overtakingMax = 32
+
+export class WriteNumbers {
+  readonly #newWriteId: () => number
+  readonly #sharedWriteId: number | undefined
+  #lastSequence = 0
+  /** Callers have a bounded number of lanes. An empty one is kept, because it knows whether its id was retired. */
+  readonly #lanes = new Map<number, Lane>()
+
+  /**
+   * All lanes begin with `sharedWriteId`, or else each with its own id. Share an id only if each key
+   * has one lane. Otherwise a write could confirm an open write of another lane.
+   */
+  constructor(newWriteId: () => number, sharedWriteId?: number) {
+    this.#newWriteId = newWriteId
+    this.#sharedWriteId = sharedWriteId
+  }
+
+  /** Fills in `number`, and reserves `count` sequences for it. The caller must close it. */
+  open(number: WriteNumber, laneId: number, count = 1): WriteNumber {
+    let lane = this.#lanes.get(laneId)
+    if (lane === undefined) {
+      lane = new Lane()
+      lane.writeId = this.#sharedWriteId
+      this.#lanes.set(laneId, lane)
+    }
+    lane.writeId ??= this.#newWriteId()
+    lane.push(number)
+    number.lane = lane
+    number.rank = lane.openedCount++
+    number.writeId = lane.writeId
+    number.sequence = this.#lastSequence + 1
+    number.openFrom = lane.first!.sequence
+    this.#lastSequence += count
+    return number
+  }
+
+  /**
+   * Restarts a lane with a new id if its oldest write has stalled. The writes that overtake it cannot
+   * be confirmed, and would soon be more than a key in a merging bucket can remember.
+   */
+  restartIfStalled(laneId: number): void {
+    const lane = this.#lanes.get(laneId)
+    if (lane?.first === undefined) return
+    const overtaking = lane.openedCount - lane.first.rank - lane.size
+    if (overtaking >= overtakingMax + 2 * lane.size) this.#lanes.set(laneId, new Lane())
+  }
+}
