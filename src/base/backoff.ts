@@ -8,8 +8,7 @@ export type BackoffBounds = { readonly first: number; readonly max: number }
 
 /** Returns the delay that follows `failures` earlier ones. For callers that count their attempts anyway. */
 export function backoffDelay({ first, max }: BackoffBounds, failures: number): number {
-  // An unbounded power would reach Infinity, and 0 times Infinity is NaN.
-  return Math.min(max, first * 2 ** Math.min(failures, 32))
+  return Math.min(max, first * 2 ** failures)
 }
 
 /** The current delay, and the time of the next attempt. */
