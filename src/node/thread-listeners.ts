@@ -10,10 +10,9 @@ import { Admission } from '../server/admission.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { Caller } from '../server/auth/caller.ts'
 import { ClientCounters, Counter } from '../server/client-counters.ts'
-import { ListQueue } from '../server/list-queue.ts'
 import { protocols } from '../server/protocols.ts'
 import { Scheduler } from '../server/scheduler.ts'
-import type { ProtocolServer, Services } from '../server/services.ts'
+import { type ProtocolServer, queuedList, type Services } from '../server/services.ts'
 import type { ListenMode, ServingInit } from '../threads/messages.ts'
 import type { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
@@ -132,7 +131,7 @@ function servicesOf(
       onFailure: () => authCounters.add(Counter.authFailures),
     }),
     router: runtime.router,
-    lists: new ListQueue(runtime.router, runtime.readers.length),
+    list: queuedList(runtime.router, runtime.readers.length),
     watchers: runtime.watchers,
     cluster: runtime.cluster,
     buckets: runtime.buckets,

@@ -11,6 +11,7 @@
 import { writeKinds } from '../../api/write-kinds.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import { settled } from '../../os/settled.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { DataOperation, DataOperationResult, TransactOperation } from '../../replication/requests.ts'
 import type { Caller } from '../auth/caller.ts'
@@ -195,12 +196,9 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
       user: caller.name || undefined,
       signal: request.connection.signal,
     }
-    request.whenCapacityIsFree(bytesExpected(httpContext, operations), operations.length, timeoutMs, (ended) =>
-      httpContext.router.batch(bucket, operations, options, (failure, results) => {
-        respond(failure, results)
-        ended()
-      }),
-    )
+    const batch = (): Promise<readonly DataOperationResult[]> =>
+      settled((done) => httpContext.router.batch(bucket, operations, options, done))
+    request.whenCapacityIsFree(bytesExpected(httpContext, operations), operations.length, timeoutMs, batch, respond)
   }
 
   readOperations(request, inLines ? 'lines' : 'array', {

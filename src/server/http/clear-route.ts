@@ -4,8 +4,9 @@
  */
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import { settled } from '../../os/settled.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type { DataOperation, ListPage, ResolvedBucket } from '../../replication/requests.ts'
+import type { DataOperationResult, ListPage, ResolvedBucket } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, refuse } from './access.ts'
 import { encodeBase64Url } from './base64.ts'
@@ -69,14 +70,12 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
   const deleteKeys = ({ keys, cursor, receipt }: ListPage): void => {
     degraded ||= receipt?.degraded === true
     const operations = keys.map(({ key }) => ({ op: 'delete', key }) as const)
-    request.whenCapacityIsFree(0, operations.length, leftMs(), (ended) => runBatch(operations, cursor, ended), fail)
-  }
-
-  const runBatch = (operations: readonly DataOperation[], cursor: Uint8Array | undefined, ended: () => void): void => {
-    const user = request.requester.name || undefined
-    const options = { w, durability, user, timeoutMs: leftMs(), signal: request.connection.signal }
-    router.batch(bucket, operations, options, (failure, results) => {
-      ended()
+    const batch = (): Promise<readonly DataOperationResult[]> => {
+      const user = request.requester.name || undefined
+      const options = { w, durability, user, timeoutMs: leftMs(), signal: request.connection.signal }
+      return settled((done) => router.batch(bucket, operations, options, done))
+    }
+    request.whenCapacityIsFree(0, operations.length, leftMs(), batch, (failure, results) => {
       if (results === undefined) return fail(failure)
       counters.batch(results)
       const errors = results.flatMap((result) => ('error' in result ? result.error : []))

@@ -3,15 +3,18 @@
  * few counters such as the next request id and the bytes of request bodies.
  */
 
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
-import type { Admission } from '../admission.ts'
+import { type Admission, mayPipeline } from '../admission.ts'
 import type { ClientCounters } from '../client-counters.ts'
+import { FairQueue, type Resources } from '../fair-queue.ts'
 import { withJsonCollections } from '../json-collections.ts'
 import type { Listener } from '../listener.ts'
 import type { Scheduler } from '../scheduler.ts'
 import type { HealthSource, RequestServices, ServerLimits } from '../services.ts'
-import { BudgetQueue } from './budget-queue.ts'
+import { SharedBudget } from '../shared-budget.ts'
 import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
 import { WatchEvents } from './watch-events.ts'
@@ -30,6 +33,13 @@ export type ArrivingBody = {
  */
 const bodyBytesPerMsMin = 64
 const bodyGraceMs = 1000
+
+/** Memory of a list or a batch besides what it reads. */
+const bulkRequestBytes = 1024
+const bulkRefusal = new SunwiseError(
+  'OVERLOADED',
+  'Too many large responses are in progress; try again, or request less data',
+)
 
 export type HttpContextOptions = RequestServices & {
   /**
@@ -53,8 +63,8 @@ export class HttpContext {
   readonly listener: Listener
   readonly limits: ServerLimits
   readonly counters: ClientCounters
-  /** Lists and batches that run, or wait for memory. */
-  readonly budgetQueue: BudgetQueue
+  /** Lists and batches that run, or wait for their `bulkResources`. */
+  readonly bulkQueue = new FairQueue({ waitingMax: Limits.responseBudgetWaitingMax, refusal: bulkRefusal })
   readonly scheduler: Scheduler
   readonly admission: Admission
   /** Moving average of the bytes returned per read in a batch. */
@@ -69,6 +79,11 @@ export class HttpContext {
   hasServedKeys = false
   /** Bodies that can be refused to free memory. */
   readonly arriving = new Set<ArrivingBody>()
+  /**
+   * Memory of the running lists and batches. Finished responses that a client has not received yet
+   * count in `Admission.responses`, so a slow client blocks no request in `bulkQueue`.
+   */
+  readonly #bulkMemory: SharedBudget
 
   constructor(options: HttpContextOptions, listener: Listener) {
     this.services = options
@@ -82,7 +97,7 @@ export class HttpContext {
     this.clock = options.clock
     this.limits = options.limits
     this.counters = options.counters
-    this.budgetQueue = new BudgetQueue(options.limits.pendingResponseBytesMax, options.admission.requests)
+    this.#bulkMemory = new SharedBudget(options.limits.pendingResponseBytesMax)
     this.scheduler = options.scheduler
     this.admission = options.admission
     this.requestIdPrefix = options.requestIdPrefix
@@ -98,6 +113,31 @@ export class HttpContext {
     if (bodies.fits(user, bytes)) return true
     this.#dismissSlowBodies()
     return ownBytes + bytes <= bodies.max && bodies.admits(user, bytes, ownBytes)
+  }
+
+  /**
+   * Returns what a list or a batch reserves before it reads anything. Each can be large, so a few at
+   * once could exhaust the node's memory. One request of a user is always allowed, whatever its size.
+   */
+  bulkResources(user: string, readBytes: number, operations: number): Resources {
+    const memory = this.#bulkMemory
+    const { requests } = this.admission
+    const bytes = readBytes + bulkRequestBytes
+    return {
+      tryReserve() {
+        // The user's first request ignores the limit on operations. Requests outside of the queue may hold
+        // them all, and their end would not wake it.
+        const hasOperations = memory.heldBy(user) === 0 || mayPipeline(requests, user, operations)
+        if (!hasOperations || !memory.admits(user, bytes)) return false
+        memory.reserve(user, bytes)
+        requests.reserve(user, operations)
+        return true
+      },
+      release() {
+        memory.release(user, bytes)
+        requests.release(user, operations)
+      },
+    }
   }
 
   #dismissSlowBodies(): void {

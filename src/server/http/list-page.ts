@@ -1,12 +1,6 @@
 /** One page of a list, on the fast path (key-routes.ts) or from fastify (list-route.ts). */
 import { Limits } from '../../config.ts'
-import type {
-  Callback,
-  ListPage,
-  ListRequestOptions,
-  ListResponseKey,
-  ResolvedBucket,
-} from '../../replication/requests.ts'
+import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../replication/requests.ts'
 import { encodeBase64Url } from './base64.ts'
 import type { HttpRequest } from './http-request.ts'
 import { NodeHttpRequest } from './node-request.ts'
@@ -39,7 +33,7 @@ export function bytesOf(page: ListPage): number {
 
 /**
  * Returns the maximum memory that a page needs while it is built. Keys and values count twice,
- * because they are copied once.
+ * because they are copied once. With values even one key can fill a page, because it may have siblings.
  */
 function pageBytesMax({ limit, values }: ListRequestOptions): number {
   const { listResponseBytesMax, keyBytesMax } = Limits
@@ -50,19 +44,17 @@ function pageBytesMax({ limit, values }: ListRequestOptions): number {
 
 /**
  * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
+ * The page then waits for its user's share of pages, in another queue. In one queue for both, a few slow
+ * lists would hold up the user's batches and transactions even if memory were free.
  */
 export function requestPage(
   request: HttpRequest,
   bucket: ResolvedBucket,
   options: ListRequestOptions,
-  done: Callback<ListPage>,
+  done: (error: unknown, page?: ListPage) => void,
 ): void {
-  request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, (ended) =>
-    request.httpContext.services.lists.list(request.user, bucket, options, (error, page) => {
-      done(error, page)
-      ended()
-    }),
-  )
+  const list = (): Promise<ListPage> => request.httpContext.services.list(request.user, bucket, options)
+  request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, list, done)
 }
 
 export function listOptionsOf(

@@ -7,6 +7,7 @@
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import { settled } from '../../os/settled.ts'
 import type { TransactionResponse, TransactOperation } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize } from './access.ts'
@@ -85,12 +86,9 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
       timeoutMs,
       signal: request.connection.signal,
     }
-    request.whenCapacityIsFree(bytesExpected(httpContext, operations), 1, timeoutMs, (ended) =>
-      httpContext.router.transact(bucket, operations, options, (failure, response) => {
-        respond(failure, response)
-        ended()
-      }),
-    )
+    const transact = () =>
+      settled<TransactionResponse>((done) => httpContext.router.transact(bucket, operations, options, done))
+    request.whenCapacityIsFree(bytesExpected(httpContext, operations), 1, timeoutMs, transact, respond)
   }
   readOperations(request, 'array', {
     add,

@@ -7,11 +7,12 @@
  * user sends, the queue of a shard or a leader holds only one from each thread, and other requests
  * pass.
  */
-import { setImmediate } from 'node:timers/promises'
+import { setImmediate, setTimeout } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { WorkMeter } from '../../redis/work.ts'
 import type { ClientSignal } from '../../replication/requests.ts'
+import { FairQueue } from '../fair-queue.ts'
 
 /**
  * The pause after a heavy command, as a share of its duration. Another client's request needs several
@@ -24,36 +25,27 @@ const pauseMsMax = 100
 type Sender = { readonly signal: ClientSignal; readonly caller: { readonly name: string } | undefined }
 
 export class HeavyWork {
-  /**
-   * For each user, a promise that resolves when the user's latest heavy command has ended. The
-   * connections limit how many commands wait.
-   */
-  readonly #latest = new Map<string, Promise<void>>()
+  /** The connections limit how many commands wait. */
+  readonly #queue = new FairQueue({ userCapacity: 1 })
   #latestStart: Promise<void> = Promise.resolve()
 
   /** Calls `work` after the earlier heavy work of the client's user. Rejects with ABORTED if the client has gone. */
-  async run<Result>(client: Sender, work: () => Result | Promise<Result>): Promise<Result> {
-    const user = client.caller?.name ?? ''
-    const earlier = this.#latest.get(user)
-    const ended = Promise.withResolvers<void>()
-    this.#latest.set(user, ended.promise)
-    await earlier
-    // Each start has an iteration of the event loop to itself, however many users there are.
-    this.#latestStart = this.#latestStart.then(() => setImmediate())
-    await this.#latestStart
-    const startMs = performance.now()
-    try {
-      if (!client.signal.aborted) return await work()
+  run<Result>(client: Sender, work: () => Result | Promise<Result>): Promise<Result> {
+    const { promise, resolve, reject } = Promise.withResolvers<Result>()
+    const workIfConnected = async (): Promise<Result> => {
+      if (!client.signal.aborted) return work()
       throw new SunwiseError('ABORTED', 'The client has closed its connection', { outcome: 'none' })
-    } finally {
-      const release = (): void => {
-        if (this.#latest.get(user) === ended.promise) this.#latest.delete(user)
-        ended.resolve()
-      }
-      const pauseMs = Math.min(pauseMsMax, pauseShare * (performance.now() - startMs))
-      if (pauseMs < 1) release()
-      else setTimeout(release, pauseMs)
     }
+    void this.#queue.run(client.caller?.name ?? '', async () => {
+      // Each start has an iteration of the event loop to itself, however many users there are.
+      this.#latestStart = this.#latestStart.then(() => setImmediate())
+      await this.#latestStart
+      const startMs = performance.now()
+      await workIfConnected().then(resolve, reject)
+      const pauseMs = Math.min(pauseMsMax, pauseShare * (performance.now() - startMs))
+      if (pauseMs >= 1) await setTimeout(pauseMs)
+    })
+    return promise
   }
 
   /** Runs a function without side effects: at once if it is light, and else again in its turn. */

@@ -22,9 +22,8 @@ import {
   results,
 } from '../../../src/server/client-counters.ts'
 import { HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
-import { ListQueue } from '../../../src/server/list-queue.ts'
 import { Scheduler } from '../../../src/server/scheduler.ts'
-import { type ServerLimits, serverLimitsOf } from '../../../src/server/services.ts'
+import { queuedList, type ServerLimits, serverLimitsOf } from '../../../src/server/services.ts'
 import { plainLogger } from '../../support/event-log.ts'
 import { within } from '../../support/wait.ts'
 import { authenticatorOf, FakeUsers } from '../auth/fake-users.ts'
@@ -90,7 +89,7 @@ export class Harness {
     const { clock = realClock, limits = limitsFor(1024 * 1024) } = options
     this.options = {
       admission: new Admission({ clock, limits, descriptorsMax: Number.POSITIVE_INFINITY }),
-      lists: new ListQueue(options.router ?? this.router, 1),
+      list: queuedList(options.router ?? this.router, 1),
       watchers: {
         watch: (_bucket, _key, _isPrefix, consumer) => {
           setImmediate(() => consumer.fail(new SunwiseError('CLOSED', 'This server has no watchers')))

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
 import { Limits } from '../../../src/config.ts'
-import type { Callback, ListPage } from '../../../src/replication/requests.ts'
+import type { Callback } from '../../../src/replication/requests.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import type { RedisClient } from '../../../src/server/redis/client.ts'
 import { countKeys } from '../../../src/server/redis/commands/scan.ts'
@@ -36,9 +36,8 @@ test('DBSIZE stops listing at its limit, and returns the estimate unless it has 
   const pageKeys = Limits.redisCountedKeysMax / 4
   const cursor = new Uint8Array(16)
   const countWith = (pages: number, estimate: number): Promise<number> => {
-    const list = (...[, , , done]: [unknown, unknown, unknown, Callback<ListPage>]): void =>
-      done(undefined, { keys: { length: pageKeys }, cursor: --pages > 0 ? cursor : undefined } as unknown as ListPage)
-    const services = { lists: { list }, buckets: { find: (name: string) => ({ name }) } }
+    const list = async () => ({ keys: { length: pageKeys }, cursor: --pages > 0 ? cursor : undefined })
+    const services = { list, buckets: { find: (name: string) => ({ name }) } }
     const server = { services, keyEstimates: { current: async () => statusWith(estimate).buckets } }
     return countKeys({ server, database: 0, signal: {}, caller: Caller.anonymous } as unknown as RedisClient)
   }

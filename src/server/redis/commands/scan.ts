@@ -11,7 +11,6 @@ import { SunwiseError } from '../../../base/errors.ts'
 import type { Role } from '../../../cluster/names.ts'
 import { partitionOfKey } from '../../../cluster/slots.ts'
 import { Limits } from '../../../config.ts'
-import { settled } from '../../../os/settled.ts'
 import { cursorOf, patternOf, type ScanOptions, scanOptionsOf } from '../../../redis/arguments.ts'
 import { bytesOf, textOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
@@ -21,7 +20,7 @@ import { type Reply, replyBytes } from '../../../redis/reply.ts'
 import { typeOf } from '../../../redis/values.ts'
 import type { WorkMeter } from '../../../redis/work.ts'
 import { type CursorPosition, positionIn } from '../../../replication/cursor.ts'
-import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../../replication/requests.ts'
+import type { ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../../replication/requests.ts'
 import { Reservation } from '../../shared-budget.ts'
 import { checkStillAllowed } from '../calls.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
@@ -46,9 +45,7 @@ export async function* pagesOf(
   const bucket = findBucket(client, database)
   if (bucket === undefined) return
   for (let options = first; ; ) {
-    const page = await settled<ListPage>((done) =>
-      client.server.services.lists.list(client.user ?? '', bucket, options, done),
-    )
+    const page = await client.server.services.list(client.user ?? '', bucket, options)
     checkStillAllowed(client, role, database)
     const next = page.cursor && positionIn(page.cursor)
     yield { bucket, keys: page.keys, next }

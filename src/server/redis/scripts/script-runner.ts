@@ -24,12 +24,12 @@ import type {
   TransactRequestOptions,
 } from '../../../replication/requests.ts'
 import type { Content } from '../../../versions/mutation.ts'
+import { FairQueue } from '../../fair-queue.ts'
 import type { Services } from '../../services.ts'
 import { commonSlotOf } from '../slots.ts'
 import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult } from './task.ts'
-import { Turns } from './turns.ts'
 
 export type Submission = {
   readonly user: string
@@ -82,6 +82,10 @@ const batchJobsMax = 256
 const waitingCopyBytesMax = 256 * 1024
 const tooLong = new Refusal(`ERR The script was stopped after ${Limits.scriptMsMax} ms, and changed nothing`)
 
+/** Returns a queue of which one user never gets the whole capacity. */
+const sharedQueue = (capacity: number): FairQueue =>
+  new FairQueue({ capacity, userCapacity: Math.floor(capacity * Limits.userShare) })
+
 type RunnerServices = Pick<Services, 'router' | 'clock' | 'limits' | 'authenticator'>
 
 export class ScriptRunner {
@@ -89,13 +93,13 @@ export class ScriptRunner {
   readonly #pool = new ScriptPool()
   /** The waiting jobs of each queue. The connections limit their number. */
   readonly #queues = new Map<string, Waiting[]>()
-  readonly #batches = new Turns(Limits.scriptSlotsMax)
-  readonly #threads = new Turns(Limits.scriptThreadsMax)
+  readonly #batches = sharedQueue(Limits.scriptSlotsMax)
+  readonly #threads = sharedQueue(Limits.scriptThreadsMax)
   /**
    * Runs jobs without declared keys one at a time, once their slot is known. They share no queue,
    * so one user could otherwise line up many locks for a slot.
    */
-  readonly #foundSlots = new Turns(Limits.scriptSlotsMax, 1)
+  readonly #foundSlots = new FairQueue({ capacity: Limits.scriptSlotsMax, userCapacity: 1 })
 
   constructor(services: RunnerServices) {
     this.#services = services
@@ -120,7 +124,7 @@ export class ScriptRunner {
   /** Runs the batches of a queue. The jobs that have not ended after their batch stay at its front. */
   async #drain(user: string, name: string): Promise<void> {
     for (let queue = this.#queues.get(name)!; queue.length > 0; this.#queues.set(name, queue)) {
-      await this.#batches.take(user, () => this.#runNext(queue))
+      await this.#batches.run(user, () => this.#runNext(queue))
       queue = queue.filter(({ hasEnded }) => !hasEnded)
     }
     this.#queues.delete(name)
@@ -172,11 +176,11 @@ export class ScriptRunner {
         if (bucket !== undefined && slotLock !== undefined) lockedKey ??= keys[0]
         const read = (): Promise<Copy> => this.#read(bucket, keys, { user, slotLock })
         let copy: Copy | undefined = await read()
-        if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasPlaceFor(user)) {
+        if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasCapacity(user)) {
           countDropped(copy.bytes)
           copy = undefined
         }
-        const outcome = await this.#threads.take(user, async () => {
+        const outcome = await this.#threads.run(user, async () => {
           if (copy === undefined && this.#stillWanted(batch).length < batch.length) return undefined
           copy ??= await read()
           return this.#compute(batch, bucket, copy, fixed)
@@ -187,7 +191,7 @@ export class ScriptRunner {
           if (keys.length > 0 || undeclared === undefined) continue
           const [{ database }, first] = [jobs[0]!, undeclared]
           const slot = `${user} ${database} ${commonSlotOf(first)}`
-          return await this.#foundSlots.take(slot, () => this.#runBatch(jobs, first, fixed))
+          return await this.#foundSlots.run(slot, () => this.#runBatch(jobs, first, fixed))
         }
         const ran = batch.slice(0, outcome.results.length)
         // Do not commit for a client that has gone: it may have written the keys elsewhere since. A

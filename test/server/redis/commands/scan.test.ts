@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
 import { Limits } from '../../../../src/config.ts'
-import type { Callback, ListPage, ListRequestOptions } from '../../../../src/replication/requests.ts'
+import type { ListPage, ListRequestOptions } from '../../../../src/replication/requests.ts'
 import type { RedisClient } from '../../../../src/server/redis/client.ts'
 import { scanCommands } from '../../../../src/server/redis/commands/scan.ts'
 import { ScanCursors } from '../../../../src/server/redis/scan-cursors.ts'
@@ -53,15 +53,15 @@ test('An unknown cursor starts its partition again, and finishes it', async (t) 
 
 test('A call of SCAN that fails can be repeated with its cursor', async (t) => {
   const starts: unknown[] = []
-  const list = (...[, , { start }, done]: [unknown, unknown, ListRequestOptions, Callback<ListPage>]): void => {
+  const list = async (_user: string, _bucket: unknown, { start }: ListRequestOptions): Promise<ListPage> => {
     starts.push(start)
-    done(new SunwiseError('OVERLOADED', 'Too many lists'), undefined)
+    throw new SunwiseError('OVERLOADED', 'Too many lists')
   }
   const scanCursors = new ScanCursors({
     listen: () => {},
     send: (_kind, _message, _awaited, done) => done(undefined, []),
   })
-  const services = { lists: { list }, buckets: { find: () => ({}) }, admission: {} }
+  const services = { list, buckets: { find: () => ({}) }, admission: {} }
   t.mock.method(Reservation.prototype, 'release', () => {})
   const client = { server: { services, scanCursors }, database: 0, caller: { name: 'ada' } } as unknown as RedisClient
   const position = { partition: 7, after: Uint8Array.of(1) }
