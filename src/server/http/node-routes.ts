@@ -1,7 +1,7 @@
 /** Information about the node itself: its health, metrics, version and limits. */
 
 import { Limits, transactionBytesMax } from '../../config.ts'
-import { pipelineDepthMax } from '../connection.ts'
+import { pipelineDepthMax } from '../reply-queue.ts'
 import { missingQuorum, reasonsNotReady } from '../services.ts'
 import { documents } from './cluster-schemas.ts'
 import type { NodeHttpRequest } from './node-request.ts'

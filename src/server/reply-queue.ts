@@ -1,0 +1,110 @@
+/**
+ * Keeps the replies of one connection in the order of their requests, and counts their memory. The
+ * reply to the oldest request is encoded straight into the output. A later one waits in a buffer of its
+ * own until all earlier requests have finished.
+ */
+import { Limits } from '../config.ts'
+import { smallBufferBytes } from './admission.ts'
+import { Output } from './output.ts'
+import type { PipelinedRequest } from './pipelined-request.ts'
+import { Reservation, type SharedBudget } from './shared-budget.ts'
+
+/** Maximum number of requests of one connection whose replies are not in its output yet. */
+export const pipelineDepthMax = 256
+/** If more bytes of replies wait for earlier ones or for the client, no request is parsed. */
+export const unsentBytesMax = 256 * 1024
+/** Maximum expected size of the replies to the unfinished requests. */
+const expectedBytesMax = 8 * 1024 * 1024
+const spareOutputs: Output[] = []
+
+export class ReplyQueue<Request extends PipelinedRequest> {
+  /** The oldest and the latest request whose reply is not in the output yet. */
+  first: Request | undefined = undefined
+  last: Request | undefined = undefined
+  /** Size of the replies that wait for earlier ones. */
+  earlyBytes = 0
+  /** Upper bound of the size of the unsent replies that exceed `smallBufferBytes`. */
+  largeBytes = 0
+  /** The part of the thread's budget for responses that the unsent replies hold. */
+  readonly memory: Reservation
+  readonly #output: Output
+  #depth = 0
+  /** Number of unfinished requests that may have a large reply. */
+  #expectedReplies = 0
+  /** Expected size of such a reply. It follows recent ones, and starts cautiously. */
+  #expectedBytes = expectedBytesMax / 32
+  /** Length of the output before the reply that is being encoded. */
+  #replyStart = 0
+
+  constructor(output: Output, responses: SharedBudget) {
+    this.#output = output
+    this.memory = new Reservation(responses)
+  }
+
+  /** Whether no further request may be added, because too many replies or too large ones are expected. */
+  get isFull(): boolean {
+    return this.#depth >= pipelineDepthMax || this.#expectedReplies * this.#expectedBytes >= expectedBytesMax
+  }
+
+  add(request: Request): void {
+    if (this.last === undefined) this.first = request
+    else this.last.next = request
+    this.last = request
+    this.#depth++
+    if (request.mayHaveLargeReply) this.#expectedReplies++
+  }
+
+  /** Returns where to encode the reply to a request. Call `Connection.finish` right after encoding it. */
+  outputFor(request: Request): Output {
+    this.#replyStart = this.#output.length
+    if (request === this.first) return this.#output
+    request.reply ??= spareOutputs.pop() ?? new Output()
+    return request.reply
+  }
+
+  /** Counts the reply that was just encoded. Returns whether it is large. */
+  finish(request: Request): boolean {
+    const bytes = request === this.first ? this.#output.length - this.#replyStart : (request.reply?.length ?? 0)
+    if (request !== this.first) this.earlyBytes += bytes
+    if (request.mayHaveLargeReply) {
+      this.#expectedReplies--
+      this.#expectedBytes = Math.max(bytes, this.#expectedBytes - (this.#expectedBytes >> 3))
+    }
+    if (bytes > smallBufferBytes) this.largeBytes += bytes
+    return bytes > smallBufferBytes
+  }
+
+  /** If the oldest request has finished, moves its reply to the output, and removes and returns the request. */
+  shift(): Request | undefined {
+    const request = this.first
+    if (request?.state !== 'finished') return undefined
+    const { reply } = request
+    if (reply !== undefined) {
+      this.earlyBytes -= reply.length
+      reply.moveTo(this.#output)
+      if (spareOutputs.length < Limits.pendingRequestsMax) spareOutputs.push(reply)
+      request.reply = undefined
+    }
+    this.first = request.next
+    if (this.first === undefined) this.last = undefined
+    request.next = undefined
+    this.#depth--
+    return request
+  }
+
+  /** Reserves large replies, and piles of small ones, in `memory`. Returns the bytes that it does not cover. */
+  reserve(user: string | undefined, unsentBytes: number): number {
+    this.largeBytes = Math.min(this.largeBytes, unsentBytes)
+    const reservedBytes = unsentBytes > unsentBytesMax ? unsentBytes : this.largeBytes
+    if (reservedBytes === 0 || user === undefined) this.memory.release()
+    else this.memory.resize(user, reservedBytes)
+    return Math.max(0, unsentBytes - this.memory.amount)
+  }
+
+  /** Frees all replies, because the socket has closed. */
+  clear(): void {
+    for (let request = this.first; request !== undefined; request = request.next) request.reply?.clear()
+    this.#output.clear()
+    this.memory.release()
+  }
+}
