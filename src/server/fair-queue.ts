@@ -7,15 +7,16 @@
  * user that has waited longest. The tasks of one user start in order.
  */
 import type { SunwiseError } from '../base/errors.ts'
+import { Limits } from '../config.ts'
 import { tooManyRequests } from './admission.ts'
 import { SharedBudget } from './shared-budget.ts'
 
-/** A limit that is not given is infinite. */
 export type FairQueueOptions = {
-  /** Maximum number of running tasks, of all users and of one. */
+  /** Maximum number of running tasks. Default: infinite. */
   readonly capacity?: number
+  /** The same for one user. It must be at least 1. Default: `Limits.userShare` of the capacity. */
   readonly userCapacity?: number
-  /** Maximum number of waiting tasks. Users share it like any `SharedBudget`. */
+  /** Maximum number of waiting tasks. Users share it like any `SharedBudget`. Default: infinite. */
   readonly waitingMax?: number
   /** The error of a task that cannot wait, or has waited too long. Default: `tooManyRequests`. */
   readonly refusal?: SunwiseError
@@ -43,7 +44,7 @@ export class FairQueue {
 
   /** Returns whether one more task of this user may run. */
   hasCapacity(user: string): boolean {
-    const { capacity = Infinity, userCapacity = Infinity } = this.#options
+    const { capacity = Infinity, userCapacity = Math.floor(capacity * Limits.userShare) } = this.#options
     return this.#running.used < capacity && this.#running.heldBy(user) < userCapacity
   }
 

@@ -5,7 +5,7 @@ import { anonymous } from '../../src/cluster/topology/requester.ts'
 import { FairQueue } from '../../src/server/fair-queue.ts'
 
 test('FairQueue: one user leaves a place, and a free place goes to the user with the fewest', async () => {
-  const queue = new FairQueue({ capacity: 3, userCapacity: 2 })
+  const queue = new FairQueue({ capacity: 3 })
   const started: string[] = []
   const ends = new Map<string, () => void>()
   const add = (...names: string[]): Promise<void> => {
@@ -26,7 +26,7 @@ test('FairQueue: one user leaves a place, and a free place goes to the user with
 })
 
 test('FairQueue: a task that fails frees its place', async () => {
-  const queue = new FairQueue({ capacity: 1 })
+  const queue = new FairQueue({ capacity: 2 })
   await assert.rejects(queue.run('a', () => Promise.reject(new Error('Failed'))))
   assert.equal(await queue.run('a', async () => 'next'), 'next')
 })

@@ -82,10 +82,6 @@ const batchJobsMax = 256
 const waitingCopyBytesMax = 256 * 1024
 const tooLong = new Refusal(`ERR The script was stopped after ${Limits.scriptMsMax} ms, and changed nothing`)
 
-/** Returns a queue of which one user never gets the whole capacity. */
-const sharedQueue = (capacity: number): FairQueue =>
-  new FairQueue({ capacity, userCapacity: Math.floor(capacity * Limits.userShare) })
-
 type RunnerServices = Pick<Services, 'router' | 'clock' | 'limits' | 'authenticator'>
 
 export class ScriptRunner {
@@ -93,8 +89,8 @@ export class ScriptRunner {
   readonly #pool = new ScriptPool()
   /** The waiting jobs of each queue. The connections limit their number. */
   readonly #queues = new Map<string, Waiting[]>()
-  readonly #batches = sharedQueue(Limits.scriptSlotsMax)
-  readonly #threads = sharedQueue(Limits.scriptThreadsMax)
+  readonly #batches = new FairQueue({ capacity: Limits.scriptSlotsMax })
+  readonly #threads = new FairQueue({ capacity: Limits.scriptThreadsMax })
   /**
    * Runs jobs without declared keys one at a time, once their slot is known. They share no queue,
    * so one user could otherwise line up many locks for a slot.
