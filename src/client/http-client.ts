@@ -138,7 +138,7 @@ export class HttpClient {
 
   /** Epoch of the ring by which requests are routed, or undefined if none is known. */
   get ringEpoch(): number | undefined {
-    return this.#sender.ringEpoch
+    return this.#sender.balancer.ringEpoch
   }
 
   /** Closes all connections. Requests in progress fail with `CLOSED`. */

@@ -142,7 +142,8 @@ export class HttpTransport implements Transport {
     using run = new BatchRun(operations, common, this.#sender.writeNumbers)
     await this.#sender.call(run.call()).catch((error: SunwiseError) => run.fail(error))
     const { results } = run
-    for (const result of results) if ('response' in result) this.#sender.recordEpoch(result.response.receipt.epoch)
+    for (const result of results)
+      if ('response' in result) this.#sender.balancer.recordEpoch(result.response.receipt.epoch)
     return results
   }
 
@@ -229,7 +230,7 @@ export class HttpTransport implements Transport {
 
   /** Tells the sender the epoch of a response, if the sender routes by a ring. */
   #withEpochRecorded(response: HttpResponse): HttpResponse {
-    if (this.#sender.ringEpoch !== undefined) this.#sender.recordEpoch(epochOf(response))
+    if (this.#sender.balancer.ringEpoch !== undefined) this.#sender.balancer.recordEpoch(epochOf(response))
     return response
   }
 }
