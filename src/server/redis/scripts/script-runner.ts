@@ -24,12 +24,12 @@ import type {
   TransactRequestOptions,
 } from '../../../replication/requests.ts'
 import type { Content } from '../../../versions/mutation.ts'
+import { FairQueue } from '../../fair-queue.ts'
 import type { Services } from '../../services.ts'
 import { commonSlotOf } from '../slots.ts'
 import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult } from './task.ts'
-import { Turns } from './turns.ts'
 
 export type Submission = {
   readonly user: string
@@ -89,13 +89,13 @@ export class ScriptRunner {
   readonly #pool = new ScriptPool()
   /** The waiting jobs of each queue. The connections limit their number. */
   readonly #queues = new Map<string, Waiting[]>()
-  readonly #batches = new Turns(Limits.scriptSlotsMax)
-  readonly #threads = new Turns(Limits.scriptThreadsMax)
+  readonly #batches = new FairQueue({ capacity: Limits.scriptSlotsMax })
+  readonly #threads = new FairQueue({ capacity: Limits.scriptThreadsMax })
   /**
    * Runs jobs without declared keys one at a time, once their slot is known. They share no queue,
    * so one user could otherwise line up many locks for a slot.
    */
-  readonly #foundSlots = new Turns(Limits.scriptSlotsMax, 1)
+  readonly #foundSlots = new FairQueue({ capacity: Limits.scriptSlotsMax, userCapacity: 1 })
 
   constructor(services: RunnerServices) {
     this.#services = services
@@ -120,7 +120,7 @@ export class ScriptRunner {
   /** Runs the batches of a queue. The jobs that have not ended after their batch stay at its front. */
   async #drain(user: string, name: string): Promise<void> {
     for (let queue = this.#queues.get(name)!; queue.length > 0; this.#queues.set(name, queue)) {
-      await this.#batches.take(user, () => this.#runNext(queue))
+      await this.#batches.run(user, () => this.#runNext(queue))
       queue = queue.filter(({ hasEnded }) => !hasEnded)
     }
     this.#queues.delete(name)
@@ -172,11 +172,11 @@ export class ScriptRunner {
         if (bucket !== undefined && slotLock !== undefined) lockedKey ??= keys[0]
         const read = (): Promise<Copy> => this.#read(bucket, keys, { user, slotLock })
         let copy: Copy | undefined = await read()
-        if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasPlaceFor(user)) {
+        if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasCapacity(user)) {
           countDropped(copy.bytes)
           copy = undefined
         }
-        const outcome = await this.#threads.take(user, async () => {
+        const outcome = await this.#threads.run(user, async () => {
           if (copy === undefined && this.#stillWanted(batch).length < batch.length) return undefined
           copy ??= await read()
           return this.#compute(batch, bucket, copy, fixed)
@@ -187,7 +187,7 @@ export class ScriptRunner {
           if (keys.length > 0 || undeclared === undefined) continue
           const [{ database }, first] = [jobs[0]!, undeclared]
           const slot = `${user} ${database} ${commonSlotOf(first)}`
-          return await this.#foundSlots.take(slot, () => this.#runBatch(jobs, first, fixed))
+          return await this.#foundSlots.run(slot, () => this.#runBatch(jobs, first, fixed))
         }
         const ran = batch.slice(0, outcome.results.length)
         // Do not commit for a client that has gone: it may have written the keys elsewhere since. A
