@@ -8,6 +8,7 @@ import { existsSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { closingLines, isPassed } from './runner/closing-lines.ts'
 import { runTier } from './runner/run-tier.ts'
+import { buildOnce } from './support/built-program.ts'
 import { projectFiles } from './support/sources.ts'
 import { scale, seed } from './tier.ts'
 
@@ -20,6 +21,7 @@ if ((tier !== 'fast' && tier !== 'slow') || missing !== undefined) {
 }
 
 const files = named.length > 0 ? named.map((file) => relative(root, file)) : projectFiles('test/**/*.test.ts')
+process.env['SUNWISE_TEST_BUILD'] = buildOnce()
 const result = await runTier({ root, tier, files, print: (text) => process.stdout.write(text) })
 console.log(`\nThe ${tier} tests, with SUNWISE_TEST_SEED=${seed} SUNWISE_TEST_SCALE=${scale}`)
 console.log(closingLines(result).join('\n'))

@@ -30,6 +30,8 @@ async function runTest(
 ): Promise<Outcome> {
   const env = {
     NODE_TEST_CONTEXT: undefined,
+    // Bugs are planted in the sources.
+    SUNWISE_TEST_BUILD: undefined,
     SUNWISE_TEST_PLANT: `${bug.list}:${bug.name}`,
     SUNWISE_TEST_PATCH: bug.patch && JSON.stringify(bug.patch),
     SUNWISE_TEST_SCALE: String(scale),

@@ -3,7 +3,7 @@
  * error message of a failed start.
  */
 import { Agent, type OutgoingHttpHeaders, request } from 'node:http'
-import { program as sourceProgram, TestProcess } from '../support/test-process.ts'
+import { program as defaultProgram, TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
 
 /** Contents of the ready line. */
@@ -59,7 +59,7 @@ export class ServerProcess extends TestProcess {
     {
       flags = [],
       env = {},
-      program = sourceProgram,
+      program = defaultProgram,
       node = process.execPath,
       hasOwnSession = false,
       descriptorsMax,

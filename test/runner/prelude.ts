@@ -1,7 +1,10 @@
 /** The first file of each process of the runner. Its tests are not counted. */
 import assert from 'node:assert/strict'
 import { beforeEach, type TestContext, test } from 'node:test'
+import { sharedBuild, startThreadsFrom } from '../support/built-program.ts'
 import { slowTitle } from '../tier.ts'
+
+if (sharedBuild !== undefined) startThreadsFrom(sharedBuild)
 
 // In a process without any test, Node runs `before` hooks but no `after` hooks. A server that one
 // of them started would keep the process alive.

@@ -1,5 +1,6 @@
 /**
- * Runs one of the two tiers with `node --test`, in two processes at a time.
+ * Runs one of the two tiers with `node --test`. Tests in real time often wait for a timer or a disk. So two
+ * of their processes run at a time, and a third one with simulated tests uses the processor meanwhile.
  *
  * Only the title decides the tier of a test, and both tiers load every file. The rest of this file
  * decides which files share a process, never which tests run.
@@ -12,7 +13,6 @@ import { join, relative, resolve } from 'node:path'
 import { finished } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { forEachConcurrently } from '../support/concurrency.ts'
 import { scale, slowTitle } from '../tier.ts'
 import type { TestResult } from './json-reporter.ts'
 
@@ -39,6 +39,8 @@ const realProcesses =
 /** These files have no deadlines in real time, so they yield the processor to the others. */
 const simulated = /^test\/(base|cluster|fuzz|replication|scenarios|shard|sim|storage|versions)\//
 
+const isSimulated = (files: readonly string[]): boolean => files.every((file) => simulated.test(file))
+
 /** A short file whose slow tests take longest. It starts first. */
 const longest = 'test/bench/smoke.test.ts'
 
@@ -47,13 +49,13 @@ const measuresHeap = 'test/server/http/young-requests.test.ts'
 
 const prelude = fileURLToPath(new URL('./prelude.ts', import.meta.url))
 
-const slowFilesPerProcess = 8
+const slowFilesPerProcess = 4
 
 const testLimitMs = 450_000 * scale
-/** Ends a process that hangs. A test's own time limit cannot stop a loop that never yields. */
-const processLimitMs = 4 * testLimitMs
+/** Simulated tests may take this many times as long, because they get only what the others leave. */
+const yieldingFactor = 3
 
-/** Returns the files of each process, largest first, so that both lanes end close together. */
+/** Returns the files of each process, largest first, so that all lanes end close together. */
 function batchesOf({ root, tier, files }: TierOptions): readonly (readonly string[])[] {
   const texts = new Map(files.map((file) => [file, readFileSync(join(root, file), 'utf8')]))
   const hasSlowTests = (file: string): boolean => texts.get(file)!.includes('(slow)')
@@ -74,10 +76,11 @@ function batchesOf({ root, tier, files }: TierOptions): readonly (readonly strin
 async function runBatch({ root, tier, print }: TierOptions, files: readonly string[]): Promise<readonly TestResult[]> {
   const scratch = mkdtempSync(join(tmpdir(), 'sunwise-suite-'))
   const report = join(scratch, 'report.json')
+  const limitMs = isSimulated(files) ? yieldingFactor * testLimitMs : testLimitMs
   const flags = [
     '--test',
     '--test-isolation=none',
-    `--test-timeout=${testLimitMs}`,
+    `--test-timeout=${limitMs}`,
     `--test-${tier === 'slow' ? 'name' : 'skip'}-pattern=${slowTitle.source}`,
     ...['--test-reporter=spec', '--test-reporter-destination=stdout'],
     ...[`--test-reporter=${import.meta.resolve('./json-reporter.ts')}`, `--test-reporter-destination=${report}`],
@@ -87,7 +90,8 @@ async function runBatch({ root, tier, print }: TierOptions, files: readonly stri
   const child = spawn(process.execPath, [...flags, prelude, ...files], {
     cwd: root,
     stdio: ['ignore', 'pipe', 'pipe'],
-    timeout: processLimitMs,
+    // A test's own time limit cannot stop a loop that never yields.
+    timeout: 4 * limitMs,
     killSignal: 'SIGKILL',
     env: {
       // Makes malloc get large buffers from the system, already zeroed. Reused memory must be
@@ -97,7 +101,7 @@ async function runBatch({ root, tier, print }: TierOptions, files: readonly stri
       ...inherited,
     },
   })
-  if (files.every((file) => simulated.test(file)))
+  if (isSimulated(files))
     setPriority(child.pid!, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
   let output = ''
   const streams = [child.stdout, child.stderr]
@@ -127,12 +131,18 @@ export async function runTier(options: TierOptions): Promise<TierResult> {
   const tests: TestResult[] = []
   const flaky: TestResult[] = []
   const toRepeat = new Map<readonly string[], readonly TestResult[]>()
-  await forEachConcurrently(batchesOf(options), 2, async (files) => {
+  const batches = batchesOf(options)
+  const [inRealTime, inSimulation] = [batches.filter((files) => !isSimulated(files)), batches.filter(isSimulated)]
+  const runFirst = async (files: readonly string[]): Promise<void> => {
     const first = await runBatch(options, files)
     const mayRepeat = options.tier === 'slow' && files.every((file) => realProcesses.test(file))
     if (mayRepeat && first.some(isFailed)) toRepeat.set(files, first)
     else tests.push(...first)
-  })
+  }
+  const lane = async (...queues: (readonly string[])[][]): Promise<void> => {
+    for (const queue of queues) while (queue.length > 0) await runFirst(queue.shift()!)
+  }
+  await Promise.all([lane(inRealTime, inSimulation), lane(inRealTime), lane(inSimulation)])
   // A file repeats alone, because its neighbour may be what delayed it. It repeats as a whole, because
   // its tests may build on each other.
   for (const [files, first] of toRepeat) {

@@ -1,22 +1,46 @@
+/**
+ * A build of the sources for tests. A thread that starts from the sources loads hundreds of modules, which
+ * takes longer than most tests. So the runner builds once, and its tests start their servers and the threads
+ * of their stores from that build. A test file that runs alone uses the sources.
+ */
 import { execFileSync } from 'node:child_process'
 import { cpSync, symlinkSync } from 'node:fs'
-import { join } from 'node:path'
+import { syncBuiltinESMExports } from 'node:module'
+import { basename, join } from 'node:path'
+import threads from 'node:worker_threads'
 import { temporaryDirectory } from './temporary-directory.ts'
 
-let program: string | undefined
+/** The `dist/` folder of the runner's build, if this process runs under the runner. */
+export const sharedBuild: string | undefined = process.env['SUNWISE_TEST_BUILD']
 
-/**
- * Returns the program as users run it, built in a temporary directory. Tests of resident memory need it:
- * from the sources, each thread also holds a TypeScript compiler.
- */
-export function builtProgram(): string {
-  if (program !== undefined) return program
+let built = sharedBuild
+
+/** Returns the `dist/` folder of a build. Unless the runner has one, builds in a temporary directory. */
+export function buildOnce(): string {
+  if (built !== undefined) return built
   const project = join(import.meta.dirname, '..', '..')
   const copy = temporaryDirectory()
   for (const name of ['src', 'deploy', 'package.json', 'tsconfig.json'])
     cpSync(join(project, name), join(copy, name), { recursive: true })
   symlinkSync(join(project, 'node_modules'), join(copy, 'node_modules'))
-  execFileSync(process.execPath, [join(copy, 'deploy', 'build.ts'), '--program'])
-  program = join(copy, 'dist', 'main.js')
-  return program
+  execFileSync(process.execPath, [join(copy, 'deploy', 'build.ts'), '--no-types'])
+  built = join(copy, 'dist')
+  return built
+}
+
+/**
+ * Returns the program as users run it. Tests of resident memory always need it: from the sources, each
+ * thread also holds a TypeScript compiler.
+ */
+export const builtProgram = (): string => join(buildOnce(), 'main.js')
+
+/** Makes the stores and servers of this thread start their threads from a build. */
+export function startThreadsFrom(build: string): void {
+  threads.Worker = class extends threads.Worker {
+    constructor(file: string | URL, options?: threads.WorkerOptions) {
+      const isOfStore = /\/src\/\w+\/(shard-worker|embedded-node)\.ts$/.test(String(file))
+      super(isOfStore ? join(build, `${basename(String(file), '.ts')}.js`) : file, options)
+    }
+  }
+  syncBuiltinESMExports()
 }

@@ -1,10 +1,12 @@
 /** Starts child processes for tests, collects their output, and waits for them with a deadline. */
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
 import { join } from 'node:path'
+import { sharedBuild } from './built-program.ts'
 import { type WaitOptions, within } from './wait.ts'
 
-/** The `sunwise` program, from the sources. */
-export const program = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
+export const sourceProgram = join(import.meta.dirname, '..', '..', 'src', 'main.ts')
+/** The `sunwise` program: the runner's build, or else the sources. */
+export const program = sharedBuild === undefined ? sourceProgram : join(sharedBuild, 'main.js')
 
 const stderrCharactersMax = 100_000
 
