@@ -7,10 +7,12 @@
  * `change`. `receive` handles messages of
  * peers, `receiveResponse` handles responses of shards, and `tick` runs timers.
  */
+
 import { noBytes, u32At, u64At } from './base/bytes.ts'
 import { Codec } from './base/codec.ts'
 import { SunwiseError } from './base/errors.ts'
 import type { HashSeed } from './base/key-hash.ts'
+import type { PauseMonitor } from './base/pause-monitor.ts'
 import { uint } from './base/shape.ts'
 import { ReceivedBatch } from './batch/batch.ts'
 import { KeyEntry } from './batch/entry.ts'
@@ -102,6 +104,8 @@ export type ClusterMemberOptions = LeadershipOptions & {
   /** The address at which other nodes reach this one. */
   readonly address: string
   readonly clock: Clock
+  /** The caller ticks it before each `tick`. */
+  readonly pauses: PauseMonitor
   /** Sets the store time, which `clock` shows. */
   readonly time: TimeAgreement
   readonly random: Random
@@ -232,6 +236,8 @@ export class ClusterMember {
   /** Since when barred voters block changes. Undefined: they do not. */
   #barredSinceMs: number | undefined
   #quietTicks = 0
+  /** The sum of this thread's pauses at the latest tick. */
+  #pausedMs: number
   /** Number of messages from peers that could not be decoded. */
   malformed = 0
 
@@ -241,6 +247,7 @@ export class ClusterMember {
     this.#options = options
     sharedRouting.clusterKey = options.clusterKey
     const nowMs = clock.monotonicMs()
+    this.#pausedMs = options.pauses.pausedMs(nowMs)
     this.#peers = new PeerNetwork({
       ...options,
       progress: () => this.#rollback,
@@ -261,7 +268,7 @@ export class ClusterMember {
     this.reachability = new Reachability({
       self: nodeId,
       membership: this.membership,
-      nowMs,
+      pauses: options.pauses,
       ping: (to) => this.#peers.send(to, Channel.ping, noBytes),
       isFar: (other) => this.#routing?.siteOf(other) !== this.#routing?.siteOf(nodeId),
     })
@@ -802,10 +809,12 @@ export class ClusterMember {
   /** Call this every 20 to 100 ms. The longer interval suits a node that `isIdle`. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
-    this.membership.tick(nowMs)
-    this.reachability.tick(nowMs)
+    const pausedMs = this.#options.pauses.pausedMs(nowMs) - this.#pausedMs
+    this.#pausedMs += pausedMs
+    this.membership.tick(nowMs, pausedMs)
+    this.reachability.tick()
     this.stalledDisks.tick(nowMs)
-    this.#memberEvents.tick(nowMs)
+    this.#memberEvents.tick(nowMs, pausedMs)
     this.clockSync.tick()
     this.#resyncList.tick()
     this.#rollback.tick()

@@ -15,7 +15,6 @@ import { Limits } from '../config.ts'
 import { Relays } from '../replication/coordinator/replications.ts'
 import { type CoordinatorOptions, type CoordinatorParts, noSettlements } from '../replication/coordinator-parts.ts'
 import { countOf } from '../replication/masks.ts'
-import { PauseGuard } from '../replication/pause-guard.ts'
 import { checkLevel, levelCodeOf } from '../replication/quorum.ts'
 import type { ScopeKind } from '../replication/replica/routing.ts'
 import { bucketNotHere, bucketsChanged } from '../replication/request-errors.ts'
@@ -48,7 +47,6 @@ export class Coordinator implements Service {
       readTimes: new ResponseTimes(),
       settledReads: noSettlements(),
       siteLinks: this.siteLinks,
-      pauses: new PauseGuard(options.clock),
       refusal: (bytes) => this.#refusal(bytes),
       poolOf: (create, own = budget) => {
         const pool = new OperationPool(create, own)
@@ -123,7 +121,7 @@ export class Coordinator implements Service {
 
   /** Handles deadlines, retries and hedges. */
   tick(): void {
-    const nowMs = this.parts.pauses.now()
+    const nowMs = this.parts.pauses.poll()
     for (const pool of this.#pools) pool.tick(nowMs)
     for (const kind of Object.values(this.kinds)) kind.tick?.(nowMs)
     this.siteLinks.tick(nowMs)

@@ -23,7 +23,7 @@ const unheardMsMax = 10_000
  * Nodes that start together miss probes while they warm up. Such a short suspicion is not logged.
  */
 const warmUp = { periodMs: 10_000, suspicionMsMax: 2_000 }
-/** A longer time between two ticks is a pause of this process that is logged. */
+/** The shortest pause of this process that is logged. */
 const pauseMsMin = 5_000
 
 const labelOf = ({ name, nodeId }: TopologyMember): string => name ?? nodeId
@@ -33,7 +33,7 @@ export class MemberEvents {
   #members: readonly TopologyMember[] | undefined
   /** The other members that did not respond at the last check. */
   readonly #absent = new Map<string, Logged>()
-  #checkedMs: number | undefined
+  #checkedMs = Number.NEGATIVE_INFINITY
   /** When this node first checked a member. */
   #beganMs: number | undefined
 
@@ -57,11 +57,11 @@ export class MemberEvents {
     }
   }
 
-  tick(nowMs: number): void {
-    const passedMs = nowMs - (this.#checkedMs ?? nowMs - checkIntervalMs)
-    if (passedMs < checkIntervalMs) return
+  /** `pausedMs`: how long this process was paused since the last call. */
+  tick(nowMs: number, pausedMs: number): void {
+    if (pausedMs >= pauseMsMin) this.#options.logger.emit('node.paused', { pausedMs: Math.round(pausedMs) })
+    if (nowMs - this.#checkedMs < checkIntervalMs) return
     this.#checkedMs = nowMs
-    if (passedMs >= pauseMsMin) this.#options.logger.emit('node.paused', { pausedMs: Math.round(passedMs) })
     for (const member of this.#members ?? []) if (member.nodeId !== this.#options.self) this.#check(member, nowMs)
   }
 

@@ -5,6 +5,7 @@ import { wallClockOf } from '../cluster/time/store-clock.ts'
 import { listenAtName, socketNames } from '../data-directory/socket-file.ts'
 import type { Logger } from '../env.ts'
 import { DescriptorGuard } from '../os/resource-limits.ts'
+import { threadPauses } from '../os/ticker.ts'
 import { version } from '../os/version.ts'
 import { Admission } from '../server/admission.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
@@ -158,6 +159,7 @@ function servicesOf(
     allowedHosts: serving.allowedHosts,
     redisBucket: serving.redisBucket,
     descriptors,
+    pauses: threadPauses,
     admission: new Admission({ clock: runtime.clock, limits: serving.limits, descriptorsMax }),
     scheduler: new Scheduler(runtime.clock, logger),
     thread,

@@ -4,8 +4,13 @@
  * here keeps the thread alive.
  */
 
-/** Interval of the shared timer. The pause detector needs this rate to notice short pauses. */
+import { PauseMonitor } from '../base/pause-monitor.ts'
+import { HostClock } from './clock.ts'
+
+/** Interval of the shared timer. At a lower rate, each interval would look like a pause. */
 export const idleTickMs = 100
+/** The pause monitor of this thread. Every `Ticker` ticks it. */
+export const threadPauses = new PauseMonitor(new HostClock())
 
 const idle = new Set<() => void>()
 let sharedTimer: NodeJS.Timeout | undefined
@@ -28,14 +33,14 @@ function tickAll(): void {
 
 /** Ticks a part whose rate depends on how busy it is. */
 export class Ticker {
-  readonly #tick: () => number
+  readonly #tick: (nowMs: number) => number
   #intervalMs = Number.POSITIVE_INFINITY
   #timer: NodeJS.Timeout | undefined
   #leaveShared: (() => void) | undefined
   #isStopped = false
 
-  /** `tick` returns the longest time until its next call. The ticks begin with `wake`. */
-  constructor(tick: () => number) {
+  /** `tick` gets the monotonic time, and returns the longest time until its next call. The ticks begin with `wake`. */
+  constructor(tick: (nowMs: number) => number) {
     this.#tick = tick
   }
 
@@ -49,7 +54,7 @@ export class Ticker {
     this.#cancel()
   }
 
-  readonly #run = (): void => this.#schedule(this.#tick())
+  readonly #run = (): void => this.#schedule(this.#tick(threadPauses.tick()))
 
   #schedule(intervalMs: number): void {
     if (this.#isStopped || (intervalMs === idleTickMs && this.#leaveShared !== undefined)) return

@@ -1,13 +1,14 @@
 /** What the operations of a coordinator share. */
+
 import type { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
+import type { PauseMonitor } from '../base/pause-monitor.ts'
 import type { Service } from '../batch/entry.ts'
 import type { KeyRecord } from '../batch/key-record.ts'
 import type { Operation, OperationPool } from '../batch/operation.ts'
 import type { Durability } from '../config.ts'
 import type { Clock, Random } from '../env.ts'
 import type { ActorRegistry } from '../versions/actor-registry.ts'
-import type { PauseGuard } from './pause-guard.ts'
 import type { Acceptor } from './replica/acceptor.ts'
 import type { HintSink } from './replica/replica.ts'
 import type { Routes } from './replica/routes.ts'
@@ -20,6 +21,7 @@ export type CoordinatorOptions = {
   /** This node. */
   readonly self: string
   readonly clock: Clock
+  readonly pauses: PauseMonitor
   readonly random: Random
   /** Returns the current topology. */
   readonly routing: () => Routing
@@ -56,7 +58,6 @@ export type CoordinatorParts = CoordinatorOptions & {
   readonly budget: ByteBudget
   /** Returns a new pool, whose operations get the coordinator's ticks. Its default budget is the one above. */
   readonly poolOf: <Type extends Operation>(create: () => Type, budget?: ByteBudget) => OperationPool<Type>
-  readonly pauses: PauseGuard
   readonly siteLinks: Pick<SiteLinks, 'send'>
   /** Returns why a new request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined

@@ -3,7 +3,9 @@
  * connections (admission.ts), notices pauses of the thread, and drains at a stop. A protocol only
  * turns the bytes of a connection into requests.
  */
+
 import { createServer, type Server, type Socket } from 'node:net'
+import type { PauseMonitor } from '../base/pause-monitor.ts'
 import type { Clock, Logger } from '../env.ts'
 import { bindErrorOf } from '../os/address.ts'
 import type { Admission, Permit } from './admission.ts'
@@ -22,7 +24,8 @@ const ignore = (): void => {}
 
 export type ListenerOptions = {
   readonly clock: Clock
-  /** All listeners of a thread share these two. */
+  /** All listeners of a thread share these three. */
+  readonly pauses: PauseMonitor
   readonly admission: Admission
   readonly scheduler: Scheduler
   readonly counters: Pick<ClientCounters, 'add'>
@@ -75,7 +78,7 @@ export class Listener {
     this.#protocol = protocol
     this.#tickMs = tickMs
     this.#tlsProfile = tlsProfile
-    this.pauses = new PauseDetector(() => options.clock.monotonicMs())
+    this.pauses = new PauseDetector(options.clock, options.pauses)
     const socketOptions = { allowHalfOpen: true, noDelay: true, highWaterMark: socketBufferBytes }
     this.#server = createServer(socketOptions, (socket) => this.#accept(socket))
   }

@@ -1,6 +1,6 @@
 /**
- * Detects that a thread was stalled, because its process was stopped or one iteration of the event
- * loop took long. Requests that arrived meanwhile wait in the sockets. Their clients may have given
+ * Detects when a listener has caught up after a pause of its thread (base/pause-monitor.ts).
+ * Requests that arrived during the pause wait in the sockets. Their clients may have given
  * up and written the same keys through another node, so these old writes must not be applied. Such
  * clients have closed their connections, but the event loop reads the end of a connection only
  * after the request. Writes therefore wait until the loop has caught up.
@@ -9,8 +9,10 @@
  * iteration, and the end of the connection in the iteration after that. So it has caught up after
  * two iterations in a row without a new connection.
  */
+
+import { type PauseMonitor, pauseMsMin } from '../base/pause-monitor.ts'
+import type { Clock } from '../env.ts'
 import { onIdleTicks } from '../os/ticker.ts'
-import { pauseMsMin } from '../replication/pause-guard.ts'
 
 const quietIterations = 2
 /**
@@ -20,8 +22,10 @@ const quietIterations = 2
 const acceptedMax = 512
 
 export class PauseDetector {
-  readonly #nowMs: () => number
-  #polledMs = 0
+  readonly #clock: Clock
+  readonly #pauses: PauseMonitor
+  /** The sum of the thread's pauses at the latest poll. */
+  #pausedMs = 0
   #stopTicks: (() => void) | undefined
   #stalledMs = 0
   #accepted = 0
@@ -32,14 +36,17 @@ export class PauseDetector {
   /** Whether requests that are read now may have waited during a stall. */
   isCatchingUp = false
 
-  /** `nowMs` reads a monotonic clock. */
-  constructor(nowMs: () => number) {
-    this.#nowMs = nowMs
+  constructor(clock: Clock, pauses: PauseMonitor) {
+    this.#clock = clock
+    this.#pauses = pauses
   }
 
   start(): void {
-    this.#polledMs = this.#nowMs()
-    this.#stopTicks = onIdleTicks(() => this.poll())
+    this.#pausedMs = this.#pauses.pausedMs(this.#clock.monotonicMs())
+    this.#stopTicks = onIdleTicks(() => {
+      this.#pauses.tick()
+      this.poll()
+    })
   }
 
   stop(): void {
@@ -49,9 +56,8 @@ export class PauseDetector {
 
   /** Updates `isCatchingUp`. Call this before handling input. */
   poll(): void {
-    const nowMs = this.#nowMs()
-    const stalledMs = nowMs - this.#polledMs
-    this.#polledMs = nowMs
+    const stalledMs = this.#pauses.pausedMs(this.#clock.monotonicMs()) - this.#pausedMs
+    this.#pausedMs += stalledMs
     if (stalledMs < pauseMsMin || this.#stopTicks === undefined) return
     this.#stalledMs = this.isCatchingUp ? this.#stalledMs + stalledMs : stalledMs
     this.#accepted = 0

@@ -19,6 +19,7 @@ import type { Logger } from '../env.ts'
 import { diskTimerWordsOf, isBlockedOnDisk } from '../os/disk-timer.ts'
 import { isShortage } from '../os/resource-limits.ts'
 import { runDelayMs } from '../os/run-delay.ts'
+import { threadPauses } from '../os/ticker.ts'
 import type { ServerCertificate } from '../server/tls-acceptor.ts'
 import type { PinnedShard } from '../storage/file-pin.ts'
 import type { LogPosition } from '../storage/log/log-group.ts'
@@ -81,7 +82,7 @@ export type ShardWorkersOptions = {
 
 /** Thread 0: the embedder's thread, or the node thread of a cluster member. */
 export const frontEndThread = 0
-/** If two checks are further apart, the node thread itself was paused. */
+/** If the node thread itself was paused for longer between two checks, old heartbeats prove nothing. */
 const ownPauseMs = 2000
 /**
  * Delay before another attempt to start a shard when the system has no descriptor or thread left.
@@ -99,7 +100,8 @@ export class ShardWorkers {
   #listen: ListenMode | undefined
   readonly #failureTimesMs: number[] = []
   readonly #restarting = new Set<ShardWorker>()
-  #lastCheckMs = 0
+  /** The sum of this thread's pauses at the latest check. */
+  #pausedMs = 0
   /** Whether the node is stopping. Workers that crash now are not restarted. */
   isStopping = false
   /**
@@ -143,7 +145,6 @@ export class ShardWorkers {
       }
     }
     await Promise.all(this.all.map((shard) => this.#startThread(shard, links[shard.shard]!)))
-    this.#lastCheckMs = performance.now()
   }
 
   /** Connects thread 0 to every shard. `mailbox` gets all later messages. */
@@ -248,17 +249,16 @@ export class ShardWorkers {
     for (const shard of this.all) this.#post(shard, { type: 'certificate', certificate })
   }
 
-  /** Finds and restarts workers that hang. Called regularly. */
+  /** Finds and restarts workers that hang. Call this regularly from a timer. */
   checkHangs(nowMs: number): void {
-    // If the node thread itself was paused, old heartbeats prove nothing.
-    const wasPaused = nowMs - this.#lastCheckMs > ownPauseMs
-    this.#lastCheckMs = nowMs
+    const pausedMs = threadPauses.pausedMs(threadPauses.tick()) - this.#pausedMs
+    this.#pausedMs += pausedMs
     for (const shard of this.all) {
       const control = new Int32Array(shard.memory.control)
       const runDelayFile = Atomics.load(control, ControlWord.runDelayFile)
       // A thread cannot be ended inside a disk call, and its successor would wait for the same disk.
       const waitsForDisk = !this.isStopping && isBlockedOnDisk(diskTimerWordsOf(shard.memory.control))
-      if (wasPaused || waitsForDisk || shard.worker === undefined || runDelayFile === 0) {
+      if (pausedMs > ownPauseMs || waitsForDisk || shard.worker === undefined || runDelayFile === 0) {
         shard.hangWatch = new HangDetector()
         continue
       }

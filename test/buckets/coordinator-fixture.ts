@@ -1,6 +1,8 @@
 /** A router and its coordinator. Entries for replicas are recorded, and tests respond to them. */
+
 import assert from 'node:assert/strict'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
+import { PauseMonitor } from '../../src/base/pause-monitor.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { EntryFlag, type Handler, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
@@ -127,6 +129,7 @@ export class CoordinatorFixture {
     this.options = {
       ...common,
       self,
+      pauses: new PauseMonitor(clock),
       routing,
       routes: new Routes(self, routing),
       replicas: { of: (node) => ({ submit: (...call) => entriesOf(call[0]).add(node, ...call) }) },
@@ -189,6 +192,7 @@ export class CoordinatorFixture {
   }
 
   tick(): void {
+    this.options.pauses.tick()
     this.coordinator.tick()
   }
 

@@ -6,7 +6,7 @@
 import { Result } from '../../src/batch/result.ts'
 import { Writes } from '../../src/buckets/available/writes.ts'
 import { ClusterMember } from '../../src/member.ts'
-import { PauseGuard } from '../../src/replication/pause-guard.ts'
+import { holdsBack } from '../../src/replication/pause-guard.ts'
 import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
 import { ResponseBuilder } from '../../src/replication/router/response-builder.ts'
 import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
@@ -161,7 +161,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   },
   {
     name: 'stamps a write again directly after a pause',
-    plant: () => wrap(PauseGuard, 'holdsBack', () => false),
+    plant: () => wrapFunction(holdsBack, () => false),
     test: {
       file: 'test/buckets/available/writes.test.ts',
       name: 'Writes: a write that waited out a pause starts only if its client is still there',

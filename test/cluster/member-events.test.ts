@@ -13,7 +13,7 @@ function loggedFor(fromMs: number, toMs: number): string[] {
     logger: { emit: (event) => void logged.push(event) },
   })
   events.adopt([{ nodeId: 'b' } as TopologyMember])
-  for (; nowMs < 20_000; nowMs += 200) events.tick(nowMs)
+  for (; nowMs < 20_000; nowMs += 200) events.tick(nowMs, 0)
   return logged
 }
 

@@ -171,7 +171,7 @@ class Write extends ReplicatedWrite {
   #stampAgain(seen: Seen | undefined, closedMs: number): void {
     const { entry } = this
     const { clock, actors, pauses } = this.parts
-    const nowMs = pauses.now()
+    const nowMs = pauses.poll()
     if (!this.mayTakeStamp(nowMs, () => this.#stampAgain(seen, closedMs))) return
     const mutation = this.#mutation
     const { stamp, context } = mutation

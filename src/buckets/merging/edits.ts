@@ -102,7 +102,7 @@ class Round extends ReplicatedWrite {
   #send(): void {
     const { entry, queue } = this
     const edits = this.#edits
-    const nowMs = this.parts.pauses.now()
+    const nowMs = this.parts.pauses.poll()
     if (!this.mayTakeStamp(nowMs, () => this.#send())) return
     for (const request of queue.sent) {
       if (request.deadlineMs <= nowMs) edits.respond(request, tooLate())

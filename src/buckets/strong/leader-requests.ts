@@ -13,6 +13,7 @@
  * Every write has a writer and a sequence: its client's, or else this node's. So it counts once,
  * however many leaders get it (versions/strong/responses.ts).
  */
+
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
@@ -22,6 +23,7 @@ import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { Limits } from '../../config.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../replication/masks.ts'
+import { holdsBack } from '../../replication/pause-guard.ts'
 import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../replication/quorum.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { healthOf } from '../../replication/replica/routing.ts'
@@ -91,7 +93,7 @@ class LeaderRequest extends Operation {
 
   protected begin(): void {
     const { entry } = this
-    const nowMs = this.#parts.pauses.now()
+    const nowMs = this.#parts.pauses.poll()
     const isWrite = entry.has(EntryFlag.changes)
     this.#startedMs = nowMs
     this.#deadlineMs = entry.deadlineMs(nowMs)
@@ -147,7 +149,7 @@ class LeaderRequest extends Operation {
     const { routes, promises, pauses, replicas } = this.#parts
     if (this.isAborted()) return this.#fail(new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
     // During a long pause, the client may have retried on another node, and the cached reply may have expired.
-    if (pauses.holdsBack(this.#askedMs)) return this.#wait(tooLate(), nowMs)
+    if (holdsBack(pauses.lastPause, this.#askedMs, nowMs)) return this.#wait(tooLate(), nowMs)
     const route = this.#refresh()
     // A request that a leader may have applied waits for suspects until its deadline, to learn its outcome.
     const waitedMs = this.#unknown > 0 ? 0 : nowMs - this.#startedMs
@@ -216,7 +218,7 @@ class LeaderRequest extends Operation {
     if (result instanceof Result || result.outcome === 'none') this.#unknown--
     assert(this.#unknown >= 0, 'Only an attempt that was sent can end')
     if (result instanceof Result) return this.#onResponse(result)
-    const nowMs = this.#parts.pauses.now()
+    const nowMs = this.#parts.pauses.poll()
     this.#refresh()
     if (attempt !== this.#attempt) return
     if (this.#position < 0) return this.#wait(result, nowMs)
@@ -255,7 +257,7 @@ class LeaderRequest extends Operation {
       // take a later time.
       putTwoWords(i32, timeWord, failure.closedMs + 1)
       this.#askedMs = this.#startedMs
-      return this.#send(this.#parts.pauses.now())
+      return this.#send(this.#parts.pauses.poll())
     }
     result.flags = ResultFlag.response | (mayHaveApplied ? ResultFlag.mayHaveApplied : 0)
     this.#finish(result)

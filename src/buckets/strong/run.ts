@@ -93,8 +93,6 @@ const smallRecordsBytesMax = 16 * 1024
  * lead. This applies only if the other replicas can form a majority.
  */
 const diskMsMax = 2000
-/** A longer gap between two ticks is a pause of this node, which says nothing about its disk. */
-const tickMsMax = 200
 /** A lost message would hold up the run. So calls are repeated after this time, or later under load. */
 const resendMsMin = 300
 
@@ -135,9 +133,8 @@ export class Run extends Operation {
   #deadlineMs = 0
   /** The shard may have written records for this run, so a failure has an unknown outcome. */
   #mayHaveWritten = false
-  /** How long the run has waited for this node's disk, and the time of the last tick. */
-  #diskMs = 0
-  #tickMs = 0
+  /** Since when the run waits for this node's disk. The clock excludes pauses, which say nothing about the disk. */
+  #diskSinceMs = 0
   /** The result of the step that ran the requests, and that of a later step. */
   readonly #ran = new Result()
   readonly #other = new Result()
@@ -169,8 +166,7 @@ export class Run extends Operation {
     )
     this.#phase = 'new'
     this.#mayHaveWritten = false
-    this.#tickMs = nowMs
-    this.#diskMs = 0
+    this.#diskSinceMs = this.#parts.pauses.awakeMs
     if (first !== undefined) this.#step(StepKind.run, false)
     else this.#promise()
   }
@@ -257,7 +253,7 @@ export class Run extends Operation {
     entry.bytesMax = this.bytesMax
     this.#enter('stepping')
     this.#mayHaveWritten = true
-    this.#diskMs = 0
+    this.#diskSinceMs = this.#parts.pauses.awakeMs
     this.call(localShards, this.#inTerm(entry))
   }
 
@@ -451,9 +447,7 @@ export class Run extends Operation {
   /** Repeats overdue calls. Fails the run if it cannot succeed, so that its requests can go to another replica. */
   protected override tick(nowMs: number): void {
     const phase = this.#phase
-    if (phase === 'promising' || phase === 'stepping') this.#diskMs += Math.min(nowMs - this.#tickMs, tickMsMax)
-    else this.#diskMs = 0
-    this.#tickMs = nowMs
+    if (phase !== 'promising' && phase !== 'stepping') this.#diskSinceMs = this.#parts.pauses.awakeMs
     if (!this.#continues(this.#whyHopeless(nowMs))) return
     if ((phase !== 'preparing' && phase !== 'accepting') || nowMs < this.#resendAtMs) return
     this.#resendAtMs = nowMs + Math.max(this.#resendMs, (nowMs - this.#roundBeganMs) / 2)
@@ -463,9 +457,9 @@ export class Run extends Operation {
   #whyHopeless(nowMs: number): SunwiseError | undefined {
     if (this.#deadlineMs <= nowMs)
       return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
-    const { routes, routing } = this.#parts
+    const { routes, routing, pauses } = this.#parts
     const { nodes, groups, candidates } = routes.of(this.queue.partition, 'strong')
-    if (this.#diskMs > diskMsMax && !this.term.skipsDiskTimeout && countOf(candidates) > 2) {
+    if (pauses.awakeMs - this.#diskSinceMs > diskMsMax && !this.term.skipsDiskTimeout && countOf(candidates) > 2) {
       this.term.hasHung = true
       return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
     }

@@ -59,7 +59,7 @@ export type MembershipParameters = SuspicionParameters & {
   readonly awarenessMax: number
   /** Maximum size of a probe or gossip message. The default fits in one TCP segment. */
   readonly messageBytesMax: number
-  /** A longer time between two ticks counts as a pause of this process. */
+  /** A longer pause of this process counts towards no deadline. */
   readonly pauseMs: number
 }
 
@@ -184,7 +184,6 @@ export class Membership {
   #nextGossipMs: number
   #nextPushPullMs: number
   #nextUnknownPullMs: number
-  #lastTickMs: number
   #seeds: readonly string[] = []
   #isLeaving = false
   /** How often a known member became suspect, or was declared dead, by any member. */
@@ -198,7 +197,6 @@ export class Membership {
     this.#self = { nodeId, address, state: 'alive', incarnation, sinceMs: nowMs, suspicion: undefined }
     this.#members.set(nodeId, this.#self)
     this.#queue = new UpdateQueue(this.#parameters.retransmitMultiplier)
-    this.#lastTickMs = nowMs
     // Random offsets keep members from probing at the same moment.
     this.#nextProbeMs = nowMs + this.#below(this.#parameters.probeIntervalMs)
     this.#nextLostMs = nowMs + this.#below(this.#parameters.probeIntervalMs)
@@ -256,11 +254,9 @@ export class Membership {
     if (this.#probe?.target === member) this.#probe = undefined
   }
 
-  /** Called every 20 to 100 ms. */
-  tick(nowMs: number): void {
-    const passedMs = nowMs - this.#lastTickMs
-    this.#lastTickMs = nowMs
-    if (passedMs > this.#parameters.pauseMs) this.#wasPaused(passedMs, nowMs)
+  /** Called every 20 to 100 ms. `pausedMs`: how long this process was paused since the last call. */
+  tick(nowMs: number, pausedMs: number): void {
+    if (pausedMs > this.#parameters.pauseMs) this.#wasPaused(pausedMs, nowMs)
     this.#endSuspicions(nowMs)
     this.#relay(nowMs)
     this.#continueProbe(nowMs)
@@ -528,8 +524,8 @@ export class Membership {
    * Handles a pause of this process. Responses that came during the pause may still be unread, so
    * their absence proves nothing.
    */
-  #wasPaused(passedMs: number, nowMs: number): void {
-    for (const { suspicion } of this.#suspects) suspicion!.shiftMs += passedMs
+  #wasPaused(pausedMs: number, nowMs: number): void {
+    for (const { suspicion } of this.#suspects) suspicion!.shiftMs += pausedMs
     this.#probe = undefined
     this.#relays.clear()
     this.#nextProbeMs = nowMs + this.#parameters.probeIntervalMs

@@ -16,13 +16,14 @@
  * The object has no thread, clock or socket of its own: its caller reports events and calls `tick`.
  */
 
+import type { PauseMonitor } from '../../base/pause-monitor.ts'
 import type { MemberState } from './member-state.ts'
 import type { Membership } from './membership.ts'
 
 export type ReachabilityOptions = {
   readonly self: string
   readonly membership: Pick<Membership, 'stateOf'>
-  readonly nowMs: number
+  readonly pauses: Pick<PauseMonitor, 'awakeMs'>
   /** Sends a ping on the bulk connection. The ping may be lost. */
   readonly ping: (nodeId: string) => void
   /** Returns whether a member is in another site. */
@@ -48,11 +49,6 @@ const slowMemoryMs = 3000
 const idleMs = 1000
 /** Maximum number of idle members that are pinged per `idleMs`. Larger clusters take longer. */
 const idlePingsMax = 8
-/**
- * Maximum time that one tick counts for. If this process was paused or busy, responses may still be
- * unread, so their absence proves nothing.
- */
-const tickMsMax = 200
 
 /** What this node has observed of another member. Times are on the clock of `#awakeMs`. */
 type Peer = {
@@ -72,13 +68,14 @@ export class Reachability {
   readonly #options: ReachabilityOptions
   /** The other members of the topology. */
   #peers = new Map<string, Peer>()
-  /** A clock that stands still while this process is paused. */
-  #awakeMs = 0
-  #tickMs: number
 
   constructor(options: ReachabilityOptions) {
     this.#options = options
-    this.#tickMs = options.nowMs
+  }
+
+  /** Excludes pauses of this process. After one, responses may still be unread, so their absence proves nothing. */
+  get #awakeMs(): number {
+    return this.#options.pauses.awakeMs
   }
 
   /** Sets the members to observe. For other nodes, gossip alone decides. */
@@ -178,9 +175,7 @@ export class Reachability {
   }
 
   /** Called every 20 to 100 ms. */
-  tick(nowMs: number): void {
-    this.#awakeMs += Math.min(nowMs - this.#tickMs, tickMsMax)
-    this.#tickMs = nowMs
+  tick(): void {
     for (const [nodeId, peer] of this.#peers) {
       const gossiped = this.#options.membership.stateOf(nodeId)
       if (gossiped === 'left' || this.#awakeMs - peer.expectedMs >= silenceMs) this.#onSilent(peer)

@@ -16,8 +16,10 @@
  *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
+
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
+import type { PauseMonitor } from '../../base/pause-monitor.ts'
 import { type Infer, u32, uint } from '../../base/shape.ts'
 import { siteLookupOf } from './sites.ts'
 import type { Topology } from './topology.ts'
@@ -28,13 +30,14 @@ export const catchUpMs = 1000
 /** The further time in which a node that knows of a later epoch fetches and applies it. A busy node needs seconds. */
 export const fetchMsMax = 4000
 /**
- * A longer gap between two ticks counts as a pause of this process. The gap is shorter than
+ * After a longer pause of this process, the node catches up. This time is shorter than
  * `waitMs`, so a node notices every pause during which a change could have stopped waiting for it.
  */
 export const pauseMs = 1000
 
 export type EpochSyncOptions = {
   readonly nodeId: string
+  readonly pauses: PauseMonitor
   readonly topology: () => Pick<Topology, 'epoch' | 'members' | 'voters'>
   /** Returns the latest epoch that all threads of this node use. */
   readonly appliedEpoch: () => number
@@ -70,7 +73,8 @@ export class EpochSync {
   #round = 0
   /** Set while this node catches up. `epochs` has the responses of this round. */
   #catchUp: { readonly untilMs: number; readonly epochs: Map<string, number> } | undefined
-  #tickMs = Number.NEGATIVE_INFINITY
+  /** The sum of this thread's pauses at the latest tick. A start counts as an endless pause. */
+  #pausedMs = Number.NEGATIVE_INFINITY
   #reachedVoters = false
   /** Whether the node has been with its site since it last caught up. Its requests must not wait for the link. */
   #hasStayedInSite = false
@@ -81,13 +85,14 @@ export class EpochSync {
 
   /** Whether this node may have missed a change and is about to learn it. Requests should wait. */
   isCatchingUp(nowMs: number): boolean {
-    if (nowMs - this.#tickMs > pauseMs) return true
+    if (this.#wasPaused(nowMs)) return true
     return !this.#hasStayedInSite && (this.#catchUp !== undefined || this.#wasAway(nowMs))
   }
 
   /** Until when this node can rule out that it missed a change. In the past if it cannot. */
   get currentUntilMs(): number {
-    return this.#catchUp === undefined && this.#reachedVoters ? this.#tickMs + pauseMs : 0
+    const { tickMs } = this.#options.pauses
+    return this.#catchUp === undefined && this.#reachedVoters && !this.#wasPaused(tickMs) ? tickMs + pauseMs : 0
   }
 
   /** Waits until all members apply an epoch. `done` receives those that did not confirm it. */
@@ -97,16 +102,15 @@ export class EpochSync {
     this.#settle(nowMs)
   }
 
-  /** Called every 20 to 100 ms. */
+  /** Called every 20 to 100 ms, with the time of the pause monitor's latest tick. */
   tick(nowMs: number): void {
     const isCurrent = this.#reachedVoters && this.#catchUp === undefined
-    this.#hasStayedInSite =
-      (isCurrent || this.#hasStayedInSite) && nowMs - this.#tickMs <= pauseMs && this.#reachesOwnSite
+    this.#hasStayedInSite = (isCurrent || this.#hasStayedInSite) && !this.#wasPaused(nowMs) && this.#reachesOwnSite
     if (this.#wasAway(nowMs)) {
       this.#round++
       this.#catchUp = { untilMs: nowMs + catchUpMs, epochs: new Map() }
     }
-    this.#tickMs = nowMs
+    this.#pausedMs = this.#options.pauses.pausedMs(nowMs)
     this.#reachedVoters = this.#isMajority(this.#options.isAlive)
     this.#settle(nowMs)
     const catchUp = this.#catchUp
@@ -134,9 +138,13 @@ export class EpochSync {
     this.#settle(nowMs)
   }
 
+  #wasPaused(nowMs: number): boolean {
+    return this.#options.pauses.pausedMs(nowMs) - this.#pausedMs > pauseMs
+  }
+
   /** Whether this node has just started, was paused, or reaches the voters again. */
   #wasAway(nowMs: number): boolean {
-    return nowMs - this.#tickMs > pauseMs || (!this.#reachedVoters && this.#isMajority(this.#options.isAlive))
+    return this.#wasPaused(nowMs) || (!this.#reachedVoters && this.#isMajority(this.#options.isAlive))
   }
 
   /** Whether the cluster has several sites, and this node reaches most members of its own. */

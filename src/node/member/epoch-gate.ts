@@ -2,7 +2,9 @@
  * Connects a member to epoch-sync.ts. It lets changes of the topology wait for the other members,
  * and holds back requests while this member catches up with changes that it may have missed.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
+import type { PauseMonitor } from '../../base/pause-monitor.ts'
 import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { catchUpMs, EpochSync } from '../../cluster/topology/epoch-sync.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
@@ -22,6 +24,7 @@ export type EpochGateOptions = {
   /** Must have a topology. */
   readonly member: ClusterMember
   readonly clock: Clock
+  readonly pauses: PauseMonitor
   /** Returns the latest epoch that all threads of this node use. */
   readonly appliedEpoch: () => number
   /** Returns the version of the users against which all threads check requests. */

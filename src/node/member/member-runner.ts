@@ -36,7 +36,7 @@ import type { Logger, Network } from '../../env.ts'
 import { ClusterMember, type ClusterMemberOptions } from '../../member.ts'
 import { nativeCrc32 } from '../../os/native-codecs.ts'
 import { HostRandom } from '../../os/random.ts'
-import { idleTickMs, Ticker } from '../../os/ticker.ts'
+import { idleTickMs, Ticker, threadPauses } from '../../os/ticker.ts'
 import { isPartitionMessage } from '../../replication/replica/partition-messages.ts'
 import {
   admissionMessage,
@@ -323,7 +323,7 @@ export class MemberRunner {
     node.metrics.member = () => ({ member: this.#member, peers: this.#peers?.traffic() })
     node.metadata.decide = (change) => this.#decideMetadata(change)
     node.serveApi = (serving) => this.#directoryApi.serve(this.#listenerOptionsOf(serving), node.directory.path)
-    this.#ticker = new Ticker(() => this.#tick())
+    this.#ticker = new Ticker((nowMs) => this.#tick(nowMs))
     this.#ticker.wake(tickMs)
     this.#loop.schedule()
   }
@@ -554,6 +554,7 @@ export class MemberRunner {
       nodeId: node.identity.nodeId,
       address: this.#peers!.address,
       clock,
+      pauses: threadPauses,
       time: node.time,
       crc32: nativeCrc32,
       random: new HostRandom(),
@@ -675,6 +676,7 @@ export class MemberRunner {
       nodeId: node.identity.nodeId,
       member,
       clock: this.#runtime.clock,
+      pauses: threadPauses,
       appliedEpoch: () => {
         if (node.workers.hasApplicationMetadata) this.#appliedEpoch = this.#workersEpoch
         return this.#appliedEpoch
@@ -700,8 +702,7 @@ export class MemberRunner {
   }
 
   /** Returns the time until the next tick. */
-  #tick(): number {
-    const nowMs = this.#runtime.clock.monotonicMs()
+  #tick(nowMs: number): number {
     // After a pause of the process, responses that arrived in time may still be in the ring
     // buffers. Handle them before checking deadlines.
     this.#runtime.links.drain(() => true, iterationMsMax)

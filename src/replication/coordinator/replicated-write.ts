@@ -13,6 +13,7 @@
  * The outcome of a failure is exact: `none` only if no replica can have the write, `partial` if at
  * least one has it.
  */
+
 import { assert } from '../../base/assert.ts'
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { KeyEntry, type Service } from '../../batch/entry.ts'
@@ -22,6 +23,7 @@ import { versionSetBytesMax } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition } from '../masks.ts'
+import { holdsBack } from '../pause-guard.ts'
 import { acksOfLevel, preferQuorumLevel, quorumLevel, suspectWaitMs } from '../quorum.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
 import { bucketsChanged, clientGone, concernsOneReplica, tooLate, withOutcome } from '../request-errors.ts'
@@ -74,7 +76,7 @@ export abstract class ReplicatedWrite extends QuorumCall {
   protected abstract onReplicated(result: Result): void
 
   protected begin(): void {
-    const nowMs = this.parts.pauses.now()
+    const nowMs = this.parts.pauses.poll()
     this.bucket = this.parts.bucketOf(this.entry.bucketId)!
     this.outcome = 'none'
     this.#step = 'preparing'
@@ -105,7 +107,7 @@ export abstract class ReplicatedWrite extends QuorumCall {
   protected mayTakeStamp(nowMs: number, again: (nowMs: number) => void): boolean {
     if (this.deadlineMs <= nowMs) this.fail(tooLate())
     else if (this.isAborted()) this.fail(clientGone())
-    else if (!this.parts.pauses.holdsBack(this.#sentMs)) return true
+    else if (!holdsBack(this.parts.pauses.lastPause, this.#sentMs, nowMs)) return true
     else if (!this.postpone(again)) this.fail(tooLate())
     return false
   }

@@ -27,6 +27,7 @@
  *
  * Has no thread of its own: the caller drives it with `adopt`, `receive` and `tick`.
  */
+import type { PauseMonitor } from '../../base/pause-monitor.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { Catalog, Clock, Done, Random } from '../../env.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
@@ -59,6 +60,7 @@ export type RollbackCheckOptions = {
   readonly positionOffset: number
   readonly catalog: Catalog
   readonly clock: Clock
+  readonly pauses: Pick<PauseMonitor, 'awakeMs'>
   readonly random: Random
   readonly calls: Pick<PeerCalls, 'side'>
   readonly localShards: Pick<LocalShards, 'countersOf' | 'recoveredPosition' | 'syncedPosition'>
@@ -86,8 +88,6 @@ const requestIntervalMs = 100
 const lateIntervalMs = 1000
 /** The node serves without the responses of members that are silent for this long. */
 const patienceMs = 1000
-/** A longer gap between two ticks is a stall. */
-const tickMsMax = 200
 
 export class RollbackCheck {
   readonly #options: RollbackCheckOptions
@@ -95,9 +95,8 @@ export class RollbackCheck {
   readonly #history: RunHistory
   /** What this node has seen of the other members. */
   readonly peers: PeerProgress
-  /** How long members have had to respond, and the time of the last tick. */
-  #waitedMs = 0
-  #tickMs: number
+  /** When the check began. The clock excludes pauses, in which this node cannot query or hear any member. */
+  readonly #beganMs: number
   #verdict: RollbackVerdict | undefined
   /** The history is complete once the shards have said where their logs ended. */
   #hasHistory = false
@@ -122,7 +121,7 @@ export class RollbackCheck {
     this.peers = new PeerProgress(options.catalog)
     if (options.isNew) this.#verdict = 'current'
     this.#calls = options.calls.side()
-    this.#tickMs = options.clock.monotonicMs()
+    this.#beganMs = options.pauses.awakeMs
   }
 
   /** The id of this run, and its log position now. Every data message carries both. */
@@ -192,9 +191,6 @@ export class RollbackCheck {
   /** Call this every 20 to 100 ms. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
-    // While this thread stalls, it cannot query or hear any member.
-    this.#waitedMs += Math.min(nowMs - this.#tickMs, tickMsMax)
-    this.#tickMs = nowMs
     this.peers.tick(nowMs)
     this.#completeHistory()
     this.#evaluate()
@@ -328,7 +324,7 @@ export class RollbackCheck {
     const hasResponded = (other: string): boolean => this.#sentCounters.has(other) && this.#checked.has(other)
     // Members record what this run acknowledges only after its first generation is stored.
     const isCurrent = this.#history.storedGeneration > 0 && this.#others.values().every(hasResponded)
-    const isLate = this.#verdict === undefined && this.#waitedMs >= patienceMs
+    const isLate = this.#verdict === undefined && this.#options.pauses.awakeMs - this.#beganMs >= patienceMs
     if (!isCurrent && !isLate) return
     this.#verdict = isCurrent ? 'current' : 'unknown'
     this.#options.concluded(this.#verdict)

@@ -1,8 +1,10 @@
 /** How a leader handles large records, with a shard that responds at once. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { bucketIdOf } from '../../../src/base/ids.ts'
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import { FrameWriter } from '../../../src/batch/batch.ts'
 import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
@@ -45,8 +47,10 @@ function leaderFixture() {
     holds: () => true,
   } as Partial<Routing> as Routing
   type Parts = ConstructorParameters<typeof Leader>[0]
+  const clock = new SimClock()
   const parts: Partial<Parts> = {
-    clock: new SimClock(),
+    clock,
+    pauses: new PauseMonitor(clock),
     routing: () => routing,
     routes: new Routes('self', () => routing),
     budget: new ByteBudget(2 ** 30),

@@ -2,6 +2,7 @@
  * Simulates many members over TCP (tcp-sim.ts). Members stall, crash, restart and lose connections.
  * A seed determines all events.
  */
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { MemberState } from '../../../src/cluster/membership/member-state.ts'
 import { type GossipMember, Membership, type MembershipParameters } from '../../../src/cluster/membership/membership.ts'
@@ -13,6 +14,7 @@ export type SimMember = {
   readonly nodeId: string
   address: string
   membership: Membership
+  pauses: PauseMonitor
   stalledUntilMs: number
   isUp: boolean
   /** The highest incarnation that the member stored. */
@@ -54,6 +56,7 @@ export class MembershipSim {
       nodeId,
       address: `node-${index}:7071`,
       membership: undefined as never,
+      pauses: undefined as never,
       stalledUntilMs: 0,
       isUp: true,
       incarnation: 1,
@@ -76,6 +79,7 @@ export class MembershipSim {
     })
     member.host = host
     network.hosts.set(member.address, host)
+    member.pauses = new PauseMonitor({ monotonicMs: () => this.nowMs })
     member.membership = new Membership({
       nodeId: member.nodeId,
       address: member.address,
@@ -121,10 +125,11 @@ export class MembershipSim {
       for (const { host, stalledUntilMs } of this.members) if (this.nowMs < stalledUntilMs) host.backlog ??= []
       while (events.step(this.nowMs));
       events.nowMs = this.nowMs
-      for (const { isUp, stalledUntilMs, membership, host } of this.members) {
+      for (const { isUp, stalledUntilMs, membership, pauses, host } of this.members) {
         if (!isUp || this.nowMs < stalledUntilMs) continue
         // As in Node, a process that resumes runs its timers before it reads its sockets.
-        membership.tick(this.nowMs)
+        const pausedBeforeMs = pauses.pausedMs(pauses.tickMs)
+        membership.tick(this.nowMs, pauses.pausedMs(pauses.tick()) - pausedBeforeMs)
         const { backlog = [] } = host
         host.backlog = undefined
         for (const work of backlog) work()

@@ -143,7 +143,7 @@ test('Membership: updates fill a message but never exceed its limit', () => {
     const update = { nodeId, state: 'alive', incarnation: 1, from: nodeId, address } as const
     membership.receive('b:1', encodeMessage({ type: 'gossip', sender: nodeId, updates: [update] }), 0)
   }
-  for (let nowMs = 50; nowMs < 5000; nowMs += 50) membership.tick(nowMs)
+  for (let nowMs = 50; nowMs < 5000; nowMs += 50) membership.tick(nowMs, 0)
   const { messageBytesMax } = membershipDefaults
   const longest = Math.max(...lengths)
   assert.ok(longest <= messageBytesMax && longest > messageBytesMax - headBytesMax - 50, `${longest} bytes`)
@@ -244,7 +244,7 @@ test('Membership: each ping to a suspected member tells it about the suspicion',
   report('suspect', 1)
   let pings = 0
   for (let nowMs = 50; nowMs < 7000; nowMs += 50) {
-    membership.tick(nowMs)
+    membership.tick(nowMs, 0)
     for (const { to, bytes } of sent.splice(0)) {
       const message = decodeMessage(bytes)!
       if (to !== 'b:1' || message.type !== 'ping') continue

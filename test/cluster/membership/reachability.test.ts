@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import type { MemberState } from '../../../src/cluster/membership/member-state.ts'
 import { Reachability, silenceMs } from '../../../src/cluster/membership/reachability.ts'
 
@@ -12,10 +13,11 @@ class Fixture {
   readonly far = new Set<string>()
   pings = 0
   nowMs = 0
+  readonly pauses = new PauseMonitor({ monotonicMs: () => this.nowMs })
   readonly reachability: Reachability = new Reachability({
     self: 'self',
     membership: { stateOf: (nodeId) => this.gossip.get(nodeId) ?? 'alive' },
-    nowMs: 0,
+    pauses: this.pauses,
     isFar: (nodeId) => this.far.has(nodeId),
     ping: (nodeId) => {
       this.pings++
@@ -32,7 +34,8 @@ class Fixture {
   pass(durationMs: number, each = (): void => {}): void {
     for (let passedMs = 0; passedMs < durationMs; passedMs += tickMs) {
       this.nowMs += tickMs
-      this.reachability.tick(this.nowMs)
+      this.pauses.tick()
+      this.reachability.tick()
       each()
     }
   }

@@ -1,6 +1,8 @@
 /** Changes that wait for all members, and members that catch up with changes that they missed. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import {
   catchUpMs,
   EpochSync,
@@ -21,7 +23,9 @@ function cluster() {
   const queue: (() => void)[] = []
   const nodes = names.map((nodeId) => {
     const own = { epoch: 1, applied: 1, recorded: 0 }
+    const pauses = new PauseMonitor({ monotonicMs: () => state.nowMs })
     const sync: EpochSync = new EpochSync({
+      pauses,
       nodeId,
       topology: () => ({ epoch: own.epoch, members, voters: names }),
       appliedEpoch: () => own.applied,
@@ -35,12 +39,12 @@ function cluster() {
         own.recorded = Math.max(own.recorded, epoch)
       },
     })
-    return Object.assign(own, { nodeId, sync })
+    return Object.assign(own, { nodeId, pauses, sync })
   })
   const pass = (ms: number): void => {
     for (let left = ms; left > 0; left -= tickMs) {
       state.nowMs += tickMs
-      for (const { nodeId, sync } of nodes) if (!state.paused.has(nodeId)) sync.tick(state.nowMs)
+      for (const { nodeId, pauses, sync } of nodes) if (!state.paused.has(nodeId)) sync.tick(pauses.tick())
       while (queue.length > 0) queue.shift()!()
     }
   }
@@ -100,6 +104,9 @@ test('EpochSync: a member catches up after a start, a pause and a cut', () => {
   change()
   pass(pauseMs + tickMs)
   assert.ok(c.sync.currentUntilMs < state.nowMs)
+  c.pauses.tick()
+  assert.ok(c.sync.isCatchingUp(state.nowMs), 'The tick of another timer does not hide the pause')
+  assert.ok(c.sync.currentUntilMs < state.nowMs)
   state.paused.clear()
   catchesUp()
 
@@ -143,7 +150,10 @@ test('Requests wait for a member that returns alone, but not for one whose whole
   const inSites = nodes.map((nodeId) => ({ nodeId, site: nodeId.slice(0, 4) }) as TopologyMember)
   const waitsAfter = (lost: RegExp): boolean => {
     let isCut = false
+    let nowMs = 0
+    const pauses = new PauseMonitor({ monotonicMs: () => nowMs })
     const sync = new EpochSync({
+      pauses,
       nodeId: 'west1',
       topology: () => ({ epoch: 1, members: inSites, voters: nodes.slice(0, 5) }),
       appliedEpoch: () => 1,
@@ -152,9 +162,9 @@ test('Requests wait for a member that returns alone, but not for one whose whole
       send: () => {},
       recordEpoch: () => {},
     })
-    for (let nowMs = 0; nowMs <= 4000; nowMs += 100) {
+    for (; nowMs <= 4000; nowMs += 100) {
       isCut = nowMs >= 2000 && nowMs < 4000
-      sync.tick(nowMs)
+      sync.tick(pauses.tick())
     }
     assert.equal(sync.currentUntilMs, 0, 'It catches up in both cases')
     return sync.isCatchingUp(4000)

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result } from '../../../src/batch/result.ts'
@@ -35,6 +36,7 @@ function gateOf(state: Learned): EpochGate {
     nodeId: idOf(0),
     member: member as unknown as ClusterMember,
     clock: { monotonicMs: () => 0 } as Clock,
+    pauses: new PauseMonitor({ monotonicMs: () => 0 }),
     appliedEpoch: () => 1,
     usersVersion: () => state.usersVersion,
     send: () => {},

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { HintedCounters } from '../../../src/replication/repair/hinted-counters.ts'
@@ -29,6 +30,7 @@ function copyOf(files: Files): Files {
 /** Nodes that receive each other's messages at once, except for silent nodes. */
 class Members {
   readonly clock = new SimClock({ monotonicMs: 1000 })
+  readonly pauses = new PauseMonitor(this.clock)
   readonly checks = new Map<string, RollbackCheck>()
   readonly silent = new Set<string>()
   readonly lacking = new Set<string>()
@@ -54,6 +56,7 @@ class Members {
       positionOffset: 0,
       catalog: files.catalog,
       clock: this.clock,
+      pauses: this.pauses,
       random: this.#random,
       calls: new PeerCalls({ clock: this.clock, random: this.#random, send: () => false }),
       localShards: {
@@ -91,6 +94,7 @@ class Members {
   pass(ms: number): void {
     for (let passed = 0; passed < ms; passed += 50) {
       this.clock.advance(50)
+      this.pauses.tick()
       for (const check of this.checks.values()) check.tick()
     }
   }

@@ -11,6 +11,7 @@ import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import { Admission } from '../../../src/server/admission.ts'
 import {
   ClientCounters,
@@ -98,6 +99,7 @@ export class Harness {
         },
       },
       scheduler: new Scheduler(clock),
+      pauses: new PauseMonitor(clock),
       descriptors: { isTooMany: () => false },
       authenticator: authenticatorOf(this.users),
       users: this.users,

@@ -1,6 +1,8 @@
 /** A Redis listener in front of a map. A test can hold its writes back, and make its clock jump. */
+
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import { textOf } from '../../../src/redis/binary-text.ts'
 import { runCommandSequence } from '../../../src/redis/command-sequence.ts'
 import type {
@@ -85,6 +87,7 @@ export class RedisHarness implements AsyncDisposable {
     const services = {
       admission: this.admission,
       scheduler: new Scheduler(clock),
+      pauses: new PauseMonitor(clock),
       router: this.router,
       buckets: { find: () => this.bucket },
       authenticator: this.authenticator,

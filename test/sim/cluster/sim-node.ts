@@ -7,6 +7,7 @@
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EventName } from '../../../src/base/events.ts'
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { appliersOf } from '../../../src/buckets/appliers.ts'
@@ -130,6 +131,7 @@ const noBuckets: KnownBuckets = { live: new Set(), below: 0 }
 /** State that lives as long as the process. */
 type Run = {
   readonly node: ClusterMember
+  readonly pauses: PauseMonitor
   readonly time: TimeAgreement
   readonly clock: Clock
   readonly links: SimShards
@@ -342,6 +344,7 @@ export class SimNode {
       durability: this.#options.durability,
     }
     const { stabilityPauseMs = 2 * this.exchangePauseMs } = this
+    const pauses = new PauseMonitor(clock)
     const node: ClusterMember = new ClusterMember({
       ...common,
       crc32,
@@ -351,6 +354,7 @@ export class SimNode {
       describe: () => noDescription,
       isDiskStalled: () => this.#diskHealth.isStalled,
       catalog,
+      pauses,
       time,
       network: { send },
       founds: this.#founds,
@@ -400,7 +404,7 @@ export class SimNode {
       })
       return worker
     }
-    const run: Run = { node, time, clock, links, ownReads, thread }
+    const run: Run = { node, pauses, time, clock, links, ownReads, thread }
     const failure = this.reads.as('background', () => this.#openShard(run))
     if (failure !== undefined) {
       giveMemory(this.#memoryPlan, memory, Number.POSITIVE_INFINITY)
@@ -1015,6 +1019,7 @@ export class SimNode {
         this.clock.advanceTo(this.#options.events.nowMs)
         this.#onShard(this.#tickShard)
         this.#sampleDisk()
+        run.pauses.tick()
         run.node.tick()
         this.#planIteration()
       }
