@@ -35,6 +35,8 @@ export type ThreadBroadcastsOptions = {
   readonly thread: number
   readonly shards: number
   readonly isMember: boolean
+  /** Set on the node thread of a cluster member. */
+  readonly peers?: BroadcastPeers | undefined
   /** From `createBroadcastMemory`. */
   readonly memory: SharedArrayBuffer
   readonly links: Pick<ThreadLinks, 'beginTo' | 'commitTo' | 'beginResponse' | 'commitResponse' | 'queueBytesOf'>
@@ -74,8 +76,6 @@ export function droppedBroadcastsOf(memory: SharedArrayBuffer): number {
 }
 
 export class ThreadBroadcasts implements Broadcasts {
-  /** Set on the node thread of a cluster member. */
-  peers: BroadcastPeers | undefined
   readonly #options: ThreadBroadcastsOptions
   readonly #shared: Uint32Array
   readonly #gatherings = new Map<number, Gathering>()
@@ -168,7 +168,7 @@ export class ThreadBroadcasts implements Broadcasts {
   #toMembers(parts: Parts, gathering: Gathering | undefined): void {
     if (this.#options.thread !== nodeThread) return this.#toThread(nodeThread, PacketType.relay, parts, gathering)
     let message: Uint8Array | undefined
-    for (const { address, isAlive } of this.peers?.members() ?? []) {
+    for (const { address, isAlive } of this.#options.peers?.members() ?? []) {
       // Skip a member that seems down only if its response would be awaited. It may have just
       // returned, and have listeners already.
       if (!isAlive && gathering !== undefined) continue
@@ -178,7 +178,8 @@ export class ThreadBroadcasts implements Broadcasts {
   }
 
   #toMember(address: string, message: Uint8Array): boolean {
-    return this.#admits(this.peers!.queueBytesOf(address), false) && this.peers!.send(address, message)
+    const peers = this.#options.peers!
+    return this.#admits(peers.queueBytesOf(address), false) && peers.send(address, message)
   }
 
   #admits(queueBytes: number, isAwaitedByThread: boolean): boolean {

@@ -372,7 +372,7 @@ class Scenario {
     const lines: string[] = []
     for (const each of this.#cluster.nodes) {
       if (!each.isUp) continue
-      for (const [target, count] of each.node.hints.counts())
+      for (const [target, count] of each.node.repair.hints.counts())
         lines.push(`${each.name} keeps ${count} for ${named(target)}`)
     }
     return lines.length === 0 ? ['none'] : lines

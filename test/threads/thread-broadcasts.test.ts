@@ -5,7 +5,12 @@ import { Limits } from '../../src/config.ts'
 import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
 import { Channel } from '../../src/replication/replica/peer-network.ts'
 import { BroadcastKind } from '../../src/server/broadcasts.ts'
-import { createBroadcastMemory, droppedBroadcastsOf, ThreadBroadcasts } from '../../src/threads/thread-broadcasts.ts'
+import {
+  type BroadcastPeers,
+  createBroadcastMemory,
+  droppedBroadcastsOf,
+  ThreadBroadcasts,
+} from '../../src/threads/thread-broadcasts.ts'
 
 /** Members a, b and c, each with a node thread and two workers. Threads are named like `b1`. */
 class Cluster {
@@ -40,7 +45,17 @@ class Cluster {
         frame.fill(0)
       })
     }
+    const others = [...this.memories.keys()].filter((other) => other !== member)
+    const peers: BroadcastPeers = {
+      members: () => others.map((address) => ({ address, isAlive: !this.down.has(address) })),
+      queueBytesOf,
+      send: (address, packet) => {
+        this.#post(address, () => this.threads.get(`${address}0`)!.receivePeer(member, packet))
+        return true
+      },
+    }
     const broadcasts = new ThreadBroadcasts({
+      peers: thread === 0 ? peers : undefined,
       thread,
       shards: 2,
       isMember: true,
@@ -54,16 +69,6 @@ class Cluster {
       },
     })
     this.threads.set(member + thread, broadcasts)
-    if (thread > 0) return
-    const others = [...this.memories.keys()].filter((other) => other !== member)
-    broadcasts.peers = {
-      members: () => others.map((address) => ({ address, isAlive: !this.down.has(address) })),
-      queueBytesOf,
-      send: (address, packet) => {
-        this.#post(address, () => this.threads.get(`${address}0`)!.receivePeer(member, packet))
-        return true
-      },
-    }
   }
 
   /** Each of these threads responds with its name. */

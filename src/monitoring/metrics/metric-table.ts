@@ -83,7 +83,7 @@ function shard(name: string, help: string, read: (shard: Shard) => number): Metr
 
 /** Includes the node's own site, so that a cluster of one site has the metric too. */
 function lagsOf(member: ClusterMember): SiteLag[] {
-  const lags = member.siteLags()
+  const lags = member.repair.siteLags.list()
   return siteNamesOf(member.topology!).map((name) => lags.find((lag) => lag.site === name) ?? { site: name, lagMs: 0 })
 }
 
@@ -338,7 +338,7 @@ export const metricTable = {
     cluster(
       'sunwise_cluster_member_failures_total',
       'Times that a member became suspect, or was declared dead',
-      (member, { state }) => member.membership.failures[state],
+      (member, { state }) => member.peers.membership.failures[state],
       { state: ['suspect', 'dead'] },
     ),
     site(
@@ -360,17 +360,17 @@ export const metricTable = {
     cluster(
       'sunwise_left_over_partitions',
       'Partitions that this node no longer owns and is still handing over',
-      (member) => member.replicaManager.leftOver.length,
+      (member) => member.repair.replicaManager.leftOver.length,
     ),
     cluster(
       'sunwise_oversized_partitions',
       'Partitions with a key that is too large for the --value-max of this node',
-      (member) => member.oversized.countPartitions(),
+      (member) => member.repair.oversized.countPartitions(),
     ),
     cluster(
       'sunwise_clock_offset_seconds',
       'How far the clocks of the other nodes are ahead of this node',
-      (member) => member.clockSync.offsetMs / 1000,
+      (member) => member.peers.clockSync.offsetMs / 1000,
     ),
     cluster(
       'sunwise_reads_settled_total',
@@ -381,27 +381,27 @@ export const metricTable = {
     cluster(
       'sunwise_exchanges_total',
       'Finished comparisons of a partition with another replica',
-      (member) => member.exchanges.ended,
+      (member) => member.repair.exchanges.ended,
     ),
     cluster(
       'sunwise_exchanges_partial_total',
       'Comparisons that left work for the next comparison',
-      (member) => member.exchanges.partial,
+      (member) => member.repair.exchanges.partial,
     ),
     cluster(
       'sunwise_exchanges_differing_total',
       'Comparisons that found a lasting difference, and searched for its keys',
-      (member) => member.exchanges.differing,
+      (member) => member.repair.exchanges.differing,
     ),
     cluster(
       'sunwise_exchange_keys_repaired_total',
       'Keys that differed between replicas and were repaired',
-      (member) => member.exchanges.keysRepaired,
+      (member) => member.repair.exchanges.keysRepaired,
     ),
     cluster(
       'sunwise_repair_pairs_dirty',
       'Partitions waiting for a priority comparison with another replica',
-      (member) => member.repairs.dirtyCount,
+      (member) => member.repair.tracker.dirtyCount,
     ),
     cluster(
       'sunwise_repair_bytes_total',
@@ -409,22 +409,22 @@ export const metricTable = {
       (member, { kind }) => member.repairBudget.used[kind],
       { kind: repairKinds },
     ),
-    cluster('sunwise_hints', 'Hints that wait for their node or site', (member) => member.hints.count),
-    cluster('sunwise_hint_bytes', 'Bytes of the hint budget in use', (member) => member.hints.bytes),
+    cluster('sunwise_hints', 'Hints that wait for their node or site', (member) => member.repair.hints.count),
+    cluster('sunwise_hint_bytes', 'Bytes of the hint budget in use', (member) => member.repair.hints.bytes),
     cluster(
       'sunwise_hints_kept_total',
       'Hints stored for unreachable nodes or sites',
-      (member) => member.hints.counters.kept,
+      (member) => member.repair.hints.counters.kept,
     ),
     cluster(
       'sunwise_hints_delivered_total',
       'Hints delivered to their node or site',
-      (member) => member.hints.counters.delivered,
+      (member) => member.repair.hints.counters.delivered,
     ),
     cluster(
       'sunwise_hints_dropped_total',
       'Hints dropped and left to repair',
-      (member, { reason }) => member.hints.counters[droppedHints[reason]],
+      (member, { reason }) => member.repair.hints.counters[droppedHints[reason]],
       { reason: ['full', 'old', 'moved'] },
     ),
     cluster(
@@ -481,7 +481,7 @@ export function sumOverShards(name: string, controls: readonly SharedArrayBuffer
 }
 
 /** Counts only members. A removed node that has stopped would otherwise count as dead forever. */
-function membersIn({ topology, reachability }: ClusterMember, state: MemberState): number {
+function membersIn({ topology, peers: { reachability } }: ClusterMember, state: MemberState): number {
   return topology!.members.filter(({ nodeId }) => (reachability.stateOf(nodeId) ?? 'dead') === state).length
 }
 

@@ -53,12 +53,13 @@ export class EpochGate {
     this.#outdatedUntilMs = options.clock.monotonicMs() + applyMsMax
     const { member } = options
     const addressOf = (nodeId: string): string =>
-      member.membership.addressOf(nodeId) ?? member.topology!.members.find((each) => each.nodeId === nodeId)!.address
+      member.peers.membership.addressOf(nodeId) ??
+      member.topology!.members.find((each) => each.nodeId === nodeId)!.address
     this.sync = new EpochSync({
       ...options,
       topology: () => member.topology!,
       isAlive: (nodeId) => member.isAlive(nodeId),
-      isSuspect: (nodeId) => member.reachability.isSuspect(nodeId),
+      isSuspect: (nodeId) => member.peers.reachability.isSuspect(nodeId),
       send: (nodeId, bytes) => options.send(addressOf(nodeId), framed(Channel.epochs, bytes)),
       recordEpoch: (epoch, nodeId) => member.topologyLog.recordEpoch(epoch, addressOf(nodeId)),
     })

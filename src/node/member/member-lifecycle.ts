@@ -402,7 +402,7 @@ export class MemberLifecycle {
    * the only copies.
    */
   #handOver(member: ClusterMember, nowMs: number): void {
-    const { replicaManager, hints } = member
+    const { replicaManager, hints } = member.repair
     const left = replicaManager.hasScanned ? replicaManager.leftOver.length : Number.POSITIVE_INFINITY
     if (left > 0 || hints.count > 0 || hints.isLoading) {
       const has = `${Number.isFinite(left) ? left : 'some'} partitions and ${hints.count} writes`

@@ -75,7 +75,7 @@ export class MemberObserver implements MemberView {
   }
 
   get backlogs(): readonly RepairBacklog[] {
-    return this.#options.member()?.backlogs.latest ?? []
+    return this.#options.member()?.repair.backlogs.latest ?? []
   }
 
   get ledPartitions(): number {
@@ -83,7 +83,7 @@ export class MemberObserver implements MemberView {
   }
 
   get resyncing(): readonly number[] {
-    const held = this.#options.member()?.replicaManager.held ?? []
+    const held = this.#options.member()?.repair.replicaManager.held ?? []
     return held.filter(({ isResyncing }) => isResyncing).map(({ partition }) => partition)
   }
 
@@ -110,10 +110,11 @@ export class MemberObserver implements MemberView {
       return [{ kind: 'removed', node: name, detail: this.#options.hasHandedOver() ? 'handedOver' : '' }]
     if (member === undefined || this.#own === undefined)
       return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.waitsFor()}` }]
+    const { clockSync } = member.peers
     const own: readonly (Finding | false)[] = [
       this.#options.isForked() && { kind: 'forked', node: name },
-      member.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
-      member.clockSync.isSkewed && { kind: 'clock', node: name, detail: offsetText(member.clockSync.offsetMs) },
+      member.repair.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
+      clockSync.isSkewed && { kind: 'clock', node: name, detail: offsetText(clockSync.offsetMs) },
     ]
     // A node that has just started has not heard from the others yet.
     const ofCluster = memberStatus === 'member' ? this.#clusterFindings(member, (nodeId) => member.isAlive(nodeId)) : []

@@ -23,7 +23,7 @@ import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { type ClusterIdentity, MemberAdmission } from '../../cluster/membership/admission.ts'
+import { admissionCodec, type ClusterIdentity, MemberAdmission } from '../../cluster/membership/admission.ts'
 import { defaultSiteName } from '../../cluster/names.ts'
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
@@ -40,8 +40,8 @@ import { idleTickMs, Ticker, threadPauses } from '../../os/ticker.ts'
 import { isPartitionMessage } from '../../replication/replica/partition-messages.ts'
 import {
   admissionMessage,
-  admissionOf,
   Channel,
+  type ChannelHandlers,
   dataBodyStart,
   type Peer,
   type Respond,
@@ -98,7 +98,7 @@ export type OpenPeers = (options: {
    * Called with each accepted message that was not sent, because the other node was unreachable.
    */
   readonly returned: (address: string, bytes: Uint8Array) => void
-  /** Called when a connection was lost (member.ts: lost). */
+  /** Called when a connection was lost (cluster-peers.ts: lost). */
   readonly lost: (address: string) => void
   /**
    * Called after each attempt to reach an address where a node of another cluster responds. The two
@@ -217,7 +217,7 @@ export class MemberRunner {
           runner.#loop.schedule()
         },
         lost: (address) => {
-          runner.#member?.lost(address)
+          runner.#member?.peers.lost(address)
           runner.#loop.schedule()
         },
         foundOtherCluster: (address) => runner.#onOtherCluster(address),
@@ -259,7 +259,11 @@ export class MemberRunner {
       explain: (error) => (this.topology === undefined ? error : errorWithNames(error, this.topology)),
       log: (thrown) => node.logger.emit('node.error', { what: 'A request failed', error: stackOf(thrown) }),
     })
-    this.#runtime = new ThreadRuntime(init, calls, Buffer.allocUnsafe, server)
+    this.#runtime = new ThreadRuntime(init, calls, Buffer.allocUnsafe, server, {
+      members: () => (this.#hasClusterUsers ? (this.#member?.otherMembers() ?? []) : []),
+      queueBytesOf: (address) => this.#peers!.queueBytesOf(address),
+      send: (address, packet) => this.#peers!.send(address, packet, 'bulk'),
+    })
     const { links, bell, clock } = this.#runtime
     const { nodeId } = node.identity
     this.#admin = new ClusterAdmin({
@@ -284,11 +288,6 @@ export class MemberRunner {
       this.#loop.publishSoon,
     )
     this.#runtime.connect(init)
-    this.#runtime.broadcasts.peers = {
-      members: () => (this.#hasClusterUsers ? (this.#member?.otherMembers() ?? []) : []),
-      queueBytesOf: (address) => this.#peers!.queueBytesOf(address),
-      send: (address, packet) => this.#peers!.send(address, packet, 'bulk'),
-    }
     this.#lifecycle = new MemberLifecycle({
       wanted: options,
       self: () => this.#self(),
@@ -406,7 +405,7 @@ export class MemberRunner {
   announceStop(): void {
     if (this.#isStopAnnounced) return
     this.#isStopAnnounced = true
-    this.#member?.membership.leave()
+    this.#member?.peers.membership.leave()
   }
 
   /** Stops the member after responding to open requests. Requests that take too long time out. */
@@ -583,6 +582,7 @@ export class MemberRunner {
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gate?.isCatchingUp === true,
       isDiskStalled: () => node.isDiskStalled,
+      handlers: this.#handlers,
       adopted: (topology) => this.#adopt(topology),
       woke: () => this.#ticker.wake(tickMs),
       logger: node.logger,
@@ -735,17 +735,32 @@ export class MemberRunner {
     // A decoded message keeps views of its bytes. The member copies a batch into pooled memory.
     const isBatch = borrowed[0] === Channel.data && !isPartitionMessage(borrowed[dataBodyStart])
     const bytes = isBatch ? borrowed : pooledCopyOf(borrowed)
-    if (bytes[0] === Channel.broadcast)
-      return this.#hasClusterUsers ? this.#runtime.broadcasts.receivePeer(from.address, bytes) : undefined
-    if (bytes[0] === Channel.epochs)
-      return this.#gateOf()?.sync.receive(from.nodeId, bytes.subarray(1), this.#runtime.clock.monotonicMs())
-    const admission = admissionOf(bytes)
-    const response =
-      admission === undefined ? undefined : this.#admission?.receive(from, admission, this.#runtime.clock.monotonicMs())
+    if (this.#member === undefined) this.#handlers[bytes[0] ?? 0]?.(from, bytes, respond)
+    else this.#member.receive(from, bytes, respond)
+    if (this.#member?.isIdle !== true) this.#loop.schedule()
+  }
+
+  /** These channels also work before the member exists. It adds its own ones to the table. */
+  readonly #handlers: ChannelHandlers = {
+    [Channel.admission]: (from, message, respond) => this.#receiveAdmission(from, message.subarray(1), respond),
+    [Channel.epochs]: (from, message) =>
+      this.#gateOf()?.sync.receive(from.nodeId, message.subarray(1), this.#runtime.clock.monotonicMs()),
+    [Channel.broadcast]: (from, message) => {
+      if (this.#hasClusterUsers) this.#runtime.broadcasts.receivePeer(from.address, message)
+    },
+  }
+
+  /** Responds on the same connection, not at the address that the other node claims to have. */
+  #receiveAdmission(from: Peer, body: Uint8Array, respond: Respond | undefined): void {
+    const response = this.#admission?.receive(from, body, this.#runtime.clock.monotonicMs())
     // A node that is in a cluster does not vote for founders.
     if (response !== undefined && this.#member === undefined) respond?.(admissionMessage(response))
-    this.#member?.receive(from, bytes, respond)
-    if (this.#member?.isIdle !== true) this.#loop.schedule()
+    // Instead it tells a node that wants to join which cluster this is.
+    const message = admissionCodec.decode(body)
+    if (this.topology === undefined || message?.type !== 'request') return
+    const { clusterId } = this.topology
+    const { clusterKey } = identityOf(this.#options.node)
+    respond?.(admissionMessage(admissionCodec.encode({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })))
   }
 
   #receiveFromNode(message: ToThread): void {

@@ -80,6 +80,6 @@ export class SharedStatus {
 
   /** Updates `shedsClients`. */
   update(member: ClusterMember): void {
-    this.#values[2] = Number(member.stalledDisks.shedsClients)
+    this.#values[2] = Number(member.peers.stalledDisks.shedsClients)
   }
 }

@@ -64,7 +64,7 @@ export type RollbackCheckOptions = {
   readonly random: Random
   readonly calls: Pick<PeerCalls, 'side'>
   readonly localShards: Pick<LocalShards, 'countersOf' | 'recoveredPosition' | 'syncedPosition'>
-  readonly hints: Pick<HintStore, 'hinted' | 'isLoading'>
+  readonly hints: () => Pick<HintStore, 'hinted' | 'isLoading'>
   /** Returns whether this node may exchange data with a member at any moment. */
   readonly isUrgent: (nodeId: string) => boolean
   /**
@@ -279,11 +279,11 @@ export class RollbackCheck {
 
   #sendCounters(to: string, requestId: number, actor: ActorId): void {
     const { localShards, hints, lacksData, send } = this.#options
-    const isUnsure = (): boolean => hints.isLoading || hints.hinted.isFull || lacksData()
+    const isUnsure = (): boolean => hints().isLoading || hints().hinted.isFull || lacksData()
     if (isUnsure()) return
     localShards.countersOf(actor, shardTimeoutMs, (_error, held) => {
       if (held === undefined || isUnsure()) return
-      const hinted = hints.hinted.of(actor)
+      const hinted = hints().hinted.of(actor)
       const counters = held.flatMap((counter, partition): [number, number][] => {
         const highest = Math.max(counter, hinted.get(partition) ?? 0)
         return highest === 0 ? [] : [[partition, highest]]

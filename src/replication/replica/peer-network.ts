@@ -40,6 +40,9 @@ export type Peer = { readonly nodeId: string; readonly address: string }
 /** Sends a short response on the connection of a message. Returns false if that is impossible. */
 export type Respond = (bytes: Uint8Array) => boolean
 
+/** The handler for each channel. A message includes its channel byte. */
+export type ChannelHandlers = Readonly<Record<number, (from: Peer, message: Uint8Array, respond?: Respond) => void>>
+
 export const Channel = {
   data: 1,
   membership: 2,
@@ -82,12 +85,13 @@ export class PeerNetwork {
     this.#members = new Map(members.map(({ nodeId, address }) => [nodeId, address]))
   }
 
-  /** Remembers a sender's address, so that it gets responses before it is known as a member. */
-  remember({ nodeId, address }: Peer): void {
-    if (this.#members.has(nodeId)) return
+  /** Remembers a sender's address, so that it gets responses before it is known as a member. Returns its id. */
+  remember({ nodeId, address }: Peer): string {
+    if (this.#members.has(nodeId)) return nodeId
     this.#nonMembers.delete(nodeId)
     this.#nonMembers.set(nodeId, address)
     if (this.#nonMembers.size > nonMembersMax) this.#nonMembers.delete(this.#nonMembers.keys().next().value!)
+    return nodeId
   }
 
   /** Returns the id of the member at an address. */
@@ -143,9 +147,4 @@ export function dataMessage(
 /** Adds the channel byte to an admission message. */
 export function admissionMessage(bytes: Uint8Array): Uint8Array {
   return framed(Channel.admission, bytes)
-}
-
-/** Returns the body of an admission message. Undefined for messages of other channels. */
-export function admissionOf(bytes: Uint8Array): Uint8Array | undefined {
-  return bytes[0] === Channel.admission ? bytes.subarray(1) : undefined
 }

@@ -21,7 +21,6 @@ type Learned = { usersVersion: number; bucket: object | undefined }
 function gateOf(state: Learned): EpochGate {
   const member = {
     topology: created(2),
-    membership: { isAlive: () => true },
     bucket: () => state.bucket,
     coordinator: {
       submit: ({ key }: KeyEntry, handler: Handler, token: number) => {

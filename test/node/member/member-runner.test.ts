@@ -17,7 +17,7 @@ import type { Node } from '../../../src/node/node.ts'
 import { type RunningServer, startServer } from '../../../src/node/server.ts'
 import { HostCatalog } from '../../../src/os/catalog.ts'
 import { onIdleTicks, Ticker } from '../../../src/os/ticker.ts'
-import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
+import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { ClientCounters } from '../../../src/server/client-counters.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
@@ -115,7 +115,7 @@ async function found(setup: Setup, names: readonly string[], shards: readonly nu
 /** The same network for a node that never receives the welcome to a cluster. */
 function withoutWelcome(peers: PeersDouble): Setup['peers'] {
   const isWelcome = (bytes: Uint8Array): boolean =>
-    admissionCodec.decode(admissionOf(bytes) ?? new Uint8Array())?.type === 'welcome'
+    bytes[0] === Channel.admission && admissionCodec.decode(bytes.subarray(1))?.type === 'welcome'
   return {
     at: (address) => (options) => {
       const received: typeof options.received = (from, bytes, response) => {

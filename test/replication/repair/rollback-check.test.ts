@@ -68,7 +68,7 @@ class Members {
           done(undefined, counters)
         },
       },
-      hints: { hinted: new HintedCounters(), isLoading: false },
+      hints: () => ({ hinted: new HintedCounters(), isLoading: false }),
       isUrgent: () => false,
       lacksData: () => this.lacking.has(self),
       send: (to, bytes) => {

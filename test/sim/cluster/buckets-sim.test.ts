@@ -57,7 +57,7 @@ test('Buckets: comparing with a replica that does not know a new bucket loses no
   const letIn = tapData(sim, ({ type, to }) => to !== late.name || (type !== 'summarize' && type !== 'replicate'))
   late.start()
   sim.passUntilNoticed()
-  const { exchanges } = late.node
+  const { exchanges } = late.node.repair
   assert.ok(sim.passUntil(() => exchanges.ended > 20, 60_000))
   assert.equal(late.node.topology!.buckets.length, 1, 'The node does not know the bucket yet')
   letIn()
@@ -130,7 +130,7 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
   client.settle()
   sim.pass(60_000)
   for (const node of replicas) {
-    assert.equal(node.node.hints.count, 0)
+    assert.equal(node.node.repair.hints.count, 0)
     for (const key of keys) {
       assert.deepEqual(next.values(node, key, 'all'), key === keys[0] ? ['new'] : [])
       assert.equal(sim.held(node, key, id).length, emptyRecord.length, `${node.name} has nothing of the deleted bucket`)

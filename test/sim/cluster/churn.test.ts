@@ -84,7 +84,7 @@ test('Churn: equal roots close the gap of a lost write, so that later deletes ar
   resumeExchanges()
   sim.pass(60_000)
   for (const node of sim.nodes) {
-    assert.deepEqual([client.held(node, 'key'), node.node.exchanges.differing], [undefined, 0], node.name)
+    assert.deepEqual([client.held(node, 'key'), node.node.repair.exchanges.differing], [undefined, 0], node.name)
   }
   sim.dispose()
 })

@@ -170,7 +170,7 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
     sim.stopEachInTurn('kill')
     loser.start()
     sim.pass(30_000)
-    for (const { node } of sim.nodes) assert.equal(node.hints.count, 0)
+    for (const { node } of sim.nodes) assert.equal(node.repair.hints.count, 0)
     let read = 0
     for (const key of keys) {
       writer.act(({ router }) =>
@@ -201,7 +201,7 @@ test('ClusterSim: a down replica gets a write whose coordinator was killed befor
   first.start()
   sim.pass(2000)
   assert.equal(client.held(first, 'key'), 'value')
-  assert.equal(first.node.hints.count, 0)
+  assert.equal(first.node.repair.hints.count, 0)
   last.start()
   // Exchanges find the difference.
   sim.pass(10_000)
@@ -244,7 +244,10 @@ test('ClusterSim: hints reach their targets despite lost messages (slow)', () =>
       writer!.act(({ router }) => router.mutate(sim.bucket, { op: 'put', key: bytes, value: bytes }, done))
     }
     assert.ok(sim.passUntil(() => acked === keys.length, 5000))
-    assert.ok(writer!.node.hints.count + sim.nodes[1]!.node.hints.count >= keys.length, 'Each write left a hint')
+    assert.ok(
+      writer!.node.repair.hints.count + sim.nodes[1]!.node.repair.hints.count >= keys.length,
+      'Each write left a hint',
+    )
     sim.network.faults.lossOneIn = 3
     sleeper!.start()
     sim.pass(120_000)
@@ -253,7 +256,7 @@ test('ClusterSim: hints reach their targets despite lost messages (slow)', () =>
     // The last acknowledgements may be lost, too.
     sim.network.faults.lossOneIn = 0
     sim.pass(20_000)
-    for (const { node } of sim.nodes) assert.equal(node.hints.count, 0)
+    for (const { node } of sim.nodes) assert.equal(node.repair.hints.count, 0)
   }
 })
 

@@ -663,7 +663,7 @@ export class ClusterSim {
       return this.nodes.every(
         (other) =>
           other === node ||
-          ((node.node.membership.stateOf(other.nodeId) === 'alive') === other.isUp &&
+          ((node.node.peers.membership.stateOf(other.nodeId) === 'alive') === other.isUp &&
             node.node.isAlive(other.nodeId) === other.isUp),
       )
     })
@@ -674,7 +674,8 @@ export class ClusterSim {
     const { epoch, members, batch, voters } = this.topology
     const nodes = this.nodes.map((each) => {
       if (!each.isUp) return `${each.name} down`
-      const { replicaManager, topology } = each.node
+      const { topology } = each.node
+      const { replicaManager } = each.node.repair
       const { epoch: goesBy, isDone } = replicaManager.progress
       return `${each.name} at ${topology?.epoch} goes by ${goesBy}${isDone ? ', done' : ''}, ${replicaManager.leftOver.length} left over`
     })
@@ -772,7 +773,8 @@ export class ClusterSim {
   /** Checks that all queues are within their limits. */
   #checkLimits(): void {
     for (const { name, node } of this.nodes.filter(({ isUp }) => isUp)) {
-      const { localShards, hints } = node
+      const { localShards } = node
+      const { hints } = node.repair
       const isWithin =
         node.pendingCount <= Limits.pendingRequestsMax &&
         localShards.pendingCount <= Limits.pendingRequestsMax &&
@@ -1024,7 +1026,7 @@ export class ClusterSim {
     const survivor = this.nodes[this.#victim]!
     const cut = this.nodes.filter(({ name }) => this.network.isCut(survivor.name, name))
     this.network.mend()
-    if (this.#isOnly('lastNode')) for (const { name } of cut) survivor.act((member) => member.lost(name))
+    if (this.#isOnly('lastNode')) for (const { name } of cut) survivor.act((member) => member.peers.lost(name))
   }
 
   /**
@@ -1173,7 +1175,7 @@ export class ClusterSim {
    */
   #resetConnectionsTo({ name }: SimNode): void {
     for (const peer of this.nodes)
-      if (peer.isUp && !this.network.isCut(name, peer.name)) peer.act((member) => member.lost(name))
+      if (peer.isUp && !this.network.isCut(name, peer.name)) peer.act((member) => member.peers.lost(name))
   }
 
   #drawAbsenceMs(usualMax: number): number {
@@ -1315,7 +1317,7 @@ export class ClusterSim {
    * Partitions that the replica does not hold are not waited for.
    */
   #repairFirst(node: SimNode): void {
-    const { replicaManager, exchanges } = node.node
+    const { replicaManager, exchanges } = node.node.repair
     const isHeld = (partition: number): boolean => replicaManager.othersOf(partition).length > 0
     const requested = node.resyncing.filter(isHeld).slice(0, requestedMax)
     for (const partition of requested) exchanges.repairFirst(partition)
@@ -1348,12 +1350,12 @@ export class ClusterSim {
     const isQuiet = (): boolean =>
       this.#isNoticed &&
       this.nodes.every(
-        ({ node: { pendingCount, coordinator, hints, repairs } }) =>
+        ({ node: { pendingCount, coordinator, repair } }) =>
           // The calls of a failed run count only by their bytes, until their deadline.
           pendingCount + coordinator.parts.budget.bytes === 0 &&
-          hints.count === 0 &&
-          !hints.isLoading &&
-          repairs.dirtyCount === 0,
+          repair.hints.count === 0 &&
+          !repair.hints.isLoading &&
+          repair.tracker.dirtyCount === 0,
       )
     // By then each waiting request has a response or has failed, and all messages have arrived.
     do this.pass(quietStepMs)
@@ -1374,7 +1376,7 @@ export class ClusterSim {
   /** Reads each key from a quorum, before replicas with infrequent exchanges compare data. */
   #earlyObservations(): readonly Observation[] {
     const observations: Observation[] = []
-    const isAfterHints = this.nodes.every(({ node }) => node.hints.count === 0)
+    const isAfterHints = this.nodes.every(({ node }) => node.repair.hints.count === 0)
     const locations = this.#locations()
     for (const { bucket, key } of locations) {
       const space = this.workload.spaceOf(bucket)
@@ -1424,23 +1426,25 @@ export class ClusterSim {
    */
   #settle(): void {
     const endMs = this.events.nowMs + phaseTwoMs
-    const pairsOf = ({ node: { replicaManager } }: SimNode): number =>
-      replicaManager.held.reduce(
-        (pairs, { partition, others }) => pairs + (replicaManager.isTouched(partition) ? others.length : 0),
+    const pairsOf = ({ node }: SimNode): number =>
+      node.repair.replicaManager.held.reduce(
+        (pairs, { partition, others }) => pairs + (node.repair.replicaManager.isTouched(partition) ? others.length : 0),
         0,
       )
     const sum = (of: (node: SimNode['node']) => number): number =>
       this.nodes.reduce((total, { node }) => total + of(node), 0)
     for (let before = -1; this.topology.replicationFactor > 1; ) {
-      const differing = sum(({ exchanges }) => exchanges.differing)
+      const differing = sum(({ repair }) => repair.exchanges.differing)
       if (differing === before) break
       before = differing
       // Each node compares each of its partitions with every other replica, twice.
       const targets = this.nodes.map(
-        (each) => each.node.exchanges.ended - each.node.exchanges.partial + 2 * pairsOf(each),
+        (each) => each.node.repair.exchanges.ended - each.node.repair.exchanges.partial + 2 * pairsOf(each),
       )
       const isThrough = (): boolean =>
-        this.nodes.every(({ node: { exchanges } }, index) => exchanges.ended - exchanges.partial >= targets[index]!)
+        this.nodes.every(
+          ({ node: { repair } }, index) => repair.exchanges.ended - repair.exchanges.partial >= targets[index]!,
+        )
       assert.ok(this.passUntil(isThrough, endMs - this.events.nowMs), 'Replicas do not converge by exchanges')
     }
     if (!this.hasMoves) {
@@ -1449,8 +1453,8 @@ export class ClusterSim {
       const written = new Set(this.keys.map(partitionOf))
       for (const { name, node } of this.nodes)
         assert.ok(
-          node.replicaManager.held.every(
-            ({ partition }) => written.has(partition) || !node.replicaManager.isTouched(partition),
+          node.repair.replicaManager.held.every(
+            ({ partition }) => written.has(partition) || !node.repair.replicaManager.isTouched(partition),
           ),
           `${name} compares partitions that were never written`,
         )
@@ -1487,14 +1491,19 @@ export class ClusterSim {
     for (const { name, node } of this.nodes) {
       assert.equal(node.pendingCount, 0, `${name} has operations left`)
       assert.equal(node.coordinator.parts.budget.bytes, 0, `${name} counts bytes of operations that ended`)
-      assert.equal(node.hints.count, 0, `${name} has hints left`)
-      for (const { site, lagMs } of node.siteLags()) assert.equal(lagMs, 0, `${name} still reports a lag of ${site}`)
-      const isIdle = (): boolean => node.exchanges.isIdle && node.localShards.pendingCount === 0
+      assert.equal(node.repair.hints.count, 0, `${name} has hints left`)
+      for (const { site, lagMs } of node.repair.siteLags.list())
+        assert.equal(lagMs, 0, `${name} still reports a lag of ${site}`)
+      const isIdle = (): boolean => node.repair.exchanges.isIdle && node.localShards.pendingCount === 0
       // After a lost disk, a node compares every partition with every other replica. Over a slow link
       // that takes more than a minute, so the node gets more time while it makes progress.
-      for (let dirty = node.repairs.dirtyCount; !this.passUntil(isIdle, 20_000); dirty = node.repairs.dirtyCount)
-        assert.ok(node.repairs.dirtyCount < dirty, `${name} never becomes idle`)
-      assert.equal(node.hints.isLoading, false, `${name} has hints left that were not read back`)
+      for (
+        let dirty = node.repair.tracker.dirtyCount;
+        !this.passUntil(isIdle, 20_000);
+        dirty = node.repair.tracker.dirtyCount
+      )
+        assert.ok(node.repair.tracker.dirtyCount < dirty, `${name} never becomes idle`)
+      assert.equal(node.repair.hints.isLoading, false, `${name} has hints left that were not read back`)
     }
   }
 
@@ -1513,7 +1522,7 @@ export class ClusterSim {
     for (const { name, node } of members) {
       const isSame = node.topology === topology || Buffer.compare(encodeTopology(node.topology!), bytes) === 0
       assert.ok(isSame, `${name} uses another topology of epoch ${node.topology?.epoch}`)
-      assert.deepEqual(node.replicaManager.leftOver, [], `${name} still has partitions to hand off`)
+      assert.deepEqual(node.repair.replicaManager.leftOver, [], `${name} still has partitions to hand off`)
     }
     this.#checkZones(topology!)
   }

@@ -40,7 +40,7 @@ test('Coordinator: a node with a wrong clock notices that, and still takes write
     first.clock.jumpEpoch(jumpMs)
     sim.pass(5000)
     const isWrong = Math.abs(first.clock.epochMs() - second.clock.epochMs()) > 60_000
-    for (const { node } of sim.nodes) assert.equal(node.clockSync.isSkewed, isWrong && node === first.node)
+    for (const { node } of sim.nodes) assert.equal(node.peers.clockSync.isSkewed, isWrong && node === first.node)
     client.put(first, 'key', `${jumpMs}`, { ttlMs: 86_400_000 })
     assert.deepEqual(client.values(second, 'key'), [`${jumpMs}`])
   }
@@ -132,7 +132,7 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
     assert.equal(put(sim, first!, { w: 'all', timeoutMs: 2000 }), undefined)
     assert.equal(refused, 3)
     mend()
-    for (const { node } of sim.nodes) assert.equal(node.hints.count, 0, 'No replica missed the write')
+    for (const { node } of sim.nodes) assert.equal(node.repair.hints.count, 0, 'No replica missed the write')
     assert.ok(sim.passUntil(() => first!.node.pendingCount === 0, 5000))
   }
 })

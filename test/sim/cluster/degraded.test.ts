@@ -62,7 +62,7 @@ test('A read asks a replica again that has lost its request and is back, while t
   )
   sim.pass(400)
   sim.network.mend()
-  last.act((member) => member.lost(back.name))
+  last.act((member) => member.peers.lost(back.name))
   sim.pass(400)
   assert.equal(outcome, '2 acks')
 })

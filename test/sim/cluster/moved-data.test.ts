@@ -67,7 +67,9 @@ function recordsOf({ sim }: SimClient, { shard, nodeId }: SimNode): { readonly h
 function untilDeleted(client: SimClient): void {
   const { sim } = client
   const isDeleted = (): boolean =>
-    sim.nodes.every((node) => node.node.replicaManager.leftOver.length === 0 && recordsOf(client, node).others === 0)
+    sim.nodes.every(
+      (node) => node.node.repair.replicaManager.leftOver.length === 0 && recordsOf(client, node).others === 0,
+    )
   for (let waitedMs = 0; !isDeleted(); waitedMs += 1000) {
     assert.ok(waitedMs < deletedMs, sim.nodes.map((node) => JSON.stringify(recordsOf(client, node))).join(' '))
     sim.pass(1000)
@@ -157,5 +159,5 @@ test('Moves: a node that was down during a move hands over its unique data, then
   away.start()
   sim.pass(5000)
   assert.deepEqual(recordsOf(client, away), { held: 0, others: 0 }, 'The moved records do not return')
-  assert.deepEqual(away.node.replicaManager.leftOver, [])
+  assert.deepEqual(away.node.repair.replicaManager.leftOver, [])
 })

@@ -171,7 +171,7 @@ test('Reachability: a healed node is not alive before its data connection works,
     }
   }
   for (const { node } of others)
-    assert.ok(node.membership.stateOf(first.nodeId) === 'alive', 'Gossip has the node back')
+    assert.ok(node.peers.membership.stateOf(first.nodeId) === 'alive', 'Gossip has the node back')
   untap()
   assert.ok(sim.passUntil(() => others.every(({ node }) => node.isAlive(first.nodeId)), 500))
   sim.dispose()

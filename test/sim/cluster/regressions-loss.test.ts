@@ -320,7 +320,7 @@ test('Regression: replicas compare a partition although no log had space for its
   const leftOut = partitions.filter((each) => sim.nodes.every((node) => isLeftOut(each, node)))
   assert.ok(leftOut.length > 0, 'Some dot sets are left out on every replica')
   const isCompared = ({ node }: SimNode): boolean => {
-    const equal = node.backlogs.repairStatus().filter(({ state }) => state === 'equal')
+    const equal = node.repair.backlogs.repairStatus().filter(({ state }) => state === 'equal')
     return leftOut.every((each) => equal.some((status) => status.partition === each))
   }
   for (let tries = 0; tries < 30 && !sim.nodes.every(isCompared); tries++) sim.pass(5000)

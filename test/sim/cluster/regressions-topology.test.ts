@@ -362,8 +362,8 @@ test('Regression: split brain with both sides writing. Acknowledged writes becom
   ))
     sim.network.cut(from, to)
   const isSplit = (): boolean =>
-    left.every(({ node }) => right.every(({ nodeId }) => node.membership.stateOf(nodeId) !== 'alive')) &&
-    right.every(({ node }) => left.every(({ nodeId }) => node.membership.stateOf(nodeId) !== 'alive'))
+    left.every(({ node }) => right.every(({ nodeId }) => node.peers.membership.stateOf(nodeId) !== 'alive')) &&
+    right.every(({ node }) => left.every(({ nodeId }) => node.peers.membership.stateOf(nodeId) !== 'alive'))
   assert.ok(sim.passUntil(isSplit, 300_000))
   // Each side replaces the common value, and then its own.
   for (const [side, nodes] of [
@@ -451,7 +451,9 @@ test('Regression: nodes that restarted during a network partition find each othe
   for (const node of sim.nodes) node.start()
   sim.pass(60_000)
   for (const node of sim.nodes) {
-    const seen = sim.nodes.filter((other) => other !== node && node.node.membership.stateOf(other.nodeId) === 'alive')
+    const seen = sim.nodes.filter(
+      (other) => other !== node && node.node.peers.membership.stateOf(other.nodeId) === 'alive',
+    )
     assert.deepEqual(seen.map(sideOf), [sideOf(node)], `${node.name} knows its own side`)
   }
   sim.network.mend()
@@ -700,7 +702,7 @@ test('Regression: slow member. A node that stalls for 5 s does not make others l
       for (const { name, node } of sim.nodes) {
         for (const other of others) {
           if (other.name !== name)
-            assert.ok(node.membership.stateOf(other.nodeId) === 'alive', `${name} considers ${other.name} down`)
+            assert.ok(node.peers.membership.stateOf(other.nodeId) === 'alive', `${name} considers ${other.name} down`)
         }
       }
     }

@@ -165,7 +165,7 @@ test('Regression: doomstone. An old tombstone from a fallback does not delete a 
   for (const value of ['bob', 'phil', 'pete']) client.put(first!, key, value, { w: 'all' })
   kill(client, second!, third!)
   client.delete(first!, key)
-  assert.deepEqual(fallback.node.hints.counts(), [[second!.nodeId, 1]], 'The fallback has it')
+  assert.deepEqual(fallback.node.repair.hints.counts(), [[second!.nodeId, 1]], 'The fallback has it')
   kill(client, fallback)
   start(client, second!, third!)
   client.passHorizon()
@@ -207,7 +207,7 @@ test('Regression: a very late hint to a replica that lost its disk does not undo
   const fallback = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
   kill(client, second!, third!)
   client.put(first!, key, 'old')
-  assert.deepEqual(fallback.node.hints.counts(), [[third!.nodeId, 1]])
+  assert.deepEqual(fallback.node.repair.hints.counts(), [[third!.nodeId, 1]])
   kill(client, fallback)
   start(client, second!, third!)
   client.settle()
@@ -231,12 +231,12 @@ test('Regression: a very late hint to a replica that lost its disk does not undo
     !Buffer.from(sim.held(third!, key, undefined, true)).includes('old'),
     'The replica does not store the deleted value',
   )
-  assert.equal(fallback.node.hints.count, 1)
+  assert.equal(fallback.node.repair.hints.count, 1)
   sim.network.mend()
   client.settle()
   assert.deepEqual(client.values(third!, key, 'all'), [])
   assert.equal(client.held(third!, key), undefined)
-  assert.equal(fallback.node.hints.count, 0)
+  assert.equal(fallback.node.repair.hints.count, 0)
 })
 
 test('Regression: gc grace. Deletes hold although a replica was down for weeks (slow)', () => {
@@ -291,17 +291,17 @@ test('Regression: repair for ever. After many incarnations, replicas converge an
     sim.passUntilNoticed()
   }
   client.settle()
-  const before = sumOf(client, ({ exchanges }) => exchanges.keysRepaired + exchanges.differing)
-  const ended = sumOf(client, ({ exchanges }) => exchanges.ended)
+  const before = sumOf(client, ({ repair }) => repair.exchanges.keysRepaired + repair.exchanges.differing)
+  const ended = sumOf(client, ({ repair }) => repair.exchanges.ended)
   sim.pass(30_000)
-  assert.ok(sumOf(client, ({ exchanges }) => exchanges.ended) > ended + 50)
+  assert.ok(sumOf(client, ({ repair }) => repair.exchanges.ended) > ended + 50)
   assert.equal(
-    sumOf(client, ({ exchanges }) => exchanges.keysRepaired + exchanges.differing),
+    sumOf(client, ({ repair }) => repair.exchanges.keysRepaired + repair.exchanges.differing),
     before,
     'No repairs',
   )
   for (const { node } of sim.nodes) {
-    const states = node.backlogs.repairStatus().map(({ state, equalAsOfMs }) => [state, equalAsOfMs! > 0])
+    const states = node.repair.backlogs.repairStatus().map(({ state, equalAsOfMs }) => [state, equalAsOfMs! > 0])
     assert.ok(states.length >= 6 && states.every(([state, isProved]) => state === 'equal' && isProved))
   }
 })
@@ -315,7 +315,7 @@ test('Regression: expiry. Clock skew does not bring expired values back or trigg
   for (const [index, { clock }] of sim.nodes.entries()) clock.jumpEpoch(index * 15_000)
   for (const each of keys) client.put(sim.nodes[0]!, each, 'short', { ttlMs: 5000, w: 'all' })
   client.settle()
-  const repairsOf = (node: SimNode): number => node.node.exchanges.keysRepaired
+  const repairsOf = (node: SimNode): number => node.node.repair.exchanges.keysRepaired
   const before = sim.nodes.map(repairsOf)
   sim.pass(40_000)
   sim.nodes[1]!.kill()
@@ -405,12 +405,12 @@ test('Regression: a repair run includes a node that has only just started (slow)
     sim.passUntil(() => reports === nodes.length, 2000),
     'Every node sends a report',
   )
-  assert.equal(late!.node.replicaManager.hasScanned, false, 'The node has not checked its partitions yet')
-  const isThrough = ({ repairs, replicaManager }: SimNode['node']): boolean =>
-    replicaManager.hasScanned && repairs.dirtyCount === 0
+  assert.equal(late!.node.repair.replicaManager.hasScanned, false, 'The node has not checked its partitions yet')
+  const isThrough = ({ repair }: SimNode['node']): boolean =>
+    repair.replicaManager.hasScanned && repair.tracker.dirtyCount === 0
   assert.ok(sim.passUntil(() => sim.nodes.every(({ node }) => isThrough(node)), 60_000))
   for (const { name, node } of sim.nodes) {
-    const statuses = node.backlogs.repairStatus()
+    const statuses = node.repair.backlogs.repairStatus()
     assert.ok(statuses.length >= 30, name)
     assert.ok(
       statuses.every(({ state, equalAsOfMs = 0 }) => state === 'equal' && equalAsOfMs > 0),
@@ -426,12 +426,12 @@ test('Regression: hint storm. Hints are handed over slowly, and exchanges repair
   const sleeper = sim.nodes[2]!
   kill(client, sleeper)
   for (const each of keys) client.put(sim.nodes[0]!, each, each)
-  const kept = sumOf(client, ({ hints }) => hints.count)
-  const dropped = sumOf(client, ({ hints }) => hints.counters.droppedFull)
+  const kept = sumOf(client, ({ repair }) => repair.hints.count)
+  const dropped = sumOf(client, ({ repair }) => repair.hints.counters.droppedFull)
   assert.ok(kept > 50 && dropped > 50, `${kept} kept, ${dropped} dropped`)
-  assert.ok(sumOf(client, ({ hints }) => hints.bytes) <= 2 * 60_000)
-  assert.ok(sumOf(client, ({ repairs }) => repairs.dirtyCount) > 0)
-  const dirty = sim.nodes[0]!.node.backlogs.repairStatus().filter(({ peer }) => peer === sleeper.nodeId)
+  assert.ok(sumOf(client, ({ repair }) => repair.hints.bytes) <= 2 * 60_000)
+  assert.ok(sumOf(client, ({ repair }) => repair.tracker.dirtyCount) > 0)
+  const dirty = sim.nodes[0]!.node.repair.backlogs.repairStatus().filter(({ peer }) => peer === sleeper.nodeId)
   assert.ok(dirty.some(({ state }) => state === 'dirty'))
   const most = watchHintsTo(client, sleeper)
   start(client, sleeper)
@@ -439,11 +439,11 @@ test('Regression: hint storm. Hints are handed over slowly, and exchanges repair
   assert.ok(most.first >= 1 && most.first <= 24, `${most.first} hints at a time at first`)
   assert.ok(most.all <= 64, `${most.all} hints at a time`)
   assert.equal(
-    sumOf(client, ({ hints }) => hints.count),
+    sumOf(client, ({ repair }) => repair.hints.count),
     0,
   )
   assert.equal(
-    sumOf(client, ({ repairs }) => repairs.dirtyCount),
+    sumOf(client, ({ repair }) => repair.tracker.dirtyCount),
     0,
     'Dirty partitions were compared',
   )
@@ -456,7 +456,7 @@ test('Regression: hints of a holder that was restarted reach their target', () =
   const [first, second, third] = sim.replicasOf(key)
   kill(client, second!, third!)
   client.put(first!, key, 'value')
-  const holders = sim.nodes.filter((node) => node.isUp && node.node.hints.count > 0)
+  const holders = sim.nodes.filter((node) => node.isUp && node.node.repair.hints.count > 0)
   assert.ok(holders.length >= 2)
   for (const holder of holders) holder.cutPower()
   if (first!.isUp) first!.kill()
@@ -466,7 +466,7 @@ test('Regression: hints of a holder that was restarted reach their target', () =
   sim.pass(20_000)
   for (const node of [second!, third!]) assert.equal(client.held(node, key), 'value')
   assert.equal(
-    sumOf(client, ({ hints }) => hints.count),
+    sumOf(client, ({ repair }) => repair.hints.count),
     0,
   )
 })
@@ -548,7 +548,7 @@ test('Regression: repair for ever. After members came and went, replicas converg
   }
   write('last')
   client.settle()
-  const work = (): number => sumOf(client, ({ exchanges }) => exchanges.keysRepaired + exchanges.differing)
+  const work = (): number => sumOf(client, ({ repair }) => repair.exchanges.keysRepaired + repair.exchanges.differing)
   const before = work()
   sim.pass(20_000)
   assert.equal(work(), before, 'No repairs')
@@ -577,7 +577,7 @@ test('Regression: clock set back. The last write wins over an older one that arr
   const fallback = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
   kill(client, first!, second!)
   client.put(third!, key, 'late')
-  assert.notEqual(fallback.node.hints.count, 0)
+  assert.notEqual(fallback.node.repair.hints.count, 0)
   // Now only the fallback has the value.
   kill(client, fallback, third!)
   third!.loseDisk()
@@ -595,6 +595,6 @@ test('Regression: clock set back. The last write wins over an older one that arr
   client.put(first!, key, 'new', { w: 'all' })
   start(client, fallback)
   client.settle()
-  assert.equal(fallback.node.hints.count, 0, 'The late hint was delivered')
+  assert.equal(fallback.node.repair.hints.count, 0, 'The late hint was delivered')
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'new')
 })

@@ -125,7 +125,7 @@ export class RepairCostFixture {
     const nowMs = this.#sim.nodes[0]!.clock.epochMs()
     const isThrough = (): boolean =>
       this.#sim.nodes.every(({ node }) => {
-        const statuses = node.backlogs.repairStatus()
+        const statuses = node.repair.backlogs.repairStatus()
         return statuses.length >= tags && statuses.every(({ equalAsOfMs = 0 }) => equalAsOfMs > nowMs)
       })
     assert.ok(this.#sim.passUntil(isThrough, roundMsMax), 'The replicas become equal')
@@ -137,8 +137,8 @@ export class RepairCostFixture {
     return budgets.reduce((sum, { used }) => sum + used.exchanges + used.moves, 0)
   }
 
-  #sum(of: (exchanges: SimNode['node']['exchanges']) => number): number {
-    return this.#sim.nodes.reduce((sum, { node }) => sum + of(node.exchanges), 0)
+  #sum(of: (exchanges: SimNode['node']['repair']['exchanges']) => number): number {
+    return this.#sim.nodes.reduce((sum, { node }) => sum + of(node.repair.exchanges), 0)
   }
 }
 

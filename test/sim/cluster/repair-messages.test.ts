@@ -46,7 +46,7 @@ const totalOf = (counts: Counts): number => Object.values(counts).reduce((sum, c
 function passUntilMoved(sim: ClusterSim): void {
   assert.ok(sim.passUntil(() => movesLeft(sim.topology) > 0, 10_000))
   const endMs = sim.events.nowMs + 300_000
-  while (!sim.isAtRest || sim.nodes.some(({ node }) => node.replicaManager.leftOver.length > 0)) {
+  while (!sim.isAtRest || sim.nodes.some(({ node }) => node.repair.replicaManager.leftOver.length > 0)) {
     assert.ok(sim.events.nowMs < endMs, `The moves do not end: ${sim.explain()}`)
     sim.pass(100)
   }
@@ -83,7 +83,9 @@ test('Repair messages: an idle cluster compares all its partitions with one requ
   const sim = filledCluster(3, 3)
   const beganMs = sim.nodes[0]!.clock.epochMs()
   const isCompared = (): boolean =>
-    sim.nodes.every(({ node }) => node.backlogs.repairStatus().every(({ equalAsOfMs = 0 }) => equalAsOfMs > beganMs))
+    sim.nodes.every(({ node }) =>
+      node.repair.backlogs.repairStatus().every(({ equalAsOfMs = 0 }) => equalAsOfMs > beganMs),
+    )
   const {
     attest = 0,
     attestResponse = 0,

@@ -33,13 +33,13 @@ for (const by of ['hints', 'exchanges'] as const) {
     sim.network.cut(second.name, first.name)
     sim.pass(10_000)
     for (let index = 0; index < keys; index++) client.put(first, `{tag}${index}`, 'value', { w: 1 })
-    const { hints, repairs } = first.node
+    const { hints, tracker } = first.node.repair
     const writesBefore = second.shard.counts.writes
     sim.network.mend()
     sim.network.lag(first.name, second.name, lagMs)
     assert.ok(sim.passUntil(() => second.shard.counts.writes > writesBefore, 60_000))
     const beganMs = sim.events.nowMs
-    assert.ok(sim.passUntil(() => hints.count + repairs.dirtyCount === 0, 300_000))
+    assert.ok(sim.passUntil(() => hints.count + tracker.dirtyCount === 0, 300_000))
     const roundTrips = (sim.events.nowMs - beganMs) / lagMs
     t.diagnostic(`${keys} keys took ${Math.round(roundTrips)} round trips`)
     // The small simulated shard limits the pace, so the windows do not open fully.

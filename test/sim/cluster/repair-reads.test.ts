@@ -75,7 +75,7 @@ test('Repair reads: the nodes that ask and the node that responds all keep the r
 
   const samples: number[][] = []
   const isEqual = ({ node }: SimNode): boolean => {
-    const pairs = node.backlogs.repairStatus()
+    const pairs = node.repair.backlogs.repairStatus()
     return pairs.length > 0 && pairs.every(({ state }) => state === 'equal')
   }
   while (samples.length <= windowSeconds || !sim.nodes.every((node) => node === responder || isEqual(node))) {

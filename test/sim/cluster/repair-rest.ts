@@ -31,12 +31,14 @@ export function passUntilRepairRests(sim: ClusterSim, limitMs: number): void {
   }
 }
 
-function activityOf({ name, reads, node: { exchanges, repairs, hints } }: SimNode): string {
+function activityOf({ name, reads, node }: SimNode): string {
+  const { exchanges, tracker, hints } = node.repair
   const ended = `${exchanges.differing} exchanges that differed, ${exchanges.partial} that failed`
-  return `${name} has read ${reads.foregroundBytes} bytes, had ${ended}, has ${repairs.dirtyCount} dirty pairs and ${hints.count} hints`
+  return `${name} has read ${reads.foregroundBytes} bytes, had ${ended}, has ${tracker.dirtyCount} dirty pairs and ${hints.count} hints`
 }
 
-function isEqualSince({ node: { backlogs, replicaManager, repairs, hints } }: SimNode, epochMs: number): boolean {
+function isEqualSince({ node }: SimNode, epochMs: number): boolean {
+  const { backlogs, replicaManager, tracker, hints } = node.repair
   const withData = backlogs.repairStatus().filter(({ partition }) => replicaManager.isTouched(partition))
-  return repairs.dirtyCount + hints.count === 0 && withData.every(({ equalAsOfMs = 0 }) => equalAsOfMs >= epochMs)
+  return tracker.dirtyCount + hints.count === 0 && withData.every(({ equalAsOfMs = 0 }) => equalAsOfMs >= epochMs)
 }

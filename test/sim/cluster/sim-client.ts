@@ -122,20 +122,22 @@ export class SimClient {
     // Comparisons with a node that is down stay pending.
     const isLeft = ({ peer }: { peer: string }): boolean => up().some(({ nodeId }) => nodeId === peer)
     const isSettled = (): boolean =>
-      up().every(({ node }) => node.hints.count === 0 && ![...node.repairs.dirtyPairs].some(isLeft))
+      up().every(({ node }) => node.repair.hints.count === 0 && ![...node.repair.tracker.dirtyPairs].some(isLeft))
     assert.ok(sim.passUntil(isSettled, limitMs), 'All hints are delivered and all dirty partitions repaired')
     for (let before = -1; ; ) {
-      const repaired = up().reduce((sum, { node }) => sum + node.exchanges.differing, 0)
+      const repaired = up().reduce((sum, { node }) => sum + node.repair.exchanges.differing, 0)
       if (repaired === before) return
       before = repaired
       const targets = up().map(({ node }) => {
-        const pairs = node.backlogs
+        const pairs = node.repair.backlogs
           .repairStatus()
-          .filter(({ partition }) => node.replicaManager.isTouched(partition)).length
-        return node.exchanges.ended - node.exchanges.partial + 2 * pairs
+          .filter(({ partition }) => node.repair.replicaManager.isTouched(partition)).length
+        return node.repair.exchanges.ended - node.repair.exchanges.partial + 2 * pairs
       })
       const isThrough = (): boolean =>
-        up().every(({ node: { exchanges } }, index) => exchanges.ended - exchanges.partial >= targets[index]!)
+        up().every(
+          ({ node: { repair } }, index) => repair.exchanges.ended - repair.exchanges.partial >= targets[index]!,
+        )
       assert.ok(sim.passUntil(isThrough, limitMs), 'Replicas converge')
     }
   }

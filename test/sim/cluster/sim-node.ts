@@ -385,8 +385,8 @@ export class SimNode {
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
     })
-    const keep = node.hints.keep.bind(node.hints)
-    node.hints.keep = (target, bucketId, key, set, durability, done) =>
+    const keep = node.repair.hints.keep.bind(node.repair.hints)
+    node.repair.hints.keep = (target, bucketId, key, set, durability, done) =>
       keep(target, bucketId, key, set, durability, (error, isDurable) => {
         if (error !== undefined) this.refusedHints++
         done(error, isDurable)
@@ -943,7 +943,7 @@ export class SimNode {
 
   /** Whether the node has recovered all lost data. */
   get isMended(): boolean {
-    const { replicaManager } = this.node
+    const { replicaManager } = this.node.repair
     return !this.resyncing.some((partition) => replicaManager.isTouched(partition)) && this.damageRecorded === 0
   }
 

@@ -62,7 +62,9 @@ function countCrossings({ network, sites }: ClusterSim): { count: number } {
 }
 
 const lagOf = (nodes: readonly SimNode[]): number =>
-  Math.max(...nodes.filter(({ isUp }) => isUp).flatMap(({ node }) => node.siteLags().map(({ lagMs }) => lagMs)))
+  Math.max(
+    ...nodes.filter(({ isUp }) => isUp).flatMap(({ node }) => node.repair.siteLags.list().map(({ lagMs }) => lagMs)),
+  )
 
 function passUntilAtRest(sim: ClusterSim, meanwhile: () => void): void {
   for (let rounds = 0; rounds < 4 || !sim.isAtRest; rounds++) {
@@ -174,7 +176,7 @@ test('A link that is too slow for the writes turns them into hints, and fails no
     assert.ok(sim.passUntil(() => attempts.every(({ isDone }) => isDone), 1000))
     assert.ok(attempts.every(({ error }) => error === undefined))
   }
-  assert.ok(east[0]!.node.hints.counts().some(([target]) => target === 'site:west'))
+  assert.ok(east[0]!.node.repair.hints.counts().some(([target]) => target === 'site:west'))
   assert.ok(sim.passUntil(() => lagOf(east) === 0, 300_000))
   for (let index = 0; index < count; index += 97) assert.deepEqual(client.values(west[0]!, `{tag}${index}`), ['x'])
 })

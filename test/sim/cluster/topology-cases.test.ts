@@ -201,7 +201,7 @@ test('Topology cases: a node removed while it was down catches up and hands over
   // Give it time to find its leftover data.
   sim.pass(1000)
   assert.ok(
-    sim.passUntil(() => away.node.replicaManager.leftOver.length === 0, movesMs),
+    sim.passUntil(() => away.node.repair.replicaManager.leftOver.length === 0, movesMs),
     sim.explain(),
   )
   for (const key of keys) assert.deepEqual(client.values(sim.nodes[1]!, key), ['its own'])

@@ -74,10 +74,11 @@ class Fixture {
   assertTransferred(): void {
     const { last } = this
     this.until(
-      () => this.chunks.length > 0 && last.node.topology !== undefined && !last.node.transfers.isCopying(partition),
+      () =>
+        this.chunks.length > 0 && last.node.topology !== undefined && !last.node.repair.transfers.isCopying(partition),
     )
     for (const key of keys) assert.equal(valuesAt(last, key), paddedOf(key))
-    assert.equal(last.node.exchanges.keysRepaired, 0)
+    assert.equal(last.node.repair.exchanges.keysRepaired, 0)
   }
 }
 
@@ -181,8 +182,8 @@ test('Transfers: a resync merges the tables with what the replica holds (slow)',
   for (const key of added) client.put(first, key, 'added')
   last.restoreSnapshot()
   last.start()
-  fixture.until(() => last.node.transfers.isCopying(partition))
-  fixture.until(() => !last.node.transfers.isCopying(partition))
+  fixture.until(() => last.node.repair.transfers.isCopying(partition))
+  fixture.until(() => !last.node.repair.transfers.isCopying(partition))
   const assertMerged = (node: SimNode): void => {
     for (const key of own) assert.equal(valuesAt(node, key), 'its own later')
     for (const key of changed) assert.equal(valuesAt(node, key), 'later')
@@ -231,5 +232,5 @@ test('Transfers: a new node becomes idle although it holds only some partitions 
   fixture.join()
   fixture.client.settle()
   fixture.until(() => fixture.last.node.isIdle)
-  assert.ok(fixture.last.node.replicaManager.held.length < Limits.partitions)
+  assert.ok(fixture.last.node.repair.replicaManager.held.length < Limits.partitions)
 })

@@ -204,7 +204,8 @@ test('Coordinator: a blind delete removes all values despite a one-way cut betwe
   assert.equal(said.error, undefined)
   sim.pass(10_000)
   for (const node of [first!, second!]) {
-    for (const other of [first!, second!, third!]) assert.ok(node.node.membership.stateOf(other.nodeId) === 'alive')
+    for (const other of [first!, second!, third!])
+      assert.ok(node.node.peers.membership.stateOf(other.nodeId) === 'alive')
   }
   assert.equal(put(sim, first!, undefined).error, undefined)
   sim.network.mend()
@@ -233,8 +234,8 @@ test('Coordinator: an acked write leaves a hint for a silent replica long before
   third!.pause(2500)
   assert.equal(put(sim, first!, 'value', { timeoutMs: 60_000 }).error, undefined)
   assert.ok(first!.node.pendingCount > 0)
-  assert.ok(sim.passUntil(() => first!.node.hints.counts().some(([target]) => target === third!.nodeId), 1500))
-  assert.equal(second!.node.hints.count, 0)
+  assert.ok(sim.passUntil(() => first!.node.repair.hints.counts().some(([target]) => target === third!.nodeId), 1500))
+  assert.equal(second!.node.repair.hints.count, 0)
 })
 
 test('Coordinator: fallbacks keep a degraded write while one replica is up, then hand it over', () => {
@@ -304,7 +305,7 @@ test('Coordinator: a request does not wait for its deadline after its connection
     // Like the transport, report the lost connection a moment later. Messages sent in between are
     // lost.
     sim.events.after(50, () => {
-      for (const each of sim.nodes) if (each.isUp) each.act((member) => member.lost(node.name))
+      for (const each of sim.nodes) if (each.isUp) each.act((member) => member.peers.lost(node.name))
     })
   }
   const timed = <Response>(limitMs: number, work: () => Response): Response => {

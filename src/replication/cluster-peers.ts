@@ -1,0 +1,201 @@
+/**
+ * Composes the parts that connect a member (member.ts) to the other nodes. They find out which nodes
+ * are alive, what time it is, and whether this node's files were rolled back. They also carry this
+ * node's calls and batches.
+ */
+import { noBytes } from '../base/bytes.ts'
+import { Codec } from '../base/codec.ts'
+import type { PauseMonitor } from '../base/pause-monitor.ts'
+import { uint } from '../base/shape.ts'
+import { MemberEvents } from '../cluster/member-events.ts'
+import { Membership, type MembershipParameters } from '../cluster/membership/membership.ts'
+import { Reachability } from '../cluster/membership/reachability.ts'
+import { StalledDisks } from '../cluster/membership/stalled-disks.ts'
+import { ClockSync } from '../cluster/time/clock-sync.ts'
+import type { TimeAgreement } from '../cluster/time/time-agreement.ts'
+import type { Topology } from '../cluster/topology/topology.ts'
+import type { Catalog, Logger, Network } from '../env.ts'
+import type { ResyncList } from './repair/resync-list.ts'
+import { RollbackCheck, type RollbackCheckOptions } from './repair/rollback-check.ts'
+import { PeerBatches, type PeerBatchesOptions } from './replica/peer-batches.ts'
+import { PeerCalls } from './replica/peer-calls.ts'
+import { Channel, type ChannelHandlers, framed, PeerNetwork } from './replica/peer-network.ts'
+import type { Routing } from './replica/routing.ts'
+
+/** The options that the member passes on from its caller. */
+export type PeerSettings = {
+  /** The address at which other nodes reach this one. */
+  readonly address: string
+  /** The caller ticks it before each `tick`. */
+  readonly pauses: PauseMonitor
+  /** Sets the store time, which `clock` shows. */
+  readonly time: TimeAgreement
+  readonly logger: Logger
+  readonly network: Network
+  readonly membership?: Partial<MembershipParameters>
+  /** Returns whether the disk of this node hangs or is very slow. */
+  readonly isDiskStalled: () => boolean
+}
+
+export type ClusterPeersOptions = PeerSettings &
+  Omit<PeerBatchesOptions, 'send'> &
+  Omit<RollbackCheckOptions, 'calls' | 'isUrgent' | 'send'> & {
+    /** Returns undefined while no topology is in use. */
+    readonly routing: () => Routing | undefined
+    /** Stores the loss of data that the rollback check finds. */
+    readonly resyncList: Pick<ResyncList, 'tick'>
+  }
+
+const incarnationKey = 'incarnation'
+export const incarnationCodec = new Codec(1, uint)
+
+export class ClusterPeers {
+  readonly network: PeerNetwork
+  readonly membership: Membership
+  readonly reachability: Reachability
+  readonly stalledDisks: StalledDisks
+  readonly calls: PeerCalls
+  readonly batches: PeerBatches
+  readonly clockSync: ClockSync
+  readonly rollback: RollbackCheck
+  /** Changes when data may have been lost here, which invalidates this node's earlier responses. */
+  bootId: number
+  readonly #options: ClusterPeersOptions
+  readonly #events: MemberEvents
+  /** The sum of this thread's pauses at the latest tick. */
+  #pausedMs: number
+
+  /** @throws CATALOG_CORRUPT, DISK_FAILED */
+  constructor(options: ClusterPeersOptions) {
+    const { self, clock, pauses, random, catalog, time, routing } = options
+    const { isAlive } = this
+    const nowMs = clock.monotonicMs()
+    this.#options = options
+    this.#pausedMs = pauses.pausedMs(nowMs)
+    const network = new PeerNetwork({
+      network: options.network,
+      progress: () => this.rollback,
+      announcedAddressOf: (other) => this.membership.addressOf(other),
+    })
+    this.network = network
+    this.membership = new Membership({
+      nodeId: self,
+      address: options.address,
+      incarnation: nextIncarnation(catalog),
+      random,
+      nowMs,
+      parameters: options.membership ?? {},
+      send: (address, bytes, priority) => network.sendTo(address, Channel.membership, bytes, priority),
+      refuted: (incarnation) => storeIncarnation(catalog, incarnation),
+      isWanted: (other) => routing() === undefined || network.members.has(other),
+      expected: () => network.members,
+    })
+    this.reachability = new Reachability({
+      self,
+      membership: this.membership,
+      pauses,
+      ping: (to) => network.send(to, Channel.ping, noBytes),
+      isFar: (other) => routing()?.siteOf(other) !== routing()?.siteOf(self),
+    })
+    this.stalledDisks = new StalledDisks({
+      self,
+      isOwnStalled: options.isDiskStalled,
+      peers: () => this.others.filter(isAlive),
+      notify: (to) => network.send(to, Channel.diskStall, noBytes),
+    })
+    this.#events = new MemberEvents({ self, reachability: this.reachability, logger: options.logger })
+    this.calls = new PeerCalls({ clock, random, send: (to, bytes) => this.sendData(to, bytes, true) })
+    this.batches = new PeerBatches({ ...options, send: this.sendData })
+    this.clockSync = new ClockSync({ self, time, isAlive, send: (to, bytes) => network.send(to, Channel.clock, bytes) })
+    this.bootId = random.u32()
+    this.rollback = new RollbackCheck({
+      ...options,
+      calls: this.calls,
+      isUrgent: (other) => network.members.has(self) && isAlive(other),
+      send: (to, bytes) => {
+        // Query the member's clock first, so that its time arrives before the rollback response
+        // that lets this node serve.
+        this.clockSync.admits(to)
+        network.send(to, Channel.rollback, bytes)
+      },
+    })
+  }
+
+  readonly handlers: ChannelHandlers = {
+    [Channel.membership]: (from, message, respond) => {
+      const acknowledge = respond && ((ack: Uint8Array) => respond(framed(Channel.membership, ack)))
+      this.membership.receive(from.address, message.subarray(1), this.#options.clock.monotonicMs(), acknowledge)
+    },
+    [Channel.clock]: (from, message) => this.clockSync.receive(this.network.remember(from), message.subarray(1)),
+    [Channel.rollback]: (from, message) => this.rollback.receive(this.network.remember(from), message.subarray(1)),
+    // The pong takes the same path as a response to a request, so `respond` is not used.
+    [Channel.ping]: (from) => this.network.send(this.network.remember(from), Channel.pong, noBytes),
+    [Channel.pong]: (from) => this.reachability.responded(from.nodeId),
+    [Channel.diskStall]: ({ nodeId }) => {
+      if (this.network.members.has(nodeId)) this.stalledDisks.receive(nodeId, this.#options.clock.monotonicMs())
+    },
+  }
+
+  /** The ids of the members, except this node. */
+  get others(): string[] {
+    return [...this.network.members.keys()].filter((nodeId) => nodeId !== this.#options.self)
+  }
+
+  /** Whether this node can reach a node now. */
+  readonly isAlive = (nodeId: string): boolean => this.reachability.isAlive(nodeId)
+
+  /** Sends a message on the data channel. Returns false if it cannot be sent now. */
+  readonly sendData = (to: string, bytes: Uint8Array, expectsResponse = false): boolean => {
+    if (expectsResponse) this.reachability.requested(to)
+    // These calls query a member that has not responded to the rollback check or the clock check
+    // yet. Until it has, this node would drop the member's response to this message.
+    this.rollback.admits(to)
+    this.clockSync.admits(to)
+    return this.network.send(to, Channel.data, bytes)
+  }
+
+  /** Call this when the connection to an address was lost. Messages may not have arrived. */
+  lost(address: string): void {
+    const nodeId = this.network.memberAt(address)
+    if (nodeId === undefined) return
+    this.reachability.lost(nodeId)
+    this.calls.lost(nodeId)
+    this.batches.lost(nodeId)
+  }
+
+  adopt({ members }: Topology): void {
+    this.network.adopt(members)
+    this.reachability.adopt([...this.network.members.keys()])
+    this.#events.adopt(members)
+    this.clockSync.adopt([...this.network.members.keys()])
+    this.rollback.adopt(this.others)
+  }
+
+  /** Needs no topology. The member ticks `calls` and `batches`, after the parts that use them. */
+  tick(nowMs: number): void {
+    const pausedMs = this.#options.pauses.pausedMs(nowMs) - this.#pausedMs
+    this.#pausedMs += pausedMs
+    this.membership.tick(nowMs, pausedMs)
+    this.reachability.tick()
+    this.stalledDisks.tick(nowMs)
+    this.#events.tick(nowMs, pausedMs)
+    this.clockSync.tick()
+    this.#options.resyncList.tick()
+    this.rollback.tick()
+  }
+}
+
+/**
+ * Returns an incarnation number above that of any earlier start. If storing it fails, the next run
+ * learns the last number from the other members and picks a higher one.
+ */
+function nextIncarnation(catalog: Catalog): number {
+  const stored = incarnationCodec.decodeRow(incarnationKey, catalog.get(incarnationKey))
+  const incarnation = (stored ?? 0) + 1
+  storeIncarnation(catalog, incarnation)
+  return incarnation
+}
+
+function storeIncarnation(catalog: Catalog, incarnation: number): void {
+  catalog.commit([{ op: 'put', key: incarnationKey, value: incarnationCodec.encode(incarnation) }], () => {})
+}
