@@ -44,7 +44,6 @@ import {
 import { ResyncList } from './replication/repair/resync-list.ts'
 import { Congestion } from './replication/replica/congestion.ts'
 import { EntryServer } from './replication/replica/entry-server.ts'
-import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import {
   decodePartitionMessage,
@@ -326,7 +325,6 @@ export class ClusterMember {
       isRetiredBucket: isRetired,
       oversized: this.repair.oversized,
       server: this.#server,
-      credit: new HintCredit(clock),
       congestion,
       leader: this.coordinator.kinds.strong.leader,
       relays: this.coordinator.relays,
