@@ -22,6 +22,7 @@ import { Result, ResultFlag } from '../../batch/result.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../replication/masks.ts'
+import { holdsBack } from '../../replication/pause-guard.ts'
 import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../replication/quorum.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { healthOf } from '../../replication/replica/routing.ts'
@@ -91,7 +92,7 @@ class LeaderRequest extends Operation {
 
   protected begin(): void {
     const { entry } = this
-    const nowMs = this.#parts.pauses.now()
+    const nowMs = this.#parts.pauses.poll()
     const isWrite = entry.has(EntryFlag.changes)
     this.#startedMs = nowMs
     this.#deadlineMs = entry.deadlineMs(nowMs)
@@ -158,7 +159,7 @@ class LeaderRequest extends Operation {
     const { routes, promises, pauses, replicas } = this.#parts
     if (this.isAborted()) return this.#fail(new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
     // During a long pause, the client may have retried on another node, and the cached reply may have expired.
-    if (pauses.holdsBack(this.#askedMs)) return this.#wait(tooLate(), nowMs)
+    if (holdsBack(pauses.lastPause, this.#askedMs, nowMs)) return this.#wait(tooLate(), nowMs)
     const route = this.#refresh()
     // A request that a leader may have applied waits for suspects until its deadline, to learn its outcome.
     const waitedMs = this.#unknown > 0 ? 0 : nowMs - this.#startedMs
@@ -227,7 +228,7 @@ class LeaderRequest extends Operation {
     if (result instanceof Result || result.outcome === 'none') this.#unknown--
     assert(this.#unknown >= 0, 'Only an attempt that was sent can end')
     if (result instanceof Result) return this.#onResponse(result)
-    const nowMs = this.#parts.pauses.now()
+    const nowMs = this.#parts.pauses.poll()
     this.#refresh()
     if (attempt !== this.#attempt) return
     if (this.#position < 0) return this.#wait(result, nowMs)
@@ -266,7 +267,7 @@ class LeaderRequest extends Operation {
       // take a later time.
       putTwoWords(i32, timeWord, failure.closedMs + 1)
       this.#askedMs = this.#startedMs
-      return this.#send(this.#parts.pauses.now())
+      return this.#send(this.#parts.pauses.poll())
     }
     result.flags = ResultFlag.response | (mayHaveApplied ? ResultFlag.mayHaveApplied : 0)
     this.#finish(result)

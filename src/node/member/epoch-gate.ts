@@ -2,7 +2,9 @@
  * Connects a member to epoch-sync.ts. It lets changes of the topology wait for the other members,
  * and holds back requests while this member catches up with changes that it may have missed.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
+import type { PauseMonitor } from '../../base/pause-monitor.ts'
 import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { catchUpMs, EpochSync, fetchMsMax } from '../../cluster/topology/epoch-sync.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
@@ -22,6 +24,7 @@ export type EpochGateOptions = {
   /** Must have a topology. */
   readonly member: ClusterMember
   readonly clock: Clock
+  readonly pauses: PauseMonitor
   /** Returns the latest epoch that all threads of this node use. */
   readonly appliedEpoch: () => number
   /** Returns the version of the users against which all threads check requests. */
@@ -50,12 +53,13 @@ export class EpochGate {
     this.#outdatedUntilMs = options.clock.monotonicMs() + applyMsMax
     const { member } = options
     const addressOf = (nodeId: string): string =>
-      member.membership.addressOf(nodeId) ?? member.topology!.members.find((each) => each.nodeId === nodeId)!.address
+      member.peers.membership.addressOf(nodeId) ??
+      member.topology!.members.find((each) => each.nodeId === nodeId)!.address
     this.sync = new EpochSync({
       ...options,
       topology: () => member.topology!,
       isAlive: (nodeId) => member.isAlive(nodeId),
-      isSuspect: (nodeId) => member.reachability.isSuspect(nodeId),
+      isSuspect: (nodeId) => member.peers.reachability.isSuspect(nodeId),
       send: (nodeId, bytes) => options.send(addressOf(nodeId), framed(Channel.epochs, bytes)),
       recordEpoch: (epoch, nodeId) => member.topologyLog.recordEpoch(epoch, addressOf(nodeId)),
     })

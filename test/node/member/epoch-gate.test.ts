@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
+import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result } from '../../../src/batch/result.ts'
@@ -20,7 +21,6 @@ type Learned = { usersVersion: number; bucket: object | undefined }
 function gateOf(state: Learned): EpochGate {
   const member = {
     topology: created(2),
-    membership: { isAlive: () => true },
     bucket: () => state.bucket,
     coordinator: {
       submit: ({ key }: KeyEntry, handler: Handler, token: number) => {
@@ -35,6 +35,7 @@ function gateOf(state: Learned): EpochGate {
     nodeId: idOf(0),
     member: member as unknown as ClusterMember,
     clock: { monotonicMs: () => 0 } as Clock,
+    pauses: new PauseMonitor({ monotonicMs: () => 0 }),
     appliedEpoch: () => 1,
     usersVersion: () => state.usersVersion,
     send: () => {},
