@@ -13,6 +13,7 @@ import { createCheckpoint } from '../../src/data-directory/checkpoint.ts'
 import { Load } from '../support/load.ts'
 import { RespClient } from '../support/redis.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { sourceProgram } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
 import { Witness } from '../support/witness.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
@@ -264,7 +265,8 @@ test('A worker that stalls for a second is not treated as hung (slow)', { timeou
 async function startImpaired(...orders: readonly string[]): Promise<ServerProcess> {
   const paths = newPaths()
   const flags = ['--shards', '1', ...redisFlags]
-  const server = await ServerProcess.start(paths.data, { flags, env: faultEnvironment(paths) })
+  // The hook replaces commands in the modules of the sources.
+  const server = await ServerProcess.start(paths.data, { flags, env: faultEnvironment(paths), program: sourceProgram })
   for (const order of orders) await giveOrder(paths.orders, 0, order)
   await until('the orders apply', () => server.stderr.match(/is impaired/g)?.length === orders.length)
   return server
