@@ -135,8 +135,10 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
       isDeletedSince: input.deletions === undefined ? undefined : deletedIn(input.deletions),
     })
     const finish = (): void => {
-      outputs.push({ output: outputs.length, table: writer!.finish() })
+      const table = writer!.finish()
+      // Close first. If that fails, `outputs.length` must still be the index of this file's path.
       file!.close()
+      outputs.push({ output: outputs.length, table })
       writer = undefined
       file = undefined
     }
