@@ -77,7 +77,6 @@ export type DiskFile = {
    * survives the death of the process.
    */
   writeNow(buffer: Uint8Array, start: number, end: number, at: number): void
-  write(buffer: Uint8Array, start: number, end: number, at: number, done: Done): void
   /**
    * Makes all writes that completed before the call survive a power cut. Never fails with
    * DISK_FULL.

@@ -29,8 +29,7 @@
  * - The consumer reads only the bytes between the read index and the write index. Frames that a
  *   producer did not publish are invisible, so it may die at any instruction.
  * - Messages arrive exactly once, in the order of their commits, whatever their size. While the
- *   outbox holds messages, none overtakes them: `reserve` fails, and `reserveOrQueue` appends to
- *   the outbox.
+ *   outbox holds messages, none overtakes them: `reserveOrQueue` appends to the outbox.
  * - No wakeup is lost. Each side stores its own word and then loads the other's: the consumer
  *   stores `consumer sleeps` and loads the write index, and the producer stores the write index and
  *   loads `consumer sleeps`. The same holds for `producer waits` and the read index. Atomics are

@@ -57,7 +57,7 @@ export class RingOutbox {
   }
 
   /**
-   * Reserves space for a message of up to `bytes`. Returns its start in `openU8` and `openI32`, a
+   * Reserves space for a message of up to `bytes`. Returns its start in the chunk `open`, a
    * multiple of 8, or -1 if the queue is full. Drops an earlier reservation that was not committed.
    */
   reserve(bytes: number): number {
@@ -82,22 +82,15 @@ export class RingOutbox {
     return headerBytes
   }
 
-  /** The chunk of the open reservation, as bytes. */
-  get openU8(): Uint8Array {
-    assert(this.#openChunk !== undefined, 'RingOutbox.openU8 needs a reservation')
-    return this.#openChunk.u8
-  }
-
-  /** The chunk of the open reservation, as words. */
-  get openI32(): Int32Array {
-    assert(this.#openChunk !== undefined, 'RingOutbox.openI32 needs a reservation')
-    return this.#openChunk.i32
+  /** The chunk of the open reservation. */
+  get open(): Chunk {
+    assert(this.#openChunk !== undefined, 'The outbox has no reservation')
+    return this.#openChunk
   }
 
   /** Queues the first `bytes` of the reserved message. */
   commit(bytes: number): void {
-    const chunk = this.#openChunk
-    assert(chunk !== undefined, 'RingOutbox.commit() needs a reservation')
+    const chunk = this.open
     assert(bytes >= 0 && bytes <= this.#openBytes, 'RingOutbox.commit() must not exceed the reservation')
     if (this.#chunks.at(-1) !== chunk) {
       this.#chunks.push(chunk)
@@ -112,26 +105,18 @@ export class RingOutbox {
 
   /** Length of the oldest message. All `head` members need a queue that is not empty. */
   get headBytes(): number {
-    const chunk = this.#head()
+    const chunk = this.head
     return chunk.i32[chunk.at >> 2]!
   }
 
-  /** Start of the oldest message in `headU8` and `headI32`, a multiple of 8. */
+  /** Start of the oldest message in `head`, a multiple of 8. */
   get headStart(): number {
-    return this.#head().at + headerBytes
-  }
-
-  get headU8(): Uint8Array {
-    return this.#head().u8
-  }
-
-  get headI32(): Int32Array {
-    return this.#head().i32
+    return this.head.at + headerBytes
   }
 
   /** Removes the oldest message, whose memory may be reused at once. Drops an open reservation. */
   removeHead(): void {
-    const chunk = this.#head()
+    const chunk = this.head
     this.#openChunk = undefined
     chunk.at += headerBytes + pad8(chunk.i32[chunk.at >> 2]!)
     if (chunk.at < chunk.end) return
@@ -143,7 +128,8 @@ export class RingOutbox {
     this.#spare = chunk
   }
 
-  #head(): Chunk {
+  /** The chunk of the oldest message. */
+  get head(): Chunk {
     const chunk = this.#chunks[0]
     assert(chunk !== undefined, 'The outbox is empty')
     return chunk

@@ -35,8 +35,8 @@ export type RingProducerOptions = {
 export class RingProducer {
   readonly frameBytesMax: number
   readonly #header: Int32Array
-  readonly #u8: Uint8Array
-  readonly #i32: Int32Array
+  readonly #ringU8: Uint8Array
+  readonly #ringI32: Int32Array
   readonly #capacityBytes: number
   readonly #indexMask: number
   readonly #messageBytesMax: number
@@ -52,9 +52,11 @@ export class RingProducer {
   /** Reserved bytes, or -1 if there is no reservation. */
   #openBytes = -1
   #isOpenInOutbox = false
-  #targetU8: Uint8Array
-  #targetI32: Int32Array
-  #start = 0
+  /** The memory of the reserved message, as bytes and as words. Valid until `commit`. */
+  u8: Uint8Array
+  i32: Int32Array
+  /** Start of the reserved message in both views, a multiple of 8. */
+  start = 0
   /**
    * Bytes of the outbox's oldest message that are already in the ring buffer, or -1 before its
    * first piece.
@@ -65,10 +67,10 @@ export class RingProducer {
     this.#header = headerOf(region)
     this.#capacityBytes = region.capacityBytes
     this.#indexMask = region.capacityBytes - 1
-    this.#u8 = new Uint8Array(region.buffer, ringHeaderBytes, region.capacityBytes)
-    this.#i32 = new Int32Array(region.buffer, ringHeaderBytes, region.capacityBytes >> 2)
-    this.#targetU8 = this.#u8
-    this.#targetI32 = this.#i32
+    this.#ringU8 = new Uint8Array(region.buffer, ringHeaderBytes, region.capacityBytes)
+    this.#ringI32 = new Int32Array(region.buffer, ringHeaderBytes, region.capacityBytes >> 2)
+    this.u8 = this.#ringU8
+    this.i32 = this.#ringI32
     this.#messageBytesMax = options.messageBytesMax
     this.frameBytesMax = frameBytesMaxOf(region.capacityBytes)
     this.#outbox = new RingOutbox(region.capacityBytes >> 2, options.outboxBytesMax)
@@ -79,42 +81,15 @@ export class RingProducer {
     assert(Atomics.load(this.#header, HeaderWord.write) === 0, 'A ring buffer must never have a second producer')
   }
 
-  /** The memory of the reserved message, as bytes. Valid until `commit`. */
-  get u8(): Uint8Array {
-    return this.#targetU8
-  }
-
-  /** The same memory as words. */
-  get i32(): Int32Array {
-    return this.#targetI32
-  }
-
-  /** Start of the reserved message in both views, a multiple of 8. */
-  get start(): number {
-    return this.#start
-  }
-
   /** Memory of the messages that wait for space, in bytes. */
   get outboxBytes(): number {
     return this.#outbox.bytesQueued
   }
 
   /**
-   * Reserves a frame of up to `bytes` in the ring buffer, at most `frameBytesMax`, and returns
-   * `start`. Returns -1 if the ring buffer is full or the outbox is in use. Any later call drops a
-   * reservation that was not committed.
-   */
-  reserve(bytes: number): number {
-    assert(bytes >= 0 && bytes <= this.frameBytesMax, 'RingProducer.reserve() requires 0 to frameBytesMax bytes')
-    this.#openBytes = -1
-    if (!this.#outbox.isEmpty) return -1
-    return this.#reserveInRing(bytes)
-  }
-
-  /**
    * Reserves space for a message of up to `bytes`, at most `messageBytesMax`, in the ring buffer or
-   * else in the outbox. Returns `start`, or -1 if the outbox is full too. Use it for messages that
-   * cannot be refused, such as responses, and for messages larger than a frame.
+   * else in the outbox. Returns `start`, or -1 if the outbox is full too. Any later call drops a
+   * reservation that was not committed.
    */
   reserveOrQueue(bytes: number): number {
     assert(bytes >= 0 && bytes <= this.#messageBytesMax, 'A message must have 0 to messageBytesMax bytes')
@@ -127,9 +102,9 @@ export class RingProducer {
     if (start < 0) return -1
     this.#openBytes = bytes
     this.#isOpenInOutbox = true
-    this.#targetU8 = this.#outbox.openU8
-    this.#targetI32 = this.#outbox.openI32
-    this.#start = start
+    this.u8 = this.#outbox.open.u8
+    this.i32 = this.#outbox.open.i32
+    this.start = start
     return start
   }
 
@@ -180,8 +155,8 @@ export class RingProducer {
 
   /**
    * Asks the consumer to ring the producer's bell when half of the ring is free. Call it after
-   * `reserve` returned -1 and after `publish`. Returns true if half is free already: no bell will
-   * ring, and either any frame fits or `publish` can move more of the outbox into the ring buffer.
+   * `publish`. Returns true if half is free already: no bell will ring, and either any frame fits
+   * or `publish` can move more of the outbox into the ring buffer.
    */
   requestSpace(): boolean {
     Atomics.store(this.#header, HeaderWord.producerWaits, 1)
@@ -217,10 +192,10 @@ export class RingProducer {
     this.#openIndex = (this.#write + paddingBytes) | 0
     this.#openBytes = bytes
     this.#isOpenInOutbox = false
-    this.#targetU8 = this.#u8
-    this.#targetI32 = this.#i32
-    this.#start = (this.#openIndex & this.#indexMask) + frameHeaderBytes
-    return this.#start
+    this.u8 = this.#ringU8
+    this.i32 = this.#ringI32
+    this.start = (this.#openIndex & this.#indexMask) + frameHeaderBytes
+    return this.start
   }
 
   #commitInRing(kind: number, bytes: number): void {
@@ -231,15 +206,15 @@ export class RingProducer {
 
   #writeFrameHeader(index: number, kind: number, bytes: number): void {
     const word = (index & this.#indexMask) >> 2
-    this.#i32[word] = (kind << kindShift) | bytes
-    this.#i32[word + 1] = index ^ stampMask
+    this.#ringI32[word] = (kind << kindShift) | bytes
+    this.#ringI32[word + 1] = index ^ stampMask
   }
 
   #pumpWhole(bytes: number): boolean {
     const start = this.#reserveInRing(bytes)
     if (start < 0) return false
     const outbox = this.#outbox
-    copyWords(outbox.headI32, outbox.headStart >> 2, this.#i32, start >> 2, pad8(bytes) >> 2)
+    copyWords(outbox.head.i32, outbox.headStart >> 2, this.#ringI32, start >> 2, pad8(bytes) >> 2)
     this.#commitInRing(FrameKind.whole, bytes)
     outbox.removeHead()
     return true
@@ -256,12 +231,12 @@ export class RingProducer {
     const start = this.#reserveInRing(prefixBytes + pieceBytes)
     if (start < 0) return false
     if (isFirst) {
-      this.#i32[start >> 2] = bytes
-      this.#i32[(start >> 2) + 1] = 0
+      this.#ringI32[start >> 2] = bytes
+      this.#ringI32[(start >> 2) + 1] = 0
     }
     const outbox = this.#outbox
     const from = (outbox.headStart + sent) >> 2
-    copyWords(outbox.headI32, from, this.#i32, (start + prefixBytes) >> 2, pad8(pieceBytes) >> 2)
+    copyWords(outbox.head.i32, from, this.#ringI32, (start + prefixBytes) >> 2, pad8(pieceBytes) >> 2)
     this.#commitInRing(isFirst ? FrameKind.first : FrameKind.further, prefixBytes + pieceBytes)
     if (sent + pieceBytes < bytes) {
       this.#headSent = sent + pieceBytes

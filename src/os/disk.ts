@@ -493,32 +493,6 @@ class HostFile implements DiskFile {
     }
   }
 
-  write(buffer: Uint8Array, start: number, end: number, at: number, done: Done): void {
-    this.#checkRange(buffer, start, end, at)
-    if (this.#failure !== undefined) return done(this.#failure)
-    const { timer } = this.#disk
-    this.#inFlight++
-    const call = timer.begin(Limits.diskSlowBulkMs)
-    let next = start
-    const finish = (cause: unknown): void => {
-      timer.end(call)
-      this.#unsyncedBytes += next - start
-      const error = cause === undefined ? undefined : this.#recordWrite(cause)
-      this.#onCompleted()
-      done(error)
-    }
-    const more = (): void => {
-      if (next === end) return finish(undefined)
-      write(this.handle, buffer, next, end - next, at + next - start, (error, count) => {
-        if (error !== null) return finish(error)
-        if (count === 0) return finish(new Error('The system call wrote 0 bytes'))
-        next += count
-        more()
-      })
-    }
-    more()
-  }
-
   syncNow(): void {
     this.#checkOpen()
     if (this.#failure !== undefined) throw this.#failure

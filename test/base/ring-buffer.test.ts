@@ -13,7 +13,7 @@ import type { RingHandler } from '../../src/base/ring-consumer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
 import { fc } from '../support/property.ts'
-import { sendCopy } from '../support/ring-send.ts'
+import { reserveInRing, sendCopy } from '../support/ring-send.ts'
 import { scale } from '../tier.ts'
 
 const messageBytesMax = 1 << 20
@@ -55,10 +55,10 @@ test('createRing() uses the documented layout of header, frames, padding and pie
   assert.equal(hex(region, 0, 8), '53575231 80000000')
   const header = new Int32Array(region.buffer, 0, 256)
 
-  assert.equal(producer.reserve(5), 8)
+  assert.equal(reserveInRing(producer, 5), 8)
   producer.u8.set([1, 2, 3, 4, 5], producer.start)
   producer.commit()
-  assert.equal(producer.reserve(0), 24)
+  assert.equal(reserveInRing(producer, 0), 24)
   producer.commit()
   assert.equal(header[32], 0, 'nothing is visible before publish()')
   producer.publish()
@@ -91,9 +91,9 @@ test('createRing() uses the documented layout of header, frames, padding and pie
   assert.equal(consumer.drain(nothing, 10), 1)
 
   // 128 - 88 = 40 bytes are left: a frame of 24 takes 32, the next leaves 8 of padding.
-  assert.equal(producer.reserve(24), 96)
+  assert.equal(reserveInRing(producer, 24), 96)
   producer.commit()
-  assert.equal(producer.reserve(1), 8)
+  assert.equal(reserveInRing(producer, 1), 8)
   producer.commit()
   producer.publish()
   assert.equal(hex(region, 1024 + 120, 1024 + 128), '00000020 2a494e47')
@@ -107,7 +107,7 @@ test('Ring buffers refuse invalid capacities, second owners and foreign memory',
     assert.throws(() => createRing(capacityBytes), AssertionError)
   }
   const { region, producer, consumer } = pairOf(128)
-  producer.reserve(1)
+  producer.reserveOrQueue(1)
   producer.commit()
   producer.publish()
   consumer.drain(nothing, 1)
@@ -125,30 +125,29 @@ test('Ring buffers refuse invalid capacities, second owners and foreign memory',
 test('RingProducer refuses misuse: too many bytes, commit without or beyond a reservation, bad ranges', () => {
   const { producer } = pairOf(128)
   assert.equal(producer.frameBytesMax, 24)
-  assert.throws(() => producer.reserve(25), AssertionError)
-  assert.throws(() => producer.reserve(-1), AssertionError)
+  assert.throws(() => pairOf(128, 0).producer.reserveOrQueue(25), AssertionError)
+  assert.throws(() => producer.reserveOrQueue(-1), AssertionError)
   assert.throws(() => producer.reserveOrQueue(messageBytesMax + 1), AssertionError)
   assert.throws(() => producer.commit(), AssertionError)
-  producer.reserve(8)
+  producer.reserveOrQueue(8)
   assert.throws(() => producer.commit(9), AssertionError)
   producer.publish()
   assert.throws(() => producer.commit(), AssertionError, 'publish() cancels the open reservation')
 })
 
-test('RingProducer.reserve() fills the ring buffer completely, then returns -1 until space is released', () => {
+test('RingProducer without an outbox fills the ring buffer completely, then returns -1 until space is released', () => {
   const { producer, consumer } = pairOf(128, 0)
   for (let frame = 0; frame < 4; frame++) {
-    assert.ok(producer.reserve(24) >= 0)
+    assert.ok(reserveInRing(producer, 24) >= 0)
     producer.commit()
   }
-  assert.equal(producer.reserve(0), -1)
   assert.equal(producer.reserveOrQueue(0), -1, 'there is no outbox')
   producer.publish()
   assert.equal(producer.requestSpace(), false)
   assert.equal(consumer.mustWakeProducer(), false, 'the ring buffer is still full')
   assert.equal(consumer.drain(nothing, 1), 1)
   assert.equal(consumer.mustWakeProducer(), false, 'three quarters are still used')
-  assert.ok(producer.reserve(24) >= 0, 'but one frame fits')
+  assert.ok(reserveInRing(producer, 24) >= 0, 'but one frame fits')
   assert.equal(consumer.drain(nothing, 1), 1)
   assert.equal(consumer.mustWakeProducer(), true)
   assert.equal(consumer.mustWakeProducer(), false, 'once')
@@ -160,12 +159,12 @@ test('RingProducer drops an uncommitted reservation and its padding', () => {
   const seen: number[] = []
   const handler: RingHandler = (_u8, i32, start) => seen.push(i32[start >> 2]!)
   for (let lap = 0; lap < 50; lap++) {
-    producer.reserve(24)
+    producer.reserveOrQueue(24)
     producer.i32[producer.start >> 2] = -1
-    producer.reserve(20)
+    producer.reserveOrQueue(20)
     producer.i32[producer.start >> 2] = lap
     producer.commit(4 + (lap % 3) * 8)
-    producer.reserve(24)
+    producer.reserveOrQueue(24)
     producer.publish()
     consumer.drain(handler, 8)
   }
@@ -176,7 +175,7 @@ test('RingProducer drops an uncommitted reservation and its padding', () => {
 })
 
 test('Ring buffer indices wrap around at 2^32', () => {
-  const { producer, consumer } = pairOf(1 << 26)
+  const { producer, consumer } = pairOf(1 << 26, 0)
   const bytes = producer.frameBytesMax - 1000
   let messages = 0
   const handler: RingHandler = (_u8, i32, start, length) => {
@@ -185,7 +184,7 @@ test('Ring buffer indices wrap around at 2^32', () => {
   }
   for (let index = 0; index < 700; index++) {
     // 700 x 16 MiB = 2.7 laps of the index; only the first word is touched.
-    assert.ok(producer.reserve(bytes) >= 0)
+    assert.ok(reserveInRing(producer, bytes) >= 0)
     producer.i32[producer.start >> 2] = index
     producer.commit()
     producer.publish()
@@ -198,7 +197,7 @@ test('Ring buffer indices wrap around at 2^32', () => {
 test('RingConsumer.drain() delivers at most framesMax frames, all published before the call', () => {
   const { producer, consumer } = pairOf(1024)
   const sendOne = (): void => {
-    producer.reserve(8)
+    producer.reserveOrQueue(8)
     producer.commit()
     producer.publish()
   }
@@ -216,16 +215,16 @@ test('RingConsumer.drain() delivers at most framesMax frames, all published befo
 test('RingConsumer.drain() releases space after every eighth of the ring buffer', () => {
   const { producer, consumer } = pairOf(1024)
   for (let index = 0; index < 32; index++) {
-    producer.reserve(24)
+    producer.reserveOrQueue(24)
     producer.commit()
   }
   producer.publish()
-  assert.equal(producer.reserve(0), -1)
+  assert.equal(reserveInRing(producer, 0), -1)
   let handled = 0
   let firstFree = 0
   consumer.drain(() => {
     handled++
-    if (firstFree === 0 && producer.reserve(24) >= 0) firstFree = handled
+    if (firstFree === 0 && reserveInRing(producer, 24) >= 0) firstFree = handled
   }, 100)
   assert.equal(firstFree, 5, 'four frames of 32 bytes are an eighth')
 })
@@ -277,7 +276,7 @@ test('The outbox is bounded: it refuses a message that does not fit', () => {
   const sizes: number[] = []
   const note: RingHandler = (_u8, _i32, _start, bytes) => sizes.push(bytes)
   assert.ok(sendCopy(producer, new Uint8Array(3000), 0, 3000))
-  assert.equal(producer.reserve(8), -1, 'a new message must not overtake a queued one')
+  assert.equal(reserveInRing(producer, 8), -1, 'a new message must not overtake a queued one')
   assert.ok(sendCopy(producer, new Uint8Array(8), 0, 8), 'a small message fits into the outbox behind the large one')
   assert.equal(sendCopy(producer, new Uint8Array(3000), 0, 3000), false)
   assert.ok(producer.outboxBytes <= 4096)
@@ -365,7 +364,8 @@ test('A ring buffer behaves as a queue for any run of reservations, publications
           case 'queue':
           case 'abandon': {
             if (step.bytes > frameBytesMaxOf(capacityBytes) && outboxBytesMax === 0) break
-            const start = step.does === 'reserve' ? producer.reserve(step.bytes) : producer.reserveOrQueue(step.bytes)
+            const start =
+              step.does === 'reserve' ? reserveInRing(producer, step.bytes) : producer.reserveOrQueue(step.bytes)
             if (start < 0) {
               assert.ok(taken < committed.length, 'an empty ring buffer has space')
               break
@@ -427,7 +427,7 @@ test('RingConsumer.drain() detects corruption and delivers no corrupt message', 
   const spoil = (soundMessages: number, change: (header: Int32Array, data: Int32Array) => void): void => {
     const { region, producer, consumer } = pairOf(256)
     for (let index = 0; index < 2; index++) {
-      producer.reserve(8)
+      producer.reserveOrQueue(8)
       producer.commit()
     }
     producer.publish()
@@ -474,10 +474,10 @@ test('RingConsumer.drain() detects corruption and delivers no corrupt message', 
 
 test('A producer that dies before publish() leaves no visible message', () => {
   const { producer, consumer } = pairOf(256)
-  producer.reserve(32)
+  producer.reserveOrQueue(32)
   producer.u8.fill(0xff)
   assert.equal(consumer.drain(nothing, 10), 0)
-  producer.reserve(32)
+  producer.reserveOrQueue(32)
   producer.commit()
   assert.equal(consumer.drain(nothing, 10), 0)
   assert.ok(consumer.prepareSleep())
@@ -524,7 +524,7 @@ test('The consumer misses no wakeup when one side interrupts the other at any at
   for (const isProducerInside of [true, false]) {
     for (let step = 0; ; step++) {
       const { producer, consumer } = pairOf(256)
-      producer.reserve(8)
+      producer.reserveOrQueue(8)
       producer.commit()
       let mustWake = false
       let isAsleep = false
@@ -553,7 +553,7 @@ test('The producer misses no wakeup when one side interrupts the other at any at
       const { producer, consumer } = pairOf(128)
       const sizes: number[] = []
       const handler: RingHandler = (_u8, _i32, _start, bytes) => sizes.push(bytes)
-      while (producer.reserve(24) >= 0) producer.commit()
+      while (reserveInRing(producer, 24) >= 0) producer.commit()
       producer.publish()
       assert.ok(sendCopy(producer, new Uint8Array(2000), 0, 2000))
       let hasProducerBell = false
@@ -587,7 +587,7 @@ test('RingProducer.requestSpace() reports space or a wakeup follows, whenever th
   let points = 0
   for (let step = 0; ; step++) {
     const { producer, consumer } = pairOf(128)
-    while (producer.reserve(24) >= 0) producer.commit()
+    while (reserveInRing(producer, 24) >= 0) producer.commit()
     producer.publish()
     let hasCapacity = false
     let hasBell = false
@@ -618,7 +618,7 @@ test('Ring buffers allocate nothing for small messages', () => {
   }
   const run = (messages: number): void => {
     for (let index = 0; index < messages; index++) {
-      if (producer.reserve(8 + (index % 13) * 8) < 0) assert.fail('the ring buffer is full')
+      if (reserveInRing(producer, 8 + (index % 13) * 8) < 0) assert.fail('the ring buffer is full')
       producer.i32[producer.start >> 2] = index
       producer.commit()
       if (index % 64 !== 63) continue

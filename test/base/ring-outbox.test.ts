@@ -8,13 +8,13 @@ import { fc } from '../support/property.ts'
 function put(outbox: RingOutbox, bytes: Uint8Array): boolean {
   const start = outbox.reserve(bytes.length)
   if (start < 0) return false
-  outbox.openU8.set(bytes, start)
+  outbox.open.u8.set(bytes, start)
   outbox.commit(bytes.length)
   return true
 }
 
 const take = (outbox: RingOutbox): Uint8Array => {
-  const head = outbox.headU8.slice(outbox.headStart, outbox.headStart + outbox.headBytes)
+  const head = outbox.head.u8.slice(outbox.headStart, outbox.headStart + outbox.headBytes)
   outbox.removeHead()
   return head
 }
@@ -24,8 +24,8 @@ test('RingOutbox stores messages in the documented layout', () => {
   put(outbox, Uint8Array.of(1, 2, 3))
   put(outbox, Uint8Array.of(9))
   const drawn = '03000000 00000000 01020300 00000000 01000000 00000000 09000000 00000000'
-  assert.equal(Buffer.from(outbox.headU8.slice(0, 32)).toString('hex').replace(/.{8}/g, '$& ').trim(), drawn)
-  assert.equal(outbox.headI32[0], 3)
+  assert.equal(Buffer.from(outbox.head.u8.slice(0, 32)).toString('hex').replace(/.{8}/g, '$& ').trim(), drawn)
+  assert.equal(outbox.head.i32[0], 3)
   assert.equal(outbox.headStart, 8)
 })
 
@@ -60,10 +60,10 @@ test('RingOutbox returns messages whole and in order, and stays within its limit
 test('RingOutbox reuses a chunk that was drained', () => {
   const outbox = new RingOutbox(64, 64)
   put(outbox, Uint8Array.of(1))
-  const first = outbox.headU8
+  const first = outbox.head.u8
   take(outbox)
   put(outbox, Uint8Array.of(2))
-  assert.equal(outbox.headU8, first)
+  assert.equal(outbox.head.u8, first)
   assert.deepEqual(take(outbox), Uint8Array.of(2))
 })
 
@@ -71,8 +71,7 @@ test('RingOutbox refuses misuse', () => {
   const outbox = new RingOutbox(64, 64)
   assert.throws(() => new RingOutbox(60, 64), AssertionError)
   assert.throws(() => outbox.commit(0), AssertionError)
-  assert.throws(() => outbox.openU8, AssertionError)
-  assert.throws(() => outbox.openI32, AssertionError)
+  assert.throws(() => outbox.open, AssertionError)
   assert.throws(() => outbox.headBytes, AssertionError)
   assert.throws(() => outbox.removeHead(), AssertionError)
   outbox.reserve(4)

@@ -181,11 +181,11 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     file.close()
   })
 
-  on('writes grow the file, and a gap reads as zeros', async (under) => {
+  on('writes grow the file, and a gap reads as zeros', (under) => {
     const file = under.disk.createNow('a')
     file.writeNow(bytesOf('xxabcxx'), 2, 5, 0)
     assert.equal(file.sizeNow(), 3)
-    await done(under, (callback) => file.write(bytesOf('..def..'), 2, 5, 1000, callback))
+    file.writeNow(bytesOf('..def..'), 2, 5, 1000)
     assert.equal(file.sizeNow(), 1003)
     file.writeNow(bytesOf(''), 0, 0, 5000)
     assert.equal(file.sizeNow(), 1003)
@@ -198,7 +198,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     shared.set(bytesOf('shared'), 8)
     const file = under.disk.createNow('a')
     file.writeNow(shared, 8, 14, 0)
-    await done(under, (callback) => file.write(shared, 8, 14, 6, callback))
+    file.writeNow(shared, 8, 14, 6)
     assert.equal(file.readNow(shared, 32, 38, 0), 6)
     const [error, count] = await outcome<[SunwiseError | undefined, number]>(under, (callback) =>
       file.read(shared, 38, 44, 6, callback),
@@ -212,7 +212,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     const step = fc.record({
       at: fc.nat(3000),
       bytes: fc.uint8Array({ maxLength: 1500 }),
-      way: fc.constantFrom('writeNow', 'write', 'read', 'readNow', 'sync'),
+      way: fc.constantFrom('writeNow', 'read', 'readNow', 'sync'),
     })
     let runs = 0
     await fc.assert(
@@ -233,8 +233,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
             }
             assert.deepEqual(buffer.subarray(0, expected.length), expected)
           } else {
-            if (way === 'writeNow') file.writeNow(bytes, 0, bytes.length, at)
-            else await done(under, (callback) => file.write(bytes, 0, bytes.length, at, callback))
+            file.writeNow(bytes, 0, bytes.length, at)
             if (bytes.length > 0 && at + bytes.length > model.length) {
               const longer = new Uint8Array(at + bytes.length)
               longer.set(model)
@@ -265,7 +264,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
   on('what was written survives the death of the process without a sync', async (under) => {
     under.disk.makeDirectoryNow('d')
     const file = writeText(under.disk, 'd/a', 'written')
-    await done(under, (callback) => file.write(bytesOf('!'), 0, 1, 7, callback))
+    file.writeNow(bytesOf('!'), 0, 1, 7)
     writeText(under.disk, 'd/b', 'renamed')
     await done(under, (callback) => under.disk.rename('d/b', 'd/c', callback))
     writeText(under.disk, 'd/e', 'removed')
@@ -368,23 +367,21 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
   on('operations under way at close() still complete, and a second close() does nothing', async (under) => {
     const file = under.disk.createNow('a')
     const bytes = new Uint8Array(256 * 1024).fill(7)
-    // More writes than a thread pool starts at once.
-    const writes = Array.from({ length: 32 }, (_, index) =>
-      outcome<[SunwiseError | undefined]>(under, (callback) =>
-        file.write(bytes, 0, bytes.length, index * bytes.length, callback),
+    file.writeNow(bytes, 0, bytes.length, 0)
+    // More reads than a thread pool starts at once.
+    const buffers = Array.from({ length: 32 }, () => new Uint8Array(bytes.length))
+    const reads = buffers.map((buffer) =>
+      outcome<[SunwiseError | undefined, number]>(under, (callback) =>
+        file.read(buffer, 0, buffer.length, 0, callback),
       ),
     )
     file.close()
     file.close()
-    // These files would reuse the descriptor if it was closed too early.
+    // These empty files would reuse the descriptor if it was closed too early.
     const others = ['b', 'c', 'd'].map((path) => under.disk.createNow(path))
-    for (const result of await Promise.all(writes)) assert.deepEqual(result, [undefined])
-    for (const other of others) {
-      assert.equal(other.sizeNow(), 0)
-      other.close()
-    }
-    const written = readText(under.disk, 'a')
-    assert.equal(written, '\u0007'.repeat(32 * bytes.length))
+    for (const result of await Promise.all(reads)) assert.deepEqual(result, [undefined, bytes.length])
+    for (const other of others) other.close()
+    for (const buffer of buffers) assert.deepEqual(buffer, bytes)
   })
 
   on('a closed file is not used, nor a range outside of its buffer', ({ disk }) => {
@@ -485,7 +482,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     if (after !== undefined) assert.deepEqual(after.listNow('x/y'), ['w', 'z'])
   })
 
-  on('DISK_FULL of a write leaves the file usable', async (under, t) => {
+  on('DISK_FULL of a write leaves the file usable', (under, t) => {
     const file = under.broken?.('space')
     if (file === undefined) return t.skip('cannot be had here')
     const errors: unknown[] = []
@@ -494,10 +491,7 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
       return isCoded('DISK_FULL', file.path)(error)
     }
     assert.throws(() => file.writeNow(bytesOf('more'), 0, 4, 0), keep)
-    await assert.rejects(
-      done(under, (callback) => file.write(bytesOf('more'), 0, 4, 0, callback)),
-      keep,
-    )
+    assert.throws(() => file.writeNow(bytesOf('more'), 0, 4, 0), keep)
     // The error is not cached: each write tries the disk again.
     assert.throws(() => file.writeNow(bytesOf('more'), 0, 4, 0), keep)
     assert.equal(new Set(errors).size, 3)
@@ -505,20 +499,11 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
   })
 
   on('any other error of a write is final for the file', async (under, t) => {
-    for (const way of ['writeNow', 'write'] as const) {
-      const file = under.broken?.('write')
-      if (file === undefined) return t.skip('cannot be had here')
-      const bad = bytesOf('not what this file takes')
-      if (way === 'writeNow')
-        assert.throws(() => file.writeNow(bad, 0, bad.length, 0), isCoded('DISK_FAILED', file.path))
-      else {
-        await assert.rejects(
-          done(under, (callback) => file.write(bad, 0, bad.length, 0, callback)),
-          isCoded('DISK_FAILED', file.path),
-        )
-      }
-      await assertFinal(under, file)
-    }
+    const file = under.broken?.('write')
+    if (file === undefined) return t.skip('cannot be had here')
+    const bad = bytesOf('not what this file takes')
+    assert.throws(() => file.writeNow(bad, 0, bad.length, 0), isCoded('DISK_FAILED', file.path))
+    await assertFinal(under, file)
   })
 
   on('an error of a sync is DISK_FAILED and final for the file', async (under, t) => {
@@ -543,10 +528,6 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     const good = bytesOf('0')
     for (let tries = 0; tries < 2; tries++) {
       assert.throws(() => file.writeNow(good, 0, 1, 0), isCoded('DISK_FAILED', file.path))
-      await assert.rejects(
-        done(under, (callback) => file.write(good, 0, 1, 0, callback)),
-        isCoded('DISK_FAILED', file.path),
-      )
       await assert.rejects(
         done(under, (callback) => file.sync(callback)),
         isCoded('DISK_FAILED', file.path),

@@ -26,7 +26,7 @@ test('A blocking call is slow if it spans two samples, or ends late', (t) => {
   assert.ok(!isSlowDuring(timer, () => {}))
 })
 
-test('A pending sync, write, new file or catalog commit is slow from its limit until it ends', async (t) => {
+test('A pending sync, new file or catalog commit is slow from its limit until it ends', async (t) => {
   const directory = temporaryDirectory(t)
   const catalog = await HostCatalog.open(join(directory, 'catalog'))
   const disk = new HostDisk(directory, { maySyncInline: false })
@@ -34,7 +34,6 @@ test('A pending sync, write, new file or catalog commit is slow from its limit u
   t.mock.timers.enable({ apis: ['setInterval'] })
   const calls: [DiskTimer, number, (done: (result: unknown) => void) => void][] = [
     [disk.timer, Limits.diskSlowMs, (done) => file.sync(done)],
-    [disk.timer, Limits.diskSlowBulkMs, (done) => file.write(new Uint8Array(1), 0, 1, 0, done)],
     [disk.timer, Limits.diskSlowBulkMs, (done) => disk.create('new', 1, (_, created) => done(created!.close()))],
     [catalog.timer, Limits.diskSlowBulkMs, (done) => catalog.commit([{ op: 'delete', key: 'row' }], done)],
   ]

@@ -304,14 +304,14 @@ test('a killed process keeps its finished writes and loses its open files and ca
     const disk = new SimDisk({ completions: 'queued' })
     const file = disk.createNow('a')
     write(file, 'written')
-    file.write(bytesOf(sectors('x', 'x')), 0, 2 * sectorBytes, 7, fail)
+    file.read(new Uint8Array(7), 0, 7, 0, fail)
     file.sync(fail)
     disk.remove('a', fail)
     disk.kill(new SeededRandom(seed))
     disk.drain(new SeededRandom(seed))
     assert.equal(disk.pendingOperations, 0)
     assert.throws(() => write(file, 'zombie'), SimCrash)
-    if (disk.paths().length > 0) assert.match(textOf(disk.bytesOf('a')), /^writtenx*$/)
+    if (disk.paths().length > 0) assert.equal(textOf(disk.bytesOf('a')), 'written')
   }
 })
 
@@ -445,7 +445,7 @@ test('every kind of call can fail, with either error', () => {
     create: (disk) => codeOf(() => disk.createNow('b')),
     size: (_, file) => codeOf(() => file.sizeNow()),
     read: (_, file) => codeOf(() => file.readNow(new Uint8Array(1), 0, 1, 0)),
-    write: (_, file) => resultOf((done) => file.write(new Uint8Array(1), 0, 1, 0, done)),
+    write: (_, file) => codeOf(() => file.writeNow(new Uint8Array(1), 0, 1, 0)),
     sync: (_, file) => resultOf((done) => file.sync(done)),
     rename: (disk) => resultOf((done) => disk.rename('a', 'b', done)),
     remove: (disk) => resultOf((done) => disk.remove('a', done)),
@@ -628,14 +628,13 @@ test('queued operations finish in random order, but those on one file keep their
     const a = disk.createNow('a')
     const b = disk.createNow('b')
     const order: string[] = []
-    a.write(bytesOf('1'), 0, 1, 0, () => order.push('a1'))
-    a.write(bytesOf('2'), 0, 1, 0, () => order.push('a2'))
+    a.read(new Uint8Array(1), 0, 1, 0, () => order.push('a1'))
+    a.sync(() => order.push('a2'))
     b.sync(() => order.push('b'))
     disk.syncDirectory('', () => order.push('d'))
     assert.deepEqual([order.length, disk.pendingOperations, queued], [0, 4, 4])
     disk.drain(new SeededRandom(seed))
     assert.ok(order.indexOf('a1') < order.indexOf('a2'))
-    assert.equal(textOf(disk.bytesOf('a')), '2')
     orders.add(order.join())
   }
   assert.equal(orders.size, 12, [...orders].join(' '))
@@ -772,7 +771,7 @@ test('the same seed gives the same run', () => {
       try {
         if (choice < 2) files.set(path, disk.createNow(path))
         else if (choice < 6)
-          files.get(path)?.write(bytesOf(path.repeat(2000)), 0, random.below(2000), random.below(3000), note)
+          files.get(path)?.writeNow(bytesOf(path.repeat(2000)), 0, random.below(2000), random.below(3000))
         else if (choice < 7) files.get(path)?.sync(note)
         else if (choice < 8) disk.syncDirectory('', note)
         else if (choice < 9) disk.rename(path, random.pick(['a', 'b', 'c']), note)

@@ -936,25 +936,6 @@ class SimFile implements DiskFile {
     if (error !== undefined) throw error
   }
 
-  write(buffer: Uint8Array, start: number, end: number, at: number, done: Done): void {
-    checkRange(buffer, start, end, at)
-    const { fault, crashes } = this.#begin('write')
-    if (crashes)
-      this.#disk.dieAfter(() => this.#writePart(buffer.slice(start, end), at, this.#disk.drawBelow(end - start + 1)))
-    if (this.#failure !== undefined) return done(this.#failure)
-    let error: SunwiseError | undefined
-    this.#disk.submit(
-      this.#node,
-      (share) => {
-        // The disk owns the buffer until now, so its present content is written.
-        const bytes = buffer.slice(start, end)
-        if (share < 1) this.#writePart(bytes, at, Math.floor(share * bytes.length))
-        else error = this.#write(bytes, at, fault)
-      },
-      () => done(error),
-    )
-  }
-
   sync(done: Done): void {
     const { fault, crashes } = this.#begin('sync')
     if (crashes) this.#disk.dieAfter(() => {})

@@ -8,3 +8,9 @@ export function sendCopy(producer: RingProducer, bytes: Uint8Array, start: numbe
   producer.commit()
   return true
 }
+
+/** Reserves a frame in the ring buffer itself. Returns -1 if the message would go to the outbox. */
+export function reserveInRing(producer: RingProducer, bytes: number): number {
+  const start = producer.reserveOrQueue(bytes)
+  return producer.u8.buffer instanceof SharedArrayBuffer ? start : -1
+}

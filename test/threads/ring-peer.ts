@@ -3,6 +3,7 @@
  * its doorbell and checks every byte. A test calls it on its own thread, or starts this file as a
  * worker.
  */
+
 import assert from 'node:assert/strict'
 import { type MessagePort, parentPort, Worker, workerData } from 'node:worker_threads'
 import type { ThreadId } from '../../src/base/ids.ts'
@@ -10,6 +11,7 @@ import type { RingRegion } from '../../src/base/ring-buffer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
+import { reserveInRing } from '../support/ring-send.ts'
 
 const MiB = 1 << 20
 export const messageBytesMax = 72 * MiB
@@ -165,10 +167,10 @@ export async function produce(region: RingRegion, bell: Bell, traffic: Traffic):
   for (let sequence = 0; sequence < traffic.messages; sequence++) {
     const bytes = bytesOf(traffic, lengths, sequence)
     total += bytes
-    // Most messages use `reserve`, which fails without space. Some, and all large ones, may queue.
+    // Most messages wait for space in the ring buffer. Some, and all large ones, may queue.
     const mayQueue = bytes > producer.frameBytesMax || moods.upTo(7) === 0
     for (;;) {
-      const start = mayQueue ? producer.reserveOrQueue(bytes) : producer.reserve(bytes)
+      const start = mayQueue ? producer.reserveOrQueue(bytes) : reserveInRing(producer, bytes)
       if (start >= 0) break
       publish()
       if (producer.outboxBytes === 0 && producer.requestSpace()) continue
@@ -242,7 +244,7 @@ async function respond(assignment: Assignment, bell: Bell): Promise<Summary> {
   const producer = new RingProducer(assignment.back!, { outboxBytesMax: 0, messageBytesMax: 8 })
   let messages = 0
   const echo = (_u8: Uint8Array, i32: Int32Array, start: number): void => {
-    assert.ok(producer.reserve(8) >= 0)
+    assert.ok(reserveInRing(producer, 8) >= 0)
     producer.i32[producer.start >> 2] = i32[start >> 2]!
     producer.commit()
     messages++

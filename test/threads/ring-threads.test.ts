@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { createRing } from '../../src/base/ring-buffer.ts'
 import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
-import { sendCopy } from '../support/ring-send.ts'
+import { reserveInRing, sendCopy } from '../support/ring-send.ts'
 import { scale } from '../tier.ts'
 import type { Role, Traffic } from './ring-peer.ts'
 import { CheckingConsumer, consume, Draw, defaultTraffic, messageBytesMax, Peer, pause, produce } from './ring-peer.ts'
@@ -93,7 +93,7 @@ async function alternate(role: Role, rounds: number, part: Partial<Traffic>): Pr
     assert.equal(i32[start >> 2], responded++)
   }
   for (let round = 0; round < rounds; round++) {
-    assert.ok(producer.reserve(8) >= 0)
+    assert.ok(reserveInRing(producer, 8) >= 0)
     producer.i32[producer.start >> 2] = round
     producer.commit()
     if (producer.publish()) peer.bell.ring()
@@ -200,7 +200,7 @@ test('A terminated consumer lets the ring buffer fill up, and a new ring buffer 
   }
   const region = createRing(1024)
   const producer = new RingProducer(region, { outboxBytesMax: 1024, messageBytesMax })
-  while (producer.reserve(100) >= 0) producer.commit()
+  while (reserveInRing(producer, 100) >= 0) producer.commit()
   assert.equal(producer.publish(), false)
   assert.ok(sendCopy(producer, new Uint8Array(100), 0, 100))
   while (sendCopy(producer, new Uint8Array(100), 0, 100)) assert.ok(producer.outboxBytes <= 1024)

@@ -42,7 +42,6 @@ function forgetfulDisk(): Disk {
     readNow: () => 0,
     read: (_buffer, _start, _end, _at, done) => done(undefined, 0),
     writeNow: () => {},
-    write: (_buffer, _start, _end, _at, done) => done(undefined),
     sync: (done) => done(undefined),
     syncNow: () => {},
     close: () => {},
