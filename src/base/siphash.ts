@@ -54,9 +54,7 @@ export class SipHash {
   /** Starts a message. Discards an unfinished one. */
   start(): void {
     for (let index = 0; index < 8; index++) this.#state[index] = this.#initial[index]!
-    this.#tailLow = 0
-    this.#tailHigh = 0
-    this.#tailBytes = 0
+    this.#clearTail()
     this.#lengthByte = 0
   }
 
