@@ -82,8 +82,8 @@ export type CompactionInput = {
 }
 
 export type CompactionOutput = {
-  /** Durable tables in partition order. `output` is the index of the table's name in `outputs`. */
-  readonly tables: readonly { readonly output: number; readonly table: WrittenTable }[]
+  /** Durable tables in partition order. Each has the name at the same index of `outputs`. */
+  readonly tables: readonly WrittenTable[]
   readonly counts: MergeCounts
 }
 
@@ -101,7 +101,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
     if (world.isCancelled) throw new SunwiseError('CLOSED', `Compaction in "${input.directory}" was cancelled`)
   }
   const tables = new InputTables(input.runs, world, crc32)
-  const outputs: { output: number; table: WrittenTable }[] = []
+  const outputs: WrittenTable[] = []
   let writer: TableWriter | undefined
   let file: DiskFile | undefined
   try {
@@ -138,7 +138,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
       const table = writer!.finish()
       // Close first. If that fails, `outputs.length` must still be the index of this file's path.
       file!.close()
-      outputs.push({ output: outputs.length, table })
+      outputs.push(table)
       writer = undefined
       file = undefined
     }
@@ -176,7 +176,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
   } catch (error) {
     writer?.abandon()
     if (file !== undefined) abandon(disk, file, input.outputs[outputs.length]!.path)
-    for (const { output } of outputs) abandon(disk, undefined, input.outputs[output]!.path)
+    for (const { path } of input.outputs.slice(0, outputs.length)) abandon(disk, undefined, path)
     throw error
   } finally {
     tables.closeAll()

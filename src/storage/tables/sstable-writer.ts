@@ -44,6 +44,7 @@ import {
   tableHeadOf,
 } from './sstable.ts'
 import { bandCountOf, bucketsCountedMax, emptyBitmapOf, type TableStats } from './table-manifest.ts'
+import { WordBuffer } from './word-buffer.ts'
 
 export type TableWriterOptions = {
   /** A new, empty file. */
@@ -105,16 +106,15 @@ export class TableWriter {
    * one is empty.
    */
   #separators: Uint8Array
-  #separatorEnds = new Uint32Array(256)
-  #separatorCount = 0
+  #separatorEnds: number[] = []
   #partitionBlock = 0
   #lastKey = new Uint8Array(sortKeyBytesMax)
   #lastKeyBytes = 0
 
   // Contents of the meta.
   #blocks = 0
-  #blockOffsets: Uint32Array
-  #index: Int32Array
+  /** An entry gets its file offset when the block ends, and its separator when the partition ends. */
+  readonly #index: WordBuffer
   #directory: number[] = []
   readonly #heap = new ByteWriter(4096)
   /** Filter hashes, two words each. They are in chunks, because a table may have millions of keys. */
@@ -136,8 +136,7 @@ export class TableWriter {
     this.#u8 = this.#memory.allocate(portionBytes + sharedBlockBytesMax)
     this.#i32 = new Int32Array(this.#u8.buffer)
     this.#separators = this.#memory.allocate(1 << 16)
-    this.#blockOffsets = new Uint32Array(this.#memory.allocate(1 << 14).buffer)
-    this.#index = new Int32Array(this.#memory.allocate(1 << 16).buffer)
+    this.#index = new WordBuffer(this.#memory, 1 << 14)
     this.#u8.set(tableHeadOf(options.tableId))
     this.#portion = tableHeadBytes
     this.#leafIndex =
@@ -280,19 +279,13 @@ export class TableWriter {
     this.#partition = partition
     this.#partitionBlock = this.#blocks
     this.#partitionBytes.push(0)
-    this.#separatorCount = 0
+    this.#separatorEnds = []
   }
 
   #beginBlock(bytes: number, bucketId: number, u8: Uint8Array, keyStart: number, keyBytes: number): void {
     this.#ensureCapacity(this.#portion + this.#blockBytes(bytes, 1))
     const isFirst = this.#blocks === this.#partitionBlock
-    if (this.#separatorCount === this.#separatorEnds.length) {
-      const grown = new Uint32Array(2 * this.#separatorCount)
-      grown.set(this.#separatorEnds)
-      this.#separatorEnds = grown
-    }
-    const end = isFirst ? 0 : this.#addSeparator(bucketId, u8, keyStart, keyBytes)
-    this.#separatorEnds[this.#separatorCount++] = end
+    this.#separatorEnds.push(isFirst ? 0 : this.#addSeparator(bucketId, u8, keyStart, keyBytes))
   }
 
   /**
@@ -308,7 +301,7 @@ export class TableWriter {
       same < bytes && (same === this.#lastKeyBytes || lastKey[same]! < sortByte(bucketId, u8, keyStart, same)),
       'Records of a table must come in order',
     )
-    const start = this.#separatorEnds[this.#separatorCount - 1]!
+    const start = this.#separatorEnds.at(-1)!
     const end = start + same + 1
     if (end > this.#separators.length) {
       this.#separators = this.#grown(this.#separators, 2 * end)
@@ -350,11 +343,9 @@ export class TableWriter {
     this.#i32[word + 5] = this.#blocks
     this.#i32[word] = this.#options.crc32(this.#u8, start + 4, start + bytes)
     this.#checkSize(this.#written + start + bytes + (this.#leafIndex?.bytes ?? 0))
-    if (this.#blocks + 1 >= this.#blockOffsets.length) {
-      this.#blockOffsets = new Uint32Array(this.#grown(this.#blockOffsets, this.#blockOffsets.byteLength * 2).buffer)
-    }
-    this.#blockOffsets[this.#blocks] = (this.#written + start) / 4
-    this.#blockOffsets[++this.#blocks] = (this.#written + start + bytes) / 4
+    const entry = this.#index.append(indexEntryWords)
+    this.#index.i32[entry] = (this.#written + start) / 4
+    this.#blocks++
     this.#partitionBytes[partition - this.#firstPartition]! += bytes
     this.#portion += bytes
     this.#blockRecords = 0
@@ -403,21 +394,17 @@ export class TableWriter {
     const prefixAt = prefixBytes === 0 ? 0 : this.#heap.length
     if (prefixBytes > 0) this.#heap.raw(separators.subarray(0, prefixBytes))
     this.#directory.push(this.#partitionBlock, prefixAt, prefixBytes)
-    while (this.#blocks * indexEntryWords > this.#index.length) {
-      this.#index = new Int32Array(this.#grown(this.#index, this.#index.byteLength * 2).buffer)
-    }
-    for (let position = 0; position < this.#separatorCount; position++) {
-      const block = this.#partitionBlock + position
+    const index = this.#index.i32
+    for (let position = 0; position < this.#separatorEnds.length; position++) {
       const end = this.#separatorEnds[position]!
       const start = position === 0 ? end : this.#separatorEnds[position - 1]! + prefixBytes
       const bytes = end - start
-      const entry = block * indexEntryWords
-      this.#index[entry] = this.#blockOffsets[block]!
-      this.#index[entry + 1] = bigEndianWord(separators, start, end)
-      this.#index[entry + 2] = bigEndianWord(separators, start + 4, end)
-      this.#index[entry + 3] = bytes
+      const entry = (this.#partitionBlock + position) * indexEntryWords
+      index[entry + 1] = bigEndianWord(separators, start, end)
+      index[entry + 2] = bigEndianWord(separators, start + 4, end)
+      index[entry + 3] = bytes
       if (bytes <= 8) continue
-      this.#index[entry + 3] = longSeparator + this.#heap.length
+      index[entry + 3] = longSeparator + this.#heap.length
       this.#heap.u16(bytes)
       this.#heap.raw(separators.subarray(start + 8, end))
     }
@@ -428,7 +415,7 @@ export class TableWriter {
    * They are sorted, so comparing the second with the last is enough.
    */
   #commonPrefix(): number {
-    const count = this.#separatorCount
+    const count = this.#separatorEnds.length
     if (count < 2) return 0
     const separators = this.#separators
     const last = this.#separatorEnds[count - 2]!
@@ -508,7 +495,7 @@ export class TableWriter {
     }
     words.set(this.#directory, directory)
     words[directory + partitions * directoryEntryWords] = this.#blocks
-    words.set(this.#index.subarray(0, this.#blocks * indexEntryWords), index)
+    words.set(this.#index.i32.subarray(0, this.#index.end), index)
     words[index + this.#blocks * indexEntryWords] = blocksEnd / 4
     for (const [position, actor] of actors.entries()) {
       words[actorTable + 2 * position] = actor.low

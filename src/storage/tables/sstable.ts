@@ -263,32 +263,6 @@ export function findInBlock(
 }
 
 /**
- * Returns the index of the first record whose key is not before (bucketId, key), or `records` if
- * there is none.
- */
-export function seekInBlock(
-  u8: Uint8Array,
-  i32: Int32Array,
-  start: number,
-  end: number,
-  records: number,
-  bucketId: number,
-  key: Uint8Array,
-  keyStart: number,
-  keyBytes: number,
-): number {
-  let low = 0
-  let high = records
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    const at = recordInBlock(u8, start, end, records, middle)
-    if (compareRecordKey(u8, i32, at, bucketId, key, keyStart, keyBytes) < 0) low = middle + 1
-    else high = middle
-  }
-  return low
-}
-
-/**
  * Whether all records of a checked block are within its payload and in order. Call it before
  * reading a whole block.
  */

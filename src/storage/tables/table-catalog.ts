@@ -2,6 +2,7 @@
  * Reads and writes the tables of a node in its catalog: what a shard loads at its start, what its
  * commits change, and which files no row names. Only the thread that owns the `Catalog` may use it.
  */
+import { u32At, u32Bytes } from '../../base/bytes.ts'
 import { badRow, SunwiseError } from '../../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk } from '../../env.ts'
 import { type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
@@ -189,9 +190,7 @@ export function flushedKey(shard: number): string {
  * little-endian.
  */
 export function flushedEdit(shard: number, through: number): CatalogEdit {
-  const value = new Uint8Array(4)
-  new DataView(value.buffer).setUint32(0, through, true)
-  return { op: 'put', key: flushedKey(shard), value }
+  return { op: 'put', key: flushedKey(shard), value: u32Bytes(through) }
 }
 
 /** Decodes that row. Returns 0 without one. @throws CATALOG_CORRUPT */
@@ -200,5 +199,5 @@ export function flushedOf(value: Uint8Array | undefined): number {
   if (value.length !== 4) {
     throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read the flush position in the catalog; restore a backup')
   }
-  return new DataView(value.buffer, value.byteOffset, 4).getUint32(0, true)
+  return u32At(value, 0)
 }

@@ -202,7 +202,7 @@ export class Tables {
     }
     this.reads = new TableReads({ ...tables, finder: this.finder, actors, crc32, codec, readPolicy })
     this.leafReads = new LeafReads({ ...tables, actors, crc32 })
-    this.rewrites = new TableRewrites({ ...tables, partitions, hasAnyOf: (each) => this.reads.hasAnyOf(each) })
+    this.rewrites = new TableRewrites({ ...tables, partitions, hasAnyOf: (each) => this.reads.mayHaveKeys(each) })
     this.scrubber = new Scrubber({
       ...tables,
       jobs: options.jobs,
@@ -453,12 +453,11 @@ export class Tables {
     const commit = ({ tables }: CompactionOutput): void =>
       this.#exclusively((release) => {
         const { inputs, outputSequence: sequence, outputLevel: level, isLast } = compaction
-        const written = tables.map(({ table }) => table)
-        const sizes = written.map(({ fileBytes }) => fileBytes)
+        const sizes = tables.map(({ fileBytes }) => fileBytes)
         const deadBytes = deadBytesAfter(compaction, this.#stats, sizes)
-        const purgeTimes = this.schedule.purgeTimesAfter(compaction, written)
-        const add = tables.map(({ output, table }, index) => {
-          const tableId = tableIdText(outputs[output]!.tableId)
+        const purgeTimes = this.schedule.purgeTimesAfter(compaction, tables)
+        const add = tables.map((table, index) => {
+          const tableId = tableIdText(outputs[index]!.tableId)
           const { firstPartition, endPartition, tombstones } = table
           const estimates = { purgeTimes: purgeTimes[index]!, deadBytes: deadBytes[index]! }
           const stats = { ...table, ...estimates, tableId, retainedTombstones: isLast ? tombstones : 0 }
@@ -492,7 +491,7 @@ export class Tables {
       this.#store.whenSynced((failure) => {
         if (this.#isClosed) return
         if (failure === undefined) return commit(compacted)
-        for (const { output } of compacted.tables) this.#remove(outputs[output]!.path)
+        for (const { path } of outputs.slice(0, compacted.tables.length)) this.#remove(path)
         this.#compactionFailed(compaction, failure, monotonicMs)
       })
     })

@@ -72,7 +72,7 @@ test('compact() drops exactly the keys that are deleted in memory', () => {
     const world = { disk: table.disk, throttle: () => {}, isCancelled: false, memory: new PoolingAllocator(1 << 20) }
     const { tables, counts } = compact(input, world, { crc32, codec: undefined })
     assert.equal(counts.hidden, deletions === undefined ? 0 : keys.filter((_, index) => isDeleted(index)).length)
-    return readAll({ ...table, path: 'tables/new', written: tables[0]!.table }).map(({ key }) => textOf(key))
+    return readAll({ ...table, path: 'tables/new', written: tables[0]! }).map(({ key }) => textOf(key))
   }
   assert.deepEqual(compactWith(undefined).sort(), [...keys].sort())
   table.disk.removeNow('tables/new')
