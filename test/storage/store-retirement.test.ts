@@ -176,7 +176,7 @@ test('CommitLog: the last retirement marker stays until newer data is synced', (
     arena.i32[address >>> wordsPerSlabBits]!.fill(1, start, start + recordBytes / 4)
     arena.i32[address >>> wordsPerSlabBits]![start] = recordBytes
     log.write()
-    written.add(log.activeSegment)
+    written.add(log.written.at(-1)!.segment)
   }
   const after = imagesOf(disk)
   let cuts = 0

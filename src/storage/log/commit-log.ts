@@ -105,7 +105,8 @@ export class CommitLog {
    */
   #retired: RetiredSegment | undefined
   #spare: { readonly segment: number; readonly file: DiskFile; readonly bytes: number } | undefined
-  #preparing = false
+  /** Whether the file of the next segment is being created. */
+  isPreparing = false
   /** Why no further segment is available: DISK_FULL or OVERLOADED. Undefined if waiting helps. */
   spaceError: SunwiseError | undefined
   /**
@@ -174,11 +175,6 @@ export class CommitLog {
     return this.#live.length
   }
 
-  /** Whether the file of the next segment is being created. */
-  get isPreparing(): boolean {
-    return this.#preparing
-  }
-
   get hasSpare(): boolean {
     return this.#spare !== undefined
   }
@@ -207,10 +203,6 @@ export class CommitLog {
   get writtenEnd(): LogPosition {
     if (this.#active === undefined) return { sequence: this.#previousSequence, bytes: this.#previousBytes }
     return { sequence: this.#active.sequence, bytes: this.#groupStart }
-  }
-
-  get activeSegment(): number {
-    return this.#active === undefined ? -1 : this.#active.segment
   }
 
   /** Everything before this position is on stable storage. */
@@ -412,14 +404,14 @@ export class CommitLog {
       this.#free.unshift(this.#spare.segment)
       this.#spare = undefined
     }
-    if (this.#preparing || this.#spare !== undefined || this.#failure !== undefined) return
+    if (this.isPreparing || this.#spare !== undefined || this.#failure !== undefined) return
     // The first segment ignores the memory budget: nothing can be retired before there is one.
     if (this.#free.length === 0 || (this.#active !== undefined && !this.#options.mayTakeSegment())) return
     if (this.spaceError !== undefined) return
     const segment = this.#takeFree()
-    this.#preparing = true
+    this.isPreparing = true
     this.#options.disk.create(`${this.#options.directory}/${segmentFileName(segment)}`, bytes, (error, file) => {
-      this.#preparing = false
+      this.isPreparing = false
       if (file !== undefined) {
         this.#spare = { segment, file, bytes }
         if (!this.#allocated.delete(segment)) this.isLowOnSpace = false
@@ -552,9 +544,7 @@ export class CommitLog {
 
   /** Bytes written to the live segments. */
   get liveBytes(): number {
-    let bytes = 0
-    for (const live of this.#live) bytes += live === this.#active ? this.#groupStart : live.bytes
-    return bytes
+    return this.written.reduce((sum, { bytes }) => sum + bytes, 0)
   }
 
   /** Live segments, oldest first, with the number of bytes written to each. */

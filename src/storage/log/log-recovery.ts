@@ -321,14 +321,9 @@ class Recovery {
       const u8 = arena.u8[slab]!
       const i32 = arena.i32[slab]!
       const wanted = Math.min(file.sizeNow(), arena.segmentBytes)
-      let bytes = 0
-      while (bytes < wanted) {
-        const read = file.readNow(u8, start + bytes, start + wanted, bytes)
-        if (read === 0) break
-        bytes += read
-      }
+      const read = wanted === 0 ? 0 : file.readNow(u8, start, start + wanted, 0)
       this.#options.alive()
-      bytes -= bytes & 3
+      const bytes = read - (read & 3)
       const loaded: LoadedFile = {
         segment,
         path,

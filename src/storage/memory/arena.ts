@@ -13,7 +13,9 @@
  * writes; any thread may read.
  */
 import { assert } from '../../base/assert.ts'
+import { equalBytes, noBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
+import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
 /** The shared memory of one arena; can be posted to any thread. */
 export type ArenaMemory = {
@@ -23,6 +25,9 @@ export type ArenaMemory = {
   /** One i32 per segment. */
   readonly generations: SharedArrayBuffer
 }
+
+/** The key of a record, in place: `u8[start, end)`. */
+type RecordKey = { bucketId: number; u8: Uint8Array; start: number; end: number }
 
 export const wordsPerSlabBits = 28
 export const slabWordMask = (1 << wordsPerSlabBits) - 1
@@ -52,6 +57,7 @@ export class Arena {
   /** Segment of an address: `(slab << segmentsPerSlabBits) | (word >>> segmentWordBits)`. */
   readonly segmentWordBits: number
   readonly segmentsPerSlabBits: number
+  readonly #key: RecordKey = { bucketId: 0, u8: noBytes, start: 0, end: 0 }
 
   constructor(memory: ArenaMemory) {
     this.segmentBytes = memory.segmentBytes
@@ -82,6 +88,27 @@ export class Arena {
     return (
       ((address >>> wordsPerSlabBits) << this.segmentsPerSlabBits) | ((address & slabWordMask) >>> this.segmentWordBits)
     )
+  }
+
+  /** Returns the key of the record at `address`. The next call reuses the result, so destructure it. */
+  keyAt(address: number): Readonly<RecordKey> {
+    const slab = address >>> wordsPerSlabBits
+    const at = (address & slabWordMask) << 2
+    const key = this.#key
+    key.bucketId = recordBucket(this.i32[slab]!, at)
+    key.u8 = this.u8[slab]!
+    key.start = at + recordHeaderBytes
+    key.end = key.start + recordKeyBytes(key.u8, at)
+    return key
+  }
+
+  /** Whether the record at `address` has this key. */
+  hasKey(address: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
+    const slab = address >>> wordsPerSlabBits
+    const at = (address & slabWordMask) << 2
+    const u8 = this.u8[slab]!
+    if (recordBucket(this.i32[slab]!, at) !== bucketId || recordKeyBytes(u8, at) !== keyBytes) return false
+    return equalBytes(u8, at + recordHeaderBytes, key, keyStart, keyBytes)
   }
 
   /**

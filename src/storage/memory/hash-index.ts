@@ -25,10 +25,8 @@
  *   and only then are the old chunks cleared and reused.
  */
 import { assert } from '../../base/assert.ts'
-import { equalBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
-import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
-import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
+import { type Arena, createSlabs } from './arena.ts'
 
 /** The shared memory of one index; can be posted to any thread. */
 export type IndexMemory = {
@@ -43,9 +41,8 @@ export const bucketsPerChunk = 64
 export const entriesPerBucket = 7
 export const probeReachMax = 3
 export const depthBits = 5
-const chunksPerSlabBits = Math.log2(Limits.slabBytesMax / chunkBytes)
-export const chunkSlabBits: number = chunksPerSlabBits
-export const chunkSlabMask: number = (1 << chunksPerSlabBits) - 1
+export const chunkSlabBits: number = Math.log2(Limits.slabBytesMax / chunkBytes)
+export const chunkSlabMask: number = (1 << chunkSlabBits) - 1
 /** At a greater depth, a split would use the bits that select the bucket. */
 const depthMax = 26
 
@@ -55,18 +52,13 @@ const spareHeader = Limits.partitions * 4
 
 /** Reserves memory for at most `chunksMax` chunks. */
 export function createIndexMemory(chunksMax: number): IndexMemory {
-  const chunks: SharedArrayBuffer[] = []
-  const perSlab = 1 << chunksPerSlabBits
-  for (let first = 0; first < chunksMax; first += perSlab) {
-    chunks.push(new SharedArrayBuffer(Math.min(perSlab, chunksMax - first) * chunkBytes))
-  }
   // Space for one pointer per chunk, for the skew of doubling, and for every earlier size of a
   // directory.
   return {
     // One extra header, under which the shard thread rebuilds tables.
     partitions: new SharedArrayBuffer((Limits.partitions + 1) * 16),
     directories: new SharedArrayBuffer(4 * Math.max(1 << 16, Math.min(1 << 27, chunksMax * 16))),
-    chunks,
+    chunks: createSlabs(chunksMax * chunkBytes),
   }
 }
 
@@ -77,7 +69,7 @@ export class HashIndex {
   readonly #directories: Int32Array
   readonly #chunks: readonly Int32Array[]
   readonly #chunksMax: number
-  #chunkDepth: Uint8Array
+  readonly #chunkDepth: Uint8Array
   /** Number of chunks ever allocated. `#freeChunks` lists the chunks that were freed since. */
   #chunkCount = 0
   readonly #freeChunks: number[] = []
@@ -88,8 +80,9 @@ export class HashIndex {
 
   /** View and word of the address that the last `find` found. Valid until the next change. */
   #foundView: Int32Array
-  #foundSlab = 0
-  #foundWord = 0
+  /** The same position for `replaceAt`: its chunk slab and word. */
+  foundSlab = 0
+  foundWord = 0
 
   /** Called for each newly inserted key. Set only while lists keep key orders or a filter. */
   added: ((partition: number, hash: number, address: number) => void) | undefined
@@ -100,7 +93,7 @@ export class HashIndex {
     this.#directories = new Int32Array(memory.directories)
     this.#chunks = memory.chunks.map((slab) => new Int32Array(slab))
     this.#chunksMax = memory.chunks.reduce((sum, slab) => sum + slab.byteLength / chunkBytes, 0)
-    this.#chunkDepth = new Uint8Array(1024)
+    this.#chunkDepth = new Uint8Array(this.#chunksMax)
     this.#foundView = this.#partitions
   }
 
@@ -137,10 +130,10 @@ export class HashIndex {
       for (let entry = 2; entry < 2 + entriesPerBucket; entry++) {
         if (view[bucket + entry] !== tag) continue
         const address = view[bucket + entry + 7]! >>> 0
-        if (address !== 0 && this.#isKey(address, bucketId, key, keyStart, keyBytes)) {
+        if (address !== 0 && this.#arena.hasKey(address, bucketId, key, keyStart, keyBytes)) {
           this.#foundView = view
-          this.#foundSlab = chunk >>> chunkSlabBits
-          this.#foundWord = bucket + entry + 7
+          this.foundSlab = chunk >>> chunkSlabBits
+          this.foundWord = bucket + entry + 7
           return address
         }
       }
@@ -169,15 +162,6 @@ export class HashIndex {
     }
   }
 
-  /** Position of the entry that the last `find` found, for `replaceAt`: its chunk slab and word. */
-  get foundSlab(): number {
-    return this.#foundSlab
-  }
-
-  get foundWord(): number {
-    return this.#foundWord
-  }
-
   /**
    * Points an entry to another record of its key, if it still points to `from`. The position comes
    * from an earlier `find`. An address is in the table only once, so the entry still belongs to the
@@ -195,12 +179,12 @@ export class HashIndex {
    * record.
    */
   replaceFound(address: number): void {
-    Atomics.store(this.#foundView, this.#foundWord, address | 0)
+    Atomics.store(this.#foundView, this.foundWord, address | 0)
   }
 
   /** Removes the entry that the last `find` found. */
   removeFound(partition: number, hash: number): void {
-    this.#remove(partition, hash, this.#foundView, this.#foundWord)
+    this.#remove(partition, hash, this.#foundView, this.foundWord)
   }
 
   /** Removes the entry with this hash whose address is at `word`. */
@@ -372,17 +356,6 @@ export class HashIndex {
     this.#freeDirectories[packed & ((1 << depthBits) - 1)]!.push(packed >>> depthBits)
   }
 
-  #isKey(address: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
-    const slab = address >>> wordsPerSlabBits
-    const at = (address & slabWordMask) << 2
-    const u8 = this.#arena.u8[slab]!
-    return (
-      recordBucket(this.#arena.i32[slab]!, at) === bucketId &&
-      recordKeyBytes(u8, at) === keyBytes &&
-      equalBytes(u8, at + recordHeaderBytes, key, keyStart, keyBytes)
-    )
-  }
-
   #chunkFor(packed: number, hash: number): number {
     const depth = packed & ((1 << depthBits) - 1)
     return this.#directories[(packed >>> depthBits) + (depth === 0 ? 0 : hash >>> (32 - depth))]!
@@ -409,18 +382,8 @@ export class HashIndex {
   }
 
   #takeChunk(depth: number): number {
-    const free = this.#freeChunks.pop()
-    if (free !== undefined) {
-      this.#chunkDepth[free] = depth
-      return free
-    }
-    if (this.#chunkCount >= this.#chunksMax) return -1
-    const chunk = this.#chunkCount++
-    if (chunk >= this.#chunkDepth.length) {
-      const grown = new Uint8Array(this.#chunkDepth.length * 2)
-      grown.set(this.#chunkDepth)
-      this.#chunkDepth = grown
-    }
+    if (this.#freeChunks.length === 0 && this.#chunkCount >= this.#chunksMax) return -1
+    const chunk = this.#freeChunks.pop() ?? this.#chunkCount++
     this.#chunkDepth[chunk] = depth
     return chunk
   }

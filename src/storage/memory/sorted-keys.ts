@@ -304,13 +304,8 @@ export class SortedKeys {
   }
 
   #isBefore(address: number, bucketId: number, key: Uint8Array): boolean {
-    const slab = address >>> wordsPerSlabBits
-    const at = (address & slabWordMask) << 2
-    const own = recordBucket(this.#arena.i32[slab]!, at)
-    if (own !== bucketId) return own < bucketId
-    const u8 = this.#arena.u8[slab]!
-    const start = at + recordHeaderBytes
-    return compareBytes(u8, start, start + recordKeyBytes(u8, at), key, 0, key.length) < 0
+    const { bucketId: own, u8, start, end } = this.#arena.keyAt(address)
+    return own !== bucketId ? own < bucketId : compareBytes(u8, start, end, key, 0, key.length) < 0
   }
 
   /** Looks up all hashes of a leaf. Returns each record once, in key order. */
@@ -331,11 +326,7 @@ export class SortedKeys {
   }
 
   #take(address: number, hash: number): void {
-    const u8 = this.#arena.u8[address >>> wordsPerSlabBits]!
-    const at = (address & slabWordMask) << 2
-    const bucketId = recordBucket(this.#arena.i32[address >>> wordsPerSlabBits]!, at)
-    const start = at + recordHeaderBytes
-    const end = start + recordKeyBytes(u8, at)
+    const { bucketId, u8, start, end } = this.#arena.keyAt(address)
     if (this.#from !== undefined && compareTo(this.#from, bucketId, u8, start, end) > 0) return
     let position = this.leafOf(bucketId, u8, start, end)
     if (position === this.#leaves.length) return
@@ -386,11 +377,8 @@ export class SortedKeys {
     leaf.prefix = { bucketId, key: key.slice(0, Math.max(0, leaf.shared - 4)) }
     for (let index = 0; index < count; index++) {
       const { hash, address } = entries[index]!
-      const u8 = this.#arena.u8[address >>> wordsPerSlabBits]!
-      const at = (address & slabWordMask) << 2
-      const start = at + recordHeaderBytes
-      const ownBucket = recordBucket(this.#arena.i32[address >>> wordsPerSlabBits]!, at)
-      leaf.heads[index] = headIn(leaf, ownBucket, u8, start, start + recordKeyBytes(u8, at))
+      const { bucketId: ownBucket, u8, start, end } = this.#arena.keyAt(address)
+      leaf.heads[index] = headIn(leaf, ownBucket, u8, start, end)
       leaf.hashes[index] = scratch[index] = hash
     }
     scratch.subarray(0, count).sort()
@@ -417,11 +405,7 @@ export class SortedKeys {
 
   /** Whether a record's key belongs to a leaf. Keys of other leaves may have the same hash. */
   #isIn(leaf: number, address: number): boolean {
-    const u8 = this.#arena.u8[address >>> wordsPerSlabBits]!
-    const at = (address & slabWordMask) << 2
-    const bucketId = recordBucket(this.#arena.i32[address >>> wordsPerSlabBits]!, at)
-    const start = at + recordHeaderBytes
-    const end = start + recordKeyBytes(u8, at)
+    const { bucketId, u8, start, end } = this.#arena.keyAt(address)
     const { last } = this.#leaves[leaf]!
     if (last !== undefined && compareTo(last, bucketId, u8, start, end) < 0) return false
     if (leaf > 0) return compareTo(this.#leaves[leaf - 1]!.last!, bucketId, u8, start, end) < 0
@@ -429,13 +413,8 @@ export class SortedKeys {
   }
 
   #positionOf(address: number): KeyPosition {
-    const u8 = this.#arena.u8[address >>> wordsPerSlabBits]!
-    const at = (address & slabWordMask) << 2
-    const start = at + recordHeaderBytes
-    return {
-      bucketId: recordBucket(this.#arena.i32[address >>> wordsPerSlabBits]!, at),
-      key: u8.slice(start, start + recordKeyBytes(u8, at)),
-    }
+    const { bucketId, u8, start, end } = this.#arena.keyAt(address)
+    return { bucketId, key: u8.slice(start, end) }
   }
 }
 
@@ -473,20 +452,13 @@ function sortEntries(arena: Arena, entries: Entry[]): void {
   let first: KeyPosition | undefined
   let shared = Number.POSITIVE_INFINITY
   for (const { address } of entries) {
-    const u8 = arena.u8[address >>> wordsPerSlabBits]!
-    const at = (address & slabWordMask) << 2
-    const bucketId = recordBucket(arena.i32[address >>> wordsPerSlabBits]!, at)
-    const start = at + recordHeaderBytes
-    const end = start + recordKeyBytes(u8, at)
+    const { bucketId, u8, start, end } = arena.keyAt(address)
     first ??= { bucketId, key: u8.subarray(start, end) }
     shared = Math.min(shared, sharedBytes(first, bucketId, u8, start, Math.min(end, start + shared)))
   }
   for (const entry of entries) {
-    const slab = entry.address >>> wordsPerSlabBits
-    const u8 = arena.u8[slab]!
-    const at = (entry.address & slabWordMask) << 2
-    const start = at + recordHeaderBytes
-    entry.head = headOf(shared, recordBucket(arena.i32[slab]!, at), u8, start, start + recordKeyBytes(u8, at))
+    const { bucketId, u8, start, end } = arena.keyAt(entry.address)
+    entry.head = headOf(shared, bucketId, u8, start, end)
   }
   entries.sort((a, b) => (a.head === b.head ? compareRecords(arena, a.address, b.address) : a.head < b.head ? -1 : 1))
 }

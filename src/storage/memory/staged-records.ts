@@ -12,8 +12,8 @@
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
 import { FoundRecord } from '../found-record.ts'
-import { copyWithoutValues, recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
-import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
+import { copyWithoutValues } from '../record.ts'
+import type { Arena } from './arena.ts'
 
 const slotsMax = Limits.stagedRecordsMax
 const buckets = 1 << 15
@@ -64,7 +64,8 @@ export class StagedRecords {
     for (let ordinal = this.#heads[hash & (buckets - 1)]!; ordinal >= this.published; ) {
       const at = ordinal % slotsMax
       const address = this.#address[at]!
-      if (this.#hash[at] === (hash | 0) && this.#isOfKey(address, bucketId, key, keyStart, keyBytes)) return address
+      if (this.#hash[at] === (hash | 0) && this.#arena.hasKey(address, bucketId, key, keyStart, keyBytes))
+        return address
       ordinal = this.#next[at]!
     }
     return 0
@@ -179,16 +180,5 @@ export class StagedRecords {
       this.#hiddenEnd -= this.#hiddenWords[at]!
     }
     this.end = from
-  }
-
-  #isOfKey(address: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
-    const slab = address >>> wordsPerSlabBits
-    const at = (address & slabWordMask) << 2
-    const u8 = this.#arena.u8[slab]!
-    if (recordBucket(this.#arena.i32[slab]!, at) !== bucketId || recordKeyBytes(u8, at) !== keyBytes) return false
-    for (let index = 0; index < keyBytes; index++) {
-      if (u8[at + recordHeaderBytes + index] !== key[keyStart + index]) return false
-    }
-    return true
   }
 }

@@ -171,13 +171,6 @@ export class ShardPartitions {
     return partitions.every((partition) => this.dropped.mayRemove(partition))
   }
 
-  /**
-   * Whether a partition was dropped and not reassigned. It accepts no writes until it is tracked.
-   */
-  isDropped(partition: number): boolean {
-    return this.dropped.has(partition)
-  }
-
   /** Returns the generation of a partition's resync, or 0 if it has none. */
   resyncGeneration(partition: number): number {
     return this.#resyncGenerations.get(partition) ?? 0

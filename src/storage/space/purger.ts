@@ -195,7 +195,7 @@ export class Purger {
     const at = (address & slabWordMask) << 2
     const bucketId = recordBucket(i32, at)
     if (store.options.isRetiredBucket(bucketId)) return store.remove(address, hash)
-    if (partitions.isDropped(partition)) return
+    if (partitions.dropped.has(partition)) return
     const hasValues = (recordFlags(u8, at) & RecordFlag.tombstone) === 0
     // A sole replica first replaces the expired value with a tombstone in the log. Otherwise the
     // value could reappear after the node's clock is set back.

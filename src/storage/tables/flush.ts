@@ -31,10 +31,11 @@ import {
   depthBits,
   entriesPerBucket,
 } from '../memory/hash-index.ts'
+import { compareRecords } from '../memory/sorted-keys.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { ControlWord, type ShardMemory } from '../shard-memory.ts'
-import { type BlockCodec, compareRecordKey, type TableId } from './sstable.ts'
+import type { BlockCodec, TableId } from './sstable.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
 import { TableFinder } from './table-finder.ts'
 import type { PartitionRange } from './table-manifest.ts'
@@ -260,17 +261,10 @@ export class SegmentScanner {
   /** Sorts records with the same bits by their whole keys. */
   #settle(from: number, end: number): void {
     const positions = [...this.#order.subarray(from, end)]
-    positions.sort((a, b) => this.#compare(this.#addresses[a % positionBits]!, this.#addresses[b % positionBits]!))
+    positions.sort((a, b) =>
+      compareRecords(this.#arena, this.#addresses[a % positionBits]!, this.#addresses[b % positionBits]!),
+    )
     this.#order.set(positions, from)
-  }
-
-  #compare(a: number, b: number): number {
-    this.#show(b)
-    const { u8, i32, at } = this
-    const bucketId = recordBucket(i32, at)
-    const keyBytes = recordKeyBytes(u8, at)
-    this.#show(a)
-    return compareRecordKey(this.u8, this.i32, this.at, bucketId, u8, at + recordHeaderBytes, keyBytes)
   }
 
   /** Returns the length of the prefix that all sort keys have in common, in bytes. */

@@ -25,7 +25,7 @@ function cutPower(disk: SimDisk, fixture: StoreFixture, work: () => void, from: 
   const { syncs } = fixture.store.log
   work()
   assert.equal(fixture.store.log.syncs, syncs, 'Setup: nothing was synced')
-  const path = pathOf(fixture.store.log.activeSegment)
+  const path = pathOf(fixture.store.log.written.at(-1)!.segment)
   const bytes = disk.bytesOf(path)
   disk.restore(image)
   disk.crash(new SeededRandom(1))

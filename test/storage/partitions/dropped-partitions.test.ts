@@ -243,7 +243,7 @@ test('ShardStore.drop(): changes nothing if the disk is full', () => {
   run.store.partitions.drop([moved])
   run.fixture.iterate()
   assert.equal(run.store.dotSetOf(moved), dotSet)
-  assert.equal(run.store.partitions.isDropped(moved), false)
+  assert.equal(run.store.partitions.dropped.has(moved), false)
   run.disk.capacityBytes = Number.POSITIVE_INFINITY
   run.disk.heal()
   run.check(run.gone)
