@@ -611,14 +611,14 @@ test('RingProducer.requestSpace() reports space or a wakeup follows, whenever th
 test('Ring buffers allocate nothing for small messages', () => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
-  const { producer, consumer } = pairOf(1 << 20)
+  const { producer, consumer } = pairOf(1 << 20, 0)
   let sum = 0
   const handler: RingHandler = (_u8, i32, start, bytes) => {
     sum = (sum + i32[start >> 2]! + bytes) | 0
   }
   const run = (messages: number): void => {
     for (let index = 0; index < messages; index++) {
-      if (reserveInRing(producer, 8 + (index % 13) * 8) < 0) assert.fail('the ring buffer is full')
+      if (producer.reserveOrQueue(8 + (index % 13) * 8) < 0) assert.fail('the ring buffer is full')
       producer.i32[producer.start >> 2] = index
       producer.commit()
       if (index % 64 !== 63) continue
