@@ -1,7 +1,9 @@
 /** Reads the server-sent events of a watch (server/http/watch-route.ts). */
+
 import type { Readable } from 'node:stream'
 import type { StreamEvent, WatchRequest } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { tryParseJson } from '../base/json.ts'
 import { lastExpiryOf } from '../base/key-state.ts'
 import { keyJsonBytesMax, Limits } from '../config.ts'
 import { clearTimeout, setTimeout, type Timer } from '../os/real-time.ts'
@@ -60,12 +62,7 @@ export async function* eventsIn(body: Readable, request: WatchRequest): AsyncGen
 
 function eventOf(block: string, hasValues: boolean): StreamEvent {
   const [, name, json] = /^event: (\w+)\ndata: (.*)$/s.exec(block) ?? []
-  let data: unknown
-  try {
-    data = JSON.parse(json!)
-  } catch {
-    throw unreadable()
-  }
+  const data = tryParseJson(json)
   if (!isObject(data)) throw unreadable()
   const isDegraded = data['degraded'] === true
   if (name === 'problem') throw errorOfProblem(data, Number(data['status']), true)

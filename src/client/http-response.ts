@@ -9,6 +9,7 @@ import { TextEncoder } from '../api/text-codecs.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
+import { tryParseJson } from '../base/json.ts'
 import type { Receipt } from '../replication/requests.ts'
 import type { HttpResponse } from './response-parser.ts'
 
@@ -125,14 +126,8 @@ export function errorOfStatus(status: number, detail: string, isRead: boolean): 
 /** Returns the error that a response describes. */
 export function errorOfResponse(response: HttpResponse, isRead: boolean): SunwiseError {
   const type = response.header('content-type') ?? ''
-  if (/^application\/(problem\+)?json\b/.test(type)) {
-    try {
-      const problem: unknown = JSON.parse(response.body.toString('utf8'))
-      if (isObject(problem)) return errorOfProblem(problem, response.status, isRead)
-    } catch {
-      // The body is not JSON. Use the status.
-    }
-  }
+  const problem = /^application\/(problem\+)?json\b/.test(type) ? tryParseJson(response.body.toString()) : undefined
+  if (isObject(problem)) return errorOfProblem(problem, response.status, isRead)
   const advice = response.status === 401 ? '; give a valid token, or a user and its password' : ''
   return errorOfStatus(response.status, `The server returned HTTP status ${response.status}${advice}`, isRead)
 }
@@ -158,10 +153,5 @@ function receiptIn(receipt: unknown): Receipt | undefined {
 
 /** Parses the receipt header. Returns a receipt that claims nothing if it is missing or invalid. */
 export function receiptInField(text: string | undefined): Receipt {
-  if (text === undefined) return unknownReceipt
-  try {
-    return receiptIn(JSON.parse(text)) ?? unknownReceipt
-  } catch {
-    return unknownReceipt
-  }
+  return receiptIn(tryParseJson(text)) ?? unknownReceipt
 }

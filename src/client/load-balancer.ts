@@ -7,11 +7,13 @@
  * The client's site is that of the first endpoint that has responded, in the order of the list.
  * Servers of other sites come after all its servers whose circuits are closed.
  */
+
+import { textOfBytes } from '../api/key-bytes.ts'
+import { tryParseJson } from '../base/json.ts'
 import { Limits } from '../config.ts'
 import { performance } from '../os/real-time.ts'
 import type { HttpCall } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
-import { parseJson } from './http-response.ts'
 import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 
@@ -115,7 +117,7 @@ export class LoadBalancer {
     const epochs = await Promise.all(
       queried.map(async (endpoint) => {
         const response = await this.#get(endpoint, '/v1/cluster')
-        const identity = response?.status === 200 ? identityIn(jsonOf(response)) : undefined
+        const identity = identityIn(documentOf(response))
         if (identity !== undefined) {
           endpoint.nodeId = identity.nodeId
           endpoint.site = identity.site
@@ -129,15 +131,11 @@ export class LoadBalancer {
     const newest = Math.max(-1, ...epochs)
     if (newest < 0 || newest === this.#ring?.epoch) return
     const response = await this.#get(queried[epochs.indexOf(newest)]!, '/v1/ring')
-    const ring = response?.status === 200 ? ringIn(jsonOf(response)) : undefined
-    if (ring !== undefined) this.#ring = ring
+    this.#ring = ringIn(documentOf(response)) ?? this.#ring
   }
 }
 
-function jsonOf(response: HttpResponse): unknown {
-  try {
-    return parseJson(response.body)
-  } catch {
-    return undefined
-  }
+/** Returns undefined if the request has failed, or its response is not JSON. */
+function documentOf(response: HttpResponse | undefined): unknown {
+  return response?.status === 200 ? tryParseJson(textOfBytes(response.body)) : undefined
 }

@@ -11,6 +11,7 @@
  * The first record decides for the whole input, so no later one is read in another way by accident.
  */
 
+import { tryParseJson } from '../../base/json.ts'
 import { quote } from '../../base/suggestion.ts'
 import { formatCount } from '../quantity.ts'
 import { DynamoDbItems, isDynamoDbItem } from './dynamodb-items.ts'
@@ -67,12 +68,9 @@ export class ImportFormat {
 
   /** Checks the text after the array of an envelope. Returns why records may be missing, if so. */
   problemOfTrailer(trailer: string): string | undefined {
-    let response: Members
-    try {
-      response = JSON.parse(`${this.envelope}[]${trailer}`)
-    } catch {
+    const response = tryParseJson(`${this.envelope}[]${trailer}`) as Members | undefined
+    if (response === undefined)
       return 'the response is cut short, or other text follows it. Import each response by itself'
-    }
     const isPartial = response['more'] || response['NextToken'] || response['LastEvaluatedKey']
     return isPartial ? 'the response has only a part of the keys. Repeat the export without a limit' : undefined
   }

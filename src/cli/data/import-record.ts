@@ -20,6 +20,7 @@
 import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
 import type { PlainValue } from '../../api/results.ts'
 import { durationExpected, isExpiryMs, parseDurationMs } from '../../base/duration.ts'
+import { tryParseJson } from '../../base/json.ts'
 import { suggestionFor } from '../../base/suggestion.ts'
 import { isObject } from '../../client/http-response.ts'
 import { Limits } from '../../config.ts'
@@ -185,12 +186,8 @@ export function parseJsonRecord(bytes: Uint8Array): JsonRecord | string {
   const text = textOfBytes(bytes)
   if (text === undefined) return 'is not UTF-8'
   if (isTooDeep(text)) return `is nested deeper than ${DEPTH_MAX}`
-  let members: unknown
-  try {
-    members = JSON.parse(text)
-  } catch {
-    return 'is not JSON'
-  }
+  const members = tryParseJson(text)
+  if (members === undefined) return 'is not JSON'
   return isObject(members) ? { text, members } : 'is not a JSON object'
 }
 

@@ -15,6 +15,7 @@
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
+import { tryParseJson } from '../../base/json.ts'
 import type { Address } from '../../transport/peer-address.ts'
 import { type ResolvedSettings, redisPortDefault } from '../settings.ts'
 
@@ -34,33 +35,28 @@ export function encodePeerPorts(ports: PeerPorts, sites?: readonly string[]): st
 
 /** Parses the file's content. Returns no ports if it is invalid. */
 export function decodePeerPorts(text: string): PeerPorts {
-  try {
-    const { version: found, peerPorts } = JSON.parse(text)
-    if (found !== version || !Array.isArray(peerPorts)) return []
-    return peerPorts.map((port) => (Number.isInteger(port) && port > 0 && port < 65_536 ? port : undefined))
-  } catch {
-    return []
-  }
+  const { version: found, peerPorts } = fieldsOf(text)
+  if (found !== version || !Array.isArray(peerPorts)) return []
+  return peerPorts.map((port) => (Number.isInteger(port) && port > 0 && port < 65_536 ? port : undefined))
 }
 
+const fieldsOf = (text: string) => (tryParseJson(text) ?? {}) as Readonly<Record<string, unknown>>
 const fileOf = (directory: string): string => join(directory, 'dev.json')
 
-export function readPeerPorts(directory: string): PeerPorts {
+function readOrEmpty(directory: string): string {
   try {
-    return decodePeerPorts(readFileSync(fileOf(directory), 'utf8'))
+    return readFileSync(fileOf(directory), 'utf8')
   } catch {
-    return []
+    return ''
   }
 }
+
+export const readPeerPorts = (directory: string): PeerPorts => decodePeerPorts(readOrEmpty(directory))
 
 /** Returns the site of each node in `directory`, or undefined if the nodes have no sites. */
 export function readDevSites(directory: string): readonly string[] | undefined {
-  try {
-    const { sites } = JSON.parse(readFileSync(fileOf(directory), 'utf8'))
-    return Array.isArray(sites) ? sites : undefined
-  } catch {
-    return undefined
-  }
+  const { sites } = fieldsOf(readOrEmpty(directory))
+  return Array.isArray(sites) ? sites : undefined
 }
 
 /**

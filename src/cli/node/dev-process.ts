@@ -6,8 +6,10 @@
  * once. A second signal would end a node at once. An IPC channel tells the node when `dev` has
  * ended for any reason (process.ts), so no node is left behind.
  */
+
 import { type ChildProcess, spawn } from 'node:child_process'
 import type { Readable } from 'node:stream'
+import { tryParseJson } from '../../base/json.ts'
 import type { DevLink } from '../../cluster/status.ts'
 import { type DevLinkRequest, devLinkVariable } from './dev-link.ts'
 
@@ -41,13 +43,9 @@ export function takeLines(stream: Readable, take: (line: string) => void): void 
 }
 
 function readyOf(line: string): NodeReady | undefined {
-  try {
-    const { event, http, redis, peer, nodeId, dataDir, pid } = JSON.parse(line) as Record<string, unknown>
-    if (event !== 'ready' || typeof http !== 'string' || typeof peer !== 'string') return undefined
-    return { http, redis: String(redis), peer, nodeId: String(nodeId), dataDir: String(dataDir), pid: Number(pid) }
-  } catch {
-    return undefined
-  }
+  const { event, http, redis, peer, nodeId, dataDir, pid } = (tryParseJson(line) ?? {}) as Record<string, unknown>
+  if (event !== 'ready' || typeof http !== 'string' || typeof peer !== 'string') return undefined
+  return { http, redis: String(redis), peer, nodeId: String(nodeId), dataDir: String(dataDir), pid: Number(pid) }
 }
 
 export class DevProcess {

@@ -5,11 +5,15 @@
  *   json   {"time":"2030-01-31T09:15:02.114Z","level":"info","event":"member.up","node":"n1",
  *           "message":"n2 is up again after 41 s","member":"n2","downMs":41020}
  */
+
 import { escapeLine } from '../../base/control-characters.ts'
 import { EventTable } from '../../base/events.ts'
+import { tryParseJson } from '../../base/json.ts'
 import { type LoggedEvent, loggedEvent } from '../../monitoring/event-log.ts'
 import type { OutputFormat } from '../settings.ts'
 import { jsonText, printLine, styled, type Terminal } from '../terminal.ts'
+
+type JsonLine = Omit<LoggedEvent, 'atMs' | 'fields'> & { readonly time: string }
 
 const styles = { info: 'dim', warn: 'yellow', error: 'red' } as const
 
@@ -23,14 +27,8 @@ function lineOf(terminal: Terminal, format: OutputFormat, logged: LoggedEvent): 
 
 /** Returns the event of a JSON line, or undefined if the line is something else. */
 export function eventOfLine(line: string): LoggedEvent | undefined {
-  try {
-    const { time, level, event, node, message, ...fields } = JSON.parse(line)
-    return Object.hasOwn(EventTable, event)
-      ? { atMs: Date.parse(time), level, event, node, message, fields }
-      : undefined
-  } catch {
-    return undefined
-  }
+  const { time, level, event, node, message, ...fields } = (tryParseJson(line) ?? {}) as JsonLine
+  return Object.hasOwn(EventTable, event) ? { atMs: Date.parse(time), level, event, node, message, fields } : undefined
 }
 
 /**
