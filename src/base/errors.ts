@@ -177,14 +177,12 @@ const codes = Object.keys(ErrorTable) as ErrorCode[]
 /** Numbers the codes from 1, for the counters of one process. The numbers can change with any release. */
 export const errorNumberOf: ReadonlyMap<ErrorCode, number> = new Map(codes.map((code, index) => [code, index + 1]))
 
-/**
- * Returns `error` with another outcome. Use it when part of a call fails after earlier parts have
- * written, or may have.
- */
-export function withOutcome(error: SunwiseError, outcome: 'partial' | 'unknown'): SunwiseError {
-  const { code, message, extra } = error
+/** Returns the error of one part of a request, with the outcome that the whole request has. */
+export function withOutcome(error: SunwiseError, outcome: Outcome): SunwiseError {
   if (error.outcome === outcome) return error
-  return new SunwiseError(code, message, { outcome, cause: error, extra })
+  // Replace the message of a timeout, which may wrongly say that nothing was changed.
+  const message = error.code === 'TIMEOUT' ? 'The deadline passed before the request was complete' : error.message
+  return new SunwiseError(error.code, message, { outcome, cause: error, extra: error.extra })
 }
 
 /**

@@ -136,11 +136,3 @@ const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 export function concernsOneReplica(failure: { readonly code: ErrorCode }): boolean {
   return replicaErrors.has(failure.code) || isTransient(failure)
 }
-
-/** Returns the error with the outcome that its whole request has. */
-export function withOutcome(error: SunwiseError, outcome: Outcome): SunwiseError {
-  if (error.outcome === outcome) return error
-  // Replace the message of a timeout, which may wrongly say that nothing was changed.
-  const message = error.code === 'TIMEOUT' ? 'The deadline passed before the request was complete' : error.message
-  return new SunwiseError(error.code, message, { outcome, extra: error.extra })
-}

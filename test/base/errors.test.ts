@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { errorTable, pageWith, reservedErrorCodes, sectionOf, tableRows } from '../../docs/scripts/readme.ts'
-import { type ErrorCode, ErrorTable, errorNumberOf, SunwiseError } from '../../src/base/errors.ts'
+import { type ErrorCode, ErrorTable, errorNumberOf, SunwiseError, withOutcome } from '../../src/base/errors.ts'
 
 const codes = Object.keys(ErrorTable) as ErrorCode[]
 
@@ -59,6 +59,15 @@ test('SunwiseError takes its properties from the error table, but accepts anothe
   assert.equal(error.cause, cause)
   assert.deepEqual(error.extra, { etag: 'x' })
   assert.ok(error instanceof Error)
+})
+
+test('withOutcome keeps an error as the cause, and replaces only the message of a timeout', () => {
+  const full = new SunwiseError('DISK_FULL', 'Cannot write', { extra: { node: 'n1' } })
+  assert.equal(withOutcome(full, 'none'), full)
+  const { code, message, outcome, cause, extra } = withOutcome(full, 'partial')
+  assert.deepEqual([code, message, outcome, cause, extra], ['DISK_FULL', 'Cannot write', 'partial', full, full.extra])
+  const late = new SunwiseError('TIMEOUT', 'Nothing was changed', { outcome: 'none' })
+  assert.doesNotMatch(withOutcome(late, 'partial').message, /Nothing was changed/)
 })
 
 test('Error codes are numbered from 1, without gaps', () => {

@@ -1,7 +1,7 @@
 /** Deliberate bugs in quorum reads, writes and lists. */
 
 import { keyText } from '../../src/base/bytes.ts'
-import { SunwiseError } from '../../src/base/errors.ts'
+import { SunwiseError, withOutcome } from '../../src/base/errors.ts'
 import type { Service } from '../../src/batch/entry.ts'
 import { EntryFlag } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
@@ -18,7 +18,7 @@ import { PeerBatches } from '../../src/replication/replica/peer-batches.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
-import { bucketNotHere, withOutcome } from '../../src/replication/request-errors.ts'
+import { bucketNotHere } from '../../src/replication/request-errors.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { returnedToWriter } from '../../src/versions/version-set.ts'

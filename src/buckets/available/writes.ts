@@ -17,7 +17,7 @@
  * record. Otherwise it writes above all that it read, in one pass.
  */
 import { assert } from '../../base/assert.ts'
-import { SunwiseError } from '../../base/errors.ts'
+import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import type { OperationPool } from '../../batch/operation.ts'
@@ -28,7 +28,6 @@ import { ReplicatedWrite, type WriteServices } from '../../replication/coordinat
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { countOf } from '../../replication/masks.ts'
 import { eachLevel } from '../../replication/quorum.ts'
-import { withOutcome } from '../../replication/request-errors.ts'
 import { ResponseTimes } from '../../replication/response-times.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import { twoWordsAt } from '../../storage/record.ts'

@@ -15,7 +15,7 @@
  */
 
 import { assert } from '../../base/assert.ts'
-import { SunwiseError } from '../../base/errors.ts'
+import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { Operation, type OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
@@ -26,13 +26,7 @@ import { holdsBack } from '../../replication/pause-guard.ts'
 import { bypassedReplicas, planQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../replication/quorum.ts'
 import type { PartitionRoute } from '../../replication/replica/routes.ts'
 import { healthOf } from '../../replication/replica/routing.ts'
-import {
-  concernsOneReplica,
-  isTransient,
-  lacksCapacity,
-  tooLate,
-  withOutcome,
-} from '../../replication/request-errors.ts'
+import { concernsOneReplica, isTransient, lacksCapacity, tooLate } from '../../replication/request-errors.ts'
 import { WriteNumber, WriteNumbers } from '../../replication/write-numbers.ts'
 import { putTwoWords, twoWordsAt } from '../../storage/record.ts'
 import { idOfHash } from '../../versions/stamp.ts'

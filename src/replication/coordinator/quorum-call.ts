@@ -18,7 +18,7 @@
  * A replica may respond before the call to it returns. So any method that asks one may end the operation.
  */
 import { assert } from '../../base/assert.ts'
-import { SunwiseError } from '../../base/errors.ts'
+import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Operation } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
@@ -35,7 +35,7 @@ import {
 } from '../quorum.ts'
 import { type PartitionRoute, type RouteScope, scopeOfLevelCode } from '../replica/routes.ts'
 import { healthOf } from '../replica/routing.ts'
-import { isStarting, isTransient, tooLate, withOutcome } from '../request-errors.ts'
+import { isStarting, isTransient, tooLate } from '../request-errors.ts'
 import type { ResponseTimes } from '../response-times.ts'
 
 export const noNodes: readonly string[] = []

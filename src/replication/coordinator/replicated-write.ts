@@ -15,7 +15,7 @@
  */
 
 import { assert } from '../../base/assert.ts'
-import { type Outcome, SunwiseError } from '../../base/errors.ts'
+import { type Outcome, SunwiseError, withOutcome } from '../../base/errors.ts'
 import { KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result } from '../../batch/result.ts'
@@ -26,7 +26,7 @@ import { bitOf, countOf, firstPosition, hasPosition } from '../masks.ts'
 import { holdsBack } from '../pause-guard.ts'
 import { acksOfLevel, preferQuorumLevel, quorumLevel, suspectWaitMs } from '../quorum.ts'
 import type { PartitionRoute } from '../replica/routes.ts'
-import { bucketsChanged, clientGone, concernsOneReplica, tooLate, withOutcome } from '../request-errors.ts'
+import { bucketsChanged, clientGone, concernsOneReplica, tooLate } from '../request-errors.ts'
 import type { ResolvedBucket } from '../requests.ts'
 import type { ResponseTimes } from '../response-times.ts'
 import { QuorumCall } from './quorum-call.ts'
