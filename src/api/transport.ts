@@ -14,22 +14,13 @@ import type { BatchOptions, GetOptions, Key, KeyRange, ListOptions, PutOptions, 
 /** The default for `options`. Calls that pass it take a faster path. */
 export const noOptions = Object.freeze({})
 
-/** Checked options, any of which may be undefined. */
-type Checked<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined }
-
 export type WriteKind = WriteOperation['op']
 
-export type ReadRequest = Checked<GetOptions>
+export type ReadRequest = GetOptions
 
-export type WriteRequest = Checked<
-  Omit<PutOptions, 'ifMatch'> & {
-    readonly ifMatch: readonly string[] | '*'
-    /** When the value expires, in milliseconds since 1970. An alternative to `ttlMs`. */
-    readonly expiresAtMs: number
-  }
->
+export type WriteRequest = Omit<PutOptions, 'ifMatch'> & { readonly ifMatch?: readonly string[] | '*' | undefined }
 
-export type BatchRequest = Checked<BatchOptions>
+export type BatchRequest = BatchOptions
 
 /** One operation of a batch or a transaction. A class, for the reason in response-builder.ts. */
 export class StoreOperation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKind> {
@@ -52,7 +43,7 @@ export type OperationResult =
   | { readonly op: WriteKind; readonly response: TransportWriteResponse }
   | { readonly error: SunwiseError }
 
-export type TransactionRequest = Checked<TransactionOptions>
+export type TransactionRequest = TransactionOptions
 
 export type OperationOrCheck = StoreOperation<StoreOperation['op'] | 'check'>
 
@@ -62,17 +53,20 @@ export type Committed = readonly (
   | { readonly op: 'check' }
 )[]
 
-export type PageRequest = Checked<Omit<ListOptions, keyof KeyRange> & Record<keyof KeyRange, Uint8Array>> & {
-  readonly limit: number
-  readonly values: boolean
-  /** Whether the caller accepts more than `limit` keys, so that a page can end with a partition. */
-  readonly wholePartitions?: boolean
-  /** See `ListOptions` in replication/requests.ts. Only over HTTP. */
-  readonly wholeTransactions?: boolean
-  readonly localFallback?: boolean
-  /** From the previous page of the same transport. */
-  readonly cursor?: Page['cursor']
-}
+type RangeBytes = { readonly [Name in keyof KeyRange]?: Uint8Array | undefined }
+
+export type PageRequest = Omit<ListOptions, keyof KeyRange> &
+  RangeBytes & {
+    readonly limit: number
+    readonly values: boolean
+    /** Whether the caller accepts more than `limit` keys, so that a page can end with a partition. */
+    readonly wholePartitions?: boolean
+    /** See `ListOptions` in replication/requests.ts. Only over HTTP. */
+    readonly wholeTransactions?: boolean
+    readonly localFallback?: boolean
+    /** From the previous page of the same transport. */
+    readonly cursor?: Page['cursor']
+  }
 
 export type Page = {
   /** `response` is undefined unless values were requested. */

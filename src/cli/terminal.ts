@@ -5,7 +5,7 @@
  */
 import type { Readable, Writable } from 'node:stream'
 import { styleText } from 'node:util'
-import { commanding, escapeLine } from '../base/control-characters.ts'
+import { escapeLine } from '../base/control-characters.ts'
 
 /** An output stream that may be a terminal. */
 export type OutputStream = Writable & { readonly isTTY?: boolean; readonly columns?: number }
@@ -28,11 +28,6 @@ export type Terminal = {
   serveOthers(): void
   /** Ends the process immediately. */
   exit(code: number): void
-}
-
-/** Returns whether a terminal shows `text` unchanged on one line. */
-export function isPlainLine(text: string): boolean {
-  return !commanding.test(text)
 }
 
 /** Replaces control characters, except newlines, with JSON escapes, so that JSON stays valid. */

@@ -12,6 +12,7 @@ import type { PlainValue, TransportWriteResponse } from '../../api/results.ts'
 import type { Changes, ClearOptions, ListedEntry, ListedKey, WatchEvent } from '../../api/store.ts'
 import { unchanged, type WriteRequest } from '../../api/transport.ts'
 import { editParts, incrementOperand } from '../../api/write-kinds.ts'
+import { commanding } from '../../base/control-characters.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { DefaultType } from '../../versions/content-types.ts'
@@ -25,7 +26,7 @@ import {
   textOption,
 } from '../command-context.ts'
 import { integerFrom } from '../settings.ts'
-import { isPlainLine, jsonText, note, print } from '../terminal.ts'
+import { jsonText, note, print } from '../terminal.ts'
 import { degradedWarner } from './degraded-warning.ts'
 import { decodeBase64 } from './import-record.ts'
 
@@ -296,7 +297,7 @@ export async function editCommand(context: CommandContext, argument: string): Pr
 function lineText(bytes: Uint8Array): string {
   const text = textOfBytes(bytes)
   if (text === undefined) return `base64url:${Buffer.from(bytes).toString('base64url')}`
-  return isPlainLine(text) ? text : jsonText(text)
+  return commanding.test(text) ? jsonText(text) : text
 }
 
 /** Prints one key per line. With `--values`, the winning value follows after a tab. */

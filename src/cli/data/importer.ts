@@ -231,17 +231,12 @@ export class Importer {
    * replace it, but not each other. The winner goes last, because the latest write of a node wins.
    */
   async #putAlone(record: ImportRecord): Promise<SunwiseError | undefined> {
-    const put = (value: ImportValue, context?: string) =>
-      this.#transport.write(
-        'put',
-        record.key,
-        value.value,
-        { ...this.#shared, ...this.#writeOf(value), context },
-        (response) => {
-          this.isDegraded ||= response.receipt.degraded
-          return writtenOf(response)
-        },
-      )
+    const put = async (value: ImportValue, context?: string) => {
+      const request = { ...this.#shared, ...this.#writeOf(value), context }
+      const written = await this.#transport.write('put', record.key, value.value, request, writtenOf)
+      this.isDegraded ||= written.receipt.degraded
+      return written
+    }
     const { context } = await put(record)
     if (record.siblings === undefined) return undefined
     if (context === undefined) {

@@ -336,7 +336,6 @@ class DevCluster {
       `--join=${seeds}`,
     ]
     const node = new DevProcess(
-      name,
       [...this.#words, ...own],
       (line) => this.#relay(name, line),
       links && ((request) => serveLink(links, request)),

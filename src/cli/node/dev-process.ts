@@ -49,7 +49,6 @@ function readyOf(line: string): NodeReady | undefined {
 }
 
 export class DevProcess {
-  readonly name: string
   readonly #child: ChildProcess
   /** Undefined if the node ended before it was ready. */
   readonly ready: Promise<NodeReady | undefined>
@@ -60,13 +59,7 @@ export class DevProcess {
    * `say` receives the node's log as JSON, and any other output except for its ready line. With
    * `serveLink`, the node's console controls the link between the sites.
    */
-  constructor(
-    name: string,
-    words: readonly string[],
-    say: (line: string) => void,
-    serveLink?: (request: DevLinkRequest) => DevLink,
-  ) {
-    this.name = name
+  constructor(words: readonly string[], say: (line: string) => void, serveLink?: (request: DevLinkRequest) => DevLink) {
     const command = ['start', ...words, '--log-format=json']
     this.#child = spawn(process.execPath, [...process.execArgv, process.argv[1]!, ...command], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
