@@ -1,6 +1,6 @@
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { Button } from '../components/button.tsx'
-import { Field } from '../components/field.tsx'
+import { TextField } from '../components/field.tsx'
 import { ErrorNotice, Notice } from '../components/notice.tsx'
 import { Segments } from '../components/segments.tsx'
 import { submitting, useAction } from '../state/requests.ts'
@@ -36,17 +36,18 @@ export function Login({ reason }: { reason: string | undefined }) {
         <Segments label="Method" options={methods} value={method} onChange={setMethod} />
         {method === 'password' ? (
           <>
-            <Field label="User name">
-              <input name="name" autocomplete="username" autocapitalize="none" spellcheck={false} required />
-            </Field>
-            <Field label="Password">
-              <input name="password" type="password" autocomplete="current-password" required />
-            </Field>
+            <TextField
+              label="User name"
+              name="name"
+              autocomplete="username"
+              autocapitalize="none"
+              spellcheck={false}
+              required
+            />
+            <TextField label="Password" name="password" type="password" autocomplete="current-password" required />
           </>
         ) : (
-          <Field label="Token">
-            <input name="token" type="password" autocomplete="off" placeholder="sunwise_…" required />
-          </Field>
+          <TextField label="Token" name="token" type="password" autocomplete="off" placeholder="sunwise_…" required />
         )}
         <ErrorNotice error={submit.error} />
         <Button type="submit" kind="primary" isBusy={submit.isBusy}>

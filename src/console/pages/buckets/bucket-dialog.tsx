@@ -5,7 +5,7 @@ import { bucketNameRule, isBucketName, levelNames } from '../../../cluster/names
 import { Limits } from '../../../config.ts'
 import { request, sendJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
-import { Field } from '../../components/field.tsx'
+import { Field, TextField } from '../../components/field.tsx'
 import { formatBytes } from '../../format.ts'
 import { useStatus } from '../../state/status.ts'
 import { GuaranteeList } from './guarantee-list.tsx'
@@ -79,13 +79,7 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
       onClose={onClose}
     >
       {before === undefined && (
-        <Field label="Name">
-          <input
-            value={name}
-            autocapitalize="off"
-            onInput={({ currentTarget }) => setBucket({ ...chosen, name: currentTarget.value })}
-          />
-        </Field>
+        <TextField label="Name" value={name} autocapitalize="off" onText={(name) => setBucket({ ...chosen, name })} />
       )}
       <div class="fields">
         <Field label="Consistency" hint="Cannot change later.">
@@ -103,23 +97,22 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
             </Field>
           </>
         )}
-        <Field label="Time to live">
-          <input
-            placeholder="None, or 30s, 2h, 7d"
-            value={bucket.ttl ?? ''}
-            onInput={({ currentTarget }) => setBucket({ ...chosen, ttl: currentTarget.value.trim() || null })}
-          />
-        </Field>
-        <Field label="Largest value, in bytes" {...(bucket.conflict === 'merge' && { hint: mergingSizes })}>
-          <input
-            type="number"
-            min={1}
-            placeholder="As the server"
-            required={before !== undefined}
-            value={bucket.valueBytesMax || ''}
-            onInput={({ currentTarget }) => setBucket({ ...chosen, valueBytesMax: Number(currentTarget.value) })}
-          />
-        </Field>
+        <TextField
+          label="Time to live"
+          placeholder="None, or 30s, 2h, 7d"
+          value={bucket.ttl ?? ''}
+          onText={(text) => setBucket({ ...chosen, ttl: text.trim() || null })}
+        />
+        <TextField
+          label="Largest value, in bytes"
+          hint={bucket.conflict === 'merge' ? mergingSizes : undefined}
+          type="number"
+          min={1}
+          placeholder="As the server"
+          required={before !== undefined}
+          value={bucket.valueBytesMax || ''}
+          onText={(text) => setBucket({ ...chosen, valueBytesMax: Number(text) })}
+        />
         <Field label="Redis MULTI across slots">
           {choice('nonAtomicMulti', [false, true], ['Refuse', 'Run as a batch'])}
         </Field>

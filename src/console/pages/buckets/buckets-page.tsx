@@ -4,7 +4,7 @@ import { sendJson } from '../../api.ts'
 import { Badge } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
-import { Field } from '../../components/field.tsx'
+import { TextField } from '../../components/field.tsx'
 import { Notice } from '../../components/notice.tsx'
 import { Page } from '../../components/page.tsx'
 import { Loaded } from '../../components/states.tsx'
@@ -119,9 +119,7 @@ function DeleteDialog({ name, onDone, onClose }: { name: string; onDone(text: st
       <Notice tone="warning" title="All its keys are deleted, on every node">
         Only a backup can bring them back. Requests for this bucket fail from then on.
       </Notice>
-      <Field label="Type the name of the bucket to confirm">
-        <input value={typed} autocapitalize="off" onInput={({ currentTarget }) => setTyped(currentTarget.value)} />
-      </Field>
+      <TextField label="Type the name of the bucket to confirm" value={typed} autocapitalize="off" onText={setTyped} />
     </Dialog>
   )
 }

@@ -3,6 +3,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { Badge } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
+import { Fact } from '../../components/fact.tsx'
 import { Icon } from '../../components/icon.tsx'
 import { Notice } from '../../components/notice.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
@@ -29,19 +30,15 @@ function StrongFacts({ version: { etag, receipt } }: { version: VersionJson }) {
   return (
     <dl class="value-facts">
       {etag && (
-        <div>
-          <dt>ETag</dt>
-          <dd class="mono">{etag}</dd>
-        </div>
+        <Fact name="ETag" isMono>
+          {etag}
+        </Fact>
       )}
       {receipt && (
-        <div>
-          <dt>Read</dt>
-          <dd>
-            {receipt.linearizable ? 'Linearizable' : 'May be old'}, from {receipt.acks} of {receipt.replicas}{' '}
-            {receipt.replicas === 1 ? 'replica' : 'replicas'}
-          </dd>
-        </div>
+        <Fact name="Read">
+          {receipt.linearizable ? 'Linearizable' : 'May be old'}, from {receipt.acks} of {receipt.replicas}{' '}
+          {receipt.replicas === 1 ? 'replica' : 'replicas'}
+        </Fact>
       )}
     </dl>
   )

@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
-import { Field } from '../../components/field.tsx'
+import { TextField, verbatim } from '../../components/field.tsx'
 import { Card, Page } from '../../components/page.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
 import { useLoad } from '../../state/requests.ts'
@@ -87,15 +87,14 @@ function NewKeyDialog({ onClose }: { onClose(): void }) {
   }
   return (
     <Dialog title="New key" submitLabel="Continue" canSubmit={key !== ''} onSubmit={open} onClose={onClose}>
-      <Field label="Key" hint={'Write any byte as \\xff, and a backslash as \\\\.'}>
-        <input
-          class="mono"
-          value={key}
-          autocapitalize="off"
-          spellcheck={false}
-          onInput={({ currentTarget }) => setKey(currentTarget.value)}
-        />
-      </Field>
+      <TextField
+        label="Key"
+        hint={'Write any byte as \\xff, and a backslash as \\\\.'}
+        class="mono"
+        value={key}
+        {...verbatim}
+        onText={setKey}
+      />
     </Dialog>
   )
 }

@@ -5,7 +5,7 @@
 import type { ComponentChildren } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
 import { Button } from '../../components/button.tsx'
-import { Field } from '../../components/field.tsx'
+import { TextField, verbatim } from '../../components/field.tsx'
 import { ErrorNotice } from '../../components/notice.tsx'
 import { Segments } from '../../components/segments.tsx'
 import { type Column, Table } from '../../components/table.tsx'
@@ -138,27 +138,11 @@ function ChangeForm({ change, send, children }: ChangeFormProps) {
   )
 }
 
-type InputProps = { label: string; text: string; placeholder?: string; required?: boolean; onInput(text: string): void }
-
-function TextInput({ label, text, onInput, ...rest }: InputProps) {
-  return (
-    <Field label={label}>
-      <input
-        {...rest}
-        value={text}
-        autocapitalize="off"
-        spellcheck={false}
-        onInput={({ currentTarget }) => onInput(currentTarget.value)}
-      />
-    </Field>
-  )
-}
-
 function CounterForm({ target, change }: FormProps) {
   const [amount, setAmount] = useState('1')
   return (
     <ChangeForm change={change} send={() => incrementKey(target, amountOf(amount))}>
-      <TextInput required label="Amount" text={amount} onInput={setAmount} />
+      <TextField required label="Amount" {...verbatim} value={amount} onText={setAmount} />
       <Button type="submit" disabled={change.isBusy}>
         Increment
       </Button>
@@ -170,7 +154,7 @@ function MemberForm({ target, change }: FormProps) {
   const [member, setMember] = useState('')
   return (
     <ChangeForm change={change} send={() => editKey(target, { add: [member] }).then(() => setMember(''))}>
-      <TextInput required label="Member" text={member} onInput={setMember} />
+      <TextField required label="Member" {...verbatim} value={member} onText={setMember} />
       <Button type="submit" disabled={change.isBusy}>
         Add member
       </Button>
@@ -184,8 +168,8 @@ function FieldForm({ target, change }: FormProps) {
   const increment = () => editKey(target, { increment: { [name]: amountOf(text) } })
   return (
     <ChangeForm change={change} send={() => editKey(target, { set: { [name]: text } })}>
-      <TextInput required label="Field" text={name} onInput={setName} />
-      <TextInput label="Value or amount" text={text} onInput={setText} />
+      <TextField required label="Field" {...verbatim} value={name} onText={setName} />
+      <TextField label="Value or amount" {...verbatim} value={text} onText={setText} />
       <Button type="submit" disabled={change.isBusy || name === ''}>
         Set field
       </Button>
@@ -200,7 +184,14 @@ function ExpiryForm({ target, change, expires }: FormProps & { expires: boolean 
   const [ttl, setTtl] = useState('')
   return (
     <ChangeForm change={change} send={() => touchKey(target, ttl.trim())}>
-      <TextInput required label="Time to live" placeholder="30s, 15m, 2h or 7d" text={ttl} onInput={setTtl} />
+      <TextField
+        required
+        label="Time to live"
+        placeholder="30s, 15m, 2h or 7d"
+        {...verbatim}
+        value={ttl}
+        onText={setTtl}
+      />
       <Button type="submit" disabled={change.isBusy}>
         Set expiry
       </Button>

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { Button } from '../../components/button.tsx'
-import { Field } from '../../components/field.tsx'
+import { Field, TextField } from '../../components/field.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { formatBytes, formatDateTime } from '../../format.ts'
 import { submitting, useAction } from '../../state/requests.ts'
@@ -95,14 +95,13 @@ export function ValueForm({ target, version, base, submitLabel, bytesOf, childre
     >
       {children}
       <div class="fields">
-        <Field label="Content type">
-          <input
-            value={contentType}
-            pattern="[ -~]*"
-            spellcheck={false}
-            onInput={({ currentTarget }) => setContentType(currentTarget.value)}
-          />
-        </Field>
+        <TextField
+          label="Content type"
+          value={contentType}
+          pattern="[ -~]*"
+          spellcheck={false}
+          onText={setContentType}
+        />
         <Field label="Expires">
           <select value={expiry} onChange={({ currentTarget }) => setExpiry(currentTarget.value)}>
             <option value="keep">{kept || 'Never'}</option>
@@ -111,9 +110,7 @@ export function ValueForm({ target, version, base, submitLabel, bytesOf, childre
           </select>
         </Field>
         {expiry === 'ttl' && (
-          <Field label="Time to live" hint="Such as 30s, 15m, 2h or 7d.">
-            <input required value={ttl} onInput={({ currentTarget }) => setTtl(currentTarget.value)} />
-          </Field>
+          <TextField label="Time to live" hint="Such as 30s, 15m, 2h or 7d." required value={ttl} onText={setTtl} />
         )}
       </div>
       <div class="announcement" role="status">

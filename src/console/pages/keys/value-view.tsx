@@ -1,6 +1,7 @@
 /** Shows a stored value. It only ever becomes a text node, so it cannot run or load anything. */
 import { useMemo, useState } from 'preact/hooks'
 import { Button } from '../../components/button.tsx'
+import { Fact } from '../../components/fact.tsx'
 import { Segments } from '../../components/segments.tsx'
 import { formatBytes, formatDateTime, formatDuration } from '../../format.ts'
 import { type Bytes, hexDump } from './bytes.ts'
@@ -57,20 +58,11 @@ function excerptOf(bytes: Bytes, format: Format): { text: string; isCut: boolean
 export function ValueFacts({ value: { bytes, contentType, expiresAtMs } }: { value: LoadedValue }) {
   return (
     <dl class="value-facts">
-      <div>
-        <dt>Content type</dt>
-        <dd>{contentType}</dd>
-      </div>
-      <div>
-        <dt>Size</dt>
-        <dd>{formatBytes(bytes.length)}</dd>
-      </div>
-      <div>
-        <dt>Expires</dt>
-        <dd>
-          {formatExpiry(expiresAtMs)} {expiresAtMs && <span class="muted">{formatDateTime(expiresAtMs)}</span>}
-        </dd>
-      </div>
+      <Fact name="Content type">{contentType}</Fact>
+      <Fact name="Size">{formatBytes(bytes.length)}</Fact>
+      <Fact name="Expires">
+        {formatExpiry(expiresAtMs)} {expiresAtMs && <span class="muted">{formatDateTime(expiresAtMs)}</span>}
+      </Fact>
     </dl>
   )
 }

@@ -3,7 +3,7 @@
 import { useState } from 'preact/hooks'
 import { Limits } from '../../../config.ts'
 import { Dialog } from '../../components/dialog.tsx'
-import { Field } from '../../components/field.tsx'
+import { Field, TextField } from '../../components/field.tsx'
 import { type Cluster, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
 import { type DialogProps, PlanDialog } from './plan-dialog.tsx'
 
@@ -44,17 +44,21 @@ export function AdjustDialog({ member, ...props }: MemberProps) {
       body={body}
     >
       <div class="fields">
-        <Field label="Weight" hint="Its share of the data, relative to the others.">
-          <input
-            type="number"
-            step="any"
-            value={weight}
-            onInput={({ currentTarget }) => setWeight(currentTarget.value)}
-          />
-        </Field>
-        <Field label="Zone" hint="Replicas of a key are spread over zones.">
-          <input value={zone} autocapitalize="off" onInput={({ currentTarget }) => setZone(currentTarget.value)} />
-        </Field>
+        <TextField
+          label="Weight"
+          hint="Its share of the data, relative to the others."
+          type="number"
+          step="any"
+          value={weight}
+          onText={setWeight}
+        />
+        <TextField
+          label="Zone"
+          hint="Replicas of a key are spread over zones."
+          value={zone}
+          autocapitalize="off"
+          onText={setZone}
+        />
       </div>
     </PlanDialog>
   )

@@ -2,6 +2,7 @@
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
 import { Dialog } from '../../components/dialog.tsx'
+import { Fact } from '../../components/fact.tsx'
 import { Meter } from '../../components/meter.tsx'
 import { NodeName } from '../../components/node-name.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
@@ -90,18 +91,9 @@ function PlanView({ plan, children }: { plan: Plan; children: ComponentChildren 
       {nodes && (
         <div class="outcome flush">
           <dl class="value-facts">
-            <div>
-              <dt>Replicas to move</dt>
-              <dd>{formatCount(replicasToMove)}</dd>
-            </div>
-            <div>
-              <dt>Data, about</dt>
-              <dd>{typeof bytesToMove === 'number' ? formatBytes(bytesToMove) : 'unknown'}</dd>
-            </div>
-            <div>
-              <dt>Time, about</dt>
-              <dd>{typeof etaMs === 'number' ? formatDuration(etaMs) : 'unknown'}</dd>
-            </div>
+            <Fact name="Replicas to move">{formatCount(replicasToMove)}</Fact>
+            <Fact name="Data, about">{typeof bytesToMove === 'number' ? formatBytes(bytesToMove) : 'unknown'}</Fact>
+            <Fact name="Time, about">{typeof etaMs === 'number' ? formatDuration(etaMs) : 'unknown'}</Fact>
           </dl>
           <Table label="Plan" columns={columns} rows={byName(nodes, changes)} keyOf={({ nodeId }) => nodeId} />
         </div>

@@ -5,7 +5,7 @@ import { Limits } from '../../../config.ts'
 import { sendJson } from '../../api.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
-import { Field } from '../../components/field.tsx'
+import { Field, TextField } from '../../components/field.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { toast } from '../../components/toast.tsx'
 import { plural } from '../../format.ts'
@@ -49,15 +49,15 @@ export function rightsOf({ role, buckets }: Omit<UserJson, 'name'>): string {
 
 function PasswordField({ label, onInput }: { label: string; onInput(password: string): void }) {
   return (
-    <Field label={label} hint={`At least ${Limits.passwordCharactersMin} characters.`}>
-      <input
-        required
-        type="password"
-        autocomplete="new-password"
-        minLength={Limits.passwordCharactersMin}
-        onInput={({ currentTarget }) => onInput(currentTarget.value)}
-      />
-    </Field>
+    <TextField
+      label={label}
+      hint={`At least ${Limits.passwordCharactersMin} characters.`}
+      required
+      type="password"
+      autocomplete="new-password"
+      minLength={Limits.passwordCharactersMin}
+      onText={onInput}
+    />
   )
 }
 
@@ -66,14 +66,13 @@ function useOwnPassword() {
   const [password, setPassword] = useState('')
   if (may('admin')) return { authorization: undefined, field: null }
   const field = (
-    <Field label="Your current password">
-      <input
-        required
-        type="password"
-        autocomplete="current-password"
-        onInput={({ currentTarget }) => setPassword(currentTarget.value)}
-      />
-    </Field>
+    <TextField
+      label="Your current password"
+      required
+      type="password"
+      autocomplete="current-password"
+      onText={setPassword}
+    />
   )
   return { authorization: basicAuthorization(currentUser()?.name ?? '', password), field }
 }
@@ -117,14 +116,13 @@ export function UserDialog({
     >
       {!before && (
         <>
-          <Field label="Name">
-            <input
-              value={name}
-              autocomplete="off"
-              autocapitalize="off"
-              onInput={({ currentTarget }) => setUser({ ...user, name: currentTarget.value })}
-            />
-          </Field>
+          <TextField
+            label="Name"
+            value={name}
+            autocomplete="off"
+            autocapitalize="off"
+            onText={(name) => setUser({ ...user, name })}
+          />
           <PasswordField label="Password" onInput={setPassword} />
         </>
       )}
@@ -245,9 +243,7 @@ export function TokenDialog({ users, onChanged, onClose }: UserDialogProps & { u
   if (secret !== undefined) return <SecretDialog user={user} secret={secret} onClose={onClose} />
   return (
     <Dialog title="New token" submitLabel="Create token" onSubmit={create} onClose={onClose}>
-      <Field label="Description" hint="What the token is for.">
-        <input value={description} onInput={({ currentTarget }) => setDescription(currentTarget.value)} />
-      </Field>
+      <TextField label="Description" hint="What the token is for." value={description} onText={setDescription} />
       <Field label="User">
         <select value={user} onChange={({ currentTarget }) => setUser(currentTarget.value)}>
           {users.map(({ name }) => (
