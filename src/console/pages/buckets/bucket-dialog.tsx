@@ -6,6 +6,7 @@ import { Limits } from '../../../config.ts'
 import { request, sendJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field, TextField } from '../../components/field.tsx'
+import type { DialogProps } from '../../components/use-dialog.ts'
 import { formatBytes } from '../../format.ts'
 import { useStatus } from '../../state/status.ts'
 import { GuaranteeList } from './guarantee-list.tsx'
@@ -29,7 +30,7 @@ const immutable: readonly (keyof BucketJson)[] = ['consistency', 'conflict']
 
 const mergingSizes = `Edits stop at ${formatBytes(Limits.mergingValueBytesMax)}, and puts at ${formatBytes(Limits.mergingPutBytesMax)}.`
 
-type Props = { before: BucketJson | undefined; onDone(text: string): void; onClose(): void }
+type Props = DialogProps & { before?: BucketJson }
 
 const countsUpTo = (length: number): number[] => Array.from({ length }, (_, index) => index + 1)
 

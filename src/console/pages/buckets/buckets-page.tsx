@@ -8,7 +8,7 @@ import { TextField } from '../../components/field.tsx'
 import { Notice } from '../../components/notice.tsx'
 import { Page } from '../../components/page.tsx'
 import { Loaded } from '../../components/states.tsx'
-import { toast } from '../../components/toast.tsx'
+import { type DialogProps, type OpenDialog, useDialog } from '../../components/use-dialog.ts'
 import { formatBytes, plural } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { linkTo } from '../../state/router.ts'
@@ -19,21 +19,11 @@ import { BucketDialog } from './bucket-dialog.tsx'
 import { GuaranteeList } from './guarantee-list.tsx'
 import { type BucketJson, sizeLimitsOf } from './guarantees.ts'
 
-type Opened =
-  | { readonly dialog: 'edit'; readonly bucket?: BucketJson }
-  | { readonly dialog: 'delete'; readonly bucket: BucketJson }
-
 export function BucketsPage() {
   const buckets = useLoad(listBuckets, [])
-  const [opened, open] = useState<Opened>()
-  const onClose = (): void => open(undefined)
-  const onDone = (text: string): void => {
-    toast(text)
-    onClose()
-    buckets.reload()
-  }
+  const [dialog, open] = useDialog(buckets.reload)
   const create = may('admin') && (
-    <Button kind="primary" icon="plus" onClick={() => open({ dialog: 'edit' })}>
+    <Button kind="primary" icon="plus" onClick={() => open((props) => <BucketDialog {...props} />)}>
       New bucket
     </Button>
   )
@@ -48,18 +38,19 @@ export function BucketsPage() {
           </div>
         )}
       </Loaded>
-      {opened?.dialog === 'edit' && <BucketDialog before={opened.bucket} onDone={onDone} onClose={onClose} />}
-      {opened?.dialog === 'delete' && <DeleteDialog name={opened.bucket.name} onDone={onDone} onClose={onClose} />}
+      {dialog}
     </Page>
   )
 }
 
-function BucketCard({ bucket, open }: { bucket: BucketJson; open(opened: Opened): void }) {
+function BucketCard({ bucket, open }: { bucket: BucketJson; open(dialog: OpenDialog): void }) {
   const { name, consistency, r, w, conflict, nonAtomicMulti } = bucket
   const { put, edit } = sizeLimitsOf(bucket)
   const sizes = [`values up to ${formatBytes(edit)}`, ...(put > edit ? [`a put up to ${formatBytes(put)}`] : [])]
   const writes = consistency === 'strong' ? [] : [`w = ${w}`, conflict]
   const properties = [consistency, `r = ${r}`, ...writes, ...(nonAtomicMulti ? ['non-atomic MULTI'] : [])]
+  const openEdit = () => open((props) => <BucketDialog {...props} before={bucket} />)
+  const openDelete = () => open((props) => <DeleteDialog {...props} name={name} />)
   return (
     <section class="card" aria-label={name}>
       <header class="card-header">
@@ -70,11 +61,9 @@ function BucketCard({ bucket, open }: { bucket: BucketJson; open(opened: Opened)
               Keys
             </a>
           )}
-          {may('admin', name) && (
-            <Button isSmall icon="edit" label={`Edit ${name}`} onClick={() => open({ dialog: 'edit', bucket })} />
-          )}
+          {may('admin', name) && <Button isSmall icon="edit" label={`Edit ${name}`} onClick={openEdit} />}
           {may('admin', name) && !builtInBucketNames.includes(name) && (
-            <Button isSmall icon="trash" label={`Delete ${name}`} onClick={() => open({ dialog: 'delete', bucket })} />
+            <Button isSmall icon="trash" label={`Delete ${name}`} onClick={openDelete} />
           )}
         </div>
       </header>
@@ -101,7 +90,7 @@ function BucketSize({ name }: { name: string }) {
   )
 }
 
-function DeleteDialog({ name, onDone, onClose }: { name: string; onDone(text: string): void; onClose(): void }) {
+function DeleteDialog({ name, onDone, onClose }: DialogProps & { name: string }) {
   const [typed, setTyped] = useState('')
   const remove = async (): Promise<void> => {
     await sendJson('DELETE', `/v1/buckets/${name}`)

@@ -4,8 +4,9 @@ import { useState } from 'preact/hooks'
 import { Limits } from '../../../config.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field, TextField } from '../../components/field.tsx'
+import type { DialogProps } from '../../components/use-dialog.ts'
 import { type Cluster, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
-import { type DialogProps, PlanDialog } from './plan-dialog.tsx'
+import { PlanDialog } from './plan-dialog.tsx'
 
 type MemberProps = DialogProps & { member: MemberJson }
 

@@ -1,5 +1,4 @@
-import type { ComponentChildren } from 'preact'
-import { useEffect, useState } from 'preact/hooks'
+import { useEffect } from 'preact/hooks'
 import type { ClusterStatus } from '../../../cluster/status.ts'
 import { getJson, sendJson } from '../../api.ts'
 import { Button } from '../../components/button.tsx'
@@ -10,7 +9,7 @@ import { Card, Page } from '../../components/page.tsx'
 import { Empty, Loaded, Loading } from '../../components/states.tsx'
 import { type Column, Table } from '../../components/table.tsx'
 import { TaskList } from '../../components/task-list.tsx'
-import { toast } from '../../components/toast.tsx'
+import { type OpenDialog, useDialog } from '../../components/use-dialog.ts'
 import { formatCount, sentence } from '../../format.ts'
 import { useAction, useLoad } from '../../state/requests.ts'
 import { may } from '../../state/session.ts'
@@ -27,9 +26,7 @@ import {
   StayDialog,
 } from './change-dialogs.tsx'
 import { byName, type Cluster, changeCluster, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
-import type { DialogProps } from './plan-dialog.tsx'
 
-type OpenDialog = (props: DialogProps) => ComponentChildren
 type Props = { cluster: Cluster; status: ClusterStatus; open(dialog: OpenDialog): void }
 
 const confirmations = {
@@ -69,14 +66,7 @@ export function MembersPage() {
   // The status is polled anyway, and shows when the members may have changed.
   const changes = JSON.stringify([status?.epoch, status?.nodes.map(({ liveness, problems }) => [liveness, problems])])
   useEffect(cluster.reload, [changes])
-  const [opened, setOpened] = useState<{ dialog: OpenDialog }>()
-  const open = (dialog: OpenDialog): void => setOpened({ dialog })
-  const onClose = (): void => setOpened(undefined)
-  const onDone = (text: string): void => {
-    toast(text)
-    onClose()
-    cluster.reload()
-  }
+  const [dialog, open] = useDialog(cluster.reload)
   const { value } = cluster
   const actions = value && may('admin') && (
     <>
@@ -100,7 +90,7 @@ export function MembersPage() {
       ) : (
         <NoCluster status={status} open={open} />
       )}
-      {opened?.dialog({ onDone, onClose })}
+      {dialog}
     </Page>
   )
 }

@@ -8,12 +8,11 @@ import { NodeName } from '../../components/node-name.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { Loading } from '../../components/states.tsx'
 import { type Column, Table } from '../../components/table.tsx'
+import type { DialogProps } from '../../components/use-dialog.ts'
 import { formatBytes, formatCount, formatDuration, sentence } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { useStatus } from '../../state/status.ts'
 import { byName, changeCluster, nameOf, type Plan, type Share } from './cluster-api.ts'
-
-export type DialogProps = { onDone(text: string): void; onClose(): void }
 
 type Props = DialogProps & {
   title: string

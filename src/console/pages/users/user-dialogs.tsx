@@ -8,6 +8,7 @@ import { Dialog } from '../../components/dialog.tsx'
 import { Field, TextField } from '../../components/field.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { toast } from '../../components/toast.tsx'
+import type { DialogProps } from '../../components/use-dialog.ts'
 import { plural } from '../../format.ts'
 import { useAction, useLoad } from '../../state/requests.ts'
 import { basicAuthorization, currentUser, logIn, may, resumeSession } from '../../state/session.ts'
@@ -20,8 +21,6 @@ export type TokenJson = {
   readonly description: string | null
   readonly createdAtMs: number
 }
-
-export type UserDialogProps = { onChanged(): void; onClose(): void }
 
 /** Makes a change, and confirms it. Members that are down still accept the old credentials. */
 async function change<Result>(done: string, ...request: Parameters<typeof sendJson>): Promise<Result> {
@@ -82,7 +81,7 @@ export function UserDialog({
   users,
   onChanged,
   onClose,
-}: UserDialogProps & { before?: UserJson; users: readonly UserJson[] }) {
+}: DialogProps & { before?: UserJson; users: readonly UserJson[] }) {
   const [user, setUser] = useState<UserJson>(before ?? { name: '', role: 'read', buckets: null })
   const [password, setPassword] = useState<string>()
   const { name, role, buckets } = user
@@ -168,7 +167,7 @@ export function UserDialog({
   )
 }
 
-export function PasswordDialog({ name, onClose }: UserDialogProps & { name: string }) {
+export function PasswordDialog({ name, onClose }: DialogProps & { name: string }) {
   const [password, setPassword] = useState('')
   const own = useOwnPassword()
   const save = async (): Promise<void> => {
@@ -194,12 +193,7 @@ export function PasswordDialog({ name, onClose }: UserDialogProps & { name: stri
   )
 }
 
-export function RemoveUserDialog({
-  name,
-  tokens,
-  onChanged,
-  onClose,
-}: UserDialogProps & { name: string; tokens: number }) {
+export function RemoveUserDialog({ name, tokens, onChanged, onClose }: DialogProps & { name: string; tokens: number }) {
   const remove = async (): Promise<void> => {
     await change(`The user ${name} is removed.`, 'DELETE', pathOf(name))
     onClose()
@@ -223,7 +217,7 @@ export function RemoveUserDialog({
 }
 
 /** The secret exists only in the state of this dialog. */
-export function TokenDialog({ users, onChanged, onClose }: UserDialogProps & { users: readonly UserJson[] }) {
+export function TokenDialog({ users, onChanged, onClose }: DialogProps & { users: readonly UserJson[] }) {
   const [user, setUser] = useState(currentUser()!.name)
   const [description, setDescription] = useState('')
   const [secret, setSecret] = useState<string>()
@@ -283,7 +277,7 @@ function SecretDialog({ user, secret, onClose }: { user: string; secret: string;
   )
 }
 
-export function RevokeDialog({ token, onChanged, onClose }: UserDialogProps & { token: TokenJson }) {
+export function RevokeDialog({ token, onChanged, onClose }: DialogProps & { token: TokenJson }) {
   const revoke = async (): Promise<void> => {
     await change('The token is revoked.', 'DELETE', `/v1/tokens/${token.id}`)
     onClose()

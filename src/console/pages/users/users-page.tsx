@@ -1,12 +1,12 @@
 /** An admin of all buckets manages all users and tokens here. Other users see only their own. */
-import type { ComponentChildren } from 'preact'
-import { useState } from 'preact/hooks'
+
 import { getJson } from '../../api.ts'
 import { Badge } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'
 import { Card, Page } from '../../components/page.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
 import { type Column, Table } from '../../components/table.tsx'
+import { type OpenDialog, useDialog } from '../../components/use-dialog.ts'
 import { formatDateTime } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { currentUser, may } from '../../state/session.ts'
@@ -18,11 +18,9 @@ import {
   TokenDialog,
   type TokenJson,
   UserDialog,
-  type UserDialogProps,
   type UserJson,
 } from './user-dialogs.tsx'
 
-type OpenDialog = (props: UserDialogProps) => ComponentChildren
 type Accounts = { readonly users: readonly UserJson[]; readonly tokens: readonly TokenJson[] }
 type Props = Accounts & { open(dialog: OpenDialog): void }
 
@@ -36,8 +34,7 @@ async function loadAccounts(signal: AbortSignal): Promise<Accounts> {
 
 export function UsersPage() {
   const accounts = useLoad(loadAccounts, [may('admin')])
-  const [opened, setOpened] = useState<{ dialog: OpenDialog }>()
-  const open = (dialog: OpenDialog): void => setOpened({ dialog })
+  const [dialog, open] = useDialog(accounts.reload)
   const users = accounts.value?.users ?? []
   const create = may('admin') && users.length > 0 && (
     <Button kind="primary" icon="plus" onClick={() => open((props) => <UserDialog {...props} users={users} />)}>
@@ -64,7 +61,7 @@ export function UsersPage() {
           )
         }
       </Loaded>
-      {opened?.dialog({ onChanged: accounts.reload, onClose: () => setOpened(undefined) })}
+      {dialog}
     </Page>
   )
 }
