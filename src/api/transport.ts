@@ -16,11 +16,7 @@ export const noOptions = Object.freeze({})
 
 export type WriteKind = WriteOperation['op']
 
-export type ReadRequest = GetOptions
-
 export type WriteRequest = Omit<PutOptions, 'ifMatch'> & { readonly ifMatch?: readonly string[] | '*' | undefined }
-
-export type BatchRequest = BatchOptions
 
 /** One operation of a batch or a transaction. A class, for the reason in response-builder.ts. */
 export class StoreOperation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKind> {
@@ -42,8 +38,6 @@ export type OperationResult =
   | { readonly op: 'get'; readonly response: FoundValues }
   | { readonly op: WriteKind; readonly response: TransportWriteResponse }
   | { readonly error: SunwiseError }
-
-export type TransactionRequest = TransactionOptions
 
 export type OperationOrCheck = StoreOperation<StoreOperation['op'] | 'check'>
 
@@ -108,8 +102,8 @@ export type Presence = { readonly hasValue: boolean; readonly receipt: Receipt }
 /** The requests of one bucket. */
 export interface Transport {
   /** Finds out whether a key has a value. */
-  has(key: Key, request: ReadRequest): Promise<Presence>
-  get<Result>(key: Key, request: ReadRequest, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result>
+  has(key: Key, request: GetOptions): Promise<Presence>
+  get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result>
   /** `value` is the operand, if the kind of write has one. */
   write<Result>(
     op: WriteKind,
@@ -119,9 +113,9 @@ export interface Transport {
     resultOf: (response: TransportWriteResponse) => Result,
   ): Promise<Result>
   /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
-  batch(operations: readonly StoreOperation[], request: BatchRequest): Promise<readonly OperationResult[]>
+  batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]>
   /** If an operation fails, the error has its index as `extra.operation`. */
-  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed>
+  transaction(operations: readonly OperationOrCheck[], request: TransactionOptions): Promise<Committed>
   list(request: PageRequest): Promise<Page>
   /**
    * Yields the events of one stream. It ends if a new stream may do better. Otherwise it ends only with an

@@ -1,19 +1,16 @@
 /** Sends the requests of a bucket to the HTTP API, each as one call of the sender. */
 
 import { bucketSegment, bytesOfKey, keyTarget } from '../api/key-bytes.ts'
-import type { Key } from '../api/store.ts'
+import type { BatchOptions, GetOptions, Key, TransactionOptions } from '../api/store.ts'
 import type {
-  BatchRequest,
   Committed,
   OperationOrCheck,
   OperationResult,
   Page,
   PageRequest,
   Presence,
-  ReadRequest,
   StoreOperation,
   StreamEvent,
-  TransactionRequest,
   Transport,
   WatchRequest,
   WriteKind,
@@ -60,7 +57,7 @@ export class HttpTransport implements Transport {
   /** With `siblings: 'winner'`, fetches only the winner, which is the same on every replica. */
   get<Result>(
     key: Key,
-    request: ReadRequest & { readonly siblings?: 'winner' | undefined },
+    request: GetOptions & { readonly siblings?: 'winner' | undefined },
     resultOf: (found: KeyResponse, key: Key) => Result,
   ): Promise<Result> {
     const query = queryOf('get', request)
@@ -68,13 +65,13 @@ export class HttpTransport implements Transport {
   }
 
   /** Does not use HEAD, whose errors have no problem document. */
-  async has(key: Key, request: ReadRequest): Promise<Presence> {
+  async has(key: Key, request: GetOptions): Promise<Presence> {
     const response = this.#withEpochRecorded(await this.#read(key, `${queryOf('get', request)}&values=0`, request))
     const found = response.status === 204 ? new KeyResponse(response, 1) : foundIn(response)
     return { hasValue: found.siblings > 0, receipt: found.receipt }
   }
 
-  #read(key: Key, query: string, request: ReadRequest): Promise<HttpResponse> {
+  #read(key: Key, query: string, request: GetOptions): Promise<HttpResponse> {
     return this.#sender.call({
       method: 'GET',
       path: this.#pathOf(key, query),
@@ -136,7 +133,7 @@ export class HttpTransport implements Transport {
     )
   }
 
-  async batch(operations: readonly StoreOperation[], request: BatchRequest): Promise<readonly OperationResult[]> {
+  async batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]> {
     const path = `/v1/batch/${bucketSegment(this.#name)}?${queryOf('batch', request)}`
     const common = { path, headers: headersOf(request, jsonHeaders), options: request }
     using run = new BatchRun(operations, common, this.#sender.writeNumbers)
@@ -147,7 +144,7 @@ export class HttpTransport implements Transport {
     return results
   }
 
-  async transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
+  async transaction(operations: readonly OperationOrCheck[], request: TransactionOptions): Promise<Committed> {
     const isRead = operations.every(({ op }) => op === 'get' || op === 'check')
     const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf('transaction', request)}`
     const key = operations[0] && bytesOfKey(operations[0].key)

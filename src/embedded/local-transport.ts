@@ -1,9 +1,8 @@
 /** Passes the requests of a bucket to the router of this thread. */
 import type { FoundValues, TransportWriteResponse } from '../api/results.ts'
-import type { Key } from '../api/store.ts'
+import type { BatchOptions, GetOptions, Key, TransactionOptions } from '../api/store.ts'
 import { bytesOfKey } from '../api/to-bytes.ts'
 import {
-  type BatchRequest,
   type Committed,
   noOptions,
   type OperationOrCheck,
@@ -11,10 +10,8 @@ import {
   type Page,
   type PageRequest,
   type Presence,
-  type ReadRequest,
   type StoreOperation,
   type StreamEvent,
-  type TransactionRequest,
   type Transport,
   unchanged,
   type WatchRequest,
@@ -50,7 +47,7 @@ export class LocalTransport implements Transport {
     this.#name = name
   }
 
-  get<Result>(key: Key, request: ReadRequest, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result> {
+  get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result> {
     return new Promise((resolve, reject) => {
       const { r, timeoutMs, signal } = request
       const options = request === noOptions ? noOptions : { r, timeoutMs }
@@ -66,7 +63,7 @@ export class LocalTransport implements Transport {
     })
   }
 
-  has(key: Key, request: ReadRequest): Promise<Presence> {
+  has(key: Key, request: GetOptions): Promise<Presence> {
     return this.get(key, request, ({ values, receipt }) => ({ hasValue: values.length > 0, receipt }))
   }
 
@@ -87,7 +84,7 @@ export class LocalTransport implements Transport {
     })
   }
 
-  batch(operations: readonly StoreOperation[], request: BatchRequest): Promise<readonly OperationResult[]> {
+  batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]> {
     return new Promise((resolve, reject) => {
       const { r, w, durability, timeoutMs, signal } = request
       const converted = operations.map((operation) => new RouterOperation(operation) as DataOperation)
@@ -104,7 +101,7 @@ export class LocalTransport implements Transport {
     })
   }
 
-  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
+  transaction(operations: readonly OperationOrCheck[], request: TransactionOptions): Promise<Committed> {
     return new Promise((resolve, reject) => {
       const { timeoutMs, signal, idempotencyKey } = request
       this.embedded.parts.router.transact(
@@ -154,7 +151,7 @@ export class LocalTransport implements Transport {
   /** Returns a callback that counts the call and settles its promise. @throws ABORTED */
   #settling<Response, Result>(
     operation: number,
-    { signal }: ReadRequest,
+    { signal }: GetOptions,
     resultOf: (response: Response) => Result,
     resolve: (result: Result) => void,
     reject: (error: SunwiseError) => void,
