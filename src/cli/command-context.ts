@@ -15,14 +15,20 @@ export type CommandContext = {
   readonly output: OutputFormat
   /** The command's own options, by their names in camel case. */
   readonly options: Readonly<Record<string, unknown>>
+  /** Is disposed when the command ends. */
+  readonly cleanup: DisposableStack
+}
+
+/** Returns a new client, which is closed when the command ends. @throws SunwiseError `BAD_CONFIG` */
+export function clientOf(context: CommandContext, connectionsMax = 8): HttpClient {
+  return context.cleanup.adopt(createClient(context, connectionsMax), (client) => client.close())
 }
 
 /**
  * Returns a client for the node of `--data-dir`, or else for the server in the settings. Only the
  * flag counts, because containers set the variable for their own server.
- * @throws SunwiseError `BAD_CONFIG`
  */
-export function clientOf(context: CommandContext, connectionsMax = 8): HttpClient {
+function createClient(context: CommandContext, connectionsMax: number): HttpClient {
   const { endpoint, bucket, timeout } = context.settings
   const directory = textOption(context, 'dataDir')
   if (directory !== undefined) {
@@ -43,6 +49,11 @@ export function clientOf(context: CommandContext, connectionsMax = 8): HttpClien
     ca: given('ca'),
   }
   return new HttpClient({ endpoint, bucket, timeoutMs: timeout, connectionsMax, credentials, environment })
+}
+
+/** Calls `listener` for each signal until the command ends. See `Terminal.onSignal`. */
+export function onSignal({ terminal, cleanup }: CommandContext, listener: Parameters<Terminal['onSignal']>[0]): void {
+  cleanup.defer(terminal.onSignal(listener))
 }
 
 /** Returns whether a request of `clientOf` may go to any of several nodes. */

@@ -123,7 +123,7 @@ function contextOf(
   terminal: Terminal,
   options: Readonly<Record<string, unknown>>,
   fallbacks: Partial<Record<SettingName, string>>,
-): CommandContext {
+): Omit<CommandContext, 'cleanup'> {
   const configPath = options['config'] ?? terminal.environment[CONFIG_VARIABLE]?.trimEnd()
   refuseUrlAsPath('The configuration file', '<file>', configPath)
   const file = readConfig(typeof configPath === 'string' ? configPath : undefined)
@@ -174,7 +174,8 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
         const options = passed.at(-2) as Readonly<Record<string, unknown>>
         let output = outputOf(options, terminal)
         try {
-          const context = contextOf(terminal, options, fallbacks)
+          using cleanup = new DisposableStack()
+          const context = { ...contextOf(terminal, options, fallbacks), cleanup }
           output = context.output
           refuseUrlsAsPaths(command)
           done(await action(context, ...operands))

@@ -2,7 +2,7 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import { backupsKeptDefault } from '../../config.ts'
-import { type CommandContext, parsedOption } from '../command-context.ts'
+import { type CommandContext, onSignal, parsedOption } from '../command-context.ts'
 import { staleWarning } from '../data/exporter.ts'
 import { show, showDone } from '../document.ts'
 import type { ExitCode } from '../failure.ts'
@@ -81,18 +81,14 @@ export async function backupCreateCommand(context: CommandContext, directory: st
   const aborted = new SunwiseError('ABORTED', 'The backup was interrupted; earlier ones are intact', {
     outcome: 'none',
   })
-  const release = terminal.onSignal(() => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort(aborted)))
-  try {
-    const startedMs = performance.now()
-    const { number, manifest } = await createBackup(context, directory, keep, aborting.signal)
-    const warning = warningOf(manifest)
-    if (warning !== undefined) note(terminal, warning)
-    warnIfStale(context, manifest)
-    const { fields, text } = summaryOf(number, manifest)
-    await showDone(context, fields, `backup ${number}: ${text}`, startedMs)
-  } finally {
-    release()
-  }
+  onSignal(context, () => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort(aborted)))
+  const startedMs = performance.now()
+  const { number, manifest } = await createBackup(context, directory, keep, aborting.signal)
+  const warning = warningOf(manifest)
+  if (warning !== undefined) note(terminal, warning)
+  warnIfStale(context, manifest)
+  const { fields, text } = summaryOf(number, manifest)
+  await showDone(context, fields, `backup ${number}: ${text}`, startedMs)
 }
 
 /** Lists the backups in `directory`, oldest first. Returns 1 if one of them is unusable. */

@@ -31,7 +31,7 @@ export async function createBackup(
   const createdMs = Date.now()
   let current = { label: 'backup', counts: new ExportCounts(), startedMs: performance.now() }
   using progress = new ProgressBar(context.terminal, () => progressOf(current))
-  using reader = new StoreReader(context, signal, (line) => progress.note(line))
+  const reader = new StoreReader(context, signal, (line) => progress.note(line))
   const store = await reader.open()
   const readUsers = async () =>
     (await reader.read((client) => client.admin('GET', 'backup/users'))).document as Pick<Manifest, 'users' | 'tokens'>

@@ -50,7 +50,7 @@ export async function verifyBackup({ terminal }: CommandContext, backup: Backup)
 export async function restoreBackup(context: CommandContext, backup: Backup): Promise<RestoreCounts> {
   const { terminal, options } = context
   const manifest = options['users'] === false ? { ...backup.manifest, users: [], tokens: [] } : backup.manifest
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const presentUsers = rowsOf((await client.admin('GET', 'users')).document, 'users')
   if (manifest.users.length > 0 && presentUsers.length === 0) {
     const advice = 'Add an admin with "sunwise user add" or --admin-file, or restore with --no-users'

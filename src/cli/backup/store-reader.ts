@@ -66,7 +66,7 @@ export function spareEndpoints(given: URL, urls: readonly unknown[]): URL[] {
   })
 }
 
-export class StoreReader implements Disposable {
+export class StoreReader {
   /** How many replicas the lists read now. It never rises again. */
   level: ReadLevel
   readonly #context: CommandContext
@@ -151,9 +151,5 @@ export class StoreReader implements Disposable {
       const facts = await storeFactsOf(this.#clients[this.#current]!).catch(() => undefined)
       if (facts?.id === this.#storeId) return
     }
-  }
-
-  [Symbol.dispose](): void {
-    for (const client of this.#clients) client.close()
   }
 }

@@ -105,8 +105,7 @@ function siteOption(context: CommandContext, nodes: readonly string[]): string |
 export async function clusterInitCommand(context: CommandContext): Promise<void> {
   if (hasSeveralNodes(context))
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
-  await using client = clientOf(context)
-  const founded = (await client.changeCluster('init')) as Row
+  const founded = (await clientOf(context).changeCluster('init')) as Row
   const { dataDir } = context.options
   const where = typeof dataDir === 'string' ? ` --data-dir ${shellWord(dataDir)}` : ''
   const next = `the other nodes join it now: see sunwise status${where}`
@@ -115,8 +114,7 @@ export async function clusterInitCommand(context: CommandContext): Promise<void>
 
 /** Gives barred voters their votes back. */
 export async function clusterRecoverCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
-  const changed = (await client.changeCluster('recover')) as Row
+  const changed = (await clientOf(context).changeCluster('recover')) as Row
   const next = 'see "sunwise status" for nodes that still wait for a member'
   await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on; ${next}\n`)
 }
@@ -127,7 +125,7 @@ export async function clusterAddCommand(context: CommandContext, ...nodes: strin
   if (site === undefined && nodes.length === 0 && hasSeveralNodes(context)) {
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should join: name it, or give only its --endpoint')
   }
-  await using client = clientOf(context)
+  const client = clientOf(context)
   if (site !== undefined) return await change(context, client, 'add-site', { site }, `the site ${site} joins`)
   if (nodes.length === 0) return await change(context, client, 'join', {}, 'the node joins')
   const { nodeIds, names } = await nodesOf(client, nodes, 'waiting')
@@ -136,14 +134,14 @@ export async function clusterAddCommand(context: CommandContext, ...nodes: strin
 
 /** Lets nodes hand over their data and leave. */
 export async function clusterLeaveCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const { nodeIds, names } = await nodesOf(client, nodes, 'normal')
   await change(context, client, 'leave', { nodeIds }, `${names} ${nodeIds.length === 1 ? 'leaves' : 'leave'}`)
 }
 
 /** Cancels the removal or replacement of a node. */
 export async function clusterStayCommand(context: CommandContext, node: string): Promise<void> {
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const names = await NodeNames.of(client)
   const nodeId = names.idOf(node, 'leaving')
   await change(context, client, 'stay', { nodeId }, `${names.nameOf(nodeId)} stays`)
@@ -151,7 +149,7 @@ export async function clusterStayCommand(context: CommandContext, node: string):
 
 /** Replaces a node with a waiting one. */
 export async function clusterReplaceCommand(context: CommandContext, node: string, by: string): Promise<void> {
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const names = await NodeNames.of(client)
   const body = { nodeId: names.idOf(node, 'normal'), by: names.idOf(by, 'waiting') }
   await change(context, client, 'replace', body, `${names.nameOf(body.by)} replaces ${names.nameOf(body.nodeId)}`)
@@ -162,7 +160,7 @@ export async function clusterRemoveCommand(context: CommandContext, ...nodes: st
   const site = siteOption(context, nodes)
   if (site === undefined && nodes.length === 0)
     throw new SunwiseError('BAD_CONFIG', 'Nothing to remove: give nodes or --site')
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const force = context.options['force'] === true
   if (site !== undefined) {
     const done = `the site ${site} ${force ? 'is removed' : 'leaves'}`
@@ -175,7 +173,7 @@ export async function clusterRemoveCommand(context: CommandContext, ...nodes: st
 
 /** Changes the weight or the zone of a node. */
 export async function clusterAdjustCommand(context: CommandContext, node: string): Promise<void> {
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const { weight, zone } = context.options
   if (weight === undefined && zone === undefined)
     throw new SunwiseError('BAD_CONFIG', 'Nothing to change: give --weight or --zone')
@@ -191,7 +189,7 @@ export async function clusterAdjustCommand(context: CommandContext, node: string
 
 /** Shows or sets the replication factor. */
 export async function clusterReplicasCommand(context: CommandContext, count: string | undefined): Promise<void> {
-  await using client = clientOf(context)
+  const client = clientOf(context)
   if (count === undefined) {
     const { replicationFactor } = (await client.cluster('cluster')) as Row
     return await show(context, { replicationFactor }, () => `${replicationFactor}\n`)
@@ -208,7 +206,7 @@ export async function clusterReplicasCommand(context: CommandContext, count: str
 export async function clusterHomeCommand(context: CommandContext, site: string | undefined): Promise<void> {
   const spans = context.options['span'] === true
   if (site === undefined && spans) throw new SunwiseError('BAD_CONFIG', '--span needs a home: give the name of a site')
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const textOf = (home: unknown, isSpanning: unknown): string => `${home}${isSpanning ? ' (spanning all sites)' : ''}`
   if (site !== undefined)
     return await change(context, client, 'home', { site, spans }, `the home moves to ${textOf(site, spans)}`)

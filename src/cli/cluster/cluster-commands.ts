@@ -37,8 +37,7 @@ function membersTable(members: readonly Row[]): string {
 
 /** Shows the members and the waiting nodes. */
 export async function clusterMembersCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
-  const document = await client.cluster('cluster')
+  const document = await clientOf(context).cluster('cluster')
   const waiting = rowsOf(document, 'waiting').map((node) => ({ ...node, state: 'waiting', partitions: 0 }))
   await show(context, document, () => membersTable([...rowsOf(document, 'members'), ...waiting]))
 }
@@ -48,7 +47,7 @@ export async function clusterMembersCommand(context: CommandContext): Promise<vo
  * share a row, which keeps the table short.
  */
 export async function clusterRingCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const document = await client.cluster('ring')
   const { nameOf } = await NodeNames.of(client)
   await show(context, document, () => {
@@ -80,7 +79,7 @@ function rangesText(numbers: readonly number[]): string {
 
 /** Shows the replicas of a key and what each of them has. */
 export async function clusterExplainCommand(context: CommandContext, key: string): Promise<void> {
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const document = (await client.explain(key)) as Row
   const { nameOf } = await NodeNames.of(client)
   await show(context, document, () => {

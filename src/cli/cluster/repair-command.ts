@@ -14,7 +14,7 @@ const silentMsMax = 5000
 
 /** Starts the comparison, and waits for its end unless `--no-wait` is given. */
 export async function repairCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const started = (await client.repair()) as Row
   if (context.options['wait'] === false)
     return show(context, started, () => 'the repair has started; see "sunwise status" for its progress\n')

@@ -3,7 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ClusterStatus, NodeStatus, SiteStatus, Task } from '../../cluster/status.ts'
-import { type CommandContext, clientOf, durationOption } from '../command-context.ts'
+import { type CommandContext, clientOf, durationOption, onSignal } from '../command-context.ts'
 import { readStatus, show } from '../document.ts'
 import { type ExitCode, reportFailure } from '../failure.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
@@ -20,7 +20,7 @@ export async function statusCommand(context: CommandContext): Promise<ExitCode> 
   const watches = context.options['watch'] === true
   if (watches && waitMs !== undefined)
     throw new SunwiseError('BAD_CONFIG', '--watch never ends and --wait does: give only one of them')
-  await using client = clientOf(context)
+  const client = clientOf(context)
   if (watches) return await watch(context, client)
   const status = waitMs === undefined ? await readStatus(client) : await waitForRest(client, waitMs)
   await show(context, status, () => statusText(context.terminal, status))
@@ -62,7 +62,7 @@ async function watch(context: CommandContext, client: HttpClient): Promise<ExitC
   const redraws = output === 'text' && terminal.stdout.isTTY === true && terminal.environment['TERM'] !== 'dumb'
   const stopped = new AbortController()
   const { signal } = stopped
-  const release = terminal.onSignal(() => {
+  onSignal(context, () => {
     stopped.abort()
     client.close()
   })
@@ -81,8 +81,6 @@ async function watch(context: CommandContext, client: HttpClient): Promise<ExitC
     }
   } catch (error) {
     if (!signal.aborted) throw error
-  } finally {
-    release()
   }
   return 0
 }

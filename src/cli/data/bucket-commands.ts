@@ -17,8 +17,7 @@ import { textTable } from '../text-table.ts'
 
 /** Lists the buckets with their properties. */
 export async function bucketListCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
-  const document = (await client.buckets()) as Row
+  const document = (await clientOf(context).buckets()) as Row
   await show(context, document, () => {
     const columns = [
       'name',
@@ -51,8 +50,7 @@ export async function bucketCreateCommand(context: CommandContext, name: string)
     valueBytesMax: parsedOption(context, 'valueMax', parseBytes, 'a size such as 64kb'),
     nonAtomicMulti: typeof options['nonAtomicMulti'] === 'boolean' ? options['nonAtomicMulti'] : undefined,
   }
-  await using client = clientOf(context)
-  const { isNew } = await client.putBucket(name, properties)
+  const { isNew } = await clientOf(context).putBucket(name, properties)
   note(terminal, `bucket ${name} ${isNew ? 'created' : 'changed'}`)
 }
 
@@ -62,7 +60,6 @@ export async function bucketDeleteCommand(context: CommandContext, name: string)
   const isConfirmed =
     context.options['yes'] === true || (await readLine(context.terminal, `${what}. Type yes to continue: `)) === 'yes'
   if (!isConfirmed) throw new SunwiseError('BAD_REQUEST', `${what}; pass --yes to confirm`)
-  await using client = clientOf(context)
-  await client.deleteBucket(name)
+  await clientOf(context).deleteBucket(name)
   note(context.terminal, `bucket ${name} deleted`)
 }

@@ -9,8 +9,8 @@ import type { Readable } from 'node:stream'
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
 import type { PlainValue, TransportWriteResponse } from '../../api/results.ts'
-import type { Changes, ClearOptions, ListedEntry, ListedKey, WatchEvent } from '../../api/store.ts'
-import { unchanged, type WriteRequest } from '../../api/transport.ts'
+import type { Changes, ClearOptions, Key, ListedEntry, ListedKey, WatchEvent } from '../../api/store.ts'
+import { unchanged, type WriteKind, type WriteRequest } from '../../api/transport.ts'
 import { editParts, incrementOperand } from '../../api/write-kinds.ts'
 import { commanding } from '../../base/control-characters.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -59,7 +59,7 @@ export async function getCommand(context: CommandContext, argument: string): Pro
   const wantsAll = context.options['all'] === true
   const { terminal } = context
   const r = levelOption(context, 'r')
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const entry = await client.transport().get(key, { r, siblings: wantsAll ? undefined : 'winner' }, unchanged)
   if (entry.receipt.degraded) degradedWarner(context, 'read')()
   const [winner] = entry.values
@@ -143,6 +143,10 @@ async function printReceipt(
   await print(context.terminal.stdout, `${jsonText(all)}\n`)
 }
 
+function write(context: CommandContext, op: WriteKind, key: Key, value: Uint8Array | undefined, request: WriteRequest) {
+  return clientOf(context).transport().write(op, key, value, request, unchanged)
+}
+
 /** Returns the preconditions of a write, and its options that concern replicas. */
 function writeRequestOf(context: CommandContext): WriteRequest {
   const ifMatch = textOption(context, 'ifMatch')
@@ -171,9 +175,8 @@ export async function putCommand(context: CommandContext, argument: string, valu
   const isText = value !== undefined && value !== '-'
   const contentType = textOption(context, 'contentType') ?? (isText ? DefaultType.text : undefined)
   const bytes = await valueArgument(context, value)
-  await using client = clientOf(context)
   const request = { ...writeRequestOf(context), ttlMs, expiresAtMs, contentType }
-  await printReceipt(context, key, await client.transport().write('put', key, bytes, request, unchanged))
+  await printReceipt(context, key, await write(context, 'put', key, bytes, request))
 }
 
 async function deletePrefix(context: CommandContext, argument: string): Promise<void> {
@@ -186,7 +189,7 @@ async function deletePrefix(context: CommandContext, argument: string): Promise<
   if (argument === '' && context.options['all'] !== true) {
     throw new SunwiseError('BAD_REQUEST', 'The prefix is empty; add --all to delete all keys of the bucket')
   }
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const deleted = await client.bucket().clear({
     prefix: keyOf(context, argument),
     w,
@@ -200,8 +203,7 @@ async function deletePrefix(context: CommandContext, argument: string): Promise<
 export async function deleteCommand(context: CommandContext, argument: string): Promise<void> {
   if (context.options['prefix'] === true) return await deletePrefix(context, argument)
   const key = keyOf(context, argument)
-  await using client = clientOf(context)
-  const written = await client.transport().write('delete', key, undefined, writeRequestOf(context), unchanged)
+  const written = await write(context, 'delete', key, undefined, writeRequestOf(context))
   await printReceipt(context, key, written)
 }
 
@@ -212,10 +214,7 @@ const ttlOrNone = (context: CommandContext): number | undefined =>
 export async function touchCommand(context: CommandContext, argument: string): Promise<void> {
   const key = keyOf(context, argument)
   const ttlMs = ttlOrNone(context)
-  await using client = clientOf(context)
-  const written = await client
-    .transport()
-    .write('touch', key, undefined, { ...writeRequestOf(context), ttlMs }, unchanged)
+  const written = await write(context, 'touch', key, undefined, { ...writeRequestOf(context), ttlMs })
   if (written.existed === false) throw new SunwiseError('NOT_FOUND', `There is no key ${jsonText(argument)}`)
   await printReceipt(context, key, written)
 }
@@ -225,8 +224,7 @@ export async function incrementCommand(context: CommandContext, argument: string
   const key = keyOf(context, argument)
   const request = { ...writeRequestOf(context), ttlMs: durationOption(context, 'ttl') }
   const operand = incrementOperand(by, { min: textOption(context, 'min'), max: textOption(context, 'max') })
-  await using client = clientOf(context)
-  const written = await client.transport().write('increment', key, operand, request, unchanged)
+  const written = await write(context, 'increment', key, operand, request)
   if (context.output === 'text') await print(context.terminal.stdout, `${textOfBytes(written.value!)}\n`)
   await printReceipt(context, key, written)
 }
@@ -280,8 +278,7 @@ export async function editCommand(context: CommandContext, argument: string): Pr
   if (editParts.every((part) => context.options[part] === undefined))
     throw new SunwiseError('BAD_REQUEST', 'edit needs at least one of: --add, --remove, --set or --increment')
   const request = { ...writeRequestOf(context), ttlMs: ttlOrNone(context) }
-  await using client = clientOf(context)
-  const written = await client.transport().write('edit', key, Buffer.from(JSON.stringify(changes)), request, unchanged)
+  const written = await write(context, 'edit', key, Buffer.from(JSON.stringify(changes)), request)
   const totals: Record<string, number> = written.value === undefined ? {} : JSON.parse(textOfBytes(written.value)!)
   if (context.output === 'text') {
     for (const [field, total] of Object.entries(totals))
@@ -309,7 +306,7 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
     return bound === undefined ? [] : [[name, keyOf(context, bound)] as const]
   })
   const r = levelOption(context, 'r')
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const listed: AsyncIterable<ListedKey & Partial<ListedEntry>> = client.bucket().list({
     values,
     onDegraded: degradedWarner(context, 'read'),
@@ -335,7 +332,7 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
 /** Prints `put` or `delete` and the key, until it is interrupted. With `--values`, the winning value follows. */
 export async function watchCommand(context: CommandContext, argument = ''): Promise<void> {
   const key = keyOf(context, argument)
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const events: AsyncIterable<Omit<WatchEvent, 'entry'> & Partial<WatchEvent>> = client.bucket().watch({
     ...(context.options['key'] === true ? { key } : { prefix: key }),
     values: context.options['values'] === true,

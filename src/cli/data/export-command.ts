@@ -37,7 +37,7 @@ export async function exportCommand(context: CommandContext, file: string): Prom
   const prefix = text === undefined ? undefined : ownBytesOfKey(text)
   const started = performance.now()
   const counts = new ExportCounts()
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const sink = await openSink(context, file)
   const progress = new ProgressBar(terminal, () => ({
     label: 'export',

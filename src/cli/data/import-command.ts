@@ -46,7 +46,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const skipped: Partial<Record<SkipReason, number>> = {}
   let shown = 0
   const interruption = new AbortController()
-  await using client = clientOf(context, concurrency)
+  const client = clientOf(context, concurrency)
   await using source = await openSource(context, sourceName, client)
   const importer = new Importer(client, {
     ...source.importerOptions,

@@ -16,8 +16,7 @@ import { jsonText, print } from '../terminal.ts'
 export async function transactionCommand(context: CommandContext, file = '-'): Promise<void> {
   const operations = operationsOf(file === '-' ? await text(context.terminal.stdin) : await readFile(file, 'utf8'))
   const idempotencyKey = checkIdempotencyKey(textOption(context, 'idempotencyKey'))
-  await using client = clientOf(context)
-  const results = await client
+  const results = await clientOf(context)
     .transport()
     .transaction(operations, { idempotencyKey })
     .catch((error: SunwiseError) => {

@@ -23,7 +23,7 @@ import type { DevLink } from '../../cluster/status.ts'
 import { EventLog, type LoggedEvent } from '../../monitoring/event-log.ts'
 import { version } from '../../os/version.ts'
 import { type Address, formatAddress } from '../../transport/peer-address.ts'
-import { type CommandContext, parsedOption } from '../command-context.ts'
+import { type CommandContext, onSignal, parsedOption } from '../command-context.ts'
 import { directoryClient } from '../directory-client.ts'
 import type { ExitCode } from '../failure.ts'
 import { integerFrom, type SettingName, SettingTable } from '../settings.ts'
@@ -437,7 +437,7 @@ export async function devClusterCommand(context: CommandContext, layout: DevLayo
   using links = layout.sites && new PeerLinks(siteRoundTripMs)
   const cluster = new DevCluster(context, layout, links)
   let signals = 0
-  const release = terminal.onSignal((signal) => {
+  onSignal(context, (signal) => {
     signals++
     if (signals > 1) {
       cluster.stop('SIGKILL')
@@ -447,17 +447,13 @@ export async function devClusterCommand(context: CommandContext, layout: DevLayo
       cluster.stop()
     }
   })
-  try {
-    const nodes = await cluster.start(layout.count)
-    if (nodes !== undefined) {
-      printLine(terminal.stdout, readyLine(context, nodes, layout))
-      printSites(context, nodes, layout)
-      printExamples(context, nodes[0]!.http, nodes.at(-1)!.http, nodes[0]!.redis)
-    }
-    return (await cluster.ended()) ? 0 : 1
-  } finally {
-    release()
+  const nodes = await cluster.start(layout.count)
+  if (nodes !== undefined) {
+    printLine(terminal.stdout, readyLine(context, nodes, layout))
+    printSites(context, nodes, layout)
+    printExamples(context, nodes[0]!.http, nodes.at(-1)!.http, nodes[0]!.redis)
   }
+  return (await cluster.ended()) ? 0 : 1
 }
 
 /**

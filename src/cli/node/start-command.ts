@@ -13,7 +13,7 @@ import { EventLog } from '../../monitoring/event-log.ts'
 import type { RunningServer, ServerOptions } from '../../node/server.ts'
 import { version } from '../../os/version.ts'
 import { formatAddress } from '../../transport/peer-address.ts'
-import { type CommandContext, tlsFilesOf } from '../command-context.ts'
+import { type CommandContext, onSignal, tlsFilesOf } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
 import { note, printLine, styled } from '../terminal.ts'
 import { devNodeDirectories, devRedisAddresses } from './dev-ports.ts'
@@ -117,7 +117,7 @@ export async function startCommand(
   }
   const { promise: stopped, resolve: stop } = Promise.withResolvers<ExitCode>()
   let signals = 0
-  const release = terminal.onSignal((signal) => {
+  onSignal(context, (signal) => {
     signals++
     if (signals > 1) terminal.exit(1)
     else {
@@ -199,8 +199,6 @@ export async function startCommand(
     if (settings.logFormat === 'text') throw error
     logFailure(error)
     return exitCodeOf(error)
-  } finally {
-    release()
   }
 }
 

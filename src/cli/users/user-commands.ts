@@ -16,7 +16,7 @@ export async function userAddCommand(context: CommandContext, name: string): Pro
   const given = textOption(context, 'buckets')
   const expectedBuckets = `'*' or comma-separated names of ${bucketNameRule}`
   const buckets = given === '*' ? undefined : parsedOption(context, 'buckets', parseBuckets, expectedBuckets)
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const users = given === undefined ? rowsOf((await client.admin('GET', 'users')).document, 'users') : []
   const limit = users.find((user) => user['name'] === name)?.['buckets']
   if (Array.isArray(limit)) {
@@ -29,8 +29,7 @@ export async function userAddCommand(context: CommandContext, name: string): Pro
 }
 
 export async function userListCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
-  const document = (await client.admin('GET', 'users')).document
+  const document = (await clientOf(context).admin('GET', 'users')).document
   await show(context, document, () => {
     const scopeOf = (buckets: unknown): string => (Array.isArray(buckets) ? buckets.join(',') : '*')
     const rows = rowsOf(document, 'users').map(({ name, role, buckets }) => [name, role, scopeOf(buckets)])
@@ -40,14 +39,13 @@ export async function userListCommand(context: CommandContext): Promise<void> {
 
 export async function userRemoveCommand(context: CommandContext, name: string): Promise<void> {
   checkName(name)
-  await using client = clientOf(context)
-  const { document } = await client.admin('DELETE', `users/${name}`)
+  const { document } = await clientOf(context).admin('DELETE', `users/${name}`)
   await report(context, document, `user ${name} removed, and its tokens revoked`)
 }
 
 export async function userPasswordCommand(context: CommandContext, name: string): Promise<void> {
   checkName(name)
-  await using client = clientOf(context)
+  const client = clientOf(context)
   const password = await readNewPassword(context.terminal, name)
   const { document } = await client.admin('PUT', `users/${name}/password`, { password })
   await report(context, document, `password of ${name} changed; its tokens stay valid`)
@@ -56,16 +54,14 @@ export async function userPasswordCommand(context: CommandContext, name: string)
 /** Prints only the token on standard output, so that it can be redirected to a file. */
 export async function tokenCreateCommand(context: CommandContext, user: string): Promise<void> {
   checkName(user)
-  await using client = clientOf(context)
   const description = textOption(context, 'description')
-  const { document: result } = await client.admin('POST', 'tokens', { user, description })
+  const { document: result } = await clientOf(context).admin('POST', 'tokens', { user, description })
   const message = `token ${result['id']} created for ${user}; it is shown only once`
   await report(context, result, message, `${result['token']}\n`)
 }
 
 export async function tokenListCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
-  const document = (await client.admin('GET', 'tokens')).document
+  const document = (await clientOf(context).admin('GET', 'tokens')).document
   await show(context, document, () => {
     const rows = rowsOf(document, 'tokens').map(({ id, user, createdAtMs, description }) => [
       id,
@@ -81,8 +77,7 @@ export async function tokenRevokeCommand(context: CommandContext, id: string): P
   // The message does not repeat the argument, which may be the whole token.
   if (!/^[0-9a-f]{16}$/.test(id))
     throw new SunwiseError('BAD_USER', 'Give the id of the token: the 16 digits after "sunwise_". See "token list"')
-  await using client = clientOf(context)
-  const { document } = await client.admin('DELETE', `tokens/${id}`)
+  const { document } = await clientOf(context).admin('DELETE', `tokens/${id}`)
   await report(context, document, `token ${id} revoked`)
 }
 
