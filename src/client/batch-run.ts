@@ -25,10 +25,7 @@ type Part = {
 /** The parts of the call that do not depend on its operations. */
 type Common = Pick<HttpCall, 'path' | 'headers' | 'options'>
 
-/**
- * One batch over all its attempts. Dispose of it after the last attempt, to close its write
- * numbers.
- */
+/** One batch over all its attempts. Call `close` after the last one, to close its write numbers. */
 export class BatchRun {
   readonly #common: Common
   readonly #all: readonly Part[]
@@ -46,7 +43,7 @@ export class BatchRun {
     this.#open = this.#all
   }
 
-  [Symbol.dispose](): void {
+  close(): void {
     for (const { number, result } of this.#all) {
       if (number === undefined) continue
       number.mayHaveDuplicate ||= result === undefined || mayHaveDuplicate(result)

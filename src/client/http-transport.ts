@@ -136,8 +136,13 @@ export class HttpTransport implements Transport {
   async batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]> {
     const path = `/v1/batch/${bucketSegment(this.#name)}?${queryOf('batch', request)}`
     const common = { path, headers: headersOf(request, jsonHeaders), options: request }
-    using run = new BatchRun(operations, common, this.#sender.writeNumbers)
-    await this.#sender.call(run.call()).catch((error: SunwiseError) => run.fail(error))
+    const run = new BatchRun(operations, common, this.#sender.writeNumbers)
+    try {
+      await this.#sender.call(run.call()).catch((error: SunwiseError) => run.fail(error))
+    } finally {
+      // With `using`, the bundler's helpers would add 800 bytes to the client.
+      run.close()
+    }
     const { results } = run
     for (const result of results)
       if ('response' in result) this.#sender.balancer.recordEpoch(result.response.receipt.epoch)
