@@ -14,22 +14,9 @@ import type { BatchOptions, GetOptions, Key, KeyRange, ListOptions, PutOptions, 
 /** The default for `options`. Calls that pass it take a faster path. */
 export const noOptions = Object.freeze({})
 
-/** Checked options, any of which may be undefined. */
-type Checked<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined }
-
 export type WriteKind = WriteOperation['op']
 
-export type ReadRequest = Checked<GetOptions>
-
-export type WriteRequest = Checked<
-  Omit<PutOptions, 'ifMatch'> & {
-    readonly ifMatch: readonly string[] | '*'
-    /** When the value expires, in milliseconds since 1970. An alternative to `ttlMs`. */
-    readonly expiresAtMs: number
-  }
->
-
-export type BatchRequest = Checked<BatchOptions>
+export type WriteRequest = Omit<PutOptions, 'ifMatch'> & { readonly ifMatch?: readonly string[] | '*' | undefined }
 
 /** One operation of a batch or a transaction. A class, for the reason in response-builder.ts. */
 export class StoreOperation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKind> {
@@ -52,8 +39,6 @@ export type OperationResult =
   | { readonly op: WriteKind; readonly response: TransportWriteResponse }
   | { readonly error: SunwiseError }
 
-export type TransactionRequest = Checked<TransactionOptions>
-
 export type OperationOrCheck = StoreOperation<StoreOperation['op'] | 'check'>
 
 /** The results of a transaction: one for each operation, in order. */
@@ -62,17 +47,20 @@ export type Committed = readonly (
   | { readonly op: 'check' }
 )[]
 
-export type PageRequest = Checked<Omit<ListOptions, keyof KeyRange> & Record<keyof KeyRange, Uint8Array>> & {
-  readonly limit: number
-  readonly values: boolean
-  /** Whether the caller accepts more than `limit` keys, so that a page can end with a partition. */
-  readonly wholePartitions?: boolean
-  /** See `ListOptions` in replication/requests.ts. Only over HTTP. */
-  readonly wholeTransactions?: boolean
-  readonly localFallback?: boolean
-  /** From the previous page of the same transport. */
-  readonly cursor?: Page['cursor']
-}
+type RangeBytes = { readonly [Name in keyof KeyRange]?: Uint8Array | undefined }
+
+export type PageRequest = Omit<ListOptions, keyof KeyRange> &
+  RangeBytes & {
+    readonly limit: number
+    readonly values: boolean
+    /** Whether the caller accepts more than `limit` keys, so that a page can end with a partition. */
+    readonly wholePartitions?: boolean
+    /** See `ListOptions` in replication/requests.ts. Only over HTTP. */
+    readonly wholeTransactions?: boolean
+    readonly localFallback?: boolean
+    /** From the previous page of the same transport. */
+    readonly cursor?: Page['cursor']
+  }
 
 export type Page = {
   /** `response` is undefined unless values were requested. */
@@ -114,8 +102,8 @@ export type Presence = { readonly hasValue: boolean; readonly receipt: Receipt }
 /** The requests of one bucket. */
 export interface Transport {
   /** Finds out whether a key has a value. */
-  has(key: Key, request: ReadRequest): Promise<Presence>
-  get<Result>(key: Key, request: ReadRequest, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result>
+  has(key: Key, request: GetOptions): Promise<Presence>
+  get<Result>(key: Key, request: GetOptions, resultOf: (found: FoundValues, key: Key) => Result): Promise<Result>
   /** `value` is the operand, if the kind of write has one. */
   write<Result>(
     op: WriteKind,
@@ -125,9 +113,9 @@ export interface Transport {
     resultOf: (response: TransportWriteResponse) => Result,
   ): Promise<Result>
   /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
-  batch(operations: readonly StoreOperation[], request: BatchRequest): Promise<readonly OperationResult[]>
+  batch(operations: readonly StoreOperation[], request: BatchOptions): Promise<readonly OperationResult[]>
   /** If an operation fails, the error has its index as `extra.operation`. */
-  transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed>
+  transaction(operations: readonly OperationOrCheck[], request: TransactionOptions): Promise<Committed>
   list(request: PageRequest): Promise<Page>
   /**
    * Yields the events of one stream. It ends if a new stream may do better. Otherwise it ends only with an

@@ -5,9 +5,10 @@ import { Limits } from '../../../config.ts'
 import { sendJson } from '../../api.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
-import { Field } from '../../components/field.tsx'
+import { Field, TextField } from '../../components/field.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { toast } from '../../components/toast.tsx'
+import type { DialogProps } from '../../components/use-dialog.ts'
 import { plural } from '../../format.ts'
 import { useAction, useLoad } from '../../state/requests.ts'
 import { basicAuthorization, currentUser, logIn, may, resumeSession } from '../../state/session.ts'
@@ -20,8 +21,6 @@ export type TokenJson = {
   readonly description: string | null
   readonly createdAtMs: number
 }
-
-export type UserDialogProps = { onChanged(): void; onClose(): void }
 
 /** Makes a change, and confirms it. Members that are down still accept the old credentials. */
 async function change<Result>(done: string, ...request: Parameters<typeof sendJson>): Promise<Result> {
@@ -49,15 +48,15 @@ export function rightsOf({ role, buckets }: Omit<UserJson, 'name'>): string {
 
 function PasswordField({ label, onInput }: { label: string; onInput(password: string): void }) {
   return (
-    <Field label={label} hint={`At least ${Limits.passwordCharactersMin} characters.`}>
-      <input
-        required
-        type="password"
-        autocomplete="new-password"
-        minLength={Limits.passwordCharactersMin}
-        onInput={({ currentTarget }) => onInput(currentTarget.value)}
-      />
-    </Field>
+    <TextField
+      label={label}
+      hint={`At least ${Limits.passwordCharactersMin} characters.`}
+      required
+      type="password"
+      autocomplete="new-password"
+      minLength={Limits.passwordCharactersMin}
+      onText={onInput}
+    />
   )
 }
 
@@ -66,14 +65,13 @@ function useOwnPassword() {
   const [password, setPassword] = useState('')
   if (may('admin')) return { authorization: undefined, field: null }
   const field = (
-    <Field label="Your current password">
-      <input
-        required
-        type="password"
-        autocomplete="current-password"
-        onInput={({ currentTarget }) => setPassword(currentTarget.value)}
-      />
-    </Field>
+    <TextField
+      label="Your current password"
+      required
+      type="password"
+      autocomplete="current-password"
+      onText={setPassword}
+    />
   )
   return { authorization: basicAuthorization(currentUser()?.name ?? '', password), field }
 }
@@ -83,7 +81,7 @@ export function UserDialog({
   users,
   onChanged,
   onClose,
-}: UserDialogProps & { before?: UserJson; users: readonly UserJson[] }) {
+}: DialogProps & { before?: UserJson; users: readonly UserJson[] }) {
   const [user, setUser] = useState<UserJson>(before ?? { name: '', role: 'read', buckets: null })
   const [password, setPassword] = useState<string>()
   const { name, role, buckets } = user
@@ -117,14 +115,13 @@ export function UserDialog({
     >
       {!before && (
         <>
-          <Field label="Name">
-            <input
-              value={name}
-              autocomplete="off"
-              autocapitalize="off"
-              onInput={({ currentTarget }) => setUser({ ...user, name: currentTarget.value })}
-            />
-          </Field>
+          <TextField
+            label="Name"
+            value={name}
+            autocomplete="off"
+            autocapitalize="off"
+            onText={(name) => setUser({ ...user, name })}
+          />
           <PasswordField label="Password" onInput={setPassword} />
         </>
       )}
@@ -170,7 +167,7 @@ export function UserDialog({
   )
 }
 
-export function PasswordDialog({ name, onClose }: UserDialogProps & { name: string }) {
+export function PasswordDialog({ name, onClose }: DialogProps & { name: string }) {
   const [password, setPassword] = useState('')
   const own = useOwnPassword()
   const save = async (): Promise<void> => {
@@ -196,12 +193,7 @@ export function PasswordDialog({ name, onClose }: UserDialogProps & { name: stri
   )
 }
 
-export function RemoveUserDialog({
-  name,
-  tokens,
-  onChanged,
-  onClose,
-}: UserDialogProps & { name: string; tokens: number }) {
+export function RemoveUserDialog({ name, tokens, onChanged, onClose }: DialogProps & { name: string; tokens: number }) {
   const remove = async (): Promise<void> => {
     await change(`The user ${name} is removed.`, 'DELETE', pathOf(name))
     onClose()
@@ -225,7 +217,7 @@ export function RemoveUserDialog({
 }
 
 /** The secret exists only in the state of this dialog. */
-export function TokenDialog({ users, onChanged, onClose }: UserDialogProps & { users: readonly UserJson[] }) {
+export function TokenDialog({ users, onChanged, onClose }: DialogProps & { users: readonly UserJson[] }) {
   const [user, setUser] = useState(currentUser()!.name)
   const [description, setDescription] = useState('')
   const [secret, setSecret] = useState<string>()
@@ -245,9 +237,7 @@ export function TokenDialog({ users, onChanged, onClose }: UserDialogProps & { u
   if (secret !== undefined) return <SecretDialog user={user} secret={secret} onClose={onClose} />
   return (
     <Dialog title="New token" submitLabel="Create token" onSubmit={create} onClose={onClose}>
-      <Field label="Description" hint="What the token is for.">
-        <input value={description} onInput={({ currentTarget }) => setDescription(currentTarget.value)} />
-      </Field>
+      <TextField label="Description" hint="What the token is for." value={description} onText={setDescription} />
       <Field label="User">
         <select value={user} onChange={({ currentTarget }) => setUser(currentTarget.value)}>
           {users.map(({ name }) => (
@@ -287,7 +277,7 @@ function SecretDialog({ user, secret, onClose }: { user: string; secret: string;
   )
 }
 
-export function RevokeDialog({ token, onChanged, onClose }: UserDialogProps & { token: TokenJson }) {
+export function RevokeDialog({ token, onChanged, onClose }: DialogProps & { token: TokenJson }) {
   const revoke = async (): Promise<void> => {
     await change('The token is revoked.', 'DELETE', `/v1/tokens/${token.id}`)
     onClose()
