@@ -1,11 +1,11 @@
 /** What must hold for every topology. The decoder (topology-codec.ts) rejects any other. */
-import { type Infer, problemOf } from '../../base/shape.ts'
+import { problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import { defaultBucketName } from '../names.ts'
 import { combinationProblem } from './buckets.ts'
 import { replicaCountsOf, siteLookupOf } from './sites.ts'
 import { compareMembers, isChanging, placedMembers, type Topology } from './topology.ts'
-import { nodeShape, topologyShape } from './topology-shapes.ts'
+import { topologyShape } from './topology-shapes.ts'
 import { userProblems } from './users.ts'
 
 /** Returns the violations in a topology; empty if it is valid. */
@@ -22,11 +22,6 @@ export function invariantsOf(topology: Topology): readonly string[] {
   problems.push(...userProblems(topology))
   checkPartitions(topology, problems)
   return problems
-}
-
-/** Returns what is wrong with a member's own fields, or undefined. */
-export function memberProblem(member: Infer<typeof nodeShape>): string | undefined {
-  return problemOf(nodeShape, member)
 }
 
 function checkMembers({ members, voters, epoch, home }: Topology, problems: string[]): void {

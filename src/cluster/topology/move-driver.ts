@@ -77,7 +77,8 @@ export class MoveDriver {
   readonly #options: MoveDriverOptions
   readonly #parameters: MoveParameters
   readonly #reported = new Map<string, MoveProgress>()
-  readonly #batchSize = new BatchSize()
+  /** Replaced when nothing is left to move, or another node drives. The next moves may be very different. */
+  #batchSize = new BatchSize()
   #nextRequestMs = 0
   /** Whether some node has made progress since the moves were last examined. */
   #hasProgress = false
@@ -142,7 +143,7 @@ export class MoveDriver {
     const topology = this.#options.topology()
     if (topology === undefined || topology.voters.find((voter) => voter === nodeId || isAlive(voter)) !== nodeId) {
       this.#reported.clear()
-      this.#batchSize.forget()
+      this.#batchSize = new BatchSize()
       return
     }
     const moving = unsettledOf(topology)
@@ -198,7 +199,7 @@ export class MoveDriver {
 
   /** Completes joins and removals once nothing is left to move for them. */
   #finish(topology: Topology): void {
-    this.#batchSize.forget()
+    this.#batchSize = new BatchSize()
     if (topology.members.some(({ state }) => state !== 'normal')) this.#change(finish)
   }
 
@@ -321,15 +322,5 @@ class BatchSize {
     const isKnown = beganMs !== undefined && !canRollBack(stage)
     this.#next = isKnown ? sizeAfter(partitions, hasCopiedMuch ? nowMs - beganMs : 0) : Limits.movingPartitionsMin
     return this.#next
-  }
-
-  /**
-   * Called when nothing is left to move, or another node drives. The next moves may be very
-   * different.
-   */
-  forget(): void {
-    this.#next = Limits.movingPartitionsMin
-    this.#isBetween = false
-    this.#underWay = undefined
   }
 }

@@ -94,10 +94,6 @@ export class Proposer<Value> {
     this.#counter = counter
   }
 
-  get isDecided(): boolean {
-    return this.#phase === 'decided'
-  }
-
   /** The decided value, or undefined. */
   get decision(): Value | undefined {
     return this.#phase === 'decided' ? this.#value : undefined

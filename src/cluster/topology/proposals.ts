@@ -174,7 +174,7 @@ export class Proposals {
     const hadRequest = proposer.request !== undefined
     if (proposer.receive(acceptor, response)) {
       proposal.resends = 0
-      if (proposer.isDecided) this.#options.decided(proposer.decision!)
+      if (proposer.decision !== undefined) this.#options.decided(proposer.decision)
       else this.#sendRequest(proposal)
     } else if (hadRequest && proposer.request === undefined) {
       proposal.nextMs = nowMs + this.#jittered(backoffDelay(this.#options.parameters.backoffMs, proposal.rejections))
@@ -245,7 +245,7 @@ export class Proposals {
     const { proposer, resends } = proposal
     const { resendMs, resendsMax } = this.#options.parameters
     // The value was decided, but storing it failed. Try again.
-    if (proposer.isDecided) return this.#options.decided(proposer.decision!)
+    if (proposer.decision !== undefined) return this.#options.decided(proposer.decision)
     if (proposer.request === undefined || resends >= resendsMax) return this.#begin(proposal)
     proposal.resends++
     proposal.nextMs = this.#nowMs + this.#jittered(resendMs)

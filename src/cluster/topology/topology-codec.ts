@@ -18,12 +18,13 @@
  */
 
 import * as v from 'valibot'
-import { ByteReader, ByteWriter, copyOf, isSameBytes } from '../../base/bytes.ts'
+import { copyOf, isSameBytes } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
 import { idOf } from '../../base/ids.ts'
 import { bytes as binary, hex64, type Infer, isEqual, u32 } from '../../base/shape.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { Limits } from '../../config.ts'
+import { VarintReader, VarintWriter } from '../../versions/merging/varint.ts'
 import { invariantsOf } from './invariants.ts'
 import { isSameList, type PartitionState, stages, type Topology, type TopologyMember, withSpans } from './topology.ts'
 import { topologyShape } from './topology-shapes.ts'
@@ -75,7 +76,7 @@ function formOf(topology: Topology): Form {
 
 function bytesOf(topology: Topology): Uint8Array {
   const { members, partitions } = topology
-  const writer = new ByteWriter(9 * partitions.length)
+  const writer = new VarintWriter(9 * partitions.length)
   const memberIndexes = memberIndexesOf(members)
   for (const partition of partitions) writePartition(writer, partition, memberIndexes)
   return wholeCodec.encode({ ...topology, partitions: writer.written })
@@ -88,7 +89,7 @@ export function decodeTopology(bytes: Uint8Array): Topology | undefined {
   if (known !== undefined) return known
   const whole = wholeCodec.decode(bytes)
   if (whole === undefined) return undefined
-  const reader = new ByteReader(whole.partitions)
+  const reader = new VarintReader(whole.partitions)
   const partitions: PartitionState[] = []
   while (reader.remaining > 0) {
     const partition = readPartition(reader, whole.members)
@@ -125,7 +126,7 @@ export function digestOfBytes(bytes: Uint8Array): string {
 export function encodeDelta(before: Topology, beforeDigest: string, after: Topology, afterDigest: string): Uint8Array {
   const names = Object.keys(topologyShape.entries) as (keyof typeof topologyShape.entries)[]
   const changed = names.filter((name) => !isEqual(topologyShape.entries[name], before[name], after[name]))
-  const writer = new ByteWriter()
+  const writer = new VarintWriter()
   const memberIndexes = memberIndexesOf(after.members)
   for (const [index, partition] of after.partitions.entries()) {
     if (isSamePartition(partition, before.partitions[index]!)) continue
@@ -156,7 +157,7 @@ export function applyDelta(before: Topology, beforeDigest: string, bytes: Uint8A
   const partitions = [...before.partitions]
   // The decoder returns no field with the value undefined.
   const after = { ...before, ...(delta.fields as Partial<Infer<typeof topologyShape>>), partitions }
-  const reader = new ByteReader(delta.partitions)
+  const reader = new VarintReader(delta.partitions)
   while (reader.remaining > 0) {
     const index = reader.u16()
     const partition = readPartition(reader, after.members)
@@ -188,7 +189,7 @@ function memberIndexesOf(members: readonly TopologyMember[]): ReadonlyMap<string
 }
 
 function writePartition(
-  writer: ByteWriter,
+  writer: VarintWriter,
   partition: PartitionState,
   memberIndexes: ReadonlyMap<string, number>,
 ): void {
@@ -199,24 +200,28 @@ function writePartition(
   writeReplicas(writer, old, memberIndexes)
   if (more !== 0) writer.u8(more)
   writeReplicas(writer, added, memberIndexes)
-  writeVarint(writer, since)
-  writeVarint(writer, since - minEpoch)
+  writer.uint(since)
+  writer.uint(since - minEpoch)
 }
 
-function readPartition(reader: ByteReader, members: readonly TopologyMember[]): PartitionState | undefined {
+function readPartition(reader: VarintReader, members: readonly TopologyMember[]): PartitionState | undefined {
   const bits = reader.u8()
   const stage = stages[bits & stageBits]
   const old = readReplicas(reader, (bits >>> lengthShift) & lengthBits, members)
   const more = bits & hasMoreBit ? reader.u8() : 0
   const added = more & lengthBits ? readReplicas(reader, more & lengthBits, members) : old
-  const since = readVarint(reader)
-  const minEpoch = since - readVarint(reader)
+  const since = reader.uint()
+  const minEpoch = since - reader.uint()
   if (reader.failed || stage === undefined || old === undefined || added === undefined) return undefined
   const partition = { stage, old, new: added, since, minEpoch }
   return more > lengthBits ? withSpans(partition, (more & oldSpansBit) !== 0, (more & newSpansBit) !== 0) : partition
 }
 
-function writeReplicas(writer: ByteWriter, list: readonly string[], memberIndexes: ReadonlyMap<string, number>): void {
+function writeReplicas(
+  writer: VarintWriter,
+  list: readonly string[],
+  memberIndexes: ReadonlyMap<string, number>,
+): void {
   for (const nodeId of list) {
     if (memberIndexes.size > 256) writer.u16(memberIndexes.get(nodeId)!)
     else writer.u8(memberIndexes.get(nodeId)!)
@@ -224,7 +229,7 @@ function writeReplicas(writer: ByteWriter, list: readonly string[], memberIndexe
 }
 
 function readReplicas(
-  reader: ByteReader,
+  reader: VarintReader,
   length: number,
   members: readonly TopologyMember[],
 ): readonly string[] | undefined {
@@ -247,24 +252,4 @@ function isSamePartition(a: PartitionState, b: PartitionState): boolean {
     isSameList(a.old, b.old) &&
     isSameList(a.new, b.new)
   )
-}
-
-function writeVarint(writer: ByteWriter, value: number): void {
-  let left = value
-  for (; left >= 0x80; left = Math.floor(left / 0x80)) writer.u8((left % 0x80) | 0x80)
-  writer.u8(left)
-}
-
-/**
- * Reads a u32 of at most five bytes. If the varint is longer, its remaining bytes stay unread, and
- * the decoded topology fails validation.
- */
-function readVarint(reader: ByteReader): number {
-  let value = 0
-  for (let factor = 1; factor <= 0x80 ** 4; factor *= 0x80) {
-    const byte = reader.u8()
-    value += (byte & 0x7f) * factor
-    if (byte < 0x80) break
-  }
-  return value
 }

@@ -248,8 +248,7 @@ export class TopologyLog {
 
   /** Proposes a change after those that already wait. `done` is called once. */
   change(apply: TopologyChange, done: ChangeDone, whyHopeless?: WhyHopeless): void {
-    if (this.#topology === undefined)
-      return done(failed('NOT_READY', 'Cannot change the cluster: this node has not joined'))
+    if (this.#topology === undefined) return done(notJoined())
     this.#proposals.add(apply, done, this.#nowMs, whyHopeless)
   }
 
@@ -258,8 +257,7 @@ export class TopologyLog {
    * permanently lost. Any epoch that they still decide is discarded.
    */
   force(apply: TopologyChange, done: ChangeDone): void {
-    if (this.#topology === undefined)
-      return done(failed('NOT_READY', 'Cannot change the cluster: this node has not joined'))
+    if (this.#topology === undefined) return done(notJoined())
     const topology = this.#topology
     // This node votes alone until the others have recorded their acceptor ids again. The recorded
     // acceptors may all have lost their votes.
@@ -571,3 +569,5 @@ function rememberedAcceptor({ stored, directoryId = '' }: TopologyLogOptions): s
   const acceptor = acceptorCodec.decodeRow('topology/acceptor', stored.acceptor)
   return acceptor?.directoryId === directoryId ? acceptor.id : undefined
 }
+
+const notJoined = () => failed('NOT_READY', 'Cannot change the cluster: this node has not joined')

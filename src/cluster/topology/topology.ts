@@ -25,7 +25,7 @@
  *
  * Topologies are immutable, and share the parts that they have in common.
  */
-import { SunwiseError } from '../../base/errors.ts'
+import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import type { Infer } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import { placeReplicas } from './placement.ts'
@@ -258,23 +258,18 @@ export function isRefusal(outcome: object): outcome is TopologyRefusal {
 
 /** Converts a refusal to the client's error. */
 export function errorOfRefusal({ refused, why }: TopologyRefusal): SunwiseError {
-  const extra = { refused }
-  switch (refused) {
-    case 'BAD_BUCKET':
-    case 'BAD_USER':
-    case 'TOO_MANY_BUCKETS':
-      return new SunwiseError(refused, why)
-    case 'BUCKET_UNKNOWN':
-      return new SunwiseError('BUCKET_NOT_FOUND', why)
-    case 'USER_UNKNOWN':
-      return new SunwiseError('USER_NOT_FOUND', why)
-    case 'TOKEN_UNKNOWN':
-      return new SunwiseError('TOKEN_NOT_FOUND', why)
-    case 'CREDENTIALS_INVALID':
-      return new SunwiseError('UNAUTHENTICATED', why)
-    case 'RIGHTS_LOST':
-      return new SunwiseError('FORBIDDEN', why)
-    default:
-      return new SunwiseError('CONFLICT', why, { extra })
-  }
+  const code = errorCodes[refused]
+  return code === undefined ? new SunwiseError('CONFLICT', why, { extra: { refused } }) : new SunwiseError(code, why)
+}
+
+/** The refusals that are no `CONFLICT`. */
+const errorCodes: Readonly<Partial<Record<RefusalCode, ErrorCode>>> = {
+  BAD_BUCKET: 'BAD_BUCKET',
+  BAD_USER: 'BAD_USER',
+  TOO_MANY_BUCKETS: 'TOO_MANY_BUCKETS',
+  BUCKET_UNKNOWN: 'BUCKET_NOT_FOUND',
+  USER_UNKNOWN: 'USER_NOT_FOUND',
+  TOKEN_UNKNOWN: 'TOKEN_NOT_FOUND',
+  CREDENTIALS_INVALID: 'UNAUTHENTICATED',
+  RIGHTS_LOST: 'FORBIDDEN',
 }

@@ -6,11 +6,12 @@
  * A change of members moves no data. It plans the moves, and moves.ts carries them out. If members
  * join or leave during moves, the plan is updated when the moves have ended.
  */
+
 import { assert } from '../../base/assert.ts'
+import { problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import { defaultSiteName } from '../names.ts'
 import { levelAbove, withBuiltInBuckets } from './buckets.ts'
-import { memberProblem } from './invariants.ts'
 import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
 import { canSpan, everySite, groupsIn, siteLookupOf, siteNamesOf } from './sites.ts'
@@ -31,6 +32,7 @@ import {
   votersOf,
   withSpans,
 } from './topology.ts'
+import { nodeShape } from './topology-shapes.ts'
 
 export type NewMember = {
   readonly nodeId: string
@@ -77,7 +79,7 @@ export function create(creation: Creation): Topology | TopologyRefusal {
   )
   const epoch = 1
   const member = memberOf(creation.member, epoch, undefined)
-  const problem = memberProblem(member)
+  const problem = problemOf(nodeShape, member)
   if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot create a cluster with invalid node ${problem}`)
   const founder: TopologyMember = { ...member, state: 'normal' }
   const list = [member.nodeId]
@@ -212,7 +214,7 @@ function joined(
     return refusal('MEMBER_LEAVING', `Cannot let ${joiner.nodeId} join: it has not yet left`)
   if (present !== undefined) return refusal('MEMBER_EXISTS', `Cannot let ${joiner.nodeId} join: it is already a member`)
   const member = memberOf(joiner, topology.epoch + 1, replaces)
-  const problem = memberProblem(member)
+  const problem = problemOf(nodeShape, member)
   if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot let a node join with invalid ${problem}`)
   const leaver = members.find(({ nodeId }) => nodeId === replaces)
   if (leaver !== undefined && leaver.site !== member.site)
@@ -270,7 +272,7 @@ function adjusted(members: Members, change: MemberChange & { readonly type: 'adj
   const after = { ...member, ...(name === undefined ? {} : { name }), weight, zone, address }
   const taken = nameTaken(members, after)
   if (taken !== undefined) return taken
-  const problem = memberProblem(after)
+  const problem = problemOf(nodeShape, after)
   if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot change ${change.nodeId}: invalid ${problem}`)
   return members.map((other) => (other === member ? after : other))
 }

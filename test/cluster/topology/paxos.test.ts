@@ -63,13 +63,13 @@ function run(
     }
     const proposer = proposers.get(flight.to)!
     if (!proposer.receive(flight.from, flight.response)) return
-    if (proposer.isDecided) decisions.add(proposer.decision!)
+    if (proposer.decision !== undefined) decisions.add(proposer.decision)
     else send(flight.to, proposer.request!)
   }
   for (let step = 0; step < 400; step++) {
     const name = random.pick([...proposers.keys()])
     const proposer = proposers.get(name)!
-    if (!proposer.isDecided && random.chance(1, 12)) send(name, proposer.begin())
+    if (proposer.decision === undefined && random.chance(1, 12)) send(name, proposer.begin())
     // A restarted proposer remembers only its counter, so that it never reuses a ballot.
     if (random.chance(1, 60)) {
       proposers.set(name, new Proposer<string>(name, isMajority, `second value of ${name}, ${step}`, proposer.counter))
@@ -79,12 +79,12 @@ function run(
   // Without faults, each proposer in turn reaches the same decision.
   flights.length = 0
   for (const [name, proposer] of proposers) {
-    for (let tries = 0; !proposer.isDecided; tries++) {
+    for (let tries = 0; proposer.decision === undefined; tries++) {
       assert.ok(tries < 4, `${name} reaches a decision (seed ${seed})`)
       send(name, proposer.begin())
       while (flights.length > 0) deliver(false)
     }
-    decisions.add(proposer.decision!)
+    decisions.add(proposer.decision)
   }
   return { decisions, deliveries }
 }
