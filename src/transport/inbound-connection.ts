@@ -114,7 +114,7 @@ export class InboundConnection {
     // A refused connection may still be open to deliver the reason. It has been counted already.
     if (problem !== undefined && !this.#isEnded) {
       this.#context.counters.count('in', problem)
-      if (problem !== 'replaced') this.#context.warn(this.peer?.address ?? this.#remote(), problem)
+      if (problem !== 'replaced') this.#context.warn(this.peer?.address ?? `${this.#socket.remoteAddress}`, problem)
     }
     this.#end()
     this.#socket.destroy()
@@ -199,7 +199,7 @@ export class InboundConnection {
   #refuse(reason: HandshakeRefusal, more?: string, isSelf = false): void {
     const { counters, warn, versions } = this.#context
     counters.count('in', reason)
-    if (!isSelf) warn(this.#remote(), reason, more)
+    if (!isSelf) warn(`${this.#socket.remoteAddress}`, reason, more)
     this.#end()
     const frame = encodeFrame(0, FrameType.refused, encodeRefused({ reason, versions }))
     this.#socket.end(frame)
@@ -213,9 +213,5 @@ export class InboundConnection {
     this.#context.counters.framesSent++
     this.#context.counters.bytesSent += frame.length
     this.#socket.write(frame)
-  }
-
-  #remote(): string {
-    return `${this.#socket.remoteAddress}`
   }
 }

@@ -29,7 +29,7 @@
 
 import type { Socket } from 'node:net'
 import { backoffDelay } from '../base/backoff.ts'
-import { plainBytes, putU32, u32At } from '../base/bytes.ts'
+import { plainBytes, u32At, u32Bytes } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
 import type { Priority } from '../env.ts'
 import { encodeFrame, FrameDecoder, type FrameFault, FrameType, responseBytesMax } from './frame.ts'
@@ -62,7 +62,6 @@ export class OutboundConnection {
   #state: 'down' | 'dialing' | 'greeting' | 'up' | 'leaving' = 'down'
   #socket: Socket | undefined
   #decoder: FrameDecoder
-  #version = 0
   /** Time at which the current state began, and time at which the link last came up. */
   #sinceMs = 0
   #upMs = 0
@@ -120,7 +119,7 @@ export class OutboundConnection {
 
   /** Negotiated protocol version. Undefined while the link is not up. */
   get version(): number | undefined {
-    return this.#state === 'up' ? this.#version : undefined
+    return this.#state === 'up' ? this.#decoder.version : undefined
   }
 
   get queueBytes(): number {
@@ -131,15 +130,11 @@ export class OutboundConnection {
   send(message: Uint8Array): boolean {
     const { counters } = this.#context
     if (this.#priority === 'probe') this.#dropIfStalled()
-    if (this.#state === 'down' && !this.#begin()) {
+    if ((this.#state === 'down' && !this.#begin()) || !this.#queue.push(message)) {
       counters.messagesRefused++
       return false
     }
     const nowMs = this.#context.nowMs()
-    if (!this.#queue.push(message)) {
-      counters.messagesRefused++
-      return false
-    }
     this.usedMs = nowMs
     this.#unheardSinceMs = Math.min(this.#unheardSinceMs, nowMs)
     counters.messagesSent++
@@ -305,7 +300,6 @@ export class OutboundConnection {
     const nowMs = this.#context.nowMs()
     this.#state = 'up'
     this.#isPeerStateUnknown = false
-    this.#version = version
     this.#decoder.version = version
     this.#decoder.payloadBytesMax = responseBytesMax
     this.peerNodeId = welcome.nodeId
@@ -350,9 +344,7 @@ export class OutboundConnection {
     const ping = { sequence: ++this.#pings, atMs: nowMs, isWritten: false }
     this.#ping = ping
     this.#pingDueMs = this.#priority === 'probe' ? Number.POSITIVE_INFINITY : nowMs + Limits.peerPingMs
-    const payload = new Uint8Array(4)
-    putU32(payload, 0, ping.sequence)
-    this.#write(encodeFrame(this.#version, FrameType.ping, payload), () => {
+    this.#write(encodeFrame(this.#decoder.version, FrameType.ping, u32Bytes(ping.sequence)), () => {
       ping.isWritten = true
     })
   }
@@ -372,7 +364,7 @@ export class OutboundConnection {
   #flush(): void {
     if (this.#queue.isWriting) return
     if (this.#isOutdated && !this.#queue.isWithinMessage) return this.#leave()
-    const frame = this.#queue.take(this.#version)
+    const frame = this.#queue.take(this.#decoder.version)
     if (frame === undefined) return
     this.#write(frame, () => {
       this.#queue.written()

@@ -4,7 +4,8 @@
  * they exchange anything else. Without certificates, connections are neither encrypted nor
  * authenticated.
  */
-import { connect, createServer, type LookupFunction, type Server, Socket } from 'node:net'
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type LookupFunction, type Server, Socket } from 'node:net'
 import {
   connect as connectSecurely,
   createServer as createSecureServer,
@@ -43,18 +44,12 @@ export class PeerSockets {
   }
 
   /** Resolves to the port. Rejects with an error of `bindErrorOf`. */
-  listen(host: string, port: number): Promise<number> {
-    const server = this.#makeServer()
-    return new Promise((resolve, reject) => {
-      server.once('error', (error) => reject(bindErrorOf(host, port, error)))
-      server.listen({ host, port, exclusive: true }, () => {
-        server.removeAllListeners('error')
-        server.on('error', () => {})
-        this.#server = server
-        const bound = server.address()
-        resolve(typeof bound === 'object' && bound !== null ? bound.port : port)
-      })
-    })
+  async listen(host: string, port: number): Promise<number> {
+    const server = this.#makeServer().listen({ host, port, exclusive: true })
+    await once(server, 'listening').catch((error) => Promise.reject(bindErrorOf(host, port, error)))
+    server.on('error', () => {})
+    this.#server = server
+    return (server.address() as AddressInfo).port
   }
 
   /**

@@ -60,17 +60,6 @@ export type PeerTransportOptions = Partial<Pick<PeerContext, 'returned' | 'lost'
   readonly logger: Logger
 }
 
-/** State of the bulk connection to one address. */
-export type PeerStatus = {
-  readonly address: string
-  readonly nodeId: string | undefined
-  readonly isConnected: boolean
-  /** Protocol version. Undefined while not connected. */
-  readonly version: number | undefined
-  readonly queueBytes: number
-  readonly roundTripMs: number | undefined
-}
-
 const linksMax = { bulk: Limits.peerAddressesMax, probe: Limits.peerProbeConnectionsOutMax } as const
 const inboundMax = { bulk: Limits.peerConnectionsMax, probe: Limits.peerProbeConnectionsInMax } as const
 
@@ -194,23 +183,16 @@ export class PeerTransport implements Network {
   }
 
   /** Returns the state of all addresses that this node sends bulk messages to. */
-  peers(): PeerStatus[] {
-    return [...this.#links.bulk.values()].map((link) => ({
-      address: link.address,
-      nodeId: link.peerNodeId,
-      isConnected: link.isUp,
-      version: link.version,
-      queueBytes: link.queueBytes,
-      roundTripMs: link.roundTripMs,
-    }))
+  peers(): readonly OutboundConnection[] {
+    return [...this.#links.bulk.values()]
   }
 
   /** Returns counters of the traffic with other nodes. */
   traffic(): PeerTraffic {
     const peers = this.peers()
-    const connected = peers.filter(({ isConnected }) => isConnected).length
+    const connected = peers.filter(({ isUp }) => isUp).length
     const queueBytes = peers.reduce((sum, peer) => sum + peer.queueBytes, 0)
-    return { connected, queueBytes, counters: this.counters, certificateExpiryMs: this.certificateExpiryMs }
+    return { connected, queueBytes, counters: this.counters, certificateExpiryMs: this.#certificates?.expiry.getTime() }
   }
 
   /**
@@ -230,11 +212,6 @@ export class PeerTransport implements Network {
       if (link === undefined) resolve(false)
       else link.findDuplicateNode(resolve)
     })
-  }
-
-  /** When the certificate in use expires, if there is one. */
-  get certificateExpiryMs(): number | undefined {
-    return this.#certificates?.expiry.getTime()
   }
 
   /** Checks timeouts of connections and renews certificates. Called by a timer. */

@@ -167,11 +167,8 @@ export class SendQueue {
   }
 
   #bufferFor(bytes: number): Uint8Array {
-    let open = this.#open
-    if (open === undefined) {
-      open = this.#spare ?? new Uint8Array(bufferBytesMin)
-      this.#spare = undefined
-    }
+    let open = this.#open ?? this.#spare ?? new Uint8Array(bufferBytesMin)
+    if (open === this.#spare) this.#spare = undefined
     if (this.#end + bytes > open.length) {
       const grown = new Uint8Array(Math.min(this.#limits.frameBytesMax, Math.max(2 * open.length, this.#end + bytes)))
       grown.set(open.subarray(0, this.#end))

@@ -214,7 +214,7 @@ test('PeerTransport reloads certificates without a restart and loses no messages
   for (const node of [1, 2]) write(node, second, [second])
   await poll('one authority')
   assert.deepEqual(heard, sent)
-  await until('their connection has ended', () => !leaver.transport.peers()[0]!.isConnected)
+  await until('their connection has ended', () => !leaver.transport.peers()[0]!.isUp)
   await until('who has an old one is turned away', () => {
     clock.advance(100)
     leaver.transport.send(address, textOf('still here?'), 'bulk')

@@ -65,7 +65,7 @@ test('PeerTransport: a peer that stops reading uses bounded memory and is declar
   })
   const address = await listening(t, server)
   a.transport.send(address, textOf('x'), 'bulk')
-  await until('it is connected', () => a.transport.peers()[0]!.isConnected)
+  await until('it is connected', () => a.transport.peers()[0]!.isUp)
   const bytes = new Uint8Array(1_000_000)
   const before = bufferBytes()
   let refused = 0

@@ -138,14 +138,14 @@ test('PeerTransport: pings measure the round trip, and an idle connection is clo
   const clock = new SimClock()
   const [a, b] = await pair(t, [{ clock }, {}])
   a.transport.send(b.transport.address, textOf('x'), 'bulk')
-  await until('it is connected', () => a.transport.peers()[0]!.isConnected)
+  await until('it is connected', () => a.transport.peers()[0]!.isUp)
   a.transport.tick()
   clock.advance(7)
   await until('the response has come', () => a.transport.peers()[0]!.roundTripMs !== undefined)
   assert.ok(a.transport.peers()[0]!.roundTripMs! <= 7)
   clock.advance(Limits.peerIdleMs + 1)
   a.transport.tick()
-  await until('it is closed', () => !a.transport.peers()[0]!.isConnected)
+  await until('it is closed', () => !a.transport.peers()[0]!.isUp)
 })
 
 test('PeerTransport: invalid bytes close their connection and leave others open', async (t) => {

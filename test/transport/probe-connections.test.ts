@@ -199,5 +199,5 @@ test('Probe priority: at the limit of incoming connections, the least recently u
   await until('the next oldest is closed', peers[1]!.closed)
   assert.equal(peers.filter(({ closed }) => closed()).length, 1)
   assert.equal(a.transport.counters.connects, 2, 'The dialer must not reconnect without a message')
-  assert.ok(a.transport.peers()[0]!.isConnected, 'The bulk connection must stay open')
+  assert.ok(a.transport.peers()[0]!.isUp, 'The bulk connection must stay open')
 })
