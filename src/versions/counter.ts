@@ -10,6 +10,7 @@
  * With `,safe` the total must also be exact as a JavaScript number. A caller that returns numbers
  * could not report a larger one.
  */
+import { keyText } from '../base/bytes.ts'
 import type { ErrorCode } from '../base/errors.ts'
 
 export const safeSuffix = ',safe'
@@ -60,9 +61,7 @@ function bytesOf(text: string): Uint8Array {
 }
 
 function textOf(bytes: Uint8Array): string {
-  let text = ''
-  if (bytes.length <= bytesMax) for (const byte of bytes) text += String.fromCharCode(byte)
-  return text
+  return bytes.length <= bytesMax ? keyText(bytes) : ''
 }
 
 /** Returns undefined if a value is not a counter. A missing one counts as 0. */

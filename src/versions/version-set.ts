@@ -336,32 +336,23 @@ export function returnedToWriter(set: VersionSet, written: Version | undefined, 
  * of each that the other has not seen. Sets may arrive late, twice and in any order.
  */
 export function join(a: VersionSet, b: VersionSet): VersionSet {
-  return joinSets(a, b, undefined)
+  return joinWithDotSet(a, b)
 }
 
 /**
- * Merges `incoming` into what this replica holds, using the dot set of the key's partition. If the
+ * Merges an incoming set `b` into the local set `a`, using the dot set of the key's partition. If the
  * dot set covers the dot of an incoming version that is not held, the version was here and has been
  * replaced or deleted since. This holds even if nothing else is left of the key. Such a version is
  * dropped, so that late hints, replays and restored backups cannot bring it back.
  *
- * `dotSet` must not contain the dots of `incoming` yet. The result may have no versions at all. If
- * `local` had none either, there is nothing to store.
+ * `dotSet` must not contain the dots of `b` yet. The result may have no versions at all. If
+ * `a` had none either, there is nothing to store.
  *
- * `theirDotSet` is the dot set that the other replica had before it sent `incoming`. A dot that it
- * covers and `incoming` lacks was replaced or deleted there. So it is dropped here, too, even if the
+ * `theirDotSet` is the dot set that the other replica had before it sent `b`. A dot that it
+ * covers and `b` lacks was replaced or deleted there. So it is dropped here, too, even if the
  * other replica has nothing left of the key.
  */
-export function joinWithDotSet(
-  local: VersionSet,
-  incoming: VersionSet,
-  dotSet: DotCover,
-  theirDotSet?: DotCover,
-): VersionSet {
-  return joinSets(local, incoming, dotSet, theirDotSet)
-}
-
-function joinSets(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, theirDotSet?: DotCover): VersionSet {
+export function joinWithDotSet(a: VersionSet, b: VersionSet, dotSet?: DotCover, theirDotSet?: DotCover): VersionSet {
   if (a === b) return a
   const unseen: Version[] = []
   const replaced: Version[] = []

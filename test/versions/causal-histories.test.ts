@@ -213,7 +213,7 @@ const bugs: readonly Bug[] = [
     change: {
       joinWithDotSet: (local, incoming, dotSet) => {
         const merged = joinWithDotSet(local, incoming, dotSet)
-        return { ...merged, versions: merged.versions.filter(({ actor, counter }) => !dotSet.covers(actor, counter)) }
+        return { ...merged, versions: merged.versions.filter(({ actor, counter }) => !dotSet?.covers(actor, counter)) }
       },
     },
     hasDotSets: true,
