@@ -10,7 +10,7 @@ import { stringContent, typeOf } from '../values.ts'
 import { WorkCost } from '../work.ts'
 import { setEdit, setPairsEdit, setWithExpiryEdit } from './edits.ts'
 import { isTimeForm, positiveExpiryOf, type TimeForm } from './expiry.ts'
-import { commandsOf } from './group.ts'
+import { type CommandEntry, commandsOf } from './group.ts'
 import { lcs } from './lcs.ts'
 
 function put(keyspace: Keyspace, key: string, text: string, expiresAtMs = keyspace.defaultExpiryMs): Reply {
@@ -125,6 +125,16 @@ const onPairs = { arity: -3, role: 'write', keys: keysOfPairs, syntax: 'key valu
 const onRange = { arity: 4, role: 'read', syntax: 'key start end', run: getRange } as const
 const expirySyntax = 'EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds'
 
+const setterWithTtl = (name: string, form: TimeForm, unit: string): CommandEntry => ({
+  name,
+  arity: 4,
+  role: 'write',
+  syntax: `key ${unit} value`,
+  summary: `Sets a key with a time to live in ${unit}.`,
+  run: (keyspace, args) => put(keyspace, args[1]!, args[3]!, positiveExpiryOf(keyspace, args, form, args[2]!)),
+  merging: setWithExpiryEdit,
+})
+
 export const stringCommands = commandsOf('string', [
   {
     name: 'get',
@@ -151,24 +161,8 @@ export const stringCommands = commandsOf('string', [
     summary: 'Sets a key that does not exist.',
     run: putNewPairs,
   },
-  {
-    name: 'setex',
-    arity: 4,
-    role: 'write',
-    syntax: 'key seconds value',
-    summary: 'Sets a key with a time to live in seconds.',
-    run: (keyspace, args) => put(keyspace, args[1]!, args[3]!, positiveExpiryOf(keyspace, args, 'ex', args[2]!)),
-    merging: setWithExpiryEdit,
-  },
-  {
-    name: 'psetex',
-    arity: 4,
-    role: 'write',
-    syntax: 'key milliseconds value',
-    summary: 'Sets a key with a time to live in milliseconds.',
-    run: (keyspace, args) => put(keyspace, args[1]!, args[3]!, positiveExpiryOf(keyspace, args, 'px', args[2]!)),
-    merging: setWithExpiryEdit,
-  },
+  setterWithTtl('setex', 'ex', 'seconds'),
+  setterWithTtl('psetex', 'px', 'milliseconds'),
   {
     name: 'getset',
     arity: 3,

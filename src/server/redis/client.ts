@@ -72,7 +72,7 @@ export type RedisClient = ScheduledConnection & {
   /** Makes messages wait until the reply to the running command is written. */
   holdMessages(): void
   /** Closes the connection after the reply to the running command. */
-  quit(): void
+  dismiss(): void
   /** Called when the connection closes, and by RESET. */
   readonly resets: Set<() => void>
 }

@@ -111,7 +111,7 @@ function kill(client: RedisClient, args: Args): Reply {
 function close(client: RedisClient, filters: readonly Filter[]): number {
   const found = [...client.server.clients].filter((other) => filters.every((passes) => passes(other)))
   for (const other of found) {
-    if (other === client) client.quit()
+    if (other === client) client.dismiss()
     else other.socket.destroy()
   }
   return found.length

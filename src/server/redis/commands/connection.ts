@@ -86,36 +86,33 @@ function reset(client: RedisClient): Reply {
 }
 
 function quit(client: RedisClient): Reply {
-  client.quit()
+  client.dismiss()
   return ok
 }
 
-const group = 'connection'
+const common = { group: 'connection', role: 'anyone', arity: -1, syntax: '' } as const
 
 export const connectionCommands: readonly ServerCommand[] = [
   {
+    ...common,
     name: 'hello',
-    group,
-    arity: -1,
-    role: 'anyone',
     syntax: '[protover [AUTH username password] [SETNAME name]]',
     summary: 'Chooses RESP2 or RESP3, and can log in.',
     inTransaction: 'refused',
     serve: hello,
   },
   {
+    ...common,
     name: 'auth',
-    group,
     arity: -2,
-    role: 'anyone',
     syntax: '[username] password',
     summary: 'Logs in. A token is a password without a user name, or with the name `default`.',
     inTransaction: 'refused',
     serve: auth,
   },
   {
+    ...common,
     name: 'select',
-    group,
     arity: 2,
     role: 'monitor',
     syntax: 'index',
@@ -123,18 +120,16 @@ export const connectionCommands: readonly ServerCommand[] = [
     serve: select,
   },
   {
+    ...common,
     name: 'ping',
-    group,
-    arity: -1,
-    role: 'anyone',
     syntax: '[message]',
     summary: 'Returns PONG, or the error LOADING while the node is not ready. It needs no login.',
     isForSubscribers: true,
     serve: ping,
   },
   {
+    ...common,
     name: 'echo',
-    group,
     arity: 2,
     role: 'monitor',
     syntax: 'message',
@@ -142,22 +137,17 @@ export const connectionCommands: readonly ServerCommand[] = [
     serve: (_client, args) => args[1]!,
   },
   {
+    ...common,
     name: 'quit',
-    group,
-    arity: -1,
-    role: 'anyone',
-    syntax: '',
     summary: 'Closes the connection.',
     inTransaction: 'runs',
     isForSubscribers: true,
     serve: quit,
   },
   {
+    ...common,
     name: 'reset',
-    group,
     arity: 1,
-    role: 'anyone',
-    syntax: '',
     summary: 'Returns the connection to its first state, and logs out.',
     inTransaction: 'runs',
     isForSubscribers: true,
