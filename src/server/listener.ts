@@ -3,6 +3,7 @@
  * connections (admission.ts), notices pauses of the thread, and drains at a stop. A protocol only
  * turns the bytes of a connection into requests.
  */
+import { once } from 'node:events'
 import { createServer, type Server, type Socket } from 'node:net'
 import type { Clock, Logger } from '../env.ts'
 import { bindErrorOf } from '../os/address.ts'
@@ -152,24 +153,19 @@ export class Listener {
     }
   }
 
-  #bind({ host, port, path, exclusive = false, reusePort = false }: ListenOptions): Promise<ListenAddress> {
+  async #bind({ host, port, path, exclusive = false, reusePort = false }: ListenOptions): Promise<ListenAddress> {
     const server = this.#server
-    return new Promise((resolve, reject) => {
-      server.once('error', reject)
-      server.listen(path === undefined ? { host, port, exclusive, reusePort } : { path }, () => {
-        server.removeListener('error', reject)
-        // Errors of a listening server, such as a lack of descriptors, affect only single
-        // connections.
-        server.on('error', (error) =>
-          this.#options.logger?.emit('node.error', { what: 'The listener reported an error', error: error.message }),
-        )
-        const address = server.address()
-        const bound = typeof address === 'object' && address !== null ? address : { address: host, port }
-        this.pauses.start()
-        this.#ticker = setInterval(() => this.#tick(), this.#tickMs).unref()
-        resolve({ host: bound.address, port: bound.port, reusePort })
-      })
-    })
+    server.listen(path === undefined ? { host, port, exclusive, reusePort } : { path })
+    await once(server, 'listening')
+    // Errors of a listening server, such as a lack of descriptors, affect only single connections.
+    server.on('error', (error) =>
+      this.#options.logger?.emit('node.error', { what: 'The listener reported an error', error: error.message }),
+    )
+    const address = server.address()
+    const bound = typeof address === 'object' && address !== null ? address : { address: host, port }
+    this.pauses.start()
+    this.#ticker = setInterval(() => this.#tick(), this.#tickMs).unref()
+    return { host: bound.address, port: bound.port, reusePort }
   }
 
   #tick(): void {

@@ -71,13 +71,18 @@ function elementsOf(
     return undefined
   })
   const mayCut = (random.u32() & 3) !== 0
-  for (let at = 0; at < body.length; ) {
-    const bytes = mayCut ? 1 + (random.u32() & 31) : body.length
-    const error = splitter.feed(Buffer.from(body.subarray(at, at + bytes)))
-    if (error !== undefined) return { elements, error }
-    at += bytes
+  try {
+    for (let at = 0; at < body.length; ) {
+      const bytes = mayCut ? 1 + (random.u32() & 31) : body.length
+      splitter.feed(Buffer.from(body.subarray(at, at + bytes)))
+      at += bytes
+    }
+    splitter.end()
+    return { elements, error: undefined }
+  } catch (thrown) {
+    if (thrown instanceof SunwiseError) return { elements, error: thrown }
+    throw thrown
   }
-  return { elements, error: splitter.end() }
 }
 
 const batch = [

@@ -23,6 +23,7 @@ import type { HttpContext } from './http-context.ts'
 import { slowClientsDetail } from './http-request.ts'
 import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
+import { readObjectBytes } from './list-page.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { problemOf, problemOfError, problemSchema } from './problem.ts'
 import { parametersOf } from './query.ts'
@@ -219,15 +220,16 @@ export function readOperations(request: NodeHttpRequest, form: 'array' | 'lines'
     chunk: (bytes) => elements.feed(bytes),
     fault: sink.fault,
     end() {
-      const error = elements.end()
-      if (error === undefined) sink.end()
-      else sink.fault(error)
+      try {
+        elements.end()
+      } catch (thrown) {
+        if (thrown instanceof SunwiseError) return sink.fault(thrown)
+        throw thrown
+      }
+      sink.end()
     },
   })
 }
-
-/** Approximate memory of a read's result, without its values. */
-const readObjectBytes = 1200
 
 /** Estimates the memory for the reads of a batch from the size of recent reads. */
 export function bytesExpected({ batchReadBytes }: HttpContext, operations: readonly TransactOperation[]): number {

@@ -109,27 +109,21 @@ export class JsonElements {
   }
 
   /**
-   * Processes the next chunk. Returns the error of the first refused element. Do not call it again
-   * after an error.
+   * Processes the next chunk. Do not call it again after an error.
+   * @throws SunwiseError for the first refused element
    */
-  feed(chunk: Buffer): SunwiseError | undefined {
-    return this.#parseAfter(() => this.#splitter.push(chunk))
+  feed(chunk: Buffer): void {
+    this.#splitter.push(chunk)
+    this.#parseRun()
   }
 
-  /** Ends the body. Returns an error if it is incomplete. */
-  end(): SunwiseError | undefined {
-    return this.#parseAfter(() => this.#splitter.end())
-  }
-
-  #parseAfter(split: () => void): SunwiseError | undefined {
-    try {
-      split()
-      this.#parseRun()
-      return undefined
-    } catch (thrown) {
-      if (thrown instanceof SunwiseError) return thrown
-      throw thrown
-    }
+  /**
+   * Ends the body.
+   * @throws SunwiseError if it is incomplete, or its last element is refused
+   */
+  end(): void {
+    this.#splitter.end()
+    this.#parseRun()
   }
 
   /**

@@ -14,7 +14,7 @@ import { keyMember, pushReceipt, readMembers, valueBytesOf } from './stored-valu
  * key and the value are counted separately.
  */
 const keyObjectBytes = 200
-const readObjectBytes = 1200
+export const readObjectBytes = 1200
 
 export function listedText(listed: ListResponseKey): string {
   return `{${keyMember(listed.key)}${listed.response === undefined ? '' : readMembers(listed.response)}}`

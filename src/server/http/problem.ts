@@ -76,16 +76,13 @@ export function problemOf(fields: ProblemFields): Record<string, unknown> {
   }
   if (fields.requestId !== undefined) problem['requestId'] = fields.requestId
   if (fields.target !== undefined) {
-    const questionMark = fields.target.indexOf('?')
-    const path = questionMark === -1 ? fields.target : fields.target.slice(0, questionMark)
+    const [path = ''] = fields.target.split('?', 1)
     // A client may send a token in place of its id.
     const shown = path.startsWith('/v1/tokens/') ? '/v1/tokens' : path
     problem['instance'] = shown.slice(0, instanceCharactersMax)
   }
-  if (fields.extra !== undefined) {
-    for (const [name, value] of Object.entries(fields.extra)) {
-      if (!Object.hasOwn(problem, name)) problem[name] = value instanceof Uint8Array ? encodeBase64Url(value) : value
-    }
+  for (const [name, value] of Object.entries(fields.extra ?? {})) {
+    if (!Object.hasOwn(problem, name)) problem[name] = value instanceof Uint8Array ? encodeBase64Url(value) : value
   }
   return problem
 }

@@ -18,8 +18,8 @@ import type { NodeHttpRequest } from './node-request.ts'
  * Receives a body. Either `end` or `fault` is called once, or neither if the client disconnects.
  */
 export type BodySink = {
-  /** Receives a chunk and owns its memory. Returns an error to stop reading. */
-  chunk(bytes: Buffer): SunwiseError | undefined
+  /** Receives a chunk and owns its memory. Throws a SunwiseError to refuse the body. */
+  chunk(bytes: Buffer): void
   end(): void
   /** The body was refused. The receiver has to send the error. */
   fault(error: SunwiseError): void
@@ -108,9 +108,9 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
       httpContext.arriving.add(arriving)
     }
     try {
-      const error = sink.chunk(chunk)
-      if (error !== undefined) stop(error)
+      sink.chunk(chunk)
     } catch (thrown) {
+      if (thrown instanceof SunwiseError) return stop(thrown)
       detach()
       request.crash(thrown)
     }
@@ -158,10 +158,7 @@ export function collectBody(
 ): void {
   const body = new ByteAccumulator(Math.max(0, announcedBytesOf(request)), true)
   readBody(request, bytesMax, tooLarge, {
-    chunk(bytes) {
-      body.add(bytes)
-      return undefined
-    },
+    chunk: (bytes) => body.add(bytes),
     end: () => take(body.take()),
     fault: (error) => request.fail(error),
   })

@@ -13,6 +13,8 @@ import { decodeBase64Url } from './base64.ts'
 const sunwiseName = /^(?:x-)?sunwise[-_]/i
 const conditionName = /^if(?:-|$)/i
 
+const joined = (list: string | undefined, item: string): string => (list === undefined ? item : `${list}, ${item}`)
+
 /** The header fields of one request. Missing ones are undefined. */
 export class RequestFields {
   host: string | undefined = undefined
@@ -66,70 +68,66 @@ export class RequestFields {
   #take(name: string, value: string): boolean {
     switch (name) {
       case 'host':
-        if (this.host !== undefined) this.repeated = name
-        this.host = value
+        this.host = this.#single(name, this.host, value)
         break
       case 'origin':
-        if (this.origin !== undefined) this.repeated = name
-        this.origin = value
+        this.origin = this.#single(name, this.origin, value)
         break
       case 'sec-fetch-site':
-        if (this.fetchSite !== undefined) this.repeated = name
-        this.fetchSite = value
+        this.fetchSite = this.#single(name, this.fetchSite, value)
         break
       case 'authorization':
-        if (this.authorization !== undefined) this.repeated = name
-        this.authorization = value
+        this.authorization = this.#single(name, this.authorization, value)
         break
       case 'accept':
-        this.accept = this.accept === undefined ? value : `${this.accept}, ${value}`
+        this.accept = joined(this.accept, value)
         break
       case 'prefer':
-        this.prefer = this.prefer === undefined ? value : `${this.prefer}, ${value}`
+        this.prefer = joined(this.prefer, value)
         break
       case 'expect':
         this.expect = value
         break
       case 'if-match':
-        this.ifMatch = this.ifMatch === undefined ? value : `${this.ifMatch}, ${value}`
+        this.ifMatch = joined(this.ifMatch, value)
         break
       case 'if-none-match':
-        this.ifNoneMatch = this.ifNoneMatch === undefined ? value : `${this.ifNoneMatch}, ${value}`
+        this.ifNoneMatch = joined(this.ifNoneMatch, value)
         break
       case 'content-type':
-        if (this.contentType !== undefined) this.repeated = name
-        this.contentType = value
+        this.contentType = this.#single(name, this.contentType, value)
         break
       case 'content-range':
         this.contentRange = value
         break
       case 'content-length':
-        if (this.contentLength !== undefined) this.repeated = name
-        this.contentLength = value
+        this.contentLength = this.#single(name, this.contentLength, value)
         break
       case 'content-encoding':
-        this.contentEncoding = this.contentEncoding === undefined ? value : `${this.contentEncoding}, ${value}`
+        this.contentEncoding = joined(this.contentEncoding, value)
         break
       case 'transfer-encoding':
-        if (this.transferEncoding !== undefined) this.repeated = name
-        this.transferEncoding = value
+        this.transferEncoding = this.#single(name, this.transferEncoding, value)
         break
       case 'sunwise-context':
-        if (this.context !== undefined) this.repeated = name
-        this.context = value
+        this.context = this.#single(name, this.context, value)
         break
       case 'sunwise-quorum':
-        if (this.quorum !== undefined) this.repeated = name
-        this.quorum = value
+        this.quorum = this.#single(name, this.quorum, value)
         break
       case 'idempotency-key':
-        if (this.idempotencyKey !== undefined) this.repeated = name
-        this.idempotencyKey = value
+        this.idempotencyKey = this.#single(name, this.idempotencyKey, value)
         break
       default:
         return false
     }
     return true
+  }
+
+  /** Returns the value of a field that may occur only once, and records a repetition. */
+  #single(name: string, earlier: string | undefined, value: string): string {
+    if (earlier !== undefined) this.repeated = name
+    return value
   }
 }
 

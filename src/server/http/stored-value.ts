@@ -18,10 +18,6 @@ export const octetStream = 'application/octet-stream'
  * bytes.
  */
 export function pushContentType(headers: string[], contentType: string): void {
-  if (contentType === octetStream) {
-    headers.push('Content-Type', octetStream, 'X-Content-Type-Options', 'nosniff')
-    return
-  }
   const safe = contentType.length > 0 && isHeaderText(contentType) ? contentType : octetStream
   headers.push('Content-Type', safe, 'X-Content-Type-Options', 'nosniff')
   if (!inertTypes.has(safe)) headers.push('Content-Security-Policy', 'sandbox')
@@ -39,19 +35,17 @@ const inertTypes: ReadonlySet<string> = new Set([
   'image/webp',
 ])
 
-/** Texts of small `acks/replicas` pairs, built once. */
-const acksTexts: readonly (readonly string[])[] = Array.from({ length: 8 }, (_, acks) =>
-  Array.from({ length: 8 }, (_, replicas) => `${acks}/${replicas}`),
+/** The JSON members for small `acks/replicas` pairs, built once for the results of batches. */
+const acksMembers = Array.from({ length: 8 }, (_, acks) =>
+  Array.from({ length: 8 }, (_, replicas) => `,"acks":"${acks}/${replicas}"`),
 )
-/** The same texts as JSON members, for results of batches. */
-const acksMembers = acksTexts.map((texts) => texts.map((text) => `,"acks":"${text}"`))
 
 /**
  * Appends the acknowledgements that a request got. `isWhole` adds the full receipt, which names the
  * replicas.
  */
 export function pushReceipt(headers: string[], receipt: Receipt, isWhole = false): void {
-  headers.push('Sunwise-Acks', acksTexts[receipt.acks]?.[receipt.replicas] ?? `${receipt.acks}/${receipt.replicas}`)
+  headers.push('Sunwise-Acks', `${receipt.acks}/${receipt.replicas}`)
   if (receipt.degraded) headers.push('Sunwise-Degraded', '1')
   if (receipt.linearizable !== undefined) headers.push('Sunwise-Linearizable', receipt.linearizable ? '1' : '0')
   // Node ids are hexadecimal, so the JSON is valid in a header.

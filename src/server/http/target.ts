@@ -85,13 +85,9 @@ export class KeyDecoder {
   decode(target: string, start: number, end: number): Uint8Array {
     const bytes = decodePercent(target, start, end, this.#scratch)
     if (bytes < 0) refuseKey(bytes)
-    if (bytes === 0 || bytes > Limits.keyBytesMax) checkKeyBytes(bytes)
-    let view = this.#views[bytes]
-    if (view === undefined) {
-      view = this.#scratch.subarray(0, bytes)
-      this.#views[bytes] = view
-    }
-    return view
+    checkKeyBytes(bytes)
+    this.#views[bytes] ??= this.#scratch.subarray(0, bytes)
+    return this.#views[bytes]
   }
 
   /**

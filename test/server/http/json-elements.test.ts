@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { SunwiseError } from '../../../src/base/errors.ts'
+import { SunwiseError } from '../../../src/base/errors.ts'
 import { JsonElements, parseJson } from '../../../src/server/http/json-elements.ts'
 import type { JsonLimits } from '../../../src/server/http/json-splitter.ts'
 import { fc } from '../../support/property.ts'
@@ -19,14 +19,18 @@ function cut(
     elements.push(element)
     return undefined
   })
-  let at = 0
-  for (let iteration = 0; at < body.length; iteration++) {
-    const size = sizes[iteration % sizes.length] ?? body.length
-    const error = splitter.feed(Buffer.from(body.subarray(at, at + size)))
-    if (error !== undefined) return error
-    at += size
+  try {
+    for (let at = 0, iteration = 0; at < body.length; iteration++) {
+      const size = sizes[iteration % sizes.length] ?? body.length
+      splitter.feed(Buffer.from(body.subarray(at, at + size)))
+      at += size
+    }
+    splitter.end()
+    return elements
+  } catch (thrown) {
+    if (thrown instanceof SunwiseError) return thrown
+    throw thrown
   }
-  return splitter.end() ?? elements
 }
 
 const sizes = fc.array(fc.integer({ min: 1, max: 30 }), { minLength: 1, maxLength: 5 })
