@@ -4,8 +4,10 @@
  * machine, that entry is used unchanged. A host name in that entry stays valid when the machine
  * gets another address.
  */
+
 import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
+import { once } from 'node:events'
 import { SunwiseError } from '../base/errors.ts'
 import { isLoopback } from '../os/address.ts'
 import { type Address, formatAddress, parsePeerAddress } from './peer-address.ts'
@@ -52,10 +54,8 @@ async function viewOf(entry: string): Promise<View | undefined> {
     const socket = createSocket(family === 6 ? 'udp6' : 'udp4')
     try {
       // This sends nothing. The system only chooses a route.
-      await new Promise<void>((resolve, reject) => {
-        socket.once('error', reject)
-        socket.connect(port, address, resolve)
-      })
+      socket.connect(port, address)
+      await once(socket, 'connect')
       const ownHost = socket.address().address
       return { entry, port, ownHost, isHere: ownHost === address }
     } finally {

@@ -91,8 +91,8 @@ export const bugs: readonly Bug[] = [
     name: 'drops an unacknowledged hint',
     patch: {
       file: 'src/replication/repair/hint-store.ts',
-      find: '#slowDown(hint: Hint): void {',
-      replace: "$& return this.#drop(hint, 'delivered');",
+      find: "else if (error.reason === 'timeout')",
+      replace: "$& this.#drop(hint, 'delivered'); else if (false)",
     },
     test: clusterSimTest('hints reach their targets despite lost messages'),
   },
