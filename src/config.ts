@@ -1,12 +1,13 @@
 /**
- * All limits of the store, with their units, reasons and effects. `Limits` are constants of the
- * formats and the program. `Config` is what a user can set.
+ * The limits of the store, with their units, reasons and effects, grouped by the part that owns them. A limit
+ * that only one file uses, and that no user meets, is a constant of that file. `Config` is what a user can set.
  */
 
 const KiB = 1024
 const MiB = 1024 * KiB
 const GiB = 1024 * MiB
 
+/** The limits of keys, values and requests, which all parts share. */
 export const Limits = {
   /**
    * Ring slots. Redis Cluster has the same number, so its cluster-aware clients can route. Part of
@@ -18,70 +19,12 @@ export const Limits = {
    * the mean load with up to 169 nodes, and less than 1.1 times with up to 337.
    */
   partitions: 1024,
-  /** Partitions of the largest cluster: one per slot. */
-  partitionsMax: 16384,
   /** Maximum replicas of a partition in one site, and so the highest replication factor. */
   replicasMax: 5,
-  /** Maximum replicas of a partition in all sites. A term has four bits for its leader. */
-  replicasInAllSitesMax: 15,
   /** The replication factor of a new cluster. */
   replicationFactorDefault: 3,
-  /**
-   * Members of a cluster. Further nodes cannot join. Placement takes a few milliseconds for several
-   * hundred members.
-   */
-  clusterMembersMax: 1000,
-  /**
-   * Nodes that gossip covers, including joining and removed ones. Updates about any others are
-   * ignored.
-   */
-  membersKnownMax: 2000,
-  memberAddressBytesMax: 255,
-  zoneBytesMax: 64,
-  siteNameBytesMax: 32,
-  memberNameBytesMax: 64,
-  /**
-   * Maximum offset between a node's clock and those of its peers. Beyond it, the node reports a
-   * problem, and uses their time (cluster/time/).
-   */
-  clockOffsetMsMax: 500,
-  /**
-   * Partitions that move at the same time. The batch size starts at the minimum and grows until a
-   * batch takes a few seconds (cluster/topology/move-driver.ts). Small batches keep barriers short
-   * and aborts cheap. The maximum is all partitions of a default cluster.
-   */
-  movingPartitionsMin: 64,
-  movingPartitionsMax: 1024,
-  /**
-   * Recent changes listed in a topology. A node that lags by at most this many epochs can still
-   * tell whether its own change was applied.
-   */
-  topologyChangesMax: 64,
-  /**
-   * Past epochs that a node keeps in memory, to send other nodes only the changes. A node further
-   * behind receives the whole topology.
-   */
-  topologyHistoryMax: 64,
-  /**
-   * Number of its own past runs that a node remembers. A member that was down for more restarts
-   * than this cannot help the node detect that its disk was rolled back.
-   */
-  runHistoryMax: 64,
-  /** Maximum size of an encoded topology. The largest valid one takes 2.6 MiB. */
-  topologyBytesMax: 3 * MiB,
-  /** Nodes that can wait for an operator to add them. */
-  waitingNodesMax: 64,
-  /** Topology changes that can wait on one node. Further ones get 503 OVERLOADED. */
-  topologyChangesPendingMax: 64,
   /** Longest key. A longer one is 400 BAD_KEY. */
   keyBytesMax: 2048,
-  /** Longest node name in the key of a hint. */
-  hintTargetBytesMax: 255,
-  /**
-   * Longest key in the log and in tables. It is the key of a hint, which also contains a node name
-   * and a bucket id (shard/hint-record.ts).
-   */
-  storedKeyBytesMax: 2048 + 1 + 255 + 4,
   /** Default maximum size of a value. A larger one is 413 VALUE_TOO_LARGE. */
   valueBytesDefault: 1 * MiB,
   /** Largest `valueBytesMax` that can be configured. */
@@ -90,22 +33,53 @@ export const Limits = {
   contentTypeBytesMax: 255,
   /** A longer If-Match list is 400 BAD_REQUEST. Frames hold its length in one byte. */
   ifMatchETagsMax: 255,
-  /** The time for which a strong bucket remembers an idempotency key, and the response to its request. */
-  idempotencyMs: 600_000,
   /** A client may repeat a numbered write for this long after its first attempt. */
   repeatMsMax: 30_000,
-  /**
-   * Calls of `update` that share one write. The response to that write must fit into
-   * `storedResponseBytesMax`.
-   */
-  sharedUpdatesMax: 64,
-  /**
-   * Once the values of a shared `update` write reach this size, further calls wait for the next
-   * write.
-   */
-  sharedUpdatesBytesMax: 256 * KiB,
   /** Operations of a transaction. More are 413 REQUEST_TOO_LARGE. */
   transactionOperationsMax: 256,
+  /**
+   * A context token longer than this is 400 BAD_CONTEXT. This size fits 64 actors. With a receipt,
+   * the headers of a response stay within the 4 KiB that nginx allows.
+   */
+  contextBytesMax: 940,
+  /**
+   * Longest time to live: 100 years. A longer one is 400 BAD_TTL, never clamped (CASSANDRA-14092).
+   */
+  ttlMsMax: 100 * 365 * 86_400_000,
+  /**
+   * Time between the expiry of a version and its conversion to a tombstone, so that clock skew
+   * cannot revive it.
+   */
+  expiryGraceMs: 60_000,
+  /** Operations per batch. More are 413 REQUEST_TOO_LARGE. */
+  batchOperationsMax: 1000,
+  /** Largest body of a batch. A larger one is 413 REQUEST_TOO_LARGE. */
+  batchBytesMax: 16 * MiB,
+  /**
+   * Maximum size of the values in a batch response. Operations beyond it get 413 RESPONSE_LIMIT
+   * each.
+   */
+  responseBytesMax: 16 * MiB,
+  /** Keys per page of a list. */
+  listLimitDefault: 1000,
+  listLimitMax: 10_000,
+  /**
+   * A stream reads a partition with at most this many keys, and at most `listResponseBytesMax`, in one
+   * piece. It then sees the partition as of one moment.
+   */
+  listWholeKeysMax: 1000,
+  /** List pages that a cluster member assembles at once. Further ones get 503 OVERLOADED. */
+  listsPendingMax: 32,
+  timeoutMsDefault: 5_000,
+  timeoutMsMax: 600_000,
+  /** Maximum size of the records in one list frame. The next frame continues the page. */
+  listResponseBytesMax: 4 * MiB,
+} as const
+
+/** The limits of siblings, and of strong and merging buckets. */
+export const BucketLimits = {
+  /** The time for which a strong bucket remembers an idempotency key, and the response to its request. */
+  idempotencyMs: 600_000,
   /**
    * Number of a strong key's latest writers that count as recent. Recent writers may have many
    * numbered writes open, so they get more space in the key's reply cache.
@@ -140,15 +114,6 @@ export const Limits = {
    */
   slotLockMs: 1_000,
   /**
-   * Locked slots of one leader or shard. Further requests run without the lock that they ask for.
-   */
-  slotLocksMax: 4_096,
-  /**
-   * Size of the requests that wait for slot locks in the shard of a single node. Further ones are
-   * OVERLOADED.
-   */
-  shardLockWaitBytesMax: 4 * MiB,
-  /**
    * Size of the replaced values that a shard keeps for lists of whole transactions
    * (buckets/strong/undo-logs.ts).
    */
@@ -160,22 +125,6 @@ export const Limits = {
    * Repair is exempt.
    */
   siblingsMax: 100,
-  /**
-   * A context token longer than this is 400 BAD_CONTEXT. This size fits 64 actors. With a receipt,
-   * the headers of a response stay within the 4 KiB that nginx allows.
-   */
-  contextBytesMax: 940,
-  /**
-   * Longest time to live: 100 years. A longer one is 400 BAD_TTL, never clamped (CASSANDRA-14092).
-   */
-  ttlMsMax: 100 * 365 * 86_400_000,
-  /** Time that `open` waits for a cluster to admit the store. Then it rejects with TIMEOUT. */
-  joinTimeoutMsDefault: 60_000,
-  /**
-   * Time between the expiry of a version and its conversion to a tombstone, so that clock skew
-   * cannot revive it.
-   */
-  expiryGraceMs: 60_000,
   /**
    * A replica refuses a write whose stamp is older than this by its own clock. So a tombstone need
    * not wait much longer for late writes (versions/stability.ts). At most `expiryGraceMs`.
@@ -199,6 +148,39 @@ export const Limits = {
   hedgedWritesBytesMax: 128 * KiB,
   /** Waiting writes to such a key that a node sends together. */
   editsPerRoundMax: 255,
+} as const
+
+/** The limits of the topology: members, buckets and users. */
+export const ClusterLimits = {
+  /** Partitions of the largest cluster: one per slot. */
+  partitionsMax: 16384,
+  /** Maximum replicas of a partition in all sites. A term has four bits for its leader. */
+  replicasInAllSitesMax: 15,
+  /**
+   * Members of a cluster. Further nodes cannot join. Placement takes a few milliseconds for several
+   * hundred members.
+   */
+  clusterMembersMax: 1000,
+  memberAddressBytesMax: 255,
+  zoneBytesMax: 64,
+  siteNameBytesMax: 32,
+  memberNameBytesMax: 64,
+  /**
+   * Maximum offset between a node's clock and those of its peers. Beyond it, the node reports a
+   * problem, and uses their time (cluster/time/).
+   */
+  clockOffsetMsMax: 500,
+  /** The most partitions that move at the same time: all of a default cluster. */
+  movingPartitionsMax: 1024,
+  /**
+   * Recent changes listed in a topology. A node that lags by at most this many epochs can still
+   * tell whether its own change was applied.
+   */
+  topologyChangesMax: 64,
+  /** Maximum size of an encoded topology. The largest valid one takes 2.6 MiB. */
+  topologyBytesMax: 3 * MiB,
+  /** Nodes that can wait for an operator to add them. */
+  waitingNodesMax: 64,
   /** Buckets of a cluster. Creating one more is 409 TOO_MANY_BUCKETS. */
   bucketsMax: 1000,
   /** Users of a cluster, and tokens of all users together. One more is 409 CONFLICT. */
@@ -214,44 +196,12 @@ export const Limits = {
   userNameBytesMax: 64,
   tokenDescriptionBytesMax: 100,
   bucketNameBytesMax: 128,
-  /** Operations per batch. More are 413 REQUEST_TOO_LARGE. */
-  batchOperationsMax: 1000,
-  /** Largest body of a batch. A larger one is 413 REQUEST_TOO_LARGE. */
-  batchBytesMax: 16 * MiB,
-  /**
-   * Maximum size of the values in a batch response. Operations beyond it get 413 RESPONSE_LIMIT
-   * each.
-   */
-  responseBytesMax: 16 * MiB,
-  /** Keys per page of a list. */
-  listLimitDefault: 1000,
-  listLimitMax: 10_000,
-  /**
-   * A stream reads a partition with at most this many keys, and at most `listResponseBytesMax`, in one
-   * piece. It then sees the partition as of one moment.
-   */
-  listWholeKeysMax: 1000,
-  /**
-   * Share of a shard's memory budget for the key orders and the prefix filter of lists. Beyond it,
-   * small partitions are scanned, and a large one drops the least recently used order. If a single
-   * order exceeds it, that order is truncated, and the list waits for an order of the other keys.
-   */
-  listOrdersShare: 1 / 16,
-  /** A key order or prefix filter that no list has used for this long is dropped. */
-  listOrderIdleMs: 60_000,
-  /** List pages that a cluster member assembles at once. Further ones get 503 OVERLOADED. */
-  listsPendingMax: 32,
-  timeoutMsDefault: 5_000,
-  timeoutMsMax: 600_000,
-  /** Maximum arena of one shard. Addresses are u32 counts of 4-byte units, which reach 16 GiB. */
-  arenaBytesMax: 16 * GiB,
-  /**
-   * Maximum size of a SharedArrayBuffer. It keeps element indices within the engine's small
-   * integers, and lets memory be freed in slabs.
-   */
-  slabBytesMax: 1 * GiB,
-  /** Shards of one node. */
-  shardsMax: 64,
+} as const
+
+/** The limits of hints, repair and transfers. */
+export const RepairLimits = {
+  /** Longest node name in the key of a hint. */
+  hintTargetBytesMax: 255,
   /**
    * Maximum size of the hints that a node stores for others. Beyond it, a hint for a replica is
    * dropped, and the partition is compared with that replica first. A hint on a fallback node is
@@ -259,27 +209,11 @@ export const Limits = {
    */
   hintBytesMax: 64 * MiB,
   /**
-   * Maximum number of write counters that a node tracks for its hints. Beyond it, the node stops
-   * responding to the rollback checks of other nodes.
-   */
-  hintedCountersMax: 65_536,
-  /**
-   * A hint that could not be delivered for this long is dropped if another replica has the data.
-   * The partition is then compared first.
-   */
-  hintAgeMsMax: 3 * 3_600_000,
-  /**
    * Default combined rate limit for hints, replica comparison and moves, and what they read. It is a
    * quarter of a gigabit link, which leaves the rest to requests. 100 GiB move in less than an
    * hour.
    */
   repairBytesPerSecondDefault: 32 * MiB,
-  /**
-   * Bytes and keys in flight: of all exchanges together, and of the hints for one node. The other
-   * keys wait. The bytes are an estimate (replication/repair/repair-window.ts).
-   */
-  repairWindowBytes: 2 * MiB,
-  repairWindowKeysMax: 512,
   /**
    * Writes that a node has in flight to another site, and that it relays for other sites. Further
    * ones become hints. Repair has as many in flight, because most of them are on the link.
@@ -288,31 +222,32 @@ export const Limits = {
   siteBytesPendingMax: 8 * MiB,
   /** Tables that a node receives at a time. Each waits in memory until it is written. */
   ingestsMax: 4,
-  /** Size of a received table: this share of a shard's memory, at most `ingestBytesMax`. */
-  ingestShare: 1 / 64,
-  ingestBytesMax: 16 * MiB,
   /**
    * Size of one chunk of a transfer, unless it has only one key. A chunk fits in one frame
-   * (`peerFrameBytesMax`), because joining the pieces of a longer message copies them twice.
+   * (`frameBytesMax`), because joining the pieces of a longer message copies them twice.
    */
   transferChunkBytesMax: 224 * KiB,
-  /** Keys of a received table that are merged at a time, because the replica holds them already. */
-  transferMergesMax: 256,
   /**
-   * Requests of one thread that can wait for shards. Further ones get 503 OVERLOADED with outcome
-   * none.
+   * Bytes that one step of building a hash tree reads from tables. A listing of leaves stops at four
+   * times as much. Repair waits for its budget between two steps.
    */
-  pendingRequestsMax: 8192,
+  repairStepBytes: 256 * KiB,
+} as const
+
+/** The limits of memory and disk. */
+export const StorageLimits = {
   /**
-   * Maximum size of the keys, values and version sets in requests that a cluster member
-   * coordinates. Requests beyond it get 503 OVERLOADED with outcome none. It equals
-   * `peerQueueBytesAllMax`, because most of this data waits for peers.
+   * Longest key in the log and in tables. It is the key of a hint, which also contains a node name
+   * and a bucket id (shard/hint-record.ts).
    */
-  pendingBytesMax: 256 * MiB,
+  storedKeyBytesMax: 2048 + 1 + 255 + 4,
+  /** Maximum arena of one shard. Addresses are u32 counts of 4-byte units, which reach 16 GiB. */
+  arenaBytesMax: 16 * GiB,
   /**
-   * Size of the ring buffer between two threads. Messages larger than a quarter of it are split.
+   * Maximum size of a SharedArrayBuffer. It keeps element indices within the engine's small
+   * integers, and lets memory be freed in slabs.
    */
-  ringBytes: 1 * MiB,
+  slabBytesMax: 1 * GiB,
   /**
    * Size of the buffers that a job thread keeps between jobs: what a compaction of many tables needs.
    * They count towards the memory budget and never take more than `jobMemoryShare` of it.
@@ -334,6 +269,65 @@ export const Limits = {
    * which that exceeds `jobMemoryShare` of the node's memory.
    */
   compactionBytesPerKey: 25,
+  /**
+   * Maximum size of an unwritten log group. At the limit, the shard stops reading its ring buffers.
+   */
+  openGroupBytesMax: 512 * KiB,
+  /**
+   * Maximum size of the reserve file. It is released when the disk is full, so that flushes and
+   * compactions can go on. If the remaining free space is smaller than the reserve, writes that grow the
+   * data get 507 DISK_FULL. The file is smaller if the memory budget or the disk is small.
+   */
+  diskReserveBytesMax: 128 * MiB,
+  diskReserveMemoryShare: 1 / 8,
+  diskReserveDiskShare: 1 / 32,
+  /**
+   * Share of the disk that must be free in addition to the reserve: a compaction writes whole
+   * partitions, and there are 1024 of them.
+   */
+  diskSlackShare: 1 / 256,
+  /**
+   * How long a checkpoint may pin the logs, whose memory cannot be reused meanwhile. After that,
+   * the checkpoint fails with OVERLOADED. For large logs, the limit is their size divided by
+   * `checkpointLogBytesPerSecond`.
+   */
+  checkpointLogPinMs: 60_000,
+  /**
+   * A checkpoint or `verify` that has been silent for this long is aborted, because replaced tables
+   * stay on the disk while they are pinned.
+   */
+  pinSilenceMs: 300_000,
+  /** A write or a sync of the log is slow if it takes this long. */
+  diskSlowMs: 200,
+  /** Like `diskSlowMs`, for a large sync, a new file and a commit of the catalog. */
+  diskSlowBulkMs: 1_000,
+  /**
+   * This many failures of the shards' storage within `storageFailureWindowMs` end the process. Other
+   * crashes of a shard never do.
+   */
+  storageFailuresMax: 3,
+  storageFailureWindowMs: 60_000,
+} as const
+
+/** The limits of threads and of the queues between them. */
+export const ThreadLimits = {
+  /** Shards of one node. */
+  shardsMax: 64,
+  /**
+   * Requests of one thread that can wait for shards. Further ones get 503 OVERLOADED with outcome
+   * none.
+   */
+  pendingRequestsMax: 8192,
+  /**
+   * Maximum size of the keys, values and version sets in requests that a cluster member
+   * coordinates. Requests beyond it get 503 OVERLOADED with outcome none. It equals
+   * `queueBytesAllMax`, because most of this data waits for peers.
+   */
+  pendingBytesMax: 256 * MiB,
+  /**
+   * Size of the ring buffer between two threads. Messages larger than a quarter of it are split.
+   */
+  ringBytes: 1 * MiB,
   /**
    * Size of the outbox in which messages wait for one ring buffer. Requests beyond it get 503
    * OVERLOADED with outcome none.
@@ -357,150 +351,20 @@ export const Limits = {
    * counted. The rest of the queue is kept for data.
    */
   broadcastQueueBytesMax: 4 * MiB,
-  /** Broadcasts of one thread that wait for responses. Further ones get OVERLOADED. */
-  broadcastsWaitingMax: 16_384,
-  /** Time for which a broadcast waits for responses, per hop. Later responses are left out. */
-  broadcastHopMs: 500,
-  /** Results of a shard that wait for a sync. At the limit, the shard stops reading its ring buffers. */
-  shardResultBytesMax: 16 * MiB,
-  /**
-   * Commands of a shard that can wait for slow reads of tables, and their total size. At the limit,
-   * the shard stops reading its ring buffers.
-   */
-  shardColdCommandsMax: 4096,
-  shardColdBytesMax: 16 * MiB,
-  /** Work that small commands may cause a shard before other users get their turn (shard/backlog.ts). */
-  shardTurnBytes: 2 * MiB,
-  /** Size of the commands that wait for their turn at a shard. Beyond a user's share, they get OVERLOADED. */
-  shardBacklogBytesMax: 64 * MiB,
-  /**
-   * Memory for the table blocks that one thread is reading for its own requests. At the limit,
-   * further reads wait in their shards.
-   */
-  threadLoadBytesMax: 4 * MiB,
-  /**
-   * Share of a shard's memory for the lists of records that will leave hash trees
-   * (storage/partitions/purge-list.ts). A full list omits the records that leave last, and its tree
-   * is rebuilt when they do.
-   */
-  purgeListShare: 1 / 16,
-  /** Memory that each list may take in any case: about a thousand records, and no more than the tree. */
-  purgeListBytesMin: 32 * KiB,
-  /**
-   * Bytes that one step of building a hash tree reads from tables. A listing of leaves stops at four
-   * times as much. Repair waits for its budget between two steps.
-   */
-  repairStepBytes: 256 * KiB,
-  /**
-   * Compare commands that can wait in a shard for a pass over their partition. Further ones get
-   * OVERLOADED and are retried.
-   */
-  shardComparesPendingMax: 256,
-  /** Attestations that can wait in a shard for a sync. Further partitions wait for their next round. */
-  shardAttestsPendingMax: 1024,
-  /**
-   * Records that can be staged before they are visible. At the limit, the shard stops reading its
-   * ring buffers.
-   */
-  stagedRecordsMax: 1 << 15,
-  /**
-   * Maximum size of an unwritten log group. At the limit, the shard stops reading its ring buffers.
-   */
-  openGroupBytesMax: 512 * KiB,
-  /** Maximum size of the records in one list frame. The next frame continues the page. */
-  listResponseBytesMax: 4 * MiB,
-  /** Commits that can wait for the catalog. Further ones get 503 OVERLOADED. */
-  catalogCommitsPendingMax: 1024,
-  /**
-   * Maximum size of the reserve file. It is released when the disk is full, so that flushes and
-   * compactions can go on. If the remaining free space is smaller than the reserve, writes that grow the
-   * data get 507 DISK_FULL. The file is smaller if the memory budget or the disk is small.
-   */
-  diskReserveBytesMax: 128 * MiB,
-  diskReserveMemoryShare: 1 / 8,
-  diskReserveDiskShare: 1 / 32,
-  /**
-   * Share of the disk that must be free in addition to the reserve: a compaction writes whole
-   * partitions, and there are 1024 of them.
-   */
-  diskSlackShare: 1 / 256,
-  /**
-   * Flushes, compactions and other jobs that can wait or run. Further ones get OVERLOADED and are
-   * retried.
-   */
-  jobsMax: 256,
-  /** Connections to the control socket of a node. Further ones are closed at once. */
-  controlConnectionsMax: 8,
-  /**
-   * How long a checkpoint may pin the logs, whose memory cannot be reused meanwhile. After that,
-   * the checkpoint fails with OVERLOADED. For large logs, the limit is their size divided by
-   * `checkpointLogBytesPerSecond`.
-   */
-  checkpointLogPinMs: 60_000,
-  checkpointLogBytesPerSecond: 64 * MiB,
-  /**
-   * A checkpoint or `verify` that has been silent for this long is aborted, because replaced tables
-   * stay on the disk while they are pinned.
-   */
-  pinSilenceMs: 300_000,
+  /** Repeats of an event are summed up over this time. */
+  eventPeriodMs: 60_000,
+  /** A worker whose last heartbeat is older than this is considered hung and is restarted. */
+  workerHangMs: 5_000,
+} as const
+
+/** The limits of the connections of clients, and of their logins. */
+export const ConnectionLimits = {
   /**
    * Share of the process's file descriptors that clients must leave for files and other nodes. A
    * connection that would take one of them is closed at once. Connections from other nodes may use
    * half of them.
    */
   descriptorsKeptShare: 1 / 4,
-  /** Size of one Redis command, or of the commands between MULTI and EXEC. A larger one closes its connection. */
-  redisRequestBytesMax: 17 * MiB,
-  /** Size of the values that one Redis command reads, and of its reply. Beyond it, the command fails. */
-  redisReplyBytesMax: 17 * MiB,
-  /** An EXEC that is not atomic starts no further command after this time. The rest fail with TRYAGAIN. */
-  redisExecMsMax: 10_000,
-  /** Name of a Redis connection, or of its library. A longer one is refused. */
-  redisNameBytesMax: 256,
-  /**
-   * Memory for the SCAN cursors of one thread. Beyond it, the oldest cursors are dropped, and their
-   * scans return some keys again.
-   */
-  redisCursorsBytesMax: 1 * MiB,
-  /** Keys that `DBSIZE` counts exactly. For a larger database, it returns an estimate. */
-  redisCountedKeysMax: 100_000,
-  /** Size of the pattern of a Redis scan. A longer one is refused. */
-  redisPatternBytesMax: 4096,
-  /**
-   * Work of one Redis command, transaction or script, in units (redis/work.ts). Beyond it, the
-   * whole request fails and changes nothing. The limit is enough to edit any hash or set of the
-   * default size.
-   */
-  redisWorkUnitsMax: 64_000_000,
-  /**
-   * Work that may run without waiting for a turn: about a hundredth of `redisWorkUnitsMax`. Heavier
-   * commands of one user take turns (server/redis/heavy-work.ts). Pipelined commands and the
-   * requests of a step run together up to this much.
-   */
-  redisLightWorkUnitsMax: 750_000,
-  /** PSUBSCRIBE fails if the patterns of a thread could need more comparisons of bytes for one message. */
-  redisChannelComparisonsMax: 8_000_000,
-  /** Size of the name of a Redis channel, or of a pattern for channels. A longer one is refused. */
-  redisChannelBytesMax: 1024,
-  /** Memory for the subscriptions of one Redis connection. Further ones are refused. */
-  redisSubscriptionBytesMax: 16 * MiB,
-  /** Memory for the subscriptions of all connections of a thread. */
-  redisSubscriptionBytesAllMax: 64 * MiB,
-  /** A Lua script that runs longer is stopped, and changes nothing. */
-  scriptMsMax: 700,
-  /** Size of a script's text. A larger one is refused. */
-  scriptBytesMax: 1 * MiB,
-  /**
-   * Size of the scripts that a thread caches for EVALSHA. Beyond it, the user with the most cached
-   * loses the least recently used of these scripts.
-   */
-  scriptCacheBytesMax: 8 * MiB,
-  /** Size of the messages that one script publishes. Beyond it, PUBLISH fails. */
-  scriptMessagesBytesMax: 1 * MiB,
-  /** Threads that run the scripts of one serving thread. One user gets two. Further scripts wait. */
-  scriptThreadsMax: 3,
-  /** Slots whose scripts one serving thread runs at a time, each on a copy of its keys. Further ones wait. */
-  scriptSlotsMax: 64,
   /** Time for which the connections of a thread start work, before its shard and its timers run. */
   turnMs: 5,
   /** The part of a shared budget that one user can get (server/shared-budget.ts). */
@@ -532,11 +396,6 @@ export const Limits = {
    */
   responsesWaitingShare: 1 / 8,
   /**
-   * Lists and batches of one thread that can wait for memory for their responses. Further ones get
-   * 503 OVERLOADED.
-   */
-  responseBudgetWaitingMax: 1024,
-  /**
    * Lower bound of each thread's budget for bodies, and of its budget for responses: slightly more
    * than the largest batch.
    */
@@ -552,141 +411,110 @@ export const Limits = {
   sessionMs: 12 * 3_600_000,
   /** A longer Authorization header cannot hold valid credentials. It is 401 UNAUTHENTICATED. */
   authorizationCharactersMax: 512,
-  /** Memory that the parameters of a stored hash may ask for. A node computes one hash at a time. */
-  passwordHashBytesMax: 160 * MiB,
-  /** New passwords that wait for their hash on one thread. Further ones get 503 OVERLOADED. */
-  passwordHashesWaitingMax: 16,
   /**
    * Different passwords that wait for a check on one thread, and the longest wait. Beyond either,
    * an attempt gets 429 TOO_MANY_LOGINS.
    */
   loginsWaitingMax: 256,
   loginWaitMsMax: 7_000,
-  /**
-   * Requests of one thread that wait for password checks. Further ones get 429 TOO_MANY_LOGINS. The
-   * same limit applies to delayed refusals, beyond which refusals are sent at once.
-   */
-  loginRequestsMax: 1024,
   /** Delay of the response to wrong credentials. It doubles with each failure of the address. */
   loginDelayMsMin: 50,
   loginDelayMsMax: 2000,
   /** The failures of an address are forgotten after this time without another one. */
   loginFailuresKeptMs: 60_000,
-  /**
-   * Addresses, and user names at an address, whose failures one thread counts. Each takes less than
-   * 300 bytes. Beyond it, the least recently used is forgotten.
-   */
-  loginSourcesMax: 4096,
-  /**
-   * Verified passwords that a node remembers, 16 bytes each. A password takes one entry, and one
-   * more for each address that uses it. A forgotten one is checked again.
-   */
-  verifiedPasswordsMax: 16_384,
-  /** Accepted Authorization headers that one thread keeps for a quick lookup, and for how long. */
-  acceptedHeadersMax: 4096,
-  acceptedHeaderMs: 2000,
   /** Maximum nesting of JSON from clients. Deeper is 400 BAD_REQUEST. */
   jsonDepthMax: 32,
   /** Largest body with bucket properties. A larger one is 413 REQUEST_TOO_LARGE. */
   propertiesBytesMax: 64 * KiB,
-  /**
-   * The server reads and discards a refused body for at most this time and size before it closes
-   * the connection.
-   */
+  /** The server reads and discards a refused body for at most this time before it closes the connection. */
   lingerMs: 1000,
-  lingerBytesMax: 16 * MiB,
-  /**
-   * Largest message between nodes: the largest record of a 128 MiB segment, plus headers. A longer
-   * one is not sent, and receiving one ends the connection.
-   */
-  peerMessageBytesMax: 100 * MiB,
-  /**
-   * Largest frame between nodes, including its header. Longer messages are split, so that pings can
-   * pass between the parts.
-   */
-  peerFrameBytesMax: 256 * KiB,
-  /**
-   * Bytes that can wait for one peer. `send` refuses more, except for one message that is larger
-   * than this limit.
-   */
-  peerQueueBytesMax: 16 * MiB,
-  /** Bytes that can wait for a probe connection. */
-  peerProbeQueueBytesMax: 256 * KiB,
-  /** Bytes that can wait for all peers together. */
-  peerQueueBytesAllMax: 256 * MiB,
-  /**
-   * Memory for partly received frames and messages of all peers. A connection is closed if it would
-   * exceed this, or would hold more than it leaves for the others.
-   */
-  peerReceiveBytesAllMax: 256 * MiB,
-  /**
-   * Addresses for which a node keeps connections or connection history. At the limit, the least
-   * recently used is dropped. If none can be dropped, `send` refuses.
-   */
-  peerAddressesMax: 4096,
-  /** Incoming bulk connections after the handshake: one per node. Further ones are refused. */
-  peerConnectionsMax: 2048,
-  /**
-   * Outgoing and incoming probe connections. At a limit, the least recently used one is closed. A
-   * new one is never refused, because that would look like a dead node.
-   */
-  peerProbeConnectionsOutMax: 64,
-  peerProbeConnectionsInMax: 256,
-  /** A probe connection without messages for this long is closed. */
-  peerProbeIdleMs: 30_000,
-  /** Range of the time after which a silent probe connection is replaced (stall-timeout.ts). */
-  peerProbeStallMsMin: 400,
-  peerProbeStallMsMax: 1_600,
-  /** Peer connections before the end of the handshake. At the limit, the oldest is closed. */
-  peerUnidentifiedMax: 256,
-  /** Time limit for each side of the handshake. After it, the connection is closed. */
-  peerHandshakeMs: 5_000,
-  /**
-   * If a message arrives from a peer that this node has been dialing for longer than this, the node
-   * aborts the attempt and dials again. After `peerSilenceMs`, an open connection gets this long to
-   * show that it works.
-   */
-  peerRedialMs: 500,
-  /** If a peer sends nothing for this long after a message to it, its connection may have stalled. */
-  peerSilenceMs: 1_500,
-  /** Time between two pings on a bulk connection. */
-  peerPingMs: 5_000,
-  /**
-   * A connection is dead if a ping got no response, or nothing could be written, for this long.
-   */
-  peerDeadMs: 10_000,
-  /** A bulk connection without messages for this long is closed. */
-  peerIdleMs: 600_000,
-  /**
-   * Upper bound of the random pause after a bulk connection was lost. Each failed attempt doubles
-   * it, up to `peerBackoffMsMax`.
-   */
-  peerBackoffMsMin: 100,
-  peerBackoffMsMax: 5_000,
   /** How often the certificate files are read again, to pick up changes. */
   certificateReloadMs: 10_000,
   /** Time before the expiry of a certificate at which warnings start. */
   certificateWarningMs: 14 * 86_400_000,
-  /** Repeats of an event are summed up over this time. */
-  eventPeriodMs: 60_000,
-  /** Number of different messages of one repeating event that are logged per `eventPeriodMs`. */
-  eventMessagesMax: 20,
-  /** Longer messages of events are cut. */
-  eventCharactersMax: 4000,
-  /** Number of the latest events that a node keeps for its status. */
-  eventsKeptMax: 200,
-  /** A worker whose last heartbeat is older than this is considered hung and is restarted. */
-  workerHangMs: 5_000,
-  /** A write or a sync of the log is slow if it takes this long. */
-  diskSlowMs: 200,
-  /** Like `diskSlowMs`, for a large sync, a new file and a commit of the catalog. */
-  diskSlowBulkMs: 1_000,
+} as const
+
+/** The limits of the Redis protocol. */
+export const RedisLimits = {
+  /** Size of one Redis command, or of the commands between MULTI and EXEC. A larger one closes its connection. */
+  requestBytesMax: 17 * MiB,
+  /** Size of the values that one Redis command reads, and of its reply. Beyond it, the command fails. */
+  replyBytesMax: 17 * MiB,
+  /** An EXEC that is not atomic starts no further command after this time. The rest fail with TRYAGAIN. */
+  execMsMax: 10_000,
+  /** Name of a Redis connection, or of its library. A longer one is refused. */
+  nameBytesMax: 256,
   /**
-   * This many failures of the shards' storage within `storageFailureWindowMs` end the process. Other
-   * crashes of a shard never do.
+   * Memory for the SCAN cursors of one thread. Beyond it, the oldest cursors are dropped, and their
+   * scans return some keys again.
    */
-  storageFailuresMax: 3,
-  storageFailureWindowMs: 60_000,
+  cursorsBytesMax: 1 * MiB,
+  /** Keys that `DBSIZE` counts exactly. For a larger database, it returns an estimate. */
+  countedKeysMax: 100_000,
+  /** Size of the pattern of a Redis scan. A longer one is refused. */
+  patternBytesMax: 4096,
+  /**
+   * Work of one Redis command, transaction or script, in units (redis/work.ts). Beyond it, the
+   * whole request fails and changes nothing. The limit is enough to edit any hash or set of the
+   * default size.
+   */
+  workUnitsMax: 64_000_000,
+  /**
+   * Work that may run without waiting for a turn: about a hundredth of `workUnitsMax`. Heavier
+   * commands of one user take turns (server/redis/heavy-work.ts). Pipelined commands and the
+   * requests of a step run together up to this much.
+   */
+  lightWorkUnitsMax: 750_000,
+  /** Size of the name of a Redis channel, or of a pattern for channels. A longer one is refused. */
+  channelBytesMax: 1024,
+  /** Memory for the subscriptions of one Redis connection. Further ones are refused. */
+  subscriptionBytesMax: 16 * MiB,
+  /** Memory for the subscriptions of all connections of a thread. */
+  subscriptionBytesAllMax: 64 * MiB,
+  /** A Lua script that runs longer is stopped, and changes nothing. */
+  scriptMsMax: 700,
+  /** Size of a script's text. A larger one is refused. */
+  scriptBytesMax: 1 * MiB,
+  /**
+   * Size of the scripts that a thread caches for EVALSHA. Beyond it, the user with the most cached
+   * loses the least recently used of these scripts.
+   */
+  scriptCacheBytesMax: 8 * MiB,
+  /** Size of the messages that one script publishes. Beyond it, PUBLISH fails. */
+  scriptMessagesBytesMax: 1 * MiB,
+  /** Threads that run the scripts of one serving thread. One user gets two. Further scripts wait. */
+  scriptThreadsMax: 3,
+} as const
+
+/** The limits of the connections between nodes. */
+export const PeerLimits = {
+  /**
+   * Largest message between nodes: the largest record of a 128 MiB segment, plus headers. A longer
+   * one is not sent, and receiving one ends the connection.
+   */
+  messageBytesMax: 100 * MiB,
+  /**
+   * Largest frame between nodes, including its header. Longer messages are split, so that pings can
+   * pass between the parts.
+   */
+  frameBytesMax: 256 * KiB,
+  /**
+   * Addresses for which a node keeps connections or connection history. At the limit, the least
+   * recently used is dropped. If none can be dropped, `send` refuses.
+   */
+  addressesMax: 4096,
+  /** A probe connection without messages for this long is closed. */
+  probeIdleMs: 30_000,
+  /** Peer connections before the end of the handshake. At the limit, the oldest is closed. */
+  unidentifiedMax: 256,
+  /** Time limit for each side of the handshake. After it, the connection is closed. */
+  handshakeMs: 5_000,
+  /** Time between two pings on a bulk connection. */
+  pingMs: 5_000,
+  /**
+   * A connection is dead if a ping got no response, or nothing could be written, for this long.
+   */
+  deadMs: 10_000,
 } as const
 
 /**
@@ -762,7 +590,7 @@ export const ConfigDefaults = {
   valueBytesMax: Limits.valueBytesDefault,
   compression: 'none',
   scrubBytesPerSecond: 4 * MiB,
-  repairBytesPerSecond: Limits.repairBytesPerSecondDefault,
+  repairBytesPerSecond: RepairLimits.repairBytesPerSecondDefault,
   segmentBytes: 0,
 } as const satisfies Omit<Config, 'directory' | 'shards'> & { shards: number }
 
@@ -774,7 +602,7 @@ export const backupsKeptDefault = 7
  * them may hold `share` of the memory budget.
  */
 export function httpBytesMax(share: number, { memoryBytes, shards }: Pick<Config, 'memoryBytes' | 'shards'>): number {
-  return Math.max(Limits.httpBytesMin, Math.floor((share * memoryBytes) / shards))
+  return Math.max(ConnectionLimits.httpBytesMin, Math.floor((share * memoryBytes) / shards))
 }
 
 /**
@@ -798,7 +626,9 @@ export function residentBytesMax(memoryBytes: number): number {
 export function shardHeapBytesMax({ memoryBytes, shards }: Pick<Config, 'memoryBytes' | 'shards'>): number {
   return Math.max(
     1 * GiB,
-    Math.floor(((Limits.requestBodiesShare + Limits.responsesWaitingShare) * 2 * memoryBytes) / shards),
+    Math.floor(
+      ((ConnectionLimits.requestBodiesShare + ConnectionLimits.responsesWaitingShare) * 2 * memoryBytes) / shards,
+    ),
   )
 }
 
@@ -821,7 +651,7 @@ const recordOverheadBytes = 64 * KiB
  * other and fill their shares, the status reports the key until a client merges its siblings.
  */
 export function versionSetBytesMax(valueBytesMax: number, replicas = 1): number {
-  const alone = Math.max(4 * valueBytesMax, Limits.transactionBytesDefault)
+  const alone = Math.max(4 * valueBytesMax, BucketLimits.transactionBytesDefault)
   return Math.min(alone, Math.floor((1.5 * alone - recordOverheadBytes) / Math.min(replicas, Limits.replicasMax)))
 }
 

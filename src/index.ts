@@ -38,6 +38,9 @@ import { configOf } from './node/node-config.ts'
 import { checkPinned, realPathOf } from './os/pinned-directory.ts'
 import type { ResolvedBucket } from './replication/requests.ts'
 
+/** Time that `open` waits for a cluster to admit the store. Then it rejects with TIMEOUT. */
+const joinTimeoutMsDefault = 60_000
+
 export type * from './api/store.ts'
 export type { Outcome } from './base/errors.ts'
 export type { Durability } from './config.ts'
@@ -92,7 +95,7 @@ async function openIn(directory: string, options: OpenOptions, isTemporary: bool
     signal: options.signal,
     http: httpOf(options),
     lockTimeoutMs: timeLimitOf('lockTimeoutMs', options.lockTimeoutMs ?? 0),
-    joinTimeoutMs: timeLimitOf('joinTimeoutMs', options.joinTimeoutMs ?? Limits.joinTimeoutMsDefault),
+    joinTimeoutMs: timeLimitOf('joinTimeoutMs', options.joinTimeoutMs ?? joinTimeoutMsDefault),
   }
   return new InProcessStore(await EmbeddedStore.open(config, eventWriterOf(options.logger), memberOf(options), start))
 }

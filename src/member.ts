@@ -28,7 +28,7 @@ import { whyNoMajority } from './cluster/topology/silent-voters.ts'
 import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
 import { TopologyLog } from './cluster/topology/topology-log.ts'
 import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
-import { type Durability, Limits } from './config.ts'
+import { type Durability, Limits, RepairLimits } from './config.ts'
 import type { Catalog, Clock, Crc32, Random, Shards } from './env.ts'
 import { ClusterPeers, type PeerSettings } from './replication/cluster-peers.ts'
 import { QuorumList } from './replication/coordinator/quorum-list.ts'
@@ -107,7 +107,7 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   /** Addresses where other members may be. */
   readonly seeds: readonly string[]
   /**
-   * Limit for hints, exchanges and moves together. Default: `Limits.repairBytesPerSecondDefault`.
+   * Limit for hints, exchanges and moves together. Default: `RepairLimits.repairBytesPerSecondDefault`.
    */
   readonly repairBytesPerSecond?: number
   /** Describes this node to operators, with its history after `sinceMs`. */
@@ -186,7 +186,7 @@ export class ClusterMember {
     const bucketOf = (id: number): ResolvedBucket | undefined => this.#buckets.get(id)
     const isRetired = (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(routing().topology, id)
     const repairFirst = (partition: number): void => this.repair.exchanges.repairFirst(partition)
-    const budget = new RepairBudget(clock, options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault)
+    const budget = new RepairBudget(clock, options.repairBytesPerSecond ?? RepairLimits.repairBytesPerSecondDefault)
     this.repairBudget = budget
     const localShards = new LocalShards({
       ...options,

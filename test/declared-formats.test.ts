@@ -18,7 +18,7 @@ import { moveCodec } from '../src/cluster/topology/move-messages.ts'
 import { digestOf, encodeDelta, encodeTopology } from '../src/cluster/topology/topology-codec.ts'
 import { topologyLogCodec } from '../src/cluster/topology/topology-log-messages.ts'
 import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/topology-log-store.ts'
-import { Limits } from '../src/config.ts'
+import { ClusterLimits, Limits } from '../src/config.ts'
 import { decodeNoticeMessage, encodeNoticeMessage, ItemKind } from '../src/notices/notice-messages.ts'
 import { incarnationCodec } from '../src/replication/cluster-peers.ts'
 import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
@@ -107,7 +107,7 @@ format(
     { ...header, type: 'response', epoch: 5, response: { type: 'refused', ballot, promised: higher } },
   ],
   [
-    { ...header, type: 'whole', value: new Uint8Array(Limits.topologyBytesMax + 1) },
+    { ...header, type: 'whole', value: new Uint8Array(ClusterLimits.topologyBytesMax + 1) },
     { ...header, type: 'whole', value, acceptor: noId },
     { ...header, type: 'request', epoch: 1, request: { type: 'prepare', ballot: { counter: 2 ** 48, proposer: a } } },
   ],
@@ -239,7 +239,13 @@ format(
     { ...gossip, type: 'pull', digest: noId },
     { ...gossip, type: 'state', wantsResponse: true },
   ],
-  [{ ...gossip, type: 'gossip', updates: [{ ...update, address: 'a'.repeat(Limits.memberAddressBytesMax + 1) }] }],
+  [
+    {
+      ...gossip,
+      type: 'gossip',
+      updates: [{ ...update, address: 'a'.repeat(ClusterLimits.memberAddressBytesMax + 1) }],
+    },
+  ],
 )
 
 const hello = {

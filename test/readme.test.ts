@@ -3,11 +3,13 @@
  * targets. Commands, flags, names and tables must match the code. Examples must run, and terminals
  * must print what the pages show. `node docs/scripts/readme.ts` regenerates tables and terminals.
  */
+
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
+import { limitGroups } from '../deploy/limit-groups.ts'
 import {
   commandFlags,
   commandNames,
@@ -30,7 +32,6 @@ import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'
 import { connect } from '../src/client/connect.ts'
 import { SECRET_VARIABLES } from '../src/client/credentials.ts'
-import { Limits } from '../src/config.ts'
 import { LocalBucket } from '../src/embedded/local-bucket.ts'
 import { open } from '../src/index.ts'
 import { allMetrics } from '../src/monitoring/metrics/metric-table.ts'
@@ -133,12 +134,14 @@ test('The table of limits shows the values of the configuration', () => {
     min: 6e4,
     d: 864e5,
   }
+  const all = Object.values(limitGroups).flatMap((group) => Object.entries(group))
+  const limits = new Map(all)
+  assert.equal(limits.size, all.length, 'No two groups have a limit of the same name')
   for (const [name, value] of rows) {
-    assert.ok(Object.hasOwn(Limits, name), `${name} is no limit`)
     const [amount, word] = value.split(' ')
     const scale = word === undefined ? 1 : unit[word]
     const [part, whole = '1'] = amount!.split('/')
-    assert.equal((Number(part) / Number(whole)) * scale!, Limits[name as keyof typeof Limits], name)
+    assert.equal((Number(part) / Number(whole)) * scale!, limits.get(name), name)
   }
   assert.ok(rows.size > 20)
 })

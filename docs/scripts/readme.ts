@@ -16,6 +16,7 @@ import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { parse } from 'yaml'
+import { type LimitName, limitGroups } from '../../deploy/limit-groups.ts'
 import { drawChart } from '../../native-free-bench/report/chart.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
 import { machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
@@ -35,7 +36,6 @@ import { runCommandLine } from '../../src/cli/program.ts'
 import { formatBytes } from '../../src/cli/quantity.ts'
 import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/settings.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'
-import { Limits } from '../../src/config.ts'
 import { metricTable } from '../../src/monitoring/metrics/metric-table.ts'
 import type { CommandGroup } from '../../src/redis/command.ts'
 import { routes } from '../../src/server/http/routes.ts'
@@ -187,51 +187,24 @@ function unsupportedTable(): string {
 
 // Limits.
 
-/** Describes each limit and its error. Limits that users never reach are undefined. */
-const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined } = {
-  slots: undefined,
-  partitions: undefined,
-  partitionsMax: undefined,
+/** Describes each limit and its error. Limits that users never reach are left out. */
+const limitTexts: { readonly [Name in LimitName]?: string } = {
   replicasMax: 'Replicas of a key in one site: the highest number for `sunwise cluster replicas`',
   replicasInAllSitesMax:
     'Replicas of a key in all sites. A site or a number of replicas that would exceed it is refused',
   siteNameBytesMax: 'Length of the name of a site. A longer one is refused',
-  siteWritesPendingMax: undefined,
-  siteBytesPendingMax: undefined,
   clusterMembersMax: 'Members of a cluster. A further one cannot join',
-  membersKnownMax: undefined,
   memberAddressBytesMax: 'Length of the address of a node. A longer one is refused',
   zoneBytesMax: 'Length of the name of a zone. A longer one is refused',
   memberNameBytesMax: 'Length of the name of a node. A longer one is refused',
   clockOffsetMsMax: 'Clock difference between nodes. Above it, a node warns and uses the time of the others',
-  redisCountedKeysMax: 'Keys that `DBSIZE` counts exactly. For a larger database, it returns an estimate',
-  redisPatternBytesMax: 'Pattern of a Redis scan. A longer one is refused',
-  redisLightWorkUnitsMax: 'Work of a Redis command that runs at once. The heavier commands of one user take turns',
-  redisWorkUnitsMax:
+  countedKeysMax: 'Keys that `DBSIZE` counts exactly. For a larger database, it returns an estimate',
+  patternBytesMax: 'Pattern of a Redis scan. A longer one is refused',
+  lightWorkUnitsMax: 'Work of a Redis command that runs at once. The heavier commands of one user take turns',
+  workUnitsMax:
     'Work of one Redis command, transaction or script. A byte is 1 to 5 units, a member 50 to 250. Beyond it: an error, and nothing changes',
-  movingPartitionsMin: undefined,
-  movingPartitionsMax: undefined,
-  topologyChangesMax: undefined,
-  topologyHistoryMax: undefined,
-  runHistoryMax: undefined,
-  topologyBytesMax: undefined,
-  replicationFactorDefault: undefined,
-  waitingNodesMax: undefined,
-  topologyChangesPendingMax: undefined,
   keyBytesMax: 'Length of a key. An empty or longer key: `BAD_KEY`',
-  hintTargetBytesMax: undefined,
-  storedKeyBytesMax: undefined,
   hintBytesMax: 'Memory for the hints of a node, which has only their keys. Beyond it, comparisons find the rest',
-  hintedCountersMax: undefined,
-  hintAgeMsMax: undefined,
-  repairBytesPerSecondDefault: undefined,
-  repairWindowBytes: undefined,
-  repairWindowKeysMax: undefined,
-  ingestsMax: undefined,
-  ingestShare: undefined,
-  ingestBytesMax: undefined,
-  transferChunkBytesMax: undefined,
-  transferMergesMax: undefined,
   valueBytesDefault: 'Size of a value, unless `--value-max` or the bucket sets another. Above it: `VALUE_TOO_LARGE`',
   valueBytesMax: 'Highest `--value-max`',
   contentTypeBytesMax: 'Length of a content type. Above it: `BAD_REQUEST`',
@@ -239,8 +212,6 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   siblingsWarn: 'Siblings of a key at which each write counts in `sunwise_shard_sibling_warnings_total`',
   idempotencyMs: 'Time for which a strong bucket remembers an idempotency key and its response',
   repeatMsMax: 'Time after its first attempt in which a client may repeat a numbered write',
-  sharedUpdatesMax: undefined,
-  sharedUpdatesBytesMax: undefined,
   transactionOperationsMax: 'Checks and operations of a transaction. Above it: `REQUEST_TOO_LARGE`',
   transactionBytesDefault:
     'Keys and values that one transaction, Redis command or script writes. With values above 1 MiB: four times the largest value of the bucket, up to 16 MiB. Above it: `REQUEST_TOO_LARGE`',
@@ -256,9 +227,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   olderResponsesBytesMax: 'Responses that a strong key stores for other clients. It forgets the oldest',
   siblingsMax: 'Siblings of a key. A write that would add one more: `TOO_MANY_SIBLINGS`',
   contextBytesMax: 'Length of a context. Above it: `BAD_CONTEXT`',
-  joinTimeoutMsDefault: undefined,
   ttlMsMax: 'Time to live. Above it: `BAD_TTL`',
-  stampAgeMsMax: undefined,
   dedupIdsMax:
     'Writes with a context that were sent twice, and that a key still remembers. At it, a write with a context: `TOO_MANY_WRITERS`',
   mergingValueBytesMax:
@@ -268,7 +237,6 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
     'Unconfirmed writes that a key of a merging bucket remembers, at 32 bytes for an increment. Above it, a write with a `writeId`: `TOO_MANY_WRITERS`',
   hedgedWritesBytesMax:
     'Above this size of those writes, a node no longer asks a second replica if the first is silent',
-  editsPerRoundMax: undefined,
   expiryGraceMs: 'Time after which an expired value becomes a deletion. It is invisible at once',
   bucketsMax: 'Buckets of a cluster. Above it: `TOO_MANY_BUCKETS`',
   usersMax: 'Users of a cluster. Above it: `CONFLICT`',
@@ -285,19 +253,14 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   listLimitDefault: 'Keys per page of a list, unless `limit` says otherwise',
   listLimitMax: 'Highest `limit` of a list. Above it: `BAD_REQUEST`',
   listWholeKeysMax: 'Keys per partition that a streamed list of a single node shows as of one moment',
-  listOrdersShare: undefined,
-  listOrderIdleMs: undefined,
   listsPendingMax: 'Pages of lists that a member of a cluster prepares at a time. Above it: `OVERLOADED`',
   timeoutMsDefault: 'Time limit of a request that sets none. After it: `TIMEOUT`',
   timeoutMsMax: 'Highest time limit. Above it: `BAD_TIMEOUT`',
   arenaBytesMax: 'Memory for the records of one shard',
-  slabBytesMax: undefined,
   shardsMax: 'Shards of a node. Above it: `BAD_CONFIG`',
   pendingRequestsMax:
     'Requests of one thread that wait for shards. Above it: `OVERLOADED`. Pipelined requests wait instead',
   pendingBytesMax: 'Size of all unfinished requests that a member of a cluster coordinates. Above it: `OVERLOADED`',
-  ringBytes: undefined,
-  jobMemoryBytes: undefined,
   jobMemoryShare:
     'Share of `--memory` that the compaction of one partition may need. Above it, the status reports `partitionLarge`',
   tableIndexShare:
@@ -306,54 +269,26 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   partitionBytesWarn: 'Size of [a partition](#size-of-a-partition) above which the status reports `partitionLarge`',
   compactionBytesPerKey: 'Memory that a compaction needs for each key of its partition, in addition to `--memory`',
   ringOutboxBytesMax: 'Bytes of one thread that wait for one shard. Above it: `OVERLOADED`',
-  ringMessageBytesMax: undefined,
   watchBytesMax:
     'Memory of the watchers of one thread. Near it they reset more often, and a further one gets `OVERLOADED`',
   watchChangedKeysMax: 'Changed keys that wait for a slow watcher. Beyond that, it lists its keys again',
-  watchHeartbeatMs: undefined,
   broadcastBytesMax: 'Size of a message of pub/sub with its channel. Above it: `REQUEST_TOO_LARGE`',
   broadcastQueueBytesMax: 'Data that waits for another node. Above it, messages of pub/sub to it are dropped',
-  broadcastsWaitingMax: undefined,
-  broadcastHopMs: undefined,
-  redisChannelBytesMax: 'Length of a Redis channel, or of a pattern for channels. A longer one is refused',
-  redisChannelComparisonsMax: undefined,
+  channelBytesMax: 'Length of a Redis channel, or of a pattern for channels. A longer one is refused',
   slotLockMs: 'Time for which a Lua script makes other requests for its slot wait, even if its node dies',
-  slotLocksMax: undefined,
-  shardLockWaitBytesMax: undefined,
-  shardTurnBytes: undefined,
-  shardBacklogBytesMax: undefined,
   scriptMsMax: 'Time of a Lua script. A slower one is stopped, and changes nothing',
   scriptBytesMax: 'Size of a Lua script. A larger one is refused',
   scriptCacheBytesMax:
     'Lua scripts that a node keeps for `EVALSHA`. Above it, the user with the most loses its least recently used',
   scriptMessagesBytesMax: 'Messages that one Lua script publishes. Above it: an error',
-  scriptThreadsMax: undefined,
-  scriptSlotsMax: undefined,
-  redisSubscriptionBytesMax: 'Memory for the subscriptions of a Redis connection. Further ones are refused',
-  redisSubscriptionBytesAllMax: 'Memory for the subscriptions of a thread. Further ones are refused',
-  shardColdCommandsMax: undefined,
-  shardColdBytesMax: undefined,
-  threadLoadBytesMax: undefined,
-  purgeListShare: undefined,
-  purgeListBytesMin: undefined,
-  repairStepBytes: undefined,
-  shardAttestsPendingMax: undefined,
-  shardComparesPendingMax: undefined,
-  shardResultBytesMax: undefined,
-  stagedRecordsMax: undefined,
-  openGroupBytesMax: undefined,
-  listResponseBytesMax: undefined,
+  subscriptionBytesMax: 'Memory for the subscriptions of a Redis connection. Further ones are refused',
+  subscriptionBytesAllMax: 'Memory for the subscriptions of a thread. Further ones are refused',
   diskReserveBytesMax: 'Size of the reserve for a full disk. The smallest of these three values applies',
   diskReserveMemoryShare: 'The same, as a share of `--memory`',
   diskReserveDiskShare: 'The same, as a share of the disk',
   diskSlackShare: 'Share of the disk that must be free beside the reserve. Below it, writes that add data: `DISK_FULL`',
-  jobsMax: undefined,
-  catalogCommitsPendingMax: undefined,
-  controlConnectionsMax: undefined,
   checkpointLogPinMs:
     'Time for a checkpoint to copy the logs of a running node; large logs get more. After it: `OVERLOADED`',
-  checkpointLogBytesPerSecond: undefined,
-  pinSilenceMs: undefined,
   descriptorsKeptShare: "Share of the file descriptors (`ulimit -n`) that is reserved for the store's files",
   turnMs: 'Time for which the connections of a thread start work, before its shard and its timers run',
   userShare: 'The part of [a shared limit](#limits-that-users-share) that one user can get',
@@ -367,64 +302,25 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   connectionBuffersBytesMin: 'Lower bound of that memory for each thread',
   requestBodiesShare: 'Share of `--memory` for request bodies, in addition to the data. Above it: `OVERLOADED`',
   responsesWaitingShare: 'Share of `--memory` for responses that slow clients have not read. Above it: `OVERLOADED`',
-  responseBudgetWaitingMax: undefined,
-  httpBytesMin: undefined,
   targetCharactersMax: 'Length of the path and query of a request. Above it: `URI_TOO_LONG`',
   headerBytesMax: 'Size of the request line and headers. Above it: `HEADERS_TOO_LARGE`',
   passwordCharactersMin: 'Shortest password, in characters. Below it: `BAD_USER`',
   passwordBytesMax: 'Longest password. Above it: `BAD_USER`',
   authorizationCharactersMax: 'Length of the `Authorization` header. Above it: `UNAUTHENTICATED`',
   sessionMs: 'Lifetime of a session, such as a login to the console. After it: `UNAUTHENTICATED`',
-  passwordHashBytesMax: undefined,
-  passwordHashesWaitingMax: undefined,
   loginsWaitingMax: 'Different passwords that wait for a check on one thread. Above it: `TOO_MANY_LOGINS`',
   loginWaitMsMax: 'Time that a password waits for its check. After it: `TOO_MANY_LOGINS`',
-  loginRequestsMax: undefined,
   loginDelayMsMin: 'Delay of the response to wrong credentials. It doubles with each failure of the address',
   loginDelayMsMax: 'The longest such delay',
   loginFailuresKeptMs: 'Time without a failure after which the delay of an address is reset',
-  loginSourcesMax: undefined,
-  verifiedPasswordsMax: undefined,
-  acceptedHeadersMax: undefined,
-  acceptedHeaderMs: undefined,
   jsonDepthMax: 'Nesting of JSON. Above it: `BAD_REQUEST`',
   propertiesBytesMax: 'Size of the properties of a bucket. Above it: `REQUEST_TOO_LARGE`',
-  redisExecMsMax: 'Time in which an `EXEC` that is not atomic starts commands. The rest fail with `TRYAGAIN`',
-  redisNameBytesMax: 'Length of the name of a Redis connection. A longer one is refused',
-  redisCursorsBytesMax:
+  execMsMax: 'Time in which an `EXEC` that is not atomic starts commands. The rest fail with `TRYAGAIN`',
+  nameBytesMax: 'Length of the name of a Redis connection. A longer one is refused',
+  cursorsBytesMax:
     'Positions of `SCAN` that one thread keeps. Above it, old scans of the user with the most repeat some keys',
-  redisRequestBytesMax: 'Size of a Redis command, or of a transaction. Above it: an error',
-  redisReplyBytesMax: 'Size of what a Redis command reads or returns. Above it: an error',
-  lingerMs: undefined,
-  lingerBytesMax: undefined,
-  peerMessageBytesMax: undefined,
-  peerFrameBytesMax: undefined,
-  peerQueueBytesMax: undefined,
-  peerProbeQueueBytesMax: undefined,
-  peerQueueBytesAllMax: undefined,
-  peerReceiveBytesAllMax: undefined,
-  peerAddressesMax: undefined,
-  peerConnectionsMax: undefined,
-  peerProbeConnectionsOutMax: 'Connections that a node opens for probes. Above it, the least recently used is closed',
-  peerProbeConnectionsInMax: 'Connections that a node accepts for probes. Above it, the least recently used is closed',
-  peerProbeIdleMs: 'Time after which an unused connection for probes is closed',
-  peerProbeStallMsMin: undefined,
-  peerProbeStallMsMax: undefined,
-  peerUnidentifiedMax: undefined,
-  peerHandshakeMs: undefined,
-  peerRedialMs: undefined,
-  peerSilenceMs: undefined,
-  peerPingMs: undefined,
-  peerDeadMs: undefined,
-  peerIdleMs: undefined,
-  peerBackoffMsMin: undefined,
-  peerBackoffMsMax: undefined,
-  certificateReloadMs: undefined,
-  certificateWarningMs: undefined,
-  eventPeriodMs: undefined,
-  eventMessagesMax: undefined,
-  eventCharactersMax: undefined,
-  eventsKeptMax: undefined,
+  requestBytesMax: 'Size of a Redis command, or of a transaction. Above it: an error',
+  replyBytesMax: 'Size of what a Redis command reads or returns. Above it: an error',
   workerHangMs: 'Time after which a shard that makes no progress is restarted',
   diskSlowMs: 'Time after which a write or a sync of the log counts as [slow](operations/slow-disk.md)',
   diskSlowBulkMs: 'The same for a large sync, a new file and a commit of the catalog',
@@ -456,14 +352,28 @@ function limitValue(name: string, value: number): string {
   return /Ms(Min|Max|Default)?$/.test(name) ? durationText(value) : String(value)
 }
 
-/** Returns one row per limit that a user can reach. */
+const limitTitles: { readonly [Group in keyof typeof limitGroups]: string } = {
+  Limits: 'Keys, values and requests',
+  BucketLimits: 'Siblings, strong buckets and merging buckets',
+  ClusterLimits: 'Members, buckets and users',
+  ConnectionLimits: 'Connections and logins',
+  RedisLimits: 'The Redis protocol',
+  StorageLimits: 'Memory and disk',
+  ThreadLimits: 'Threads and queues',
+  RepairLimits: 'Repair',
+  PeerLimits: 'Connections between nodes',
+}
+
+/** Returns a table for each group of limits, with one row per limit that a user can reach. */
 export function limitTable(): string {
-  const names = Object.keys(Limits) as (keyof typeof Limits)[]
-  const rows = names.flatMap((name) => {
-    const text = limitTexts[name]
-    return text === undefined ? [] : [[`\`${name}\``, limitValue(name, Limits[name]), text]]
+  const sections = Object.entries(limitTitles).flatMap(([group, title]) => {
+    const rows = Object.entries(limitGroups[group as keyof typeof limitGroups]).flatMap(([name, value]) => {
+      const text = limitTexts[name as LimitName]
+      return text === undefined ? [] : [[`\`${name}\``, limitValue(name, value), text]]
+    })
+    return rows.length === 0 ? [] : `## ${title}\n\n${table(['Limit', 'Value', 'What it bounds'], rows)}`
   })
-  return table(['Limit', 'Value', 'What it bounds'], rows)
+  return sections.join('\n\n')
 }
 
 // Settings and commands.

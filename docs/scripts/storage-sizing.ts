@@ -1,7 +1,7 @@
 /** Generates the storage figures of docs/operations/sizing.md from docs/evidence/large.json. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Limits, residentBytesMax } from '../../src/config.ts'
+import { residentBytesMax, StorageLimits } from '../../src/config.ts'
 import type { LargeEvidence, LargeSize } from '../../test/soak/large.ts'
 import { originOf, tableLines } from './scale.ts'
 
@@ -96,7 +96,7 @@ export function billionTable({ sizes, keyBytes, valueBytes }: LargeEvidence): st
   const largest = sizes.at(-1)!
   const tableBytes = perKey(largest, 'read', 'tableBytes')
   const indexBytes = perKey(largest, 'read', 'indexBytes')
-  const memoryPerKey = (overwriteFactor * indexBytes) / Limits.tableIndexShare
+  const memoryPerKey = (overwriteFactor * indexBytes) / StorageLimits.tableIndexShare
   const rows = [6, 12, 24].map((nodes) => {
     // The others must be able to take over the data of a node that is removed.
     const keys = (clusterKeys * replicas) / (nodes - 1)

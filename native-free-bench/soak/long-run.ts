@@ -5,7 +5,7 @@
 import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { Limits, residentBytesMax } from '../../src/config.ts'
+import { RepairLimits, residentBytesMax } from '../../src/config.ts'
 import { describeEnvironment } from '../harness/machine.ts'
 import { Dataset, mixRecordBytes, mixValueBytes } from '../load/dataset.ts'
 import { Histogram } from '../load/histogram.ts'
@@ -58,7 +58,7 @@ export class LongRun implements AsyncDisposable {
     const flags = [
       `--shards=${shards}`,
       `--memory=${memoryMiB}mb`,
-      `--repair-rate=${Limits.repairBytesPerSecondDefault / 2 ** 20}mb`,
+      `--repair-rate=${RepairLimits.repairBytesPerSecondDefault / 2 ** 20}mb`,
     ]
     const run = new LongRun(await Cluster.found(directory, { flagsOf: () => flags }), options)
     for (const index of run.cluster.nodes.keys()) run.saveLog(index)

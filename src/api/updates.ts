@@ -12,7 +12,6 @@
  */
 import { backoffDelay } from '../base/backoff.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
 import { clearTimeout, performance, setTimeout, sleep } from '../os/real-time.ts'
 import { quotedKey } from './key-bytes.ts'
 import { isPromise } from './maybe-async.ts'
@@ -21,6 +20,17 @@ import { PendingUpdate, type UpdateRequest } from './pending-update.ts'
 import { entryOf, type FoundValues, ValueResult } from './results.ts'
 import type { Entry, Written } from './store.ts'
 import { type Replacement, replace, stateOf } from './update-write.ts'
+
+/**
+ * Calls of `update` that share one write. The response to that write must fit into
+ * `storedResponseBytesMax`.
+ */
+const sharedUpdatesMax = 64
+/**
+ * Once the values of a shared `update` write reach this size, further calls wait for the next
+ * write.
+ */
+const sharedUpdatesBytesMax = 256 * 1024
 
 /** The pause after a conflict is at most a multiple of the attempt's duration, within these bounds. */
 const pauseFactor = { first: 1, max: 32 } as const
@@ -83,7 +93,7 @@ class UpdateQueue {
 
   /** Returns the oldest call, and the following ones that can share its write. */
   #nextCalls(): PendingUpdate[] {
-    const calls = [...this.#calls.values().take(Limits.sharedUpdatesMax)]
+    const calls = [...this.#calls.values().take(sharedUpdatesMax)]
     const end = calls.findIndex((call) => !call.mayShareWrite)
     return end === -1 ? calls : calls.slice(0, Math.max(1, end))
   }
@@ -158,7 +168,7 @@ async function decide(calls: readonly PendingUpdate[], found: FoundValues, budge
     if (call.isSettled) continue
     const { key, next, options } = call.request
     const isFirst = decisions.length === 0
-    if (!isFirst && (performance.now() >= endMs || bytes >= Limits.sharedUpdatesBytesMax)) break
+    if (!isFirst && (performance.now() >= endMs || bytes >= sharedUpdatesBytesMax)) break
     try {
       const values = state.values.map((value) => new ValueResult(key, value))
       const work = next(values)

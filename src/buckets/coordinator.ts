@@ -11,7 +11,7 @@ import type { Handler, KeyEntry, Service } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
 import { KeyRecord } from '../batch/key-record.ts'
 import { OperationPool } from '../batch/operation.ts'
-import { Limits } from '../config.ts'
+import { Limits, ThreadLimits } from '../config.ts'
 import { Relays } from '../replication/coordinator/replications.ts'
 import { type CoordinatorOptions, type CoordinatorParts, noSettlements } from '../replication/coordinator-parts.ts'
 import { countOf } from '../replication/masks.ts'
@@ -37,7 +37,7 @@ export class Coordinator implements Service {
 
   constructor(options: CoordinatorOptions & StrongOptions) {
     const actors = new ActorRegistry()
-    const budget = new ByteBudget(options.pendingBytesMax ?? Limits.pendingBytesMax)
+    const budget = new ByteBudget(options.pendingBytesMax ?? ThreadLimits.pendingBytesMax)
     this.siteLinks = new SiteLinks(options)
     const parts: CoordinatorParts & StrongOptions = {
       ...options,
@@ -100,8 +100,8 @@ export class Coordinator implements Service {
   /** Requests in progress are never refused, although they may grow, for example by the records of replicas. */
   #refusal(bytes: number): SunwiseError | undefined {
     const { budget } = this.parts
-    if (budget.requests >= Limits.pendingRequestsMax) {
-      const message = `Cannot accept the request: ${Limits.pendingRequestsMax} requests are already in progress; try again`
+    if (budget.requests >= ThreadLimits.pendingRequestsMax) {
+      const message = `Cannot accept the request: ${ThreadLimits.pendingRequestsMax} requests are already in progress; try again`
       return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
     }
     if (budget.admits(bytes)) return undefined
@@ -112,7 +112,7 @@ export class Coordinator implements Service {
   /** Keeps half of the budget from requests that wait for another site, so that a slow link fails no others. */
   #farRefusal(entry: KeyEntry, coordinator: BucketCoordinator): SunwiseError | undefined {
     const { budget, routes } = this.parts
-    if (2 * budget.requests < Limits.pendingRequestsMax && 2 * budget.bytes < budget.bytesMax) return undefined
+    if (2 * budget.requests < ThreadLimits.pendingRequestsMax && 2 * budget.bytes < budget.bytesMax) return undefined
     const { writers, near } = routes.of(entry.partition, coordinator.scopeOf(entry.level))
     if ((writers & ~near) === 0) return undefined
     const message = `Cannot accept a request that needs another site: ${budget.requests} requests are in progress; try again`

@@ -20,7 +20,7 @@ import {
   siteNameRule,
   strongBucketName,
 } from '../cluster/names.ts'
-import { ConfigDefaults, Limits } from '../config.ts'
+import { ClusterLimits, ConfigDefaults, Limits, ThreadLimits } from '../config.ts'
 import { parsePeerAddress } from '../transport/peer-address.ts'
 import { parseAddress, parseBytes } from './quantity.ts'
 
@@ -176,7 +176,7 @@ const rows = {
   name: {
     argument: '<name>',
     help: 'name of this node in "sunwise status", and in commands that take a node',
-    expected: `up to ${Limits.memberNameBytesMax} letters, digits, dots, dashes or underscores`,
+    expected: `up to ${ClusterLimits.memberNameBytesMax} letters, digits, dots, dashes or underscores`,
     fallback: '',
     parse: (text) => (text === '' || isMemberName(text) ? text : undefined),
   },
@@ -190,9 +190,9 @@ const rows = {
   zone: {
     argument: '<name>',
     help: 'failure domain of this node, such as its rack. Replicas of a key go to different zones',
-    expected: `up to ${Limits.zoneBytesMax} letters, digits, dots, dashes or underscores`,
+    expected: `up to ${ClusterLimits.zoneBytesMax} letters, digits, dots, dashes or underscores`,
     fallback: '',
-    parse: (text) => (/^[A-Za-z0-9._-]*$/.test(text) && text.length <= Limits.zoneBytesMax ? text : undefined),
+    parse: (text) => (/^[A-Za-z0-9._-]*$/.test(text) && text.length <= ClusterLimits.zoneBytesMax ? text : undefined),
   },
   weight: {
     argument: '<number>',
@@ -227,9 +227,9 @@ const rows = {
   shards: {
     argument: '<count>',
     help: 'number of worker threads. 0 means one per core. It can change at each start',
-    expected: `a number from 0 to ${Limits.shardsMax}`,
+    expected: `a number from 0 to ${ThreadLimits.shardsMax}`,
     fallback: String(ConfigDefaults.shards),
-    parse: integerFrom(0, Limits.shardsMax),
+    parse: integerFrom(0, ThreadLimits.shardsMax),
   },
   memory: {
     argument: '<size>',

@@ -5,12 +5,12 @@ import type { StreamEvent, WatchRequest } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { tryParseJson } from '../base/json.ts'
 import { lastExpiryOf } from '../base/key-state.ts'
-import { keyJsonBytesMax, Limits } from '../config.ts'
+import { keyJsonBytesMax, ThreadLimits } from '../config.ts'
 import { clearTimeout, setTimeout, type Timer } from '../os/real-time.ts'
 import { bytesIn, entryIn, errorOfProblem, isObject } from './http-response.ts'
 
 /** A server that has sent nothing for this long is gone. */
-const silentMsMax = 3 * Limits.watchHeartbeatMs
+const silentMsMax = 3 * ThreadLimits.watchHeartbeatMs
 
 /**
  * Yields the events in a body, and destroys it. It ends with an error, except where a new request may do

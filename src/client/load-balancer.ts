@@ -10,7 +10,7 @@
 
 import { textOfBytes } from '../api/key-bytes.ts'
 import { tryParseJson } from '../base/json.ts'
-import { Limits } from '../config.ts'
+import { ClusterLimits } from '../config.ts'
 import { performance } from '../os/real-time.ts'
 import type { HttpCall } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
@@ -69,7 +69,7 @@ export class LoadBalancer {
       if (tried?.includes(endpoint)) continue
       const index = endpoint.nodeId === undefined ? -1 : replicas.indexOf(endpoint.nodeId)
       const tier = (endpoint.circuit.isOpen ? 4 : 0) + this.tierOf(endpoint, call, nowMs)
-      const rank = (index < 0 ? replicas.length : index) + tier * Limits.clusterMembersMax
+      const rank = (index < 0 ? replicas.length : index) + tier * ClusterLimits.clusterMembersMax
       if (rank >= bestRank) continue
       best = endpoint
       bestRank = rank

@@ -7,7 +7,7 @@
  * without an endpoint are skipped, and an outdated ring does no harm.
  */
 import { slotOfKey } from '../cluster/slots.ts'
-import { Limits } from '../config.ts'
+import { ClusterLimits, Limits } from '../config.ts'
 import { isObject, stringIn } from './http-response.ts'
 
 /** Node ids of each partition's replicas, the preferred one first. */
@@ -32,7 +32,7 @@ export function ringIn(document: unknown): Ring | undefined {
   if (!isObject(document)) return undefined
   const { epoch, partitions: rows } = document
   if (typeof epoch !== 'number' || !Array.isArray(rows)) return undefined
-  if (rows.length === 0 || rows.length > Limits.partitionsMax || !Number.isInteger(Math.log2(rows.length)))
+  if (rows.length === 0 || rows.length > ClusterLimits.partitionsMax || !Number.isInteger(Math.log2(rows.length)))
     return undefined
   const partitions: (readonly string[])[] = []
   for (const [index, row] of rows.entries()) {

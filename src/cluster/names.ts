@@ -1,14 +1,14 @@
 /** The rules for names and ids. Clients check them too, so this file loads no library. */
-import { Limits } from '../config.ts'
+import { ClusterLimits } from '../config.ts'
 
-export const bucketNameRule = `1 to ${Limits.bucketNameBytesMax} of A-Z a-z 0-9 . _ -, without a dot at the end`
+export const bucketNameRule = `1 to ${ClusterLimits.bucketNameBytesMax} of A-Z a-z 0-9 . _ -, without a dot at the end`
 
 /**
  * Whether a bucket name is valid. The name is a segment of a URL path. Proxies resolve `.` and
  * `..`, and some remove a last dot.
  */
 export function isBucketName(name: string): boolean {
-  return name.length <= Limits.bucketNameBytesMax && /^[A-Za-z0-9._-]*[A-Za-z0-9_-]$/.test(name)
+  return name.length <= ClusterLimits.bucketNameBytesMax && /^[A-Za-z0-9._-]*[A-Za-z0-9_-]$/.test(name)
 }
 
 /** Whether this text is a valid node id. */
@@ -18,16 +18,16 @@ export function isNodeId(text: string): boolean {
 
 /** Whether this text is a valid member name. */
 export function isMemberName(text: string): boolean {
-  return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= Limits.memberNameBytesMax
+  return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= ClusterLimits.memberNameBytesMax
 }
 
 /** The site of a node that was started without one. */
 export const defaultSiteName = 'default'
-export const siteNameRule = `1 to ${Limits.siteNameBytesMax} of A-Z a-z 0-9 . _ -`
+export const siteNameRule = `1 to ${ClusterLimits.siteNameBytesMax} of A-Z a-z 0-9 . _ -`
 
 /** Whether this text is a valid name for a site. */
 export function isSiteName(text: string): boolean {
-  return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= Limits.siteNameBytesMax
+  return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= ClusterLimits.siteNameBytesMax
 }
 
 /** The levels of requests that are not numbers, from the weakest to the strictest. */
@@ -43,14 +43,14 @@ export function compareNames(a: string, b: string): number {
 export const roles = ['monitor', 'read', 'write', 'admin'] as const
 export type Role = (typeof roles)[number]
 
-export const userNameRule = `1 to ${Limits.userNameBytesMax} of A-Z a-z 0-9 . _ - @, without a dot at the end`
+export const userNameRule = `1 to ${ClusterLimits.userNameBytesMax} of A-Z a-z 0-9 . _ - @, without a dot at the end`
 
 /**
  * Whether a user name is valid. The name is a segment of a URL path, and ends at the first colon of
  * `Basic` credentials.
  */
 export function isUserName(name: string): boolean {
-  return name.length <= Limits.userNameBytesMax && /^[A-Za-z0-9._@-]*[A-Za-z0-9_@-]$/.test(name)
+  return name.length <= ClusterLimits.userNameBytesMax && /^[A-Za-z0-9._@-]*[A-Za-z0-9_@-]$/.test(name)
 }
 
 export const defaultBucketName = 'default'

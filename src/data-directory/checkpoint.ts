@@ -15,7 +15,7 @@ import { lstatSync } from 'node:fs'
 import { open, rename, rm } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import { HostCatalog } from '../os/catalog.ts'
 import { diskError, HostDisk } from '../os/disk.ts'
 import { inheritOwner } from '../os/file-owner.ts'
@@ -46,7 +46,7 @@ export type CheckpointSummary = { readonly files: number; readonly bytes: number
 
 const chunkBytes = 1024 * 1024
 /** The node releases its files unless the pin is checked regularly (pin-lease.ts). */
-const checkIntervalMs = Limits.pinSilenceMs / 30
+const checkIntervalMs = StorageLimits.pinSilenceMs / 30
 const directoryMode = 0o700
 
 /**

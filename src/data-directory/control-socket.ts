@@ -21,7 +21,6 @@ import { rmSync } from 'node:fs'
 import { createConnection, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { otherFormat, SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
 import { checkPinned, type PinnedDirectory } from '../os/pinned-directory.ts'
 import type { PinnedShard } from '../storage/file-pin.ts'
 import type { ErrorMessage } from '../threads/messages.ts'
@@ -29,6 +28,9 @@ import { errorOf } from '../threads/thread-errors.ts'
 import { shortPathOf } from './directory-lock.ts'
 import { directoryFormatVersion, type Identity, type LogRow } from './node-record.ts'
 import { listenAtName, socketNames } from './socket-file.ts'
+
+/** Connections to the control socket of a node. Further ones are closed at once. */
+const controlConnectionsMax = 8
 
 const protocolVersion = 5
 const requestBytesMax = 8 * 1024
@@ -76,7 +78,7 @@ export async function openControlSocket(pinned: PinnedDirectory, node: ControlNo
   const server = createServer()
   const open = new Set<Socket>()
   server.on('connection', (socket) => {
-    if (open.size >= Limits.controlConnectionsMax) return void socket.destroy()
+    if (open.size >= controlConnectionsMax) return void socket.destroy()
     open.add(socket)
     socket.on('close', () => open.delete(socket))
     new ControlConnection(socket, node, pinned)

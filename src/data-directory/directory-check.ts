@@ -5,7 +5,7 @@
  */
 
 import { reasonOf, SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32 } from '../os/native-codecs.ts'
 import { withFile } from '../storage/files.ts'
@@ -55,7 +55,7 @@ export async function checkTables(
   source: PinnedFiles,
   onProgress: (progress: FileProgress) => void,
   signal?: AbortSignal,
-  checkIntervalMs: number = Limits.pinSilenceMs / 10,
+  checkIntervalMs: number = StorageLimits.pinSilenceMs / 10,
 ): Promise<Omit<DirectoryCheck, 'logs'>> {
   await source.releaseLogs()
   const disk = new HostDisk(source.directory)

@@ -10,9 +10,12 @@
  * that the pin is still valid, and again before it relies on its copies.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import type { PinnedShard } from '../storage/file-pin.ts'
 import type { NodePin, PinnedNode } from './control-socket.ts'
+
+/** Large logs may stay pinned for as long as a copy takes at this rate. */
+export const checkpointLogBytesPerSecond = 64 * 1024 * 1024
 
 /** The node whose files are pinned. */
 export type PinnableNode = {
@@ -38,8 +41,8 @@ export class PinLease {
 
   constructor(
     node: PinnableNode,
-    logPinMs: number = Limits.checkpointLogPinMs,
-    silenceMs: number = Limits.pinSilenceMs,
+    logPinMs: number = StorageLimits.checkpointLogPinMs,
+    silenceMs: number = StorageLimits.pinSilenceMs,
   ) {
     this.#node = node
     this.#logPinMs = logPinMs
@@ -105,7 +108,7 @@ export class PinLease {
       const shards = await node.pinShards()
       check()
       const logBytes = shards.flatMap(({ segments }) => segments).reduce((sum, { bytes }) => sum + bytes, 0)
-      const copyMs = Math.ceil(logBytes / Limits.checkpointLogBytesPerSecond) * 1000
+      const copyMs = Math.ceil(logBytes / checkpointLogBytesPerSecond) * 1000
       if (copyMs > this.#logPinMs) {
         clearTimeout(timer)
         timer = cutLogsAfter(copyMs)

@@ -12,8 +12,15 @@ import {
   type FieldsOf,
   messageOf,
 } from '../base/events.ts'
-import { Limits } from '../config.ts'
+import { ThreadLimits } from '../config.ts'
 import type { Logger } from '../env.ts'
+
+/** Number of different messages of one repeating event that are logged per `eventPeriodMs`. */
+export const eventMessagesMax = 20
+/** Longer messages of events are cut. */
+export const eventCharactersMax = 4000
+/** Number of the latest events that a node keeps for its status. */
+export const eventsKeptMax = 200
 
 export type LoggedEvent = {
   readonly atMs: number
@@ -44,7 +51,7 @@ export function loggedEvent<Name extends EventName>(
   event: Name,
   fields: FieldsOf<Name>,
 ): LoggedEvent {
-  const message = escapeLine(messageOf(event, fields).slice(0, Limits.eventCharactersMax))
+  const message = escapeLine(messageOf(event, fields).slice(0, eventCharactersMax))
   return { atMs: Date.now(), level: EventTable[event].level, event, node: node ?? '-', message, fields }
 }
 
@@ -75,7 +82,7 @@ export class EventLog implements Logger {
     const { byMessage, others } = period
     const repeats = byMessage.get(logged.message)
     if (repeats !== undefined) repeats.count++
-    else if (byMessage.size >= Limits.eventMessagesMax) period.others = { count: (others?.count ?? 0) + 1, logged }
+    else if (byMessage.size >= eventMessagesMax) period.others = { count: (others?.count ?? 0) + 1, logged }
     else {
       byMessage.set(logged.message, { count: 0, logged })
       this.#record(logged)
@@ -97,7 +104,7 @@ export class EventLog implements Logger {
       // A message that keeps repeating gets one line per period.
       const repeating = this.#endPeriod(name)
       if (repeating.size > 0) this.#beginPeriod(name, repeating)
-    }, Limits.eventPeriodMs).unref()
+    }, ThreadLimits.eventPeriodMs).unref()
     const period = { byMessage, beganMs: Date.now(), timer }
     this.#periods.set(name, period)
     return period
@@ -122,7 +129,7 @@ export class EventLog implements Logger {
 
   #record(logged: LoggedEvent): void {
     const recent = this.#recent
-    if (recent.push(logged) > Limits.eventsKeptMax) {
+    if (recent.push(logged) > eventsKeptMax) {
       // Hours of repeats must not displace the changes of state that explain them.
       const summed = recent.filter(({ event }) => EventTable[event].isSummed === true)
       recent.splice(summed.length > recent.length / 2 ? recent.indexOf(summed[0]!) : 0, 1)

@@ -3,7 +3,7 @@
  * need TLS and users, unless the operator gives `--insecure`. No flag turns off users that exist.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { type KeyPairFiles, Limits } from '../config.ts'
+import { ConnectionLimits, type KeyPairFiles } from '../config.ts'
 import type { Logger } from '../env.ts'
 import { isLoopback } from '../os/address.ts'
 import { HostClock } from '../os/clock.ts'
@@ -70,7 +70,7 @@ export async function readClientCertificate(files: KeyPairFiles, logger: Logger)
         if (!(await certificate.reload())) return
         changed(current())
         logger.emit('certificate.reloaded', { expires: certificate.expiry.toISOString() })
-      }, Limits.certificateReloadMs).unref()
+      }, ConnectionLimits.certificateReloadMs).unref()
       return () => clearInterval(timer)
     },
   }

@@ -1,7 +1,7 @@
 /** Completes and checks the settings of a node. */
 import { availableParallelism } from 'node:os'
 import { SunwiseError } from '../base/errors.ts'
-import { type Config, ConfigDefaults, Limits } from '../config.ts'
+import { type Config, ConfigDefaults, Limits, ThreadLimits } from '../config.ts'
 import { checkDirectoryName } from '../data-directory/directory-name.ts'
 import { machineMemoryBytes } from '../os/machine-memory.ts'
 import { realPathOf } from '../os/pinned-directory.ts'
@@ -9,7 +9,7 @@ import { shardsCarriedBy } from '../threads/memory-plan.ts'
 
 /** Returns the number of shards for the setting `0`: one per core, if memory allows. */
 function defaultShards(options: Pick<Config, 'memoryBytes' | 'valueBytesMax'>): number {
-  return Math.max(1, Math.min(Limits.shardsMax, availableParallelism(), shardsCarriedBy(options)))
+  return Math.max(1, Math.min(ThreadLimits.shardsMax, availableParallelism(), shardsCarriedBy(options)))
 }
 
 type Defaulted = 'segmentBytes' | 'compression' | 'scrubBytesPerSecond' | 'repairBytesPerSecond'
@@ -44,8 +44,8 @@ export function configOf(options: ConfigOptions): Config {
   )
   const shards = options.shards === 0 ? defaultShards(options) : options.shards
   check(
-    Number.isInteger(shards) && shards >= 1 && shards <= Limits.shardsMax,
-    `shards must be 1 to ${Limits.shardsMax}`,
+    Number.isInteger(shards) && shards >= 1 && shards <= ThreadLimits.shardsMax,
+    `shards must be 1 to ${ThreadLimits.shardsMax}`,
   )
   check(options.syncIntervalMs >= 1 && options.syncIntervalMs <= 60_000, 'the sync interval must be 1 to 60000 ms')
   const compression = options.compression ?? ConfigDefaults.compression

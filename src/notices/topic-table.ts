@@ -2,7 +2,7 @@
  * The topics that a shard has listeners for. It matches a key in one pass and without allocation: it
  * hashes the key byte by byte, and looks the hash up at each length that any topic has.
  *
- * The limit on watchers bounds the table (`Limits.watchBytesMax`).
+ * The limit on watchers bounds the table (`ThreadLimits.watchBytesMax`).
  */
 import { hasTextAt, keyText } from '../base/bytes.ts'
 import { Limits } from '../config.ts'

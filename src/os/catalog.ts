@@ -33,7 +33,7 @@ import { dirname, join } from 'node:path'
 import type { RootDatabase } from 'lmdb'
 import { assert } from '../base/assert.ts'
 import { otherFormat, reasonOf, SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../env.ts'
 import { catalogFileName, checkCatalogFile, readUsedPages } from './catalog-file.ts'
 import { diskError, syncDirectoryNow, zeroFill } from './disk.ts'
@@ -43,6 +43,9 @@ import { crc32 } from './native-codecs.ts'
 import { packageRequire } from './package-require.ts'
 import { settled } from './settled.ts'
 import { skipsSyncs } from './syncs.ts'
+
+/** Commits that can wait for the catalog. Further ones get 503 OVERLOADED. */
+export const catalogCommitsPendingMax = 1024
 
 const formatKey = '#format'
 const formatVersion = '1'
@@ -148,11 +151,11 @@ export class HostCatalog implements Catalog {
     for (const { key } of edits) checkKey(key)
     if (this.#isClosed) return done(new SunwiseError('CLOSED', 'Cannot commit to the catalog: it is closed'))
     if (this.#failure !== undefined) return done(this.#failure)
-    if (this.#queue.length >= Limits.catalogCommitsPendingMax) {
+    if (this.#queue.length >= catalogCommitsPendingMax) {
       return done(
         new SunwiseError(
           'OVERLOADED',
-          `Cannot commit to the catalog: ${Limits.catalogCommitsPendingMax} commits are already pending`,
+          `Cannot commit to the catalog: ${catalogCommitsPendingMax} commits are already pending`,
         ),
       )
     }
@@ -178,7 +181,7 @@ export class HostCatalog implements Catalog {
 
   async #run(): Promise<void> {
     for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
-      const call = this.timer.begin(Limits.diskSlowBulkMs)
+      const call = this.timer.begin(StorageLimits.diskSlowBulkMs)
       const error = this.#failure ?? (await this.#apply(next.edits))
       this.timer.end(call)
       next.done(error)

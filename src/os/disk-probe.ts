@@ -5,7 +5,7 @@
 import { close, constants as modes, open, unlink, write } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import type { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
 import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
@@ -47,7 +47,7 @@ export class DiskProbe {
   }
 
   #timed<Result>(pending: Promise<Result>): Promise<Result> {
-    const call = this.#timer.begin(Limits.diskSlowMs)
+    const call = this.#timer.begin(StorageLimits.diskSlowMs)
     return pending.finally(() => this.#timer.end(call))
   }
 }

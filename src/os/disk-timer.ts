@@ -2,7 +2,7 @@
  * Times the disk calls of one thread, and publishes the slow ones in shared memory. The node thread
  * reads that memory, so it notices a call even while the call blocks the calling thread.
  */
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 
 const Word = {
@@ -49,7 +49,7 @@ export class DiskTimer {
   }
 
   endBlocking(): void {
-    if (performance.now() - this.#blockedAtMs >= Limits.diskSlowMs) Atomics.add(this.words, Word.slowCalls, 1)
+    if (performance.now() - this.#blockedAtMs >= StorageLimits.diskSlowMs) Atomics.add(this.words, Word.slowCalls, 1)
     Atomics.add(this.words, Word.blockingCalls, 1)
   }
 

@@ -35,7 +35,7 @@ import {
 import { dirname, join } from 'node:path'
 import { assert } from '../base/assert.ts'
 import { reasonOf, SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import type { Disk, DiskFile, Done, ReadDone } from '../env.ts'
 import { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
@@ -120,7 +120,7 @@ export class HostDisk implements Disk {
   ): void {
     assert(Number.isSafeInteger(bytes) && bytes >= 0, 'A new file must have a valid size')
     const full = this.#resolve(path)
-    const call = this.timer.begin(Limits.diskSlowBulkMs)
+    const call = this.timer.begin(StorageLimits.diskSlowBulkMs)
     const done: typeof created = (error, file) => {
       this.timer.end(call)
       created(error, file)
@@ -528,7 +528,7 @@ class HostFile implements DiskFile {
       return done(this.#failure)
     }
     this.#inFlight++
-    const call = timer.begin(isSmall ? Limits.diskSlowMs : Limits.diskSlowBulkMs)
+    const call = timer.begin(isSmall ? StorageLimits.diskSlowMs : StorageLimits.diskSlowBulkMs)
     fdatasync(this.handle, (cause) => {
       timer.end(call)
       measure()

@@ -9,7 +9,7 @@ import { readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls'
 import { reasonOf, SunwiseError } from '../base/errors.ts'
-import { type KeyPairFiles, Limits } from '../config.ts'
+import { ConnectionLimits, type KeyPairFiles } from '../config.ts'
 import type { Clock, Logger } from '../env.ts'
 
 export type ReloadingCertificateOptions = {
@@ -88,7 +88,7 @@ export class ReloadingCertificate {
 
   /**
    * Reads the files again, and resolves to whether another certificate is now in use. Never rejects:
-   * it logs unusable files, and an expiry that is near. Call it every `Limits.certificateReloadMs`.
+   * it logs unusable files, and an expiry that is near. Call it every `ConnectionLimits.certificateReloadMs`.
    */
   async reload(): Promise<boolean> {
     // Reads must not pile up while the file system hangs.
@@ -141,9 +141,9 @@ export class ReloadingCertificate {
     const { certificate, path } = this.#firstToExpire
     const expires = this.expiry
     const leftMs = expires.getTime() - clock.epochMs()
-    if (leftMs >= Limits.certificateWarningMs) return
+    if (leftMs >= ConnectionLimits.certificateWarningMs) return
     const when = `${leftMs < 0 ? 'expired' : 'expires'} at ${expires.toISOString()}`
-    const advice = `Replace its files: they are read every ${Limits.certificateReloadMs / 1000} s`
+    const advice = `Replace its files: they are read every ${ConnectionLimits.certificateReloadMs / 1000} s`
     const isOwn = certificate.fingerprint256 === this.own.fingerprint256
     const which = isOwn ? 'certificate' : `authority "${certificate.subject.replaceAll('\n', ', ')}" in`
     this.#warn('expiry', `The ${which} "${path}" ${when}. ${advice}`)

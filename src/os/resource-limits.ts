@@ -9,7 +9,7 @@
 import { readFileSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
+import { ConnectionLimits } from '../config.ts'
 
 /** Returns whether the process or the machine has run out of file descriptors. */
 export function isDescriptorShortage(error: unknown): boolean {
@@ -43,7 +43,7 @@ export class DescriptorGuard {
 
   /** `from` says who connects. Other nodes may use more descriptors than clients. */
   constructor(from: 'client' | 'node') {
-    const kept = Limits.descriptorsKeptShare
+    const kept = ConnectionLimits.descriptorsKeptShare
     this.numbersMax = Math.floor(descriptorsMax() * (1 - (from === 'client' ? kept : kept / 2)))
   }
 

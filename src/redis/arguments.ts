@@ -2,7 +2,7 @@
  * Parses the arguments that many Redis commands share. Each function throws a Refusal with the same
  * error text as Redis.
  */
-import { Limits } from '../config.ts'
+import { RedisLimits } from '../config.ts'
 import { parseCounter } from '../versions/counter.ts'
 import type { Args } from './command.ts'
 import { Refusal } from './reply.ts'
@@ -67,13 +67,13 @@ export function scanOptionsOf(args: Args, first: number, ownOption?: 'type' | 'n
  * there are far more names than any client needs.
  */
 export function distinctNamesOf(args: Args): Set<string> {
-  const work = new WorkMeter(Limits.redisLightWorkUnitsMax)
+  const work = new WorkMeter(RedisLimits.lightWorkUnitsMax)
   for (const name of args) work.spendOnLookup(name)
   return new Set(args.map((name) => name.toLowerCase()))
 }
 
 /** Checks the size of a pattern. Returns undefined if it matches everything. */
 export function patternOf(text: string): string | undefined {
-  if (text.length <= Limits.redisPatternBytesMax) return text === '*' ? undefined : text
-  throw new Refusal(`ERR the pattern has ${text.length} bytes, and the limit is ${Limits.redisPatternBytesMax}`)
+  if (text.length <= RedisLimits.patternBytesMax) return text === '*' ? undefined : text
+  throw new Refusal(`ERR the pattern has ${text.length} bytes, and the limit is ${RedisLimits.patternBytesMax}`)
 }

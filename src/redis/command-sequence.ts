@@ -12,7 +12,7 @@
  */
 import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter, putU32, putU64 } from '../base/bytes.ts'
-import { Limits } from '../config.ts'
+import { Limits, RedisLimits } from '../config.ts'
 import type { Content } from '../versions/mutation.ts'
 import type { CommandSequenceOutput } from '../versions/strong/step.ts'
 import { textOf } from './binary-text.ts'
@@ -110,7 +110,7 @@ export function decodeCommandSequence(bytes: Uint8Array): CommandSequence | unde
  * run again as heavy work (server/redis/heavy-work.ts).
  */
 export const unitsMaxOf = (isHeavy: boolean): number =>
-  isHeavy ? Limits.redisWorkUnitsMax : Limits.redisLightWorkUnitsMax
+  isHeavy ? RedisLimits.workUnitsMax : RedisLimits.lightWorkUnitsMax
 
 /**
  * Runs commands in order, and returns their replies. Returns none if the commands exceed the limit on
@@ -128,14 +128,14 @@ export function runCommands(
   let bytes = 0
   let unitsOfFirst = 0
   for (const { command, args } of calls) {
-    const reply = keyspace.run(command, args, Math.max(smallReplyBytes, Limits.redisReplyBytesMax - bytes))
+    const reply = keyspace.run(command, args, Math.max(smallReplyBytes, RedisLimits.replyBytesMax - bytes))
     if (work.isExhausted) return mayStop ? replies : []
     if (replies.push(reply) === calls.length) break
     // Do not count the first command's work: it decodes the value, which makes later commands
     // cheap.
     if (replies.length === 1) unitsOfFirst = work.units
     bytes += replyBytes(reply)
-    if (mayStop && work.units - unitsOfFirst + bytes > Limits.redisLightWorkUnitsMax) break
+    if (mayStop && work.units - unitsOfFirst + bytes > RedisLimits.lightWorkUnitsMax) break
   }
   return replies
 }

@@ -1,6 +1,6 @@
 /** Runs data commands on a copy of their keys, and collects what they change. */
 import { SeededRandom } from '../base/seeded-random.ts'
-import { Limits } from '../config.ts'
+import { RedisLimits } from '../config.ts'
 import { hashContentType, setContentType, withoutIndex } from '../versions/collection-format.ts'
 import type { Content } from '../versions/mutation.ts'
 import { Collection, type CollectionEdit } from './collection.ts'
@@ -28,7 +28,7 @@ export type KeyspaceOptions = {
   readonly seed: number
   /** Returns the live value that a key has before the first command. @throws Refusal */
   readonly contentOf: (key: string) => Content | undefined
-  /** Limit on the work of all commands together. The default is `Limits.redisWorkUnitsMax`. */
+  /** Limit on the work of all commands together. The default is `RedisLimits.workUnitsMax`. */
   readonly unitsMax?: number
 }
 
@@ -36,7 +36,7 @@ export type KeyspaceOptions = {
 export type Head = Pick<Content, 'contentType' | 'expiresAtMs'>
 
 export const replyTooLarge = new Refusal(
-  `ERR the command would read or return more than ${Limits.redisReplyBytesMax} bytes; ask for less at a time`,
+  `ERR the command would read or return more than ${RedisLimits.replyBytesMax} bytes; ask for less at a time`,
 )
 
 /** Stands for the value of an edited collection until its bytes are needed. */
@@ -86,7 +86,7 @@ export class Keyspace {
   run(
     command: { readonly run: CommandHandler },
     args: readonly string[],
-    replyBytesMax: number = Limits.redisReplyBytesMax,
+    replyBytesMax: number = RedisLimits.replyBytesMax,
   ): Reply {
     this.#pending = undefined
     this.#pendingEdits = undefined

@@ -6,7 +6,7 @@
  * early. It charges for all work that the size of its request does not bound: stored values,
  * members, repeats and searches.
  */
-import { Limits } from '../config.ts'
+import { RedisLimits } from '../config.ts'
 import { Refusal } from './reply.ts'
 
 /** The price of each kind of work, in units. */
@@ -43,7 +43,7 @@ export class WorkMeter {
   readonly #unitsMax: number
   #unhashed = 0
 
-  constructor(unitsMax: number = Limits.redisWorkUnitsMax) {
+  constructor(unitsMax: number = RedisLimits.workUnitsMax) {
     this.#unitsMax = unitsMax
   }
 

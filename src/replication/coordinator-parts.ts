@@ -35,7 +35,7 @@ export type CoordinatorOptions = {
   readonly durability: Durability
   /** Returns whether this node was away, and has yet to learn what changed meanwhile. */
   readonly isCatchingUp?: () => boolean
-  /** Maximum memory of unfinished requests. Default: `Limits.pendingBytesMax`. */
+  /** Maximum memory of unfinished requests. Default: `ThreadLimits.pendingBytesMax`. */
   readonly pendingBytesMax?: number
 }
 

@@ -12,7 +12,7 @@ import type { SunwiseError } from '../base/errors.ts'
 import { EntryFlag, type KeyEntry, type Service } from '../batch/entry.ts'
 import { handlerOf, nobody, Operation, OperationPool } from '../batch/operation.ts'
 import { Result, ResultFlag } from '../batch/result.ts'
-import { Limits } from '../config.ts'
+import { RepairLimits } from '../config.ts'
 import type { Clock } from '../env.ts'
 import { preferQuorumLevel } from './quorum.ts'
 import { CallError } from './replica/peer-calls.ts'
@@ -114,7 +114,7 @@ export class SiteLinks {
   send(entry: KeyEntry, site: SiteReplicas, holder: string | undefined): void {
     const { target } = site
     const link = this.#links.get(target) ?? this.#open(target)
-    const hasCapacity = link.running.length < Limits.siteWritesPendingMax && link.budget!.admits(entry.bytes)
+    const hasCapacity = link.running.length < RepairLimits.siteWritesPendingMax && link.budget!.admits(entry.bytes)
     const relay = hasCapacity ? this.#options.routes.relayOf(site) : undefined
     if (relay === undefined) return storeHint(this.#options, entry, target, holder)
     const crossing = link.take()
@@ -126,7 +126,7 @@ export class SiteLinks {
   }
 
   #open(target: string): OperationPool<Crossing> {
-    const link = new OperationPool(() => new Crossing(this.#options), new ByteBudget(Limits.siteBytesPendingMax))
+    const link = new OperationPool(() => new Crossing(this.#options), new ByteBudget(RepairLimits.siteBytesPendingMax))
     this.#links.set(target, link)
     return link
   }

@@ -13,7 +13,7 @@
 import type { Socket } from 'node:net'
 import { SunwiseError } from '../base/errors.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
-import { Limits } from '../config.ts'
+import { ConnectionLimits, ThreadLimits } from '../config.ts'
 import { Reservation, SharedBudget } from './shared-budget.ts'
 
 /** Buffers up to this size count as part of the connection. */
@@ -73,7 +73,7 @@ export class Admission {
   /** Finished responses that clients have not received yet. */
   readonly responses: SharedBudget
   /** Requests that have started and have no response yet. */
-  readonly requests = new SharedBudget(Limits.pendingRequestsMax)
+  readonly requests = new SharedBudget(ThreadLimits.pendingRequestsMax)
   readonly strangers = new Strangers()
 
   constructor(options: AdmissionOptions) {
@@ -117,9 +117,9 @@ class Strangers {
     this.#bytesOf.set(permit, bytes)
     if (hasTried && bytes > socketReadBytes) this.#large.add(permit)
     else this.#large.delete(permit)
-    while (this.bytes > Limits.strangerBytesMax) {
+    while (this.bytes > ConnectionLimits.strangerBytesMax) {
       // A flood of small connections must not keep out a user whose first request is large.
-      if (this.#large.size * socketReadBytes < Limits.strangerBytesMax / 4) this.closeOldest()
+      if (this.#large.size * socketReadBytes < ConnectionLimits.strangerBytesMax / 4) this.closeOldest()
       else this.#large.values().next().value!.close()
     }
   }
@@ -210,7 +210,7 @@ export class Permit {
   setBuffered(bytes: number, isPaused: boolean): void {
     if (this.#isReleased) return
     const counted = (bytes > smallBufferBytes ? bytes : 0) + (isPaused ? socketReadBytes : 0)
-    const hasTried = this.#requestsLeft < Limits.strangerRequestsMax
+    const hasTried = this.#requestsLeft < ConnectionLimits.strangerRequestsMax
     if (this.user === undefined)
       this.#admission.strangers.set(this, connectionBytes + this.#tlsBytes + counted, hasTried)
     else if (!this.#buffers.resize(this.user, counted)) this.close()
@@ -238,7 +238,7 @@ export class Permit {
   #awaitLogin(): void {
     const { clock, limits } = this.#admission.options
     this.#loginByMs = clock.monotonicMs() + limits.loginMs
-    this.#requestsLeft = Limits.strangerRequestsMax
+    this.#requestsLeft = ConnectionLimits.strangerRequestsMax
     this.setBuffered(0, false)
   }
 

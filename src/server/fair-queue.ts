@@ -7,14 +7,14 @@
  * user that has waited longest. The tasks of one user start in order.
  */
 import type { SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
+import { ConnectionLimits } from '../config.ts'
 import { tooManyRequests } from './admission.ts'
 import { SharedBudget } from './shared-budget.ts'
 
 export type FairQueueOptions = {
   /** Maximum number of running tasks. Default: infinite. */
   readonly capacity?: number
-  /** The same for one user. It must be at least 1. Default: `Limits.userShare` of the capacity. */
+  /** The same for one user. It must be at least 1. Default: `ConnectionLimits.userShare` of the capacity. */
   readonly userCapacity?: number
   /** Maximum number of waiting tasks. Users share it like any `SharedBudget`. Default: infinite. */
   readonly waitingMax?: number
@@ -44,7 +44,7 @@ export class FairQueue {
 
   /** Returns whether one more task of this user may run. */
   hasCapacity(user: string): boolean {
-    const { capacity = Infinity, userCapacity = Math.floor(capacity * Limits.userShare) } = this.#options
+    const { capacity = Infinity, userCapacity = Math.floor(capacity * ConnectionLimits.userShare) } = this.#options
     return this.#running.used < capacity && this.#running.heldBy(user) < userCapacity
   }
 

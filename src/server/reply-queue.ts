@@ -3,7 +3,7 @@
  * reply to the oldest request is encoded straight into the output. A later one waits in a buffer of its
  * own until all earlier requests have finished.
  */
-import { Limits } from '../config.ts'
+import { ThreadLimits } from '../config.ts'
 import { smallBufferBytes } from './admission.ts'
 import { Output } from './output.ts'
 import type { PipelinedRequest } from './pipelined-request.ts'
@@ -82,7 +82,7 @@ export class ReplyQueue<Request extends PipelinedRequest> {
     if (reply !== undefined) {
       this.earlyBytes -= reply.length
       reply.moveTo(this.#output)
-      if (spareOutputs.length < Limits.pendingRequestsMax) spareOutputs.push(reply)
+      if (spareOutputs.length < ThreadLimits.pendingRequestsMax) spareOutputs.push(reply)
       request.reply = undefined
     }
     this.first = request.next

@@ -2,7 +2,7 @@
  * Shares the time of a thread among its connections, whatever their protocol.
  *
  * Connections work in **turns**, one in each iteration of the event loop. A turn ends after
- * `Limits.turnMs`, however many connections have input. So the thread's shard, its timers and its
+ * `ConnectionLimits.turnMs`, however many connections have input. So the thread's shard, its timers and its
  * heartbeat always get to run. A connection asks `mayWork` before each unit of work, such as one
  * command. A unit is never interrupted, so each needs a limit of its own.
  *
@@ -18,7 +18,7 @@
  * If the work of a connection throws, that connection is closed, and the thread goes on.
  */
 import { stackOf } from '../base/events.ts'
-import { Limits } from '../config.ts'
+import { ClusterLimits, ConnectionLimits } from '../config.ts'
 import type { Logger } from '../env.ts'
 
 /** Number of `serve` calls that skip batching after a turn with only one connection. */
@@ -93,7 +93,7 @@ export class Scheduler {
    * progress.
    */
   #entitled: ScheduledConnection | undefined
-  #turnMs: number = Limits.turnMs
+  #turnMs: number = ConnectionLimits.turnMs
   #isTurnPending = false
   #servedAtOnceLeft = 0
 
@@ -120,7 +120,7 @@ export class Scheduler {
     }
     // No connection waits, so begin a turn now. Also request the next turn, which marks the end of
     // this event loop iteration.
-    this.#untilMs = nowMs + Limits.turnMs
+    this.#untilMs = nowMs + ConnectionLimits.turnMs
     this.#requestTurn()
     return true
   }
@@ -173,7 +173,7 @@ export class Scheduler {
 
   #addUser(user: string | undefined): { readonly light: Queue; readonly heavy: Queue } {
     // Forgets removed users. Queues in the round are still served.
-    if (this.#queues.size > 2 * Limits.usersMax) this.#queues.clear()
+    if (this.#queues.size > 2 * ClusterLimits.usersMax) this.#queues.clear()
     const queues = { light: new Queue(), heavy: new Queue() }
     this.#queues.set(user, queues)
     return queues
@@ -189,7 +189,7 @@ export class Scheduler {
     const round = this.#round
     let nowMs = this.#clock.monotonicMs()
     const endMs = nowMs + this.#turnMs
-    this.#turnMs = Limits.turnMs
+    this.#turnMs = ConnectionLimits.turnMs
     if (round.length > 0) this.#servedAtOnceLeft = round.length === 1 && round[0]!.length === 1 ? servedAtOnceMax : 0
     for (let left = round.length; left > 0 && nowMs < endMs; left--) {
       const queue = round.shift()!

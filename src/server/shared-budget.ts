@@ -10,10 +10,10 @@
  */
 import { assert } from '../base/assert.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
-import { Limits } from '../config.ts'
+import { ClusterLimits, ConnectionLimits } from '../config.ts'
 
 /** A user may hold at most this multiple of the amount that stays free. */
-const heldPerFree = Limits.userShare / (1 - Limits.userShare)
+const heldPerFree = ConnectionLimits.userShare / (1 - ConnectionLimits.userShare)
 
 export class SharedBudget {
   readonly max: number
@@ -73,7 +73,8 @@ export class SharedBudget {
     if (user === this.#latestUser) return this.#latest
     const held = this.#held
     // Forgets removed users.
-    if (held.size > 2 * Limits.usersMax) for (const [name, { amount }] of held) if (amount === 0) held.delete(name)
+    if (held.size > 2 * ClusterLimits.usersMax)
+      for (const [name, { amount }] of held) if (amount === 0) held.delete(name)
     this.#latestUser = user
     this.#latest = held.get(user) ?? { amount: 0 }
     held.set(user, this.#latest)

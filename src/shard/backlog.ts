@@ -6,7 +6,7 @@
  * what the size of its frame explains. Ordinary commands have none, and run straight from the ring
  * buffers.
  *
- * When the excess reaches `Limits.shardTurnBytes`, new commands are copied into one queue per user.
+ * When the excess reaches `shardTurnBytes`, new commands are copied into one queue per user.
  * A command without a user counts for its bucket. The queues take turns until all are empty, and
  * the shard reads its ring buffers after each full turn.
  *
@@ -18,9 +18,14 @@
  */
 import { hashWord, KeyEntry } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
-import { Limits } from '../config.ts'
+import { ConnectionLimits } from '../config.ts'
 import type { ShardClock } from './shard-results.ts'
 import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
+
+/** Work that small commands may cause a shard before other users get their turn (shard/backlog.ts). */
+export const shardTurnBytes = 2 * 1024 * 1024
+/** Size of the commands that wait for their turn at a shard. Beyond a user's share, they get OVERLOADED. */
+export const shardBacklogBytesMax = 64 * 1024 * 1024
 
 /** A command's work counts as excess only beyond `freeBytes` plus a multiple of its frame size. */
 const freeBytes = 8 * 1024
@@ -76,12 +81,12 @@ export class Backlog {
    * queue has no space, and the caller must refuse the command.
    */
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
-    if ((this.#bytes === 0 && this.#excessBytes < Limits.shardTurnBytes) || !takesTurns(u8[start]!)) return 'runs'
+    if ((this.#bytes === 0 && this.#excessBytes < shardTurnBytes) || !takesTurns(u8[start]!)) return 'runs'
     const { keyHash: hash, user, bucketId } = new KeyEntry().moveTo(u8, i32, start)
     const id = user >>> 0 || -bucketId
     const queue = this.#keys.get(hash)?.queue ?? this.#queues.get(id) ?? { commands: [], bytes: 0, hadExcess: false }
     // The rule of server/shared-budget.ts: a queue gets its share of what the others leave.
-    if (queue.bytes >= Limits.userShare * (Limits.shardBacklogBytesMax - this.#bytes + queue.bytes)) return 'full'
+    if (queue.bytes >= ConnectionLimits.userShare * (shardBacklogBytesMax - this.#bytes + queue.bytes)) return 'full'
     if (queue.bytes === 0) this.#queues.set(id, queue)
     const command = copyOfFrame(thread, u8, start, bytes)
     queue.commands.push(command)
@@ -96,7 +101,7 @@ export class Backlog {
     if (this.isEmpty) return
     const untilMs = this.#clock.monotonicMs() + turnMsMax
     const isOver = (): boolean =>
-      !this.#shard.canAccept() || this.#excessBytes >= Limits.shardTurnBytes || this.#clock.monotonicMs() > untilMs
+      !this.#shard.canAccept() || this.#excessBytes >= shardTurnBytes || this.#clock.monotonicMs() > untilMs
     this.#excessBytes = 0
     for (const [id, queue] of [...this.#queues]) {
       if (isOver()) return
@@ -117,7 +122,7 @@ export class Backlog {
    */
   #isReady({ commands: [first], hadExcess }: Queue): boolean {
     if (first === undefined || this.#shard.isCold(first.i32[hashWord]!)) return false
-    return !hadExcess || this.#shard.unsentBytesOf(first.thread) < Limits.shardTurnBytes
+    return !hadExcess || this.#shard.unsentBytesOf(first.thread) < shardTurnBytes
   }
 
   #runFirst(queue: Queue): void {

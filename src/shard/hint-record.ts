@@ -29,7 +29,7 @@ import { join } from '../versions/version-set.ts'
 export type HintKey = { readonly target: string; readonly bucketId: number; readonly key: Uint8Array }
 
 /**
- * Encodes the key of a hint's record. `target` is ASCII with 1 to `Limits.hintTargetBytesMax`
+ * Encodes the key of a hint's record. `target` is ASCII with 1 to `RepairLimits.hintTargetBytesMax`
  * characters.
  */
 export function encodeHintKey({ target, bucketId, key }: HintKey): Uint8Array {

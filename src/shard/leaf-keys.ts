@@ -7,7 +7,7 @@
  */
 import { ByteWriter, compareBytes, noBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
+import { RepairLimits } from '../config.ts'
 import type { EntryCollector } from '../storage/partitions/partition-pass.ts'
 import type { ShardStore } from '../storage/store.ts'
 import type { LeafEntry } from '../storage/tables/leaf-entry.ts'
@@ -47,7 +47,8 @@ export function listLeaves(
   const stepped = (error: SunwiseError | undefined, bytes: number): void => {
     bytesRead += bytes
     const covered = Math.min(pass.leavesVisited, keys.leafCount)
-    const isEnough = covered === keys.leafCount || (covered > 0 && bytesRead >= fullStepsMax * Limits.repairStepBytes)
+    const isEnough =
+      covered === keys.leafCount || (covered > 0 && bytesRead >= fullStepsMax * RepairLimits.repairStepBytes)
     if (error === undefined && !isEnough) return passes.step(pass, stepped)
     passes.leave(pass)
     const failure = error ?? (covered === 0 ? tooLarge(partition, leaves[0]!) : undefined)

@@ -11,7 +11,7 @@
 import { keyText } from '../base/bytes.ts'
 import { SharedText } from '../base/shared-text.ts'
 import { tagOrKeyOf } from '../cluster/slots.ts'
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { readKeySample } from '../storage/tables/key-sample.ts'
 import { hasLeafIndex, LeafIndex } from '../storage/tables/leaf-index.ts'
@@ -69,8 +69,8 @@ export class PartitionSizeCheck {
   #limitOf({ bytes, keys }: PartitionSize): OversizedPartition['limit'] | undefined {
     const { options, budget } = this.#store
     const { shards, budgetBytes, memoryBytes = shards * budgetBytes } = options
-    if (bytes > Limits.partitionBytesWarn) return 'table'
-    if (keys * Limits.compactionBytesPerKey > memoryBytes * Limits.jobMemoryShare) return 'memory'
+    if (bytes > StorageLimits.partitionBytesWarn) return 'table'
+    if (keys * StorageLimits.compactionBytesPerKey > memoryBytes * StorageLimits.jobMemoryShare) return 'memory'
     // A full disk is a problem of its own.
     return !budget.isDiskFull && 2 * bytes > shards * budget.diskBytes ? 'disk' : undefined
   }

@@ -12,12 +12,23 @@
 import { pad4 } from '../base/bytes.ts'
 import { hashWord, KeyEntry } from '../batch/entry.ts'
 import { isKeyKind } from '../batch/frame.ts'
-import { Limits } from '../config.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/loaded-blocks.ts'
 import { slotLockAt } from '../versions/strong/request-codec.ts'
 import { SlotLocks, slotLockKeyOf } from '../versions/strong/slot-locks.ts'
 import type { ShardClock } from './shard-results.ts'
+
+/**
+ * Size of the requests that wait for slot locks in the shard of a single node. Further ones are
+ * OVERLOADED.
+ */
+export const shardLockWaitBytesMax = 4 * 1024 * 1024
+/**
+ * Commands of a shard that can wait for slow reads of tables, and their total size. At the limit,
+ * the shard stops reading its ring buffers.
+ */
+const shardColdCommandsMax = 4096
+const shardColdBytesMax = 16 * 1024 * 1024
 
 export type WaitingCommand = { readonly thread: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
@@ -86,7 +97,7 @@ export class WaitingCommands {
    * for the disk. At the limit, the shard stops reading its ring buffers.
    */
   isFullWith(others: number): boolean {
-    return this.#coldCommands + others >= Limits.shardColdCommandsMax || this.#coldBytes >= Limits.shardColdBytesMax
+    return this.#coldCommands + others >= shardColdCommandsMax || this.#coldBytes >= shardColdBytesMax
   }
 
   /** Whether commands with this key hash wait for a block. */
@@ -216,7 +227,7 @@ export class LockedEntries {
     const key = slotLockKeyOf(entry.bucketId, entry.slot)
     const nowMs = this.#clock.monotonicMs()
     if (this.#slotLocks.admits(key, slotLock, nowMs)) return 'runs'
-    if (this.#bytes >= Limits.shardLockWaitBytesMax) return 'full'
+    if (this.#bytes >= shardLockWaitBytesMax) return 'full'
     this.#slotLocks.wait(key, slotLock, entry.deadlineMs(nowMs), copyOfFrame(thread, u8, start, bytes))
     this.#bytes += pad4(bytes)
     return 'waits'

@@ -1,5 +1,5 @@
 /** The estimated size of each bucket in a shard. The shard thread writes it, and any thread reads it. */
-import { Limits } from '../config.ts'
+import { ClusterLimits } from '../config.ts'
 
 export type BucketUsage = {
   readonly bucketId: number
@@ -14,14 +14,14 @@ export type BucketUsage = {
 
 /** The memory holds 64-bit floats: the number of buckets, and then these fields for each. */
 const fields = ['bucketId', 'keys', 'bytes', 'expiring', 'ttlSumMs'] as const
-export const usageMemoryBytes: number = 8 * (1 + fields.length * Limits.bucketsMax)
+export const usageMemoryBytes: number = 8 * (1 + fields.length * ClusterLimits.bucketsMax)
 
 export function noUsage(bucketId: number): BucketUsage {
   return { bucketId, keys: 0, bytes: 0, expiring: 0, ttlSumMs: 0 }
 }
 
 export function publishUsage(memory: SharedArrayBuffer, buckets: readonly BucketUsage[]): void {
-  const rows = buckets.slice(0, Limits.bucketsMax)
+  const rows = buckets.slice(0, ClusterLimits.bucketsMax)
   new Float64Array(memory).set([rows.length, ...rows.flatMap((usage) => fields.map((field) => usage[field]))])
 }
 

@@ -3,7 +3,7 @@
  * flags and counters. The node thread creates it and posts it to every thread. After a worker crash
  * the shard gets new memory, and the old is abandoned.
  */
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import { usageMemoryBytes } from './bucket-usage.ts'
 import { type ArenaMemory, createArenaMemory } from './memory/arena.ts'
 import { createIndexMemory, type IndexMemory } from './memory/hash-index.ts'
@@ -136,7 +136,7 @@ export const segmentsMin = 8
 export function planShard(budgetBytes: number, segmentBytes: number, segmentsOnDisk: number): ShardPlan {
   const affordable = Math.max(segmentsMin, Math.floor(budgetBytes / segmentBytes))
   const segments = Math.min(
-    Math.floor(Limits.arenaBytesMax / segmentBytes),
+    Math.floor(StorageLimits.arenaBytesMax / segmentBytes),
     Math.max(affordable, segmentsOnDisk) + Math.max(4, Math.ceil(affordable / 2)),
   )
   const recordBytes = Math.max(budgetBytes, segmentsOnDisk * segmentBytes)

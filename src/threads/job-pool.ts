@@ -6,7 +6,6 @@
  */
 import type { Piscina } from 'piscina'
 import { SunwiseError } from '../base/errors.ts'
-import { Limits } from '../config.ts'
 import type { Jobs } from '../env.ts'
 import { packageRequire } from '../os/package-require.ts'
 import { setTimeout, within } from '../os/real-time.ts'
@@ -16,6 +15,12 @@ import type { JobRate } from './compaction-throttle.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
 import { compactionThreads } from './memory-plan.ts'
 import { errorOf } from './thread-errors.ts'
+
+/**
+ * Flushes, compactions and other jobs that can wait or run. Further ones get OVERLOADED and are
+ * retried.
+ */
+const jobsMax = 256
 
 const idleMs = 10_000
 /** Time that cancelled jobs have to stop. */
@@ -38,9 +43,9 @@ export class JobPool implements Jobs {
 
   run(kind: string, input: unknown, done: (error: SunwiseError | undefined, output: unknown) => void): void {
     if (this.#isClosed) return done(new SunwiseError('CLOSED', 'The node is stopping'), undefined)
-    if (this.#running.size >= Limits.jobsMax) {
+    if (this.#running.size >= jobsMax) {
       return done(
-        new SunwiseError('OVERLOADED', `Cannot queue job "${kind}": ${Limits.jobsMax} jobs are already pending`),
+        new SunwiseError('OVERLOADED', `Cannot queue job "${kind}": ${jobsMax} jobs are already pending`),
         undefined,
       )
     }
@@ -88,7 +93,7 @@ async function makePool(maxThreads: number): Promise<Piscina> {
     minThreads: 0,
     maxThreads,
     idleTimeout: idleMs,
-    maxQueue: Limits.jobsMax,
+    maxQueue: jobsMax,
     concurrentTasksPerWorker: 1,
     // Jobs keep their data in buffers, so a third of the usual young generation is enough.
     resourceLimits: { maxYoungGenerationSizeMb: 4 },

@@ -13,7 +13,7 @@ import { PoolingAllocator } from '../base/buffer-allocator.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { stackOf } from '../base/events.ts'
 import { slotInPartition } from '../cluster/slots.ts'
-import { Limits } from '../config.ts'
+import { StorageLimits } from '../config.ts'
 import type { JobWorld } from '../env.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
@@ -35,7 +35,7 @@ const jobs: Readonly<Record<string, (input: never, world: JobWorld, tools: Stora
 }
 
 const niceness = 10
-const memory = new PoolingAllocator(Limits.jobMemoryBytes)
+const memory = new PoolingAllocator(StorageLimits.jobMemoryBytes)
 let isPriorityLowered = false
 
 /** Lowers the priority of this thread. Only Linux has priorities per thread. */

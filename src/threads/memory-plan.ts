@@ -1,7 +1,7 @@
 /** Divides a node's memory among its shards and jobs, and rejects settings that do not fit. */
 import { availableParallelism } from 'node:os'
 import { SunwiseError } from '../base/errors.ts'
-import { type Config, Limits, versionSetBytesMax } from '../config.ts'
+import { type Config, StorageLimits, ThreadLimits, versionSetBytesMax } from '../config.ts'
 
 type Memory = Pick<Config, 'memoryBytes' | 'shards'>
 
@@ -28,8 +28,8 @@ export function youngHeapMiB({ memoryBytes, shards }: Memory, listens: boolean):
 /** Returns a shard's share of the memory that ring buffers, jobs and the node thread leave free. */
 export function shardBudgetOf({ memoryBytes, shards }: Memory, { frontEnd, isMember }: NodeRole): number {
   const threads = shards + (frontEnd ? 1 : 0)
-  const rings = threads * threads * Limits.ringBytes
-  const jobs = Math.min(jobThreads() * Limits.jobMemoryBytes, memoryBytes * Limits.jobMemoryShare)
+  const rings = threads * threads * ThreadLimits.ringBytes
+  const jobs = Math.min(jobThreads() * StorageLimits.jobMemoryBytes, memoryBytes * StorageLimits.jobMemoryShare)
   // `residentBytesMax` allows for two busy threads. Beside two shards, a member's node thread is a third.
   const spare = isMember === true && shards > 1 ? Math.max(0, memoryBytes - shards * nodeThread.shardBytesMin) : 0
   const heap = Math.min(nodeThread.bytesMax, nodeThread.share * spare)

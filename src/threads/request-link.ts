@@ -22,7 +22,7 @@ import { FrameKind } from '../batch/frame.ts'
 import { handlerOf } from '../batch/operation.ts'
 import { Result, resultHeaderBytes } from '../batch/result.ts'
 import type { ClusterRequest } from '../cluster/admin-requests.ts'
-import { Limits } from '../config.ts'
+import { Limits, ThreadLimits } from '../config.ts'
 import type { Clock, FrameTarget } from '../env.ts'
 import { queueMicrotask } from '../os/real-time.ts'
 import { tooLate } from '../replication/request-errors.ts'
@@ -92,11 +92,12 @@ export class RequestLink implements NodeThread {
   }
 
   #begin(bytes: number): FrameTarget | SunwiseError {
-    if (bytes > Limits.ringMessageBytesMax) {
-      const message = `Cannot run a request of ${bytes} bytes: the limit is ${Limits.ringMessageBytesMax}`
+    if (bytes > ThreadLimits.ringMessageBytesMax) {
+      const message = `Cannot run a request of ${bytes} bytes: the limit is ${ThreadLimits.ringMessageBytesMax}`
       return new SunwiseError('REQUEST_TOO_LARGE', message)
     }
-    const target = this.#calls.count < Limits.pendingRequestsMax ? this.#links.beginTo(nodeThread, bytes) : undefined
+    const target =
+      this.#calls.count < ThreadLimits.pendingRequestsMax ? this.#links.beginTo(nodeThread, bytes) : undefined
     return (
       target ??
       new SunwiseError('OVERLOADED', 'Too many requests are waiting for the node thread; try again', {
@@ -169,7 +170,8 @@ class Caller implements Handler {
 
   /** A cancel frame may cross its result. Such an id stays until it is used again, or until newer ones displace it. */
   cancel(id: number): void {
-    if (this.#cancelled.add(id).size > Limits.pendingRequestsMax) this.forget(this.#cancelled.values().next().value!)
+    if (this.#cancelled.add(id).size > ThreadLimits.pendingRequestsMax)
+      this.forget(this.#cancelled.values().next().value!)
   }
 
   forget(id: number): void {

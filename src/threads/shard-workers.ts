@@ -14,7 +14,7 @@
 import type { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../base/errors.ts'
 import { createRing } from '../base/ring-buffer.ts'
-import { Limits } from '../config.ts'
+import { StorageLimits, ThreadLimits } from '../config.ts'
 import type { Logger } from '../env.ts'
 import { diskTimerWordsOf, isBlockedOnDisk } from '../os/disk-timer.ts'
 import { isShortage } from '../os/resource-limits.ts'
@@ -264,7 +264,7 @@ export class ShardWorkers {
       }
       const heartbeat = Atomics.load(control, ControlWord.heartbeat)
       const stuckMs = shard.hangWatch.stuckMs(heartbeat, nowMs, runDelayMs(runDelayFile))
-      if (stuckMs > Limits.workerHangMs)
+      if (stuckMs > ThreadLimits.workerHangMs)
         this.#crashed(shard, shard.worker, new Error(`it was unresponsive for ${Math.round(stuckMs / 1000)} s`))
     }
   }
@@ -394,10 +394,10 @@ export class ShardWorkers {
     this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: true })
     this.#restarting.add(shard)
     this.broadcast({ type: 'shardDown', shard: shard.shard })
-    if (isStorageFailure(cause) && this.#countFailure() >= Limits.storageFailuresMax) {
+    if (isStorageFailure(cause) && this.#countFailure() >= StorageLimits.storageFailuresMax) {
       const message =
-        `The storage of the shards failed ${Limits.storageFailuresMax} times within ` +
-        `${Limits.storageFailureWindowMs / 1000} s, last: ${cause.message}; check the disk, then restart the node`
+        `The storage of the shards failed ${StorageLimits.storageFailuresMax} times within ` +
+        `${StorageLimits.storageFailureWindowMs / 1000} s, last: ${cause.message}; check the disk, then restart the node`
       void worker.terminate()
       this.#options.onFatal(new SunwiseError('WORKERS_FAILED', message, { cause }))
       return
@@ -410,7 +410,7 @@ export class ShardWorkers {
     const nowMs = performance.now()
     const timesMs = this.#failureTimesMs
     timesMs.push(nowMs)
-    while (timesMs[0]! < nowMs - Limits.storageFailureWindowMs) timesMs.shift()
+    while (timesMs[0]! < nowMs - StorageLimits.storageFailureWindowMs) timesMs.shift()
     return timesMs.length
   }
 
@@ -493,12 +493,12 @@ function isStorageFailure(cause: Error): boolean {
  * itself needs no bell.
  */
 function connectPair(a: number, b: number): [Link, Link] {
-  const toB = createRing(Limits.ringBytes)
+  const toB = createRing(ThreadLimits.ringBytes)
   if (a === b) {
     const link: Link = { peer: a, outgoing: toB, incoming: toB, port: undefined }
     return [link, link]
   }
-  const toA = createRing(Limits.ringBytes)
+  const toA = createRing(ThreadLimits.ringBytes)
   const [portA, portB] = createBellPorts()
   return [
     { peer: b, outgoing: toB, incoming: toA, port: portA },

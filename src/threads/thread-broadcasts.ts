@@ -18,11 +18,16 @@ import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteReader, copyBytes, copyOf, pad4, putU32 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { FrameKind } from '../batch/frame.ts'
-import { Limits } from '../config.ts'
+import { ThreadLimits } from '../config.ts'
 import { Channel } from '../replication/replica/peer-network.ts'
 import type { Callback } from '../replication/requests.ts'
 import type { BroadcastKind, BroadcastListener, Broadcasts, Parts } from '../server/broadcasts.ts'
 import { type ThreadLinks, threadOfShard } from './thread-links.ts'
+
+/** Broadcasts of one thread that wait for responses. Further ones get OVERLOADED. */
+export const broadcastsWaitingMax = 16_384
+/** Time for which a broadcast waits for responses, per hop. Later responses are left out. */
+export const broadcastHopMs = 500
 
 /** The other members, as the node thread reaches them. */
 export type BroadcastPeers = {
@@ -60,14 +65,14 @@ type Gathering = {
 
 const nodeThread = 0
 const headBytes = 10
-const awaitedQueueBytesMax = Limits.ringOutboxBytesMax / 2
+const awaitedQueueBytesMax = ThreadLimits.ringOutboxBytesMax / 2
 const idMax = 2 ** 32 - 1
 /** The shared memory has the number of dropped packets, then for each thread a bit for each kind that it listens to. */
 const droppedWord = 0
 const listensWord = 1
 
 export function createBroadcastMemory(): SharedArrayBuffer {
-  return new SharedArrayBuffer(4 * (listensWord + threadOfShard(Limits.shardsMax) + 1))
+  return new SharedArrayBuffer(4 * (listensWord + threadOfShard(ThreadLimits.shardsMax) + 1))
 }
 
 /** Returns how many packets the threads of a node have dropped. */
@@ -98,7 +103,8 @@ export class ThreadBroadcasts implements Broadcasts {
 
   send(kind: BroadcastKind, content: Parts, awaited: 'node' | 'cluster', done: Callback<Parts>): void {
     const message = [Uint8Array.of(kind), ...content]
-    if (bytesOf(message) > Limits.broadcastBytesMax) return done(tooLarge('REQUEST_TOO_LARGE', 'message'), undefined)
+    if (bytesOf(message) > ThreadLimits.broadcastBytesMax)
+      return done(tooLarge('REQUEST_TOO_LARGE', 'message'), undefined)
     const gathering = this.#begin((parts) =>
       parts === undefined ? done(tooLarge('RESPONSE_LIMIT', 'response'), undefined) : done(undefined, parts),
     )
@@ -183,7 +189,7 @@ export class ThreadBroadcasts implements Broadcasts {
   }
 
   #admits(queueBytes: number, isAwaitedByThread: boolean): boolean {
-    const hasSpace = queueBytes <= (isAwaitedByThread ? awaitedQueueBytesMax : Limits.broadcastQueueBytesMax)
+    const hasSpace = queueBytes <= (isAwaitedByThread ? awaitedQueueBytesMax : ThreadLimits.broadcastQueueBytesMax)
     if (!hasSpace) this.#countDrop()
     return hasSpace
   }
@@ -194,7 +200,7 @@ export class ThreadBroadcasts implements Broadcasts {
 
   /** Starts to collect the responses to a message. Returns undefined if too many messages wait. */
   #begin(done: Gathering['done']): Gathering | undefined {
-    if (this.#gatherings.size >= Limits.broadcastsWaitingMax) return undefined
+    if (this.#gatherings.size >= broadcastsWaitingMax) return undefined
     this.#lastId = (this.#lastId % idMax) + 1
     return { id: this.#lastId, parts: [], bytes: headBytes, missing: 0, timer: undefined, done }
   }
@@ -206,7 +212,7 @@ export class ThreadBroadcasts implements Broadcasts {
   #wait(gathering: Gathering, hops: number): void {
     if (gathering.missing === 0) return this.#finish(gathering)
     this.#gatherings.set(gathering.id, gathering)
-    gathering.timer = setTimeout(() => this.#finish(gathering), hops * Limits.broadcastHopMs).unref()
+    gathering.timer = setTimeout(() => this.#finish(gathering), hops * broadcastHopMs).unref()
   }
 
   #take({ type, id, parts }: Packet): void {
@@ -221,7 +227,7 @@ export class ThreadBroadcasts implements Broadcasts {
   #finish({ id, timer, bytes, parts, done }: Gathering): void {
     clearTimeout(timer)
     this.#gatherings.delete(id)
-    done(bytes > Limits.broadcastBytesMax ? undefined : parts)
+    done(bytes > ThreadLimits.broadcastBytesMax ? undefined : parts)
   }
 }
 
@@ -229,11 +235,11 @@ const topicOf = (message: Parts): number => message[0]?.[0] ?? -1
 
 function add(gathering: Gathering, response: Parts): void {
   gathering.bytes += bytesOf(response) - headBytes
-  if (gathering.bytes <= Limits.broadcastBytesMax) for (const part of response) gathering.parts.push(part)
+  if (gathering.bytes <= ThreadLimits.broadcastBytesMax) for (const part of response) gathering.parts.push(part)
 }
 
 function tooLarge(code: 'REQUEST_TOO_LARGE' | 'RESPONSE_LIMIT', what: string): SunwiseError {
-  return new SunwiseError(code, `Cannot pass on a ${what} of more than ${Limits.broadcastBytesMax} bytes`)
+  return new SunwiseError(code, `Cannot pass on a ${what} of more than ${ThreadLimits.broadcastBytesMax} bytes`)
 }
 
 /** Returns the size of a packet with these parts. */
@@ -264,7 +270,7 @@ function write(u8: Uint8Array, start: number, firstByte: number, { type, id, par
 
 /** Returns undefined for a malformed packet. Its parts are views of the input. */
 function read(reader: ByteReader): Packet | undefined {
-  if (reader.remaining > Limits.broadcastBytesMax) return undefined
+  if (reader.remaining > ThreadLimits.broadcastBytesMax) return undefined
   const type = reader.u8()
   const id = reader.u32()
   const parts: Uint8Array[] = []

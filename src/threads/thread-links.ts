@@ -26,7 +26,7 @@ import { RingConsumer, type RingHandler, stopDrain } from '../base/ring-consumer
 import { RingProducer } from '../base/ring-producer.ts'
 import { KeyEntry } from '../batch/entry.ts'
 import { FrameKind, isResponseKind } from '../batch/frame.ts'
-import { Limits } from '../config.ts'
+import { ThreadLimits } from '../config.ts'
 import type { FrameTarget, Shards } from '../env.ts'
 import { performance } from '../os/real-time.ts'
 import type { Responses } from '../shard/shard-results.ts'
@@ -72,7 +72,7 @@ export type Link = {
  * Thread number of an application whose store is a cluster member. It has ring buffers to the node
  * thread only.
  */
-export const applicationThread: number = Limits.shardsMax + 1
+export const applicationThread: number = ThreadLimits.shardsMax + 1
 
 /** Returns the thread number of a shard's worker. */
 export function threadOfShard(shard: number): number {
@@ -147,10 +147,10 @@ export class ThreadLinks implements Shards, Responses {
       thread,
       caller,
       producer: new RingProducer(link.outgoing, {
-        outboxBytesMax: Limits.ringOutboxBytesMax,
-        messageBytesMax: Limits.ringMessageBytesMax,
+        outboxBytesMax: ThreadLimits.ringOutboxBytesMax,
+        messageBytesMax: ThreadLimits.ringMessageBytesMax,
       }),
-      consumer: new RingConsumer(link.incoming, { messageBytesMax: Limits.ringMessageBytesMax }),
+      consumer: new RingConsumer(link.incoming, { messageBytesMax: ThreadLimits.ringMessageBytesMax }),
       handle: (u8, i32, start, bytes) => {
         const kind = u8[start]!
         if (isResponseKind(kind)) this.#onResponse(u8, i32, start, thread)

@@ -9,7 +9,7 @@
  */
 import { type LookupAddress, type LookupOptions, lookup } from 'node:dns'
 import type { LookupFunction } from 'node:net'
-import { Limits } from '../config.ts'
+import { PeerLimits } from '../config.ts'
 import type { Random } from '../env.ts'
 
 type Resolved = (error: NodeJS.ErrnoException | null) => void
@@ -75,7 +75,7 @@ export class DnsResolver {
     const hasMoved = this.#found.get(key)?.every(isKept) === false
     this.#found.delete(key)
     this.#found.set(key, addresses)
-    if (this.#found.size > Limits.peerAddressesMax) this.#found.delete(this.#found.keys().next().value!)
+    if (this.#found.size > PeerLimits.addressesMax) this.#found.delete(this.#found.keys().next().value!)
     if (hasMoved) this.#events.moved(name)
   }
 

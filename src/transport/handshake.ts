@@ -9,7 +9,7 @@
 import * as v from 'valibot'
 import { Codec } from '../base/codec.ts'
 import { hexId, type Infer, integer, maybe, oneOf, textWhere } from '../base/shape.ts'
-import { Limits } from '../config.ts'
+import { ClusterLimits } from '../config.ts'
 import { parsePeerAddress } from './peer-address.ts'
 
 const version = integer(1, 255)
@@ -46,7 +46,7 @@ export type HandshakeRefusal = Exclude<(typeof refusals)[number], ''>
 export type Refused = { readonly reason: HandshakeRefusal; readonly versions: Versions }
 
 /** Maximum payload length during the handshake. */
-export const handshakeBytesMax = 256 + Limits.memberAddressBytesMax
+export const handshakeBytesMax = 256 + ClusterLimits.memberAddressBytesMax
 
 export function encodeRefused({ reason, versions }: Refused): Uint8Array {
   return Uint8Array.of(refusals.indexOf(reason), versions.lowest, versions.highest)

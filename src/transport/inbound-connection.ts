@@ -6,7 +6,7 @@
 
 import type { Socket } from 'node:net'
 import { plainBytes } from '../base/bytes.ts'
-import { Limits } from '../config.ts'
+import { ConnectionLimits, PeerLimits } from '../config.ts'
 import type { Respond } from '../replication/replica/peer-network.ts'
 import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes, responseBytesMax } from './frame.ts'
 import {
@@ -31,8 +31,8 @@ const unreadBytesMax = 16 * 1024
  * closes its idle probe connection.
  */
 const silenceMsMax = {
-  bulk: Limits.peerPingMs + 2 * Limits.peerDeadMs,
-  probe: Limits.peerProbeIdleMs + Limits.peerDeadMs,
+  bulk: PeerLimits.pingMs + 2 * PeerLimits.deadMs,
+  probe: PeerLimits.probeIdleMs + PeerLimits.deadMs,
 } as const
 
 export class InboundConnection {
@@ -62,7 +62,7 @@ export class InboundConnection {
     this.#socket = socket
     this.#admit = admit
     this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveBudget)
-    this.#messages = new MessageReader(Limits.peerMessageBytesMax, context.receiveBudget)
+    this.#messages = new MessageReader(PeerLimits.messageBytesMax, context.receiveBudget)
     this.#openedMs = context.nowMs()
     this.heardMs = this.#openedMs
     socket.setNoDelay(true)
@@ -74,9 +74,9 @@ export class InboundConnection {
 
   tick(nowMs: number): void {
     if (this.peer === undefined) {
-      if (nowMs - this.#openedMs > Limits.peerHandshakeMs) this.close('handshakeTimeout')
+      if (nowMs - this.#openedMs > PeerLimits.handshakeMs) this.close('handshakeTimeout')
     } else if (nowMs - this.heardMs > silenceMsMax[this.peer.priority]) this.close('dead')
-    else if (nowMs - this.#leftMs > Limits.peerHandshakeMs) this.close('overstays')
+    else if (nowMs - this.#leftMs > PeerLimits.handshakeMs) this.close('overstays')
   }
 
   /**
@@ -190,7 +190,7 @@ export class InboundConnection {
     }
     this.peer = hello
     this.#decoder.version = version
-    this.#decoder.payloadBytesMax = Limits.peerFrameBytesMax - frameHeaderBytes
+    this.#decoder.payloadBytesMax = PeerLimits.frameBytesMax - frameHeaderBytes
     this.#write(encodeFrame(0, FrameType.welcome, welcomeCodec.encode({ ...self, version })))
     return undefined
   }
@@ -205,7 +205,7 @@ export class InboundConnection {
     this.#socket.end(frame)
     // Keep the connection open briefly, so that the peer can read the reason. Incoming data is
     // discarded.
-    setTimeout(() => this.#socket.destroy(), Limits.lingerMs).unref()
+    setTimeout(() => this.#socket.destroy(), ConnectionLimits.lingerMs).unref()
   }
 
   #write(frame: Uint8Array): void {

@@ -30,7 +30,7 @@
 import type { Socket } from 'node:net'
 import { backoffDelay } from '../base/backoff.ts'
 import { plainBytes, u32At, u32Bytes } from '../base/bytes.ts'
-import { Limits } from '../config.ts'
+import { PeerLimits } from '../config.ts'
 import type { Priority } from '../env.ts'
 import { encodeFrame, FrameDecoder, type FrameFault, FrameType, responseBytesMax } from './frame.ts'
 import {
@@ -47,6 +47,30 @@ import type { PeerContext } from './peer-context.ts'
 import type { PeerProblem } from './peer-counters.ts'
 import { SendQueue } from './send-queue.ts'
 import { StallTimeout } from './stall-timeout.ts'
+
+/**
+ * Bytes that can wait for one peer. `send` refuses more, except for one message that is larger
+ * than this limit.
+ */
+export const peerQueueBytesMax = 16 * 1024 * 1024
+/** Bytes that can wait for a probe connection. */
+const probeQueueBytesMax = 256 * 1024
+/**
+ * If a message arrives from a peer that this node has been dialing for longer than this, the node
+ * aborts the attempt and dials again. After `peerSilenceMs`, an open connection gets this long to
+ * show that it works.
+ */
+export const peerRedialMs = 500
+/** If a peer sends nothing for this long after a message to it, its connection may have stalled. */
+export const peerSilenceMs = 1_500
+/** A bulk connection without messages for this long is closed. */
+export const peerIdleMs = 600_000
+/**
+ * Upper bound of the random pause after a bulk connection was lost. Each failed attempt doubles
+ * it, up to `peerBackoffMsMax`.
+ */
+const backoffMsMin = 100
+const peerBackoffMsMax = 5_000
 
 /**
  * Maximum number of consecutive connections that may be closed cleanly soon after they opened.
@@ -106,9 +130,9 @@ export class OutboundConnection {
     this.#priority = priority
     this.usedMs = context.nowMs()
     this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveBudget)
-    const queueBytesMax = priority === 'probe' ? Limits.peerProbeQueueBytesMax : Limits.peerQueueBytesMax
+    const queueBytesMax = priority === 'probe' ? probeQueueBytesMax : peerQueueBytesMax
     this.#queue = new SendQueue(
-      { frameBytesMax: Limits.peerFrameBytesMax, messageBytesMax: Limits.peerMessageBytesMax, queueBytesMax },
+      { frameBytesMax: PeerLimits.frameBytesMax, messageBytesMax: PeerLimits.messageBytesMax, queueBytesMax },
       context.sendBudget,
     )
   }
@@ -154,10 +178,10 @@ export class OutboundConnection {
   /** Must be called about every 100 ms. */
   tick(nowMs: number): void {
     if (this.#state === 'dialing' || this.#state === 'greeting') {
-      if (nowMs - this.#sinceMs > Limits.peerHandshakeMs) this.#fail('handshakeTimeout')
+      if (nowMs - this.#sinceMs > PeerLimits.handshakeMs) this.#fail('handshakeTimeout')
     } else if (this.#state === 'leaving') {
       // The peer has not read the last messages. They are lost.
-      if (nowMs - this.#sinceMs > Limits.peerHandshakeMs) this.#fail('dead')
+      if (nowMs - this.#sinceMs > PeerLimits.handshakeMs) this.#fail('dead')
     } else if (this.#state === 'up') this.#tickUp(nowMs)
   }
 
@@ -177,14 +201,14 @@ export class OutboundConnection {
    */
   heard(): void {
     this.#backoffUntilMs = 0
-    if (this.#state === 'dialing' && this.#context.nowMs() - this.#sinceMs > Limits.peerRedialMs) this.#dialAgain()
+    if (this.#state === 'dialing' && this.#context.nowMs() - this.#sinceMs > peerRedialMs) this.#dialAgain()
     const sinceMs = this.#unheardSinceMs
     if (sinceMs === Number.POSITIVE_INFINITY) return
     this.#unheardSinceMs = Number.POSITIVE_INFINITY
     if (this.#priority !== 'bulk' || this.#state !== 'up') return
     const nowMs = this.#context.nowMs()
-    if (nowMs - sinceMs <= Limits.peerSilenceMs) return
-    this.#replaceAtMs = nowMs + Limits.peerRedialMs + 2 * (this.roundTripMs ?? 0)
+    if (nowMs - sinceMs <= peerSilenceMs) return
+    this.#replaceAtMs = nowMs + peerRedialMs + 2 * (this.roundTripMs ?? 0)
     if (this.#ping === undefined) this.#sendPing(nowMs)
   }
 
@@ -330,20 +354,20 @@ export class OutboundConnection {
   }
 
   #tickUp(nowMs: number): void {
-    const idleMs = this.#priority === 'probe' ? Limits.peerProbeIdleMs : Limits.peerIdleMs
+    const idleMs = this.#priority === 'probe' ? PeerLimits.probeIdleMs : peerIdleMs
     if (this.#queue.isEmpty && nowMs - this.usedMs > idleMs) return this.#leave()
     if (nowMs >= this.#replaceAtMs) return this.close()
     const ping = this.#ping
     if (ping !== undefined) {
       const sinceMs = ping.isWritten ? ping.atMs : this.#progressMs
-      if (nowMs - Math.max(ping.atMs, sinceMs) > Limits.peerDeadMs) this.#fail('dead')
+      if (nowMs - Math.max(ping.atMs, sinceMs) > PeerLimits.deadMs) this.#fail('dead')
     } else if (nowMs >= this.#pingDueMs) this.#sendPing(nowMs)
   }
 
   #sendPing(nowMs: number): void {
     const ping = { sequence: ++this.#pings, atMs: nowMs, isWritten: false }
     this.#ping = ping
-    this.#pingDueMs = this.#priority === 'probe' ? Number.POSITIVE_INFINITY : nowMs + Limits.peerPingMs
+    this.#pingDueMs = this.#priority === 'probe' ? Number.POSITIVE_INFINITY : nowMs + PeerLimits.pingMs
     this.#write(encodeFrame(this.#decoder.version, FrameType.ping, u32Bytes(ping.sequence)), () => {
       ping.isWritten = true
     })
@@ -439,7 +463,7 @@ export class OutboundConnection {
     const { counters, random, nowMs, returned, lost } = this.#context
     const wasUp = this.#state === 'up' || this.#state === 'leaving'
     this.#failures = this.#state === 'up' && this.#wasGood() ? 0 : this.#failures + 1
-    const backoffMsMax = backoffDelay({ first: Limits.peerBackoffMsMin, max: Limits.peerBackoffMsMax }, this.#failures)
+    const backoffMsMax = backoffDelay({ first: backoffMsMin, max: peerBackoffMsMax }, this.#failures)
     if (this.#priority === 'bulk') this.#backoffUntilMs = nowMs() + (random.u32() / 0x1_0000_0000) * backoffMsMax
     this.#forget()
     counters.disconnects++
@@ -455,7 +479,7 @@ export class OutboundConnection {
   }
 
   #wasGood(): boolean {
-    return this.#context.nowMs() - this.#upMs > Limits.peerBackoffMsMax
+    return this.#context.nowMs() - this.#upMs > peerBackoffMsMax
   }
 
   #forget(): void {

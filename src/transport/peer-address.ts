@@ -3,7 +3,7 @@
  * connection resolves names again.
  */
 import { isIPv6 } from 'node:net'
-import { Limits } from '../config.ts'
+import { ClusterLimits } from '../config.ts'
 
 export type Address = { readonly host: string; readonly port: number }
 
@@ -12,7 +12,7 @@ export type Address = { readonly host: string; readonly port: number }
  * 0 allows port 0, which stands for any free port.
  */
 export function parsePeerAddress(text: string, portMin = 1): Address | undefined {
-  if (text.length > Limits.memberAddressBytesMax) return undefined
+  if (text.length > ClusterLimits.memberAddressBytesMax) return undefined
   const colon = text.lastIndexOf(':')
   const port = text.slice(colon + 1)
   if (colon <= 0 || !/^(0|[1-9][0-9]{0,4})$/.test(port) || Number(port) < portMin || Number(port) > 65535)

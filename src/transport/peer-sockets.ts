@@ -12,7 +12,7 @@ import {
   Server as SecureServer,
   TLSSocket,
 } from 'node:tls'
-import { Limits } from '../config.ts'
+import { PeerLimits } from '../config.ts'
 import { bindErrorOf } from '../os/address.ts'
 import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
 import { DescriptorGuard } from '../os/resource-limits.ts'
@@ -118,7 +118,7 @@ export class PeerSockets {
     const { certificates, accepted, unproven } = this.#options
     if (certificates === undefined)
       return createServer({ pauseOnConnect: true }, (socket) => accepted(this.#keep(withSharedBuffer(socket))))
-    const demands = { requestCert: true, rejectUnauthorized: true, handshakeTimeout: Limits.peerHandshakeMs }
+    const demands = { requestCert: true, rejectUnauthorized: true, handshakeTimeout: PeerLimits.handshakeMs }
     const server = createSecureServer({ ...certificates.options, ...demands }, (socket) => {
       this.#unproven.delete(endOf(socket))
       accepted(socket)
@@ -142,7 +142,7 @@ export class PeerSockets {
   #awaitProof(socket: Socket): void {
     const end = endOf(socket)
     const [oldest] = this.#unproven
-    if (oldest !== undefined && (this.#unproven.size >= Limits.peerUnidentifiedMax || this.isTooMany(socket))) {
+    if (oldest !== undefined && (this.#unproven.size >= PeerLimits.unidentifiedMax || this.isTooMany(socket))) {
       this.#unproven.delete(oldest[0])
       oldest[1].destroy()
     }

@@ -15,7 +15,7 @@
 import type { Socket } from 'node:net'
 import { ByteBudget } from '../base/byte-budget.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { type CertificateFiles, Limits } from '../config.ts'
+import { type CertificateFiles, ConnectionLimits, PeerLimits } from '../config.ts'
 import type { Clock, Logger, Network, Priority, Random } from '../env.ts'
 import { isLoopback } from '../os/address.ts'
 import { within } from '../os/real-time.ts'
@@ -33,6 +33,22 @@ import type { PeerContext } from './peer-context.ts'
 import { PeerCounters, type PeerTraffic } from './peer-counters.ts'
 import { PeerSockets } from './peer-sockets.ts'
 import { peerProblemText } from './peer-warnings.ts'
+
+/** Bytes that can wait for all peers together. */
+const queueBytesAllMax = 256 * 1024 * 1024
+/**
+ * Memory for partly received frames and messages of all peers. A connection is closed if it would
+ * exceed this, or would hold more than it leaves for the others.
+ */
+const receiveBytesAllMax = 256 * 1024 * 1024
+/** Incoming bulk connections after the handshake: one per node. Further ones are refused. */
+const connectionsMax = 2048
+/**
+ * Outgoing and incoming probe connections. At a limit, the least recently used one is closed. A
+ * new one is never refused, because that would look like a dead node.
+ */
+export const peerProbeConnectionsOutMax = 64
+export const peerProbeConnectionsInMax = 256
 
 export type PeerTransportOptions = Partial<Pick<PeerContext, 'returned' | 'lost' | 'foundOtherCluster'>> & {
   /** Sixteen lower-case hexadecimal digits. */
@@ -60,8 +76,8 @@ export type PeerTransportOptions = Partial<Pick<PeerContext, 'returned' | 'lost'
   readonly logger: Logger
 }
 
-const linksMax = { bulk: Limits.peerAddressesMax, probe: Limits.peerProbeConnectionsOutMax } as const
-const inboundMax = { bulk: Limits.peerConnectionsMax, probe: Limits.peerProbeConnectionsInMax } as const
+const linksMax = { bulk: PeerLimits.addressesMax, probe: peerProbeConnectionsOutMax } as const
+const inboundMax = { bulk: connectionsMax, probe: peerProbeConnectionsInMax } as const
 
 export class PeerTransport implements Network {
   readonly counters = new PeerCounters()
@@ -116,8 +132,8 @@ export class PeerTransport implements Network {
       nowMs: () => clock.monotonicMs(),
       random,
       counters: this.counters,
-      sendBudget: new ByteBudget(Limits.peerQueueBytesAllMax),
-      receiveBudget: new ByteBudget(Limits.peerReceiveBytesAllMax),
+      sendBudget: new ByteBudget(queueBytesAllMax),
+      receiveBudget: new ByteBudget(receiveBytesAllMax),
       dial: (address, priority, ready) =>
         this.#sockets.dial(address, priority === 'probe' ? names.lookupCached : names.lookup, ready),
       isProven: (socket, id) => this.#sockets.isProven(socket, id),
@@ -220,7 +236,7 @@ export class PeerTransport implements Network {
     for (const link of this.#allLinks()) link.tick(nowMs)
     for (const connection of this.#allInbound()) connection.tick(nowMs)
     if (this.#certificates === undefined || nowMs < this.#nextCertificatesMs) return
-    this.#nextCertificatesMs = nowMs + Limits.certificateReloadMs
+    this.#nextCertificatesMs = nowMs + ConnectionLimits.certificateReloadMs
     this.#renew(this.#certificates)
   }
 
@@ -286,7 +302,7 @@ export class PeerTransport implements Network {
     const [oldest] = this.#unidentified
     if (
       oldest !== undefined &&
-      (this.#unidentified.size >= Limits.peerUnidentifiedMax || this.#sockets.isTooMany(socket))
+      (this.#unidentified.size >= PeerLimits.unidentifiedMax || this.#sockets.isTooMany(socket))
     ) {
       this.#unidentified.delete(oldest)
       oldest.close('unidentified')
@@ -317,7 +333,7 @@ export class PeerTransport implements Network {
     }
     this.#unidentified.delete(connection)
     inbound.set(hello.nodeId, connection)
-    if (before?.isLeft === true && this.#leaving.size < Limits.peerConnectionsMax) {
+    if (before?.isLeft === true && this.#leaving.size < connectionsMax) {
       this.#leaving.add(before)
       connection.follow(before)
     } else before?.close('replaced')

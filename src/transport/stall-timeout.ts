@@ -5,15 +5,18 @@
  * established.
  */
 import { ExponentialBackoff } from '../base/backoff.ts'
-import { Limits } from '../config.ts'
+
+/** Range of the time after which a silent probe connection is replaced (stall-timeout.ts). */
+const probeStallMsMin = 400
+const probeStallMsMax = 1_600
 
 export class StallTimeout extends ExponentialBackoff {
   constructor() {
-    super({ first: Limits.peerProbeStallMsMin, max: Limits.peerProbeStallMsMax })
+    super({ first: probeStallMsMin, max: probeStallMsMax })
   }
 
   /** Call this with each measured round trip. */
   measured(roundTripMs: number): void {
-    this.delayMs = Math.min(Math.max(2 * roundTripMs, Limits.peerProbeStallMsMin), Limits.peerProbeStallMsMax)
+    this.delayMs = Math.min(Math.max(2 * roundTripMs, probeStallMsMin), probeStallMsMax)
   }
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FrameKind } from '../../src/batch/frame.ts'
-import { Limits } from '../../src/config.ts'
+import { Limits, ThreadLimits } from '../../src/config.ts'
 import { suspectWaitMs } from '../../src/replication/quorum.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import { usedArrayBufferBytes } from '../support/array-buffers.ts'
@@ -28,8 +28,8 @@ test('Coordinator limits the bytes of pending writes and releases them afterward
 })
 
 test('Coordinator limits the number of pending requests', () => {
-  const fixture = new CoordinatorFixture('a', Limits.pendingBytesMax)
-  for (let count = 0; count <= Limits.pendingRequestsMax; count++) fixture.get({ r: 1 })
+  const fixture = new CoordinatorFixture('a', ThreadLimits.pendingBytesMax)
+  for (let count = 0; count <= ThreadLimits.pendingRequestsMax; count++) fixture.get({ r: 1 })
   assert.deepEqual(fixture.results, ['OVERLOADED none'])
 })
 

@@ -5,7 +5,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import type { Router } from '../../src/buckets/router.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
-import { Limits } from '../../src/config.ts'
+import { Limits, ThreadLimits } from '../../src/config.ts'
 import type {
   DataOperation,
   DataOperationResult,
@@ -133,11 +133,11 @@ test('Router: refuses requests with OVERLOADED when its queue or request table i
   assert.equal(failureOf(contendedGet(fixture)), 'OVERLOADED none')
   assert.equal(fixture.front.pendingCount, 0)
   fixture.isQueueFull = false
-  const taken = Array.from({ length: Limits.pendingRequestsMax }, () => put(fixture))
+  const taken = Array.from({ length: ThreadLimits.pendingRequestsMax }, () => put(fixture))
   assert.equal(failureOf(put(fixture)), 'OVERLOADED none')
   assert.equal(failureOf(list(fixture)), 'OVERLOADED none')
   assert.equal(failureOf(contendedGet(fixture)), 'OVERLOADED none')
-  assert.equal(fixture.sent.length, Limits.pendingRequestsMax)
+  assert.equal(fixture.sent.length, ThreadLimits.pendingRequestsMax)
   fixture.respondToWrite(fixture.sent[5]!)
   assert.equal(taken[5]!.calls, 1)
   assert.equal(put(fixture).calls, 0, 'There is capacity again')

@@ -43,8 +43,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'forgets changed keys without a reset',
     patch: inWatcher(
-      'this.#changed.size < Limits.watchChangedKeysMax &&',
-      'this.#changed.size >= Limits.watchChangedKeysMax ||',
+      'this.#changed.size < ThreadLimits.watchChangedKeysMax &&',
+      'this.#changed.size >= ThreadLimits.watchChangedKeysMax ||',
     ),
     test: watchersTest(': a paused consumer causes no reads, and gets a reset beyond the limit of keys'),
   },

@@ -7,7 +7,7 @@ import {
   slotOfKey,
   slotOfTag,
 } from '../../src/cluster/slots.ts'
-import { Limits } from '../../src/config.ts'
+import { Limits, ThreadLimits } from '../../src/config.ts'
 
 const slot = (text: string): number => {
   const bytes = new TextEncoder().encode(text)
@@ -43,7 +43,7 @@ test('slotOfTag() returns the slot of a prefix with a complete hash tag, otherwi
 })
 
 test('Shards own contiguous ranges of partitions whose sizes differ by at most one', () => {
-  for (let shards = 1; shards <= Limits.shardsMax; shards++) {
+  for (let shards = 1; shards <= ThreadLimits.shardsMax; shards++) {
     const counts = new Array<number>(shards).fill(0)
     for (let partition = 0; partition < Limits.partitions; partition++) {
       const shard = shardOfPartition(partition, shards)

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import { mock, test } from 'node:test'
-import { Limits } from '../../src/config.ts'
 import type { LogRow } from '../../src/data-directory/node-record.ts'
-import { PinLease } from '../../src/data-directory/pin-lease.ts'
+import { checkpointLogBytesPerSecond, PinLease } from '../../src/data-directory/pin-lease.ts'
 
 function fixture(): {
   lease: PinLease
@@ -66,7 +65,7 @@ test('PinLease: the time limit grows with the size of the logs', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     const { lease, node, released } = fixture()
-    node.logBytes = 10 * Limits.checkpointLogBytesPerSecond
+    node.logBytes = 10 * checkpointLogBytesPerSecond
     const pin = await lease.pin()
     mock.timers.tick(9_999)
     pin.check()

@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { Limits } from '../../src/config.ts'
-import { EventLog, type LoggedEvent } from '../../src/monitoring/event-log.ts'
+import { ThreadLimits } from '../../src/config.ts'
+import {
+  EventLog,
+  eventCharactersMax,
+  eventMessagesMax,
+  eventsKeptMax,
+  type LoggedEvent,
+} from '../../src/monitoring/event-log.ts'
 
 function logOf(t: TestContext, name?: string) {
   t.mock.timers.enable({ apis: ['setTimeout', 'Date'], now: 1000 })
@@ -34,12 +40,12 @@ test('EventLog writes a repeated event once, and then one sum per period', (t) =
   fail('a:1', 1000)
   fail('b:1', 1)
   assert.deepEqual(take(), ['Peer a:1: it is stopping', 'Peer b:1: it is stopping'])
-  t.mock.timers.tick(Limits.eventPeriodMs)
+  t.mock.timers.tick(ThreadLimits.eventPeriodMs)
   assert.deepEqual(take(), ['Peer a:1: it is stopping (999 more in the last 60 s)'])
   fail('a:1', 7)
-  t.mock.timers.tick(Limits.eventPeriodMs)
+  t.mock.timers.tick(ThreadLimits.eventPeriodMs)
   assert.deepEqual(take(), ['Peer a:1: it is stopping (7 more in the last 60 s)'])
-  t.mock.timers.tick(Limits.eventPeriodMs)
+  t.mock.timers.tick(ThreadLimits.eventPeriodMs)
   fail('a:1', 3)
   assert.deepEqual(take(), ['Peer a:1: it is stopping'], 'After a quiet period, it is news again')
   log.flush()
@@ -49,8 +55,8 @@ test('EventLog writes a repeated event once, and then one sum per period', (t) =
 test('EventLog limits the lines of an event whose messages all differ', (t) => {
   const { log, written, take } = logOf(t)
   for (let port = 1; port <= 500; port++) log.emit('peer.failed', { address: `a:${port}`, reason: 'wrong' })
-  assert.equal(take().length, Limits.eventMessagesMax)
-  t.mock.timers.tick(Limits.eventPeriodMs)
+  assert.equal(take().length, eventMessagesMax)
+  t.mock.timers.tick(ThreadLimits.eventPeriodMs)
   assert.equal(written[0]?.fields['repeats'], 480)
   assert.deepEqual(take(), ['Peer a:500: wrong (the last of 480 similar events in the last 60 s)'])
 })
@@ -72,24 +78,24 @@ test('EventLog keeps a limited number of events, and cuts long messages', (t) =>
     t.mock.timers.tick(1)
     log.emit('shard.crashed', { shard, error: 'x'.repeat(10_000), isRestarted: true })
   }
-  assert.equal(log.recentEvents(0).length, Limits.eventsKeptMax)
+  assert.equal(log.recentEvents(0).length, eventsKeptMax)
   const latest = log.recentEvents(1998)
   assert.deepEqual(
     latest.map(({ fields }) => fields['shard']),
     [998, 999],
   )
-  assert.equal(latest[0]?.message.length, Limits.eventCharactersMax)
+  assert.equal(latest[0]?.message.length, eventCharactersMax)
 })
 
 test('Events that keep repeating do not displace the kept changes of state', () => {
   const log = new EventLog(() => {}, 'db1')
   log.emit('member.down', { member: 'db2', address: 'db2:7071' })
-  for (let period = 0; period < 2 * Limits.eventsKeptMax; period++) {
+  for (let period = 0; period < 2 * eventsKeptMax; period++) {
     log.emit('peer.failed', { address: 'db2:7071', reason: 'refused' })
     log.flush()
   }
   const kept = log.recentEvents(0)
-  assert.deepEqual([kept.length, kept[0]!.event], [Limits.eventsKeptMax, 'member.down'])
+  assert.deepEqual([kept.length, kept[0]!.event], [eventsKeptMax, 'member.down'])
 })
 
 test('EventLog repeats what a node waits for once per period, and never after the wait', (t) => {
@@ -97,7 +103,7 @@ test('EventLog repeats what a node waits for once per period, and never after th
   for (let period = 0; period < 2; period++) {
     for (let count = 0; count < 3; count++) log.emit('node.waiting', { reason: 'Found a cluster' })
     assert.deepEqual(take(), ['Found a cluster'])
-    t.mock.timers.tick(Limits.eventPeriodMs)
+    t.mock.timers.tick(ThreadLimits.eventPeriodMs)
     assert.deepEqual(take(), [])
   }
 })

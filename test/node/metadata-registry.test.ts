@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
-import { hintBucketId, Limits } from '../../src/config.ts'
+import { ClusterLimits, hintBucketId } from '../../src/config.ts'
 import { NodeRecord } from '../../src/data-directory/node-record.ts'
 import { MetadataRegistry } from '../../src/node/metadata-registry.ts'
 import { isRetired } from '../../src/storage/known-buckets.ts'
@@ -82,14 +82,14 @@ test('MetadataRegistry keeps the limits on tokens, users and buckets under concu
     return registry.changeUsers({ type: 'createToken', token, isSelfService })
   }
 
-  await exceed(Limits.bucketsMax, (index) => registry.putBucket(`b${index}`, {}))
-  assert.equal(registry.stored.buckets.length, Limits.bucketsMax)
-  await exceed(Limits.usersMax, (index) =>
+  await exceed(ClusterLimits.bucketsMax, (index) => registry.putBucket(`b${index}`, {}))
+  assert.equal(registry.stored.buckets.length, ClusterLimits.bucketsMax)
+  await exceed(ClusterLimits.usersMax, (index) =>
     registry.changeUsers({ type: 'putUser', name: `u${index}`, role: 'read', passwordHash: 'hash' }),
   )
-  assert.equal(registry.stored.users.length, Limits.usersMax)
-  await exceed(Limits.ownTokensMax, (index) => createToken(1 + index, true))
-  assert.equal(registry.stored.tokens.length, Limits.ownTokensMax)
-  await exceed(Limits.tokensMax, (index) => createToken(100 + index, false))
-  assert.equal(registry.stored.tokens.length, Limits.tokensMax)
+  assert.equal(registry.stored.users.length, ClusterLimits.usersMax)
+  await exceed(ClusterLimits.ownTokensMax, (index) => createToken(1 + index, true))
+  assert.equal(registry.stored.tokens.length, ClusterLimits.ownTokensMax)
+  await exceed(ClusterLimits.tokensMax, (index) => createToken(100 + index, false))
+  assert.equal(registry.stored.tokens.length, ClusterLimits.tokensMax)
 })

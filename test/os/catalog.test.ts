@@ -7,9 +7,8 @@ import { open } from 'lmdb'
 import { AssertionError } from '../../src/base/assert.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { Limits } from '../../src/config.ts'
 import type { CatalogEdit } from '../../src/env.ts'
-import { HostCatalog } from '../../src/os/catalog.ts'
+import { catalogCommitsPendingMax, HostCatalog } from '../../src/os/catalog.ts'
 import { checkCatalogFile } from '../../src/os/catalog-file.ts'
 import { catalogSuite } from '../conformance/catalog-suite.ts'
 import { bytesOf } from '../support/bytes.ts'
@@ -293,9 +292,7 @@ test('HostCatalog.close() waits for pending commits, and later calls fail', asyn
 test('HostCatalog refuses commits beyond its queue limit without applying them (slow)', async (t) => {
   const catalog = await HostCatalog.open(join(temporaryDirectory(t), 'catalog'))
   const results = await Promise.all(
-    Array.from({ length: Limits.catalogCommitsPendingMax + 10 }, (_, index) =>
-      commit(catalog, [put(`row${index}`, 'x')]),
-    ),
+    Array.from({ length: catalogCommitsPendingMax + 10 }, (_, index) => commit(catalog, [put(`row${index}`, 'x')])),
   )
   const refused = results.filter((error) => error !== undefined)
   assert.ok(refused.length >= 9)

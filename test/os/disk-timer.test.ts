@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { StorageLimits } from '../../src/config.ts'
 import { HostCatalog } from '../../src/os/catalog.ts'
 import { HostDisk } from '../../src/os/disk.ts'
 import { DiskTimer, hadSlowCall } from '../../src/os/disk-timer.ts'
@@ -21,7 +21,7 @@ test('A blocking call is slow if it spans two samples, or ends late', (t) => {
   assert.ok(!isSlowDuring(timer, () => timer.endBlocking()))
   timer.beginBlocking()
   assert.ok(isSlowDuring(timer, () => {}))
-  nowMs += Limits.diskSlowMs
+  nowMs += StorageLimits.diskSlowMs
   assert.ok(isSlowDuring(timer, () => timer.endBlocking()))
   assert.ok(!isSlowDuring(timer, () => {}))
 })
@@ -33,9 +33,9 @@ test('A pending sync, new file or catalog commit is slow from its limit until it
   const file = disk.createNow('log')
   t.mock.timers.enable({ apis: ['setInterval'] })
   const calls: [DiskTimer, number, (done: (result: unknown) => void) => void][] = [
-    [disk.timer, Limits.diskSlowMs, (done) => file.sync(done)],
-    [disk.timer, Limits.diskSlowBulkMs, (done) => disk.create('new', 1, (_, created) => done(created!.close()))],
-    [catalog.timer, Limits.diskSlowBulkMs, (done) => catalog.commit([{ op: 'delete', key: 'row' }], done)],
+    [disk.timer, StorageLimits.diskSlowMs, (done) => file.sync(done)],
+    [disk.timer, StorageLimits.diskSlowBulkMs, (done) => disk.create('new', 1, (_, created) => done(created!.close()))],
+    [catalog.timer, StorageLimits.diskSlowBulkMs, (done) => catalog.commit([{ op: 'delete', key: 'row' }], done)],
   ]
   for (const [timer, limitMs, call] of calls) {
     const isSlowFor = (ms: number): boolean => isSlowDuring(timer, () => t.mock.timers.tick(ms))

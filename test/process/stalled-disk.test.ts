@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../../src/client/connect.ts'
 import type { ClusterStatus } from '../../src/cluster/status.ts'
-import { Limits } from '../../src/config.ts'
+import { ThreadLimits } from '../../src/config.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { faultEnvironment, giveOrder, hangCalls } from './faults.ts'
@@ -41,7 +41,7 @@ test('A member whose shard is blocked by its disk is not ready, is avoided, and 
   await putAll('before')
 
   const resume = await hangCalls(founders[0]!.orders, 0, ['write', 'fdatasync'])
-  const watchdogMs = performance.now() + Limits.workerHangMs + 1500
+  const watchdogMs = performance.now() + ThreadLimits.workerHangMs + 1500
   await Promise.all([
     putAll('first'),
     until('the log has it', () => hasLogged(sick, 'problem.began'), { limitMs: 5000 }),

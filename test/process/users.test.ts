@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { ClusterLimits } from '../../src/config.ts'
 import { type Outcome, succeed, sunwise } from '../cli/run-command.ts'
 import { range } from '../support/concurrency.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -131,7 +131,7 @@ test('Users: concurrent requests through several nodes stay within the limit on 
   const create = (index: number) => servers[index % 2]!.request('POST', '/v1/tokens', undefined, { authorization })
   const statuses = (await Promise.all(range(120).map(create))).map(({ status }) => status)
   const { tokens } = JSON.parse((await succeed(`token list -o json ${local}`)).output)
-  assert.equal(tokens.length, Limits.ownTokensMax, String(statuses))
+  assert.equal(tokens.length, ClusterLimits.ownTokensMax, String(statuses))
   await succeed(`token create app ${local}`)
 
   await until('each node warns of its peer port', () => !warnings().includes(0))

@@ -1,7 +1,7 @@
 /** The format of command sequences, and what they do within a step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { RedisLimits } from '../../src/config.ts'
 import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
 import { encodeCommandSequence, runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
@@ -107,7 +107,7 @@ test('CommandSequence: a repeat gets the first output, and counts once', () => {
 
 test('CommandSequence: after much work, a step leaves the other requests to the next', () => {
   const content = {
-    value: storedSetOf(['m'.repeat(Limits.redisLightWorkUnitsMax / 4)]),
+    value: storedSetOf(['m'.repeat(RedisLimits.lightWorkUnitsMax / 4)]),
     contentType: setContentType,
     expiresAtMs: 0,
   }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { Limits } from '../../src/config.ts'
+import { RedisLimits } from '../../src/config.ts'
 import { hasArity } from '../../src/redis/command.ts'
 import { encodeCommandSequence, repliesIn, runCommandSequence } from '../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
@@ -97,7 +97,7 @@ test('Work: a transaction beyond the limit has no replies, and changes nothing (
   for (const lines of transactions) {
     const { replies, changes, workUnits } = run(['set first 1', ...lines])
     assert.deepEqual([replies.length, changes.size], [0, 0], lines[0]!.slice(0, 30))
-    assert.ok(workUnits <= Limits.redisWorkUnitsMax)
+    assert.ok(workUnits <= RedisLimits.workUnitsMax)
   }
 })
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { Socket } from 'node:net'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { ConnectionLimits } from '../../src/config.ts'
 import { Admission } from '../../src/server/admission.ts'
 import { serverLimitsOf } from '../../src/server/services.ts'
 
@@ -24,7 +24,9 @@ test('Connections without a login share one budget, and the oldest make way', ()
   user.permit.logIn('ann')
   const flood = Array.from({ length: 3000 }, open)
   const kept = flood.filter(({ socket }) => !socket.destroyed)
-  assert.ok(admission.strangers.bytes <= Limits.strangerBytesMax && kept.length > 1000 && kept.length < flood.length)
+  assert.ok(
+    admission.strangers.bytes <= ConnectionLimits.strangerBytesMax && kept.length > 1000 && kept.length < flood.length,
+  )
   assert.ok(kept[0] === flood.at(-kept.length) && !user.socket.destroyed)
   for (const { permit } of flood) permit.release()
   assert.deepEqual([admission.strangers.bytes, admission.strangers.count], [0, 0])
@@ -45,7 +47,7 @@ test('A flood of large connections closes no small one, and a flood of small one
     for (let count = 0; count < 2500; count++) openWith(floodBytes)
     const honest = openWith(ownBytes)
     for (let count = 0; count < 1000; count++) openWith(floodBytes)
-    assert.ok(!honest.socket.destroyed && admission.strangers.bytes <= Limits.strangerBytesMax)
+    assert.ok(!honest.socket.destroyed && admission.strangers.bytes <= ConnectionLimits.strangerBytesMax)
   }
 })
 

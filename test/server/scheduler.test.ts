@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
-import { Limits } from '../../src/config.ts'
+import { ConnectionLimits } from '../../src/config.ts'
 import { Schedule, type ScheduledConnection, Scheduler } from '../../src/server/scheduler.ts'
 
 function setUp() {
@@ -64,7 +64,7 @@ test('Scheduler ends a turn after its time and one step, however many connection
   for (const stepMs of [0.125, 3, 40]) {
     const { working, finish } = setUp()
     const all = Array.from({ length: 300 }, (_, at) => working(`user ${at % 7}`, 5, stepMs))
-    assert.ok((await finish(all)) <= Limits.turnMs + stepMs, `with steps of ${stepMs} ms`)
+    assert.ok((await finish(all)) <= ConnectionLimits.turnMs + stepMs, `with steps of ${stepMs} ms`)
   }
 })
 
@@ -106,7 +106,7 @@ test('Scheduler runs deferred tasks in order, within the time of a turn', async 
   for (const task of [1, 2, 3]) {
     scheduler.defer(connection, () => {
       done.push(task)
-      clock.nowMs += Limits.turnMs
+      clock.nowMs += ConnectionLimits.turnMs
     })
   }
   for (const expected of [[1], [1, 2], [1, 2, 3]]) {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { Limits } from '../../src/config.ts'
+import { ConnectionLimits, Limits } from '../../src/config.ts'
 import type { ListPage } from '../../src/replication/requests.ts'
 import { queuedList } from '../../src/server/services.ts'
 import { strongBucket } from '../support/shard-fixture.ts'
@@ -13,7 +13,7 @@ test('The pages of one user wait beyond its share, and those of another pass the
   const list = (user: string): void =>
     void listPage(user, strongBucket, { limit: 1, values: false }).then(() => ended.push(user))
   for (let count = 0; count < 100; count++) list('mallory')
-  assert.equal(running.length, (Limits.userShare * Limits.listsPendingMax) / 2)
+  assert.equal(running.length, (ConnectionLimits.userShare * Limits.listsPendingMax) / 2)
   list('alice')
   await setImmediate(running.pop()!())
   assert.deepEqual(ended, ['alice'])

@@ -1,8 +1,9 @@
 /** Turns at a shard, through the coordinator of a single node. The tests count commands, not time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { ConnectionLimits } from '../../src/config.ts'
 import type { ResolvedBucket, WriteOperation, WriteResponse } from '../../src/replication/requests.ts'
+import { shardBacklogBytesMax, shardTurnBytes } from '../../src/shard/backlog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
@@ -37,7 +38,7 @@ for (const [who, heavyUser, user, bucket] of [
     const light = write({ op: 'put', key: bytesOf('small'), value: bytesOf('x'), options: { user } }, bucket)
     for (let round = 0; light.calls === 0 && round < 100; round++) fixture.iterate()
     assert.notEqual(light.response, undefined)
-    assert.ok(countDone(heavy) <= (3 * Limits.shardTurnBytes) / valueBytes, `${countDone(heavy)} touches came first`)
+    assert.ok(countDone(heavy) <= (3 * shardTurnBytes) / valueBytes, `${countDone(heavy)} touches came first`)
     fixture.settle()
     assert.equal(countDone(heavy), touches)
   })
@@ -55,7 +56,7 @@ test('Backlog: a user gets only its share of the waiting bytes', () => {
   const { fixture, write } = busyFixture('mallory')
   const value = new Uint8Array(1024 * 1024)
   const put = (user: string) => write({ op: 'put', key: bytesOf(user), value, options: { user } }, bucketOf())
-  const share = (Limits.userShare * Limits.shardBacklogBytesMax) / value.length
+  const share = (ConnectionLimits.userShare * shardBacklogBytesMax) / value.length
   const puts = Array.from({ length: share + 1 }, () => put('mallory'))
   const other = put('alice')
   for (let round = 0; other.calls === 0 && round < 100; round++) fixture.iterate()
@@ -75,7 +76,7 @@ test('Backlog: large responses wait for the earlier ones to leave, and other use
   const light = write({ op: 'put', key: bytesOf('small'), value: bytesOf('x'), options: { user: 'alice' } })
   for (let round = 0; round < 20; round++) fixture.iterateShards()
   const responseBytes = gets.length * valueBytes
-  assert.ok(fixture.undeliveredBytes < 2 * Limits.shardTurnBytes + 2 * responseBytes, `${fixture.undeliveredBytes}`)
+  assert.ok(fixture.undeliveredBytes < 2 * shardTurnBytes + 2 * responseBytes, `${fixture.undeliveredBytes}`)
   fixture.deliverResponses()
   assert.notEqual(light.response, undefined)
   fixture.settle()

@@ -8,7 +8,7 @@ import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import type { Result } from '../../src/batch/result.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { Limits } from '../../src/config.ts'
+import { BucketLimits, Limits } from '../../src/config.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
 import { RecordCursor } from '../../src/storage/record-cursor.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
@@ -169,7 +169,7 @@ class Draws {
   #write(key: string, isReplicated: boolean): KeyEntry {
     const random = this.#random
     const nowMs = this.#own.clock.epochMs()
-    const ageMs = random.chance(1, 10) ? Limits.stampAgeMsMax + random.below(2) : random.below(3)
+    const ageMs = random.chance(1, 10) ? BucketLimits.stampAgeMsMax + random.below(2) : random.below(3)
     const stamp = { timeUs: 1000 * (nowMs - ageMs), id: random.below(1000) }
     const order = isReplicated
       ? {
@@ -210,7 +210,7 @@ class Draws {
     if (writers.length > 0 && random.chance(1, 5))
       return { ...random.pick(writers.slice(-8)), isRepeat: random.chance(1, 2) }
     const sequence = writers.length + 10
-    const id = random.below(random.chance(1, 2) ? 2 : 2 * Limits.recentWritersMax)
+    const id = random.below(random.chance(1, 2) ? 2 : 2 * BucketLimits.recentWritersMax)
     const timeMs = this.#own.clock.epochMs() - (random.chance(1, 10) ? random.below(4 * Limits.repeatMsMax) : 0)
     writers.push(writerOf({ id, sequence, openFrom: sequence + 1 - random.pick([0, 1, 1, 10]), timeMs }))
     return writers.at(-1)

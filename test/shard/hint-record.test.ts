@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
-import { hintBucketId, Limits } from '../../src/config.ts'
+import { hintBucketId, Limits, RepairLimits, StorageLimits } from '../../src/config.ts'
 import type { HintCursor, HintPage, ListedHint, StoredHint } from '../../src/replication/repair/local-hints.ts'
 import { decodeHintKey, encodeHintKey, mergeHintValues } from '../../src/shard/hint-record.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
@@ -89,12 +89,12 @@ const diskOf = (seed: string): SimDisk => new SimDisk({ random: new SeededRandom
 
 test('Hint keys: the longest key round-trips, and invalid bytes are rejected', () => {
   const longest = {
-    target: 'n'.repeat(Limits.hintTargetBytesMax),
+    target: 'n'.repeat(RepairLimits.hintTargetBytesMax),
     bucketId: 0xffff_fffd,
     key: new Uint8Array(Limits.keyBytesMax).fill(0xff),
   }
   const bytes = encodeHintKey(longest)
-  assert.equal(bytes.length, Limits.storedKeyBytesMax)
+  assert.equal(bytes.length, StorageLimits.storedKeyBytesMax)
   assert.deepEqual(decodeHintKey(bytes), longest)
   assert.equal(toHex(encodeHintKey(about)), `026e3100000007${Buffer.from(key).toString('hex')}`)
   for (const wrong of [[], [0, 1, 2, 3, 4, 5], [2, 0x6e, 0x31, 0, 0, 0, 7]]) {
@@ -269,7 +269,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
     if (result.error !== undefined) throw result.error
     return result.response!
   }
-  const target = 'n'.repeat(Limits.hintTargetBytesMax)
+  const target = 'n'.repeat(RepairLimits.hintTargetBytesMax)
   const hintOf = (index: number): typeof about => ({
     target,
     bucketId: 7,

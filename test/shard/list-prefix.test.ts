@@ -7,6 +7,8 @@ import { Limits } from '../../src/config.ts'
 import type { StoredPage } from '../../src/replication/replica/local-shards.ts'
 import { entriesOf, readPages } from '../../src/replication/replica/replica-pages.ts'
 import type { DataOperationResult } from '../../src/replication/requests.ts'
+import { listOrdersShare } from '../../src/shard/lists.ts'
+import { listOrderIdleMs } from '../../src/shard/sorted-keys-cache.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
@@ -52,7 +54,7 @@ test('A list by prefix seeks in the memory of each partition, and follows new an
 
 test('The key orders of lists by prefix stay within their memory, and are dropped when unused', () => {
   const fixture = new ListFixture({ seed: 2, segments: 48, hasTables: false })
-  const boundBytes = Limits.listOrdersShare * 48 * 65536
+  const boundBytes = listOrdersShare * 48 * 65536
   // Orders for these would take more than the bound.
   const names = Array.from({ length: 30_000 }, (_, index) => `key${index}`).filter(
     (name) => partitionOfKey(bytesOf(name)) < 256,
@@ -63,7 +65,7 @@ test('The key orders of lists by prefix stay within their memory, and are droppe
   fixture.fixture.tick()
   const { budget } = fixture.store
   assert.ok(budget.listBytes > 0.9 * boundBytes && budget.listBytes <= boundBytes, `${budget.listBytes} bytes`)
-  fixture.fixture.options.clock.advance(Limits.listOrderIdleMs + 1)
+  fixture.fixture.options.clock.advance(listOrderIdleMs + 1)
   fixture.fixture.tick()
   assert.equal(budget.listBytes, 0)
 })

@@ -1,8 +1,9 @@
 /** Slot locks on a single node, through its router. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { BucketLimits } from '../../src/config.ts'
 import type { TransactionResponse, TransactOperation } from '../../src/replication/requests.ts'
+import { shardLockWaitBytesMax } from '../../src/shard/waiting-commands.ts'
 import type { SlotLock } from '../../src/versions/strong/slot-locks.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -44,10 +45,10 @@ test('Shard: writes that wait for a slot lock are limited, and run when it expir
   const filler = 'x'.repeat(4096)
   let accepted = 0
   let refused = begin(put(`0${filler}`))
-  while (refused.calls === 0 && accepted * filler.length <= Limits.shardLockWaitBytesMax)
+  while (refused.calls === 0 && accepted * filler.length <= shardLockWaitBytesMax)
     refused = begin(put(`${++accepted}${filler}`))
   assert.deepEqual([refused.error?.code, refused.error?.outcome], ['OVERLOADED', 'none'])
-  clock.advance(Limits.slotLockMs)
+  clock.advance(BucketLimits.slotLockMs)
   fixture.tick()
   fixture.settle()
   assert.equal(Number.parseInt(value(), 10), accepted - 1)

@@ -6,7 +6,7 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import type { KeyEntry } from '../../src/batch/entry.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
 import type { Topology } from '../../src/cluster/topology/topology.ts'
-import { Limits, versionSetBytesMax } from '../../src/config.ts'
+import { BucketLimits, Limits, versionSetBytesMax } from '../../src/config.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
 import { emptyRecord, encodeSet } from '../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
@@ -342,12 +342,12 @@ test('Shard: the maximum siblings of all replicas fit into one record of the sma
   )
   for (let actor = 0; actor < replicas; actor++) {
     const share = versionSetBytesMax(valueBytesMax, replicas) - Limits.keyBytesMax
-    const value = 'x'.repeat(Math.floor(share / Limits.siblingsMax) - 64)
-    const dots = Array.from({ length: Limits.siblingsMax }, (_, at) => [actor, at + 1, value] as const)
-    const set = setOf(dots, [{ actor, counter: Limits.siblingsMax }])
+    const value = 'x'.repeat(Math.floor(share / BucketLimits.siblingsMax) - 64)
+    const dots = Array.from({ length: BucketLimits.siblingsMax }, (_, at) => [actor, at + 1, value] as const)
+    const set = setOf(dots, [{ actor, counter: BucketLimits.siblingsMax }])
     assert.ifError(fixture.run(mergeEntry(key, set)).error)
   }
-  assert.equal(fixture.get(key).values.length, replicas * Limits.siblingsMax)
+  assert.equal(fixture.get(key).values.length, replicas * BucketLimits.siblingsMax)
 })
 
 test('Shard: a blind write that would reuse a counter is refused, and requests a new actor', () => {

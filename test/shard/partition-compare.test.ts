@@ -8,8 +8,8 @@ import { test } from 'node:test'
 import { noBytes } from '../../src/base/bytes.ts'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { partitionOfSlot, slotOfKey } from '../../src/cluster/slots.ts'
-import { Limits } from '../../src/config.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
+import { shardComparesPendingMax } from '../../src/shard/partition-compare.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { decodeListing, keysFromScratch } from '../storage/partitions/partition-scan.ts'
@@ -106,7 +106,7 @@ test('PartitionCompare: a repeated request includes newer writes', () => {
 
 test('PartitionCompare: a request beyond the queue limit is refused and can be retried', () => {
   const fixture = fixtureWithKeys()
-  const requested = Array.from({ length: Limits.shardComparesPendingMax + 1 }, (_, index) =>
+  const requested = Array.from({ length: shardComparesPendingMax + 1 }, (_, index) =>
     query(fixture, CompareVerb.leafKeys, numbers(index, 1)),
   )
   fixture.settle()

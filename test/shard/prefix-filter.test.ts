@@ -4,11 +4,11 @@ import { type TestContext, test } from 'node:test'
 import { ByteWriter } from '../../src/base/bytes.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { Limits } from '../../src/config.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
+import { listOrdersShare } from '../../src/shard/lists.ts'
 import { PrefixFilter } from '../../src/shard/prefix-filter.ts'
-import { passEntriesMax } from '../../src/shard/sorted-keys-cache.ts'
+import { listOrderIdleMs, passEntriesMax } from '../../src/shard/sorted-keys-cache.ts'
 import { EntryReader, writeEntry } from '../../src/storage/page-entries.ts'
 import { encodeSet } from '../../src/storage/portable-record.ts'
 import { valueSet } from '../storage/tables/table-fixture.ts'
@@ -95,7 +95,7 @@ test('A list replaces the filter of prefixes when it is full', (t) => {
 
 test('The filter of prefixes shares the memory of key orders, and is dropped when unused', () => {
   const fixture = new ListFixture({ seed: 3, segments: 48, hasTables: false })
-  const boundBytes = Limits.listOrdersShare * 48 * 65536
+  const boundBytes = listOrdersShare * 48 * 65536
   const names = cartsOf(0, 30_000).filter(isEarly)
   fixture.put(names)
   const { budget, index } = fixture.store
@@ -108,7 +108,7 @@ test('The filter of prefixes shares the memory of key orders, and is dropped whe
   for (const bytes of ['none', 'user:12'].map(bytesAfter))
     assert.ok(bytes > 0.9 * boundBytes && bytes <= boundBytes, `${bytes} bytes`)
   assert.equal(new PrefixFilter(fixture.store.arena, index, 1000).bytes, 960)
-  fixture.fixture.options.clock.advance(Limits.listOrderIdleMs + 1)
+  fixture.fixture.options.clock.advance(listOrderIdleMs + 1)
   fixture.fixture.tick()
   assert.deepEqual([budget.listBytes, index.added], [0, undefined])
   assert.ok(bytesAfter('use:') >= 4 * names.length, 'The filter alone counts too')

@@ -6,7 +6,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { EntryFlag, type KeyEntry } from '../../src/batch/entry.ts'
 import type { Result } from '../../src/batch/result.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { Limits } from '../../src/config.ts'
+import { BucketLimits, Limits } from '../../src/config.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
 import { decodeSet, encodeSet } from '../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
@@ -118,7 +118,7 @@ function setOf(actor: number, text: string, stamp?: Stamp): VersionSet {
 
 test('Shard: a stamp before the closed time is not applied, and the response has that time', () => {
   const replica = new Replica()
-  const closedMs = replica.clock.epochMs() - Limits.stampAgeMsMax
+  const closedMs = replica.clock.epochMs() - BucketLimits.stampAgeMsMax
   const late = replica.write({ isBlind: true, stamp: stampAt(closedMs - 1) })
   assert.equal(late.closedMs, closedMs)
   assert.deepEqual([replica.decoded(late.body), replica.held], [emptyVersionSet, emptyVersionSet])

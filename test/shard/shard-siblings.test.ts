@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Store } from '../../src/api/store.ts'
-import { Limits } from '../../src/config.ts'
+import { BucketLimits } from '../../src/config.ts'
 import { open } from '../../src/index.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
@@ -14,7 +14,7 @@ async function withStore(run: (store: Store) => Promise<void>): Promise<void> {
 
 /** Calls `write` until it is refused. Returns how often it succeeded. */
 async function countUntilRefused(write: () => Promise<unknown>): Promise<number> {
-  for (let count = 0; count < 2 * Limits.siblingsMax; count++) {
+  for (let count = 0; count < 2 * BucketLimits.siblingsMax; count++) {
     try {
       await write()
     } catch (error) {
@@ -29,7 +29,7 @@ test('Shard: deletes with an old context are refused at the cap of versions (slo
   withStore(async (store) => {
     const { context } = await store.put('key', 'seen')
     await store.put('key', 'not seen')
-    assert.equal(await countUntilRefused(() => store.delete('key', { context })), Limits.siblingsMax - 1)
+    assert.equal(await countUntilRefused(() => store.delete('key', { context })), BucketLimits.siblingsMax - 1)
     assert.deepEqual(await store.get('key').then((entry) => new TextDecoder().decode(entry?.value)), 'not seen')
   }))
 
@@ -37,7 +37,10 @@ test('Shard: writes that expire at once and have an old context are refused at t
   withStore(async (store) => {
     const { context } = await store.put('key', 'seen')
     await store.put('key', 'not seen')
-    assert.equal(await countUntilRefused(() => store.put('key', 'x', { context, ttlMs: 1 })), Limits.siblingsMax - 1)
+    assert.equal(
+      await countUntilRefused(() => store.put('key', 'x', { context, ttlMs: 1 })),
+      BucketLimits.siblingsMax - 1,
+    )
   }))
 
 test('Shard: at the cap of versions, a write with the current context replaces them all (slow)', () =>

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { Limits, versionSetBytesMax } from '../../src/config.ts'
+import { BucketLimits, Limits, versionSetBytesMax } from '../../src/config.ts'
 import type { ReadResponse, WriteRequestOptions, WriteResponse } from '../../src/replication/requests.ts'
 import { MemoryBudget } from '../../src/storage/space/memory-budget.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -230,12 +230,12 @@ test('Shard: deleting an absent key writes nothing', () => {
 test('Shard: at the cap of siblings, a write that adds one is refused, a merging write succeeds', () => {
   const { fixture } = openFixture({ segmentBytes: 65536 })
   const context = fixture.put(key, bytesOf('base')).response!.context!
-  for (let sibling = 0; sibling < Limits.siblingsMax; sibling++) {
+  for (let sibling = 0; sibling < BucketLimits.siblingsMax; sibling++) {
     assert.equal(fixture.put(key, bytesOf(`${sibling}`), { context }).error, undefined)
   }
-  assert.equal(fixture.get(key).values.length, Limits.siblingsMax)
+  assert.equal(fixture.get(key).values.length, BucketLimits.siblingsMax)
   assert.equal(codeOf(fixture.put(key, bytesOf('one more'), { context })), 'TOO_MANY_SIBLINGS none')
-  assert.equal(fixture.get(key).values.length, Limits.siblingsMax)
+  assert.equal(fixture.get(key).values.length, BucketLimits.siblingsMax)
   const { context: all } = fixture.get(key)
   assert.equal(fixture.put(key, bytesOf('merged'), { context: all }).response!.siblings, 1)
 })

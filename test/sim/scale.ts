@@ -9,7 +9,7 @@ import { writeFileSync } from 'node:fs'
 import { availableParallelism, cpus } from 'node:os'
 import { join } from 'node:path'
 import { type ScaleEvidence, scaleChart } from '../../docs/scripts/scale.ts'
-import { Limits } from '../../src/config.ts'
+import { ClusterLimits, Limits } from '../../src/config.ts'
 import { figuresOf } from '../cluster/membership/membership-report.ts'
 import { placementFigures } from '../cluster/topology/placement-report.ts'
 import { sourceUnderTest } from '../source-under-test.ts'
@@ -22,7 +22,7 @@ const memberCounts = [10, 100, 300, 1000]
  */
 const nodeCounts = [
   { sizes: [3, 10, 100, 1000], partitions: Limits.partitions },
-  { sizes: [1000], partitions: Limits.partitionsMax },
+  { sizes: [1000], partitions: ClusterLimits.partitionsMax },
 ]
 
 const beganMs = performance.now()

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { BucketLimits, Limits } from '../../src/config.ts'
 import { RecordTree } from '../../src/storage/partitions/record-tree.ts'
 import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
 import { encodeRecord, purgeTimeMs, recordBytesOf } from '../../src/storage/record.ts'
@@ -141,7 +141,7 @@ test('isPurgeable() keeps a response until the horizon refuses repeats, and all 
       replyCache: [{ id: 1, isKeyed, openFrom: 0, timeMs, responses: [] }],
     })
     const { u8, i32 } = recordOf([{ actor: 0, counter: 3 }], { metadata })
-    const lastMs = isKeyed ? timeMs + Limits.idempotencyMs - Limits.expiryGraceMs : timeMs
+    const lastMs = isKeyed ? timeMs + BucketLimits.idempotencyMs - Limits.expiryGraceMs : timeMs
     assert.ok(!isPurgeable(u8, i32, 0, { ...stable, horizonMs: lastMs }))
     assert.ok(isPurgeable(u8, i32, 0, { ...stable, horizonMs: lastMs + 1 }))
   }

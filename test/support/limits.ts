@@ -1,8 +1,12 @@
-import { Limits } from '../../src/config.ts'
+import { type LimitName, limitGroups } from '../../deploy/limit-groups.ts'
 
 /** Changes limits in this thread until the result is disposed of, so that a small test can reach them. */
-export function lowerLimits(limits: Partial<Record<keyof typeof Limits, number>>): Disposable {
-  const before = { ...Limits }
-  Object.assign(Limits, limits)
-  return { [Symbol.dispose]: () => void Object.assign(Limits, before) }
+export function lowerLimits(limits: Partial<Record<LimitName, number>>): Disposable {
+  const restoring = new DisposableStack()
+  for (const [name, value] of Object.entries(limits)) {
+    const group = Object.values(limitGroups).find((each) => name in each) as Record<string, number>
+    restoring.adopt(group[name]!, (before) => Object.assign(group, { [name]: before }))
+    group[name] = value
+  }
+  return restoring
 }

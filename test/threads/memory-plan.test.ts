@@ -4,7 +4,7 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
-import { ConfigDefaults, Limits, versionSetBytesMax } from '../../src/config.ts'
+import { ConfigDefaults, Limits, PeerLimits, ThreadLimits, versionSetBytesMax } from '../../src/config.ts'
 import { checkTableMemory } from '../../src/data-directory/table-memory-check.ts'
 import type { CatalogEdit } from '../../src/env.ts'
 import { open } from '../../src/index.ts'
@@ -39,7 +39,7 @@ test('segmentBytesOf(): a record has space for the versions that all replicas ma
         return recordBytesMaxOf(segmentBytesOf(config))
       }),
     )
-    assert.ok(Math.max(...records) + MiB <= Math.min(Limits.ringMessageBytesMax, Limits.peerMessageBytesMax))
+    assert.ok(Math.max(...records) + MiB <= Math.min(ThreadLimits.ringMessageBytesMax, PeerLimits.messageBytesMax))
     for (let replicas = 1; replicas <= Limits.replicasMax; replicas++) {
       const share = versionSetBytesMax(valueBytesMax, replicas)
       assert.ok(share >= valueBytesMax + 16 * 1024, 'One value of the maximum size always fits')

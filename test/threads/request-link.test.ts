@@ -8,7 +8,7 @@ import { EntryFlag, type Handler, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
 import { Result } from '../../src/batch/result.ts'
-import { Limits } from '../../src/config.ts'
+import { ThreadLimits } from '../../src/config.ts'
 import type { FrameTarget } from '../../src/env.ts'
 import type { Callback, ListRequestOptions } from '../../src/replication/requests.ts'
 import { type NodeThread, type NodeThreadRequest, RequestLink, RequestServer } from '../../src/threads/request-link.ts'
@@ -164,7 +164,7 @@ test('RequestLink settles each request exactly once, even when the response is l
 test('RequestLink refuses a request that is too large for a ring buffer', () => {
   const fixture = new Fixture()
   const { onResult } = handlerOf((error) => fixture.responses.push(error))
-  fixture.link.submit({ bytes: Limits.ringMessageBytesMax + 4 } as KeyEntry, { onResult }, 0)
+  fixture.link.submit({ bytes: ThreadLimits.ringMessageBytesMax + 4 } as KeyEntry, { onResult }, 0)
   assert.deepEqual(fixture.takeErrors(), ['REQUEST_TOO_LARGE none'])
   assert.deepEqual([fixture.entries.length, fixture.link.pendingCount], [0, 0])
 })

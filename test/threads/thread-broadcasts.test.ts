@@ -1,12 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../src/base/errors.ts'
-import { Limits } from '../../src/config.ts'
+import { ThreadLimits } from '../../src/config.ts'
 import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
 import { Channel } from '../../src/replication/replica/peer-network.ts'
 import { BroadcastKind } from '../../src/server/broadcasts.ts'
 import {
   type BroadcastPeers,
+  broadcastHopMs,
+  broadcastsWaitingMax,
   createBroadcastMemory,
   droppedBroadcastsOf,
   ThreadBroadcasts,
@@ -20,7 +22,7 @@ class Cluster {
   readonly silent = new Set<string>()
   readonly down = new Set<string>()
   readonly behind = new Set<string>()
-  behindBytes = Limits.ringOutboxBytesMax / 2 + 1
+  behindBytes = ThreadLimits.ringOutboxBytesMax / 2 + 1
   /** The threads that got a packet, and the messages that listeners got. */
   readonly reached = new Set<string>()
   readonly heard: string[] = []
@@ -147,7 +149,7 @@ test('a silent thread or member is left out, and hides no other response', (t) =
   for (let hop = 0; hop < 2; hop++) {
     cluster.run()
     assert.equal(outcome.responses, undefined)
-    t.mock.timers.tick(Limits.broadcastHopMs)
+    t.mock.timers.tick(broadcastHopMs)
   }
   cluster.run()
   assert.deepEqual(outcome.responses, ['a2', 'b1'])
@@ -180,7 +182,7 @@ test('messages to a thread or member with a long queue are dropped and counted',
 test('a message that its sender waits for reaches a thread behind much data', () => {
   const cluster = new Cluster()
   cluster.listen('a2', 'b1')
-  cluster.behindBytes = Limits.broadcastQueueBytesMax + 1
+  cluster.behindBytes = ThreadLimits.broadcastQueueBytesMax + 1
   cluster.behind.add('a1').add('a2').add('b')
   const outcome = cluster.send('a1', 'node', 'x')
   cluster.run()
@@ -189,12 +191,12 @@ test('a message that its sender waits for reaches a thread behind much data', ()
 
 test('a message or responses beyond the limit fail', () => {
   const cluster = new Cluster()
-  const half = new Uint8Array(Limits.broadcastBytesMax / 2)
+  const half = new Uint8Array(ThreadLimits.broadcastBytesMax / 2)
   for (const name of ['b1', 'b2']) cluster.threads.get(name)!.listen(BroadcastKind.pubsub, () => [half])
   const outcome = cluster.send('a1', 'cluster', 'x')
   cluster.run()
   assert.equal(outcome.error?.code, 'RESPONSE_LIMIT')
-  assert.equal(cluster.send('a1', 'node', 'x'.repeat(Limits.broadcastBytesMax)).error?.code, 'REQUEST_TOO_LARGE')
+  assert.equal(cluster.send('a1', 'node', 'x'.repeat(ThreadLimits.broadcastBytesMax)).error?.code, 'REQUEST_TOO_LARGE')
 })
 
 test('a thread refuses messages while too many wait', (t) => {
@@ -202,9 +204,9 @@ test('a thread refuses messages while too many wait', (t) => {
   const cluster = new Cluster()
   cluster.listen('a2')
   cluster.silent.add('a2').add('a0')
-  for (let count = 0; count < Limits.broadcastsWaitingMax; count++) cluster.send('a1', 'node')
+  for (let count = 0; count < broadcastsWaitingMax; count++) cluster.send('a1', 'node')
   assert.equal(cluster.send('a1', 'node').error?.code, 'OVERLOADED')
-  t.mock.timers.tick(Limits.broadcastHopMs)
+  t.mock.timers.tick(broadcastHopMs)
   assert.equal(cluster.send('a1', 'node').error, undefined)
 })
 

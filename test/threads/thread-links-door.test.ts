@@ -4,7 +4,7 @@
  */
 import type { TestContext } from 'node:test'
 import { createRing } from '../../src/base/ring-buffer.ts'
-import { Limits } from '../../src/config.ts'
+import { ThreadLimits } from '../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
 import { ThreadLinks, threadOfShard } from '../../src/threads/thread-links.ts'
 import { type ShardsUnderTest, shardsSuite } from '../conformance/shards-suite.ts'
@@ -41,8 +41,8 @@ function underTest(t: TestContext): ShardsUnderTest {
       () => {},
       () => {},
     )
-    const toWorker = createRing(Limits.ringBytes)
-    const toFront = createRing(Limits.ringBytes)
+    const toWorker = createRing(ThreadLimits.ringBytes)
+    const toFront = createRing(ThreadLimits.ringBytes)
     const [portOfFront, portOfWorker] = createBellPorts()
     front.connect({ peer: threadOfShard(shard), outgoing: toWorker, incoming: toFront, port: portOfFront })
     worker.connect({ peer: 0, outgoing: toFront, incoming: toWorker, port: portOfWorker })
@@ -74,7 +74,7 @@ function underTest(t: TestContext): ShardsUnderTest {
     },
     takeDown: (shard) => front.disconnect(threadOfShard(shard)),
     bringUp,
-    tooManyBytes: Limits.ringBytes + Limits.ringOutboxBytesMax + 8 * 1024 * 1024,
+    tooManyBytes: ThreadLimits.ringBytes + ThreadLimits.ringOutboxBytesMax + 8 * 1024 * 1024,
   }
 }
 

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../src/base/ring-buffer.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
-import { Limits } from '../../src/config.ts'
+import { ThreadLimits } from '../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
 import { type Link, ThreadLinks, threadOfShard } from '../../src/threads/thread-links.ts'
 import { until } from '../support/wait.ts'
@@ -54,8 +54,8 @@ function connectedPair(): { readonly front: End; readonly worker: End } & Dispos
 }
 
 function connect(front: End, worker: End): void {
-  const toWorker = createRing(Limits.ringBytes)
-  const toFront = createRing(Limits.ringBytes)
+  const toWorker = createRing(ThreadLimits.ringBytes)
+  const toFront = createRing(ThreadLimits.ringBytes)
   const [portOfFront, portOfWorker] = createBellPorts()
   front.links.connect({ peer: threadOfShard(0), outgoing: toWorker, incoming: toFront, port: portOfFront })
   worker.links.connect({ peer: 0, outgoing: toFront, incoming: toWorker, port: portOfWorker })
@@ -84,8 +84,8 @@ const always = (): boolean => true
 /** Connects another thread, numbered `thread`, to `worker`. */
 function connectFurther(worker: End, thread: number): End {
   const end = new End()
-  const toWorker = createRing(Limits.ringBytes)
-  const fromWorker = createRing(Limits.ringBytes)
+  const toWorker = createRing(ThreadLimits.ringBytes)
+  const fromWorker = createRing(ThreadLimits.ringBytes)
   const [portOfEnd, portOfWorker] = createBellPorts()
   end.links.connect({ peer: threadOfShard(0), outgoing: toWorker, incoming: fromWorker, port: portOfEnd })
   worker.links.connect({ peer: thread, outgoing: fromWorker, incoming: toWorker, port: portOfWorker })
@@ -154,7 +154,7 @@ test('ThreadLinks signals once per publish() that messages are waiting', () => {
 
 test('ThreadLinks delivers frames that a thread sends to itself', () => {
   using end = new End()
-  const ring = createRing(Limits.ringBytes)
+  const ring = createRing(ThreadLimits.ringBytes)
   const link: Link = { peer: threadOfShard(0), outgoing: ring, incoming: ring, port: undefined }
   end.links.connect(link)
   assert.ok(send(end, 7))
@@ -211,8 +211,8 @@ test('ThreadLinks refuses frames while ring buffer and outbox are full and accep
     sent++
     assert.ok(sent < 100, 'The outbox is not bounded')
   }
-  assert.ok(sent * bytes <= Limits.ringBytes + Limits.ringOutboxBytesMax + 2 * bytes)
-  assert.ok(sent * bytes >= Limits.ringOutboxBytesMax - 2 * bytes)
+  assert.ok(sent * bytes <= ThreadLimits.ringBytes + ThreadLimits.ringOutboxBytesMax + 2 * bytes)
+  assert.ok(sent * bytes >= ThreadLimits.ringOutboxBytesMax - 2 * bytes)
   let received = 0
   for (let rounds = 0; received < sent; rounds++) {
     front.links.publish()

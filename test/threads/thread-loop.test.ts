@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { setTimeout as delay, setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../src/base/ring-buffer.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
-import { Limits } from '../../src/config.ts'
+import { ThreadLimits } from '../../src/config.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
 import { ThreadLinks, threadOfShard } from '../../src/threads/thread-links.ts'
 import { ThreadLoop } from '../../src/threads/thread-loop.ts'
@@ -47,8 +47,8 @@ class Fixture implements Disposable {
       () => {},
       this.loop.schedule,
     )
-    const there = createRing(Limits.ringBytes)
-    const back = createRing(Limits.ringBytes)
+    const there = createRing(ThreadLimits.ringBytes)
+    const back = createRing(ThreadLimits.ringBytes)
     const [portOfFront, portOfWorker] = createBellPorts()
     this.front.connect({ peer: threadOfShard(0), outgoing: there, incoming: back, port: portOfFront })
     this.worker.connect({ peer: 0, outgoing: back, incoming: there, port: portOfWorker })

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { createServer, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { PeerLimits } from '../../src/config.ts'
+import { peerRedialMs, peerSilenceMs } from '../../src/transport/outbound-connection.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { until } from '../support/wait.ts'
 import { idOf, listening, openPeer, rawConnection, textOf } from './peer-fixture.ts'
@@ -45,10 +46,10 @@ test('Bulk priority: a stalled connection is replaced soon after its silent peer
   const { b, sockets, frozen, lost, send, hear, pass } = await connected(t)
   frozen.add(sockets[0]!)
   send()
-  pass(2 * Limits.peerSilenceMs)
+  pass(2 * peerSilenceMs)
   assert.deepEqual(lost, [], 'The peer may only be paused')
   await hear()
-  pass(Limits.peerRedialMs)
+  pass(peerRedialMs)
   assert.deepEqual(lost, [b.transport.address])
   await hear()
   assert.ok(send())
@@ -61,20 +62,20 @@ test('Bulk priority: a connection is reported as lost if it is reset, or silent 
   await until('the connection is lost', () => reset.lost.length === 1)
   const { sockets, frozen, lost, pass } = await connected(t)
   frozen.add(sockets[0]!)
-  pass(Limits.peerPingMs + 1)
-  pass(Limits.peerDeadMs + 1)
+  pass(PeerLimits.pingMs + 1)
+  pass(PeerLimits.deadMs + 1)
   await until('the connection is given up', () => lost.length === 1)
 })
 
 test('Bulk priority: a connection that works after a silence is kept', async (t) => {
   const { a, lost, send, hear, pass } = await connected(t)
   send()
-  pass(2 * Limits.peerSilenceMs)
+  pass(2 * peerSilenceMs)
   const { framesReceived } = a.transport.counters
   await hear()
   // The hello, the probe and its ping arrive, and the pong.
   await until('the pong has arrived', () => a.transport.counters.framesReceived >= framesReceived + 4)
-  pass(2 * Limits.peerRedialMs)
+  pass(2 * peerRedialMs)
   assert.deepEqual(lost, [])
 })
 

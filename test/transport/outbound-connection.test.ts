@@ -5,9 +5,8 @@ import { test } from 'node:test'
 import { ByteBudget } from '../../src/base/byte-budget.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { membershipDefaults } from '../../src/cluster/membership/membership.ts'
-import { Limits } from '../../src/config.ts'
 import type { Priority } from '../../src/env.ts'
-import { OutboundConnection } from '../../src/transport/outbound-connection.ts'
+import { OutboundConnection, peerRedialMs } from '../../src/transport/outbound-connection.ts'
 import type { PeerContext } from '../../src/transport/peer-context.ts'
 import { PeerCounters } from '../../src/transport/peer-counters.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -68,7 +67,7 @@ test('OutboundConnection keeps a slow probe connection whose handshake makes pro
 test('OutboundConnection redials when the peer is heard again after a cut, and keeps queued messages', async () => {
   const { link, clock, dialed, returned } = hangingLink('bulk')
   assert.ok(link.send(Uint8Array.of(1)))
-  clock.advance(Limits.peerRedialMs)
+  clock.advance(peerRedialMs)
   link.heard()
   assert.equal(dialed.length, 1, 'No second connection is opened while the first is pending')
   clock.advance(1)

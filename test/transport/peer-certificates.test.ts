@@ -6,7 +6,7 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { connect as connectSecurely, createServer } from 'node:tls'
-import { type CertificateFiles, Limits } from '../../src/config.ts'
+import { type CertificateFiles, ConnectionLimits, PeerLimits } from '../../src/config.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../src/transport/frame.ts'
 import { helloCodec, welcomeCodec } from '../../src/transport/handshake.ts'
 import { isCertificateFor } from '../../src/transport/peer-certificates.ts'
@@ -229,7 +229,7 @@ test('PeerTransport keeps its certificates if new ones are invalid, and warns be
   const certificates = writeCertificates(directory, cluster.issue([], [], Date.now() + 3 * 86_400_000), [cluster])
   const a = await open(t, 1, { clock, certificates })
   writeCertificates(directory, untrusted.issue(), [cluster])
-  clock.advance(Limits.certificateReloadMs + 1)
+  clock.advance(ConnectionLimits.certificateReloadMs + 1)
   await until('it says so', () => a.warnings.some((text) => /the previous certificate stays in use/.test(text)))
   assert.ok(a.warnings.some((text) => /The certificate ".*" expires at/.test(text)))
   const b = await open(t, 2, { certificates: writeCertificates(join(directory, 'b'), cluster.issue(), [cluster]) })
@@ -241,7 +241,7 @@ test('PeerTransport: unauthenticated connections are limited and yield to member
   const directory = temporaryDirectory(t)
   const filesOf = (node: number) => writeCertificates(join(directory, String(node)), cluster.issue(), [cluster])
   const a = await open(t, 1, { certificates: filesOf(1) })
-  const sockets = Array.from({ length: Limits.peerUnidentifiedMax + 1 }, () => connect(a.transport.port, '127.0.0.1'))
+  const sockets = Array.from({ length: PeerLimits.unidentifiedMax + 1 }, () => connect(a.transport.port, '127.0.0.1'))
   t.after(() => {
     for (const socket of sockets) socket.destroy()
   })

@@ -7,9 +7,10 @@ import { createServer } from 'node:net'
 import { test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { Limits } from '../../src/config.ts'
+import { PeerLimits } from '../../src/config.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../src/transport/frame.ts'
 import { welcomeCodec } from '../../src/transport/handshake.ts'
+import { peerQueueBytesMax } from '../../src/transport/outbound-connection.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { until } from '../support/wait.ts'
 import { clusterId, helloFrame, idOf, listening, pair, rawConnection, textOf, ways } from './peer-fixture.ts'
@@ -73,11 +74,11 @@ test('PeerTransport: a peer that stops reading uses bounded memory and is declar
     for (let tries = 0; tries < 100; tries++) if (!a.transport.send(address, bytes, 'bulk')) refused++
     return refused > 1000
   })
-  assert.ok(a.transport.peers()[0]!.queueBytes <= Limits.peerQueueBytesMax)
+  assert.ok(a.transport.peers()[0]!.queueBytes <= peerQueueBytesMax)
   // V8 frees collected buffers on other threads, so the count drops a moment later.
-  await until('no other memory is held', () => bufferBytes() - before <= 1.1 * Limits.peerQueueBytesMax)
+  await until('no other memory is held', () => bufferBytes() - before <= 1.1 * peerQueueBytesMax)
   a.transport.tick()
-  clock.advance(Limits.peerDeadMs + 1)
+  clock.advance(PeerLimits.deadMs + 1)
   a.transport.tick()
   assert.equal(a.transport.counters.problems('out', 'dead'), 1)
   assert.equal(a.transport.peers()[0]!.queueBytes, 0)
@@ -91,7 +92,7 @@ test('PeerTransport: a peer that stalls within a frame is closed after a timeout
   await until('it is welcome', () => came.length === 1)
   socket.write(encodeFrame(protocolVersions.highest, FrameType.messages, new Uint8Array(1000)).subarray(0, 500))
   await until('it has begun', () => b.transport.counters.bytesReceived > 500)
-  clock.advance(Limits.peerPingMs + 2 * Limits.peerDeadMs)
+  clock.advance(PeerLimits.pingMs + 2 * PeerLimits.deadMs)
   b.transport.tick()
   assert.ok(!closed())
   clock.advance(1)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { ClusterLimits, ConnectionLimits, PeerLimits } from '../../src/config.ts'
 import {
   encodeFrame,
   FrameType,
@@ -9,6 +9,7 @@ import {
   responseBytesMax,
 } from '../../src/transport/frame.ts'
 import { decodeRefused, handshakeBytesMax, handshakeFormat } from '../../src/transport/handshake.ts'
+import { peerIdleMs, peerQueueBytesMax } from '../../src/transport/outbound-connection.ts'
 import { networkSuite } from '../conformance/network-suite.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { until } from '../support/wait.ts'
@@ -44,7 +45,7 @@ for (const [way, optionsOf] of ways) {
       bringUp: async (node) => {
         fixtures[node] = await openPeer({ nodeId: idOf(node + 1), ...optionsOf(node + 1), port: ports[node]! })
       },
-      tooManyBytes: 2 * Limits.peerQueueBytesMax,
+      tooManyBytes: 2 * peerQueueBytesMax,
     }
   })
 }
@@ -143,7 +144,7 @@ test('PeerTransport: pings measure the round trip, and an idle connection is clo
   clock.advance(7)
   await until('the response has come', () => a.transport.peers()[0]!.roundTripMs !== undefined)
   assert.ok(a.transport.peers()[0]!.roundTripMs! <= 7)
-  clock.advance(Limits.peerIdleMs + 1)
+  clock.advance(peerIdleMs + 1)
   a.transport.tick()
   await until('it is closed', () => !a.transport.peers()[0]!.isUp)
 })
@@ -216,7 +217,7 @@ test('PeerTransport: a hello of another format is refused with the versions of t
 })
 
 test('PeerTransport: the longest hello fits the limit of a handshake', () => {
-  const address = 'a'.repeat(Limits.memberAddressBytesMax)
+  const address = 'a'.repeat(ClusterLimits.memberAddressBytesMax)
   const frame = helloFrame({ address, priority: 'probe', versions: { lowest: 255, highest: 255 } })
   assert.ok(frame.length - frameHeaderBytes <= handshakeBytesMax)
 })
@@ -246,12 +247,12 @@ test('PeerTransport: slow and surplus handshakes are closed', async (t) => {
   const slow = await rawConnection(t, b.transport.port)
   slow.socket.write(helloFrame().subarray(0, 30))
   await until('it has begun', () => counters.bytesReceived === 30)
-  clock.advance(Limits.peerHandshakeMs + 1)
+  clock.advance(PeerLimits.handshakeMs + 1)
   b.transport.tick()
   await until('it is closed', slow.closed)
   assert.equal(counters.problems('in', 'handshakeTimeout'), 1)
   const first = await rawConnection(t, b.transport.port)
-  for (let more = 0; more < Limits.peerUnidentifiedMax; more++) await rawConnection(t, b.transport.port)
+  for (let more = 0; more < PeerLimits.unidentifiedMax; more++) await rawConnection(t, b.transport.port)
   await until('the oldest is closed', first.closed)
 })
 
@@ -262,15 +263,15 @@ test('PeerTransport: a refused peer that keeps sending is closed by a timer or b
     const one = await rawConnection(t, b.transport.port, true)
     one.socket.write(helloFrame({ versions: { lowest: 9, highest: 9 } }))
     await until('it knows', () => one.came.length === 1)
-    const talk = setInterval(() => one.socket.write('x'), Limits.lingerMs / 10)
+    const talk = setInterval(() => one.socket.write('x'), ConnectionLimits.lingerMs / 10)
     t.after(() => clearInterval(talk))
     return one
   }
   const first = await refusedOne()
-  t.mock.timers.tick(Limits.lingerMs)
+  t.mock.timers.tick(ConnectionLimits.lingerMs)
   await until('its time is over', first.closed)
   const second = await refusedOne()
-  for (let more = 0; more < Limits.peerUnidentifiedMax; more++) await rawConnection(t, b.transport.port)
+  for (let more = 0; more < PeerLimits.unidentifiedMax; more++) await rawConnection(t, b.transport.port)
   await until('the oldest is closed', second.closed)
 })
 
@@ -327,7 +328,7 @@ test('PeerTransport: messages queued for an unreachable peer are returned once, 
   await until('the lost connection is reported', () => broken.length > 0)
   assert.deepEqual([...new Set(broken)], [address])
   // The first attempts fail at once. During the backoff that follows, no message is accepted.
-  const long = 'x'.repeat(3 * Limits.peerFrameBytesMax)
+  const long = 'x'.repeat(3 * PeerLimits.frameBytesMax)
   await until('it dials again', () => a.transport.send(address, textOf('first'), 'bulk'))
   a.transport.send(address, textOf(long), 'bulk')
   a.transport.send(address, textOf('last'), 'bulk')

@@ -3,8 +3,9 @@ import assert from 'node:assert/strict'
 import { createServer, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { membershipDefaults } from '../../src/cluster/membership/membership.ts'
-import { Limits } from '../../src/config.ts'
+import { PeerLimits } from '../../src/config.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../src/transport/frame.ts'
+import { peerProbeConnectionsInMax, peerProbeConnectionsOutMax } from '../../src/transport/peer-transport.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { until } from '../support/wait.ts'
 import { helloFrame, idOf, listening, type PeerFixture, pair, rawConnection, textOf, ways } from './peer-fixture.ts'
@@ -124,11 +125,11 @@ test('Probe priority: an idle connection is closed, and the next probe opens a n
   const [a, b] = await pair(t, [{ clock }, { clock }])
   const proxy = await proxyTo(t, b)
   await probe(a, b, proxy.address)
-  clock.advance(Limits.peerProbeIdleMs)
+  clock.advance(PeerLimits.probeIdleMs)
   for (const { transport } of [a, b]) transport.tick()
   await probe(a, b, proxy.address)
   assert.equal(proxy.accepted, 1)
-  clock.advance(Limits.peerProbeIdleMs + 1)
+  clock.advance(PeerLimits.probeIdleMs + 1)
   a.transport.tick()
   await until('the connection is closed', () => proxy.open.size === 0)
   await probe(a, b, proxy.address)
@@ -141,7 +142,7 @@ test('Probe priority: an incoming connection whose peer has vanished is closed',
   const { socket, came, closed } = await rawConnection(t, b.transport.port)
   socket.write(helloFrame({ priority: 'probe' }))
   await until('the peer is admitted', () => came.length > 0)
-  clock.advance(Limits.peerProbeIdleMs + Limits.peerDeadMs + 1)
+  clock.advance(PeerLimits.probeIdleMs + PeerLimits.deadMs + 1)
   b.transport.tick()
   await until('the connection is closed', closed)
   assert.equal(b.transport.counters.problems('in', 'dead'), 1)
@@ -152,7 +153,7 @@ test('Probe priority: at the limit of outgoing connections, the least recently u
   const [a] = await pair(t, [{ clock }])
   const open = new Set<number>()
   const addresses: string[] = []
-  for (let peer = 0; peer <= Limits.peerProbeConnectionsOutMax; peer++) {
+  for (let peer = 0; peer <= peerProbeConnectionsOutMax; peer++) {
     const server = createServer((socket) => {
       open.add(peer)
       socket
@@ -167,11 +168,11 @@ test('Probe priority: at the limit of outgoing connections, the least recently u
     assert.ok(a.transport.send(address, textOf('ping'), 'probe'))
   }
   for (const address of addresses.slice(0, -1)) send(address)
-  await until('the limit is reached', () => open.size === Limits.peerProbeConnectionsOutMax)
+  await until('the limit is reached', () => open.size === peerProbeConnectionsOutMax)
   send(addresses[0]!)
   send(addresses.at(-1)!)
   await until('the new connection has replaced the oldest', () => open.has(addresses.length - 1) && !open.has(1))
-  assert.equal(open.size, Limits.peerProbeConnectionsOutMax)
+  assert.equal(open.size, peerProbeConnectionsOutMax)
 })
 
 test('Probe priority: at the limit of incoming connections, the least recently used one is closed', async (t) => {
@@ -187,7 +188,7 @@ test('Probe priority: at the limit of incoming connections, the least recently u
     return peer
   }
   const peers = []
-  for (let node = 1; node < Limits.peerProbeConnectionsInMax; node++) peers.push(await admit(node))
+  for (let node = 1; node < peerProbeConnectionsInMax; node++) peers.push(await admit(node))
   const { came, socket } = peers[0]!
   const frames = came.length
   socket.write(encodeFrame(protocolVersions.highest, FrameType.ping, new Uint8Array(4)))
@@ -195,7 +196,7 @@ test('Probe priority: at the limit of incoming connections, the least recently u
   assert.equal(a.transport.counters.disconnects, 0)
   peers.push(await admit(0))
   await until('the oldest connection is closed', () => a.transport.counters.disconnects === 1)
-  peers.push(await admit(Limits.peerProbeConnectionsInMax))
+  peers.push(await admit(peerProbeConnectionsInMax))
   await until('the next oldest is closed', peers[1]!.closed)
   assert.equal(peers.filter(({ closed }) => closed()).length, 1)
   assert.equal(a.transport.counters.connects, 2, 'The dialer must not reconnect without a message')

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SipHash } from '../../src/base/siphash.ts'
-import { Limits } from '../../src/config.ts'
+import { BucketLimits, Limits } from '../../src/config.ts'
 import {
   type Context,
   type ContextEntry,
@@ -270,7 +270,7 @@ test('The context of a key with a long history is bounded, and replaces exactly 
 
 test('Siblings of more actors than a context holds are merged in two rounds', () => {
   let set = emptyVersionSet
-  for (let actor = 0; actor < Limits.siblingsMax; actor++) set = update(set, [], versionOf(actor, 1))
+  for (let actor = 0; actor < BucketLimits.siblingsMax; actor++) set = update(set, [], versionOf(actor, 1))
   for (const counter of [1, 2]) set = update(set, contextVectorOf(set), versionOf(500, counter))
   assert.deepEqual(dotsOf(set), ['500.2'])
 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
+import { BucketLimits, Limits } from '../../src/config.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import {
   type Attested,
@@ -51,7 +51,10 @@ function replicasAt(nowMs: number, ...counters: number[]): Attested[] {
 test('stableOf() takes the horizon from the slowest clock, minus the grace period', () => {
   const { stable, pending } = stableOf([...replicasAt(1_000_000, 5), ...replicasAt(800_000, 5)], stepMs)
   assert.deepEqual([stable.horizonMs, pending], [720_000, undefined])
-  assert.ok(Limits.expiryGraceMs >= Limits.stampAgeMsMax, 'The horizon must not pass a stamp that is still accepted')
+  assert.ok(
+    Limits.expiryGraceMs >= BucketLimits.stampAgeMsMax,
+    'The horizon must not pass a stamp that is still accepted',
+  )
 })
 
 test('stableOf() holds a time back until the dots of that time are stable', () => {

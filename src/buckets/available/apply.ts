@@ -10,7 +10,7 @@ import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { ResultFlag } from '../../batch/result.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits } from '../../config.ts'
 import type { Applier } from '../../shard/entry-writer.ts'
 import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from '../../shard/entry-writer.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
@@ -126,7 +126,7 @@ export class AvailableApplier implements Applier {
     const set = writer.withoutOldIds(stored)
     // Any write with a context gets a dedup id if it is hedged, and the key must not forget an earlier one.
     const mayNeedId = isReplicated && !mutation.isBlind && !hasApplied(set, mutation)
-    if (mayNeedId && set.dedupIds.length >= Limits.dedupIdsMax)
+    if (mayNeedId && set.dedupIds.length >= BucketLimits.dedupIdsMax)
       return new SunwiseError('TOO_MANY_WRITERS', messageOf('TOO_MANY_WRITERS'))
     const dot = { actor: store.actor, counter: store.nextCounter(partition) }
     // Check this even if nothing will be written. Later writes must not get counters that the
@@ -148,7 +148,7 @@ export class AvailableApplier implements Applier {
       this.#describe(oldBytes === 0 && !isReplicated ? undefined : stored, actor, nowMs)
       return writer.respond(flags, writer.isOldDurable, false)
     }
-    if (liveVersions(next, nowMs).length >= Limits.siblingsWarn) this.#counts.siblingWarnings++
+    if (liveVersions(next, nowMs).length >= BucketLimits.siblingsWarn) this.#counts.siblingWarnings++
     const bytes = recordBytesOf(next, entry.keyBytes)
     const isDotAssigned = covers(next.vector, dot.actor, dot.counter)
     // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the
@@ -200,7 +200,7 @@ export class AvailableApplier implements Applier {
     const { recordBytesMax } = this.#writer.store
     // Tombstones and expired versions count too. A client that repeats a delete with an old context
     // adds one each time.
-    if (next.versions.length > Math.max(Limits.siblingsMax, set.versions.length)) return 'TOO_MANY_SIBLINGS'
+    if (next.versions.length > Math.max(BucketLimits.siblingsMax, set.versions.length)) return 'TOO_MANY_SIBLINGS'
     if (next.versions.length > 1 && bytes > Math.min(bytesMax, recordBytesMax)) return 'VERSION_SET_TOO_LARGE'
     // The receiver may have a higher --value-max than this node.
     return bytes > recordBytesMax ? 'VALUE_TOO_LARGE' : undefined

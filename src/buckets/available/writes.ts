@@ -23,7 +23,7 @@ import { decodedSet } from '../../batch/key-record.ts'
 import type { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits } from '../../config.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { countOf } from '../../replication/masks.ts'
@@ -175,7 +175,7 @@ class Write extends ReplicatedWrite {
     const mutation = this.#mutation
     const { stamp, context } = mutation
     // A replica's closed time moves on while the write is on its way.
-    const openMs = closedMs + Limits.stampAgeMsMax / 2
+    const openMs = closedMs + BucketLimits.stampAgeMsMax / 2
     const afterUs = Math.max(stamp.timeUs, seen?.lastBlindStamp?.timeUs ?? 0)
     const timeUs = Math.max(1000 * Math.floor(Math.max(clock.epochMs(), openMs)), afterUs + 1)
     const vector = seen?.vector.map(({ actor, counter }) => ({

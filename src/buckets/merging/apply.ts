@@ -7,7 +7,7 @@ import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits } from '../../config.ts'
 import { type Applier, type EntryWriter, malformed, noActorIndex, type Obstacle } from '../../shard/entry-writer.ts'
 import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../../storage/record.ts'
@@ -22,7 +22,7 @@ import { noId } from '../../versions/stamp.ts'
 import { add, covers, digest, joinWithDotSet, type VersionSet } from '../../versions/version-set.ts'
 
 /** The edits of an entry share the dot of their version. Within the state, each has a counter of its own. */
-const countersPerDot = Limits.editsPerRoundMax + 1
+const countersPerDot = BucketLimits.editsPerRoundMax + 1
 const noDigest = { low: 0, high: 0 }
 
 export class MergingApplier implements Applier {

@@ -22,7 +22,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import type { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits } from '../../config.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { firstPosition } from '../../replication/masks.ts'
@@ -40,7 +40,7 @@ import { MutationAt, mutationBytes, writeMutation } from '../../versions/mutatio
 import { idOfHash } from '../../versions/stamp.ts'
 
 /** A round takes further writes while it is smaller than this. */
-const roundBytesMax = Limits.mergingValueBytesMax
+const roundBytesMax = BucketLimits.mergingValueBytesMax
 
 /** A client's write. It has no handler once it has a response. */
 class Request {
@@ -188,7 +188,7 @@ class Round extends ReplicatedWrite {
 
 /** Whether a portable record has no space for further recent writes. */
 function isFull(record: Uint8Array): boolean {
-  if (record.length <= Limits.hedgedWritesBytesMax) return false
+  if (record.length <= BucketLimits.hedgedWritesBytesMax) return false
   let actors = 0
   const set = decodeSet(record, 0, record.length, () => actors++)
   return typeof set !== 'string' && set.versions.some(hasTooManyWrites)
@@ -236,7 +236,7 @@ export class Edits implements Service, WriteServices {
     if (waiting.length === 0) return void this.#queues.delete(queue.name)
     let count = 1
     let { bytes } = waiting[0]!.entry
-    for (; count < Math.min(waiting.length, Limits.editsPerRoundMax); count++) {
+    for (; count < Math.min(waiting.length, BucketLimits.editsPerRoundMax); count++) {
       bytes += waiting[count]!.entry.bytes
       if (bytes > roundBytesMax) break
     }

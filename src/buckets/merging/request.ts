@@ -2,7 +2,7 @@
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
 import type { FoundPage } from '../../replication/found.ts'
@@ -53,7 +53,7 @@ const unevenHedge =
 
 /** Names the limit that the editor has applied (versions/merging/editor.ts). */
 function tooLarge(isPut: boolean, { name, valueBytesMax }: ResolvedBucket): { message: string; limit: number } {
-  const ofMerging = isPut ? Limits.mergingPutBytesMax : Limits.mergingValueBytesMax
+  const ofMerging = isPut ? BucketLimits.mergingPutBytesMax : BucketLimits.mergingValueBytesMax
   const limit = Math.min(ofMerging, valueBytesMax)
   const merging = isPut ? 'for a put in a merging bucket' : 'to which edits may grow a value of a merging bucket'
   const message =
@@ -149,7 +149,9 @@ function attemptOf(
     timeUs: mutations.nextUs(),
     // A client's clock that is far ahead must not make the key remember the write for ever.
     firstMs:
-      identity === undefined ? nowMs : Math.min(mutations.timeMsOf(identity, nowMs), nowMs + Limits.stampAgeMsMax),
+      identity === undefined
+        ? nowMs
+        : Math.min(mutations.timeMsOf(identity, nowMs), nowMs + BucketLimits.stampAgeMsMax),
     isRepeat: identity?.isRepeat === true,
   }
 }

@@ -6,7 +6,7 @@
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits, ConnectionLimits } from '../../config.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import {
   brackets,
@@ -41,7 +41,7 @@ const unlimited = (): WorkMeter => new WorkMeter(Number.POSITIVE_INFINITY)
 /** In JSON, one byte can take this many as an escape, and each string has two quotes and a separator. */
 const escapeBytes = 6
 const punctuationBytes = 3
-const notTooDeep = `of at most ${Limits.jsonDepthMax} levels`
+const notTooDeep = `of at most ${ConnectionLimits.jsonDepthMax} levels`
 const quoteByte = 0x22
 const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
@@ -107,7 +107,7 @@ export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseEr
   const type = typeOf({ contentType })
   const content = withoutIndex(contentType, operand)
   // Only the decoded size of a hash or a set counts, so that whatever edits have built can be restored.
-  if (content.length > Limits.mergingPutBytesMax * (type === 'string' ? 1 : escapeBytes))
+  if (content.length > BucketLimits.mergingPutBytesMax * (type === 'string' ? 1 : escapeBytes))
     return tooLarge(content.length)
   if (kind === 'edit') {
     const edit = parseEdit(operand)
@@ -125,7 +125,7 @@ export function editOf(mutation: Mutation, hasExpiry: boolean): Edit | SunwiseEr
   }
   let bytes = 0
   for (const [name, { value }] of fields) bytes += name.length + value!.length + punctuationBytes
-  return bytes > Limits.mergingPutBytesMax ? tooLarge(content.length) : { ...put, fields }
+  return bytes > BucketLimits.mergingPutBytesMax ? tooLarge(content.length) : { ...put, fields }
 }
 
 function memberPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
@@ -136,7 +136,7 @@ function memberPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
 /** Returns a put for each member of a JSON object, or undefined if it is none. The puts may have views of `json`. */
 function fieldPutsOf(json: Uint8Array): Map<string, FieldEdit> | undefined {
   const work = unlimited()
-  const members = isObject(parsed(json)) ? membersOf(json, Limits.jsonDepthMax, work) : undefined
+  const members = isObject(parsed(json)) ? membersOf(json, ConnectionLimits.jsonDepthMax, work) : undefined
   if (members === undefined) return undefined
   const fields = new Map<string, FieldEdit>()
   for (const [name, value] of members) {
@@ -175,7 +175,7 @@ const displayed = (binaryText: string): string => new TextDecoder().decode(bytes
 const badEdit = (message: string): SunwiseError => new SunwiseError('BAD_REQUEST', message)
 
 function tooLarge(bytes: number): SunwiseError {
-  const limit = Limits.mergingPutBytesMax
+  const limit = BucketLimits.mergingPutBytesMax
   const message = `Cannot write ${bytes} bytes to a merging bucket: the limit is ${limit}`
   return new SunwiseError('VALUE_TOO_LARGE', message, { extra: { limit } })
 }

@@ -9,7 +9,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result } from '../../batch/result.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
 import type { FoundPage } from '../../replication/found.ts'
 import { levelCodeOf } from '../../replication/quorum.ts'
@@ -149,7 +149,7 @@ class StrongRequest extends ClientEntry<unknown> {
   #expiredEarly(results: readonly StrongOperationResult[]): boolean {
     return results.some(({ expiresAtMs, modifiedAtMs = 0 }, index) => {
       if (expiresAtMs === 0 || expiresAtMs > modifiedAtMs) return false
-      return (this.#expiries[index] ?? 0) > this.parts.clock.monotonicMs() + 2 * Limits.clockOffsetMsMax
+      return (this.#expiries[index] ?? 0) > this.parts.clock.monotonicMs() + 2 * ClusterLimits.clockOffsetMsMax
     })
   }
 }

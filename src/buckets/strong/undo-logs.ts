@@ -8,7 +8,7 @@
  * logs grow too large. Its list then learns that the log is gone, and reads the partition again.
  */
 import { ByteWriter, copyOf, equalBytes, keyText } from '../../base/bytes.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits, Limits } from '../../config.ts'
 import { compareKeys } from '../../shard/key-range.ts'
 import type { KeyState } from '../../versions/strong/request-codec.ts'
 import { decodeUndoRequest, encodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
@@ -39,7 +39,7 @@ export class UndoLogs {
   #bytes = 0
   #opened = 0
 
-  constructor(bytesMax: number = Limits.undoBytesMax) {
+  constructor(bytesMax: number = BucketLimits.undoBytesMax) {
     this.#bytesMax = bytesMax
   }
 

@@ -22,7 +22,7 @@ import { ByteReader, ByteWriter, copyOf, keyText, noBytes } from '../../base/byt
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey, partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits, Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { badCursor } from '../../replication/checks.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
@@ -318,7 +318,7 @@ export class WholeTransactionList {
     const cursor = btoa(keyText(bytes)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '')
     const message =
       `Cannot list whole transactions in partition ${partition}: its leader changed, the list paused, or ` +
-      `transactions replaced more than ${Limits.undoBytesMax / 2 ** 20} MiB meanwhile. List the partition again`
+      `transactions replaced more than ${BucketLimits.undoBytesMax / 2 ** 20} MiB meanwhile. List the partition again`
     this.#done(new SunwiseError('LIST_INTERRUPTED', message, { extra: { partition, cursor } }), undefined)
   }
 

@@ -13,7 +13,7 @@ import { join, resolve } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { reasonOf, type SunwiseError } from '../../base/errors.ts'
 import { messageOf } from '../../base/events.ts'
-import { ConfigDefaults, httpBytesMax, Limits, residentBytesMax } from '../../config.ts'
+import { ConfigDefaults, ConnectionLimits, httpBytesMax, residentBytesMax } from '../../config.ts'
 import { accessError, checkAccess } from '../../data-directory/directory-access.ts'
 import { holderOf } from '../../data-directory/directory-lock.ts'
 import { NodeRecord } from '../../data-directory/node-record.ts'
@@ -264,7 +264,7 @@ function checkMemory(
   const total = machineMemoryBytes()
   const threads = shards === 0 ? availableParallelism() : shards
   // Large request bodies in flight need memory beyond the budget.
-  const bodies = httpBytesMax(Limits.requestBodiesShare, { memoryBytes: budgetBytes, shards: threads })
+  const bodies = httpBytesMax(ConnectionLimits.requestBodiesShare, { memoryBytes: budgetBytes, shards: threads })
   const needed = residentBytesMax(budgetBytes) + threads * bodies
   const detail = `budget ${formatBytes(budgetBytes)}, up to ${formatBytes(needed)} resident, of ${formatBytes(total)}`
   if (needed > total) return { state: 'bad', detail, advice: 'lower --memory' }

@@ -1,7 +1,7 @@
 /** Reads a new password. It never comes from an argument, because other users can see those. */
 import { createInterface } from 'node:readline'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits } from '../../config.ts'
 import { checkNewPassword } from '../../server/auth/passwords.ts'
 import type { Terminal } from '../terminal.ts'
 
@@ -36,7 +36,7 @@ async function readPiped({ stdin }: Terminal): Promise<string> {
   for await (const part of stdin) {
     bytes = Buffer.concat([bytes, Buffer.from(part)])
     // The check below refuses this length, so an endless input needs no more reading.
-    if (bytes.length > 2 * Limits.passwordBytesMax) break
+    if (bytes.length > 2 * ConnectionLimits.passwordBytesMax) break
   }
   // The decoder removes a byte order mark.
   const password = new TextDecoder().decode(bytes).replace(/\r?\n$/, '')

@@ -28,7 +28,6 @@
  */
 import { assert } from '../../base/assert.ts'
 import { idOf } from '../../base/ids.ts'
-import { Limits } from '../../config.ts'
 import type { Priority, Random } from '../../env.ts'
 import type { MemberState } from './member-state.ts'
 import {
@@ -41,6 +40,12 @@ import {
 } from './messages.ts'
 import { confirmationsWanted, type SuspicionParameters, suspicionMs } from './suspicion.ts'
 import { UpdateQueue } from './update-queue.ts'
+
+/**
+ * Nodes that gossip covers, including joining and removed ones. Updates about any others are
+ * ignored.
+ */
+export const membersKnownMax = 2000
 
 export type MembershipParameters = SuspicionParameters & {
   /** One member is probed per interval. After the timeout, others are asked to ping it. */
@@ -342,7 +347,7 @@ export class Membership {
   }
 
   #addMember(update: MemberUpdate, nowMs: number): void {
-    if (this.#members.size >= Limits.membersKnownMax) return
+    if (this.#members.size >= membersKnownMax) return
     if (!isReachable(update) && !this.#isWanted(update.nodeId)) return
     const { nodeId, address, incarnation } = update
     const known: Known = { nodeId, address, incarnation, state: 'left', sinceMs: nowMs, suspicion: undefined }

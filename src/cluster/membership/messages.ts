@@ -5,7 +5,7 @@
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { flag, hex64, type Infer, integer, list, text, u32 } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import { type MemberState, memberStates } from './member-state.ts'
 
 /** The state of a member, as another one reports it. */
@@ -19,7 +19,7 @@ export type MemberUpdate = {
   readonly address: string
 }
 
-const address = text(0, Limits.memberAddressBytesMax)
+const address = text(0, ClusterLimits.memberAddressBytesMax)
 /** An update travels as a row, because the names of its fields would take half of the message. */
 const row = v.tuple([hex64, integer(0, memberStates.length - 1), u32, hex64, address])
 const common = { sender: hex64, updates: list(row, 0xffff) }
@@ -49,7 +49,7 @@ export function updateBytes({ address }: MemberUpdate): number {
 }
 
 /** Maximum size of a message without its updates, in bytes. */
-export const headBytesMax = 102 + Limits.memberAddressBytesMax
+export const headBytesMax = 102 + ClusterLimits.memberAddressBytesMax
 
 export function encodeMessage(message: MembershipMessage): Uint8Array {
   const updates = message.updates.map(

@@ -11,7 +11,7 @@
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { flag, integer, list, uint } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import { leadsMax } from './store-clock.ts'
 import { type ClockSample, compareEras, type TimeAgreement } from './time-agreement.ts'
 
@@ -70,7 +70,7 @@ export class ClockSync {
 
   /** Whether this machine's clock is too far off to be trusted. */
   get isSkewed(): boolean {
-    return Math.abs(this.offsetMs) > Limits.clockOffsetMsMax
+    return Math.abs(this.offsetMs) > ClusterLimits.clockOffsetMsMax
   }
 
   /** Sets the members, in an order that is the same on all nodes. */

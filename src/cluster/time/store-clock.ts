@@ -13,7 +13,7 @@
  * half written on 64-bit machines. Only the node thread writes it, except for the horizon.
  */
 import type { EpochMs, MonotonicMs } from '../../base/ids.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 
 /** The lead of all store times from `sinceMs` on. */
@@ -61,7 +61,7 @@ export class StoreClock implements Clock {
     const timeMs = machineMs + words[Word.machineOffset]!
     if (timeMs === this.#checkedMs) return timeMs as EpochMs
     const { steadyMs } = this
-    if (Math.abs(timeMs - steadyMs) <= Limits.clockOffsetMsMax) {
+    if (Math.abs(timeMs - steadyMs) <= ClusterLimits.clockOffsetMsMax) {
       this.#checkedMs = timeMs
       return timeMs as EpochMs
     }
@@ -128,7 +128,7 @@ export class StoreClock implements Clock {
     const timeMs = this.#machine.epochMs() + words[Word.machineOffset]!
     if (this.#machine.monotonicMs() - beforeMs > readingMsMax) return false
     const aheadMs = timeMs - beforeMs - words[Word.monotonicOffset]!
-    const hasJumped = Math.abs(aheadMs) > Limits.clockOffsetMsMax
+    const hasJumped = Math.abs(aheadMs) > ClusterLimits.clockOffsetMsMax
     if (hasJumped) words[Word.machineOffset]! -= Math.round(aheadMs)
     else words[Word.monotonicOffset]! += aheadMs
     return hasJumped

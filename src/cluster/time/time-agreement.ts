@@ -8,7 +8,7 @@
  * The catalog row `time` is JSON, because a single node does not load the codec: { era, timeMs }.
  */
 import { badRow } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import type { Catalog, Logger } from '../../env.ts'
 import { type Lead, leadMsOf, leadsMax, type StoreClock } from './store-clock.ts'
 
@@ -39,7 +39,7 @@ type Range = { readonly least: number; readonly most: number }
 
 export const timeRowKey = 'time'
 const firstEra: Era = { sinceMs: 0, jumpMs: 0, leads: [] }
-const toleranceMs = Limits.clockOffsetMsMax
+const toleranceMs = ClusterLimits.clockOffsetMsMax
 const saveIntervalMs = 10_000
 /** Maximum time for which the previous run may have continued after it last saved the time. */
 const unsavedMsMax = saveIntervalMs + 1000
@@ -250,7 +250,7 @@ export function compareEras(a: Era, b: Era): number {
   return a.sinceMs - b.sinceMs || leadOf(a) - leadOf(b)
 }
 
-/** Whether a time is in a range, give or take `Limits.clockOffsetMsMax`. */
+/** Whether a time is in a range, give or take `ClusterLimits.clockOffsetMsMax`. */
 function isNear(timeMs: number, { least, most }: Range): boolean {
   return timeMs >= least - toleranceMs && timeMs <= most + toleranceMs
 }

@@ -2,7 +2,7 @@
 import * as v from 'valibot'
 import { type BucketId, bucketIdOf } from '../../base/ids.ts'
 import { isEqual, problemOf } from '../../base/shape.ts'
-import { hintBucketId, Limits } from '../../config.ts'
+import { ClusterLimits, hintBucketId, Limits } from '../../config.ts'
 import { builtInBucketNames, strongBucketName } from '../names.ts'
 import { isRefusal, refusal, type Topology, type TopologyBucket, type TopologyRefusal } from './topology.ts'
 import { bucketPropertiesShape, bucketShape } from './topology-shapes.ts'
@@ -45,10 +45,10 @@ export function withBucket(
   properties: RequestedBucketProperties,
 ): BucketSet | TopologyRefusal {
   const present = buckets.find((bucket) => bucket.name === name)
-  if (present === undefined && buckets.length >= Limits.bucketsMax)
+  if (present === undefined && buckets.length >= ClusterLimits.bucketsMax)
     return refusal(
       'TOO_MANY_BUCKETS',
-      `Cannot create bucket "${name}": the limit of ${Limits.bucketsMax} buckets is reached`,
+      `Cannot create bucket "${name}": the limit of ${ClusterLimits.bucketsMax} buckets is reached`,
     )
   if (present === undefined && nextBucketId >= hintBucketId)
     return refusal('TOO_MANY_BUCKETS', `Cannot create bucket "${name}": all bucket ids are used`)

@@ -1,6 +1,6 @@
 /** What must hold for every topology. The decoder (topology-codec.ts) rejects any other. */
 import { problemOf } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits, Limits } from '../../config.ts'
 import { defaultBucketName } from '../names.ts'
 import { combinationProblem } from './buckets.ts'
 import { replicaCountsOf, siteLookupOf } from './sites.ts'
@@ -14,7 +14,7 @@ export function invariantsOf(topology: Topology): readonly string[] {
   const problem = problemOf(topologyShape, topology)
   if (problem !== undefined) problems.push(`The topology has ${problem}`)
   const { length } = topology.partitions
-  if (length < 1 || length > Limits.partitionsMax || (length & (length - 1)) !== 0)
+  if (length < 1 || length > ClusterLimits.partitionsMax || (length & (length - 1)) !== 0)
     problems.push(`There are ${length} partitions`)
   checkMembers(topology, problems)
   checkWaiting(topology, problems)
@@ -74,7 +74,7 @@ function checkPartitions(topology: Topology, problems: string[]): void {
     for (const list of old === planned ? [old] : [old, planned]) {
       const sites = list.map(siteOf)
       const hasTooMany = sites.some((site, at) => sites[at + Limits.replicasMax] === site)
-      if (list.length < 1 || list.length > Limits.replicasInAllSitesMax || hasTooMany)
+      if (list.length < 1 || list.length > ClusterLimits.replicasInAllSitesMax || hasTooMany)
         problems.push(`${name} has ${list.length} replicas`)
       if (sites.some((site, at) => site !== sites[at - 1] && sites.indexOf(site) < at))
         problems.push(`${name} does not list the replicas of a site in a row`)
@@ -92,7 +92,7 @@ function checkPartitions(topology: Topology, problems: string[]): void {
     if (!isChanging(partition)) problems.push(`${name} moves to its current replicas`)
     if (since < batch) problems.push(`${name} has been moving since epoch ${since}, before batch ${batch}`)
   }
-  if (moving > Limits.movingPartitionsMax) problems.push(`${moving} partitions move at once`)
+  if (moving > ClusterLimits.movingPartitionsMax) problems.push(`${moving} partitions move at once`)
   if (moving > 0 !== batch > 0 || batch > epoch) problems.push(`${moving} partitions move in batch ${batch}`)
   if (isPlanDue && moving === 0) problems.push('A plan is overdue although no partition is moving')
   const moved = partitions.filter(({ stage }) => stage !== 'stable')

@@ -26,7 +26,7 @@
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
 
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import { moveCodec } from './move-messages.ts'
 import {
   abortMoves,
@@ -44,6 +44,9 @@ import type { ChangeDone, TopologyChange } from './proposals.ts'
 import { type SiteOf, siteLookupOf } from './sites.ts'
 import type { PartitionState, Stage, Topology } from './topology.ts'
 import { finish } from './transitions.ts'
+
+/** Partitions that move at the same time at first. Small batches keep barriers short and aborts cheap. */
+const movingPartitionsMin = 64
 
 export type MoveDriverOptions = {
   readonly nodeId: string
@@ -249,7 +252,7 @@ const changeMax = 4
 /** Returns the size of the next batch, after one of `partitions` that took `tookMs`. */
 function sizeAfter(partitions: number, tookMs: number): number {
   const change = Math.min(changeMax, Math.max(1 / changeMax, batchTargetMs / Math.max(1, tookMs)))
-  return Math.min(Limits.movingPartitionsMax, Math.max(Limits.movingPartitionsMin, Math.floor(partitions * change)))
+  return Math.min(ClusterLimits.movingPartitionsMax, Math.max(movingPartitionsMin, Math.floor(partitions * change)))
 }
 
 /** Fixed overhead of a batch: the time to decide its epochs and to pass their barriers. */
@@ -261,7 +264,7 @@ const batchMs = 1500
  */
 export function durationMsOf(partitions: number, eachMs: number): number {
   let totalMs = 0
-  let size: number = Limits.movingPartitionsMin
+  let size: number = movingPartitionsMin
   for (let left = partitions; left > 0; ) {
     const taken = Math.min(size, left)
     const tookMs = batchMs + taken * eachMs
@@ -294,7 +297,7 @@ type Batch = {
  * again.
  */
 class BatchSize {
-  #next: number = Limits.movingPartitionsMin
+  #next: number = movingPartitionsMin
   /**
    * Whether no batch was in progress at the last check. The start of the next one is then known.
    */
@@ -320,7 +323,7 @@ class BatchSize {
     const { partitions, beganMs, stage, hasCopiedMuch } = ended
     // The duration of a batch that was rolled back says nothing about the transfer speed.
     const isKnown = beganMs !== undefined && !canRollBack(stage)
-    this.#next = isKnown ? sizeAfter(partitions, hasCopiedMuch ? nowMs - beganMs : 0) : Limits.movingPartitionsMin
+    this.#next = isKnown ? sizeAfter(partitions, hasCopiedMuch ? nowMs - beganMs : 0) : movingPartitionsMin
     return this.#next
   }
 }

@@ -13,7 +13,7 @@
 
 import { assert } from '../../base/assert.ts'
 import type { Infer } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import type { moveProgressShape } from './move-messages.ts'
 import { majorityOf } from './paxos.ts'
 import { type GroupChange, groupChangesOf, hasMajority } from './replica-sets.ts'
@@ -62,7 +62,7 @@ export function movesLeft(topology: Topology): number {
  */
 export function beginMoves(
   topology: Topology,
-  count: number = Limits.movingPartitionsMax,
+  count: number = ClusterLimits.movingPartitionsMax,
   canMove: (partition: PartitionState) => boolean = () => true,
 ): Topology | TopologyRefusal {
   if (topology.batch !== 0)
@@ -72,7 +72,7 @@ export function beginMoves(
   )
   if (waiting.length === 0)
     return refusal('NOTHING_TO_MOVE', 'Cannot start moving partitions: no planned move is possible')
-  const taken = Math.min(Math.max(1, Math.floor(count)), Limits.movingPartitionsMax, waiting.length)
+  const taken = Math.min(Math.max(1, Math.floor(count)), ClusterLimits.movingPartitionsMax, waiting.length)
   const chosen = new Set(
     Array.from({ length: taken }, (_, position) => waiting[Math.floor((position * waiting.length) / taken)]!),
   )

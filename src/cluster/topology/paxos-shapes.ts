@@ -1,10 +1,10 @@
 /** The messages of Paxos and the state of a voter (paxos.ts). */
 import * as v from 'valibot'
 import { bytes, hex64, integer, maybe } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 
 /** A value in messages and on disk: an encoded topology. */
-export const valueShape = bytes(0, Limits.topologyBytesMax)
+export const valueShape = bytes(0, ClusterLimits.topologyBytesMax)
 
 /** Ballots are ordered by counter, then by proposer, so that no two are equal. */
 export const ballotShape = v.object({ counter: integer(0, 2 ** 48 - 1), proposer: hex64 })

@@ -18,13 +18,15 @@
 import { assert } from '../../base/assert.ts'
 import { type BackoffBounds, backoffDelay } from '../../base/backoff.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import { Proposer } from './paxos.ts'
 import { isRefusal, signed, type Topology, type TopologyRefusal } from './topology.ts'
 import { decodeTopology, encodeTopology } from './topology-codec.ts'
 import type { TopologyLogRequest, TopologyLogResponse } from './topology-log-messages.ts'
 import { counterCodec, type TopologyLogStore } from './topology-log-store.ts'
+
+/** Topology changes that can wait on one node. Further ones get 503 OVERLOADED. */
+export const topologyChangesPendingMax = 64
 
 export type ProposalParameters = {
   /**
@@ -133,7 +135,7 @@ export class Proposals {
 
   add(apply: TopologyChange, done: ChangeDone, nowMs: number, whyHopeless?: WhyHopeless): void {
     this.#nowMs = nowMs
-    if (this.#queue.length >= Limits.topologyChangesPendingMax)
+    if (this.#queue.length >= topologyChangesPendingMax)
       return done(failed('OVERLOADED', 'Cannot change the cluster: too many changes are pending; try again'))
     const deadlineMs = nowMs + this.#options.parameters.changeTimeoutMs
     this.#queue.push({ change: newChange(this.#options.random), apply, done, deadlineMs, whyHopeless })

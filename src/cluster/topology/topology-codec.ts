@@ -23,14 +23,14 @@ import { Codec } from '../../base/codec.ts'
 import { idOf } from '../../base/ids.ts'
 import { bytes as binary, hex64, type Infer, isEqual, u32 } from '../../base/shape.ts'
 import { SipHash } from '../../base/siphash.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import { VarintReader, VarintWriter } from '../../versions/merging/varint.ts'
 import { invariantsOf } from './invariants.ts'
 import { isSameList, type PartitionState, stages, type Topology, type TopologyMember, withSpans } from './topology.ts'
 import { topologyShape } from './topology-shapes.ts'
 
 const version = 11
-const tableShape = binary(0, Limits.topologyBytesMax)
+const tableShape = binary(0, ClusterLimits.topologyBytesMax)
 const fieldsShape = v.partial(topologyShape)
 
 const deltaShape = v.object({
@@ -84,7 +84,7 @@ function bytesOf(topology: Topology): Uint8Array {
 
 /** Returns the topology, or undefined for malformed bytes. */
 export function decodeTopology(bytes: Uint8Array): Topology | undefined {
-  if (bytes.length > Limits.topologyBytesMax) return undefined
+  if (bytes.length > ClusterLimits.topologyBytesMax) return undefined
   const known = decodedLately.find((topology) => isSameBytes(formOf(topology).bytes, bytes))
   if (known !== undefined) return known
   const whole = wholeCodec.decode(bytes)
@@ -93,7 +93,7 @@ export function decodeTopology(bytes: Uint8Array): Topology | undefined {
   const partitions: PartitionState[] = []
   while (reader.remaining > 0) {
     const partition = readPartition(reader, whole.members)
-    if (partition === undefined || partitions.length === Limits.partitionsMax) return undefined
+    if (partition === undefined || partitions.length === ClusterLimits.partitionsMax) return undefined
     partitions.push(partition)
   }
   const topology = { ...whole, partitions }
@@ -149,7 +149,7 @@ export function baseEpochOf(bytes: Uint8Array): number | undefined {
 
 /** Applies a delta to `before`. Returns undefined if the delta has another base or is malformed. */
 export function applyDelta(before: Topology, beforeDigest: string, bytes: Uint8Array): Topology | undefined {
-  if (bytes.length > Limits.topologyBytesMax) return undefined
+  if (bytes.length > ClusterLimits.topologyBytesMax) return undefined
   const delta = deltaCodec.decode(bytes)
   if (delta?.baseEpoch !== before.epoch || delta.baseDigest !== beforeDigest) return undefined
   const known = successors.get(before)

@@ -34,7 +34,7 @@
 import { assert } from '../../base/assert.ts'
 import { badRow, type SunwiseError } from '../../base/errors.ts'
 import { noId } from '../../base/ids.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import { majorityOf } from './paxos.ts'
 import {
@@ -65,6 +65,12 @@ import {
 } from './topology-log-store.ts'
 import { TopologyLogVoter } from './topology-log-voter.ts'
 import { nameAcceptor, withAcceptor } from './transitions.ts'
+
+/**
+ * Past epochs that a node keeps in memory, to send other nodes only the changes. A node further
+ * behind receives the whole topology.
+ */
+export const topologyHistoryMax = 64
 
 export type TopologyLogParameters = ProposalParameters & {
   /** How often this node tells some member which epoch it has. */
@@ -280,7 +286,11 @@ export class TopologyLog {
     const members = this.#topology.members.map((member) => ({ ...member, acceptor: this.#acceptorOf(member) }))
     // A discarded epoch may have created buckets. Skip the ids that they may have had, so that
     // their data does not appear in later buckets.
-    this.#force(members, (before) => nextOf(before, { nextBucketId: before.nextBucketId + Limits.bucketsMax }), done)
+    this.#force(
+      members,
+      (before) => nextOf(before, { nextBucketId: before.nextBucketId + ClusterLimits.bucketsMax }),
+      done,
+    )
   }
 
   #force(members: readonly TopologyMember[], apply: TopologyChange, done: ChangeDone): void {
@@ -397,7 +407,7 @@ export class TopologyLog {
 
   #become(topology: Topology): void {
     const before = this.#topology
-    if (before !== undefined) this.#history = [...this.#history, before].slice(-Limits.topologyHistoryMax)
+    if (before !== undefined) this.#history = [...this.#history, before].slice(-topologyHistoryMax)
     this.#topology = topology
     for (const [nodeId, acceptor] of this.#unnamed) this.#recordAcceptor(nodeId, acceptor)
     if (this.#voter === undefined)

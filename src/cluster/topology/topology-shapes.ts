@@ -5,7 +5,7 @@
  */
 import * as v from 'valibot'
 import { flag, hex64, hexId, integer, list, maybe, oneOf, text, textWhere, u32, uint } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits, Limits } from '../../config.ts'
 import {
   bucketNameRule,
   isBucketName,
@@ -26,12 +26,12 @@ const siteName = textWhere(isSiteName, `use ${siteNameRule}`)
 /** The fields that members and waiting nodes share. */
 export const nodeShape = v.object({
   nodeId: hexId,
-  address: text(1, Limits.memberAddressBytesMax),
+  address: text(1, ClusterLimits.memberAddressBytesMax),
   /** The node's share of the data, relative to other members: a whole number of hundredths. */
   weight: v.custom<number>(isWeight, 'it must be 0.01 to 100, in hundredths'),
   /** Each site has its own replicas of every key (sites.ts). A node never changes its site. */
   site: siteName,
-  zone: text(0, Limits.zoneBytesMax),
+  zone: text(0, ClusterLimits.zoneBytesMax),
   /**
    * The id under which the node votes and proposes (topology-log.ts). A member that may have
    * forgotten its votes takes a new one. Undefined: it has not announced one yet.
@@ -96,7 +96,7 @@ export const userShape = v.object({
   name: userName,
   role: oneOf(roles),
   /** Names of the buckets that the role is limited to. They need not exist. Undefined: all. */
-  buckets: maybe(v.pipe(list(bucketName, Limits.userBucketsMax), v.minLength(1, 'it must name a bucket'))),
+  buckets: maybe(v.pipe(list(bucketName, ClusterLimits.userBucketsMax), v.minLength(1, 'it must name a bucket'))),
   /** The scrypt hash and the secret of the user's sessions, as one text. server/auth/ defines the format. */
   passwordHash: text(1, 160),
 })
@@ -107,7 +107,10 @@ export const tokenShape = v.object({
   id: hex64,
   user: userName,
   description: maybe(
-    v.pipe(text(1, Limits.tokenDescriptionBytesMax), v.regex(/^\P{Cc}*$/u, 'it must not have control characters')),
+    v.pipe(
+      text(1, ClusterLimits.tokenDescriptionBytesMax),
+      v.regex(/^\P{Cc}*$/u, 'it must not have control characters'),
+    ),
   ),
   createdAtMs: uint,
   /** The SHA-256 hash of the secret, as text. server/auth/ defines the format. */
@@ -122,7 +125,7 @@ export const topologyShape = v.object({
   clusterId: hex64,
   epoch: integer(1, 0xffff_ffff),
   /** Ordered by the epoch in which they joined, then by id. */
-  members: list(memberShape, Limits.clusterMembersMax),
+  members: list(memberShape, ClusterLimits.clusterMembersMax),
   /** The members that decide the next epoch. */
   voters: list(hexId, 5),
   /**
@@ -135,15 +138,15 @@ export const topologyShape = v.object({
   /** Whether the quorums of strong buckets should count the replicas of all sites, and not only the home's. */
   spans: flag,
   /** Ordered by id. */
-  buckets: list(bucketShape, Limits.bucketsMax),
+  buckets: list(bucketShape, ClusterLimits.bucketsMax),
   /** Lower ids without a bucket are retired: all nodes drop their data. */
   nextBucketId: u32,
   /** Ordered by name. Without users, the store is open. */
-  users: list(userShape, Limits.usersMax),
+  users: list(userShape, ClusterLimits.usersMax),
   /** In the order of their creation. */
-  tokens: list(tokenShape, Limits.tokensMax),
+  tokens: list(tokenShape, ClusterLimits.tokensMax),
   /** The nodes that wait for an operator to add them. None is a member. */
-  waiting: list(waitingNodeShape, Limits.waitingNodesMax),
+  waiting: list(waitingNodeShape, ClusterLimits.waitingNodesMax),
   /** The epoch in which the current moves began, or 0 without moves. All are at the same stage. */
   batch: u32,
   /**
@@ -152,5 +155,5 @@ export const topologyShape = v.object({
    */
   isPlanDue: flag,
   /** Ids of the changes that made the latest epochs. The last one made the current epoch. */
-  changes: list(hex64, Limits.topologyChangesMax),
+  changes: list(hex64, ClusterLimits.topologyChangesMax),
 })

@@ -27,7 +27,7 @@
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import type { Infer } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import { placeReplicas } from './placement.ts'
 import { canSpan, siteLookupOf, siteNamesOf } from './sites.ts'
 import type { bucketShape, memberShape, topologyShape, waitingNodeShape } from './topology-shapes.ts'
@@ -199,7 +199,7 @@ export function planned(topology: Topology): Topology {
 
 /** Records the id of the change that made this epoch. */
 export function signed(topology: Topology, change: string): Topology {
-  return { ...topology, changes: [...topology.changes, change].slice(-Limits.topologyChangesMax) }
+  return { ...topology, changes: [...topology.changes, change].slice(-ClusterLimits.topologyChangesMax) }
 }
 
 /**

@@ -9,7 +9,7 @@
 
 import { assert } from '../../base/assert.ts'
 import { problemOf } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits, Limits } from '../../config.ts'
 import { defaultSiteName } from '../names.ts'
 import { levelAbove, withBuiltInBuckets } from './buckets.ts'
 import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
@@ -74,7 +74,7 @@ export type Creation = Partial<Omit<Metadata, 'replicationFactor'>> & {
 export function create(creation: Creation): Topology | TopologyRefusal {
   const { partitions = Limits.partitions, buckets = [], nextBucketId = 1, users = [], tokens = [] } = creation
   assert(
-    Number.isInteger(Math.log2(partitions)) && partitions <= Limits.partitionsMax,
+    Number.isInteger(Math.log2(partitions)) && partitions <= ClusterLimits.partitionsMax,
     'A topology must have 2^k partitions',
   )
   const epoch = 1
@@ -149,10 +149,10 @@ export function membersAfter(topology: Topology, changes: readonly MemberChange[
     if ('refused' in outcome) return outcome
     members = outcome
   }
-  if (members.length > Limits.clusterMembersMax) {
+  if (members.length > ClusterLimits.clusterMembersMax) {
     return refusal(
       'TOO_MANY_MEMBERS',
-      `Cannot have ${members.length} members: the limit is ${Limits.clusterMembersMax}`,
+      `Cannot have ${members.length} members: the limit is ${ClusterLimits.clusterMembersMax}`,
     )
   }
   if (electableMembers(members).length === 0) {
@@ -163,8 +163,8 @@ export function membersAfter(topology: Topology, changes: readonly MemberChange[
 
 function tooManyReplicas(members: Members, factor: number, code: RefusalCode): TopologyRefusal | undefined {
   const sites = new Set(placedMembers({ members }).map(({ site }) => site)).size
-  if (sites * factor <= Limits.replicasInAllSitesMax) return undefined
-  const why = `Cannot have ${factor} replicas in each of ${sites} sites: the limit is ${Limits.replicasInAllSitesMax} in all`
+  if (sites * factor <= ClusterLimits.replicasInAllSitesMax) return undefined
+  const why = `Cannot have ${factor} replicas in each of ${sites} sites: the limit is ${ClusterLimits.replicasInAllSitesMax} in all`
   return refusal(code, why)
 }
 

@@ -6,7 +6,7 @@
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { type Infer, isEqual, problemOf } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import type { Role } from '../names.ts'
 import type { Requester } from './requester.ts'
 import { refusal, type TopologyRefusal } from './topology.ts'
@@ -135,8 +135,11 @@ function withUser(
   const user = { ...requested, buckets: buckets && [...new Set(buckets)].sort() }
   if (present !== undefined && isEqual(userShape, user, present))
     return refusal('NO_CHANGE', `Cannot change user "${name}": it already has this role`)
-  if (present === undefined && users.length >= Limits.usersMax)
-    return refusal('TOO_MANY_USERS', `Cannot add user "${name}": the limit of ${Limits.usersMax} users is reached`)
+  if (present === undefined && users.length >= ClusterLimits.usersMax)
+    return refusal(
+      'TOO_MANY_USERS',
+      `Cannot add user "${name}": the limit of ${ClusterLimits.usersMax} users is reached`,
+    )
   const after = [...users.filter((other) => other !== present), user].sort((a, b) => (a.name < b.name ? -1 : 1))
   if (after.some(isFullAdmin)) return { users: after, tokens }
   return present === undefined
@@ -161,10 +164,13 @@ function withToken({ users, tokens }: UserSet, requested: Token, isSelfService: 
   if (present !== undefined)
     return refusal(isEqual(tokenShape, present, token) ? 'NO_CHANGE' : 'BAD_USER', `Token ${id} already exists`)
   const owned = tokens.filter((other) => other.user === user).length
-  if (isSelfService && owned >= Limits.ownTokensMax)
+  if (isSelfService && owned >= ClusterLimits.ownTokensMax)
     return refusal('TOO_MANY_TOKENS', `Cannot create a token: you have ${owned}. Revoke one, or ask an admin`)
-  if (tokens.length >= Limits.tokensMax)
-    return refusal('TOO_MANY_TOKENS', `Cannot create a token: the limit of ${Limits.tokensMax} is reached. Revoke one`)
+  if (tokens.length >= ClusterLimits.tokensMax)
+    return refusal(
+      'TOO_MANY_TOKENS',
+      `Cannot create a token: the limit of ${ClusterLimits.tokensMax} is reached. Revoke one`,
+    )
   return { users, tokens: [...tokens, token] }
 }
 
@@ -176,7 +182,10 @@ function withoutToken({ users, tokens }: UserSet, id: string): UserSet | Topolog
 }
 
 function unknownUser(action: string, name: string): TopologyRefusal {
-  return refusal('USER_UNKNOWN', `Cannot ${action} user "${name.slice(0, Limits.userNameBytesMax)}": it does not exist`)
+  return refusal(
+    'USER_UNKNOWN',
+    `Cannot ${action} user "${name.slice(0, ClusterLimits.userNameBytesMax)}": it does not exist`,
+  )
 }
 
 function lastAdmin(action: string, name: string): TopologyRefusal {

@@ -2,7 +2,7 @@
  * Nodes that wait for an operator to add them. The topology lists them, so every member shows the
  * same nodes, also after a restart. They hold no data and have no vote.
  */
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import { nextOf, refusal, type Topology, type TopologyRefusal } from './topology.ts'
 import { type MemberChange, membersAfter } from './transitions.ts'
 
@@ -17,8 +17,11 @@ export function isWaiting({ waiting }: Topology, nodeId: string): boolean {
 export function addWaiting(topology: Topology, change: JoinChange): Topology | TopologyRefusal {
   const { nodeId } = change.type === 'join' ? change : change.joiner
   if (isWaiting(topology, nodeId)) return refusal('NO_CHANGE', `Cannot let ${nodeId} wait: it already waits`)
-  if (topology.waiting.length >= Limits.waitingNodesMax)
-    return refusal('TOO_MANY_WAITING', `Cannot let more than ${Limits.waitingNodesMax} nodes wait: add or remove some`)
+  if (topology.waiting.length >= ClusterLimits.waitingNodesMax)
+    return refusal(
+      'TOO_MANY_WAITING',
+      `Cannot let more than ${ClusterLimits.waitingNodesMax} nodes wait: add or remove some`,
+    )
   const members = membersAfter(topology, [change])
   if ('refused' in members) return members
   const { joinedAt: _joinedAt, state: _state, ...node } = members.find((member) => member.nodeId === nodeId)!

@@ -1,5 +1,5 @@
 /** Warns of sizes that will stop working, while there is still time to act. */
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import { type OversizedPartition, readOversizedPartition } from '../../shard/oversized-partition.ts'
 import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'
 import { tableBytesMax } from '../../storage/tables/sstable.ts'
@@ -20,7 +20,7 @@ export function sizeFindingsOf(memories: readonly ShardMemory[]): Finding[] {
   const shares = memories.map(({ control }) => Atomics.load(new Int32Array(control), ControlWord.indexPermille) / 1000)
   const share = Math.max(...shares)
   // Above 1, the problem is `memoryFull`.
-  if (share >= Limits.tableIndexWarnShare && share <= 1)
+  if (share >= StorageLimits.tableIndexWarnShare && share <= 1)
     findings.push({ kind: 'memoryLow', detail: `${Math.floor(100 * share)} %` })
   const oversized = memories.flatMap((memory) => readOversizedPartition(memory.oversized) ?? [])
   const [largest] = oversized.sort((a, b) => b.bytes - a.bytes)

@@ -12,7 +12,7 @@ import type { ClusterStatus, DevLink, Impact, NodeFigures, Problem } from '../..
 import type { TimeAgreement } from '../../cluster/time/time-agreement.ts'
 import type { Requester } from '../../cluster/topology/requester.ts'
 import type { PartitionState } from '../../cluster/topology/topology.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits, Limits, ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { HostClock } from '../../os/clock.ts'
 import { version } from '../../os/version.ts'
@@ -243,7 +243,7 @@ export class StatusMonitor {
 
   /** An error that repeats is logged once per period. A full disk is a problem of its own. */
   #hasStorageErrors(): boolean {
-    const recent = this.#options.logger.recentEvents(Date.now() - 2 * Limits.eventPeriodMs)
+    const recent = this.#options.logger.recentEvents(Date.now() - 2 * ThreadLimits.eventPeriodMs)
     return recent.some(({ event, fields }) => event === 'storage.error' && fields['code'] !== 'DISK_FULL')
   }
 
@@ -272,7 +272,7 @@ export class StatusMonitor {
       damaged > 0 && { kind: 'damage' },
       ...sizeFindingsOf(this.#options.memories()),
       this.#hasStorageErrors() && { kind: 'storageFails' },
-      expiryMs - this.#nowMs < Limits.certificateWarningMs && {
+      expiryMs - this.#nowMs < ConnectionLimits.certificateWarningMs && {
         kind: expiryMs < this.#nowMs ? 'certificateExpired' : 'certificateExpires',
         detail: new Date(expiryMs).toISOString(),
       },

@@ -9,7 +9,7 @@ import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { catchUpMs, EpochSync, fetchMsMax } from '../../cluster/topology/epoch-sync.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
-import { Limits } from '../../config.ts'
+import { Limits, ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ClusterMember } from '../../member.ts'
 import { Channel, framed } from '../../replication/replica/peer-network.ts'
@@ -139,7 +139,10 @@ export class EpochGate {
   /** Holds back a request of `bytes`. Calls `run` when it may go on, or with the reason why it must not. */
   #runLater(bucketId: number, bytes: number, timeoutMs: number, run: (error: SunwiseError | undefined) => void): void {
     const { member, clock, usersVersion } = this.#options
-    if (this.#deferred.length >= Limits.pendingRequestsMax || this.#heldBytes + bytes > Limits.pendingBytesMax) {
+    if (
+      this.#deferred.length >= ThreadLimits.pendingRequestsMax ||
+      this.#heldBytes + bytes > ThreadLimits.pendingBytesMax
+    ) {
       const message = 'Too many requests are waiting while this node catches up with its cluster; try again'
       return run(new SunwiseError('OVERLOADED', message, { outcome: 'none' }))
     }

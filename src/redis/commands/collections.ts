@@ -1,5 +1,5 @@
 /** What the commands on hashes and sets share. */
-import { Limits } from '../../config.ts'
+import { RedisLimits } from '../../config.ts'
 import { bigIntegerOf, cursorOf, scanOptionsOf } from '../arguments.ts'
 import type { Collection, CollectionEdit } from '../collection.ts'
 import type { CollectionType } from '../collection-json.ts'
@@ -69,7 +69,7 @@ export function sampleOf<Item>(keyspace: Keyspace, items: Item[], count: number)
   if (count >= items.length || items.length === 0) return items
   const { random } = keyspace
   if (count < 0) {
-    if (-count * replyBytes('') > Limits.redisReplyBytesMax) throw replyTooLarge
+    if (-count * replyBytes('') > RedisLimits.replyBytesMax) throw replyTooLarge
     keyspace.work.spend(WorkCost.member * -count)
     return Array.from({ length: -count }, () => random.pick(items))
   }

@@ -18,7 +18,7 @@ import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import type { OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
-import { Limits } from '../../config.ts'
+import { RepairLimits } from '../../config.ts'
 import { emptyRecord, encodeSet } from '../../storage/portable-record.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import { laterStamp } from '../../versions/stamp.ts'
@@ -35,7 +35,7 @@ import { QuorumCall } from './quorum-call.ts'
 
 /** Replicas that are silent for this long get hints, and are not waited for if the level is met without them. */
 const lateMs = 1000
-const relayBytesMax = 4 * Limits.siteBytesPendingMax
+const relayBytesMax = 4 * RepairLimits.siteBytesPendingMax
 
 /** What the replicas that reported a conflict have said. */
 type Conflict = {
@@ -348,7 +348,7 @@ export class Relays implements Service {
 
   submit(entry: KeyEntry, handler: Handler, token: number): void {
     const { running, budget } = this.#relays
-    if (running.length >= Limits.siteWritesPendingMax || !budget!.admits(entry.bytes)) {
+    if (running.length >= RepairLimits.siteWritesPendingMax || !budget!.admits(entry.bytes)) {
       const message = 'Cannot relay the write: too many writes of other sites are in progress'
       return handler.onResult(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), token)
     }

@@ -33,7 +33,7 @@
 import { copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
-import { type Durability, Limits } from '../../config.ts'
+import { type Durability, RepairLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { type HintKey, mergeHintValues } from '../../shard/hint-record.ts'
 import { emptyRecord } from '../../storage/portable-record.ts'
@@ -51,6 +51,12 @@ import type { RepairBudget } from './repair-budget.ts'
 import type { RepairTracker } from './repair-tracker.ts'
 import { RepairWindow } from './repair-window.ts'
 
+/**
+ * A hint that could not be delivered for this long is dropped if another replica has the data.
+ * The partition is then compared first.
+ */
+const hintAgeMsMax = 3 * 3_600_000
+
 export type HintStoreOptions = {
   /** Id of this node. */
   readonly self: string
@@ -67,9 +73,9 @@ export type HintStoreOptions = {
   readonly replicas: Pick<Replicas, 'of' | 'own'>
   /** Durability for buckets that set none. */
   readonly durability: Durability
-  /** Maximum size of all hints. Default: `Limits.hintBytesMax`. */
+  /** Maximum size of all hints. Default: `RepairLimits.hintBytesMax`. */
   readonly bytesMax?: number | undefined
-  /** Maximum age of a hint. Default: `Limits.hintAgeMsMax`. */
+  /** Maximum age of a hint. Default: `hintAgeMsMax`. */
   readonly ageMsMax?: number
 }
 
@@ -153,8 +159,8 @@ export class HintStore implements HintSink {
 
   constructor(options: HintStoreOptions) {
     this.#options = options
-    this.#bytesMax = options.bytesMax ?? Limits.hintBytesMax
-    this.#ageMsMax = options.ageMsMax ?? Limits.hintAgeMsMax
+    this.#bytesMax = options.bytesMax ?? RepairLimits.hintBytesMax
+    this.#ageMsMax = options.ageMsMax ?? hintAgeMsMax
     this.#loader = new HintLoader({ localHints: options.localHints, take: (listed) => this.#takeListed(listed) })
   }
 

@@ -3,9 +3,14 @@
  * may be the only copy of a write, and no dot set covers it. So these counters are included when a
  * peer requests the highest counter of its own writes.
  */
-import { Limits } from '../../config.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { vectorOf } from '../../storage/portable-record.ts'
+
+/**
+ * Maximum number of write counters that a node tracks for its hints. Beyond it, the node stops
+ * responding to the rollback checks of other nodes.
+ */
+const hintedCountersMax = 65_536
 
 export class HintedCounters {
   /** By actor, then by partition. */
@@ -14,7 +19,7 @@ export class HintedCounters {
 
   /** Whether the limit was reached. Counters may then be missing until the next start. */
   get isFull(): boolean {
-    return this.#entries >= Limits.hintedCountersMax
+    return this.#entries >= hintedCountersMax
   }
 
   /** Records the counters in a hint's version set. */

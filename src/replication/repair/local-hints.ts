@@ -6,7 +6,7 @@ import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
-import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
+import { type Durability, DurabilityNumber, hintBucketId, Limits, StorageLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
 import type { ShardPage } from '../../shard/list-codec.ts'
@@ -123,7 +123,7 @@ function hintIn({ u8, i32, bodyStart }: Result): StoredHint | undefined {
 
 function hintPageOf(firstPartition: number, { entries, covered, end }: ShardPage): HintPage {
   const hints: ListedHint[] = []
-  for (const entry = new EntryReader(entries, 0, entries.length, Limits.storedKeyBytesMax); entry.next(); ) {
+  for (const entry = new EntryReader(entries, 0, entries.length, StorageLimits.storedKeyBytesMax); entry.next(); ) {
     const key = decodeHintKey(entry.key.slice())
     // The copy is aligned.
     const u8 = pooledCopyOf(entry.set)

@@ -21,7 +21,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { RepairLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ReadBudget, Throttle } from '../replica/replica.ts'
 
@@ -99,11 +99,14 @@ export class RepairBudget implements ReadBudget {
     this.request('reads', 0, () => {
       if (this.#clock.monotonicMs() >= deadlineMs)
         return expired(new SunwiseError('TIMEOUT', 'The repair budget allowed no read before the deadline'))
-      this.#tokens -= Limits.repairStepBytes
+      this.#tokens -= RepairLimits.repairStepBytes
       start((bytes) => {
-        this.#tokens = Math.min(this.#tokensMax, this.#tokens + Limits.repairStepBytes)
+        this.#tokens = Math.min(this.#tokensMax, this.#tokens + RepairLimits.repairStepBytes)
         // The shard goes on with a read that has timed out. Other errors are mostly refusals.
-        this.charge('reads', typeof bytes === 'number' ? bytes : bytes.code === 'TIMEOUT' ? Limits.repairStepBytes : 0)
+        this.charge(
+          'reads',
+          typeof bytes === 'number' ? bytes : bytes.code === 'TIMEOUT' ? RepairLimits.repairStepBytes : 0,
+        )
         this.tick()
       })
     })

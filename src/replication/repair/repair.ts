@@ -30,7 +30,7 @@ export type RepairSettings = {
   /** The pause lasts at least as long as after this many exchanges. Default: 1. */
   readonly exchangesPerPauseMin?: number
   readonly stabilityPauseMs: StabilityRoundsOptions['pauseMs']
-  /** Maximum size of all hints. Default: `Limits.hintBytesMax`. */
+  /** Maximum size of all hints. Default: `RepairLimits.hintBytesMax`. */
   readonly hintBytesMax?: number
 }
 

@@ -8,11 +8,11 @@ import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { flag, hex64, type Infer, maybe, u32, uint } from '../../base/shape.ts'
 import { taskKinds } from '../../cluster/status.ts'
-import { Limits } from '../../config.ts'
+import { RepairLimits } from '../../config.ts'
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
 
 /** A node, or a site (../replica/routing.ts). */
-const target = v.pipe(v.string(), v.maxLength(Limits.hintTargetBytesMax))
+const target = v.pipe(v.string(), v.maxLength(RepairLimits.hintTargetBytesMax))
 
 const backlogShape = v.object({
   kind: v.picklist(taskKinds),

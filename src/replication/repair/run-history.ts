@@ -7,8 +7,13 @@
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { type Infer, list, u32, uint } from '../../base/shape.ts'
-import { Limits } from '../../config.ts'
 import type { Catalog, Done } from '../../env.ts'
+
+/**
+ * Number of its own past runs that a node remembers. A member that was down for more restarts
+ * than this cannot help the node detect that its disk was rolled back.
+ */
+export const runHistoryMax = 64
 
 /** How far a node got in one run. */
 export const runProgressShape = v.object({
@@ -25,7 +30,7 @@ export const noRunProgress: RunProgress = { run: 0, generation: 0, position: 0 }
 
 const rowKey = 'runs'
 /** The catalog row, oldest run first. */
-export const runsCodec = new Codec(2, list(runProgressShape, Limits.runHistoryMax))
+export const runsCodec = new Codec(2, list(runProgressShape, runHistoryMax))
 
 export class RunHistory {
   readonly #catalog: Catalog
@@ -61,7 +66,7 @@ export class RunHistory {
     const known = this.#earlier.find((earlier) => earlier.run === run)
     if (known !== undefined) return generation <= known.generation && position <= known.position
     // The run may have been dropped from a full history.
-    return this.#earlier.length === Limits.runHistoryMax && generation < this.#earlier[0]!.generation
+    return this.#earlier.length === runHistoryMax && generation < this.#earlier[0]!.generation
   }
 
   /** Stores a generation of this run that is higher than all earlier ones, and than `above`. */
@@ -69,7 +74,7 @@ export class RunHistory {
     const generation = Math.max(this.#generation, above) + 1
     this.#generation = generation
     const runs = [...this.#earlier, { run: this.run, generation, position: 0 }]
-    const value = runsCodec.encode(runs.slice(-Limits.runHistoryMax))
+    const value = runsCodec.encode(runs.slice(-runHistoryMax))
     this.#catalog.commit([{ op: 'put', key: rowKey, value }], (error) => {
       if (error === undefined) this.storedGeneration = generation
       done(error)

@@ -31,7 +31,7 @@ import { bytes, type Infer, integer, list, maybe, u32 } from '../../base/shape.t
 import { partitionOfKey, shardOfPartition } from '../../cluster/slots.ts'
 import { isMovingIn } from '../../cluster/topology/moves.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
-import { type Durability, Limits } from '../../config.ts'
+import { type Durability, Limits, RepairLimits } from '../../config.ts'
 import type { Catalog, CatalogEdit, Clock, Crc32, Shards } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { compareKeys } from '../../shard/key-range.ts'
@@ -264,7 +264,7 @@ export class Transfers {
     // A stream that ends at once calls this method again. The loop handles it without recursion.
     if (!this.#isReady || this.#isBeginning) return
     this.#isBeginning = true
-    while (this.#streams < Limits.ingestsMax) {
+    while (this.#streams < RepairLimits.ingestsMax) {
       const transfers = this.#choose(nowMs)
       if (transfers.length === 0) break
       for (const transfer of transfers) transfer.isUnderWay = true
@@ -291,7 +291,7 @@ export class Transfers {
   #choose(nowMs: number): readonly Transfer[] {
     const isDue = ({ isUnderWay, notBeforeMs }: Transfer): boolean => !isUnderWay && notBeforeMs <= nowMs
     const open = [...this.#transfers.values().filter(({ cursor }) => cursor !== undefined)]
-    const sharers = this.#hasMuchData ? Limits.ingestsMax - this.#streams : 1
+    const sharers = this.#hasMuchData ? RepairLimits.ingestsMax - this.#streams : 1
     const share = Math.ceil(open.filter(isDue).length / sharers)
     if (share === 0) return []
     open.sort((a, b) => a.partition - b.partition)
@@ -335,7 +335,7 @@ export class Transfers {
     const transfer = stream.transfers[stream.at]!
     const transfers = [transfer, ...this.#followersOf(stream, from, cursor)]
     const partitions = transfers.map(({ partition }) => partition)
-    const size = { withValues: true, limit: keysPerChunk, bytesMax: Limits.transferChunkBytesMax }
+    const size = { withValues: true, limit: keysPerChunk, bytesMax: RepairLimits.transferChunkBytesMax }
     replicas.of(from).page({ partitions, bucketId, prefix: noBytes, after, ...size }, this.#call, (error, page) => {
       const chunks = page && isProgress(after, page.end) ? chunksOf(page, partitions, crc32) : undefined
       if (page === undefined || chunks === undefined) {
@@ -385,7 +385,7 @@ export class Transfers {
     if (left === 0) return this.#fetch(stream)
     for (const { partition, entries, checksum } of chunks) {
       const chunk = this.#chunk
-      chunk.clear(2 * Limits.transferChunkBytesMax)
+      chunk.clear(2 * RepairLimits.transferChunkBytesMax)
       for (const word of [stream.id, stream.chunks++, bucketId, checksum]) chunk.u32(word)
       chunk.raw(entries)
       localShards.touch(partition)

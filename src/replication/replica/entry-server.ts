@@ -9,7 +9,7 @@ import { EntryFlag, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf, nobody, Operation, OperationPool } from '../../batch/operation.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import type { Clock, Crc32 } from '../../env.ts'
 import { decodeList, isWithinLimits, pageBytes, writePage } from '../../shard/list-codec.ts'
 import { recordHasMetadata, recordHeaderBytes } from '../../storage/record.ts'
@@ -212,6 +212,6 @@ export class EntryServer {
     if (kind !== FrameKind.takeOver && isRetiredBucket(bucketId)) return bucketNotHere(bucketId, true)
     if (kind !== FrameKind.apply || entry.has(EntryFlag.ignoresClock)) return undefined
     // The batch may have waited during a pause, and the client may have written the key again.
-    return clock.epochMs() > beganAtMs + timeoutMs + 2 * Limits.clockOffsetMsMax ? tooLate() : undefined
+    return clock.epochMs() > beganAtMs + timeoutMs + 2 * ClusterLimits.clockOffsetMsMax ? tooLate() : undefined
   }
 }

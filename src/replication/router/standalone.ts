@@ -2,7 +2,7 @@
  * A node that is in no cluster: a topology with one member, which holds every partition forever.
  */
 import { defaultSiteName } from '../../cluster/names.ts'
-import { Limits } from '../../config.ts'
+import { ThreadLimits } from '../../config.ts'
 import { QuorumList } from '../coordinator/quorum-list.ts'
 import { OwnReplica } from '../replica/own-replica.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -37,7 +37,7 @@ export function standalone(
 ): Pick<EntryOptions, 'member' | 'sharedRouting' | 'service'> & { readonly lists: QuorumList } {
   const own = new OwnReplica({ clock, localShards })
   // Lists never buffer responses for other replicas here, so the usual lower limit is not needed.
-  const listsMax = Limits.pendingRequestsMax
+  const listsMax = ThreadLimits.pendingRequestsMax
   const lists = new QuorumList({
     self,
     clock,

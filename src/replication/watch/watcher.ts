@@ -12,7 +12,7 @@ import type { ByteBudget } from '../../base/byte-budget.ts'
 import { keyText } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { keyStateOf } from '../../base/key-state.ts'
-import { Limits } from '../../config.ts'
+import { Limits, ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { NoticeListener, Topic } from '../../notices/topic.ts'
 import type { Callback, ListPage, ReadResponse } from '../requests.ts'
@@ -160,7 +160,7 @@ export class Watcher implements NoticeListener {
   }
 
   #collect(key: string): void {
-    if (this.#changed.size < Limits.watchChangedKeysMax && this.#changed.set(key, true)) return
+    if (this.#changed.size < ThreadLimits.watchChangedKeysMax && this.#changed.set(key, true)) return
     this.#changed.clear()
     this.#needsReset = true
   }

@@ -1,5 +1,5 @@
 /**
- * The watchers of one thread (watcher.ts). They share their reads and lists, and `Limits.watchBytesMax`:
+ * The watchers of one thread (watcher.ts). They share their reads and lists, and `ThreadLimits.watchBytesMax`:
  *
  *   a quarter for the watchers     a further one is refused with OVERLOADED
  *   a quarter for changed keys     a watcher that finds no space resets
@@ -10,7 +10,7 @@ import { ByteBudget } from '../../base/byte-budget.ts'
 import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
-import { Limits } from '../../config.ts'
+import { ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { Later, NoticeSource } from '../../notices/topic.ts'
 import { bytesOf } from '../../redis/binary-text.ts'
@@ -28,7 +28,7 @@ export type WatchersOptions = {
   readonly current: (bucket: ResolvedBucket) => ResolvedBucket | undefined
   /** Returns an error for the key of a record that its bucket keeps for itself. Such keys begin with the byte FF. */
   readonly checkInternalKey: (bucket: ResolvedBucket, key: Uint8Array) => SunwiseError | undefined
-  /** Default: `Limits.watchBytesMax`. */
+  /** Default: `ThreadLimits.watchBytesMax`. */
   readonly bytesMax?: number
 }
 
@@ -54,7 +54,7 @@ export class Watchers {
   #nextTickMs = 0
 
   constructor(options: WatchersOptions) {
-    const { bytesMax = Limits.watchBytesMax, later } = options
+    const { bytesMax = ThreadLimits.watchBytesMax, later } = options
     this.#options = options
     this.#clock = wallClockOf(options.clock)
     const share = (part: number): ByteBudget => new ByteBudget(part * bytesMax)

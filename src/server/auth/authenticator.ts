@@ -9,13 +9,19 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { UserAdmin } from '../../cluster/topology/users.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits } from '../../config.ts'
 import { Caller } from './caller.ts'
 import { LoginQueue, type QueuedLogin, sourceOf } from './login-queue.ts'
 import { decoyHash, matchesHash, shareHashLock, withHashLock } from './passwords.ts'
 import { signSession, verifySession } from './sessions.ts'
 import { createToken, matchesTokenHash, tokenIdOf } from './tokens.ts'
 import { VerifiedPasswords } from './verified-passwords.ts'
+
+/**
+ * Requests of one thread that wait for password checks. Further ones get 429 TOO_MANY_LOGINS. The
+ * same limit applies to delayed refusals, beyond which refusals are sent at once.
+ */
+export const loginRequestsMax = 1024
 
 export type UserLookup = Pick<UserAdmin, 'version' | 'isOpen' | 'find' | 'findToken'>
 
@@ -116,7 +122,7 @@ export class Authenticator {
   createSession(caller: Caller): { readonly session: string; readonly expiresAtMs: number } | undefined {
     const { name, tokenId } = caller.requester
     const user = this.#users.find(name)
-    const expiresAtMs = Math.floor(this.#options.clock.epochMs()) + Limits.sessionMs
+    const expiresAtMs = Math.floor(this.#options.clock.epochMs()) + ConnectionLimits.sessionMs
     return user && { session: signSession({ name, tokenId, expiresAtMs }, user.passwordHash), expiresAtMs }
   }
 
@@ -162,7 +168,7 @@ export class Authenticator {
     const same = this.#attempts.get(id)
     // This limit applies only to requests that join an existing attempt. Otherwise many requests
     // with the same guess could keep new attempts out. The queue limits new attempts.
-    if (same !== undefined && this.#waiting >= Limits.loginRequestsMax) return this.#refuseUnchecked(source, done)
+    if (same !== undefined && this.#waiting >= loginRequestsMax) return this.#refuseUnchecked(source, done)
     this.#waiting++
     if (same !== undefined) return void same.waiters.push(done)
     const nameId = this.#verified.fingerprintOf(secret.name).toString('base64')
@@ -228,7 +234,7 @@ export class Authenticator {
   }
 
   #refuse(done: VerifyCallback, error: SunwiseError, delayMs: number): void {
-    if (this.#delayed >= Limits.loginRequestsMax) return void setImmediate(done, error, undefined)
+    if (this.#delayed >= loginRequestsMax) return void setImmediate(done, error, undefined)
     this.#delayed++
     setTimeout(() => {
       this.#delayed--

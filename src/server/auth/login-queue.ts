@@ -9,7 +9,13 @@
 
 import { isIPv6 } from 'node:net'
 import { backoffDelay } from '../../base/backoff.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits } from '../../config.ts'
+
+/**
+ * Addresses, and user names at an address, whose failures one thread counts. Each takes less than
+ * 300 bytes. Beyond it, the least recently used is forgotten.
+ */
+export const loginSourcesMax = 4096
 
 /** Recent failures and waiting attempts of a source, or of one user name at a source. */
 type Tally = { failures: number; waiting: number; failedAtMs: number; lastFailedId: string }
@@ -58,7 +64,7 @@ export class LoginQueue<T extends QueuedLogin> {
     source.waiting++
     name.waiting++
     this.#entries.push({ login, source, name, sinceMs: this.#nowMs() })
-    return this.#entries.length > Limits.loginsWaitingMax ? this.#takeLast() : undefined
+    return this.#entries.length > ConnectionLimits.loginsWaitingMax ? this.#takeLast() : undefined
   }
 
   takeFirst(): T | undefined {
@@ -72,7 +78,7 @@ export class LoginQueue<T extends QueuedLogin> {
   /** Removes and returns an attempt that has waited too long. */
   takeExpired(): T | undefined {
     const oldest = this.#entries[0]
-    if (oldest === undefined || this.#nowMs() - oldest.sinceMs < Limits.loginWaitMsMax) return undefined
+    if (oldest === undefined || this.#nowMs() - oldest.sinceMs < ConnectionLimits.loginWaitMsMax) return undefined
     return this.#take(() => false)
   }
 
@@ -86,7 +92,7 @@ export class LoginQueue<T extends QueuedLogin> {
    * secret is not guessing, so it gets the shortest delay.
    */
   fail(login: QueuedLogin): number {
-    if (this.isRepeatedFailure(login)) return Limits.loginDelayMsMin
+    if (this.isRepeatedFailure(login)) return ConnectionLimits.loginDelayMsMin
     const delayMs = this.delayMsOf(login.source)
     for (const key of [`${login.source} ${login.nameId}`, login.source]) {
       const tally = this.#tallyOf(key)
@@ -98,7 +104,10 @@ export class LoginQueue<T extends QueuedLogin> {
   }
 
   delayMsOf(source: string): number {
-    return backoffDelay({ first: Limits.loginDelayMsMin, max: Limits.loginDelayMsMax }, this.#tallyOf(source).failures)
+    return backoffDelay(
+      { first: ConnectionLimits.loginDelayMsMin, max: ConnectionLimits.loginDelayMsMax },
+      this.#tallyOf(source).failures,
+    )
   }
 
   #take(replaces: (entry: Entry<T>, chosen: Entry<T>) => boolean): T | undefined {
@@ -114,10 +123,10 @@ export class LoginQueue<T extends QueuedLogin> {
   #tallyOf(key: string): Tally {
     const tallies = this.#tallies
     const tally = tallies.get(key) ?? { failures: 0, waiting: 0, failedAtMs: 0, lastFailedId: '' }
-    if (this.#nowMs() - tally.failedAtMs > Limits.loginFailuresKeptMs) tally.failures = 0
+    if (this.#nowMs() - tally.failedAtMs > ConnectionLimits.loginFailuresKeptMs) tally.failures = 0
     tallies.delete(key)
     tallies.set(key, tally)
-    if (tallies.size > Limits.loginSourcesMax) tallies.delete(tallies.keys().next().value!)
+    if (tallies.size > loginSourcesMax) tallies.delete(tallies.keys().next().value!)
     return tally
   }
 }

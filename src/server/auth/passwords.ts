@@ -13,7 +13,12 @@
 import { randomBytes, scrypt, timingSafeEqual } from 'node:crypto'
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits } from '../../config.ts'
+
+/** Memory that the parameters of a stored hash may ask for. A node computes one hash at a time. */
+const passwordHashBytesMax = 160 * 1024 * 1024
+/** New passwords that wait for their hash on one thread. Further ones get 503 OVERLOADED. */
+export const passwordHashesWaitingMax = 16
 
 type Cost = { readonly ln: number; readonly r: number; readonly p: number }
 
@@ -71,7 +76,7 @@ function tryLock(word: BigInt64Array): bigint | undefined {
 export async function hashPassword(password: string): Promise<string> {
   checkNewPassword(password)
   const salt = randomBytes(saltBytes)
-  if (newHashes >= Limits.passwordHashesWaitingMax) {
+  if (newHashes >= passwordHashesWaitingMax) {
     throw new SunwiseError('OVERLOADED', 'Too many passwords wait to be hashed; try again')
   }
   newHashes++
@@ -88,7 +93,7 @@ export const withoutSessionSecret = (hash: string): string => hash.split('$', 5)
  * @throws SunwiseError `BAD_USER` if the password is too short, too long or has control characters
  */
 export function checkNewPassword(password: string): void {
-  const { passwordCharactersMin: least, passwordBytesMax: most } = Limits
+  const { passwordCharactersMin: least, passwordBytesMax: most } = ConnectionLimits
   if ([...password].length < least || Buffer.byteLength(password) > most) {
     throw new SunwiseError('BAD_USER', `A password needs at least ${least} characters and at most ${most} bytes`)
   }
@@ -126,7 +131,7 @@ function base64Of(bytes: Buffer): string {
 }
 
 function deriveKey(password: string, salt: Buffer, { ln, r, p }: Cost): Promise<Buffer> {
-  const options = { N: 2 ** ln, r, p, maxmem: Limits.passwordHashBytesMax }
+  const options = { N: 2 ** ln, r, p, maxmem: passwordHashBytesMax }
   return new Promise((resolve, reject) => {
     // Keyboards differ in how they compose accents (RFC 8265).
     scrypt(password.normalize('NFC'), salt, keyBytes, options, (error, key) => (error ? reject(error) : resolve(key)))

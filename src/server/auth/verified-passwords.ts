@@ -4,14 +4,19 @@
  *
  *     0     the lock of passwords.ts
  *     8     a random key, 32 bytes
- *     40    `Limits.verifiedPasswordsMax` slots of 16 bytes: a fingerprint, or zeros
+ *     40    `verifiedPasswordsMax` slots of 16 bytes: a fingerprint, or zeros
  *
  * A fingerprint is a keyed digest of the password and its stored hash. So the memory holds no
  * password, and a new password ends the old entries without a message between threads. Threads
  * write without a lock: a half-written slot matches nothing, which costs one more hash.
  */
 import { createHmac, randomFillSync, timingSafeEqual } from 'node:crypto'
-import { Limits } from '../../config.ts'
+
+/**
+ * Verified passwords that a node remembers, 16 bytes each. A password takes one entry, and one
+ * more for each address that uses it. A forgotten one is checked again.
+ */
+const verifiedPasswordsMax = 16_384
 
 const keyAt = 8
 const slotsAt = 40
@@ -22,7 +27,7 @@ const emptySlot = new Uint8Array(slotBytes)
 
 /** Returns the memory that the authenticators of one node share. */
 export function createLoginMemory(): SharedArrayBuffer {
-  const memory = new SharedArrayBuffer(slotsAt + Limits.verifiedPasswordsMax * slotBytes)
+  const memory = new SharedArrayBuffer(slotsAt + verifiedPasswordsMax * slotBytes)
   randomFillSync(new Uint8Array(memory, keyAt, slotsAt - keyAt))
   return memory
 }
@@ -56,7 +61,7 @@ export class VerifiedPasswords {
   #slotsOf(fingerprint: Buffer): Uint8Array[] {
     const first = fingerprint.readUInt32LE(0)
     return Array.from({ length: probes }, (_, probe) => {
-      const slot = (first + probe) % Limits.verifiedPasswordsMax
+      const slot = (first + probe) % verifiedPasswordsMax
       return new Uint8Array(this.#memory, slotsAt + slot * slotBytes, slotBytes)
     })
   }

@@ -12,7 +12,7 @@ import type { IncomingMessage } from 'node:http'
 import Fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify'
 import { assert } from '../../base/assert.ts'
 import { roles } from '../../cluster/names.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits } from '../../config.ts'
 import { authorize, refuse } from './access.ts'
 import { devLinkRoute } from './dev-link-route.ts'
 import { checkWriteFields } from './field-checks.ts'
@@ -132,7 +132,7 @@ export function createFastify(served: readonly Route[]): FastifyInstance {
     routerOptions: {
       // Node itself refuses longer targets. The router must accept all others, so that they get an
       // error that names their fault.
-      maxParamLength: Limits.headerBytesMax,
+      maxParamLength: ConnectionLimits.headerBytesMax,
       // The validator parses the query, because it knows the parameters of the route.
       querystringParser: (text) => ({ text }),
     },

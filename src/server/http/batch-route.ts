@@ -10,7 +10,7 @@
 
 import { writeKinds } from '../../api/write-kinds.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits, Limits } from '../../config.ts'
 import { settled } from '../../os/settled.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { DataOperation, DataOperationResult, TransactOperation } from '../../replication/requests.ts'
@@ -35,7 +35,7 @@ import { integer, listOf, named, object, text, versionMembers } from './schemas.
 import { readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
 
 /** An operation has a dozen fields and a list of etags as members. */
-const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: 256 }
+const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: ConnectionLimits.jsonDepthMax, membersMax: 256 }
 
 type Result = DataOperationResult | { readonly op: 'check' }
 

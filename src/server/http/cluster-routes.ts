@@ -14,7 +14,7 @@ import {
   type MemberIntent,
 } from '../../cluster/admin-requests.ts'
 import { siteNameRule } from '../../cluster/names.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits, Limits } from '../../config.ts'
 import { documents } from './cluster-schemas.ts'
 import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
@@ -94,7 +94,7 @@ const fieldSchemas: Readonly<Record<keyof Fields, Schema>> = {
     type: 'array',
     items: nodeIdSchema,
     minItems: 1,
-    maxItems: Limits.clusterMembersMax,
+    maxItems: ClusterLimits.clusterMembersMax,
     description: 'a list of node ids, each of sixteen hexadecimal digits',
   },
   by: nodeIdSchema,
@@ -102,10 +102,10 @@ const fieldSchemas: Readonly<Record<keyof Fields, Schema>> = {
   weight: { type: 'number', minimum: 0.01, maximum: 100, description: 'a number from 0.01 to 100' },
   zone: {
     type: 'string',
-    pattern: `^[A-Za-z0-9._-]{0,${Limits.zoneBytesMax}}$`,
-    description: `up to ${Limits.zoneBytesMax} of A-Z a-z 0-9 . _ -`,
+    pattern: `^[A-Za-z0-9._-]{0,${ClusterLimits.zoneBytesMax}}$`,
+    description: `up to ${ClusterLimits.zoneBytesMax} of A-Z a-z 0-9 . _ -`,
   },
-  site: { type: 'string', pattern: `^[A-Za-z0-9._-]{1,${Limits.siteNameBytesMax}}$`, description: siteNameRule },
+  site: { type: 'string', pattern: `^[A-Za-z0-9._-]{1,${ClusterLimits.siteNameBytesMax}}$`, description: siteNameRule },
   spans: flag,
   replicationFactor: {
     type: 'integer',

@@ -1,10 +1,14 @@
 /** Authenticates requests by their `Authorization` header: `Basic` (RFC 7617) or `Bearer`. */
 import { isUtf8 } from 'node:buffer'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits } from '../../config.ts'
 import type { Authenticator, Secret, VerifyCallback } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import { sessionPrefix } from '../auth/sessions.ts'
+
+/** Accepted Authorization headers that one thread keeps for a quick lookup, and for how long. */
+const acceptedHeadersMax = 4096
+export const acceptedHeaderMs = 2000
 
 /** The `WWW-Authenticate` header of a response with status 401. */
 export const challenge = 'Basic realm="Sunwise", charset="UTF-8", Bearer realm="Sunwise"'
@@ -68,7 +72,7 @@ export class HttpCredentials {
     const secret = secretOf(authorization)
     const caller = secret && this.#authenticator.known(secret, remoteAddress)
     if (secret === undefined || caller === undefined) return undefined
-    if (this.#entries >= Limits.acceptedHeadersMax) this.#clear()
+    if (this.#entries >= acceptedHeadersMax) this.#clear()
     this.#entries++
     const addresses =
       secret.type !== 'password' ? undefined : (this.#accepted.get(authorization)?.addresses ?? new Set())
@@ -78,7 +82,7 @@ export class HttpCredentials {
     this.#timer ??= setTimeout(() => {
       this.#timer = undefined
       this.#clear()
-    }, Limits.acceptedHeaderMs).unref()
+    }, acceptedHeaderMs).unref()
     return caller
   }
 
@@ -93,7 +97,7 @@ export class HttpCredentials {
  * expression, because the engine keeps the text of the latest match.
  */
 export function secretOf(authorization: string): Secret | undefined {
-  if (authorization.length > Limits.authorizationCharactersMax) return undefined
+  if (authorization.length > ConnectionLimits.authorizationCharactersMax) return undefined
   const [scheme = '', value, more] = authorization.split(' ').filter((part) => part !== '')
   if (value === undefined || more !== undefined) return undefined
   if (scheme.toLowerCase() === 'bearer')

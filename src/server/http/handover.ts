@@ -10,7 +10,7 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import { Duplex } from 'node:stream'
 import type { ErrorCode } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits } from '../../config.ts'
 import { freeBuffer } from '../../os/free-memory.ts'
 import { Counter } from '../client-counters.ts'
 import type { InputQueue } from '../input-queue.ts'
@@ -33,7 +33,7 @@ export function createNodeServer(keepAliveMs: number, serve: (request: NodeHttpR
   const server = createServer({
     // connection.ts enforces the timeouts of both paths. This one is only announced to clients.
     keepAliveTimeout: keepAliveMs,
-    maxHeaderSize: Limits.headerBytesMax,
+    maxHeaderSize: ConnectionLimits.headerBytesMax,
     insecureHTTPParser: false,
     // `checkRequest` checks the field and returns a problem.
     requireHostHeader: false,
@@ -67,9 +67,9 @@ function faultOf({ code }: NodeJS.ErrnoException, firstLineBytes: number): [Erro
   switch (code) {
     case 'HPE_HEADER_OVERFLOW':
       // The limit applies to the target and the headers together.
-      return firstLineBytes > Limits.targetCharactersMax
-        ? ['URI_TOO_LONG', `The request target is longer than ${Limits.targetCharactersMax} characters`]
-        : ['HEADERS_TOO_LARGE', `The request headers are larger than ${Limits.headerBytesMax} bytes`]
+      return firstLineBytes > ConnectionLimits.targetCharactersMax
+        ? ['URI_TOO_LONG', `The request target is longer than ${ConnectionLimits.targetCharactersMax} characters`]
+        : ['HEADERS_TOO_LARGE', `The request headers are larger than ${ConnectionLimits.headerBytesMax} bytes`]
     case 'HPE_CHUNK_EXTENSIONS_OVERFLOW':
       return ['REQUEST_TOO_LARGE', 'The chunk extensions are larger than 16384 bytes']
     default:
@@ -160,7 +160,7 @@ export class Handover extends Duplex {
   #hasTooManyEmptyLines(piece: Buffer): boolean {
     for (let at = 0; at < piece.length && this.#emptyLineBytes >= 0; at++) {
       if (piece[at] !== lineFeed && piece[at] !== carriageReturn) this.#emptyLineBytes = -1
-      else if (++this.#emptyLineBytes > 2 * Limits.emptyLinesMax) return true
+      else if (++this.#emptyLineBytes > 2 * ConnectionLimits.emptyLinesMax) return true
     }
     return false
   }

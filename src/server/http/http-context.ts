@@ -4,7 +4,6 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import { type Admission, mayPipeline } from '../admission.ts'
@@ -18,6 +17,12 @@ import { SharedBudget } from '../shared-budget.ts'
 import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
 import { WatchEvents } from './watch-events.ts'
+
+/**
+ * Lists and batches of one thread that can wait for memory for their responses. Further ones get
+ * 503 OVERLOADED.
+ */
+const responseBudgetWaitingMax = 1024
 
 /** A body that has arrived only in part. */
 export type ArrivingBody = {
@@ -64,7 +69,7 @@ export class HttpContext {
   readonly limits: ServerLimits
   readonly counters: ClientCounters
   /** Lists and batches that run, or wait for their `bulkResources`. */
-  readonly bulkQueue = new FairQueue({ waitingMax: Limits.responseBudgetWaitingMax, refusal: bulkRefusal })
+  readonly bulkQueue = new FairQueue({ waitingMax: responseBudgetWaitingMax, refusal: bulkRefusal })
   readonly scheduler: Scheduler
   readonly admission: Admission
   /** Moving average of the bytes returned per read in a batch. */

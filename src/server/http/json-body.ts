@@ -3,7 +3,7 @@
 import type { Ajv, ErrorObject } from 'ajv'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits, ConnectionLimits } from '../../config.ts'
 import { packageRequire } from '../../os/package-require.ts'
 import { parseJson } from './json-elements.ts'
 import type { NodeHttpRequest } from './node-request.ts'
@@ -13,9 +13,9 @@ import type { ObjectSchema } from './schemas.ts'
 
 /** The largest body has a few fields and a list of buckets. */
 const limits = {
-  bytesMax: Limits.propertiesBytesMax,
-  depthMax: Limits.jsonDepthMax,
-  membersMax: Limits.userBucketsMax + 64,
+  bytesMax: ConnectionLimits.propertiesBytesMax,
+  depthMax: ConnectionLimits.jsonDepthMax,
+  membersMax: ClusterLimits.userBucketsMax + 64,
 }
 
 let ajv: Ajv | undefined

@@ -1,6 +1,6 @@
 /** Information about the node itself: its health, metrics, version and limits. */
 
-import { Limits, transactionBytesMax } from '../../config.ts'
+import { BucketLimits, ClusterLimits, Limits, transactionBytesMax } from '../../config.ts'
 import { pipelineDepthMax } from '../reply-queue.ts'
 import { missingQuorum, reasonsNotReady } from '../services.ts'
 import { documents } from './cluster-schemas.ts'
@@ -122,7 +122,7 @@ export const nodeRoutes: readonly Route[] = [
         valueBytesMax: request.httpContext.limits.valueBytesMax,
         contentTypeBytesMax: Limits.contentTypeBytesMax,
         contextBytesMax: Limits.contextBytesMax,
-        siblingsMax: Limits.siblingsMax,
+        siblingsMax: BucketLimits.siblingsMax,
         ttlMsMax: Limits.ttlMsMax,
         timeoutMsDefault: Limits.timeoutMsDefault,
         timeoutMsMax: Limits.timeoutMsMax,
@@ -131,11 +131,11 @@ export const nodeRoutes: readonly Route[] = [
         responseBytesMax: Limits.responseBytesMax,
         transactionOperationsMax: Limits.transactionOperationsMax,
         transactionBytesMax: transactionBytesMax(request.httpContext.limits.valueBytesMax),
-        transactionResponseBytesMax: Limits.transactionResponseBytesMax,
+        transactionResponseBytesMax: BucketLimits.transactionResponseBytesMax,
         listLimitDefault: Limits.listLimitDefault,
         listLimitMax: Limits.listLimitMax,
-        bucketsMax: Limits.bucketsMax,
-        bucketNameBytesMax: Limits.bucketNameBytesMax,
+        bucketsMax: ClusterLimits.bucketsMax,
+        bucketNameBytesMax: ClusterLimits.bucketNameBytesMax,
       }),
   },
 ]

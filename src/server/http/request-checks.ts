@@ -1,6 +1,6 @@
 /** The checks that every request passes on both paths, except health checks and scrapes. */
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { ConnectionLimits } from '../../config.ts'
 import { checkUnknownFields } from './field-checks.ts'
 import { badHost } from './host-list.ts'
 import type { HttpRequest } from './http-request.ts'
@@ -23,8 +23,11 @@ function isFromOtherOrigin({ fetchSite, origin, host }: RequestFields): boolean 
  */
 export function checkRequest(request: HttpRequest): void {
   const { fields, target } = request
-  if (target.length > Limits.targetCharactersMax) {
-    throw new SunwiseError('URI_TOO_LONG', `The request target is longer than ${Limits.targetCharactersMax} characters`)
+  if (target.length > ConnectionLimits.targetCharactersMax) {
+    throw new SunwiseError(
+      'URI_TOO_LONG',
+      `The request target is longer than ${ConnectionLimits.targetCharactersMax} characters`,
+    )
   }
   if (!target.startsWith('/')) {
     throw new SunwiseError('BAD_REQUEST', 'The request target is not a path; this server is not a proxy')

@@ -7,7 +7,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { quote } from '../../base/suggestion.ts'
 import { bucketNameRule, isBucketName } from '../../cluster/names.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits, Limits } from '../../config.ts'
 import { decodeBase64Url } from './base64.ts'
 
 /** Error: a `%` without two hexadecimal digits after it. */
@@ -111,7 +111,7 @@ export class KeyDecoder {
 export function bucketNameOf(segment: string): string {
   let name = segment
   if (segment.includes('%')) {
-    const scratch = new Uint8Array(Limits.bucketNameBytesMax + 1)
+    const scratch = new Uint8Array(ClusterLimits.bucketNameBytesMax + 1)
     const bytes = decodePercent(segment, 0, segment.length, scratch)
     name = bytes < 0 ? '' : Buffer.from(scratch.subarray(0, bytes)).toString('latin1')
   }

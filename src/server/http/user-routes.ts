@@ -12,7 +12,7 @@ import {
   type UserChange,
   type UserChangeResult,
 } from '../../cluster/topology/users.ts'
-import { Limits } from '../../config.ts'
+import { ClusterLimits, ConnectionLimits } from '../../config.ts'
 import { Caller } from '../auth/caller.ts'
 import { hashPassword, isPasswordHash, withoutSessionSecret, withSessionSecret } from '../auth/passwords.ts'
 import { createToken } from '../auth/tokens.ts'
@@ -32,15 +32,15 @@ const userMembers = {
     type: ['array', 'null'],
     items: { ...text, description: bucketNameRule },
     minItems: 1,
-    maxItems: Limits.userBucketsMax,
-    description: `a list of 1 to ${Limits.userBucketsMax} bucket names, or null for all buckets`,
+    maxItems: ClusterLimits.userBucketsMax,
+    description: `a list of 1 to ${ClusterLimits.userBucketsMax} bucket names, or null for all buckets`,
   },
 }
 const tokenMembers = { id: text, user: text, description: { type: ['string', 'null'] }, createdAtMs: integer }
 const password = {
   ...text,
   writeOnly: true,
-  description: `a text of at least ${Limits.passwordCharactersMin} characters`,
+  description: `a text of at least ${ConnectionLimits.passwordCharactersMin} characters`,
 }
 const unconfirmed = {
   ...listOf(text),

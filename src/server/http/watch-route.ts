@@ -5,7 +5,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
-import { Limits } from '../../config.ts'
+import { ThreadLimits } from '../../config.ts'
 import type { ReadResponse } from '../../replication/requests.ts'
 import type { WatchConsumer, WatcherEvent } from '../../replication/watch/watcher.ts'
 import type { Watch } from '../../replication/watch/watchers.ts'
@@ -134,7 +134,7 @@ class WatchStream implements WatchConsumer, ResponseSource {
 
   /** The comment shows clients and proxies that the stream lives. Sending it also checks the credentials. */
   tick(silentMs: number): void {
-    if (silentMs >= Limits.watchHeartbeatMs && !this.#isSending && !this.#isEnded) this.#send(heartbeat)
+    if (silentMs >= ThreadLimits.watchHeartbeatMs && !this.#isSending && !this.#isEnded) this.#send(heartbeat)
   }
 
   get #user(): string {

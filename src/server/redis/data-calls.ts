@@ -10,7 +10,7 @@
  */
 
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { Limits, RedisLimits } from '../../config.ts'
 import { settled } from '../../os/settled.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { DataCommand } from '../../redis/command.ts'
@@ -188,7 +188,7 @@ async function fetch(
     const response = await settled<ReadResponse>((done) => router.get(bucket, bytesOf(key), storedForm, done))
     contents.set(key, contentIn(response))
     bytes += response.values[0]?.value.length ?? 0
-    if (bytes > Limits.redisReplyBytesMax) throw replyTooLarge
+    if (bytes > RedisLimits.replyBytesMax) throw replyTooLarge
   })
   return contents
 }

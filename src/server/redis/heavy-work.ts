@@ -2,14 +2,14 @@
  * Lets the heavy commands of one thread take turns.
  *
  * The work of a command is known only when it runs. So it first runs with a small limit
- * (`Limits.redisLightWorkUnitsMax`). If that is too little, it has changed nothing, and waits here
+ * (`RedisLimits.lightWorkUnitsMax`). If that is too little, it has changed nothing, and waits here
  * to run again with the full limit. Each user has one heavy command in progress. So however many a
  * user sends, the queue of a shard or a leader holds only one from each thread, and other requests
  * pass.
  */
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { RedisLimits } from '../../config.ts'
 import { WorkMeter } from '../../redis/work.ts'
 import type { ClientSignal } from '../../replication/requests.ts'
 import { FairQueue } from '../fair-queue.ts'
@@ -50,7 +50,7 @@ export class HeavyWork {
 
   /** Runs a function without side effects: at once if it is light, and else again in its turn. */
   compute<Result>(client: Sender, compute: (work: WorkMeter) => Result): Result | Promise<Result> {
-    const light = new WorkMeter(Limits.redisLightWorkUnitsMax)
+    const light = new WorkMeter(RedisLimits.lightWorkUnitsMax)
     try {
       return compute(light)
     } catch (thrown) {

@@ -10,7 +10,7 @@
  * responds with the key. Starting the partition again would never end if it has more keys than fit into a reply.
  */
 import { randomInt } from 'node:crypto'
-import { Limits } from '../../config.ts'
+import { Limits, RedisLimits } from '../../config.ts'
 import { settled } from '../../os/settled.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { CursorPosition } from '../../replication/cursor.ts'
@@ -26,7 +26,7 @@ type Entry = { readonly database: number; readonly after: string }
 export class ScanCursors {
   readonly #broadcasts: Broadcasts
   readonly #entries = new UserCache<number, Entry>(
-    Limits.redisCursorsBytesMax,
+    RedisLimits.cursorsBytesMax,
     ({ after }) => entryBytes + after.length,
   )
 

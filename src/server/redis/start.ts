@@ -1,5 +1,5 @@
 /** The Redis protocol as a row of protocols.ts: a `Listener` whose connections speak RESP (connection.ts). */
-import { Limits } from '../../config.ts'
+import { ThreadLimits } from '../../config.ts'
 import { Listener } from '../listener.ts'
 import type { ProtocolServer, Services } from '../services.ts'
 import { SharedBudget } from '../shared-budget.ts'
@@ -39,7 +39,7 @@ export function createServer(services: Services): ProtocolServer {
     scanCursors: new ScanCursors(services.broadcasts),
     keyEstimates: new KeyEstimates(services),
     heavyWork: new HeavyWork(),
-    publishing: new SharedBudget(Limits.broadcastQueueBytesMax),
+    publishing: new SharedBudget(ThreadLimits.broadcastQueueBytesMax),
     commands,
   }
   return listener

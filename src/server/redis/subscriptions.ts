@@ -11,12 +11,15 @@
  */
 import { ByteWriter, copyOf } from '../../base/bytes.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
-import { Limits } from '../../config.ts'
+import { RedisLimits } from '../../config.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import { matchesGlob } from '../../redis/glob.ts'
 import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../redis/reply.ts'
 import { BroadcastKind, type Broadcasts, type Parts } from '../broadcasts.ts'
 import { SharedBudget } from '../shared-budget.ts'
+
+/** PSUBSCRIBE fails if the patterns of a thread could need more comparisons of bytes for one message. */
+const channelComparisonsMax = 8_000_000
 
 export const Kind = { channel: 0, pattern: 1, shardChannel: 2 } as const
 export type Kind = (typeof Kind)[keyof typeof Kind]
@@ -50,9 +53,9 @@ export class Subscriptions {
   /** The subscribers by kind, then by channel or pattern. */
   readonly #subscribers = Object.values(Kind).map(() => new Map<string, Set<Subscriber>>())
   readonly #held = new Map<Subscriber, Held>()
-  readonly #memory = new SharedBudget(Limits.redisSubscriptionBytesAllMax)
+  readonly #memory = new SharedBudget(RedisLimits.subscriptionBytesAllMax)
   /** The budget for the worst-case work of matching one message against all patterns. */
-  readonly #comparisons = new SharedBudget(Limits.redisChannelComparisonsMax)
+  readonly #comparisons = new SharedBudget(channelComparisonsMax)
   /**
    * How many clients of each user have subscribed to a pattern. The pattern counts only once
    * against the user's budget.
@@ -86,7 +89,7 @@ export class Subscriptions {
       if (!held?.names[kind]?.has(name)) bytes += memoryOf(name)
       if (kind === Kind.pattern && !this.#patternUses.has(`${user} ${name}`)) comparisons += comparisonsOf(name)
     }
-    if ((held?.bytes ?? 0) + bytes > Limits.redisSubscriptionBytesMax)
+    if ((held?.bytes ?? 0) + bytes > RedisLimits.subscriptionBytesMax)
       throw new Refusal('ERR this connection has too many subscriptions; unsubscribe from some')
     if (!this.#memory.fits(user, bytes)) throw new Refusal('ERR this node has too many subscriptions; try another node')
     if (comparisons > 0 && !this.#comparisons.fits(user, comparisons))
@@ -214,5 +217,5 @@ function memoryOf(name: string): number {
  */
 function comparisonsOf(name: string): number {
   const afterStar = name.includes('*') ? name.length - name.indexOf('*') - 1 : 0
-  return memoryOf(name) + afterStar * Limits.redisChannelBytesMax
+  return memoryOf(name) + afterStar * RedisLimits.channelBytesMax
 }

@@ -11,7 +11,7 @@
  */
 
 import { otherFormat, SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import type { Disk, DiskFile, Done } from '../../env.ts'
 import { Arena, createArenaMemory } from '../memory/arena.ts'
 import { recordBytesAt, recordHeaderBytes } from '../record.ts'
@@ -128,7 +128,7 @@ export function listSegments(disk: Disk, directory: string): number[] {
  */
 export function segmentsOnDisk(disk: Disk, directory: string, segmentBytes: number): number {
   const last = listSegments(disk, directory).at(-1)
-  return last === undefined ? 0 : Math.min(last + 1, Math.floor(Limits.arenaBytesMax / segmentBytes))
+  return last === undefined ? 0 : Math.min(last + 1, Math.floor(StorageLimits.arenaBytesMax / segmentBytes))
 }
 
 /** Reads a log into an arena of its own, and changes no file. */

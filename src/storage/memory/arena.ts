@@ -14,7 +14,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { equalBytes, noBytes } from '../../base/bytes.ts'
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
 /** The shared memory of one arena; can be posted to any thread. */
@@ -34,17 +34,19 @@ export const slabWordMask = (1 << wordsPerSlabBits) - 1
 
 /** Reserves `segments` segments of `segmentBytes` bytes, a power of two from 4 KiB to 1 GiB. */
 export function createArenaMemory(segmentBytes: number, segments: number): ArenaMemory {
-  assert(segmentBytes >= 4096 && segmentBytes <= Limits.slabBytesMax, 'A segment must have 4 KiB to 1 GiB')
+  assert(segmentBytes >= 4096 && segmentBytes <= StorageLimits.slabBytesMax, 'A segment must have 4 KiB to 1 GiB')
   assert((segmentBytes & (segmentBytes - 1)) === 0, 'The size of a segment must be a power of two')
-  assert(segments * segmentBytes <= Limits.arenaBytesMax, 'An arena must have at most 16 GiB')
+  assert(segments * segmentBytes <= StorageLimits.arenaBytesMax, 'An arena must have at most 16 GiB')
   const slabs = createSlabs(segments * segmentBytes)
   return { segmentBytes, segments, slabs, generations: new SharedArrayBuffer(4 * segments) }
 }
 
-/** Reserves `bytes` of shared memory, in buffers of at most `Limits.slabBytesMax`. */
+/** Reserves `bytes` of shared memory, in buffers of at most `StorageLimits.slabBytesMax`. */
 export function createSlabs(bytes: number): SharedArrayBuffer[] {
-  const slab = (first: number) => new SharedArrayBuffer(Math.min(Limits.slabBytesMax, bytes - first))
-  return Array.from({ length: Math.ceil(bytes / Limits.slabBytesMax) }, (_, index) => slab(index * Limits.slabBytesMax))
+  const slab = (first: number) => new SharedArrayBuffer(Math.min(StorageLimits.slabBytesMax, bytes - first))
+  return Array.from({ length: Math.ceil(bytes / StorageLimits.slabBytesMax) }, (_, index) =>
+    slab(index * StorageLimits.slabBytesMax),
+  )
 }
 
 /** Views of an arena for one thread. */

@@ -25,7 +25,7 @@
  *   and only then are the old chunks cleared and reused.
  */
 import { assert } from '../../base/assert.ts'
-import { Limits } from '../../config.ts'
+import { Limits, StorageLimits } from '../../config.ts'
 import { type Arena, createSlabs } from './arena.ts'
 
 /** The shared memory of one index; can be posted to any thread. */
@@ -41,7 +41,7 @@ export const bucketsPerChunk = 64
 export const entriesPerBucket = 7
 export const probeReachMax = 3
 export const depthBits = 5
-export const chunkSlabBits: number = Math.log2(Limits.slabBytesMax / chunkBytes)
+export const chunkSlabBits: number = Math.log2(StorageLimits.slabBytesMax / chunkBytes)
 export const chunkSlabMask: number = (1 << chunkSlabBits) - 1
 /** At a greater depth, a split would use the bits that select the bucket. */
 const depthMax = 26

@@ -4,7 +4,7 @@
  * are subtracted at once.
  */
 
-import { Limits } from '../../config.ts'
+import { ClusterLimits } from '../../config.ts'
 import { isClientValue, RecordFlag, recordBucket, recordBytesAt } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 
@@ -79,7 +79,8 @@ export class LiveRecords {
     let counts = buckets.get(bucketId)
     if (counts === undefined) {
       // Segments are reused, so the entries of deleted buckets would pile up.
-      if (buckets.size >= 2 * Limits.bucketsMax) for (const [id, old] of buckets) if (old.keys === 0) buckets.delete(id)
+      if (buckets.size >= 2 * ClusterLimits.bucketsMax)
+        for (const [id, old] of buckets) if (old.keys === 0) buckets.delete(id)
       counts = noValues()
       buckets.set(bucketId, counts)
     }

@@ -25,7 +25,7 @@
  */
 
 import { copyWords } from '../../base/bytes.ts'
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import { createSlabs } from './arena.ts'
 
 const waysMax = 8
@@ -92,7 +92,7 @@ export class SharedCache {
     this.#framesU8 = memory.frames.map((slab) => new Uint8Array(slab))
     this.#framesI32 = memory.frames.map((slab) => new Int32Array(slab))
     this.frameBytes = memory.frameBytes
-    this.#framesPerSlab = Limits.slabBytesMax / memory.frameBytes
+    this.#framesPerSlab = StorageLimits.slabBytesMax / memory.frameBytes
     this.u8 = this.#framesU8[0]!
     this.i32 = this.#framesI32[0]!
   }

@@ -10,17 +10,23 @@
  * one is published. It waits in a queue until then, without its values.
  */
 import { assert } from '../../base/assert.ts'
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import { FoundRecord } from '../found-record.ts'
 import { copyWithoutValues } from '../record.ts'
 import type { Arena } from './arena.ts'
 
-const slotsMax = Limits.stagedRecordsMax
+/**
+ * Records that can be staged before they are visible. At the limit, the shard stops reading its
+ * ring buffers.
+ */
+const stagedRecordsMax = 1 << 15
+
+const slotsMax = stagedRecordsMax
 const buckets = 1 << 15
 /** Entries kept as a reserve: see `isNearlyFull`. */
 const slotsKept = 1024
 /** Size of the queue of replaced table records at which new commands must wait. */
-const hiddenWordsMax = Limits.openGroupBytesMax / 4
+const hiddenWordsMax = StorageLimits.openGroupBytesMax / 4
 
 /** Position of an index entry, as the last search found it. */
 export type IndexPosition = { readonly foundSlab: number; readonly foundWord: number }

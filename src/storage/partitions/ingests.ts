@@ -27,7 +27,7 @@
  */
 import { ByteWriter, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { RepairLimits } from '../../config.ts'
 import type { Done } from '../../env.ts'
 import type { DotSet } from '../../versions/dot-set.ts'
 import { encodeTimes } from '../log/log-control.ts'
@@ -36,6 +36,12 @@ import { EntryReader } from '../page-entries.ts'
 import type { Chunk, SeenWrites } from '../tables/ingest.ts'
 import type { PreparedFlush } from '../tables/tables.ts'
 import type { PartitionedStore, ShardPartitions } from './shard-partitions.ts'
+
+/** Size of a received table: this share of a shard's memory, at most `ingestBytesMax`. */
+const ingestShare = 1 / 64
+const ingestBytesMax = 16 * 1024 * 1024
+/** Keys of a received table that are merged at a time, because the replica holds them already. */
+const transferMergesMax = 256
 
 /** The part of the store that this class uses. */
 export type IngestingStore = PartitionedStore & {
@@ -119,7 +125,7 @@ export class Ingests {
    */
   add(id: number, index: number, chunk: Omit<Chunk, 'start' | 'end'>, entries: Uint8Array): boolean {
     const { options, partitions } = this.#store
-    const bytesWanted = Math.min(Limits.ingestBytesMax, Math.ceil(Limits.ingestShare * options.budgetBytes))
+    const bytesWanted = Math.min(ingestBytesMax, Math.ceil(ingestShare * options.budgetBytes))
     if (index === 0) this.#begin(id)
     const ingest = this.#ingestAt(id, 'receiving')
     if (index !== ingest.chunks.length) throw interrupted()
@@ -141,7 +147,7 @@ export class Ingests {
     this.discard(id)
     // Evict the oldest ingest. The command that should have ended it may have been lost to a full
     // queue.
-    if (this.#ingests.size >= 2 * Limits.ingestsMax) this.discard(this.#ingests.keys().next().value!)
+    if (this.#ingests.size >= 2 * RepairLimits.ingestsMax) this.discard(this.#ingests.keys().next().value!)
     this.#ingests.set(id, {
       id,
       phase: 'receiving',
@@ -183,8 +189,8 @@ export class Ingests {
     const result = new ByteWriter()
     let chunk: Chunk | undefined
     let count = 0
-    for (const at of unmerged.subarray(0, Limits.transferMergesMax)) {
-      if (result.length >= Limits.transferChunkBytesMax) break
+    for (const at of unmerged.subarray(0, transferMergesMax)) {
+      if (result.length >= RepairLimits.transferChunkBytesMax) break
       if (chunk === undefined || at < chunk.start || at >= chunk.end) {
         const next = chunks.find(({ start, end }) => at >= start && at < end)!
         if (chunk === undefined) result.u32(next.bucketId)
@@ -206,7 +212,7 @@ export class Ingests {
     const ingest = this.#ingests.get(id)
     if (ingest === undefined) return
     this.#ingests.delete(id)
-    if (ingest !== this.#active && this.#spare.length < Limits.ingestsMax) this.#spare.push(ingest.bytes)
+    if (ingest !== this.#active && this.#spare.length < RepairLimits.ingestsMax) this.#spare.push(ingest.bytes)
     this.#usedMs = this.#nowMs
     this.#respond(ingest, interrupted())
   }

@@ -17,7 +17,7 @@
  * without versions, which other replicas treat as absent.
  */
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
-import { hintBucketId, Limits } from '../../config.ts'
+import { hintBucketId, RepairLimits } from '../../config.ts'
 import { treeLeaves } from '../../versions/hash-tree.ts'
 import type { ActorTable } from '../../versions/version-set.ts'
 import type { FoundRecord } from '../found-record.ts'
@@ -104,7 +104,7 @@ export class PartitionPass {
   prepare(): boolean {
     if (this.#hashEnd < hashes) return true
     const leaves = this.#leaves.subarray(this.leavesVisited)
-    this.batch ??= this.#source.tables.leafReads.batchOf(this.partition, leaves, Limits.repairStepBytes)
+    this.batch ??= this.#source.tables.leafReads.batchOf(this.partition, leaves, RepairLimits.repairStepBytes)
     return this.batch.refresh()
   }
 

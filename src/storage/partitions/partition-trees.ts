@@ -14,6 +14,13 @@ import type { StepDone } from '../tables/leaf-reads.ts'
 import { RecordTree } from './record-tree.ts'
 import { type CheckedStore, type FollowedTree, TreeChecker } from './tree-checker.ts'
 
+/**
+ * Share of a shard's memory for the lists of records that will leave hash trees
+ * (storage/partitions/purge-list.ts). A full list omits the records that leave last, and its tree
+ * is rebuilt when they do.
+ */
+const purgeListShare = 1 / 16
+
 /** The part of the store that this class uses. */
 export type TreesStore = CheckedStore & {
   readonly options: { readonly budgetBytes: number }
@@ -92,7 +99,7 @@ export class PartitionTrees {
       for (let each = 0; each < Limits.partitions; each++) this.#records += index.entriesOf(each)
     }
     const own = index.entriesOf(partition) + tables.leafReads.entriesOf(partition)
-    return Limits.purgeListShare * options.budgetBytes * (own / Math.max(1, own, this.#records))
+    return purgeListShare * options.budgetBytes * (own / Math.max(1, own, this.#records))
   }
 
   /**

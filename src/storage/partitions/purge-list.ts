@@ -12,12 +12,14 @@
  * does not depend on the size of the partition.
  */
 import { copyWords } from '../../base/bytes.ts'
-import { Limits } from '../../config.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { counterOf } from '../../versions/version-set.ts'
 import type { PurgeCondition } from '../purgeable.ts'
 import { expiryMsMax, putTagged, tagAt, taggedAt } from '../tables/leaf-entry.ts'
 import { headWords, lengthAt, PurgeQueue } from './purge-queue.ts'
+
+/** Memory that each list may take in any case: about a thousand records, and no more than the tree. */
+export const purgeListBytesMin = 32 * 1024
 
 /** Names the queue of the horizon. No actor has this index. */
 const horizonTag = 0xffff
@@ -31,7 +33,7 @@ export class PurgeList {
   #stable: Stable
   bytes = 0
 
-  /** `bytesMax` returns the current limit. It is only called above `Limits.purgeListBytesMin`. */
+  /** `bytesMax` returns the current limit. It is only called above `purgeListBytesMin`. */
   constructor(stable: Stable, bytesMax: () => number) {
     this.#stable = stable
     this.#bytesMax = bytesMax
@@ -104,8 +106,8 @@ export class PurgeList {
   }
 
   #trim(): void {
-    if (this.bytes <= Limits.purgeListBytesMin) return
-    const bytesMax = Math.max(Limits.purgeListBytesMin, this.#bytesMax())
+    if (this.bytes <= purgeListBytesMin) return
+    const bytesMax = Math.max(purgeListBytesMin, this.#bytesMax())
     while (this.bytes > bytesMax) {
       const longest = this.#queues.values().reduce((a, b) => (b.bytes > a.bytes ? b : a))
       this.bytes -= longest.bytes

@@ -15,7 +15,7 @@
  */
 
 import type { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import type { Disk } from '../../env.ts'
 import { fileSizeOf } from '../files.ts'
 import { ControlWord } from '../shard-memory.ts'
@@ -204,15 +204,19 @@ export function writeDiskState(control: Int32Array, reserve: DiskReserve): void 
  * compaction.
  */
 export function reserveBytesOf(flushBytes: number, memoryBytes: number): number {
-  return Math.min(2 * flushBytes, Math.floor(memoryBytes * Limits.diskReserveMemoryShare), Limits.diskReserveBytesMax)
+  return Math.min(
+    2 * flushBytes,
+    Math.floor(memoryBytes * StorageLimits.diskReserveMemoryShare),
+    StorageLimits.diskReserveBytesMax,
+  )
 }
 
 /** Limits a reserve to a share of the file system. */
 function fitting(reserveBytes: number, totalBytes: number): number {
-  const bytes = Math.min(reserveBytes, totalBytes * Limits.diskReserveDiskShare)
+  const bytes = Math.min(reserveBytes, totalBytes * StorageLimits.diskReserveDiskShare)
   return Math.max(sectorBytes, Math.floor(bytes / sectorBytes) * sectorBytes)
 }
 
 function slackOf(totalBytes: number): number {
-  return Number.isFinite(totalBytes) ? Math.floor(totalBytes * Limits.diskSlackShare) : 0
+  return Number.isFinite(totalBytes) ? Math.floor(totalBytes * StorageLimits.diskSlackShare) : 0
 }

@@ -15,7 +15,7 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import type { Crc32, JobWorld } from '../../env.ts'
 import type { Stable } from '../../versions/stability.ts'
 import { abandon } from '../files.ts'
@@ -273,7 +273,7 @@ export class SegmentScanner {
     this.#show(this.#addresses[0]!)
     const { u8, i32, at } = this
     const bucketId = recordBucket(i32, at)
-    let common = 4 + Limits.storedKeyBytesMax
+    let common = 4 + StorageLimits.storedKeyBytesMax
     for (let position = 0; position < this.#count && common > 0; position++) {
       this.#show(this.#addresses[position]!)
       if (recordBucket(this.i32, this.at) !== bucketId) return 0

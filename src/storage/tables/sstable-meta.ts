@@ -7,7 +7,7 @@
 import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocator.ts'
 import { compareBytes, isSameBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { Limits, StorageLimits } from '../../config.ts'
 import type { Crc32, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { filterLineBytes, mayContain } from './bloom-filter.ts'
@@ -35,7 +35,7 @@ import {
  * Maximum size of a meta in bytes. A table of 16 GiB with only the smallest records would need 8
  * GiB, but no table gets that large.
  */
-const metaBytesMax = Limits.slabBytesMax
+const metaBytesMax = StorageLimits.slabBytesMax
 
 /** Returns a TABLE_CORRUPT error for the table at `path`. */
 export function tableCorrupt(path: string, what: string): SunwiseError {

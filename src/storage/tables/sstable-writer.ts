@@ -11,7 +11,7 @@ import { type BufferAllocator, plainAllocator } from '../../base/buffer-allocato
 import { ByteWriter, copyBytes, copyWords, noBytes, pad4 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import type { Crc32, Disk, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { purgeTimeMs, RecordFlag, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
@@ -75,7 +75,7 @@ export type WrittenTable = Omit<TableStats, 'tableId' | 'retainedTombstones' | '
 const portionBytes = 256 * 1024
 /** Words in one chunk of `#hashes`. */
 const hashWords = 8192
-const sortKeyBytesMax = 4 + Limits.storedKeyBytesMax
+const sortKeyBytesMax = 4 + StorageLimits.storedKeyBytesMax
 
 export class TableWriter {
   readonly #options: TableWriterOptions

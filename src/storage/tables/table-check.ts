@@ -9,7 +9,7 @@ import { compareBytes, copyBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { addTo, type SharedCounter } from '../../base/shared-counter.ts'
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import type { DiskFile, JobWorld } from '../../env.ts'
 import { withFile } from '../files.ts'
 import { RecordFlag, recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
@@ -91,7 +91,7 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
   let tombstones = 0
   let lastPartition = -1
   let lastBucket = -1
-  const lastKey = new Uint8Array(Limits.storedKeyBytesMax)
+  const lastKey = new Uint8Array(StorageLimits.storedKeyBytesMax)
   let lastKeyBytes = 0
   let from = firstPartition
   /** Reports damage in a partition. The check continues with the next one. */

@@ -8,7 +8,7 @@
  *                                memory, for deletes and for compactions
  *   up to `indexBytesReserved`   reserved address space; a start fails if its tables need more
  */
-import { Limits } from '../../config.ts'
+import { StorageLimits } from '../../config.ts'
 import { tableFootBytes, tableHeadBytes } from './sstable.ts'
 import type { TableStats } from './table-manifest.ts'
 
@@ -24,7 +24,7 @@ const advisedGrowth = 1.25
  * refused.
  */
 export function indexBytesMax(budgetBytes: number): number {
-  return Math.max(indexBytesMin, Math.floor(budgetBytes * Limits.tableIndexShare))
+  return Math.max(indexBytesMin, Math.floor(budgetBytes * StorageLimits.tableIndexShare))
 }
 
 /** Returns the address space reserved for table filters and indexes, in bytes. */
@@ -60,6 +60,6 @@ export function liveIndex(tables: Iterable<TableStats>): { readonly bytes: numbe
  * other needs grow hardly faster than its memory, and `advisedGrowth` covers the difference.
  */
 export function memoryMiBFor(indexBytes: number, budgetBytes: number, memoryBytes: number): number {
-  const wantedBytes = (indexBytes * advisedGrowth) / Limits.tableIndexShare
+  const wantedBytes = (indexBytes * advisedGrowth) / StorageLimits.tableIndexShare
   return Math.ceil((memoryBytes * Math.max(1, wantedBytes / budgetBytes)) / MiB)
 }

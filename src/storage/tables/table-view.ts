@@ -24,7 +24,7 @@
 import { assert } from '../../base/assert.ts'
 import { putU16 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { Limits, ThreadLimits } from '../../config.ts'
 import type { Crc32, Disk, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { createSlabs } from '../memory/arena.ts'
@@ -42,7 +42,7 @@ export const pinWords = 32
  * Maximum number of threads that read a shard: all workers, the embedding application's thread, the
  * node thread of a cluster member, and the thread that flushes the shard.
  */
-export const readersMax: number = Limits.shardsMax + 3
+export const readersMax: number = ThreadLimits.shardsMax + 3
 export const flushReader: number = readersMax - 1
 
 /**

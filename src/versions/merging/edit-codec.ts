@@ -15,7 +15,7 @@
  *               | u32 x 2 digest of the key | uint expiresAtMs, modifiedAtMs | uint count x int total
  */
 import { noBytes, pad4, putU32, u32At } from '../../base/bytes.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits } from '../../config.ts'
 import type { Digest } from '../version-set.ts'
 import {
   type Edited,
@@ -108,7 +108,7 @@ export function decodeEdits(operand: Uint8Array): EditOperand | undefined {
   const recordBytes = reader.u32()
   const record = recordBytes === 0 ? noBytes : reader.view(recordBytes)
   const writes: EditWrite[] = []
-  while (reader.remaining > 0 && !reader.failed && writes.length < Limits.editsPerRoundMax)
+  while (reader.remaining > 0 && !reader.failed && writes.length < BucketLimits.editsPerRoundMax)
     writes.push(readWrite(reader))
   return reader.failed || reader.remaining > 0 || writes.length === 0
     ? undefined

@@ -2,7 +2,7 @@
  * Applies edits to the state of a key, on the replica that gives them their dots. An edit that is
  * refused changes nothing.
  */
-import { Limits } from '../../config.ts'
+import { BucketLimits } from '../../config.ts'
 import { counterOf } from '../counter.ts'
 import {
   addsFields,
@@ -127,7 +127,7 @@ export class StateEditor {
     let keptBytes = this.#recentWritesBytes
     for (const each of state.recentWrites) if (isConfirmed(each)) keptBytes -= recentWriteBytes(each)
     // The limit is for clients. A receiver stops numbering its rounds by itself, at a higher one.
-    if (writes[0]!.writer !== 0 && keptBytes >= Limits.recentWritesBytesMax) return ['TOO_MANY_WRITERS']
+    if (writes[0]!.writer !== 0 && keptBytes >= BucketLimits.recentWritesBytesMax) return ['TOO_MANY_WRITERS']
 
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }
     const amounts = new Map<string, Tally>()
@@ -187,7 +187,7 @@ export class StateEditor {
       if (edit.needsSafeTotals ? magnitude > safeMax : magnitude > totalMax && !isReturning) return 'INTEGER_OVERFLOW'
     }
     // A value that has grown beyond the limit by merges may shrink, and a backup may restore it.
-    const bytesMax = clears ? Limits.mergingPutBytesMax + fieldBytes : Limits.mergingValueBytesMax
+    const bytesMax = clears ? BucketLimits.mergingPutBytesMax + fieldBytes : BucketLimits.mergingValueBytesMax
     const isTooLarge = bytes > Math.min(bytesMax, this.#options.valueBytesMax + fieldBytes)
     return isTooLarge && bytes > this.#bytes ? 'VALUE_TOO_LARGE' : undefined
   }

@@ -26,7 +26,7 @@ import {
 /** A duplicate that has all edits of its write must be the one that counts, because it may be acknowledged. */
 export const compareDuplicates = (a: Duplicate, b: Duplicate): number => b.edits - a.edits || compareEditDots(a, b)
 
-/** Returns what a write counts against `Limits.recentWritesBytesMax`, which is about its stored size. */
+/** Returns what a write counts against `BucketLimits.recentWritesBytesMax`, which is about its stored size. */
 export function recentWriteBytes({ duplicates }: RecentWrite): number {
   let bytes = 16
   for (const { amounts } of duplicates) {

@@ -2,7 +2,7 @@
  * The stored form of a state (state.ts): the value of a version with `mergingContentType`. varint.ts has
  * the forms of numbers and texts. A `list` is a `uint` count and its items. Version 2:
  *
- *     u8 version | u8 1: no field has a value, 2: the writes exceed `Limits.hedgedWritesBytesMax`
+ *     u8 version | u8 1: no field has a value, 2: the writes exceed `BucketLimits.hedgedWritesBytesMax`
  *     uint stampUs, expiry.atMs, expiry.stampUs, createdAtMs, expiredAtMs
  *     list of actors   u64 id, uint counter
  *     list of dots     the writes that have set the expiry
@@ -17,7 +17,7 @@
  *     watermark        uint how much lower `upTo` is than the subtotal's counter, tally, uint atMs
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits } from '../../config.ts'
 import { mergingContentType } from '../content-types.ts'
 import type { Version } from '../version-set.ts'
 import { joinStates } from './join.ts'
@@ -119,7 +119,7 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
     }
   }
   const bytes = pooledCopyOf(writer.written)
-  if (bytes.length - writesStart > Limits.hedgedWritesBytesMax) bytes[1]! |= Flag.hasTooManyWrites
+  if (bytes.length - writesStart > BucketLimits.hedgedWritesBytesMax) bytes[1]! |= Flag.hasTooManyWrites
   return bytes
 }
 
@@ -290,5 +290,5 @@ export function stateOf({ versions }: Siblings, nowMs: number): MergingState | u
 export const isEmptyState = ({ contentType, value }: Version): boolean =>
   contentType === mergingContentType && (value[1]! & Flag.isEmpty) !== 0
 
-/** Whether the recent writes of a version exceed `Limits.hedgedWritesBytesMax`. */
+/** Whether the recent writes of a version exceed `BucketLimits.hedgedWritesBytesMax`. */
 export const hasTooManyWrites = ({ value }: Version): boolean => (value[1]! & Flag.hasTooManyWrites) !== 0

@@ -15,7 +15,7 @@
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits, Limits } from '../../config.ts'
 import { type Ballot, readBallot, writeBallot } from '../ballot.ts'
 import { DigestSum, digestText, metadataHeadBytes } from '../version-set.ts'
 
@@ -73,7 +73,7 @@ const writer = new ByteWriter()
 /** Returns until when a writer's responses must be kept, in milliseconds since 1970. */
 export function neededUntilMs({ isKeyed, timeMs }: WriterResponses): number {
   // Keep responses for twice the retry period, to allow for clocks that differ.
-  return timeMs + (isKeyed ? Limits.idempotencyMs : 2 * Limits.repeatMsMax)
+  return timeMs + (isKeyed ? BucketLimits.idempotencyMs : 2 * Limits.repeatMsMax)
 }
 
 /** Returns the size of encoded key metadata. */

@@ -15,7 +15,7 @@
  */
 import { putU16, putU32, putU64, u16At, u32At, u64At } from '../../base/bytes.ts'
 import type { ErrorCode } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits, Limits } from '../../config.ts'
 import { metadataHeadBytes } from '../version-set.ts'
 import {
   type KeyMetadata,
@@ -82,9 +82,9 @@ export function withoutExcessResponses(metadata: KeyMetadata, active: ReadonlySe
   let olderBytes = 0
   for (let index = replyCache.length - 1; index >= 0; index--) {
     const bytes = writerBytes(replyCache[index]!)
-    if (replyCache.length - index <= Limits.recentWritersMax) recentBytes += bytes
+    if (replyCache.length - index <= BucketLimits.recentWritersMax) recentBytes += bytes
     else olderBytes += bytes
-    if (recentBytes > Limits.recentResponsesBytesMax || olderBytes > Limits.olderResponsesBytesMax) {
+    if (recentBytes > BucketLimits.recentResponsesBytesMax || olderBytes > BucketLimits.olderResponsesBytesMax) {
       return without(metadata, ({ id, isKeyed }, at) => at <= index && !isKeyed && !active.has(id))
     }
   }
@@ -115,10 +115,10 @@ export function withResponse(metadata: KeyMetadata, writer: Writer, response: Ui
   const known = metadata.replyCache.find((each) => each.id === id)
   const openFrom = Math.max(Math.min(writer.openFrom, sequence), known?.openFrom ?? 0)
   const responses = known?.responses.filter((each) => each.sequence >= openFrom) ?? []
-  const fits = isKeyed || response.length <= Limits.storedResponseBytesMax
+  const fits = isKeyed || response.length <= BucketLimits.storedResponseBytesMax
   responses.push({ sequence, response: fits ? response : notStored })
   const own = { id, isKeyed, openFrom, timeMs: Math.max(writer.timeMs, known?.timeMs ?? 0), responses }
-  if (!isKeyed && writerBytes(own) > Limits.recentResponsesBytesMax) return 'OVERLOADED'
+  if (!isKeyed && writerBytes(own) > BucketLimits.recentResponsesBytesMax) return 'OVERLOADED'
   // The writers stay in the order of their last requests.
   const replyCache = metadata.replyCache.filter((each) => each !== known)
   replyCache.push(own)
@@ -165,7 +165,7 @@ function copyOtherWriters({ u8, start, length }: Bytes, change: NextChange, into
   for (let at = start + metadataHeadBytes, next = at, writers = 2; at < start + length; at = next, writers++) {
     next = endOfWriter(u8, at, start + length)
     const timeMs = u64At(u8, at + WriterAt.timeMs)
-    if (next < 0 || u8[at + WriterAt.isKeyed] !== 0 || timeMs > timeMsMax || writers > Limits.recentWritersMax)
+    if (next < 0 || u8[at + WriterAt.isKeyed] !== 0 || timeMs > timeMsMax || writers > BucketLimits.recentWritersMax)
       return -1
     if (timeMs + keptMs < change.nowMs) {
       if (timeMs > found.forgottenMs) found.forgottenMs = timeMs

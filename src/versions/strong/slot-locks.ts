@@ -2,12 +2,17 @@
  * A **slot lock** makes the other requests for a slot wait, while a node reads keys, computes, and
  * writes them on condition of their ETags. The lock only keeps that condition from failing. Safety
  * never depends on the lock, so it is neither stored nor replicated, and it expires after
- * `Limits.slotLockMs`.
+ * `BucketLimits.slotLockMs`.
  *
  * Requests wait in the order of their arrival, including requests that want the lock next. The
  * table of locks lives where requests are ordered: in a leader, and in the shard of a single node.
  */
-import { Limits } from '../../config.ts'
+import { BucketLimits, Limits } from '../../config.ts'
+
+/**
+ * Locked slots of one leader or shard. Further requests run without the lock that they ask for.
+ */
+export const slotLocksMax = 4_096
 
 /**
  * A request's use of the slot lock with this id. With `ends`, the request is the last to run under
@@ -52,8 +57,8 @@ export class SlotLocks<Request> {
   admits(key: number, slotLock: SlotLock | undefined, nowMs: number): boolean {
     const slot = this.#slots.get(key)
     if (slot === undefined) {
-      if (slotLock?.ends === false && this.#slots.size < Limits.slotLocksMax) {
-        this.#slots.set(key, { holder: slotLock.id, untilMs: nowMs + Limits.slotLockMs, waiters: [] })
+      if (slotLock?.ends === false && this.#slots.size < slotLocksMax) {
+        this.#slots.set(key, { holder: slotLock.id, untilMs: nowMs + BucketLimits.slotLockMs, waiters: [] })
       }
       return true
     }
@@ -78,7 +83,7 @@ export class SlotLocks<Request> {
       const { request, slotLock, deadlineMs } = slot.waiters.shift()!
       if (slotLock?.ends === false && deadlineMs > nowMs) {
         slot.holder = slotLock.id
-        slot.untilMs = nowMs + Limits.slotLockMs
+        slot.untilMs = nowMs + BucketLimits.slotLockMs
         this.#free.delete(key)
       } else if (slot.waiters.length === 0) this.#end(key, slot)
       return request

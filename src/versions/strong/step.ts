@@ -9,7 +9,7 @@
  */
 import { keyText } from '../../base/bytes.ts'
 import type { ErrorCode } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
+import { BucketLimits, RedisLimits } from '../../config.ts'
 import { type Ballot, compareBallots, termOfStamp } from '../ballot.ts'
 import { type Condition, type Content, MutationKinds } from '../mutation.ts'
 import type { VersionSet } from '../version-set.ts'
@@ -109,7 +109,8 @@ export function runStep(input: StepInput, requests: readonly StepRequest[]): Ste
   for (const request of requests) {
     // Keep the step short: the shard serves no other request meanwhile, and a leader whose step
     // takes too long ends its term.
-    if (responseBytes > Limits.transactionResponseBytesMax || step.workUnits > Limits.redisLightWorkUnitsMax) break
+    if (responseBytes > BucketLimits.transactionResponseBytesMax || step.workUnits > RedisLimits.lightWorkUnitsMax)
+      break
     const response = step.run(request, responses.length === 0)
     if (response === undefined) break
     responses.push(response)
@@ -276,7 +277,11 @@ class Step {
       const metadata = this.#set(entry, content, applied)
       const returned = kind.returnsValue && content
       // The first value is exempt from the limit, so that any single value can be read.
-      if (returned && returnedBytes > 0 && returnedBytes + returned.value.length > Limits.transactionResponseBytesMax) {
+      if (
+        returned &&
+        returnedBytes > 0 &&
+        returnedBytes + returned.value.length > BucketLimits.transactionResponseBytesMax
+      ) {
         return failure('RESPONSE_LIMIT', index, entry.state)
       }
       returnedBytes += returned?.value.length ?? 0

@@ -11,7 +11,7 @@ import { ResultFlag } from '../../../src/batch/result.ts'
 import { StepKind } from '../../../src/buckets/strong/apply.ts'
 import { recordKeyOf } from '../../../src/buckets/strong/idempotency.ts'
 import { partitionOfKey, partitionOfSlot, shardOfPartition } from '../../../src/cluster/slots.ts'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits, Limits } from '../../../src/config.ts'
 import type {
   TransactionResponse,
   TransactOperation,
@@ -275,7 +275,7 @@ test('Steps: an idempotency record lasts its time, wherever it is, and whatever 
     if (end === 'reshard') run.reshard()
     else run.flush(a, run.recordKeyOf('once'))
     run.cutPower()
-    run.clock.advance(Limits.idempotencyMs - Limits.expiryGraceMs - 60_000)
+    run.clock.advance(BucketLimits.idempotencyMs - Limits.expiryGraceMs - 60_000)
     run.idle(20_000)
     assert.deepEqual([run.write(a, '1', once), run.write(b, '1', once)], [etag, 'IDEMPOTENCY_KEY_REUSED'], end)
     assert.equal(run.values(a, b), '- -')
@@ -297,9 +297,9 @@ test('Steps: idempotency records count as no keys, and leave the tables after th
   )
   const records = texts.map((text) => run.recordKeyOf(text))
   run.flush(...records)
-  run.idle(Limits.idempotencyMs - 20_000)
+  run.idle(BucketLimits.idempotencyMs - 20_000)
   assert.ok(records.every((key) => run.isInTables(key)))
-  run.idle(Limits.idempotencyMs)
+  run.idle(BucketLimits.idempotencyMs)
   assert.ok(!records.some((key) => run.isInTables(key)))
 })
 

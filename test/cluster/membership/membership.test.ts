@@ -5,10 +5,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Membership, membershipDefaults } from '../../../src/cluster/membership/membership.ts'
+import { Membership, membershipDefaults, membersKnownMax } from '../../../src/cluster/membership/membership.ts'
 import { decodeMessage, encodeMessage, headBytesMax } from '../../../src/cluster/membership/messages.ts'
 import { suspicionMs } from '../../../src/cluster/membership/suspicion.ts'
-import { Limits } from '../../../src/config.ts'
 import { scale } from '../../tier.ts'
 import { MembershipSim } from './membership-sim.ts'
 
@@ -222,7 +221,7 @@ test('Membership: 100,000 forged nodes do not exceed the limit of known members'
     })
     membership.receive('c:1', encodeMessage({ type: 'state', wantsResponse: false, sender, updates }), first)
   }
-  assert.equal(membership.members.length, Limits.membersKnownMax)
+  assert.equal(membership.members.length, membersKnownMax)
 })
 
 test('Membership: each ping to a suspected member tells it about the suspicion', () => {

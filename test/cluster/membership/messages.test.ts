@@ -8,7 +8,7 @@ import {
   type MembershipMessage,
   updateBytes,
 } from '../../../src/cluster/membership/messages.ts'
-import { Limits } from '../../../src/config.ts'
+import { ClusterLimits } from '../../../src/config.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
@@ -55,7 +55,7 @@ test('Membership messages: encoding round-trips and stays within the calculated 
 })
 
 test('Membership messages: the calculated sizes are those of the largest head and update', () => {
-  const [id, address, most] = ['f'.repeat(16), 'a'.repeat(Limits.memberAddressBytesMax), 0xffff_ffff]
+  const [id, address, most] = ['f'.repeat(16), 'a'.repeat(ClusterLimits.memberAddressBytesMax), 0xffff_ffff]
   const update = { nodeId: id, state: 'suspect', incarnation: most, from: id, address } as const
   const updates = new Array(100).fill(update)
   const bytes = encodeMessage({ type: 'pingRequest', sender: id, sequence: most, target: id, address, updates })

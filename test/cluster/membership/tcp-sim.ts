@@ -10,8 +10,9 @@
  * Not modelled: CPU time, bandwidth, fast retransmit, and messages of several segments.
  */
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Limits } from '../../../src/config.ts'
+import { PeerLimits } from '../../../src/config.ts'
 import type { Priority } from '../../../src/env.ts'
+import { peerProbeConnectionsInMax, peerProbeConnectionsOutMax } from '../../../src/transport/peer-transport.ts'
 import { StallTimeout } from '../../../src/transport/stall-timeout.ts'
 import { EventQueue } from '../../sim/cluster/event-queue.ts'
 
@@ -87,7 +88,7 @@ export class TcpSim {
     const connections = client.outgoing[priority]
     let connection = connections.get(address)
     if (connection?.isClosed === false && connection.waitsSinceMs !== undefined) {
-      const limitMs = priority === 'probe' ? connection.stallTimeout.delayMs : Limits.peerDeadMs
+      const limitMs = priority === 'probe' ? connection.stallTimeout.delayMs : PeerLimits.deadMs
       if (nowMs - connection.waitsSinceMs > limitMs) {
         connection.stallTimeout.grow()
         close(connection)
@@ -97,7 +98,7 @@ export class TcpSim {
     connection.usedMs = nowMs
     connections.delete(address)
     connections.set(address, connection)
-    if (priority === 'probe' && connections.size > Limits.peerProbeConnectionsOutMax) {
+    if (priority === 'probe' && connections.size > peerProbeConnectionsOutMax) {
       const [oldest] = connections.values()
       connections.delete(oldest!.address)
       close(oldest!)
@@ -111,8 +112,8 @@ export class TcpSim {
     const { nowMs } = this.events
     for (const connection of host.outgoing.probe.values()) {
       const { isClosed, queue, usedMs, waitsSinceMs = nowMs } = connection
-      const waitMsMax = queue === undefined ? Limits.peerDeadMs : Limits.peerHandshakeMs
-      if (!isClosed && (nowMs - usedMs > Limits.peerProbeIdleMs || nowMs - waitsSinceMs > waitMsMax)) close(connection)
+      const waitMsMax = queue === undefined ? PeerLimits.deadMs : PeerLimits.handshakeMs
+      if (!isClosed && (nowMs - usedMs > PeerLimits.probeIdleMs || nowMs - waitsSinceMs > waitMsMax)) close(connection)
     }
   }
 
@@ -210,7 +211,7 @@ function touch(connection: Connection): void {
   const { incoming } = connection.server!
   incoming.delete(connection)
   incoming.add(connection)
-  if (incoming.size > Limits.peerProbeConnectionsInMax) close(incoming.values().next().value!)
+  if (incoming.size > peerProbeConnectionsInMax) close(incoming.values().next().value!)
 }
 
 function close(connection: Connection): void {

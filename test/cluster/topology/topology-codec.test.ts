@@ -22,7 +22,7 @@ import {
 } from '../../../src/cluster/topology/topology-codec.ts'
 import { bucketShape, memberShape } from '../../../src/cluster/topology/topology-shapes.ts'
 import { changeMembers, changeReplicationFactor, finish } from '../../../src/cluster/topology/transitions.ts'
-import { Limits } from '../../../src/config.ts'
+import { ClusterLimits, Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 import { scale } from '../../tier.ts'
 import { putBucket } from './bucket-changes.ts'
@@ -93,37 +93,37 @@ test('Topology codec: one declared field of a bucket is checked, compared, encod
 test('Topology codec: the longest lists and texts fit the limits of the codec', () => {
   const base = { ...created(2), replicationFactor: 1 }
   const longest = {
-    name: 'n'.repeat(Limits.memberNameBytesMax),
-    address: 'a'.repeat(Limits.memberAddressBytesMax),
-    site: 's'.repeat(Limits.siteNameBytesMax),
-    zone: 'z'.repeat(Limits.zoneBytesMax),
+    name: 'n'.repeat(ClusterLimits.memberNameBytesMax),
+    address: 'a'.repeat(ClusterLimits.memberAddressBytesMax),
+    site: 's'.repeat(ClusterLimits.siteNameBytesMax),
+    zone: 'z'.repeat(ClusterLimits.zoneBytesMax),
   }
   const nodeOf = (node: number) => ({ ...longest, nodeId: idOf(node), weight: 0.01, acceptor: idOf(node) })
-  const members = Array.from({ length: Limits.clusterMembersMax }, (_, node) => ({
+  const members = Array.from({ length: ClusterLimits.clusterMembersMax }, (_, node) => ({
     ...nodeOf(node),
     joinedAt: 1,
     state: 'normal' as const,
     replaces: undefined,
   }))
   const limits = { durability: 'interval', ttlMs: Limits.ttlMsMax, valueBytesMax: Limits.valueBytesMax } as const
-  const buckets = Array.from({ length: Limits.bucketsMax }, (_, index) => {
-    const name = index === 0 ? 'default' : String(index).padEnd(Limits.bucketNameBytesMax, 'b')
+  const buckets = Array.from({ length: ClusterLimits.bucketsMax }, (_, index) => {
+    const name = index === 0 ? 'default' : String(index).padEnd(ClusterLimits.bucketNameBytesMax, 'b')
     return { ...base.buckets[0]!, ...limits, id: index + 1, name }
   })
-  const waiting = Array.from({ length: Limits.waitingNodesMax }, (_, node) => {
+  const waiting = Array.from({ length: ClusterLimits.waitingNodesMax }, (_, node) => {
     return { ...nodeOf(members.length + node), replaces: idOf(node) }
   })
-  const changes = Array(Limits.topologyChangesMax).fill(idOf(0))
-  const users = Array.from({ length: Limits.usersMax }, (_, index) => ({
-    name: String(index).padStart(Limits.userNameBytesMax, '0'),
+  const changes = Array(ClusterLimits.topologyChangesMax).fill(idOf(0))
+  const users = Array.from({ length: ClusterLimits.usersMax }, (_, index) => ({
+    name: String(index).padStart(ClusterLimits.userNameBytesMax, '0'),
     role: index === 0 ? ('admin' as const) : ('monitor' as const),
-    buckets: index === 0 ? undefined : buckets.slice(-Limits.userBucketsMax).map(({ name }) => name),
+    buckets: index === 0 ? undefined : buckets.slice(-ClusterLimits.userBucketsMax).map(({ name }) => name),
     passwordHash: 'h'.repeat(160),
   }))
-  const tokens = Array.from({ length: Limits.tokensMax }, (_, index) => ({
+  const tokens = Array.from({ length: ClusterLimits.tokensMax }, (_, index) => ({
     id: idOf(index),
     user: users[0]!.name,
-    description: 'd'.repeat(Limits.tokenDescriptionBytesMax),
+    description: 'd'.repeat(ClusterLimits.tokenDescriptionBytesMax),
     createdAtMs: Number.MAX_SAFE_INTEGER,
     hash: 'h'.repeat(64),
   }))
@@ -140,8 +140,8 @@ test('Topology codec: the longest lists and texts fit the limits of the codec', 
   }
   const bytes = encodeTopology(topology)
   assert.deepEqual(decodeTopology(bytes), topology)
-  const largest = bytes.length + Limits.partitionsMax * (12 + 4 * Limits.replicasInAllSitesMax)
-  assert.ok(largest < Limits.topologyBytesMax, `The largest topology takes ${largest} bytes`)
+  const largest = bytes.length + ClusterLimits.partitionsMax * (12 + 4 * ClusterLimits.replicasInAllSitesMax)
+  assert.ok(largest < ClusterLimits.topologyBytesMax, `The largest topology takes ${largest} bytes`)
 })
 
 test('Topology codec: topologies and deltas survive encoding and decoding (slow)', (t) => {

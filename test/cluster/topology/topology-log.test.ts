@@ -6,11 +6,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { topologyChangesPendingMax } from '../../../src/cluster/topology/proposals.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
-import { forcedEpochJump, TopologyLog } from '../../../src/cluster/topology/topology-log.ts'
+import { forcedEpochJump, TopologyLog, topologyHistoryMax } from '../../../src/cluster/topology/topology-log.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
-import { Limits } from '../../../src/config.ts'
 import { scale, seed } from '../../tier.ts'
 import { putBucket } from './bucket-changes.ts'
 import {
@@ -306,7 +306,7 @@ test('TopologyLog: a lagging node receives a delta or the whole topology, whiche
   }
   for (const [count, type] of [
     [1, 'delta'],
-    [Limits.topologyHistoryMax + 10, 'whole'],
+    [topologyHistoryMax + 10, 'whole'],
   ] as const) {
     sim.crash(lagging)
     for (let proposal = 0; proposal < count; proposal++) {
@@ -646,7 +646,7 @@ test('TopologyLog: at most 64 changes can be pending', () => {
   const sim = new TopologyLogSim('many')
   sim.startAtRest(3)
   const [node] = sim.nodes as [SimNode]
-  const names = Array.from({ length: Limits.topologyChangesPendingMax }, () => sim.proposeNamed(node))
+  const names = Array.from({ length: topologyChangesPendingMax }, () => sim.proposeNamed(node))
   const response = sim.namedOutcomes.get(sim.proposeNamed(node))
   assert.ok(response?.type === 'failed' && response.error.code === 'OVERLOADED')
   const tookMs = sim.runUntil(

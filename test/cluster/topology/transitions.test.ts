@@ -27,7 +27,7 @@ import {
   foundedWith,
   type MemberChange,
 } from '../../../src/cluster/topology/transitions.ts'
-import { Limits } from '../../../src/config.ts'
+import { ClusterLimits } from '../../../src/config.ts'
 import { scale } from '../../tier.ts'
 import { deleteBucket, putBucket } from './bucket-changes.ts'
 import {
@@ -198,7 +198,7 @@ test('Topology: a transition for another batch or stage is refused', () => {
 test('Topology: a batch has the requested number of partitions, up to a limit', () => {
   const many = changed(created(2048), joinOf(1))
   const begun = afterTransition(many, (before) => beginMoves(before, 2000))
-  assert.equal(begun.partitions.filter(({ stage }) => stage !== 'stable').length, Limits.movingPartitionsMax)
+  assert.equal(begun.partitions.filter(({ stage }) => stage !== 'stable').length, ClusterLimits.movingPartitionsMax)
   const few = afterTransition(many, (before) => beginMoves(before, 3))
   assert.equal(few.partitions.filter(({ stage }) => stage !== 'stable').length, 3)
   assert.equal(few.partitions.filter((each) => !isSettled(each)).length, 2048, 'The other moves remain planned')
@@ -328,7 +328,7 @@ test('Topology: bucket ids are never reused, and the number of buckets is limite
   assert.equal(topology.buckets.at(-1)!.id, id + 1)
   const changedLater = afterTransition(topology, (before) => putBucket(before, 'x', { w: 'all', ttlMs: 5 }))
   assert.equal(changedLater.buckets.at(-1)!.id, id + 1)
-  while (topology.buckets.length < Limits.bucketsMax) {
+  while (topology.buckets.length < ClusterLimits.bucketsMax) {
     topology = putBucket(topology, `bucket-${topology.buckets.length}`, {}) as Topology
   }
   given(topology)

@@ -15,7 +15,7 @@ import {
   type UserSet,
   usersAfter,
 } from '../../../src/cluster/topology/users.ts'
-import { Limits } from '../../../src/config.ts'
+import { ClusterLimits } from '../../../src/config.ts'
 import { created, idOf } from './topology-fixture.ts'
 
 const put = (name: string, role: Role, buckets?: readonly string[]): UserChange & { type: 'putUser' } => ({
@@ -79,7 +79,7 @@ test('Users: a new role keeps the password, and a new password keeps role, bucke
 
 test('Users: invalid, unknown and repeated changes are refused', () => {
   const before = applied(onlyRoot, put('app', 'read'), token(1, 'root'))
-  const tooMany = Array.from({ length: Limits.userBucketsMax + 1 }, (_, index) => `b${index}`)
+  const tooMany = Array.from({ length: ClusterLimits.userBucketsMax + 1 }, (_, index) => `b${index}`)
   const cases: readonly (readonly [UserChange, string])[] = [
     [put('a:b', 'read'), 'BAD_USER'],
     [put('..', 'read'), 'BAD_USER'],
@@ -100,11 +100,11 @@ test('Users: invalid, unknown and repeated changes are refused', () => {
 })
 
 test('Users: the numbers of users and tokens are limited', () => {
-  const users = Array.from({ length: Limits.usersMax - 1 }, (_, index) => put(`u${index}`, 'read'))
-  const tokens = Array.from({ length: Limits.tokensMax }, (_, index) => token(index, 'root'))
+  const users = Array.from({ length: ClusterLimits.usersMax - 1 }, (_, index) => put(`u${index}`, 'read'))
+  const tokens = Array.from({ length: ClusterLimits.tokensMax }, (_, index) => token(index, 'root'))
   const full = applied(onlyRoot, ...users, ...tokens)
   assert.equal(refusalOf(full, put('more', 'read')), 'TOO_MANY_USERS')
-  assert.equal(refusalOf(full, token(Limits.tokensMax, 'root')), 'TOO_MANY_TOKENS')
+  assert.equal(refusalOf(full, token(ClusterLimits.tokensMax, 'root')), 'TOO_MANY_TOKENS')
   assert.equal(refusalOf(full, put('u1', 'write')), undefined)
 })
 

@@ -6,7 +6,7 @@ import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result } from '../../../src/batch/result.ts'
 import { catchUpMs } from '../../../src/cluster/topology/epoch-sync.ts'
-import { Limits } from '../../../src/config.ts'
+import { ThreadLimits } from '../../../src/config.ts'
 import type { Clock } from '../../../src/env.ts'
 import type { ClusterMember } from '../../../src/member.ts'
 import { EpochGate } from '../../../src/node/member/epoch-gate.ts'
@@ -74,7 +74,7 @@ test('EpochGate refuses an entry that it held back if its bucket changed meanwhi
 test('EpochGate releases the bytes of a request while others still wait', (t) => {
   const gate = gateOf({ usersVersion: 1, bucket: undefined })
   t.mock.method(gate.sync, 'isCatchingUp', () => true)
-  const value = new Uint8Array(Limits.pendingBytesMax / 16)
+  const value = new Uint8Array(ThreadLimits.pendingBytesMax / 16)
   const submit = (deadline: number): void =>
     gate.submit(entryOf(FrameKind.write, Uint8Array.of(1), value, { deadline }), { onResult: () => {} }, 0)
   submit(5000)

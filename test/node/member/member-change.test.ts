@@ -5,7 +5,7 @@ import { movesLeft } from '../../../src/cluster/topology/moves.ts'
 import { isRefusal, type Topology, type TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import { changeHome, changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { addWaiting, dropWaiting, type JoinChange } from '../../../src/cluster/topology/waiting-nodes.ts'
-import { Limits } from '../../../src/config.ts'
+import { ClusterLimits } from '../../../src/config.ts'
 import { homeRefusalOf, memberChangesOf } from '../../../src/node/member/member-change.ts'
 import { clusterOf, given, idOf, memberOf, settled } from '../../cluster/topology/topology-fixture.ts'
 import { clusterIn } from './site-fixture.ts'
@@ -43,7 +43,7 @@ test('A waiting node replaces the member that it asked for, or joins if that mem
 
 test('The list of waiting nodes is bounded, has no members, and can drop nodes', () => {
   assert.equal(codeOf(addWaiting(clusterOf(3), join(1))), 'MEMBER_EXISTS')
-  const full = threeWith(Array.from({ length: Limits.waitingNodesMax }, (_, index) => join(10 + index)))
+  const full = threeWith(Array.from({ length: ClusterLimits.waitingNodesMax }, (_, index) => join(10 + index)))
   assert.equal(codeOf(addWaiting(full, join(10))), 'NO_CHANGE')
   assert.equal(codeOf(addWaiting(full, join(3))), 'TOO_MANY_WAITING')
   assert.equal(codeOf(dropWaiting(full, [10, 1].map(idOf))), 'MEMBER_UNKNOWN')

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { RedisLimits } from '../../../src/config.ts'
 import { Database } from '../database.ts'
 
 test('A counter is a signed 64-bit integer in JSON, and keeps its expiry', () => {
@@ -35,7 +35,7 @@ test('INCRBYFLOAT adds in decimal, and rounds to 17 places', () => {
 test('INCRBYFLOAT: the digits of a large exponent count as work', () => {
   const database = new Database()
   const keyspace = database.keyspace()
-  keyspace.work.spend(Limits.redisWorkUnitsMax - 8000)
+  keyspace.work.spend(RedisLimits.workUnitsMax - 8000)
   assert.equal(database.run('incrbyfloat f 1.5', keyspace), '1.5')
   assert.match(String(database.run('incrbyfloat f 1e-4900', keyspace)), /busy for too long/)
 })

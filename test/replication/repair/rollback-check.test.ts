@@ -7,7 +7,7 @@ import { HintedCounters } from '../../../src/replication/repair/hinted-counters.
 import { peerProgressCodec } from '../../../src/replication/repair/peer-progress.ts'
 import { RollbackCheck, type RollbackVerdict } from '../../../src/replication/repair/rollback-check.ts'
 import { rollbackCodec } from '../../../src/replication/repair/rollback-messages.ts'
-import { runsCodec } from '../../../src/replication/repair/run-history.ts'
+import { runHistoryMax, runsCodec } from '../../../src/replication/repair/run-history.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -232,7 +232,7 @@ test('RollbackCheck: a member keeps its evidence until the node has stored its l
 test('RollbackCheck: a run that has left the history proves nothing', () => {
   const { members, files } = withSnapshot()
   members.silent.add(b)
-  for (let start = 0; start <= Limits.runHistoryMax; start++) {
+  for (let start = 0; start <= runHistoryMax; start++) {
     members.start(a, files)
     members.pass(50)
   }

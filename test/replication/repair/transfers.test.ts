@@ -8,7 +8,7 @@ import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
 import type { Result } from '../../../src/batch/result.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
-import { Limits } from '../../../src/config.ts'
+import { Limits, RepairLimits } from '../../../src/config.ts'
 import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { Transfers } from '../../../src/replication/repair/transfers.ts'
@@ -317,7 +317,7 @@ test('Transfers: a restart does not continue the transfer of a resync that has e
 test('Transfers: a damaged chunk fails only its own partition', () => {
   const fixture = new Fixture()
   const topology = topologyAt('streaming', 5)
-  const count = 5 * Limits.ingestsMax
+  const count = 5 * RepairLimits.ingestsMax
   const partitions = Array.from({ length: count }, () => topology.partitions[partition]!)
   fixture.damaged = 2
   fixture.transfers.adopt({ ...topology, partitions })

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { Limits } from '../../../src/config.ts'
 import type { StoredPage } from '../../../src/replication/replica/local-shards.ts'
+import { threadLoadBytesMax } from '../../../src/replication/replica/local-shards.ts'
 import type { ReplicaReadResponse } from '../../../src/replication/replica/replica.ts'
 import type { DataOperationResult, ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
 import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
@@ -178,7 +178,7 @@ test('A cold read of a damaged block fails, and starts a check of the table', ()
 
 test('Cold reads of a hung disk time out, and their memory stays bounded', () => {
   const shard = new ColdShard()
-  const loadsMax = Limits.threadLoadBytesMax / blockBufferBytes(1)
+  const loadsMax = threadLoadBytesMax / blockBufferBytes(1)
   shard.held = []
   const results = Array.from({ length: loadsMax }, () => shard.get(3, 100))
   shard.clock.advance(101)
@@ -209,7 +209,7 @@ test('A cold read fails if its partition is dropped meanwhile', () => {
     const { replica } = shard.fixture
     const partition = partitionOfKey(keyOf(3))
     shard.held = []
-    if (isInShard) for (let left = Limits.threadLoadBytesMax / blockBufferBytes(1); left > 0; left--) shard.read(3)
+    if (isInShard) for (let left = threadLoadBytesMax / blockBufferBytes(1); left > 0; left--) shard.read(3)
     const stored = shard.read(3)
     shard.fixture.iterate()
     replica.drop([partition], 600_000, () => {})

@@ -7,7 +7,7 @@ import { EntryFlag, type KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { Result } from '../../../src/batch/result.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
-import { Limits } from '../../../src/config.ts'
+import { ClusterLimits } from '../../../src/config.ts'
 import { EntryServer } from '../../../src/replication/replica/entry-server.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 import { Routes } from '../../../src/replication/replica/routes.ts'
@@ -193,7 +193,7 @@ test('EntryServer refuses entries of deleted buckets and distant epochs, and key
 
 test('EntryServer passes no request to the leader whose deadline has passed on its way', () => {
   const fixture = new Fixture()
-  const lateMs = 1000 + 2 * Limits.clockOffsetMsMax
+  const lateMs = 1000 + 2 * ClusterLimits.clockOffsetMsMax
   for (const ageMs of [lateMs, lateMs + 1]) fixture.receive(FrameKind.apply, {}, undefined, ageMs)
   fixture.receive(FrameKind.apply, { flags: EntryFlag.ignoresClock }, undefined, lateMs + 1)
   assert.deepEqual(fixture.results, ['leader', 'TIMEOUT', 'leader'])

@@ -7,7 +7,7 @@ import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { checkInternalKey } from '../../../src/buckets/router.ts'
 import { bucketInForce, newBucketProperties } from '../../../src/cluster/topology/buckets.ts'
-import { Limits } from '../../../src/config.ts'
+import { ThreadLimits } from '../../../src/config.ts'
 import { TopicTable } from '../../../src/notices/topic-table.ts'
 import type { Callback, ReadResponse } from '../../../src/replication/requests.ts'
 import { Watchers } from '../../../src/replication/watch/watchers.ts'
@@ -32,7 +32,7 @@ class Fixture {
   refusal: SunwiseError | undefined = undefined
   #version = 0
 
-  constructor(bytesMax: number = Limits.watchBytesMax) {
+  constructor(bytesMax: number = ThreadLimits.watchBytesMax) {
     const { events } = this
     this.watchers = new Watchers({
       checkInternalKey,
@@ -132,7 +132,7 @@ class Fixture {
 test('Watchers converge, and never go back, through slow reads, pauses, failures, expiry and resets', () => {
   for (let seed = 0; seed < 50 * scale; seed++) {
     const random = new SeededRandom(`watchers ${seed}`)
-    const fixture = new Fixture(random.pick([Limits.watchBytesMax, 13_000]))
+    const fixture = new Fixture(random.pick([ThreadLimits.watchBytesMax, 13_000]))
     fixture.delayMs = () => random.pick([0, 1, 1, 20, 400])
     fixture.failureOf = () => (random.chance(1, 30) ? new SunwiseError('OVERLOADED', 'Busy') : undefined)
     const clients = ['', 'a', 'a'].map((prefix) => fixture.watch(prefix))
@@ -185,8 +185,8 @@ test('Watchers of one key share a read, and the notices of three replicas give o
 
 test('Watchers: a paused consumer causes no reads, and gets a reset beyond the limit of keys', () => {
   for (const [count, resets] of [
-    [Limits.watchChangedKeysMax, 1],
-    [Limits.watchChangedKeysMax + 1, 2],
+    [ThreadLimits.watchChangedKeysMax, 1],
+    [ThreadLimits.watchChangedKeysMax + 1, 2],
   ] as const) {
     const fixture = new Fixture()
     const client = fixture.watch('')

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
-import { LoginQueue, type QueuedLogin, sourceOf } from '../../../src/server/auth/login-queue.ts'
+import { ConnectionLimits } from '../../../src/config.ts'
+import { LoginQueue, loginSourcesMax, type QueuedLogin, sourceOf } from '../../../src/server/auth/login-queue.ts'
 
 let logins = 0
 const login = (source: string, nameId = 'root'): QueuedLogin => ({ id: String(logins++), source, nameId })
@@ -11,25 +11,26 @@ test('the delay doubles with each failure of an address up to a limit, and is re
   const queue = new LoginQueue(() => nowMs)
   const delays = Array.from({ length: 2000 }, () => queue.fail(login('a')))
   assert.deepEqual(delays.slice(0, 8), [50, 100, 200, 400, 800, 1600, 2000, 2000])
-  assert.equal(delays.at(-1), Limits.loginDelayMsMax)
-  assert.equal(queue.fail(login('b')), Limits.loginDelayMsMin)
-  nowMs += Limits.loginFailuresKeptMs + 1
-  assert.equal(queue.fail(login('a')), Limits.loginDelayMsMin)
+  assert.equal(delays.at(-1), ConnectionLimits.loginDelayMsMax)
+  assert.equal(queue.fail(login('b')), ConnectionLimits.loginDelayMsMin)
+  nowMs += ConnectionLimits.loginFailuresKeptMs + 1
+  assert.equal(queue.fail(login('a')), ConnectionLimits.loginDelayMsMin)
 })
 
 test('a client that repeats one outdated secret keeps the shortest delay', () => {
   const queue = new LoginQueue(() => 0)
   const outdated = login('a')
-  for (let count = 0; count < 10; count++) assert.equal(queue.fail(outdated), Limits.loginDelayMsMin)
+  for (let count = 0; count < 10; count++) assert.equal(queue.fail(outdated), ConnectionLimits.loginDelayMsMin)
 })
 
 test('a full queue admits a login from another address, or for another name, and checks it first', () => {
   for (const honest of [login('b', 'root'), login('proxy', 'ann')]) {
     const queue = new LoginQueue(() => 0)
-    for (let count = 0; count < Limits.loginsWaitingMax; count++) assert.equal(queue.add(login('proxy')), undefined)
+    for (let count = 0; count < ConnectionLimits.loginsWaitingMax; count++)
+      assert.equal(queue.add(login('proxy')), undefined)
     const dropped = [queue.add(honest), ...Array.from({ length: 1000 }, () => queue.add(login('proxy')))]
     assert.ok(dropped.every((one) => one !== undefined && one !== honest))
-    assert.equal(queue.length, Limits.loginsWaitingMax)
+    assert.equal(queue.length, ConnectionLimits.loginsWaitingMax)
     assert.equal(queue.takeFirst(), honest)
   }
 })
@@ -50,7 +51,7 @@ test('an attempt expires after the longest wait', () => {
   const queue = new LoginQueue(() => nowMs)
   const first = login('a')
   queue.add(first)
-  nowMs = Limits.loginWaitMsMax - 1
+  nowMs = ConnectionLimits.loginWaitMsMax - 1
   queue.add(login('b'))
   assert.equal(queue.takeExpired(), undefined)
   nowMs++
@@ -60,8 +61,8 @@ test('an attempt expires after the longest wait', () => {
 test('the table of failures forgets the oldest address when it is full', () => {
   const queue = new LoginQueue(() => 0)
   queue.fail(login('a'))
-  for (let host = 0; host < Limits.loginSourcesMax; host++) queue.fail(login(`bot ${host}`))
-  assert.equal(queue.delayMsOf('a'), Limits.loginDelayMsMin)
+  for (let host = 0; host < loginSourcesMax; host++) queue.fail(login(`bot ${host}`))
+  assert.equal(queue.delayMsOf('a'), ConnectionLimits.loginDelayMsMin)
 })
 
 test('a source is an IPv4 address or an IPv6 /64', () => {

@@ -2,8 +2,13 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import { Limits } from '../../../src/config.ts'
-import { hashPassword, matchesHash, shareHashLock, withHashLock } from '../../../src/server/auth/passwords.ts'
+import {
+  hashPassword,
+  matchesHash,
+  passwordHashesWaitingMax,
+  shareHashLock,
+  withHashLock,
+} from '../../../src/server/auth/passwords.ts'
 
 test('a hash has its own salt, and matches only its password, however its accents are composed', async () => {
   const [one, other] = await Promise.all([hashPassword('caf\u00e9 au lait'), hashPassword('caf\u00e9 au lait')])
@@ -60,7 +65,7 @@ test('the lock of a thread that crashed expires', async () => {
 test('new passwords are limited, and a login does not wait for all of them (slow)', async () => {
   let hashed = 0
   const hash = (): Promise<number> => hashPassword('correct horse').then(() => hashed++)
-  const waiting = Array.from({ length: Limits.passwordHashesWaitingMax }, hash)
+  const waiting = Array.from({ length: passwordHashesWaitingMax }, hash)
   await assert.rejects(hash(), { code: 'OVERLOADED' })
   assert.ok((await withHashLock(async () => hashed)) <= 2)
   await Promise.all(waiting)

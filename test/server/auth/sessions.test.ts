@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { ConnectionLimits } from '../../../src/config.ts'
 import { decoyHash } from '../../../src/server/auth/passwords.ts'
 import { signSession } from '../../../src/server/auth/sessions.ts'
 import { authenticatorOf, FakeUsers } from './fake-users.ts'
@@ -18,7 +18,7 @@ function setUp() {
 
 test('a session is valid on every node until it expires', () => {
   const { clock, session, expiresAtMs, userOf } = setUp()
-  assert.equal(expiresAtMs, clock.nowMs + Limits.sessionMs)
+  assert.equal(expiresAtMs, clock.nowMs + ConnectionLimits.sessionMs)
   clock.nowMs = expiresAtMs - 1
   assert.equal(userOf(session), 'root')
   assert.equal(userOf(session, 'token'), undefined, 'A Redis client cannot log in with it')

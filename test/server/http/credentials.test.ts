@@ -5,12 +5,13 @@ import { randomBytes, scryptSync } from 'node:crypto'
 import { text } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 import { getHeapSnapshot } from 'node:v8'
-import { Limits } from '../../../src/config.ts'
+import { ConnectionLimits } from '../../../src/config.ts'
 import type { AuthenticatorOptions } from '../../../src/server/auth/authenticator.ts'
+import { loginRequestsMax } from '../../../src/server/auth/authenticator.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import { decoyHash, hashPassword } from '../../../src/server/auth/passwords.ts'
 import { createLoginMemory } from '../../../src/server/auth/verified-passwords.ts'
-import { HttpCredentials } from '../../../src/server/http/credentials.ts'
+import { acceptedHeaderMs, HttpCredentials } from '../../../src/server/http/credentials.ts'
 import { authenticatorOf, basic, FakeUsers } from '../auth/fake-users.ts'
 
 const here = '10.0.0.1'
@@ -133,7 +134,7 @@ test('wrong credentials are counted, and refused after a delay that grows', asyn
   for (const [failures, header] of [basic('ann', 'one'), 'Bearer two', basic('ann', 'three')].entries()) {
     const startedMs = performance.now()
     assert.equal(await logIn(credentials, header), 'UNAUTHENTICATED')
-    assert.ok(performance.now() - startedMs > 0.8 * Limits.loginDelayMsMin * 2 ** failures)
+    assert.ok(performance.now() - startedMs > 0.8 * ConnectionLimits.loginDelayMsMin * 2 ** failures)
   }
   assert.equal(await logIn(credentials, basic('ann', 'three')), 'UNAUTHENTICATED')
   assert.deepEqual(counts, { hashes: 2, failures: 4 })
@@ -151,12 +152,12 @@ test('a flood of guesses locks nobody out, also from the same address and across
   assert.deepEqual(await Promise.all(first), ['ann', 'bob'])
   assert.ok(counts.failures < 10, `${counts.failures} guesses went first`)
   assert.deepEqual(new Set(await Promise.all(guesses)), new Set(['UNAUTHENTICATED', 'TOO_MANY_LOGINS']))
-  assert.ok(counts.failures <= Limits.loginsWaitingMax + 1)
+  assert.ok(counts.failures <= ConnectionLimits.loginsWaitingMax + 1)
 })
 
 test('copies of one guess are limited, and keep no other login out', async (t) => {
   const { credentials } = setUp(t)
-  const guesses = Array.from({ length: Limits.loginRequestsMax + 1 }, () => logIn(credentials, basic('ann', 'guess')))
+  const guesses = Array.from({ length: loginRequestsMax + 1 }, () => logIn(credentials, basic('ann', 'guess')))
   assert.equal(await logIn(credentials, ann, elsewhere), 'ann')
   assert.deepEqual((await Promise.all(guesses)).slice(-2), ['UNAUTHENTICATED', 'TOO_MANY_LOGINS'])
 })
@@ -186,7 +187,7 @@ test('a password that is no longer in use is not in a heap snapshot (slow)', asy
   assert.equal(await logIn(credentials, header()), 'ann')
   assert.equal(credentials.known(header(), here)?.name, 'ann')
   // Timers run in order, so the one that clears the accepted headers runs first.
-  await new Promise((resolve) => setTimeout(resolve, Limits.acceptedHeaderMs + 1))
+  await new Promise((resolve) => setTimeout(resolve, acceptedHeaderMs + 1))
   const { hashes } = counts
   assert.equal(await isInHeap(), false)
   assert.equal(await logIn(credentials, header()), 'ann')

@@ -1,7 +1,7 @@
 /** The largest headers fit into the default buffers of nginx. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits, Limits } from '../../../src/config.ts'
 import { Harness, statusesOf } from './http-harness.ts'
 
 const base64Of = (bytes: number): string => Buffer.alloc(bytes).toString('base64url')
@@ -19,7 +19,7 @@ test('The headers of a response fit into 4 KiB when each has its largest size', 
   await using harness = await Harness.start()
   // While a partition moves, its old and its new replicas respond.
   const nodes = Array(2 * Limits.replicasMax).fill({ node: 'f'.repeat(16), isFallback: false, isDurable: false })
-  const siblings = Limits.siblingsMax * Limits.replicasMax
+  const siblings = BucketLimits.siblingsMax * Limits.replicasMax
   const contentType = 'x'.repeat(Limits.contentTypeBytesMax)
   const response = {
     values: Array(siblings).fill({ value: new Uint8Array(1_000_000), contentType, expiresAtMs: 9e12 }),

@@ -1,7 +1,7 @@
 /** What a connection may do before its login. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { ConnectionLimits } from '../../../src/config.ts'
 import { PauseDetector } from '../../../src/server/pause-detector.ts'
 import { until } from '../../support/wait.ts'
 import { Harness, limitsFor, problemCodeOf, statusesOf } from './http-harness.ts'
@@ -12,7 +12,7 @@ const request = (start: string, ...fields: string[]): string =>
 test('A few empty lines before a request are skipped, and more close the connection', async () => {
   await using harness = await Harness.start()
   const get = request('GET /v1/kv/default/k', 'Connection: close')
-  assert.deepEqual(statusesOf(await harness.raw(['\r\n'.repeat(Limits.emptyLinesMax) + get])), [404])
+  assert.deepEqual(statusesOf(await harness.raw(['\r\n'.repeat(ConnectionLimits.emptyLinesMax) + get])), [404])
   for (const line of ['\n', '\r\n', '\r']) {
     const text = await harness.raw([line.repeat(100) + get])
     assert.deepEqual([statusesOf(text), problemCodeOf(text)], [[400], 'BAD_REQUEST'])

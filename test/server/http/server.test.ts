@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits, ConnectionLimits, Limits } from '../../../src/config.ts'
 import { probeBind } from '../../../src/os/address.ts'
 import { pipelineDepthMax } from '../../../src/server/reply-queue.ts'
 import { hasCode } from '../../support/errors.ts'
@@ -30,7 +30,7 @@ test('Health, readiness, version, limits and metrics are served', async () => {
   const limits = await harness.json('GET', '/v1/limits')
   assert.equal(limits['keyBytesMax'], Limits.keyBytesMax)
   assert.equal(limits['valueBytesMax'], 1024 * 1024)
-  assert.equal(limits['transactionBytesMax'], Limits.transactionBytesDefault)
+  assert.equal(limits['transactionBytesMax'], BucketLimits.transactionBytesDefault)
   const metrics = await harness.call('GET', '/metrics')
   assert.match(String(metrics.headers['content-type']), /^text\/plain; version=0\.0\.4/)
   assert.equal(metrics.body.toString(), 'metric 1\n')
@@ -340,7 +340,7 @@ test('Every response tells caches to query the server again', async () => {
     await harness.call('GET', '/v1/kv/default?values=1', { headers: { Accept: 'application/x-ndjson' } }),
     await harness.call('GET', '/readyz'),
     await harness.call('GET', '/nothing'),
-    await harness.call('GET', key, { headers: { Large: 'x'.repeat(Limits.headerBytesMax) } }),
+    await harness.call('GET', key, { headers: { Large: 'x'.repeat(ConnectionLimits.headerBytesMax) } }),
   ]
   assert.deepEqual(
     responses.map(({ status, headers }) => `${status} ${headers['cache-control']}`),
@@ -390,7 +390,7 @@ test('A pipeline with a wrong token is delayed once, and closed after a few requ
   await using harness = await Harness.start({ authenticator: authenticatorOf(users, { onFailure: () => checks++ }) })
   const request = 'GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer wrong\r\n\r\n'
   const text = await harness.raw([request.repeat(300)])
-  assert.deepEqual([statusesOf(text), checks], [Array(Limits.strangerRequestsMax).fill(401), 1])
+  assert.deepEqual([statusesOf(text), checks], [Array(ConnectionLimits.strangerRequestsMax).fill(401), 1])
   assert.match(text.slice(text.lastIndexOf('HTTP/1.1 401')), /^Connection: close\r$/m)
 })
 

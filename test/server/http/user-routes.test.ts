@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { ClusterLimits } from '../../../src/config.ts'
 import { signSession } from '../../../src/server/auth/sessions.ts'
 import { basic } from '../auth/fake-users.ts'
 import { Harness } from './http-harness.ts'
@@ -59,7 +59,7 @@ test('A user sets its own password and creates its own tokens, but not with a to
   assert.equal((await ada('POST', '/v1/tokens', { user: 'root' }))['code'], 'FORBIDDEN')
   assert.equal((await ada('DELETE', `/v1/tokens/${harness.users.tokens()[0]!.id}`))['code'], 'FORBIDDEN')
   assert.equal((await withToken('DELETE', `/v1/tokens/${own.id}`))['httpStatus'], 200)
-  for (let count = 0; count < Limits.ownTokensMax; count++)
+  for (let count = 0; count < ClusterLimits.ownTokensMax; count++)
     assert.equal((await ada('POST', '/v1/tokens'))['user'], 'ada')
   assert.equal((await ada('POST', '/v1/tokens'))['code'], 'CONFLICT')
 

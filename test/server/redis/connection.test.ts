@@ -6,7 +6,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { pauseMsMin } from '../../../src/base/pause-monitor.ts'
-import { Limits } from '../../../src/config.ts'
+import { ConnectionLimits, Limits } from '../../../src/config.ts'
 import { textOf } from '../../../src/redis/binary-text.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import { stalledMs } from '../../../src/server/redis/connection.ts'
@@ -266,7 +266,7 @@ test('Redis connection: a client without a login is closed after a few commands'
   harness.authenticator.anonymous = undefined
   using client = await harness.connect()
   client.write(`PING ${'x'.repeat(10_000)}\r\n`.repeat(3000))
-  for (let count = 0; count < Limits.strangerRequestsMax; count++) await client.next()
+  for (let count = 0; count < ConnectionLimits.strangerRequestsMax; count++) await client.next()
   assert.match(errorIn(await client.next()), /^NOAUTH Too many commands/)
   await within('the connection closes', client.closed)
 })
@@ -306,7 +306,10 @@ test('Redis connection: a few empty lines are skipped, and more close the connec
   await using harness = await RedisHarness.start()
   for (const empty of ['\n', ' \r\n', '*0\r\n']) {
     using client = await harness.connect()
-    client.write(`${empty.repeat(Limits.emptyLinesMax)}PING\r\n`.repeat(2) + empty.repeat(Limits.emptyLinesMax + 1))
+    client.write(
+      `${empty.repeat(ConnectionLimits.emptyLinesMax)}PING\r\n`.repeat(2) +
+        empty.repeat(ConnectionLimits.emptyLinesMax + 1),
+    )
     assert.deepEqual([await client.next(), await client.next()], ['PONG', 'PONG'])
     assert.match(errorIn(await client.next()), /too many empty lines/)
     await within('the connection closes', client.closed)
@@ -319,7 +322,7 @@ test('Redis connection: commands do not extend the time for a login', async () =
   using client = await harness.connect()
   for (let half = 0; half < 2; half++) {
     assert.match(errorIn(await client.call('GET', 'k')), /^NOAUTH/)
-    harness.offsetMs += Limits.loginMs / 2
+    harness.offsetMs += ConnectionLimits.loginMs / 2
   }
   await within('the connection closes', client.closed, { limitMs: stalledMs / 2 })
 })

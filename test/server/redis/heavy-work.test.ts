@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { RedisLimits } from '../../../src/config.ts'
 import { HeavyWork } from '../../../src/server/redis/heavy-work.ts'
 import { until } from '../../support/wait.ts'
 
@@ -43,6 +43,6 @@ test('HeavyWork.compute() runs heavy work again with the full limit, and refuses
       work.spend(units)
       return work.units
     })
-  assert.equal(await compute(Limits.redisWorkUnitsMax), Limits.redisWorkUnitsMax)
-  await assert.rejects(compute(Limits.redisWorkUnitsMax + 1), { text: /busy for too long/ })
+  assert.equal(await compute(RedisLimits.workUnitsMax), RedisLimits.workUnitsMax)
+  await assert.rejects(compute(RedisLimits.workUnitsMax + 1), { text: /busy for too long/ })
 })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
-import { Limits } from '../../../src/config.ts'
+import { RedisLimits } from '../../../src/config.ts'
 import type { Callback } from '../../../src/replication/requests.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import type { RedisClient } from '../../../src/server/redis/client.ts'
@@ -33,7 +33,7 @@ test('KeyEstimates: connections share a request, and need not wait for one that 
 })
 
 test('DBSIZE stops listing at its limit, and returns the estimate unless it has seen more', async () => {
-  const pageKeys = Limits.redisCountedKeysMax / 4
+  const pageKeys = RedisLimits.countedKeysMax / 4
   const cursor = new Uint8Array(16)
   const countWith = (pages: number, estimate: number): Promise<number> => {
     const list = async () => ({ keys: { length: pageKeys }, cursor: --pages > 0 ? cursor : undefined })

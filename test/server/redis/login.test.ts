@@ -1,7 +1,7 @@
 /** A user that loses its rights loses them at once, also in the middle of its commands. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { RedisLimits } from '../../../src/config.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import type { RespClient } from '../../support/redis.ts'
 import { until } from '../../support/wait.ts'
@@ -60,7 +60,7 @@ test('Rights: EXEC runs no further command', async () => {
 test('EXEC starts no command after its deadline', async () => {
   await using harness = await RedisHarness.start()
   harness.bucket.nonAtomicMulti = true
-  harness.readMs = Limits.redisExecMsMax + 1
+  harness.readMs = RedisLimits.execMsMax + 1
   using client = await harness.connect()
   client.write('MULTI\r\nGET a\r\nSET b 1\r\nEXEC\r\n')
   for (const expected of ['OK', 'QUEUED', 'QUEUED']) assert.equal(await client.next(), expected)

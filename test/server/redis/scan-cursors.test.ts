@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { RedisLimits } from '../../../src/config.ts'
 import type { BroadcastListener, Broadcasts } from '../../../src/server/broadcasts.ts'
 import { ScanCursors } from '../../../src/server/redis/scan-cursors.ts'
 
@@ -34,10 +34,10 @@ test('A cursor gives its position once, on any thread, and only in its database'
 
 test('At its limit, the table forgets the oldest positions', async () => {
   const [cursors] = twoThreads()
-  const all = Array.from({ length: Limits.redisCursorsBytesMax / 1024 }, () => cursors.add('ada', 0, position))
+  const all = Array.from({ length: RedisLimits.cursorsBytesMax / 1024 }, () => cursors.add('ada', 0, position))
   const taken = await Promise.all(all.map((cursor) => cursors.take('ada', 0, cursor)))
   const kept = all.filter((_, index) => !taken[index]!.isLost)
-  assert.ok(kept.length > 0 && kept.length * position.after.length <= Limits.redisCursorsBytesMax)
+  assert.ok(kept.length > 0 && kept.length * position.after.length <= RedisLimits.cursorsBytesMax)
   assert.deepEqual(kept, all.slice(-kept.length))
 })
 
@@ -45,6 +45,6 @@ test('A user can neither take nor displace the position of another', async () =>
   const [cursors, other] = twoThreads()
   const cursor = cursors.add('ada', 0, position)
   for (const each of [cursors, other]) assert.deepEqual(await each.take('eve', 0, cursor), lost)
-  for (let count = 0; count < Limits.redisCursorsBytesMax / 1024; count++) cursors.add('eve', 0, position)
+  for (let count = 0; count < RedisLimits.cursorsBytesMax / 1024; count++) cursors.add('eve', 0, position)
   assert.deepEqual(await cursors.take('ada', 0, cursor), { start: position, isLost: false })
 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { RedisLimits } from '../../../src/config.ts'
 import { bytesOf, textOf } from '../../../src/redis/binary-text.ts'
 import type { Refusal } from '../../../src/redis/reply.ts'
 import type { BroadcastListener } from '../../../src/server/broadcasts.ts'
@@ -54,7 +54,7 @@ test('a thread listens only while it has subscribers', () => {
 test('the memory of subscriptions is limited for a client and for the thread', () => {
   const { table, fill } = setUp()
   const longName = (index: number): string => String(index).padEnd(64 * 1024)
-  const clients = Array.from({ length: Limits.redisSubscriptionBytesAllMax / Limits.redisSubscriptionBytesMax }, () =>
+  const clients = Array.from({ length: RedisLimits.subscriptionBytesAllMax / RedisLimits.subscriptionBytesMax }, () =>
     subscriber(),
   )
   for (const client of clients) assert.match(fill(client, Kind.channel, longName), /this connection has too many/)

@@ -29,7 +29,7 @@ import {
   type MemberChange,
   type NewMember,
 } from '../../../src/cluster/topology/transitions.ts'
-import { type Durability, Limits } from '../../../src/config.ts'
+import { ClusterLimits, type Durability, Limits, RepairLimits, ThreadLimits } from '../../../src/config.ts'
 import type { ReadResponse, ResolvedBucket } from '../../../src/replication/requests.ts'
 import { decodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -284,7 +284,7 @@ const mendMs = 600_000
 const oldNewsMs = 3000
 /** Ranges of clock jumps, from the furthest back to the furthest ahead. */
 const jumpsMs = [2000, 7_200_000, 172_800_000]
-/** Two clocks then differ by less than `Limits.clockOffsetMsMax`. */
+/** Two clocks then differ by less than `ClusterLimits.clockOffsetMsMax`. */
 const offsetMsMaxDefault = 240
 /** With this pause between leaps, no idempotency key expires while its client repeats the write. */
 const leapMs = { least: 65_000, most: 125_000, pause: 4000 }
@@ -395,8 +395,8 @@ export class ClusterSim {
           acceptor: acceptorOf(name),
           seeds: members,
           send: (to, bytes) => this.network.send(name, to, bytes),
-          repairBytesPerSecond: options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault,
-          hintBytesMax: options.hintBytesMax ?? Limits.hintBytesMax,
+          repairBytesPerSecond: options.repairBytesPerSecond ?? RepairLimits.repairBytesPerSecondDefault,
+          hintBytesMax: options.hintBytesMax ?? RepairLimits.hintBytesMax,
           leadershipWaitMs: options.leadershipWaitMs,
           syncIntervalMs: options.syncIntervalMs ?? 100,
           isSteady: options.isSteady ?? false,
@@ -498,7 +498,10 @@ export class ClusterSim {
   /** How wrong the clocks have been so far. */
   get clocks(): Required<Clocks> {
     const { least, most } = this.#offsetsMs
-    return { apartMs: this.options.usesStoreTime === true ? Limits.clockOffsetMsMax : most - least, leaps: this.leaps }
+    return {
+      apartMs: this.options.usesStoreTime === true ? ClusterLimits.clockOffsetMsMax : most - least,
+      leaps: this.leaps,
+    }
   }
 
   /** Releases the memory for the next run. Call it after the result was read. */
@@ -776,9 +779,9 @@ export class ClusterSim {
       const { localShards } = node
       const { hints } = node.repair
       const isWithin =
-        node.pendingCount <= Limits.pendingRequestsMax &&
-        localShards.pendingCount <= Limits.pendingRequestsMax &&
-        hints.bytes <= Limits.hintBytesMax
+        node.pendingCount <= ThreadLimits.pendingRequestsMax &&
+        localShards.pendingCount <= ThreadLimits.pendingRequestsMax &&
+        hints.bytes <= RepairLimits.hintBytesMax
       assert.ok(isWithin, `A queue of ${name} exceeds its limit`)
     }
     assert.ok(this.network.bytesUnderWay <= bytesQueuedMax, "More bytes are in flight than the network's limit")

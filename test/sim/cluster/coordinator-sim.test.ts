@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SipHash } from '../../../src/base/siphash.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits } from '../../../src/config.ts'
 import type {
   DataOperation,
   DataOperationResult,
@@ -156,13 +156,13 @@ test('Coordinator: the sibling limit applies to clients but not to repair', () =
   const { context } = client.put(first!, 'key', 'seen', { w: 'all' })
   for (const from of sim.nodes) for (const to of sim.nodes) if (from !== to) sim.network.cut(from.name, to.name)
   const add = (at: SimNode): SunwiseError | undefined => put(sim, at, { context, w: 'one' })
-  for (let count = 0; count < Limits.siblingsMax; count++) assert.equal(add(first!), undefined)
+  for (let count = 0; count < BucketLimits.siblingsMax; count++) assert.equal(add(first!), undefined)
   for (const other of others) for (let count = 0; count < 5; count++) assert.equal(add(other), undefined)
   const refused = add(first!)
   assert.deepEqual([refused?.code, refused?.outcome], ['TOO_MANY_SIBLINGS', 'none'])
   sim.network.mend()
   client.settle()
-  const count = Limits.siblingsMax + 2 * 5
+  const count = BucketLimits.siblingsMax + 2 * 5
   for (const node of sim.nodes) {
     assert.equal(client.held(node, 'key')!.split(' ').length, count, `${node.name} has all siblings`)
     assert.equal(add(node)?.code, 'TOO_MANY_SIBLINGS')

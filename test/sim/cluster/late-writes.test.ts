@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits } from '../../../src/config.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
@@ -54,7 +54,7 @@ for (const { what, isPause, isReceiver, timeoutMs } of absences) {
           // Another replica assigns the dot in place of the paused one.
           if (!isReceiver) assert.equal(error, undefined)
           // Its own replica names no stamp from before its closed time.
-          else assert.equal(error?.outcome === 'none', isPause && awayMs > Limits.stampAgeMsMax)
+          else assert.equal(error?.outcome === 'none', isPause && awayMs > BucketLimits.stampAgeMsMax)
         }
         for (const node of sim.nodes) {
           assert.deepEqual(client.values(node, keys[0]!, 'all'), ['later'], `${conflict}, ${node.name}`)

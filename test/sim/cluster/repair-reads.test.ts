@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { RepairLimits } from '../../../src/config.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { lowerLimits } from '../../support/limits.ts'
 import { assertSharesBelow, LargePartition } from './large-partition.ts'
@@ -84,7 +84,7 @@ test('Repair reads: the nodes that ask and the node that responds all keep the r
     sim.pass(1000)
   }
   // A listing is charged when it has been read, and the budget may be full when a window begins.
-  const allowed = (windowSeconds + 1) * bytesPerSecond + 4 * Limits.repairStepBytes
+  const allowed = (windowSeconds + 1) * bytesPerSecond + 4 * RepairLimits.repairStepBytes
   for (const [index, { name }] of sim.nodes.entries()) {
     const bytes = samples.map((sample) => sample[index]!)
     const most = Math.max(...bytes.slice(windowSeconds).map((each, at) => each - bytes[at]!))

@@ -5,7 +5,7 @@ import type { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits } from '../../../src/config.ts'
 import type {
   QuorumLevel,
   ReadOptions,
@@ -144,7 +144,7 @@ export class SimClient {
 
   /** Sets all clocks forward and settles, so that the horizon passes the stamps of all earlier writes. */
   passHorizon(): void {
-    for (const { clock } of this.sim.nodes) clock.jumpEpoch(3 * Limits.stampAgeMsMax)
+    for (const { clock } of this.sim.nodes) clock.jumpEpoch(3 * BucketLimits.stampAgeMsMax)
     this.settle()
     this.settle()
   }

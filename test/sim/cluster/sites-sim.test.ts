@@ -6,7 +6,7 @@ import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeHome, changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
-import { Limits } from '../../../src/config.ts'
+import { ThreadLimits } from '../../../src/config.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
@@ -383,7 +383,7 @@ test('A write counts as lag, and reaches the other site, if the node that took i
 test('Writes that wait for a cut link leave room for local ones', () => {
   const { sim, client, east } = inSites('room')
   sim.sites.cutOff('west')
-  for (let index = 0; index < Limits.pendingRequestsMax + 500; index++) {
+  for (let index = 0; index < ThreadLimits.pendingRequestsMax + 500; index++) {
     client.begin(east[0]!, `{t}${index}`, 'value', { w: 'each' })
     if (index % 500 === 0) sim.pass(20)
   }

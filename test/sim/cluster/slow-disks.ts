@@ -7,7 +7,7 @@
  */
 import assert from 'node:assert/strict'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Limits } from '../../../src/config.ts'
+import { RepairLimits } from '../../../src/config.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import { passUntilRepairRests } from './repair-rest.ts'
@@ -37,7 +37,7 @@ export class SlowDisks {
   constructor(sim: ClusterSim) {
     this.#sim = sim
     this.#random = new SeededRandom(`${sim.options.seed} slow disks`)
-    this.limits = { repairStepBytes: this.#random.pick([1, 4096, Limits.repairStepBytes]) }
+    this.limits = { repairStepBytes: this.#random.pick([1, 4096, RepairLimits.repairStepBytes]) }
   }
 
   /** Fills tables, and then draws a price for each node. */

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { keyText } from '../../../src/base/bytes.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits } from '../../../src/config.ts'
 import { keysOf } from '../../../src/redis/command.ts'
 import { encodeCommandSequence } from '../../../src/redis/command-sequence.ts'
 import { dataCommands } from '../../../src/redis/data-commands.ts'
@@ -366,7 +366,7 @@ test('Strong buckets: a write waits for a slot lock until its commit, or for a s
   second.kill()
   const beganMs = sim.events.nowMs
   client.put(third, key, 'later')
-  assert.ok(Math.abs(sim.events.nowMs - beganMs - Limits.slotLockMs) < 200, `${sim.events.nowMs - beganMs} ms`)
+  assert.ok(Math.abs(sim.events.nowMs - beganMs - BucketLimits.slotLockMs) < 200, `${sim.events.nowMs - beganMs} ms`)
   assert.equal(leader.node.promises.of(partitionOfKey(get.key)), term)
 })
 

@@ -9,7 +9,7 @@ import { keyText } from '../../../src/base/bytes.ts'
 import { keyStateOf } from '../../../src/base/key-state.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { checkInternalKey } from '../../../src/buckets/router.ts'
-import { Limits } from '../../../src/config.ts'
+import { ThreadLimits } from '../../../src/config.ts'
 import type { ClusterMember } from '../../../src/member.ts'
 import type { ReadResponse } from '../../../src/replication/requests.ts'
 import type { WatcherEvent } from '../../../src/replication/watch/watcher.ts'
@@ -151,7 +151,7 @@ export class SimWatchers {
 
   constructor(sim: ClusterSim) {
     this.#sim = sim
-    this.#bytesMax = new SeededRandom(`${sim.options.seed} watchers`).pick([Limits.watchBytesMax, 20_000])
+    this.#bytesMax = new SeededRandom(`${sim.options.seed} watchers`).pick([ThreadLimits.watchBytesMax, 20_000])
   }
 
   begin(count: number): void {

@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { wallClockOf } from '../../../src/cluster/time/store-clock.ts'
-import { Limits } from '../../../src/config.ts'
+import { ClusterLimits } from '../../../src/config.ts'
 import type { EventQueue } from './event-queue.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -26,7 +26,7 @@ const offsetsMs = [0, 0, 20_000, -20_000, 3_600_000, -3_600_000, 86_400_000]
 const watchMs = 20
 /** Time between two jumps of all clocks. */
 const pauseMs = 3000
-const toleranceMs = Limits.clockOffsetMsMax
+const toleranceMs = ClusterLimits.clockOffsetMsMax
 
 export class WrongClocks {
   readonly #sim: Sim

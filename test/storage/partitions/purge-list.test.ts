@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Limits } from '../../../src/config.ts'
-import { PurgeList } from '../../../src/storage/partitions/purge-list.ts'
+import { PurgeList, purgeListBytesMin } from '../../../src/storage/partitions/purge-list.ts'
 import { nothingStable, type Stable } from '../../../src/versions/stability.ts'
 import { descends } from '../../../src/versions/version-set.ts'
 import { seed } from '../../tier.ts'
@@ -86,7 +85,7 @@ for (const [kind, entryAt, stableOf] of [
 ] satisfies [string, (due: number) => Omit<Entry, 'low'>, (due: number) => Stable][]) {
   test(`PurgeList: when full, it keeps the ${kind} that leave first, up to a known point`, () => {
     const random = new SeededRandom(seed)
-    const bytesMax = 2 * Limits.purgeListBytesMin
+    const bytesMax = 2 * purgeListBytesMin
     const list = new PurgeList(stableAt(1), () => bytesMax)
     const entries = Array.from({ length: 10_000 }, (_, index) => ({
       low: index + 1,

@@ -5,7 +5,7 @@ import { ByteWriter } from '../../../src/base/bytes.ts'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { Limits } from '../../../src/config.ts'
+import { RepairLimits } from '../../../src/config.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
 import { listLeaves } from '../../../src/shard/leaf-keys.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
@@ -228,7 +228,7 @@ test('Builds and listings: a build reads in bounded steps, nothing between them,
   for (const _ of range(2)) run.trees.build(partition, (_error, bytesRead) => steps.push(bytesRead))
   run.until(() => steps.length === 3)
   steps.push(...run.build())
-  assert.ok(steps.length > 3 && steps.every((bytes) => bytes <= Limits.repairStepBytes), `${steps}`)
+  assert.ok(steps.length > 3 && steps.every((bytes) => bytes <= RepairLimits.repairStepBytes), `${steps}`)
   assert.ok(sum(steps) < 1.01 * 2000 * (16 + 400), `${steps}`)
 })
 
@@ -237,7 +237,7 @@ test('Builds and listings: a listing of too many leaves covers the first of them
   for (const leaves of [range(4096), range(1024, 4)]) {
     const { covered, responseBytes, bytesRead } = run.list(leaves)
     assert.ok(covered > leaves.length / 4 && covered < leaves.length, `${covered} leaves`)
-    assert.ok(responseBytes <= (1 << 20) + 2 && bytesRead <= 4 * Limits.repairStepBytes, `${bytesRead} bytes`)
+    assert.ok(responseBytes <= (1 << 20) + 2 && bytesRead <= 4 * RepairLimits.repairStepBytes, `${bytesRead} bytes`)
   }
   for (const leaves of [[], [5, 4], [4, 4]]) assert.equal(run.tryList(leaves).error?.code, 'UNPROCESSABLE')
 })

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits } from '../../../src/config.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { fullCompaction } from '../../../src/storage/tables/compaction-policy.ts'
 import { CompactionScheduler } from '../../../src/storage/tables/compaction-scheduler.ts'
@@ -120,10 +120,10 @@ test('CompactionScheduler: tombstones that wait for a replica cost one more rewr
 test('CompactionScheduler: idempotency records cost one rewrite, soon after their time', () => {
   for (const horizonAt of [keepingUp, () => undefined]) {
     const scene = new Scene()
-    const untilMs = scene.nowMs + Limits.idempotencyMs
+    const untilMs = scene.nowMs + BucketLimits.idempotencyMs
     const times = scene.rewrites(untilMs, untilMs, horizonAt)
     assert.equal(times.length, 1)
-    assert.ok(times[0]! > Limits.idempotencyMs && times[0]! < Limits.idempotencyMs + 180_000, `${times}`)
+    assert.ok(times[0]! > BucketLimits.idempotencyMs && times[0]! < BucketLimits.idempotencyMs + 180_000, `${times}`)
     assert.ok(!scene.hasTombstones)
   }
 })

@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict'
 import { noBytes } from '../../../src/base/bytes.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits } from '../../../src/config.ts'
 import { mergingContentType } from '../../../src/versions/content-types.ts'
 import {
   type Edit,
@@ -183,7 +183,7 @@ export class KeyModel {
       dot: { actor: actorNameOf(actor, 0), counter: 256 * dot.counter },
       readStampUs: 0,
       nowMs,
-      closedMs: nowMs - Limits.stampAgeMsMax,
+      closedMs: nowMs - BucketLimits.stampAgeMsMax,
       horizonMs: replica.stable.horizonMs,
       isReplicated: true,
       valueBytesMax: 1000,

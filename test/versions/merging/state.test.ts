@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { afterEach, test } from 'node:test'
 import { noBytes } from '../../../src/base/bytes.ts'
 import { NumberedWrite, randomWriteId } from '../../../src/client/numbered-write.ts'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits } from '../../../src/config.ts'
 import { type WriteNumber, WriteNumbers } from '../../../src/replication/write-numbers.ts'
 import {
   type Edit,
@@ -327,7 +327,7 @@ test('Merging: at its limit, a key refuses further numbered writes and forgets n
   let key: Key = []
   for (let writer = 1; writer <= 100; writer++) key = edited(key, 1, plus(1n), { writer, sequence: 1 })
   assert.equal(attempt(key, 1, plus(1n), { writer: 101 }), 'TOO_MANY_WRITERS')
-  assert.ok(key[0]!.length <= Limits.recentWritesBytesMax)
+  assert.ok(key[0]!.length <= BucketLimits.recentWritesBytesMax)
   // A repeat and a write that confirms another one need no space.
   key = edited(key, 1, plus(1n), { writer: 1, sequence: 1, isRepeat: true })
   key = edited(key, 1, plus(1n), { writer: 2, sequence: 2, openFrom: 2 })
@@ -343,10 +343,10 @@ const roundOf = (...edits: Partial<Edit>[]): EditRound => ({
 })
 
 test('Merging: the increments of a round are one recent write, and count once', () => {
-  const round = roundOf(...Array.from({ length: Limits.editsPerRoundMax }, () => plus(2n)))
+  const round = roundOf(...Array.from({ length: BucketLimits.editsPerRoundMax }, () => plus(2n)))
   const [first, second] = [applied([], 1, round).key, applied([], 2, round).key]
   assert.equal(decodeState(first[0]!)!.recentWrites.length, 1)
-  assert.equal(shown(first, second), `string =${2 * Limits.editsPerRoundMax}`)
+  assert.equal(shown(first, second), `string =${2 * BucketLimits.editsPerRoundMax}`)
   const reset = roundOf(plus(1n), plus(1n), deleting, plus(10n), plus(10n))
   assert.equal(shown(applied([], 1, reset).key, applied([], 2, reset).key), 'string =20')
 })

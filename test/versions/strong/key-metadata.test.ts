@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits, Limits } from '../../../src/config.ts'
 import { compareBallots } from '../../../src/versions/ballot.ts'
 import {
   decodeKeyMetadata,
@@ -47,7 +47,7 @@ test('Key metadata is kept until no writer may repeat a request', () => {
     keptUntilMsOf(encodeKeyMetadata({ ...emptyKeyMetadata, replyCache }))
   assert.equal(keptUntilMs([]), 0)
   assert.equal(keptUntilMs(metadata.replyCache.slice(0, 1)), 0x10 + 2 * Limits.repeatMsMax)
-  assert.equal(keptUntilMs(metadata.replyCache), 0x20 + Limits.idempotencyMs)
+  assert.equal(keptUntilMs(metadata.replyCache), 0x20 + BucketLimits.idempotencyMs)
 })
 
 test('Key metadata is kept until the horizon refuses the requests that it has forgotten', () => {

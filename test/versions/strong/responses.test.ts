@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits, Limits } from '../../../src/config.ts'
 import { emptyKeyMetadata, type KeyMetadata, metadataBytes } from '../../../src/versions/strong/key-metadata.ts'
 import { decodeResponse, type Writer } from '../../../src/versions/strong/request-codec.ts'
 import {
@@ -54,7 +54,7 @@ test('A reply cache does not grow with the writes of a client that receives its 
 test('A reply cache forgets a client after twice the time for repeats, and an idempotency key after its time', () => {
   const metadata = storing([{}, keyed])
   const idsAfter = (ms: number): number[] => withoutOldResponses(metadata, nowMs + ms).replyCache.map(({ id }) => id)
-  const [clientMs, keyMs] = [2 * Limits.repeatMsMax, Limits.idempotencyMs]
+  const [clientMs, keyMs] = [2 * Limits.repeatMsMax, BucketLimits.idempotencyMs]
   assert.deepEqual([clientMs, clientMs + 1, keyMs, keyMs + 1].map(idsAfter), [[1, 2], [2], [2], []])
 })
 
@@ -85,7 +85,7 @@ test('A reply cache forgets the clients that wrote longest ago, and refuses thei
     storing([...clients, { id: 0, sequence: 2, timeMs: nowMs + 1500 }]),
     new Set([2]),
   )
-  assert.ok(metadataBytes(metadata) < 1.25 * Limits.olderResponsesBytesMax, `${metadataBytes(metadata)} bytes`)
+  assert.ok(metadataBytes(metadata) < 1.25 * BucketLimits.olderResponsesBytesMax, `${metadataBytes(metadata)} bytes`)
   assert.deepEqual(
     [...clients.slice(0, 3), clients.at(-100)!].map((writer) => fateOf(metadata, writer)),
     ['stored', 'NOT_READY', 'stored', 'stored'],
@@ -93,11 +93,11 @@ test('A reply cache forgets the clients that wrote longest ago, and refuses thei
 })
 
 test('A reply cache keeps all open responses of its latest writers, up to their common limit', () => {
-  const large = new Uint8Array(Limits.storedResponseBytesMax)
+  const large = new Uint8Array(BucketLimits.storedResponseBytesMax)
   const busy = (writers: number, open: number): Partial<Writer>[] =>
     Array.from({ length: writers * open }, (_, at) => ({ id: Math.floor(at / open), sequence: 1 + (at % open) }))
   const keptOf = (metadata: KeyMetadata): number => withoutExcessResponses(metadata, new Set()).replyCache.length
-  assert.equal(keptOf(storing(busy(Limits.recentWritersMax + 1, 300))), Limits.recentWritersMax)
+  assert.equal(keptOf(storing(busy(BucketLimits.recentWritersMax + 1, 300))), BucketLimits.recentWritersMax)
   assert.equal(keptOf(storing(busy(8, 20), large)), 3)
 })
 
@@ -107,21 +107,21 @@ test('A late first attempt is told a time that is later than those of all writer
 })
 
 test('An idempotency record stores a response of any size, and refuses other requests', () => {
-  const large = new Uint8Array(2 * Limits.recentResponsesBytesMax)
+  const large = new Uint8Array(2 * BucketLimits.recentResponsesBytesMax)
   const metadata = withoutExcessResponses(storing([keyed], large), new Set())
   assert.equal(earlierResponse(metadata, writerOf(keyed), 0), large)
   assert.equal(fateOf(metadata, { ...keyed, id: 3 }), 'IDEMPOTENCY_KEY_REUSED')
 })
 
 test('A response that is too large is not stored, but its request still counts once', () => {
-  assert.equal(fateOf(storing([{}], new Uint8Array(Limits.storedResponseBytesMax + 1)), {}), 'RESPONSE_LIMIT')
-  const largest = new Uint8Array(Limits.storedResponseBytesMax)
+  assert.equal(fateOf(storing([{}], new Uint8Array(BucketLimits.storedResponseBytesMax + 1)), {}), 'RESPONSE_LIMIT')
+  const largest = new Uint8Array(BucketLimits.storedResponseBytesMax)
   assert.equal(earlierResponse(storing([{}], largest), writerOf(), 0), largest)
 })
 
 test('A reply cache refuses a writer with too many open responses, until it has received some', () => {
-  const large = new Uint8Array(Limits.storedResponseBytesMax)
-  const count = Limits.recentResponsesBytesMax / large.length - 1
+  const large = new Uint8Array(BucketLimits.storedResponseBytesMax)
+  const count = BucketLimits.recentResponsesBytesMax / large.length - 1
   const metadata = storing(
     Array.from({ length: count }, (_, index) => ({ sequence: index + 1 })),
     large,

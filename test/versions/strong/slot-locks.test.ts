@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../src/config.ts'
-import { type SlotLock, SlotLocks } from '../../../src/versions/strong/slot-locks.ts'
+import { BucketLimits } from '../../../src/config.ts'
+import { type SlotLock, SlotLocks, slotLocksMax } from '../../../src/versions/strong/slot-locks.ts'
 
 const takes = (id: number): SlotLock => ({ id, ends: false })
 const ends = (id: number): SlotLock => ({ id, ends: true })
@@ -44,9 +44,9 @@ test('SlotLocks: a lock ends by itself, and its late commit neither passes nor e
   const run = new Run()
   run.send('read 1', takes(1))
   run.send('read 2', takes(2))
-  assert.deepEqual([run.pass(Limits.slotLockMs - 1), run.pass(1)], ['', 'read 2'])
+  assert.deepEqual([run.pass(BucketLimits.slotLockMs - 1), run.pass(1)], ['', 'read 2'])
   assert.equal(run.send('commit 1', ends(1)), '')
-  assert.deepEqual([run.pass(Limits.slotLockMs - 1), run.pass(1)], ['', 'commit 1'])
+  assert.deepEqual([run.pass(BucketLimits.slotLockMs - 1), run.pass(1)], ['', 'commit 1'])
   assert.ok(run.slotLocks.isEmpty)
 })
 
@@ -73,9 +73,6 @@ test('SlotLocks: a new request does not pass those that the owner has not resume
 
 test('SlotLocks: beyond the limit, a request runs without its lock', () => {
   const run = new Run()
-  for (let key = 0; key <= Limits.slotLocksMax; key++) assert.equal(run.send('read', takes(key), key), 'read')
-  assert.deepEqual(
-    [run.send('a', undefined, Limits.slotLocksMax - 1), run.send('b', undefined, Limits.slotLocksMax)],
-    ['', 'b'],
-  )
+  for (let key = 0; key <= slotLocksMax; key++) assert.equal(run.send('read', takes(key), key), 'read')
+  assert.deepEqual([run.send('a', undefined, slotLocksMax - 1), run.send('b', undefined, slotLocksMax)], ['', 'b'])
 })

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Limits } from '../../../src/config.ts'
+import { BucketLimits, Limits } from '../../../src/config.ts'
 import { type Ballot, compareBallots, stampOfBallot } from '../../../src/versions/ballot.ts'
 import { type Condition, versionOf } from '../../../src/versions/mutation.ts'
 import { encodeKeyMetadata } from '../../../src/versions/strong/key-metadata.ts'
@@ -246,7 +246,7 @@ test('runStep() changes nothing if the reply cache has no space for the response
     writer: writerOf({ sequence }),
     operations: [putOf('a', `${sequence}`), getOf('a'), operationOf('get', 'b')],
   })
-  keys.resultOf(putOf('b', 'x'.repeat(Limits.storedResponseBytesMax - 200)))
+  keys.resultOf(putOf('b', 'x'.repeat(BucketLimits.storedResponseBytesMax - 200)))
   const { responses } = keys.step(...Array.from({ length: 100 }, (_, index) => numbered(index + 1)))
   const accepted = responses.findIndex((response) => 'code' in response)
   assert.ok(accepted > 60 && responses.slice(accepted).every((response) => summaryOf(response) === 'OVERLOADED'))
@@ -264,7 +264,7 @@ test('runStep() keeps the responses of its own requests, and a key stays small a
   assert.deepEqual(keys.step(...burst).responses.map(summaryOf), totals)
   for (let id = 1000; id < 1500; id++) {
     assert.deepEqual(keys.step(incrementBy(id)).responses.map(summaryOf), [`${id + 1}`])
-    assert.ok(keys.sets.get('a')!.metadata!.length < 1.5 * Limits.olderResponsesBytesMax)
+    assert.ok(keys.sets.get('a')!.metadata!.length < 1.5 * BucketLimits.olderResponsesBytesMax)
   }
   assert.deepEqual(keys.step(burst[0]!).responses.map(summaryOf), ['NOT_READY'])
 })
@@ -285,7 +285,7 @@ test('runStep() writes an idempotency record atomically with its keys, and leave
   keys.term = 2
   assert.deepEqual(run(keyed('R', 1)), ['aR', false], 'A new leader first writes both again')
   assert.deepEqual(run(keyed('R', 1)), ['1', '', false])
-  keys.nowMs += Limits.idempotencyMs + 1
+  keys.nowMs += BucketLimits.idempotencyMs + 1
   const again = keyed('R', 2)
   assert.deepEqual(run({ ...again, writer: { ...again.writer!, timeMs: keys.nowMs } }), ['3', 'aR', true])
 })
@@ -313,7 +313,7 @@ test('runStep() reads a value of an earlier term that exceeds the present limit 
 test('runStep() limits the values that a transaction and a step return, but returns any single one', () => {
   const keys = new Keys()
   keys.bytesMax = Limits.valueBytesMax
-  keys.resultOf(operationOf('put', 'a', { operand: new Uint8Array(Limits.transactionResponseBytesMax + 1) }))
+  keys.resultOf(operationOf('put', 'a', { operand: new Uint8Array(BucketLimits.transactionResponseBytesMax + 1) }))
   const { responses, written } = keys.step(requestOf(putOf('b', '1'), getOf('b'), getOf('a')))
   assert.deepEqual([...responses.map(summaryOf), written], ['RESPONSE_LIMIT', ''])
   const reads = keys.step(requestOf(getOf('a')), requestOf(getOf('a'))).responses

@@ -2,7 +2,7 @@
 
 import { useState } from 'preact/hooks'
 import { bucketNameRule, isBucketName, levelNames } from '../../../cluster/names.ts'
-import { Limits } from '../../../config.ts'
+import { BucketLimits, Limits } from '../../../config.ts'
 import { request, sendJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field, TextField } from '../../components/field.tsx'
@@ -28,7 +28,7 @@ const defaults: BucketJson = {
 const strong = { r: 'quorum', w: 'quorum', conflict: 'siblings', durability: 'sync' } as const
 const immutable: readonly (keyof BucketJson)[] = ['consistency', 'conflict']
 
-const mergingSizes = `Edits stop at ${formatBytes(Limits.mergingValueBytesMax)}, and puts at ${formatBytes(Limits.mergingPutBytesMax)}.`
+const mergingSizes = `Edits stop at ${formatBytes(BucketLimits.mergingValueBytesMax)}, and puts at ${formatBytes(BucketLimits.mergingPutBytesMax)}.`
 
 type Props = DialogProps & { before?: BucketJson }
 

@@ -1,6 +1,6 @@
 /** Says in words what the properties of a bucket guarantee. docs/consistency.md is the reference. */
 import type { levelNames } from '../../../cluster/names.ts'
-import { Limits } from '../../../config.ts'
+import { BucketLimits } from '../../../config.ts'
 
 export type Level = (typeof levelNames)[number] | number
 
@@ -21,8 +21,8 @@ export type BucketJson = {
 export function sizeLimitsOf({ conflict, valueBytesMax }: BucketJson): { readonly put: number; readonly edit: number } {
   if (conflict !== 'merge') return { put: valueBytesMax, edit: valueBytesMax }
   return {
-    put: Math.min(valueBytesMax, Limits.mergingPutBytesMax),
-    edit: Math.min(valueBytesMax, Limits.mergingValueBytesMax),
+    put: Math.min(valueBytesMax, BucketLimits.mergingPutBytesMax),
+    edit: Math.min(valueBytesMax, BucketLimits.mergingValueBytesMax),
   }
 }
 

@@ -1,7 +1,7 @@
 /** Dialogs that change users and tokens. Each says what the change allows or ends before it is made. */
 import { useState } from 'preact/hooks'
 import { isUserName, type Role, roles, userNameRule } from '../../../cluster/names.ts'
-import { Limits } from '../../../config.ts'
+import { ConnectionLimits } from '../../../config.ts'
 import { sendJson } from '../../api.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
@@ -50,11 +50,11 @@ function PasswordField({ label, onInput }: { label: string; onInput(password: st
   return (
     <TextField
       label={label}
-      hint={`At least ${Limits.passwordCharactersMin} characters.`}
+      hint={`At least ${ConnectionLimits.passwordCharactersMin} characters.`}
       required
       type="password"
       autocomplete="new-password"
-      minLength={Limits.passwordCharactersMin}
+      minLength={ConnectionLimits.passwordCharactersMin}
       onText={onInput}
     />
   )

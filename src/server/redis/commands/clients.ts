@@ -1,6 +1,6 @@
 /** `CLIENT` and `ACL`: a connection's names and user, and the other connections of its thread. */
 
-import { Limits } from '../../../config.ts'
+import { RedisLimits } from '../../../config.ts'
 import { integerOf, syntaxError } from '../../../redis/arguments.ts'
 import type { Args } from '../../../redis/command.ts'
 import { ok, Refusal, type Reply } from '../../../redis/reply.ts'
@@ -9,8 +9,8 @@ import type { RedisClient, ServerCommand } from '../client.ts'
 /** Checks a name that a client gives itself, and returns it. */
 export function nameOf(text: string, what = 'Client names'): string {
   if (!/^[!-~]*$/.test(text)) throw new Refusal(`ERR ${what} cannot contain spaces, newlines or special characters.`)
-  if (text.length <= Limits.redisNameBytesMax) return text
-  throw new Refusal(`ERR ${what} cannot have more than ${Limits.redisNameBytesMax} bytes.`)
+  if (text.length <= RedisLimits.nameBytesMax) return text
+  throw new Refusal(`ERR ${what} cannot have more than ${RedisLimits.nameBytesMax} bytes.`)
 }
 
 /** Refuses a caller that is no admin of the whole store. */

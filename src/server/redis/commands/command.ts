@@ -1,5 +1,5 @@
 /** `COMMAND` and `ACL CAT`, which describe the command table. */
-import { Limits } from '../../../config.ts'
+import { RedisLimits } from '../../../config.ts'
 import { distinctNamesOf, patternOf, syntaxError } from '../../../redis/arguments.ts'
 import { type Args, hasArity, keysOf } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
@@ -122,7 +122,7 @@ function list(client: RedisClient, args: Args): Reply {
   if (filter === 'aclcat') return namesIn(client, value)
   if (filter !== 'pattern') throw syntaxError
   const pattern = patternOf(value) ?? '*'
-  const work = new WorkMeter(Limits.redisLightWorkUnitsMax)
+  const work = new WorkMeter(RedisLimits.lightWorkUnitsMax)
   return names.filter((name) => matchesGlob(pattern, name, work))
 }
 

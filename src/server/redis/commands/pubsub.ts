@@ -2,7 +2,7 @@
  * The commands of pub/sub. Channels belong to the whole store and to no database, so a user who is
  * limited to some buckets cannot use them.
  */
-import { Limits } from '../../../config.ts'
+import { RedisLimits } from '../../../config.ts'
 import { bytesOf, textOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
@@ -17,8 +17,8 @@ import { Kind, Operation } from '../subscriptions.ts'
 function checkChannels(client: RedisClient, action: 'read' | 'write', names: readonly string[]): void {
   if (client.caller?.may(action) !== true)
     throw new Refusal('NOPERM this user has no permissions to access channels, because it is limited to buckets')
-  if (names.some((name) => name.length > Limits.redisChannelBytesMax))
-    throw new Refusal(`ERR a channel or pattern may have at most ${Limits.redisChannelBytesMax} bytes`)
+  if (names.some((name) => name.length > RedisLimits.channelBytesMax))
+    throw new Refusal(`ERR a channel or pattern may have at most ${RedisLimits.channelBytesMax} bytes`)
 }
 
 /**
@@ -93,7 +93,7 @@ function unsubscribe(name: string, kind: Kind, noun: string, summary: string): S
 }
 
 /** The work of matching patterns grows with the length of a channel. Beyond this, it may be heavy. */
-const lightChannelBytesMax = Limits.redisChannelBytesMax / 8
+const lightChannelBytesMax = RedisLimits.channelBytesMax / 8
 
 const messageBytesOf = ([, channel, message]: Args): number => channel!.length + message!.length
 

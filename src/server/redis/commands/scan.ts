@@ -10,7 +10,7 @@ import { randomInt } from 'node:crypto'
 import { SunwiseError } from '../../../base/errors.ts'
 import type { Role } from '../../../cluster/names.ts'
 import { partitionOfKey } from '../../../cluster/slots.ts'
-import { Limits } from '../../../config.ts'
+import { Limits, RedisLimits } from '../../../config.ts'
 import { cursorOf, patternOf, type ScanOptions, scanOptionsOf } from '../../../redis/arguments.ts'
 import { bytesOf, textOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
@@ -60,7 +60,7 @@ export async function countKeys(client: RedisClient): Promise<number> {
   const pages = pagesOf(client, client.database, 'read', { limit: pageKeys, values: false })
   for await (const { bucket, keys, next } of pages) {
     count += keys.length
-    if (count <= Limits.redisCountedKeysMax || next === undefined) continue
+    if (count <= RedisLimits.countedKeysMax || next === undefined) continue
     const sizes = await client.server.keyEstimates.current()
     return Math.max(count, sizes.find(({ name }) => name === bucket.name)?.keys ?? 0)
   }
@@ -100,7 +100,7 @@ async function search(
     for await (const page of pagesOf(client, client.database, 'read', options)) {
       const found = await client.server.heavyWork.compute(client, (work) => matching(page.keys, wanted, work))
       const bytes = memory.amount + replyBytes(found)
-      if (bytes > Limits.redisReplyBytesMax) break
+      if (bytes > RedisLimits.replyBytesMax) break
       if (client.user === undefined || !memory.resize(client.user, bytes))
         throw new SunwiseError('OVERLOADED', 'Cannot list keys now: other replies use the memory; try again')
       keys.push(...found)

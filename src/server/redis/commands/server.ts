@@ -1,7 +1,7 @@
 /** Commands about the server and its databases as a whole. */
 
 import { SunwiseError, withOutcome } from '../../../base/errors.ts'
-import { Limits } from '../../../config.ts'
+import { Limits, RedisLimits } from '../../../config.ts'
 import { settled } from '../../../os/settled.ts'
 import { integerOf, patternOf, syntaxError } from '../../../redis/arguments.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
@@ -29,7 +29,7 @@ const settings = {
 }
 
 function getSettings(_client: RedisClient, args: Args): Reply {
-  const work = new WorkMeter(Limits.redisLightWorkUnitsMax)
+  const work = new WorkMeter(RedisLimits.lightWorkUnitsMax)
   const patterns = args.slice(2).map((pattern) => {
     work.spend(WorkCost.member + WorkCost.byte * pattern.length)
     return patternOf(pattern.toLowerCase()) ?? '*'

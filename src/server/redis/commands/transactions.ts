@@ -8,7 +8,7 @@
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
-import { Limits } from '../../../config.ts'
+import { Limits, RedisLimits } from '../../../config.ts'
 import { settled } from '../../../os/settled.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import { allKeys } from '../../../redis/command.ts'
@@ -30,7 +30,7 @@ const queued = status('QUEUED')
 const callBytes = 128
 const severalDatabases = 'ERR The transaction cannot be atomic, because it uses several databases. Split it'
 const tooLate = refusalOf(
-  new SunwiseError('TIMEOUT', `EXEC did not start this command within ${Limits.redisExecMsMax} ms; split the MULTI`, {
+  new SunwiseError('TIMEOUT', `EXEC did not start this command within ${RedisLimits.execMsMax} ms; split the MULTI`, {
     outcome: 'none',
   }),
 )
@@ -56,8 +56,8 @@ export function endTransaction(client: RedisClient): void {
 
 /** Reserves more memory for a transaction. Returns a refusal if that would exceed a limit. */
 function reserve({ user }: RedisClient, { memory }: Transaction, bytes: number): Refusal | undefined {
-  if (memory.amount + bytes > Limits.redisRequestBytesMax) {
-    return new Refusal(`ERR a transaction may have at most ${Limits.redisRequestBytesMax} bytes; split it`)
+  if (memory.amount + bytes > RedisLimits.requestBytesMax) {
+    return new Refusal(`ERR a transaction may have at most ${RedisLimits.requestBytesMax} bytes; split it`)
   }
   if (user === undefined || !memory.resize(user, memory.amount + bytes)) {
     return refusalOf(new SunwiseError('OVERLOADED', 'Too many large commands are waiting; try again'))
@@ -212,11 +212,11 @@ async function runInOrder(
   const replies: Reply[] = []
   const { clock } = client.server.services
   let bytes = 0
-  const deadlineMs = clock.monotonicMs() + Limits.redisExecMsMax
+  const deadlineMs = clock.monotonicMs() + RedisLimits.execMsMax
   for (const call of calls) {
     if (client.signal.aborted) break
     const isLate = clock.monotonicMs() > deadlineMs
-    const refusal = isLate ? tooLate : bytes > Limits.redisReplyBytesMax ? replyTooLarge : undefined
+    const refusal = isLate ? tooLate : bytes > RedisLimits.replyBytesMax ? replyTooLarge : undefined
     const reply = known.has(call)
       ? known.get(call)!
       : (refusal ?? (await inTurn(client, () => new Promise<Reply>((resolve) => serve(client, call, resolve)))))

@@ -3,7 +3,7 @@
  * replies. Nothing that comes from the sandbox is trusted: a reply is checked before a client gets it.
  */
 import type { ReplyValue } from 'lua-redis-wasm'
-import { Limits } from '../../../config.ts'
+import { RedisLimits } from '../../../config.ts'
 import type { Args } from '../../../redis/command.ts'
 import { replyTooLarge } from '../../../redis/keyspace.ts'
 import { isError, Refusal, type Reply, type RespVersion, type TypedReply } from '../../../redis/reply.ts'
@@ -54,7 +54,7 @@ export class Engine {
         version = wanted === 3 ? 3 : 2
       },
     })
-    if (bytes.length > Limits.redisReplyBytesMax) return replyTooLarge
+    if (bytes.length > RedisLimits.replyBytesMax) return replyTooLarge
     const text = latin1Of(bytes)
     const [, line, message = ''] = /^!(-?\d+) (.*)$/s.exec(text) ?? []
     if (line !== undefined) return errorOf(script, Number(line), message, message === failed?.text ? failed.args : [])

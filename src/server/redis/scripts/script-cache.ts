@@ -12,7 +12,7 @@
  * EVAL elsewhere. It then locates the script first, so that only one cache sends the text.
  */
 import { randomUUID } from 'node:crypto'
-import { Limits } from '../../../config.ts'
+import { RedisLimits } from '../../../config.ts'
 import { settled } from '../../../os/settled.ts'
 import { bytesOf, textOf } from '../../../redis/binary-text.ts'
 import { Refusal } from '../../../redis/reply.ts'
@@ -31,7 +31,7 @@ export class ScriptCache {
   readonly #id = randomUUID()
   readonly #broadcasts: Broadcasts
   readonly #entries = new UserCache<string, Entry>(
-    Limits.scriptCacheBytesMax,
+    RedisLimits.scriptCacheBytesMax,
     ({ script }) => overheadBytes + script.shebang.length + script.body.length,
   )
 

@@ -1,5 +1,5 @@
 /** The commands that a script may call: data commands, and a few that need no keys. It checks each call. */
-import { Limits } from '../../../config.ts'
+import { RedisLimits } from '../../../config.ts'
 import { type Args, hasArity, keysOf } from '../../../redis/command.ts'
 import { dataCommands } from '../../../redis/data-commands.ts'
 import type { Keyspace } from '../../../redis/keyspace.ts'
@@ -9,7 +9,7 @@ import type { ScriptCall } from './task.ts'
 
 const noName = new Refusal('ERR Please specify at least one argument for this redis lib call')
 const noChannels = new Refusal("NOPERM The user executing the script can't publish: it is limited to buckets")
-const tooManyMessages = new Refusal(`ERR a script may publish at most ${Limits.scriptMessagesBytesMax} bytes`)
+const tooManyMessages = new Refusal(`ERR a script may publish at most ${RedisLimits.scriptMessagesBytesMax} bytes`)
 const messageOverheadBytes = 64
 
 /**
@@ -95,7 +95,7 @@ export class ScriptCommands {
   #publish(args: Args): Reply {
     if (this.#script.lacksChannels) return noChannels
     this.#messageBytes += messageOverheadBytes + args[1]!.length + args[2]!.length
-    if (this.#messageBytes > Limits.scriptMessagesBytesMax) return tooManyMessages
+    if (this.#messageBytes > RedisLimits.scriptMessagesBytesMax) return tooManyMessages
     this.#messages.push(args)
     return 0
   }

@@ -7,7 +7,7 @@
  */
 import type { Piscina } from 'piscina'
 import { SunwiseError } from '../../../base/errors.ts'
-import { Limits } from '../../../config.ts'
+import { Limits, RedisLimits } from '../../../config.ts'
 import { moduleUrl, workerOptions } from '../../../os/worker-options.ts'
 import type { Missing, ScriptTask, TaskResult } from './task.ts'
 
@@ -41,7 +41,7 @@ export class ScriptPool {
       const current = Atomics.load(running, 0)
       jobMs = (current === job ? jobMs : 0) + tickMs
       job = current
-      if (jobMs <= (job === 0 ? Limits.timeoutMsDefault : Limits.scriptMsMax)) return
+      if (jobMs <= (job === 0 ? Limits.timeoutMsDefault : RedisLimits.scriptMsMax)) return
       clearInterval(timer)
       abort.abort()
     }, tickMs)
@@ -66,7 +66,7 @@ async function makePool(): Promise<Piscina> {
     name: 'runTask',
     ...workerOptions(),
     minThreads: 1,
-    maxThreads: Limits.scriptThreadsMax,
+    maxThreads: RedisLimits.scriptThreadsMax,
     idleTimeout: idleMs,
     resourceLimits: { maxYoungGenerationSizeMb: 4, maxOldGenerationSizeMb: 256 },
   })

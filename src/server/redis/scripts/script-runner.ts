@@ -12,7 +12,7 @@
  * commit has an unknown outcome never runs again.
  */
 import { SunwiseError } from '../../../base/errors.ts'
-import { Limits } from '../../../config.ts'
+import { ClusterLimits, Limits, RedisLimits } from '../../../config.ts'
 import { countDropped } from '../../../os/free-memory.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import { Refusal } from '../../../redis/reply.ts'
@@ -30,6 +30,9 @@ import { commonSlotOf } from '../slots.ts'
 import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult } from './task.ts'
+
+/** Slots whose scripts one serving thread runs at a time, each on a copy of its keys. Further ones wait. */
+const scriptSlotsMax = 64
 
 export type Submission = {
   readonly user: string
@@ -80,7 +83,7 @@ const batchJobsMax = 256
  * dropped, and read again when a thread is free.
  */
 const waitingCopyBytesMax = 256 * 1024
-const tooLong = new Refusal(`ERR The script was stopped after ${Limits.scriptMsMax} ms, and changed nothing`)
+const tooLong = new Refusal(`ERR The script was stopped after ${RedisLimits.scriptMsMax} ms, and changed nothing`)
 
 type RunnerServices = Pick<Services, 'router' | 'clock' | 'limits' | 'authenticator'>
 
@@ -89,13 +92,13 @@ export class ScriptRunner {
   readonly #pool = new ScriptPool()
   /** The waiting jobs of each queue. The connections limit their number. */
   readonly #queues = new Map<string, Waiting[]>()
-  readonly #batches = new FairQueue({ capacity: Limits.scriptSlotsMax })
-  readonly #threads = new FairQueue({ capacity: Limits.scriptThreadsMax })
+  readonly #batches = new FairQueue({ capacity: scriptSlotsMax })
+  readonly #threads = new FairQueue({ capacity: RedisLimits.scriptThreadsMax })
   /**
    * Runs jobs without declared keys one at a time, once their slot is known. They share no queue,
    * so one user could otherwise line up many locks for a slot.
    */
-  readonly #foundSlots = new FairQueue({ capacity: Limits.scriptSlotsMax, userCapacity: 1 })
+  readonly #foundSlots = new FairQueue({ capacity: scriptSlotsMax, userCapacity: 1 })
 
   constructor(services: RunnerServices) {
     this.#services = services
@@ -194,7 +197,7 @@ export class ScriptRunner {
         // job that has only passed its deadline may still commit.
         if (this.#stillWanted(ran, Number.NEGATIVE_INFINITY).length < ran.length) return
         // The scripts have computed their expiries from the time before a jump, so they must run again.
-        if (Math.abs(this.#originMs() - fixed.originMs) > Limits.clockOffsetMsMax) return
+        if (Math.abs(this.#originMs() - fixed.originMs) > ClusterLimits.clockOffsetMsMax) return
         if (outcome.changes.size > 0) {
           const operations = keys.map((key) => commitOf(key, copy!.etags.get(key), outcome.changes))
           const error = await this.#transact(bucket!, operations, ending)

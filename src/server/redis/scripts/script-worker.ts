@@ -1,7 +1,7 @@
 /** The entry point of a thread that runs scripts (script-pool.ts). */
 import { ByteWriter } from '../../../base/bytes.ts'
 import { SeededRandom } from '../../../base/seeded-random.ts'
-import { Limits } from '../../../config.ts'
+import { RedisLimits } from '../../../config.ts'
 import type { Args } from '../../../redis/command.ts'
 import { dataCommands } from '../../../redis/data-commands.ts'
 import { Keyspace, replyTooLarge } from '../../../redis/keyspace.ts'
@@ -67,7 +67,7 @@ function runJob(
   let bytes = 0
   for (const call of calls) {
     let reply: Reply
-    if (bytes > Limits.redisReplyBytesMax) reply = replyTooLarge
+    if (bytes > RedisLimits.replyBytesMax) reply = replyTooLarge
     else if ('script' in call) {
       const commands = new ScriptCommands(keyspace, copy, call, messages)
       const mode = call.access === 'compile' ? 'compile' : version

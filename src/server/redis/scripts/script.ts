@@ -1,6 +1,6 @@
 /** A Lua script as a client has sent it, with its name and the flags of its first line. */
 import { hash } from 'node:crypto'
-import { Limits } from '../../../config.ts'
+import { RedisLimits } from '../../../config.ts'
 import { Refusal } from '../../../redis/reply.ts'
 
 export type Script = {
@@ -22,8 +22,8 @@ const knownFlags = new Set(['no-writes', 'allow-oom', 'allow-stale', 'no-cluster
  * @throws Refusal
  */
 export function scriptOf(source: string): Script {
-  if (source.length > Limits.scriptBytesMax) {
-    throw new Refusal(`ERR the script has ${source.length} bytes, and the limit is ${Limits.scriptBytesMax}`)
+  if (source.length > RedisLimits.scriptBytesMax) {
+    throw new Refusal(`ERR the script has ${source.length} bytes, and the limit is ${RedisLimits.scriptBytesMax}`)
   }
   const bytes = Buffer.from(source, 'latin1')
   const sha = hash('sha1', bytes)

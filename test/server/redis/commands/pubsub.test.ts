@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { Limits } from '../../../../src/config.ts'
+import { RedisLimits, ThreadLimits } from '../../../../src/config.ts'
 import type { Broadcasts } from '../../../../src/server/broadcasts.ts'
 import type { RedisClient } from '../../../../src/server/redis/client.ts'
 import { pubsubCommands } from '../../../../src/server/redis/commands/pubsub.ts'
@@ -101,10 +101,13 @@ test('subscribers of both threads get a pipeline in order, and are counted until
 
 test('refuses long channels and large messages', async () => {
   using client = await logIn()
-  const long = 'c'.repeat(Limits.redisChannelBytesMax + 1)
+  const long = 'c'.repeat(RedisLimits.channelBytesMax + 1)
   assert.match(errorOf(await client.call('SUBSCRIBE', 'short', long)), /^ERR a channel or pattern may have at most/)
   assert.match(errorOf(await client.call('PUBLISH', long, 'x')), /^ERR a channel or pattern may have at most/)
-  assert.match(errorOf(await client.call('PUBLISH', 'c', 'x'.repeat(Limits.broadcastBytesMax))), /^ERR .*TOO_LARGE/)
+  assert.match(
+    errorOf(await client.call('PUBLISH', 'c', 'x'.repeat(ThreadLimits.broadcastBytesMax))),
+    /^ERR .*TOO_LARGE/,
+  )
   assert.equal(await client.call('PUBLISH', 'short', 'x'), 0)
 })
 
@@ -156,7 +159,7 @@ test('the messages of one user beyond its share wait for their turn, and those o
   const broadcasts = {
     send: (...[, , , done]: Parameters<Broadcasts['send']>) => confirm.push(() => done(undefined, [])),
   }
-  const publishing = new SharedBudget(Limits.broadcastQueueBytesMax)
+  const publishing = new SharedBudget(ThreadLimits.broadcastQueueBytesMax)
   const shared = { services: { broadcasts }, publishing, heavyWork: new HeavyWork() }
   const { serve } = pubsubCommands.find(({ name }) => name === 'publish')!
   const publish = (user: string, message: string) => {

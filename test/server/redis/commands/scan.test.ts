@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import { Limits } from '../../../../src/config.ts'
+import { Limits, RedisLimits } from '../../../../src/config.ts'
 import type { ListPage, ListRequestOptions } from '../../../../src/replication/requests.ts'
 import type { RedisClient } from '../../../../src/server/redis/client.ts'
 import { scanCommands } from '../../../../src/server/redis/commands/scan.ts'
@@ -85,7 +85,7 @@ test('RANDOMKEY finds the only key from any partition, and chooses among several
 test('KEYS refuses a reply that is too large, and SCAN goes on in parts (slow)', async (t) => {
   const client = await connect(t)
   await client.call('SELECT', 3)
-  const keys = numbered(`{t}${'k'.repeat(2000)}`, Math.ceil(Limits.redisReplyBytesMax / 2000))
+  const keys = numbered(`{t}${'k'.repeat(2000)}`, Math.ceil(RedisLimits.replyBytesMax / 2000))
   await setAll(client, keys)
   assert.match(errorOf(await client.call('KEYS', '*')), /more than \d+ bytes/)
   const [cursor, first] = (await client.call('SCAN', 0, 'MATCH', '{t}*')) as [string, string[]]

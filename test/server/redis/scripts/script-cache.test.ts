@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../../../src/config.ts'
+import { RedisLimits } from '../../../../src/config.ts'
 import type { BroadcastListener, Broadcasts } from '../../../../src/server/broadcasts.ts'
 import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
 import { ScriptCache } from '../../../../src/server/redis/scripts/script-cache.ts'
@@ -42,8 +42,8 @@ test('ScriptCache: a shared script reaches all caches, and a later cache fetches
 
 test('ScriptCache: at its limit, it forgets the least recently used script', () => {
   const cache = new ScriptCache(createBroadcasts())
-  const count = Limits.scriptCacheBytesMax / Limits.scriptBytesMax
-  const scripts = Array.from({ length: count }, (_, index) => scriptOf(`--${index}`.padEnd(Limits.scriptBytesMax)))
+  const count = RedisLimits.scriptCacheBytesMax / RedisLimits.scriptBytesMax
+  const scripts = Array.from({ length: count }, (_, index) => scriptOf(`--${index}`.padEnd(RedisLimits.scriptBytesMax)))
   for (const script of scripts) {
     cache.add('ada', script)
     cache.find('ada', scripts[0]!.sha)
@@ -60,8 +60,8 @@ test('ScriptCache: a user can neither find, flush nor displace the scripts of an
   cache.add('ada', script)
   assert.equal(cache.find('eve', script.sha), undefined)
   assert.equal((await cache.locate('eve', [script.sha])).size, 0)
-  for (let index = 0; index <= Limits.scriptCacheBytesMax / Limits.scriptBytesMax; index++)
-    cache.add('eve', scriptOf(`--${index}`.padEnd(Limits.scriptBytesMax)))
+  for (let index = 0; index <= RedisLimits.scriptCacheBytesMax / RedisLimits.scriptBytesMax; index++)
+    cache.add('eve', scriptOf(`--${index}`.padEnd(RedisLimits.scriptBytesMax)))
   cache.remove('eve', script.sha)
   await cache.clear('eve')
   assert.equal(cache.find('ada', script.sha), script)

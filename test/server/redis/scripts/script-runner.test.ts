@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import { Limits } from '../../../../src/config.ts'
+import { BucketLimits, ConnectionLimits, Limits, RedisLimits } from '../../../../src/config.ts'
 import type { DataRequests } from '../../../../src/replication/requests.ts'
 import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
 import { ScriptRunner } from '../../../../src/server/redis/scripts/script-runner.ts'
@@ -75,7 +75,7 @@ test('ScriptRunner: a script runs again if a key has changed since it was read',
 
 test('ScriptRunner: a script whose keys keep changing fails at its deadline, without effect', async () => {
   beforeCommits = Array.from(
-    { length: (2 * Limits.timeoutMsDefault) / Limits.slotLockMs },
+    { length: (2 * Limits.timeoutMsDefault) / BucketLimits.slotLockMs },
     () => () => write('busy', '0'),
   )
   await assert.rejects(run("redis.call('incr', KEYS[1])", ['busy']), { code: 'TIMEOUT', outcome: 'none' })
@@ -152,7 +152,7 @@ test('ScriptRunner: batches that wait for a thread keep only small copies of the
   const slots = ['a', 'b', 'c', 'd', 'e', 'f']
   for (const [bytes, readAgain] of [
     [10, 0],
-    [150_000, slots.length - Math.floor(Limits.scriptThreadsMax * Limits.userShare)],
+    [150_000, slots.length - Math.floor(RedisLimits.scriptThreadsMax * ConnectionLimits.userShare)],
   ] as const) {
     const keysOf = (slot: string): string[] => Array.from({ length: 2 }, (_, index) => `{copy ${slot}}${index}`)
     for (const key of slots.flatMap(keysOf)) write(key, 'x'.repeat(bytes))
