@@ -374,9 +374,9 @@ export const ConnectionLimits = {
   /** Time that a new connection has to log in. After that, the connection is closed. */
   loginMs: 10_000,
   /** Requests that a connection may send without a login. One more closes the connection. */
-  strangerRequestsMax: 16,
+  unauthenticatedRequestsMax: 16,
   /** Memory for all connections of a thread without a login. Beyond it, the oldest is closed. */
-  strangerBytesMax: 24 * MiB,
+  unauthenticatedBytesMax: 24 * MiB,
   /** Empty lines before a request. One more closes the connection. */
   emptyLinesMax: 16,
   /**

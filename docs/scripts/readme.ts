@@ -294,8 +294,8 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   userShare: 'The part of [a shared limit](#limits-that-users-share) that one user can get',
   connectionsMax: 'Connections of one thread. A further one replaces the oldest without a login, or is closed at once',
   loginMs: 'Time from the start of a connection to its login, including the TLS handshake. Then it is closed',
-  strangerRequestsMax: 'Requests or commands of a connection without a login. Then it is closed',
-  strangerBytesMax: 'Memory for all connections of a thread without a login. Above it, the oldest is closed',
+  unauthenticatedRequestsMax: 'Requests or commands of a connection without a login. Then it is closed',
+  unauthenticatedBytesMax: 'Memory for all connections of a thread without a login. Above it, the oldest is closed',
   emptyLinesMax: 'Empty lines before a request or a command. One more closes the connection',
   connectionBuffersShare:
     'Share of `--memory` for unparsed input and small unsent responses. Above it, a connection is closed',

@@ -74,7 +74,7 @@ export class Admission {
   readonly responses: SharedBudget
   /** Requests that have started and have no response yet. */
   readonly requests = new SharedBudget(ThreadLimits.pendingRequestsMax)
-  readonly strangers = new Strangers()
+  readonly unauthenticated = new UnauthenticatedConnections()
 
   constructor(options: AdmissionOptions) {
     this.options = options
@@ -90,14 +90,14 @@ export class Admission {
    * `onClosed` is called if a limit closes the connection.
    */
   admit(socket: Socket, lacksDescriptor: boolean, onClosed: () => void): Permit | undefined {
-    const isFull = this.connections.used + this.strangers.count >= this.options.limits.connectionsMax
-    if ((isFull || lacksDescriptor) && !this.strangers.closeOldest()) return undefined
+    const isFull = this.connections.used + this.unauthenticated.count >= this.options.limits.connectionsMax
+    if ((isFull || lacksDescriptor) && !this.unauthenticated.closeOldest()) return undefined
     return new Permit(this, socket, onClosed)
   }
 }
 
 /** The connections without a login, and their memory. */
-class Strangers {
+class UnauthenticatedConnections {
   /** The memory of each connection, oldest first. */
   readonly #bytesOf = new Map<Permit, number>()
   /**
@@ -117,9 +117,9 @@ class Strangers {
     this.#bytesOf.set(permit, bytes)
     if (hasTried && bytes > socketReadBytes) this.#large.add(permit)
     else this.#large.delete(permit)
-    while (this.bytes > ConnectionLimits.strangerBytesMax) {
+    while (this.bytes > ConnectionLimits.unauthenticatedBytesMax) {
       // A flood of small connections must not keep out a user whose first request is large.
-      if (this.#large.size * socketReadBytes < ConnectionLimits.strangerBytesMax / 4) this.closeOldest()
+      if (this.#large.size * socketReadBytes < ConnectionLimits.unauthenticatedBytesMax / 4) this.closeOldest()
       else this.#large.values().next().value!.close()
     }
   }
@@ -210,9 +210,9 @@ export class Permit {
   setBuffered(bytes: number, isPaused: boolean): void {
     if (this.#isReleased) return
     const counted = (bytes > smallBufferBytes ? bytes : 0) + (isPaused ? socketReadBytes : 0)
-    const hasTried = this.#requestsLeft < ConnectionLimits.strangerRequestsMax
+    const hasTried = this.#requestsLeft < ConnectionLimits.unauthenticatedRequestsMax
     if (this.user === undefined)
-      this.#admission.strangers.set(this, connectionBytes + this.#tlsBytes + counted, hasTried)
+      this.#admission.unauthenticated.set(this, connectionBytes + this.#tlsBytes + counted, hasTried)
     else if (!this.#buffers.resize(this.user, counted)) this.close()
   }
 
@@ -238,13 +238,13 @@ export class Permit {
   #awaitLogin(): void {
     const { clock, limits } = this.#admission.options
     this.#loginByMs = clock.monotonicMs() + limits.loginMs
-    this.#requestsLeft = ConnectionLimits.strangerRequestsMax
+    this.#requestsLeft = ConnectionLimits.unauthenticatedRequestsMax
     this.setBuffered(0, false)
   }
 
   #leave(): void {
     this.#buffers.release()
-    if (this.user === undefined) this.#admission.strangers.delete(this)
+    if (this.user === undefined) this.#admission.unauthenticated.delete(this)
     else this.#admission.connections.release(this.user, 1)
   }
 }

@@ -30,7 +30,7 @@ const acceptingTurnMs = 0.5
  * Connections without a login that a turn serves even if its time is over. Logins must be faster than
  * new connections arrive, or they would be closed while they wait.
  */
-const strangersPerTurnMin = 8
+const unauthenticatedPerTurnMin = 8
 /** A connection counts as heavy if it took longer than this when it was last served. */
 const lightMsMax = 1
 
@@ -210,7 +210,7 @@ export class Scheduler {
   #serveQueue(queue: Queue, startMs: number): number {
     let nowMs = startMs
     let left = queue.length
-    const leftMax = queue.first!.user === undefined ? left - strangersPerTurnMin : left
+    const leftMax = queue.first!.user === undefined ? left - unauthenticatedPerTurnMin : left
     do {
       const batch: ScheduledConnection[] = []
       do {

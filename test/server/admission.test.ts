@@ -25,11 +25,13 @@ test('Connections without a login share one budget, and the oldest make way', ()
   const flood = Array.from({ length: 3000 }, open)
   const kept = flood.filter(({ socket }) => !socket.destroyed)
   assert.ok(
-    admission.strangers.bytes <= ConnectionLimits.strangerBytesMax && kept.length > 1000 && kept.length < flood.length,
+    admission.unauthenticated.bytes <= ConnectionLimits.unauthenticatedBytesMax &&
+      kept.length > 1000 &&
+      kept.length < flood.length,
   )
   assert.ok(kept[0] === flood.at(-kept.length) && !user.socket.destroyed)
   for (const { permit } of flood) permit.release()
-  assert.deepEqual([admission.strangers.bytes, admission.strangers.count], [0, 0])
+  assert.deepEqual([admission.unauthenticated.bytes, admission.unauthenticated.count], [0, 0])
 })
 
 test('A flood of large connections closes no small one, and a flood of small ones no new large one', () => {
@@ -47,7 +49,7 @@ test('A flood of large connections closes no small one, and a flood of small one
     for (let count = 0; count < 2500; count++) openWith(floodBytes)
     const honest = openWith(ownBytes)
     for (let count = 0; count < 1000; count++) openWith(floodBytes)
-    assert.ok(!honest.socket.destroyed && admission.strangers.bytes <= ConnectionLimits.strangerBytesMax)
+    assert.ok(!honest.socket.destroyed && admission.unauthenticated.bytes <= ConnectionLimits.unauthenticatedBytesMax)
   }
 })
 

@@ -96,7 +96,7 @@ test('Scheduler serves logins faster than connections arrive, also if each turn 
     await nextIteration()
     assert.ok(strangers.filter(({ left }) => left > 0).length <= 4)
   }
-  await finish([heavy, ...strangers])
+  await finish([heavy, ...unauthenticated])
 })
 
 test('Scheduler runs deferred tasks in order, within the time of a turn', async () => {

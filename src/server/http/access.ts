@@ -50,13 +50,13 @@ export function authorize(
     if (request.over || request.gone) return request.abandon()
     try {
       if (caller === undefined) throw error
-      const wasStranger = connection.user === undefined
+      const wasUnauthenticated = connection.user === undefined
       if (!request.logIn(caller.requester)) {
         connection.dismiss()
         throw tooManyConnections
       }
       // The connection did not read the body before the login, so schedule it again.
-      if (wasStranger) request.httpContext.scheduler.add(connection)
+      if (wasUnauthenticated) request.httpContext.scheduler.add(connection)
       const bucket = segment === undefined ? undefined : bucketNameOf(segment)
       if (!caller.may(action, bucket)) throw forbidden(caller, action, bucket)
       proceed(caller)

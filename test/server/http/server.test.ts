@@ -390,7 +390,7 @@ test('A pipeline with a wrong token is delayed once, and closed after a few requ
   await using harness = await Harness.start({ authenticator: authenticatorOf(users, { onFailure: () => checks++ }) })
   const request = 'GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer wrong\r\n\r\n'
   const text = await harness.raw([request.repeat(300)])
-  assert.deepEqual([statusesOf(text), checks], [Array(ConnectionLimits.strangerRequestsMax).fill(401), 1])
+  assert.deepEqual([statusesOf(text), checks], [Array(ConnectionLimits.unauthenticatedRequestsMax).fill(401), 1])
   assert.match(text.slice(text.lastIndexOf('HTTP/1.1 401')), /^Connection: close\r$/m)
 })
 

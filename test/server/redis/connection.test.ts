@@ -266,7 +266,7 @@ test('Redis connection: a client without a login is closed after a few commands'
   harness.authenticator.anonymous = undefined
   using client = await harness.connect()
   client.write(`PING ${'x'.repeat(10_000)}\r\n`.repeat(3000))
-  for (let count = 0; count < ConnectionLimits.strangerRequestsMax; count++) await client.next()
+  for (let count = 0; count < ConnectionLimits.unauthenticatedRequestsMax; count++) await client.next()
   assert.match(errorIn(await client.next()), /^NOAUTH Too many commands/)
   await within('the connection closes', client.closed)
 })
