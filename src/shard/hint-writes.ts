@@ -6,11 +6,11 @@ import { RecordFlag, recordBytesOf, recordFlags } from '../storage/record.ts'
 import { ContentTypes } from '../versions/content-types.ts'
 import { versionOf } from '../versions/mutation.ts'
 import { noDedupIds } from '../versions/version-set.ts'
-import { type EntryWriter, malformed, type Obstacle } from './entry-writer.ts'
+import { type BlockReason, type EntryWriter, malformed } from './entry-writer.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 
 /** Stores a hint, merged with an existing one for the same key and target. @throws TABLE_CORRUPT, DISK_FAILED */
-export function keepHint(writer: EntryWriter): Obstacle {
+export function keepHint(writer: EntryWriter): BlockReason {
   const { store, entry } = writer
   assert(entry.bucketId === hintBucketId, 'A hint must be in the hint bucket')
   if (!isHintValue(entry.body)) return malformed('record')
@@ -24,7 +24,7 @@ export function keepHint(writer: EntryWriter): Obstacle {
 }
 
 /** Removes a hint. If the hint reappears after a crash, it is delivered again, which is harmless. */
-export function dropHint(writer: EntryWriter): Obstacle {
+export function dropHint(writer: EntryWriter): BlockReason {
   const { store, entry } = writer
   writer.find()
   const { u8, at, bytes } = store.found
@@ -37,7 +37,7 @@ export function dropHint(writer: EntryWriter): Obstacle {
   return writer.respond(0, false, false)
 }
 
-function stageHint(writer: EntryWriter, value: Uint8Array | undefined): Obstacle {
+function stageHint(writer: EntryWriter, value: Uint8Array | undefined): BlockReason {
   const { store, entry } = writer
   // No write has the counter 0, so a hint uses no dot.
   const dot = { actor: store.actor, counter: 0 }

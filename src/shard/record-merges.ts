@@ -19,7 +19,7 @@ import { isInTransactionAt } from '../versions/strong/key-metadata.ts'
 import { contentOf } from '../versions/strong/step.ts'
 import type { VersionSet } from '../versions/version-set.ts'
 import { agreesWith, counterOf, hasValue, isDeleted, joinWithDotSet } from '../versions/version-set.ts'
-import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from './entry-writer.ts'
+import { type BlockReason, type EntryWriter, malformed, noActorIndex, uncommon } from './entry-writer.ts'
 import { needsMoreSpace } from './record-growth.ts'
 import { isReservedKey } from './reserved-keys.ts'
 
@@ -35,7 +35,7 @@ export class RecordMerges {
    * Versions that were replaced here do not return: see
    * joinWithDotSet. @throws TABLE_CORRUPT, DISK_FAILED
    */
-  merge(): Obstacle {
+  merge(): BlockReason {
     const writer = this.#writer
     const { partition } = writer.entry
     const dotSet = writer.store.dotSetOf(partition)
@@ -43,12 +43,12 @@ export class RecordMerges {
       return new SunwiseError('NOT_READY', `Cannot merge into partition ${partition}: it is not marked as replicated`)
     }
     if (!writer.lookup()) return 'block'
-    const obstacle = writer.loadOld() ? this.#replaceOld(dotSet) : uncommon
-    return obstacle === uncommon ? this.#mergeDecoded(dotSet) : obstacle
+    const blockReason = writer.loadOld() ? this.#replaceOld(dotSet) : uncommon
+    return blockReason === uncommon ? this.#mergeDecoded(dotSet) : blockReason
   }
 
   /** Stores the incoming record as it is, if it has seen all of the old one, and no stamp contradicts that. */
-  #replaceOld(dotSet: DotSet): Obstacle | typeof uncommon {
+  #replaceOld(dotSet: DotSet): BlockReason | typeof uncommon {
     const writer = this.#writer
     const { store, entry, record: old } = writer
     const next = this.#incoming
@@ -72,7 +72,7 @@ export class RecordMerges {
     return this.#storeMerged(next, bytes, next.isTombstone, isNeeded, hasBallot, undefined, 0)
   }
 
-  #mergeDecoded(dotSet: DotSet): Obstacle {
+  #mergeDecoded(dotSet: DotSet): BlockReason {
     const writer = this.#writer
     const { store, entry } = writer
     const { u8, bodyStart, bodyBytes, partition } = entry
@@ -127,7 +127,7 @@ export class RecordMerges {
     hasBallot: boolean,
     causalContext: Uint8Array | undefined,
     flags: number,
-  ): Obstacle {
+  ): BlockReason {
     const writer = this.#writer
     const { oldMemoryBytes } = writer
     const frees = bytes <= oldMemoryBytes || (writer.store.found.isInTable ? isDelete : isNeeded && oldMemoryBytes > 0)

@@ -12,7 +12,7 @@ import { ResultFlag } from '../../batch/result.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
 import { BucketLimits } from '../../config.ts'
 import type { Applier } from '../../shard/entry-writer.ts'
-import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from '../../shard/entry-writer.ts'
+import { type BlockReason, type EntryWriter, malformed, noActorIndex, uncommon } from '../../shard/entry-writer.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf, twoWordsAt } from '../../storage/record.ts'
 import type { ContextEntry } from '../../versions/context.ts'
@@ -41,7 +41,7 @@ export class AvailableApplier implements Applier {
     this.#writer = writer
   }
 
-  apply(): Obstacle {
+  apply(): BlockReason {
     const writer = this.#writer
     const { u8, i32, bodyStart: at, bodyBytes } = writer.entry
     const isReplicated = writer.entry.has(EntryFlag.replicated)
@@ -67,11 +67,11 @@ export class AvailableApplier implements Applier {
       }
     }
     const nowMs = writer.time.epochMs()
-    const obstacle = isPlain && writer.loadOld() ? this.#overwrite(plainBytes, isDelete, isDamaged, nowMs) : uncommon
-    return obstacle === uncommon ? this.#writeDecoded(nowMs) : obstacle
+    const blockReason = isPlain && writer.loadOld() ? this.#overwrite(plainBytes, isDelete, isDamaged, nowMs) : uncommon
+    return blockReason === uncommon ? this.#writeDecoded(nowMs) : blockReason
   }
 
-  #overwrite(plainBytes: number, isDelete: boolean, isDamaged: boolean, nowMs: number): Obstacle | typeof uncommon {
+  #overwrite(plainBytes: number, isDelete: boolean, isDamaged: boolean, nowMs: number): BlockReason | typeof uncommon {
     const writer = this.#writer
     const { store, entry, record, result } = writer
     const { u8, i32, bodyStart: at, partition } = entry
@@ -113,7 +113,7 @@ export class AvailableApplier implements Applier {
     return writer.respond((hadValue ? ResultFlag.hadValue : 0) | writer.resyncingFlag, sync, true)
   }
 
-  #writeDecoded(nowMs: number): Obstacle {
+  #writeDecoded(nowMs: number): BlockReason {
     const writer = this.#writer
     const { store, entry } = writer
     const { partition } = entry

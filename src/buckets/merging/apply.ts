@@ -8,7 +8,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { BucketLimits } from '../../config.ts'
-import { type Applier, type EntryWriter, malformed, noActorIndex, type Obstacle } from '../../shard/entry-writer.ts'
+import { type Applier, type BlockReason, type EntryWriter, malformed, noActorIndex } from '../../shard/entry-writer.ts'
 import { decodeSet, encodeSet } from '../../storage/portable-record.ts'
 import { asViews, recordBytesOf } from '../../storage/record.ts'
 import { mergingContentType } from '../../versions/content-types.ts'
@@ -35,7 +35,7 @@ export class MergingApplier implements Applier {
 
   readonly #indexOf = (low: number, high: number): number => this.#writer.store.actors.indexOf(low, high)
 
-  apply(): Obstacle {
+  apply(): BlockReason {
     const writer = this.#writer
     const { store, entry } = writer
     const { partition } = entry
@@ -61,7 +61,7 @@ export class MergingApplier implements Applier {
     )
   }
 
-  #edit(edits: EditOperand, set: VersionSet, readStampUs: number): Obstacle {
+  #edit(edits: EditOperand, set: VersionSet, readStampUs: number): BlockReason {
     const { writes, valueBytesMax } = edits
     const writer = this.#writer
     const { store, entry, result } = writer

@@ -28,7 +28,7 @@ import { leadMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import { runCommandSequence } from '../../redis/command-sequence.ts'
 import type { Applier } from '../../shard/entry-writer.ts'
-import { type EntryWriter, malformed, noActorIndex, type Obstacle, uncommon } from '../../shard/entry-writer.ts'
+import { type BlockReason, type EntryWriter, malformed, noActorIndex, uncommon } from '../../shard/entry-writer.ts'
 import { needsMoreSpace } from '../../shard/record-growth.ts'
 import { intentKeyOf, isReservedKey } from '../../shard/reserved-keys.ts'
 import { type FoundRecord, KeptRecords } from '../../storage/found-record.ts'
@@ -133,7 +133,7 @@ export class StrongApplier implements Applier {
     this.#undoLogs.tick(this.#writer.clock.monotonicMs())
   }
 
-  apply(): Obstacle {
+  apply(): BlockReason {
     const { entry, clock, time } = this.#writer
     const { partition, term } = entry
     if (term > 0 && this.#store.partitions.resyncGeneration(partition) !== 0) {
@@ -142,8 +142,8 @@ export class StrongApplier implements Applier {
     if (term > 0 && term < this.#terms[partition]!) return laterLeader(this.#terms[partition]!)
     this.#terms[partition] = term
     if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
-    const obstacle = entry.kind === FrameKind.apply ? this.#applyInPlace() : uncommon
-    if (obstacle !== uncommon) return obstacle
+    const blockReason = entry.kind === FrameKind.apply ? this.#applyInPlace() : uncommon
+    if (blockReason !== uncommon) return blockReason
     const beganMs = clock.monotonicMs()
     const decoded = this.#applyDecoded()
     this.#store.workBytes += Math.floor(workBytesPerMs * (clock.monotonicMs() - beganMs))
@@ -151,7 +151,7 @@ export class StrongApplier implements Applier {
     return decoded
   }
 
-  #applyInPlace(): Obstacle | typeof uncommon {
+  #applyInPlace(): BlockReason | typeof uncommon {
     const writer = this.#writer
     const { store, entry, record } = writer
     const { term, partition } = entry
@@ -222,7 +222,7 @@ export class StrongApplier implements Applier {
     this.#store.times.recordETag(sequence / 1000)
   }
 
-  #applyDecoded(): Obstacle {
+  #applyDecoded(): BlockReason {
     const { entry, time } = this.#writer
     const step = stepOf(entry)
     if (step === undefined) return malformed('request')
@@ -230,8 +230,8 @@ export class StrongApplier implements Applier {
     const keys = step.kind === StepKind.run ? step.requests.flatMap(keysOfRequest) : [intentKey]
     if (keys.some((key) => partitionOfKey(key) !== step.partition)) return malformed('request')
     this.#kept.clear()
-    let obstacle = this.#load(step, keys)
-    if (obstacle !== undefined) return obstacle
+    let blockReason = this.#load(step, keys)
+    if (blockReason !== undefined) return blockReason
     const isStale = ({ set }: Loaded): boolean => termOfStamp(set.lastBlindStamp) < step.term
     if (!entry.has(EntryFlag.prepared) && step.keys.values().some(isStale)) return this.#askToPrepare()
     const installed = decodeIntent(
@@ -240,10 +240,10 @@ export class StrongApplier implements Applier {
     if (installed === undefined) return malformed('intent')
     // Only a request with several keys needs an intent.
     const usesIntent = step.term > 0 && keys.length > step.requests.length
-    obstacle =
+    blockReason =
       this.#load(step, [...installed.map(({ key }) => key), ...(usesIntent ? [intentKey] : [])]) ??
       this.#mergeKnown(step)
-    if (obstacle !== undefined) return obstacle
+    if (blockReason !== undefined) return blockReason
     let latest: Stamp | undefined
     for (const { set } of step.keys.values()) latest = laterStamp(latest, set.lastBlindStamp)
     const term = step.term > 0 ? step.term : termOfStamp(latest)
@@ -258,7 +258,7 @@ export class StrongApplier implements Applier {
     return this.#write(step, output, stampOfBallot(term, sequence))
   }
 
-  #load(step: Step, keys: readonly Uint8Array[]): Obstacle {
+  #load(step: Step, keys: readonly Uint8Array[]): BlockReason {
     const store = this.#store
     const { partition, bucketId } = step
     for (const key of keys) {
@@ -279,7 +279,7 @@ export class StrongApplier implements Applier {
   }
 
   /** Merges what other replicas hold of the keys. */
-  #mergeKnown(step: Step): Obstacle {
+  #mergeKnown(step: Step): BlockReason {
     const store = this.#store
     const dotSet = store.dotSetOf(step.partition)
     for (const { key, record } of step.known) {
@@ -331,7 +331,7 @@ export class StrongApplier implements Applier {
   }
 
   /** Stages the records of a step, all with `stamp`, and responds when they are on stable storage. */
-  #write(step: Step, output: StepOutput, stamp: Stamp): Obstacle {
+  #write(step: Step, output: StepOutput, stamp: Stamp): BlockReason {
     const store = this.#store
     const { partition, bucketId } = step
     const { responses, writes, isAtomic } = output
