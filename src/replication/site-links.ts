@@ -32,7 +32,7 @@ export type SiteLinksOptions = {
 const responseTimeoutMs = 5000
 
 /** One record on its way to one site. */
-class Crossing extends Operation {
+class CrossSiteWrite extends Operation {
   readonly #options: SiteLinksOptions
   site!: SiteReplicas
   relay = ''
@@ -97,7 +97,7 @@ function storeHint(options: SiteLinksOptions, entry: KeyEntry, target: string, h
 export class SiteLinks {
   readonly #options: SiteLinksOptions
   /** The records in flight, by the target that names their site. */
-  readonly #links = new Map<string, OperationPool<Crossing>>()
+  readonly #links = new Map<string, OperationPool<CrossSiteWrite>>()
 
   constructor(options: SiteLinksOptions) {
     this.#options = options
@@ -117,16 +117,19 @@ export class SiteLinks {
     const hasCapacity = link.running.length < RepairLimits.siteWritesPendingMax && link.budget!.admits(entry.bytes)
     const relay = hasCapacity ? this.#options.routes.relayOf(site) : undefined
     if (relay === undefined) return storeHint(this.#options, entry, target, holder)
-    const crossing = link.take()
-    crossing.site = site
-    crossing.relay = relay
-    crossing.holder = holder
-    crossing.entry.copy(entry)
-    crossing.start(nobody, 0)
+    const write = link.take()
+    write.site = site
+    write.relay = relay
+    write.holder = holder
+    write.entry.copy(entry)
+    write.start(nobody, 0)
   }
 
-  #open(target: string): OperationPool<Crossing> {
-    const link = new OperationPool(() => new Crossing(this.#options), new ByteBudget(RepairLimits.siteBytesPendingMax))
+  #open(target: string): OperationPool<CrossSiteWrite> {
+    const link = new OperationPool(
+      () => new CrossSiteWrite(this.#options),
+      new ByteBudget(RepairLimits.siteBytesPendingMax),
+    )
     this.#links.set(target, link)
     return link
   }
