@@ -22,7 +22,7 @@ import { Promises } from './buckets/strong/promises.ts'
 import { leaderOf } from './buckets/strong/term.ts'
 import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
 import { bucketInForce } from './cluster/topology/buckets.ts'
-import type { ChangeDone, TopologyChange, WhyHopeless } from './cluster/topology/proposals.ts'
+import type { AbortReason, ChangeDone, TopologyChange } from './cluster/topology/proposals.ts'
 import { replicasOf } from './cluster/topology/replica-sets.ts'
 import { whyNoMajority } from './cluster/topology/silent-voters.ts'
 import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
@@ -429,12 +429,12 @@ export class ClusterMember {
   }
 
   /** Changes the topology. Calls `done` once. */
-  change(apply: TopologyChange, done: ChangeDone, whyHopeless?: WhyHopeless): void {
+  change(apply: TopologyChange, done: ChangeDone, abortReason?: AbortReason): void {
     this.wake()
     const barred = this.barredVoters
     const nowMs = this.#options.clock.monotonicMs()
     const mayWait = barred?.down.length === 0 && nowMs < (this.#barredSinceMs ?? nowMs) + barredWaitMs
-    if (barred === undefined || mayWait) this.topologyLog.change(apply, done, whyHopeless)
+    if (barred === undefined || mayWait) this.topologyLog.change(apply, done, abortReason)
     else done({ type: 'failed', error: barredError(barred) })
   }
 

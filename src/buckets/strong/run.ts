@@ -448,13 +448,13 @@ export class Run extends Operation {
   protected override tick(nowMs: number): void {
     const phase = this.#phase
     if (phase !== 'promising' && phase !== 'stepping') this.#diskSinceMs = this.#parts.pauses.awakeMs
-    if (!this.#continues(this.#whyHopeless(nowMs))) return
+    if (!this.#continues(this.#abortReason(nowMs))) return
     if ((phase !== 'preparing' && phase !== 'accepting') || nowMs < this.#resendAtMs) return
     this.#resendAtMs = nowMs + Math.max(this.#resendMs, (nowMs - this.#roundBeganMs) / 2)
     this.#sendRound()
   }
 
-  #whyHopeless(nowMs: number): SunwiseError | undefined {
+  #abortReason(nowMs: number): SunwiseError | undefined {
     if (this.#deadlineMs <= nowMs)
       return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
     const { routes, routing, pauses } = this.#parts

@@ -12,7 +12,7 @@
  *              known, and the result says so
  *   too late   the change is abandoned at its deadline. If a voter was asked to accept it, it may
  *              still be made. The result says that, too
- *   hopeless   the same happens earlier if the caller finds that no majority can be reached
+ *   aborted    the same happens earlier if the caller finds that no majority can be reached
  */
 
 import { assert } from '../../base/assert.ts'
@@ -66,7 +66,7 @@ export type ChangeDone = (outcome: ChangeOutcome) => void
  * Called at each tick while a change waits. If it returns a text, the change fails with
  * QUORUM_NOT_MET and that message.
  */
-export type WhyHopeless = () => string | undefined
+export type AbortReason = () => string | undefined
 
 export type ProposalsOptions = {
   /**
@@ -98,7 +98,7 @@ type Pending = {
   readonly apply: TopologyChange
   readonly done: ChangeDone
   readonly deadlineMs: number
-  readonly whyHopeless: WhyHopeless | undefined
+  readonly abortReason: AbortReason | undefined
 }
 
 type Proposal = {
@@ -133,12 +133,12 @@ export class Proposals {
     return this.#queue.length
   }
 
-  add(apply: TopologyChange, done: ChangeDone, nowMs: number, whyHopeless?: WhyHopeless): void {
+  add(apply: TopologyChange, done: ChangeDone, nowMs: number, abortReason?: AbortReason): void {
     this.#nowMs = nowMs
     if (this.#queue.length >= topologyChangesPendingMax)
       return done(failed('OVERLOADED', 'Cannot change the cluster: too many changes are pending; try again'))
     const deadlineMs = nowMs + this.#options.parameters.changeTimeoutMs
-    this.#queue.push({ change: newChange(this.#options.random), apply, done, deadlineMs, whyHopeless })
+    this.#queue.push({ change: newChange(this.#options.random), apply, done, deadlineMs, abortReason })
     this.proposeNext()
   }
 
@@ -256,12 +256,12 @@ export class Proposals {
 
   #endLate(): void {
     for (const pending of this.#queue) {
-      const hopeless = pending.whyHopeless?.()
-      if (hopeless === undefined && this.#nowMs < pending.deadlineMs) continue
+      const reason = pending.abortReason?.()
+      if (reason === undefined && this.#nowMs < pending.deadlineMs) continue
       const proposal = this.#proposal?.pending === pending ? this.#proposal : undefined
       if (proposal !== undefined) this.#drop(proposal)
-      const code = hopeless === undefined ? 'TIMEOUT' : 'QUORUM_NOT_MET'
-      const why = hopeless ?? 'The change did not reach a majority of the voters in time'
+      const code = reason === undefined ? 'TIMEOUT' : 'QUORUM_NOT_MET'
+      const why = reason ?? 'The change did not reach a majority of the voters in time'
       this.#settle(pending, failed(code, why, proposal?.isOut === true ? 'unknown' : 'none'))
     }
   }

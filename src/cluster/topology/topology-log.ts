@@ -38,6 +38,7 @@ import { ClusterLimits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import { majorityOf } from './paxos.ts'
 import {
+  type AbortReason,
   type ChangeDone,
   failed,
   isSuccessor,
@@ -45,7 +46,6 @@ import {
   type ProposalParameters,
   Proposals,
   type TopologyChange,
-  type WhyHopeless,
 } from './proposals.ts'
 import { isRefusal, nextOf, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
 import { applyDelta, baseEpochOf, decodeTopology, digestOf, encodeDelta, encodeTopology } from './topology-codec.ts'
@@ -253,9 +253,9 @@ export class TopologyLog {
   }
 
   /** Proposes a change after those that already wait. `done` is called once. */
-  change(apply: TopologyChange, done: ChangeDone, whyHopeless?: WhyHopeless): void {
+  change(apply: TopologyChange, done: ChangeDone, abortReason?: AbortReason): void {
     if (this.#topology === undefined) return done(notJoined())
-    this.#proposals.add(apply, done, this.#nowMs, whyHopeless)
+    this.#proposals.add(apply, done, this.#nowMs, abortReason)
   }
 
   /**

@@ -242,14 +242,14 @@ function taskOf(
   const barred = findings.filter((each) => each.kind === 'barred' && kind === 'moves')
   const causes = [...down, ...refusing, ...barred].map((finding) => problemOf(finding).message)
   const idleMs = atMs - progressMsOf(parts)
-  const isHopeless = amountOf('blocked') >= amountOf('left') || (refusing.length > 0 && !isOpenToAll)
+  const cannotFinish = amountOf('blocked') >= amountOf('left') || (refusing.length > 0 && !isOpenToAll)
   const unexplained =
     awaited.length === 0 ? 'the cause is unknown' : `it waits for ${listOf(awaited.map(({ name }) => name))}`
   // A busy receiver may miss one report, and only its report shows that data moves.
   const mayBeBusy = kind === 'moves' && amountOf('blocked') === 0 && causes.length === down.length
   const isStalled =
     causes.length > 0 && !mayBeBusy
-      ? isHopeless || idleMs >= stalledAfterMs.explained
+      ? cannotFinish || idleMs >= stalledAfterMs.explained
       : idleMs >= stalledAfterMs.unexplained
   const etas = parts.flatMap(({ etaMs }) => etaMs ?? [])
   const hasEta = !isStalled && causes.length === 0 && etas.length >= (kind === 'moves' ? 1 : parts.length)
