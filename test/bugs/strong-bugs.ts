@@ -165,7 +165,7 @@ export const bugs: readonly Bug[] = [
   ...found.map((bug) => ({ ...bug, test: strongSweep })),
   {
     name: 'responds to a read or a repeat from an unconfirmed record',
-    plant: () => wrap(Terms, 'doubt', () => {}),
+    plant: () => wrap(Terms, 'markUnconfirmed', () => {}),
     test: runTest('a read or a repeat responds only once a majority has the record that it saw'),
   },
   {
@@ -194,7 +194,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ends its term when one record misses its majority',
-    plant: () => wrap(Terms, 'doubt', (_, term) => void Object.assign(term, { hasEnded: true })),
+    plant: () => wrap(Terms, 'markUnconfirmed', (_, term) => void Object.assign(term, { hasEnded: true })),
     test: runTest('a record that misses its majority fails only its own requests, and the term goes on'),
   },
   {

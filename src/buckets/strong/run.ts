@@ -490,7 +490,7 @@ export class Run extends Operation {
     const hasRecords = this.#phase === 'accepting' || this.#phase === 'windowed'
     const failsAlone = hasRecords && this.#kind === StepKind.run && !this.#ran.has(ResultFlag.hasIntent)
     if (error.code === 'NOT_LEADER' || (this.#mayHaveWritten && !failsAlone)) term.hasEnded = true
-    else if (failsAlone) for (const name of this.#namesOfRecords()) terms.doubt(term, name)
+    else if (failsAlone) for (const name of this.#namesOfRecords()) terms.markUnconfirmed(term, name)
     const outcome = this.#mayHaveWritten && !hasOnlyConfirmed ? 'unknown' : 'none'
     // A request that needs no space must not fail because it shared its run with one that does.
     const isShared = (lacksCapacity(error.code) || error.extra?.['refusals'] !== undefined) && requests.some(mayGrow)

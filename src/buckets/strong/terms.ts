@@ -87,7 +87,7 @@ export class Terms {
   }
 
   /** Records that a key's record may lack a majority. */
-  doubt(term: Term, name: string): void {
+  markUnconfirmed(term: Term, name: string): void {
     if (term.unconfirmed.has(name)) return
     if (this.#unconfirmedBytes + bytesOf(name) > unconfirmedBytesMax) term.hasEnded = true
     else {

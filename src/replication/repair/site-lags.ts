@@ -52,11 +52,11 @@ export class SiteLags {
   tick(): void {
     const { routing, replicaManager } = this.#options
     if (!replicaManager.hasScanned) return
-    if (this.#startedMs !== undefined) this.#doubt(replicaManager.held, this.#options.self, this.#startedMs)
+    if (this.#startedMs !== undefined) this.#markUnconfirmed(replicaManager.held, this.#options.self, this.#startedMs)
     this.#startedMs = undefined
     for (const { nodeId } of routing().topology.members) {
       if (routing().isAlive(nodeId)) this.#reached.add(nodeId)
-      else if (this.#reached.delete(nodeId)) this.#doubt(replicaManager.held, nodeId)
+      else if (this.#reached.delete(nodeId)) this.#markUnconfirmed(replicaManager.held, nodeId)
     }
     if (replicaManager.held !== this.#held) this.#followTopology()
   }
@@ -69,14 +69,14 @@ export class SiteLags {
     this.#others = new Map(this.#held.map(({ partition, others }) => [partition, others]))
     for (const replica of this.#held) {
       for (const node of before.get(replica.partition) ?? [])
-        if (!replica.others.includes(node)) this.#doubt([replica], node)
+        if (!replica.others.includes(node)) this.#markUnconfirmed([replica], node)
     }
     this.#sites = new Map(members.map(({ nodeId, site }) => [nodeId, site]))
     for (const node of this.#reached) if (!this.#sites.has(node)) this.#reached.delete(node)
   }
 
   /** Marks partitions for comparison with the sites that `node` may still have had writes for. */
-  #doubt(
+  #markUnconfirmed(
     replicas: readonly PartitionReplica[],
     node: string,
     sinceMs: number = this.#options.clock.monotonicMs(),
