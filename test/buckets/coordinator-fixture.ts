@@ -139,7 +139,7 @@ export class CoordinatorFixture {
         keep: (node) => this.hinted.push(`set for ${node}`),
       },
       promises: promisesOf(),
-      reachability: { requested: () => {}, isOverdue: () => false },
+      reachability: { requested: () => {}, isSlow: () => false },
       bucketOf: () => this.bucket,
       pendingBytesMax,
     }

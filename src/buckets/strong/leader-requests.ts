@@ -35,7 +35,7 @@ import { Backoff } from './backoff.ts'
 import { leaderOf } from './term.ts'
 
 export type LeaderRequestsOptions = {
-  readonly reachability: Pick<Reachability, 'requested' | 'isOverdue'>
+  readonly reachability: Pick<Reachability, 'requested' | 'isSlow'>
 }
 
 type Parts = CoordinatorParts & LeaderRequestsOptions
@@ -129,7 +129,7 @@ class LeaderRequest extends Operation {
     const { nodes } = this.#route
     let mask = ~this.#health.up
     for (let position = 0; position < nodes.length; position++)
-      if (this.#parts.reachability.isOverdue(nodes[position]!)) mask |= bitOf(position)
+      if (this.#parts.reachability.isSlow(nodes[position]!)) mask |= bitOf(position)
     return mask
   }
 

@@ -35,7 +35,7 @@ export const silenceMs = 1500
 /** Time after its start in which this node waits for the first response of a member. */
 const firstResponseMs = 10_000
 /** Time until an expected response is overdue, and between the pings that follow. */
-const overdueMs = 250
+const slowMs = 250
 /** Time in which a healthy member responds to a ping. */
 const pongMs = 150
 /** Further time that a member in another site gets. It covers a round trip between continents. */
@@ -131,8 +131,8 @@ export class Reachability {
    * may be about to become silent. If all members were slow recently, the cause is the network or
    * this node, so each member gets that much more time.
    */
-  isOverdue(nodeId: string): boolean {
-    const lateMs = this.#awakeMs - (this.#peers.get(nodeId)?.expectedMs ?? this.#awakeMs) - overdueMs - pongMs
+  isSlow(nodeId: string): boolean {
+    const lateMs = this.#awakeMs - (this.#peers.get(nodeId)?.expectedMs ?? this.#awakeMs) - slowMs - pongMs
     if (lateMs < 0 || (lateMs < linkMs && this.#options.isFar(nodeId))) return false
     const responding = [...this.#peers.values()].filter(({ isSilent }) => !isSilent)
     return responding.length === 0 || responding.some((peer) => lateMs >= this.#recentWaitMs(peer))
@@ -153,7 +153,7 @@ export class Reachability {
     const peer = this.#peers.get(nodeId)
     if (peer === undefined) return
     const waitMs = this.#awakeMs - peer.expectedMs
-    if (!peer.isSilent && waitMs >= overdueMs) {
+    if (!peer.isSilent && waitMs >= slowMs) {
       peer.slowWaitMs = waitMs
       peer.slowAtMs = this.#awakeMs
     }
@@ -189,8 +189,8 @@ export class Reachability {
   }
 
   #pingDueMs({ isSilent, respondedMs, expectedMs, pingedMs }: Peer, gossiped: MemberState): number {
-    if (isSilent) return pingedMs + overdueMs
-    if (expectedMs <= this.#awakeMs) return Math.max(expectedMs, pingedMs) + overdueMs
+    if (isSilent) return pingedMs + slowMs
+    if (expectedMs <= this.#awakeMs) return Math.max(expectedMs, pingedMs) + slowMs
     return Math.max(respondedMs, pingedMs) + (gossiped === 'alive' ? idleIntervalMs(this.#peers.size) : idleMs)
   }
 }
