@@ -71,8 +71,8 @@ export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkM
     if (item === undefined) return undefined
     items.push(item)
   }
-  const isWhole = skipSpace(bytes, at + 1) === bytes.length && separatorOf(type, items.length) === ','
-  return isWhole ? items : undefined
+  const isComplete = skipSpace(bytes, at + 1) === bytes.length && separatorOf(type, items.length) === ','
+  return isComplete ? items : undefined
 }
 
 /**

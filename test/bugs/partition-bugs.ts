@@ -214,7 +214,7 @@ export const bugs: readonly Bug[] = [
     name: 'resyncs only from whole replicas',
     plant: () =>
       wrap(PartitionReplica, 'recordSource', (original, generation, peer, source) => {
-        if (source.isWhole) original(generation, peer, source)
+        if (source.isComplete) original(generation, peer, source)
       }),
     test: damageTest('damage of two replicas at once is repaired without a deadlock'),
   },

@@ -227,10 +227,10 @@ export class SimDisk implements Disk {
     const effect = (share: number): void => {
       try {
         const node = this.#makeFile(path)
-        const isWhole = fault === undefined && !crashes && share === 1
-        const wanted = isWhole ? bytes : this.#random.below(bytes + 1)
+        const isComplete = fault === undefined && !crashes && share === 1
+        const wanted = isComplete ? bytes : this.#random.below(bytes + 1)
         this.#extend(node, wanted, path)
-        if (!isWhole) return
+        if (!isComplete) return
         this.#makeDurable(node, this.#sequence)
         this.#makeEntryDurable(path)
         file = new SimFile(this, path, node, this.#process)

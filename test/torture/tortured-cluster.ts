@@ -284,9 +284,9 @@ export class TorturedCluster implements AsyncDisposable {
         this.nodes.map(async (node) => {
           const cluster = await this.#read(node, '/v1/cluster')
           const members = (cluster?.['members'] ?? []) as readonly Document[]
-          const isWhole = members.length === count && members.every(({ isAlive }) => isAlive === true)
+          const isComplete = members.length === count && members.every(({ isAlive }) => isAlive === true)
           const isServing = (await this.request(node, 'GET', '/readyz'))?.status === 200
-          return isWhole && isServing && cluster?.['isAtRest'] === true
+          return isComplete && isServing && cluster?.['isAtRest'] === true
         }),
       )
       return seen.every((isSo) => isSo)

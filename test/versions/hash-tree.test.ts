@@ -97,7 +97,7 @@ test('HashTree: the cost of a comparison depends on the difference, not on the a
   assert.equal(treeNodes, 4369)
 })
 
-test('HashTree: isWhole() detects damaged memory', () => {
+test('HashTree: isComplete() detects damaged memory', () => {
   const words = new Int32Array(treeWords)
   const tree = new HashTree(words)
   tree.add(4095, 1, 2)

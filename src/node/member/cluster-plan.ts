@@ -136,8 +136,8 @@ function survivingHomeOf(topology: Topology, lost: string, isAlive: (nodeId: str
   const spanning = topology.partitions.filter(({ oldSpans }) => oldSpans)
   if (spanning.length === 0 || spanning.some(({ old }) => !hasMajority(old, isAlive))) return undefined
   const members = placedMembers(topology)
-  const isWhole = (name: string): boolean => members.every(({ nodeId, site }) => site !== name || isAlive(nodeId))
-  return siteNamesOf({ members, home: topology.home }).find((name) => name !== lost && isWhole(name))
+  const isComplete = (name: string): boolean => members.every(({ nodeId, site }) => site !== name || isAlive(nodeId))
+  return siteNamesOf({ members, home: topology.home }).find((name) => name !== lost && isComplete(name))
 }
 
 function unsentRisk({ site, lastContact: { sinceMs, lagMs } }: LostSite): Risk {

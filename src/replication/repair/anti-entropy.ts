@@ -322,7 +322,7 @@ export class AntiEntropy {
 
   #recordSource({ begun, partition, peer, generation, isPeerResyncing }: ReplicaExchange): void {
     if (generation === 0) return
-    const source = { epoch: begun.epoch, isWhole: !isPeerResyncing }
+    const source = { epoch: begun.epoch, isComplete: !isPeerResyncing }
     this.#options.partitions.replicaOf(partition).recordSource(generation, peer, source)
     this.#endResync(partition)
   }

@@ -3,7 +3,7 @@
  * I/O: replica-manager.ts and anti-entropy.ts report events to it and carry out what it requests.
  *
  *            assigned           filled          unassigned           handedOver
- *     empty ---------> filling -------> whole ------------> leaving -----------> gone
+ *     empty ---------> filling -------> complete ------------> leaving -----------> gone
  *       ^                 ^      lost     |                                        |
  *       |                 +---------------+         dropped                        |
  *       +--------------------------------------------------------------------------+
@@ -11,7 +11,7 @@
  *   state     reads            dot set counts     its data
  *   empty     no               no                 none, except hints
  *   filling   not in resync    not in resync      is completed from the other replicas
- *   whole     yes              yes                is compared with the other replicas in turn
+ *   complete     yes              yes                is compared with the other replicas in turn
  *   leaving   no               no                 is handed over to the new replicas
  *   gone      no               no                 is being deleted
  *
@@ -31,7 +31,7 @@ import { type Group, readSet, replicasOf } from '../../cluster/topology/replica-
 import { everySite, groupsIn, siteLookupOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 
-export type ReplicaState = 'empty' | 'filling' | 'whole' | 'leaving' | 'gone'
+export type ReplicaState = 'empty' | 'filling' | 'complete' | 'leaving' | 'gone'
 
 type ReplicaEvent =
   | 'assigned' // The topology gives the partition to this node.
@@ -45,8 +45,8 @@ type ReplicaEvent =
 
 const transitions: Record<ReplicaState, Partial<Record<ReplicaEvent, ReplicaState>>> = {
   empty: { assigned: 'filling', found: 'leaving' },
-  filling: { filled: 'whole', unassigned: 'leaving', withdrawn: 'empty' },
-  whole: { lost: 'filling', unassigned: 'leaving', withdrawn: 'empty' },
+  filling: { filled: 'complete', unassigned: 'leaving', withdrawn: 'empty' },
+  complete: { lost: 'filling', unassigned: 'leaving', withdrawn: 'empty' },
   leaving: { handedOver: 'gone', assigned: 'filling', found: 'leaving' },
   gone: { dropped: 'empty', assigned: 'filling' },
 }
@@ -84,8 +84,8 @@ export type WantedPartition = {
   readonly isHandingOver: boolean
 }
 
-/** A complete exchange with a peer: the epoch in which it began, and whether the peer was whole. */
-type Source = { readonly epoch: number; readonly isWhole: boolean }
+/** A complete exchange with a peer: the epoch in which it began, and whether the peer was complete. */
+type Source = { readonly epoch: number; readonly isComplete: boolean }
 
 export class PartitionReplica {
   readonly partition: number
@@ -122,13 +122,13 @@ export class PartitionReplica {
   get state(): ReplicaState {
     if (!this.isHeld) return this.#state
     const lacksData = this.#isNew || this.isResyncing
-    if (this.#state === 'whole' && lacksData) this.#on('lost')
+    if (this.#state === 'complete' && lacksData) this.#on('lost')
     if (this.#state === 'filling' && !lacksData) this.#on('filled')
     return this.#state
   }
 
   get isHeld(): boolean {
-    return this.#state === 'filling' || this.#state === 'whole'
+    return this.#state === 'filling' || this.#state === 'complete'
   }
 
   get isAlone(): boolean {
@@ -287,21 +287,22 @@ export class PartitionReplica {
 
   /**
    * Whether the resync can skip a node that is dead. It can if they share no quorum and a neighbour may
-   * be whole, so that a site that is cut off holds up no other. Otherwise the node must be being removed,
-   * and every majority that contains it must also contain a whole replica that this one resynced from.
-   * Without this rule the dead node could never be replaced: its replacement waits for whole replicas.
+   * be complete, so that a site that is cut off holds up no other. Otherwise the node must be being removed,
+   * and every majority that contains it must also contain a complete replica that this one resynced from.
+   * Without this rule the dead node could never be replaced: its replacement waits for complete replicas.
    */
   canResyncWithout(dead: string): boolean {
     const { self, isAlive } = this.#inputs
     if (isAlive(dead)) return false
-    const isWhole = (peer: string): boolean => this.hasResyncedFrom(peer) && this.#resync!.sources.get(peer)!.isWhole
-    const mayBeWhole = (peer: string): boolean => isWhole(peer) || (!this.hasResyncedFrom(peer) && isAlive(peer))
+    const isComplete = (peer: string): boolean =>
+      this.hasResyncedFrom(peer) && this.#resync!.sources.get(peer)!.isComplete
+    const mayBeComplete = (peer: string): boolean => isComplete(peer) || (!this.hasResyncedFrom(peer) && isAlive(peer))
     const neighbours = this.#groups.flatMap((group) => (group.includes(self) ? group : []))
-    if (!neighbours.includes(dead) && neighbours.some((peer) => peer !== self && mayBeWhole(peer))) return true
+    if (!neighbours.includes(dead) && neighbours.some((peer) => peer !== self && mayBeComplete(peer))) return true
     if (!this.#isBeingRemoved(dead)) return false
     return this.#groups
       .filter((group) => group.includes(dead))
-      .every((group) => group.filter(isWhole).length > group.length - majorityOf(group.length))
+      .every((group) => group.filter(isComplete).length > group.length - majorityOf(group.length))
   }
 
   /** All groups of old and of new replicas in which requests count a majority. */

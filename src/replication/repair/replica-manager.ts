@@ -291,10 +291,16 @@ export class ReplicaManager implements ComparedPartitions {
     const { resyncList, localShards } = this.#options
     if (this.#requested.has(partition)) return
     this.#requested.add(partition)
-    localShards.compare(CompareVerb.isWhole, partition, Uint8Array.of(action), responseTimeoutMs, (_error, isWhole) => {
-      this.#requested.delete(partition)
-      if (mayForget && isWhole?.[0] === 1 && !this.isResyncPending(partition)) resyncList.delete(partition)
-    })
+    localShards.compare(
+      CompareVerb.isComplete,
+      partition,
+      Uint8Array.of(action),
+      responseTimeoutMs,
+      (_error, isComplete) => {
+        this.#requested.delete(partition)
+        if (mayForget && isComplete?.[0] === 1 && !this.isResyncPending(partition)) resyncList.delete(partition)
+      },
+    )
   }
 
   /** Drops data that was handed over. Repeats each batch until its drop is on stable storage. */

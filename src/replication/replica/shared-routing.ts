@@ -77,13 +77,13 @@ export class SharedRouting {
    * Publishes the partitions that this node may serve reads for. Returns false if it left out some
    * that the node holds, because they are not complete.
    */
-  publish({ epoch, partitions, members }: Topology, self: string, isWhole: (partition: number) => boolean): boolean {
+  publish({ epoch, partitions, members }: Topology, self: string, isComplete: (partition: number) => boolean): boolean {
     const siteOf = siteLookupOf({ members })
     let isAll = true
     for (const [partition, state] of partitions.entries()) {
       const readers = readSet(state)
       const isReader = readers.includes(self)
-      const isPublished = isReader && epoch < 2 ** epochBits && isWhole(partition)
+      const isPublished = isReader && epoch < 2 ** epochBits && isComplete(partition)
       if (isReader && !isPublished) isAll = false
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
       const near = readers.filter((node) => siteOf(node) === siteOf(self)).length

@@ -41,27 +41,27 @@ const acksMembers = Array.from({ length: 8 }, (_, acks) =>
 )
 
 /**
- * Appends the acknowledgements that a request got. `isWhole` adds the full receipt, which names the
+ * Appends the acknowledgements that a request got. `isComplete` adds the full receipt, which names the
  * replicas.
  */
-export function pushReceipt(headers: string[], receipt: Receipt, isWhole = false): void {
+export function pushReceipt(headers: string[], receipt: Receipt, isComplete = false): void {
   headers.push('Sunwise-Acks', `${receipt.acks}/${receipt.replicas}`)
   if (receipt.degraded) headers.push('Sunwise-Degraded', '1')
   if (receipt.linearizable !== undefined) headers.push('Sunwise-Linearizable', receipt.linearizable ? '1' : '0')
   // Node ids are hexadecimal, so the JSON is valid in a header.
-  if (isWhole) headers.push('Sunwise-Receipt', JSON.stringify(receipt))
+  if (isComplete) headers.push('Sunwise-Receipt', JSON.stringify(receipt))
 }
 
 /**
  * Returns the acknowledgements of a batch result as JSON members, each with a leading comma.
- * `isWhole` adds the full receipt, which names the replicas.
+ * `isComplete` adds the full receipt, which names the replicas.
  */
-export function receiptMembers(receipt: Receipt, isWhole: boolean): string {
+export function receiptMembers(receipt: Receipt, isComplete: boolean): string {
   const { acks, replicas, degraded, linearizable } = receipt
   let text = acksMembers[acks]?.[replicas] ?? `,"acks":"${acks}/${replicas}"`
   if (linearizable !== undefined) text += `,"linearizable":${linearizable}`
-  if (!degraded && !isWhole) return text
-  return `${text}${degraded ? ',"degraded":true' : ''}${isWhole ? `,"receipt":${JSON.stringify(receipt)}` : ''}`
+  if (!degraded && !isComplete) return text
+  return `${text}${degraded ? ',"degraded":true' : ''}${isComplete ? `,"receipt":${JSON.stringify(receipt)}` : ''}`
 }
 
 /** Returns a value as JSON member: `"value":"text"` or `"value64":"..."`. */

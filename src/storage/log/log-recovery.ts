@@ -539,15 +539,15 @@ class Recovery {
     const word = start >>> 2
     const claimed = i32[word + 2]!
     const number = i32[word + 3]!
-    const isWholeWith = (assumedSequence: number, assumedNumber: number): boolean => {
+    const isCompleteWith = (assumedSequence: number, assumedNumber: number): boolean => {
       i32[word + 2] = assumedSequence
       i32[word + 3] = assumedNumber
       return isGroup(u8, i32, start, start + bytes, this.#options.seal)
     }
-    const isWhole = isWholeWith(sequence, number) || isWholeWith(claimed, 0)
+    const isComplete = isCompleteWith(sequence, number) || isCompleteWith(claimed, 0)
     i32[word + 2] = claimed
     i32[word + 3] = number
-    return isWhole
+    return isComplete
   }
 
   /** Visits the records of a segment up to `limit`. Returns where the log ends in it. */

@@ -114,7 +114,7 @@ export class SharedCache {
     return this.#control[ControlWord.ways]!
   }
 
-  get isWhole(): boolean {
+  get isComplete(): boolean {
     return this.ways === waysMax
   }
 
@@ -128,7 +128,7 @@ export class SharedCache {
    * process.
    */
   grow(): void {
-    if (!this.isWhole) Atomics.add(this.#control, ControlWord.ways, 1)
+    if (!this.isComplete) Atomics.add(this.#control, ControlWord.ways, 1)
   }
 
   /**

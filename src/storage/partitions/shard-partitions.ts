@@ -289,7 +289,7 @@ export class ShardPartitions {
    * dot set must be on stable storage, so that it supersedes the old one in the log. And the shard
    * must have stopped using the actor whose writes were lost. Call it again until it returns true.
    */
-  isWhole(partition: number): boolean {
+  isComplete(partition: number): boolean {
     const dotSet = this.dotSets.dotSetOf(partition)
     if (this.#mayLose(partition)) return false
     if (dotSet === undefined) return true

@@ -532,9 +532,9 @@ class CompactionPicker {
     const other = this.#candidateOf(at, candidate)
     if (other === undefined || other.reason === 'rewrite') return undefined
     // Both compact whole stacks, or both compact the same runs.
-    const isWhole = candidate.oldest === stack.length - 1
-    if (isWhole !== (other.oldest === otherStack.length - 1)) return undefined
-    return isWhole || otherStack[other.oldest]!.sequence === sequence ? other : undefined
+    const isComplete = candidate.oldest === stack.length - 1
+    if (isComplete !== (other.oldest === otherStack.length - 1)) return undefined
+    return isComplete || otherStack[other.oldest]!.sequence === sequence ? other : undefined
   }
 
   /**
@@ -547,8 +547,8 @@ class CompactionPicker {
       return undefined
     const other = this.#rows.rowsOf(at)
     // The oldest run has most of the data, so a compaction of newer runs leaves it alone.
-    const isWhole = candidate.oldest === this.#rows.rowsOf(partition).length - 1
-    const oldest = Math.min(this.#oldestAlong(partition, candidate, at), other.length - (isWhole ? 1 : 2))
+    const isComplete = candidate.oldest === this.#rows.rowsOf(partition).length - 1
+    const oldest = Math.min(this.#oldestAlong(partition, candidate, at), other.length - (isComplete ? 1 : 2))
     return oldest < 0 ? undefined : { ...candidate, oldest, level: Math.max(candidate.level, levelOf(other, oldest)) }
   }
 

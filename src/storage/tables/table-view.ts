@@ -169,7 +169,7 @@ export class TableView {
 
   /** Size of the caches' next growth step, in bytes. 0: they have their maximum size. */
   get cacheGrowthBytes(): number {
-    return this.#blocks.isWhole ? 0 : this.#blocks.bytesPerWay + this.#records.bytesPerWay
+    return this.#blocks.isComplete ? 0 : this.#blocks.bytesPerWay + this.#records.bytesPerWay
   }
 
   /** Number of entries that the caches have evicted. */

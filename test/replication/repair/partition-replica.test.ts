@@ -5,8 +5,8 @@ import { ReplicaFixture } from './replica-fixture.ts'
 
 const here = ['n0', 'n1', 'n2']
 const elsewhere = ['n1', 'n2', 'n3']
-const states = ['empty', 'filling', 'whole', 'leaving', 'gone'] as const
-const whole = { epoch: 1, isWhole: true }
+const states = ['empty', 'filling', 'complete', 'leaving', 'gone'] as const
+const complete = { epoch: 1, isComplete: true }
 
 const steps = {
   'a move to this node': (fixture) => {
@@ -37,11 +37,11 @@ function fixtureIn(state: ReplicaState): ReplicaFixture {
 
 for (const [step, expected] of [
   ['a move to this node', 'filling filling filling filling filling'],
-  ['becoming a reader', 'whole whole whole whole whole'],
+  ['becoming a reader', 'complete complete complete complete complete'],
   ['a move away', 'empty leaving leaving leaving gone'],
-  ['a hand-over', 'empty filling whole gone gone'],
-  ['a drop', 'empty filling whole leaving empty'],
-  ['data of an earlier run', 'leaving filling whole leaving gone'],
+  ['a hand-over', 'empty filling complete gone gone'],
+  ['a drop', 'empty filling complete leaving empty'],
+  ['data of an earlier run', 'leaving filling complete leaving gone'],
   ['a resync', 'empty filling filling leaving gone'],
 ] as const) {
   test(`PartitionReplica: the transition from each state after ${step}`, () => {
@@ -52,7 +52,7 @@ for (const [step, expected] of [
 }
 
 test('PartitionReplica: hands over only if the shard had a dot set, even before its restart', () => {
-  const [never, restarted] = [fixtureIn('empty'), fixtureIn('whole')]
+  const [never, restarted] = [fixtureIn('empty'), fixtureIn('complete')]
   for (const fixture of [never, restarted]) {
     fixture.replica.invalidateDotSet()
     fixture.assign(here)
@@ -62,7 +62,7 @@ test('PartitionReplica: hands over only if the shard had a dot set, even before 
 })
 
 test('PartitionReplica: goes only after a majority got its data since it was unassigned', () => {
-  const fixture = fixtureIn('whole')
+  const fixture = fixtureIn('complete')
   fixture.epoch = 5
   fixture.assign(elsewhere)
   fixture.sent.set('n1', 5).set('n2', 4)
@@ -88,15 +88,15 @@ test('PartitionReplica: a late response of the shard does not end the resync of 
 })
 
 test('PartitionReplica: a resync needs every other replica, since the latest loss and move', () => {
-  const fixture = fixtureIn('whole')
+  const fixture = fixtureIn('complete')
   const { replica } = fixture
   replica.beginResync(7)
-  replica.recordSource(7, 'n1', whole)
+  replica.recordSource(7, 'n1', complete)
   replica.beginResync(8)
-  replica.recordSource(7, 'n1', whole)
-  replica.recordSource(8, 'n2', whole)
+  replica.recordSource(7, 'n1', complete)
+  replica.recordSource(8, 'n2', complete)
   assert.equal(replica.completedResync, undefined)
-  replica.recordSource(8, 'n1', { epoch: 1, isWhole: false })
+  replica.recordSource(8, 'n1', { epoch: 1, isComplete: false })
   assert.equal(replica.completedResync, 8)
   fixture.epoch = 2
   fixture.assign(here)
@@ -104,10 +104,10 @@ test('PartitionReplica: a resync needs every other replica, since the latest los
 })
 
 test('PartitionReplica: a resync waits for a removed node that may have the last copy', () => {
-  const fixture = fixtureIn('whole')
+  const fixture = fixtureIn('complete')
   fixture.alive.delete('n2')
   fixture.remove('n2')
   fixture.replica.beginResync(7)
-  fixture.replica.recordSource(7, 'n1', whole)
+  fixture.replica.recordSource(7, 'n1', complete)
   assert.equal(fixture.replica.completedResync, undefined)
 })

@@ -122,9 +122,9 @@ function attestedBytes({ sim }: SimClient, at: SimNode, key: string): number {
 
 /** Waits until a node serves reads of all keys again. */
 function passUntilWhole(client: SimClient, node: SimNode): void {
-  const isWhole = (): boolean => keys.every((key) => !refuses(client, node, key))
-  for (let tries = 0; tries < 30 && !isWhole(); tries++) client.sim.pass(5000)
-  assert.ok(isWhole(), `${node.name} responses for all keys again`)
+  const isComplete = (): boolean => keys.every((key) => !refuses(client, node, key))
+  for (let tries = 0; tries < 30 && !isComplete(); tries++) client.sim.pass(5000)
+  assert.ok(isComplete(), `${node.name} responses for all keys again`)
 }
 
 test('Regression: damaged tables are repaired from other replicas, and no data is deleted (slow)', () => {
@@ -319,9 +319,9 @@ test('Regression: damage is remembered across restarts until it is repaired (slo
 /** Waits until a node has recovered what it lost, without any reads. */
 function passUntilResynced({ sim }: SimClient, node: SimNode): void {
   const { partitions } = node.shard.store
-  const isWhole = (): boolean => keys.every((key) => partitions.resyncGeneration(partitionOf(key)) === 0)
+  const isComplete = (): boolean => keys.every((key) => partitions.resyncGeneration(partitionOf(key)) === 0)
   sim.pass(2000)
-  assert.ok(sim.passUntil(isWhole, 60_000), `${node.name} has finished its resync`)
+  assert.ok(sim.passUntil(isComplete, 60_000), `${node.name} has finished its resync`)
 }
 
 test('Regression: damage is repaired although the node restarts during the resync (slow)', () => {

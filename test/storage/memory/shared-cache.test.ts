@@ -62,7 +62,7 @@ test('SharedCache ignores inserts before grow() and large pieces, and separates 
   assert.equal(holds(cache, 2, 1), false)
   for (let way = 0; way < 20; way++) cache.grow()
   assert.equal(cache.ways, 8)
-  assert.ok(cache.isWhole)
+  assert.ok(cache.isComplete)
 })
 
 test('SharedCache stores pieces larger than a frame completely or not at all', () => {

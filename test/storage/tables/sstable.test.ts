@@ -130,13 +130,13 @@ test('SSTable: an iterator seeks to any key within its partitions, with or witho
       fc.nat(1023),
       fc.array(hardEntry, { minLength: 1, maxLength: 30, size: 'max' }),
       fc.boolean(),
-      (entries, a, b, starts, isWhole) => {
+      (entries, a, b, starts, isComplete) => {
         const [first, end] = [Math.min(a, b), Math.max(a, b) + 1]
         const table = writeTable(entries)
         const file = table.disk.openNow(table.path)
         const whole = readTableMeta(file, tableId, crc32)
-        const meta = isWhole ? whole : readTableIndex(file, tableId, crc32, memory)
-        assert.ok(isWhole || meta.length < whole.length)
+        const meta = isComplete ? whole : readTableIndex(file, tableId, crc32, memory)
+        assert.ok(isComplete || meta.length < whole.length)
         const inRange = entries.filter(({ partition }) => partition >= first && partition < end)
         const iterator = iterate(file, meta, first, end, undefined, 4096)
         const seen: Entry[] = []
