@@ -147,7 +147,7 @@ export const BucketLimits = {
   /** Above this size of those writes, nodes stop hedging the writes of the key, which then add nothing to it. */
   hedgedWritesBytesMax: 128 * KiB,
   /** Waiting writes to such a key that a node sends together. */
-  editsPerRoundMax: 255,
+  editsPerBatchMax: 255,
 } as const
 
 /** The limits of the topology: members, buckets and users. */

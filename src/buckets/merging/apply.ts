@@ -22,7 +22,7 @@ import { noId } from '../../versions/stamp.ts'
 import { add, covers, digest, joinWithDotSet, type VersionSet } from '../../versions/version-set.ts'
 
 /** The edits of an entry share the dot of their version. Within the state, each has a counter of its own. */
-const countersPerDot = BucketLimits.editsPerRoundMax + 1
+const countersPerDot = BucketLimits.editsPerBatchMax + 1
 const noDigest = { low: 0, high: 0 }
 
 export class MergingApplier implements Applier {

@@ -1,6 +1,6 @@
 /**
  * Runs the entries of merging buckets. Siblings are read as in an available bucket, because the router
- * joins them (values.ts). The edits of a key share rounds (edits.ts).
+ * joins them (values.ts). The edits of a key share batches (edits.ts).
  */
 import { FrameKind } from '../../batch/frame.ts'
 import { Replications } from '../../replication/coordinator/replications.ts'

@@ -4,16 +4,16 @@
  * it. All nodes of a site ask the same replica for the dot first. Without faults, the totals of a
  * counter therefore follow each other.
  *
- * Each write moves the key's whole state. So a key has only one **round** at a time on this node, and the
+ * Each write moves the key's whole state. So a key has only one **batch** at a time on this node, and the
  * writes that arrive meanwhile share the next one.
  *
- * This node is the writer of the edits that their clients have not numbered. Each of its rounds confirms
+ * This node is the writer of the edits that their clients have not numbered. Each of its batches confirms
  * the earlier ones, so that the key can forget them (versions/merging/editor.ts). It must never confirm a
- * write that may have a duplicate. So it takes a new id after a round that was hedged, or whose outcome
+ * write that may have a duplicate. So it takes a new id after a batch that was hedged, or whose outcome
  * is unknown.
  *
- * The key remembers such a round until the horizon passes it, which takes as long as any replica is away. If
- * it remembers too many, this node sends its rounds without an id, and to one replica only.
+ * The key remembers such a batch until the horizon passes it, which takes as long as any replica is away. If
+ * it remembers too many, this node sends its batches without an id, and to one replica only.
  */
 
 import { assert } from '../../base/assert.ts'
@@ -39,8 +39,8 @@ import { bareMutation } from '../../versions/mutation.ts'
 import { MutationAt, mutationBytes, writeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
 
-/** A round takes further writes while it is smaller than this. */
-const roundBytesMax = BucketLimits.mergingValueBytesMax
+/** A batch takes further writes while it is smaller than this. */
+const editBatchBytesMax = BucketLimits.mergingValueBytesMax
 
 /** A client's write. It has no handler once it has a response. */
 class Request {
@@ -69,12 +69,12 @@ class Request {
 /** The writes to one key with one level and durability. So no write waits for one that needs other sites. */
 type Queue = { readonly name: string; sent: Request[]; waiting: Request[] }
 
-class Round extends ReplicatedWrite {
+class EditBatch extends ReplicatedWrite {
   /** A key must remember a hedged write until a cut has ended. So a replica that is only busy causes no hedge. */
   protected readonly hedgeMsMin = 600
   readonly #edits: Edits
   queue!: Queue
-  /** This node's number for the round, if it has sent one. */
+  /** This node's number for the batch, if it has sent one. */
   #number: WriteNumber | undefined = undefined
   #flags = 0
   /** The result of the replica that assigned the dot. */
@@ -128,8 +128,8 @@ class Round extends ReplicatedWrite {
 
   #assignNumber(count: number): EditIdentity {
     const number = this.#edits.numbers.open(new WriteNumber(), laneOf(this.entry), count)
-    // Only the key's next round can confirm this one, and it begins after this one has ended. If the
-    // number stayed open, a slow round would keep the other keys of its lane from forgetting theirs.
+    // Only the key's next batch can confirm this one, and it begins after this one has ended. If the
+    // number stayed open, a slow batch would keep the other keys of its lane from forgetting theirs.
     number.close()
     this.#number = number
     return { writer: number.writeId, sequence: number.sequence, openFrom: number.openFrom }
@@ -194,7 +194,7 @@ function isFull(record: Uint8Array): boolean {
   return typeof set !== 'string' && set.versions.some(hasTooManyWrites)
 }
 
-/** The rounds of one key follow each other only if they agree in these. So each lane needs its own writer. */
+/** The batches of one key follow each other only if they agree in these. So each lane needs its own writer. */
 const laneOf = ({ partition, level, durability }: KeyEntry): number => (partition << 8) | (durability << 4) | level
 
 export class Edits implements Service, WriteServices {
@@ -205,8 +205,8 @@ export class Edits implements Service, WriteServices {
   readonly span = new Span()
   readonly numbers: WriteNumbers
   readonly #parts: CoordinatorParts
-  readonly #rounds: OperationPool<Round>
-  /** The keys that have a round. The budget counts their writes. */
+  readonly #batches: OperationPool<EditBatch>
+  /** The keys that have a batch. The budget counts their writes. */
   readonly #queues = new Map<string, Queue>()
 
   constructor(parts: CoordinatorParts, reads: Edits['reads'], replications: Edits['replications']) {
@@ -214,7 +214,7 @@ export class Edits implements Service, WriteServices {
     this.reads = reads
     this.replications = replications
     this.numbers = new WriteNumbers(() => idOfHash({ low: parts.random.u32(), high: parts.random.u32() }) || 1)
-    this.#rounds = parts.poolOf(() => new Round(this, parts))
+    this.#batches = parts.poolOf(() => new EditBatch(this, parts))
   }
 
   /** Runs an `edit` entry with one edit, in a bucket that exists. The result is its outcome. */
@@ -230,15 +230,15 @@ export class Edits implements Service, WriteServices {
   #nextRound(queue: Queue): void {
     assert(
       queue.sent.every(({ handler }) => handler === undefined),
-      'A key must have one round at a time',
+      'A key must have one batch at a time',
     )
     const waiting = queue.waiting.filter(({ handler }) => handler !== undefined)
     if (waiting.length === 0) return void this.#queues.delete(queue.name)
     let count = 1
     let { bytes } = waiting[0]!.entry
-    for (; count < Math.min(waiting.length, BucketLimits.editsPerRoundMax); count++) {
+    for (; count < Math.min(waiting.length, BucketLimits.editsPerBatchMax); count++) {
       bytes += waiting[count]!.entry.bytes
-      if (bytes > roundBytesMax) break
+      if (bytes > editBatchBytesMax) break
     }
     queue.waiting = waiting.splice(count)
     queue.sent = waiting
@@ -249,14 +249,14 @@ export class Edits implements Service, WriteServices {
       for (const request of waiting) this.respond(request, error)
       return this.#nextRound(queue)
     }
-    const round = this.#rounds.take()
-    round.queue = queue
-    round.entry.derive(first, first.kind, first.flags, 0)
-    round.entry.deadline = waiting.reduce((latestMs, { deadlineMs }) => Math.max(latestMs, deadlineMs), 0)
-    round.start({ onResult: () => this.#nextRound(queue) }, 0)
+    const batch = this.#batches.take()
+    batch.queue = queue
+    batch.entry.derive(first, first.kind, first.flags, 0)
+    batch.entry.deadline = waiting.reduce((latestMs, { deadlineMs }) => Math.max(latestMs, deadlineMs), 0)
+    batch.start({ onResult: () => this.#nextRound(queue) }, 0)
   }
 
-  /** For `Round` only. Does nothing if the request has its response already. */
+  /** For `EditBatch` only. Does nothing if the request has its response already. */
   respond(request: Request, result: Result | SunwiseError): void {
     const { handler, entry } = request
     if (handler === undefined) return
@@ -268,7 +268,7 @@ export class Edits implements Service, WriteServices {
 
   tick(nowMs: number): void {
     if (this.#queues.size === 0) return
-    // A round lasts until the latest deadline of its writes.
+    // A batch lasts until the latest deadline of its writes.
     const late = [...this.#queues.values()]
       .flatMap(({ sent, waiting }) => [...sent, ...waiting])
       .filter(({ deadlineMs, handler }) => deadlineMs <= nowMs && handler !== undefined)

@@ -18,10 +18,10 @@ import { noBytes, pad4, putU32, u32At } from '../../base/bytes.ts'
 import { BucketLimits } from '../../config.ts'
 import type { Digest } from '../version-set.ts'
 import {
+  type BatchedEdits,
   type Edited,
   type EditIdentity,
   type EditRefusal,
-  type EditRound,
   type EditWrite,
   editRefusals,
   type FieldEdit,
@@ -37,7 +37,7 @@ export const editsStart = 11
 const writerBytesKept = 64 * 1024
 const writer = new VarintWriter()
 
-export type EditOperand = EditRound & {
+export type EditOperand = BatchedEdits & {
   readonly valueBytesMax: number
   /** What the receiver has read of the key. Empty on a single node. */
   readonly record: Uint8Array
@@ -108,7 +108,7 @@ export function decodeEdits(operand: Uint8Array): EditOperand | undefined {
   const recordBytes = reader.u32()
   const record = recordBytes === 0 ? noBytes : reader.view(recordBytes)
   const writes: EditWrite[] = []
-  while (reader.remaining > 0 && !reader.failed && writes.length < BucketLimits.editsPerRoundMax)
+  while (reader.remaining > 0 && !reader.failed && writes.length < BucketLimits.editsPerBatchMax)
     writes.push(readWrite(reader))
   return reader.failed || reader.remaining > 0 || writes.length === 0
     ? undefined

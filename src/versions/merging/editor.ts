@@ -6,11 +6,11 @@ import { BucketLimits } from '../../config.ts'
 import { counterOf } from '../counter.ts'
 import {
   addsFields,
+  type BatchedEdits,
   type Edit,
   type Edited,
   type EditGroup,
   type EditRefusal,
-  type EditRound,
   type EditWrite,
   type FieldEdit,
   groupsOf,
@@ -108,9 +108,9 @@ export class StateEditor {
   }
 
   /** Returns one outcome for each write. */
-  apply(round: EditRound): (Edited | EditRefusal)[] {
+  apply(batch: BatchedEdits): (Edited | EditRefusal)[] {
     const outcomes: (Edited | EditRefusal)[] = []
-    for (const group of groupsOf(round)) outcomes.push(...this.#applyGroup(group))
+    for (const group of groupsOf(batch)) outcomes.push(...this.#applyGroup(group))
     return outcomes
   }
 
@@ -126,7 +126,7 @@ export class StateEditor {
       each.writer === writer && each.sequence < openFrom && each.duplicates.length === 1
     let keptBytes = this.#recentWritesBytes
     for (const each of state.recentWrites) if (isConfirmed(each)) keptBytes -= recentWriteBytes(each)
-    // The limit is for clients. A receiver stops numbering its rounds by itself, at a higher one.
+    // The limit is for clients. A receiver stops numbering its batches by itself, at a higher one.
     if (writes[0]!.writer !== 0 && keptBytes >= BucketLimits.recentWritesBytesMax) return ['TOO_MANY_WRITERS']
 
     const dot = { actor: this.#options.dot.actor, counter: ++this.#counter }

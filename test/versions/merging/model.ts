@@ -3,7 +3,7 @@
  * repeated, records arrive in any order, and replicas forget and purge as soon as the horizon allows.
  * After every step, each replica must show what the model says.
  *
- * A receiver's rounds have several edits. The key has space for the writes of only a few clients.
+ * A receiver's batches have several edits. The key has space for the writes of only a few clients.
  */
 import assert from 'node:assert/strict'
 import { noBytes } from '../../../src/base/bytes.ts'

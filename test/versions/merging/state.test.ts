@@ -5,8 +5,8 @@ import { NumberedWrite, randomWriteId } from '../../../src/client/numbered-write
 import { BucketLimits } from '../../../src/config.ts'
 import { type WriteNumber, WriteNumbers } from '../../../src/replication/write-numbers.ts'
 import {
+  type BatchedEdits,
   type Edit,
-  type EditRound,
   type EditWrite,
   fieldIncrement,
   fieldPut,
@@ -66,14 +66,14 @@ const writeOf = (edit: Partial<Edit>, write: Partial<EditWrite> = {}): EditWrite
   ...write,
 })
 
-/** Applies a round a millisecond after the last one. */
-function applied(key: Key, actor: number, round: EditRound) {
+/** Applies a batch a millisecond after the last one. */
+function applied(key: Key, actor: number, batch: BatchedEdits) {
   const nowMs = ++lastMs
   const state = stateOf(siblingsOf(key), nowMs)!
   const dot = { actor: actorNameOf(actor, 0), counter: 256 * nowMs }
   const options = { dot, readStampUs: 0, nowMs, closedMs: 5, horizonMs, isReplicated: true, valueBytesMax: 2 ** 20 }
   const editor = new StateEditor(state, options)
-  const outcomes = editor.apply(round)
+  const outcomes = editor.apply(batch)
   return { outcomes, key: [encodeState(state, editor.hasValue).slice()] }
 }
 
@@ -337,34 +337,34 @@ test('Merging: at its limit, a key refuses further numbered writes and forgets n
   assert.equal(shown(edited(key, 1, plus(1n), { writer: 101 })), 'string =103')
 })
 
-const roundOf = (...edits: Partial<Edit>[]): EditRound => ({
+const roundOf = (...edits: Partial<Edit>[]): BatchedEdits => ({
   receiver: { writer: 9, sequence: 1, openFrom: 1 },
   writes: edits.map((edit) => writeOf(edit)),
 })
 
-test('Merging: the increments of a round are one recent write, and count once', () => {
-  const round = roundOf(...Array.from({ length: BucketLimits.editsPerRoundMax }, () => plus(2n)))
-  const [first, second] = [applied([], 1, round).key, applied([], 2, round).key]
+test('Merging: the increments of a batch are one recent write, and count once', () => {
+  const batch = roundOf(...Array.from({ length: BucketLimits.editsPerBatchMax }, () => plus(2n)))
+  const [first, second] = [applied([], 1, batch).key, applied([], 2, batch).key]
   assert.equal(decodeState(first[0]!)!.recentWrites.length, 1)
-  assert.equal(shown(first, second), `string =${2 * BucketLimits.editsPerRoundMax}`)
+  assert.equal(shown(first, second), `string =${2 * BucketLimits.editsPerBatchMax}`)
   const reset = roundOf(plus(1n), plus(1n), deleting, plus(10n), plus(10n))
   assert.equal(shown(applied([], 1, reset).key, applied([], 2, reset).key), 'string =20')
 })
 
-test('Merging: an increment does not expire with one of its round that had expired before it arrived', () => {
-  const round = roundOf({ ...plus(1n), expiresAtMs: lastMs }, plus(10n))
-  assert.equal(shown(applied([], 1, round).key), 'string =10')
+test('Merging: an increment does not expire with one of its batch that had expired before it arrived', () => {
+  const batch = roundOf({ ...plus(1n), expiresAtMs: lastMs }, plus(10n))
+  assert.equal(shown(applied([], 1, batch).key), 'string =10')
 })
 
-test('Merging: if one replica refuses a part of a round, the whole duplicate counts', () => {
+test('Merging: if one replica refuses a part of a batch, the whole duplicate counts', () => {
   const high = edited([], 3, plus(2n ** 59n - 15n))
-  const round = roundOf(plus(10n), plus(20n))
-  const [partial, whole] = [applied(high, 1, round), applied([], 2, round)]
+  const batch = roundOf(plus(10n), plus(20n))
+  const [partial, whole] = [applied(high, 1, batch), applied([], 2, batch)]
   const flagsOf = ({ outcomes }: typeof whole) =>
     outcomes.map((each) => (typeof each === 'string' ? each : each.isPartial))
   assert.deepEqual(flagsOf(partial), [true, 'INTEGER_OVERFLOW'])
   assert.deepEqual(flagsOf(whole), [false, false])
-  assert.deepEqual(flagsOf(applied(partial.key, 2, round)), [true, true])
+  assert.deepEqual(flagsOf(applied(partial.key, 2, batch)), [true, true])
   assert.equal(shown(partial.key, whole.key), `string =${2n ** 59n + 15n}`)
 })
 
