@@ -12,9 +12,9 @@ import type { SunwiseError } from '../base/errors.ts'
 import { type Handler, KeyEntry, type Service } from './entry.ts'
 import type { Result } from './result.ts'
 
-/** A token has the index of a call in its low bits, and the round of the operation above them. */
+/** A token has the index of a call in its low bits, and the attempt of the operation above them. */
 const indexBits = 10
-const roundMask = (1 << (31 - indexBits)) - 1
+const attemptMask = (1 << (31 - indexBits)) - 1
 /** A pool keeps at most this many unused operations. */
 const idleMax = 4096
 
@@ -25,7 +25,7 @@ export abstract class Operation implements Handler {
   position = -1
   #handler: Handler | undefined = undefined
   #token = 0
-  #round = 0
+  #attempt = 0
   #calls = 0
   #depth = 0
   #heldBytes = 0
@@ -33,7 +33,7 @@ export abstract class Operation implements Handler {
 
   /** Resets the state, and makes the first calls. */
   protected abstract begin(): void
-  /** Handles the result of a call of the current round. */
+  /** Handles the result of a call of the current attempt. */
   protected abstract receive(result: Result | SunwiseError, index: number): void
   /** Handles deadlines, hedges and retries. */
   protected tick(_nowMs: number): void {}
@@ -68,7 +68,7 @@ export abstract class Operation implements Handler {
   onResult(result: Result | SunwiseError, token: number): void {
     this.#calls--
     this.#depth++
-    if (token >>> indexBits === this.#round) this.receive(result, token & ((1 << indexBits) - 1))
+    if (token >>> indexBits === this.#attempt) this.receive(result, token & ((1 << indexBits) - 1))
     this.#leave()
   }
 
@@ -85,7 +85,7 @@ export abstract class Operation implements Handler {
   /** Returns the token for one more call, whose handler is this operation. `index` is below 1024. */
   protected tokenFor(index: number): number {
     this.#calls++
-    return (this.#round << indexBits) | index
+    return (this.#attempt << indexBits) | index
   }
 
   protected call(service: Service, entry: KeyEntry, index = 0): void {
@@ -93,13 +93,13 @@ export abstract class Operation implements Handler {
   }
 
   /** Changes whenever the results of the calls so far stop to count. */
-  protected get round(): number {
-    return this.#round
+  protected get attempt(): number {
+    return this.#attempt
   }
 
   /** Ignores the results of all calls so far. */
-  protected nextRound(): void {
-    this.#round = (this.#round + 1) & roundMask
+  protected nextAttempt(): void {
+    this.#attempt = (this.#attempt + 1) & attemptMask
   }
 
   /** Counts memory against the budget until the operation ends. */
@@ -139,7 +139,7 @@ export abstract class Operation implements Handler {
 
   protected end(): void {
     if (this.hasEnded) return
-    this.nextRound()
+    this.nextAttempt()
     this.count(false)
     this.pool.budget?.release(this.#heldBytes)
     this.#heldBytes = 0

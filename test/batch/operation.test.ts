@@ -11,7 +11,7 @@ import { bytesOf, textOf } from '../support/bytes.ts'
 import { entryOf } from '../support/entries.ts'
 import { scale, seed } from '../tier.ts'
 
-/** What the test knows of one entry. `wanted` has the calls of the current round that have no result yet. */
+/** What the test knows of one entry. `wanted` has the calls of the current attempt that have no result yet. */
 type Request = {
   readonly id: number
   readonly wanted: Set<number>
@@ -68,7 +68,7 @@ class World {
     result.id = call.id
     call.request.calls--
     call.handler.onResult(result, call.token)
-    assert.ok(!call.request.wanted.has(call.id), 'A result of the current round must be received')
+    assert.ok(!call.request.wanted.has(call.id), 'A result of the current attempt must be received')
   }
 }
 
@@ -129,7 +129,7 @@ class RandomOperation extends Operation {
       else if (draw === 8 && !this.hasResponded) this.respond(failure)
       else {
         request.wanted.clear()
-        this.nextRound()
+        this.nextAttempt()
       }
     }
     if (!this.hasEnded && (world.isEnding || random.chance(1, 3))) this.#stop(request)
@@ -160,8 +160,8 @@ class RandomOperation extends Operation {
 }
 
 test('Operation: results may come early, late or within other results, and each entry gets one response', () => {
-  for (let round = 0; round < 20 * scale; round++) {
-    const world = new World(new SeededRandom(`operations ${seed} ${round}`))
+  for (let attempt = 0; attempt < 20 * scale; attempt++) {
+    const world = new World(new SeededRandom(`operations ${seed} ${attempt}`))
     const { random, pool, budget, requests, calls } = world
     for (let step = 0; step < 1000; step++) {
       if (random.chance(1, 20)) pool.tick(step)

@@ -89,12 +89,12 @@ test('Scheduler lets short requests pass the long ones of the same user', async 
 test('Scheduler serves logins faster than connections arrive, also if each turn is used up', async () => {
   const { scheduler, working, finish } = setUp()
   const heavy = working('mallory', 100, 50)
-  const strangers: { left: number }[] = []
+  const unauthenticated: { left: number }[] = []
   for (let iteration = 0; iteration < 50; iteration++) {
     scheduler.accepted()
-    strangers.push(working(undefined, 1, 1), working(undefined, 1, 1))
+    unauthenticated.push(working(undefined, 1, 1), working(undefined, 1, 1))
     await nextIteration()
-    assert.ok(strangers.filter(({ left }) => left > 0).length <= 4)
+    assert.ok(unauthenticated.filter(({ left }) => left > 0).length <= 4)
   }
   await finish([heavy, ...unauthenticated])
 })

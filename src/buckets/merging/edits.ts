@@ -224,10 +224,10 @@ export class Edits implements Service, WriteServices {
     const queue = this.#queues.get(name)
     this.#parts.budget.enter(request.entry.capacity)
     if (queue !== undefined) queue.waiting.push(request)
-    else this.#nextRound({ name, sent: [], waiting: [request] })
+    else this.#nextBatch({ name, sent: [], waiting: [request] })
   }
 
-  #nextRound(queue: Queue): void {
+  #nextBatch(queue: Queue): void {
     assert(
       queue.sent.every(({ handler }) => handler === undefined),
       'A key must have one batch at a time',
@@ -247,13 +247,13 @@ export class Edits implements Service, WriteServices {
     if (this.#parts.bucketOf(first.bucketId) === undefined) {
       const error = bucketNotHere(first.bucketId, true)
       for (const request of waiting) this.respond(request, error)
-      return this.#nextRound(queue)
+      return this.#nextBatch(queue)
     }
     const batch = this.#batches.take()
     batch.queue = queue
     batch.entry.derive(first, first.kind, first.flags, 0)
     batch.entry.deadline = waiting.reduce((latestMs, { deadlineMs }) => Math.max(latestMs, deadlineMs), 0)
-    batch.start({ onResult: () => this.#nextRound(queue) }, 0)
+    batch.start({ onResult: () => this.#nextBatch(queue) }, 0)
   }
 
   /** For `EditBatch` only. Does nothing if the request has its response already. */

@@ -242,7 +242,7 @@ export class Run extends Operation {
     const { queue, term } = this
     const { routes, localShards } = this.#parts
     assert(kind === StepKind.claimIntent || queue.openIn === term, 'A term must begin by claiming the intent')
-    this.nextRound()
+    this.nextAttempt()
     this.#kind = kind
     const single = this.#known.length === 0 && term.unconfirmed.size === 0 ? this.#single : undefined
     const entry = single ?? this.#stepEntry()
@@ -331,7 +331,7 @@ export class Run extends Operation {
 
   #beginRound(phase: 'preparing' | 'accepting', calls: number): void {
     const nowMs = this.#parts.clock.monotonicMs()
-    this.nextRound()
+    this.nextAttempt()
     this.#enter(phase)
     this.#callCount = this.#callsLeft = calls
     for (let index = 0; index < calls; index++) this.#hasResponded[index] = false
@@ -347,16 +347,16 @@ export class Run extends Operation {
   /** Makes the calls of the round that have no response yet. A call may end the round at once. */
   #sendRound(): void {
     const { self, prepares, replications } = this.#parts
-    const { round } = this
+    const { attempt } = this
     if (this.#phase === 'preparing') {
-      for (let index = 0; index < this.#callCount && this.round === round; index++) {
+      for (let index = 0; index < this.#callCount && this.attempt === attempt; index++) {
         const group = this.#groups[index % this.#groups.length]!
         if (!this.#hasResponded[index]) prepares.prepare(this.#prepareEntry(index), group, this, this.tokenFor(index))
       }
       return
     }
     const frames = this.#framesOf(this.#stepped)
-    for (let index = 0; index < this.#callCount && this.round === round; index++) {
+    for (let index = 0; index < this.#callCount && this.attempt === attempt; index++) {
       let record = frames.next()
       while (record instanceof Result) record = frames.next()
       if (this.#hasResponded[index]) continue

@@ -197,7 +197,7 @@ export abstract class QuorumCall extends Operation {
 
   /** Ignores the replicas that have not responded yet. */
   protected stopCalling(): void {
-    this.nextRound()
+    this.nextAttempt()
     this.#phase = 'idle'
     this.waiting = 0
   }
@@ -205,7 +205,7 @@ export abstract class QuorumCall extends Operation {
   /** Calls `onQuorum`, or asks further replicas if those that may still acknowledge are too few. */
   protected advance(): void {
     if (this.suffice(this.counted)) return this.onQuorum()
-    for (const { round } = this; this.round === round && !this.hasResponded; ) {
+    for (const { attempt } = this; this.attempt === attempt && !this.hasResponded; ) {
       const short = shortGroups(this.groups, this.level, this.counted | this.waiting)
       if (short === 0) return
       if (!this.askNext(short)) return this.#onNobodyLeft()
@@ -235,14 +235,14 @@ export abstract class QuorumCall extends Operation {
 
   /** Asks all replicas of a mask. Returns false if their responses have ended the calls already. */
   protected askAll(mask: number): boolean {
-    const { round } = this
+    const { attempt } = this
     // All count as waiting before the first is asked, because that one may fail at once.
     this.#markAsked(mask)
-    for (let left = mask; left !== 0 && this.round === round; left &= left - 1) {
+    for (let left = mask; left !== 0 && this.attempt === attempt; left &= left - 1) {
       if (this.#times !== undefined) this.#askedMs[firstPosition(left)] = this.parts.clock.monotonicMs()
       this.send(firstPosition(left))
     }
-    return this.round === round
+    return this.attempt === attempt
   }
 
   #markAsked(mask: number): void {
@@ -265,14 +265,14 @@ export abstract class QuorumCall extends Operation {
   // The responses.
 
   protected receive(response: Result | SunwiseError, position: number): void {
-    const { round } = this
+    const { attempt } = this
     assert(
       this.#phase === 'calling' && hasPosition(this.waiting, position),
       'Only a replica that was asked can respond',
     )
     this.waiting &= ~bitOf(position)
     const failure = this.interpret(response, position)
-    if (this.round !== round) return
+    if (this.attempt !== attempt) return
     if (failure !== undefined) this.#recordFailure(failure, position)
     else {
       this.recordAck(position, response instanceof Result ? response.flags : 0)
