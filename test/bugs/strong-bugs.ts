@@ -143,7 +143,10 @@ const found: readonly Omit<Bug, 'test'>[] = [
   },
 ]
 
-const runTest = (name: string) => ({ file: 'test/buckets/strong/run.test.ts', name: `Run: ${name}` })
+const runTest = (name: string) => ({
+  file: 'test/buckets/strong/leader-proposal.test.ts',
+  name: `LeaderProposal: ${name}`,
+})
 const leadershipTest = (name: string) => ({
   file: 'test/buckets/strong/leadership.test.ts',
   name: `Leadership: ${name}`,
@@ -159,7 +162,7 @@ const proofOfRead = {
 const chosenRecords = 'src/buckets/strong/chosen-records.ts'
 const reads = 'src/buckets/strong/strong-read.ts'
 const prepare = 'src/buckets/strong/prepare.ts'
-const run = 'src/buckets/strong/run.ts'
+const run = 'src/buckets/strong/leader-proposal.ts'
 
 export const bugs: readonly Bug[] = [
   ...found.map((bug) => ({ ...bug, test: strongSweep })),

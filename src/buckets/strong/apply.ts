@@ -118,7 +118,7 @@ export class StrongApplier implements Applier {
   readonly #span = new Span()
   /** The highest term of a step, by partition. */
   readonly #terms = new Float64Array(Limits.partitions)
-  /** The last sequence of a ballot. -1 until the first step of this run. */
+  /** The last sequence of a ballot. -1 until the first step of this proposal. */
   #sequence = -1
 
   constructor(writer: EntryWriter, commandFailed: (thrown: unknown) => void) {

@@ -14,7 +14,7 @@
  *    all rivals of the former. That fails if a replica has a gap, because it cannot attest the dots behind it.
  * 2. This or a later round finds that all these dots are everywhere. If a replica still has a record with
  *    one of the first dots after that, the record has won against all its rivals.
- * 3. A rival may also be the intent of a transaction, whose keys are written later (run.ts). So the intent
+ * 3. A rival may also be the intent of a transaction, whose keys are written later (leader-proposal.ts). So the intent
  *    of the bucket must be absent, or be a tombstone that has won in the same way.
  *
  * A proof says what all replicas had, and every later replica is filled from them. So it stays valid, also

@@ -3,10 +3,10 @@
  * log: each key is a register that Paxos changes in place, as in CASPaxos (Rystsov, 2018), and all keys
  * of a partition share one promise.
  *
- * Requests are served by runs (run.ts). **Each key has one run at a time**, and runs of different keys
+ * Requests are served by runs (leader-proposal.ts). **Each key has one proposal at a time**, and runs of different keys
  * overlap, so they share batches and syncs whatever their partitions. Requests that find their key busy
- * share its next run, so a hot key takes one record for all of them. A request with several keys waits
- * until its bucket has no run in the partition, and then has the partition to itself. So does the run
+ * share its next proposal, so a hot key takes one record for all of them. A request with several keys waits
+ * until its bucket has no run in the partition, and then has the partition to itself. So does the proposal
  * that begins a term.
  *
  * **Large records of small requests.** A `touch` may send a megabyte to each replica. Each bucket has a
@@ -28,9 +28,9 @@ import { bucketNotHere, tooLate } from '../../replication/request-errors.ts'
 import { isReservedKey } from '../../shard/reserved-keys.ts'
 import { decodeRequest, isSingleRequest, keysOfRequest } from '../../versions/strong/request-codec.ts'
 import { SlotLocks, slotLockKeyOf } from '../../versions/strong/slot-locks.ts'
+import { LeaderProposal, type LedRequest, mayGrow, type ProposalParts, type Queue } from './leader-proposal.ts'
 import { Leadership, type LeadershipOptions } from './leadership.ts'
 import { notLeader } from './promises.ts'
-import { type LedRequest, mayGrow, type Queue, Run, type RunParts } from './run.ts'
 import { type Term, Terms } from './terms.ts'
 
 export type LeaderOptions = LeadershipOptions & {
@@ -40,15 +40,15 @@ export type LeaderOptions = LeadershipOptions & {
 type WaitingQueue = Queue & {
   waiting: Request[]
   /** The number of runs, and whether the only one has the partition to itself. */
-  runs: number
+  proposals: number
   isExclusive: boolean
   isStarting: boolean
 }
 
-/** A run takes further requests up to these limits. */
-const runKeysMax = Limits.transactionOperationsMax
-const runRequestsMax = 1024
-const runBytesMax = 1024 * 1024
+/** A proposal takes further requests up to these limits. */
+const proposalKeysMax = Limits.transactionOperationsMax
+const proposalRequestsMax = 1024
+const proposalBytesMax = 1024 * 1024
 /** A bucket sends further large records of small requests while less than this is in flight. */
 const windowBytesMax = 2 * 1024 * 1024
 
@@ -56,7 +56,7 @@ const malformed = (): SunwiseError => new SunwiseError('UNPROCESSABLE', 'The req
 
 class Request extends Operation implements LedRequest {
   readonly #leader: Leader
-  /** The requests of a run that has only this one. */
+  /** The requests of a proposal that has only this one. */
   readonly alone: readonly Request[] = [this]
   queue!: WaitingQueue
   token = 0
@@ -91,38 +91,38 @@ export class Leader implements Service {
   readonly #parts: CoordinatorParts & LeaderOptions
   readonly #terms: Terms
   readonly #requests: OperationPool<Request>
-  readonly #runs: OperationPool<Run>
+  readonly #proposals: OperationPool<LeaderProposal>
   /** By bucket and partition. */
   readonly #queues = new Map<number, WaitingQueue>()
   /** The runs of single keys, by the hash of the key, and the other way round. */
-  readonly #byHash = new IntMap<Run>()
+  readonly #byHash = new IntMap<LeaderProposal>()
   readonly #slotLocks = new SlotLocks<Request>()
   /** The runs with large records, oldest first. `send` is undefined once they are in flight. */
-  #window: { readonly run: Run; readonly bytes: number; send: (() => void) | undefined }[] = []
+  #window: { readonly proposal: LeaderProposal; readonly bytes: number; send: (() => void) | undefined }[] = []
 
   constructor(
     parts: CoordinatorParts & LeaderOptions,
-    prepares: RunParts['prepares'],
-    replications: RunParts['replications'],
+    prepares: ProposalParts['prepares'],
+    replications: ProposalParts['replications'],
   ) {
     this.#parts = parts
     this.#terms = new Terms(parts)
     this.leadership = new Leadership(parts, this.#terms, (partition) => this.busy[partition]! > 0)
-    const runParts: RunParts = {
+    const proposalParts: ProposalParts = {
       ...parts,
       prepares,
       replications,
       terms: this.#terms,
       rounds: { averageMs: 0 },
-      enterWindow: (run, bytes, send) => {
-        this.#window.push({ run, bytes, send })
-        this.#fillWindow(run.queue.bucketId)
+      enterWindow: (proposal, bytes, send) => {
+        this.#window.push({ proposal, bytes, send })
+        this.#fillWindow(proposal.queue.bucketId)
       },
-      leaveWindow: (run) => this.#window.length > 0 && this.#leaveWindow(run),
-      ended: (run, failure) => this.#onEnded(run, failure),
+      leaveWindow: (proposal) => this.#window.length > 0 && this.#leaveWindow(proposal),
+      ended: (proposal, failure) => this.#onEnded(proposal, failure),
     }
     this.#requests = new OperationPool(() => new Request(this), parts.budget)
-    this.#runs = new OperationPool(() => new Run(runParts), parts.budget)
+    this.#proposals = new OperationPool(() => new LeaderProposal(proposalParts), parts.budget)
   }
 
   /** Runs an `apply` entry as the leader of its partition, or a `takeOver` entry. */
@@ -167,17 +167,17 @@ export class Leader implements Service {
       return this.#slotLocks.wait(lockKey, slotLock, entry.deadlineMs(nowMs), request)
     request.queue.waiting.push(request)
     if (slotLock?.ends === true) this.#resumeUnlocked(nowMs)
-    this.#runNext(request.queue)
+    this.#proposeNext(request.queue)
   }
 
-  /** Queues the requests that waited for a slot lock and may run now. Requests of the same key share a run. */
+  /** Queues the requests that waited for a slot lock and may run now. Requests of the same key share a proposal. */
   #resumeUnlocked(nowMs: number): void {
     const queues = new Set<WaitingQueue>()
     for (let request = this.#slotLocks.next(nowMs); request !== undefined; request = this.#slotLocks.next(nowMs)) {
       request.queue.waiting.push(request)
       queues.add(request.queue)
     }
-    for (const queue of queues) this.#runNext(queue)
+    for (const queue of queues) this.#proposeNext(queue)
   }
 
   tick(nowMs: number): void {
@@ -185,7 +185,7 @@ export class Leader implements Service {
       this.#slotLocks.expire(nowMs)
       this.#resumeUnlocked(nowMs)
     }
-    this.#runs.tick(nowMs)
+    this.#proposals.tick(nowMs)
     this.leadership.tick(nowMs)
   }
 
@@ -204,7 +204,7 @@ export class Leader implements Service {
         openIn: undefined,
         separatesUntilMs: 0,
         waiting: [],
-        runs: 0,
+        proposals: 0,
         isExclusive: false,
         isStarting: false,
       }
@@ -219,12 +219,12 @@ export class Leader implements Service {
     const isFree = queue.waiting.length === 0 && !queue.isExclusive && term !== undefined && queue.openIn === term
     if (isFree && !this.#byHash.has(hash)) return this.#start(queue, term, request.alone, false)
     queue.waiting.push(request)
-    this.#runNext(queue)
+    this.#proposeNext(queue)
   }
 
   /** Starts runs for the waiting requests of a queue, in their order, until one has to wait. */
-  #runNext(queue: WaitingQueue): void {
-    // A run may end before it returns, and would call this method again.
+  #proposeNext(queue: WaitingQueue): void {
+    // A proposal may end before it returns, and would call this method again.
     if (queue.isStarting) return
     queue.isStarting = true
     try {
@@ -244,15 +244,15 @@ export class Leader implements Service {
       return true
     }
     const first = waiting[0]!
-    const run = queue.openIn === term && first.keys === undefined ? this.#byHash.get(first.hash) : undefined
-    if (run?.queue === queue) {
-      run.followers ??= []
-      run.followers.push(waiting.shift()!)
+    const proposal = queue.openIn === term && first.keys === undefined ? this.#byHash.get(first.hash) : undefined
+    if (proposal?.queue === queue) {
+      proposal.followers ??= []
+      proposal.followers.push(waiting.shift()!)
       return true
     }
     // Keys of different queues may have the same hash.
-    const isExclusive = queue.openIn !== term || first.keys !== undefined || run !== undefined
-    if (isExclusive && queue.runs > 0) return false
+    const isExclusive = queue.openIn !== term || first.keys !== undefined || proposal !== undefined
+    if (isExclusive && queue.proposals > 0) return false
     if (queue.openIn !== term) {
       this.#start(queue, term, [], true)
       return true
@@ -267,38 +267,41 @@ export class Leader implements Service {
   }
 
   #start(queue: WaitingQueue, term: Term, requests: readonly Request[], isExclusive: boolean): void {
-    const run = this.#runs.take()
-    run.queue = queue
-    run.term = term
-    run.requests = requests
-    run.bytesMax = versionSetBytesMax(this.#parts.bucketOf(queue.bucketId)?.valueBytesMax ?? 0)
-    assert(!queue.isExclusive && !(isExclusive && queue.runs > 0), 'A transaction must have the partition to itself')
-    queue.runs++
+    const proposal = this.#proposals.take()
+    proposal.queue = queue
+    proposal.term = term
+    proposal.requests = requests
+    proposal.bytesMax = versionSetBytesMax(this.#parts.bucketOf(queue.bucketId)?.valueBytesMax ?? 0)
+    assert(
+      !queue.isExclusive && !(isExclusive && queue.proposals > 0),
+      'A transaction must have the partition to itself',
+    )
+    queue.proposals++
     queue.isExclusive = isExclusive
     this.busy[queue.partition]!++
     if (!isExclusive) {
-      run.hash = requests[0]!.hash
-      assert(!this.#byHash.has(run.hash), 'A key must have one run at a time')
-      this.#byHash.set(run.hash, run)
+      proposal.hash = requests[0]!.hash
+      assert(!this.#byHash.has(proposal.hash), 'A key must have one proposal at a time')
+      this.#byHash.set(proposal.hash, proposal)
     }
-    run.start(nobody, 0)
+    proposal.start(nobody, 0)
   }
 
-  #onEnded(run: Run, failure: SunwiseError | undefined): void {
-    const queue = run.queue as WaitingQueue
-    if (!queue.isExclusive) this.#byHash.delete(run.hash)
-    queue.runs--
+  #onEnded(proposal: LeaderProposal, failure: SunwiseError | undefined): void {
+    const queue = proposal.queue as WaitingQueue
+    if (!queue.isExclusive) this.#byHash.delete(proposal.hash)
+    queue.proposals--
     queue.isExclusive = false
     this.busy[queue.partition]!--
-    if (run.followers !== undefined) queue.waiting = [...(run.followers as Request[]), ...queue.waiting]
+    if (proposal.followers !== undefined) queue.waiting = [...(proposal.followers as Request[]), ...queue.waiting]
     if (failure !== undefined) refuse(queue.waiting.splice(0), failure)
-    if (queue.waiting.length > 0) this.#runNext(queue)
+    if (queue.waiting.length > 0) this.#proposeNext(queue)
   }
 
   /** Sends the records that wait for the window of a bucket, as far as they fit. */
   #fillWindow(bucketId: number): void {
     for (;;) {
-      const own = this.#window.filter(({ run }) => run.queue.bucketId === bucketId)
+      const own = this.#window.filter(({ proposal }) => proposal.queue.bucketId === bucketId)
       const first = own.find(({ send }) => send !== undefined)
       const sentBytes = own.reduce((sum, { bytes, send }) => sum + (send === undefined ? bytes : 0), 0)
       if (first === undefined || sentBytes >= windowBytesMax) return
@@ -308,10 +311,10 @@ export class Leader implements Service {
     }
   }
 
-  #leaveWindow(run: Run): void {
-    if (!this.#window.some((each) => each.run === run)) return
-    this.#window = this.#window.filter((each) => each.run !== run)
-    this.#fillWindow(run.queue.bucketId)
+  #leaveWindow(proposal: LeaderProposal): void {
+    if (!this.#window.some((each) => each.proposal === proposal)) return
+    this.#window = this.#window.filter((each) => each.proposal !== proposal)
+    this.#fillWindow(proposal.queue.bucketId)
   }
 }
 
@@ -319,7 +322,7 @@ function refuse(requests: readonly Request[], error: SunwiseError): void {
   for (const request of requests) request.onResult(error, request.token)
 }
 
-/** Removes and returns the first requests, as many as one run takes. Only an exclusive run takes several keys. */
+/** Removes and returns the first requests, as many as one proposal takes. Only an exclusive run takes several keys. */
 function takeRequests(waiting: Request[], isExclusive: boolean, separates: boolean): readonly Request[] {
   const first = waiting[0]!
   const keys = new Set<string>()
@@ -330,7 +333,7 @@ function takeRequests(waiting: Request[], isExclusive: boolean, separates: boole
     if (separates && mayGrow(request) !== mayGrow(first)) break
     if (isExclusive) for (const key of request.keys ?? [request.entry.key]) keys.add(keyText(key))
     bytes += request.entry.bodyBytes
-    if (count > 0 && (keys.size > runKeysMax || bytes > runBytesMax || count === runRequestsMax)) break
+    if (count > 0 && (keys.size > proposalKeysMax || bytes > proposalBytesMax || count === proposalRequestsMax)) break
     count++
   }
   return waiting.splice(0, count)

@@ -1,7 +1,7 @@
 /**
  * The first phase of Paxos for one key: a majority of a group promises the entry's term, and returns its
  * records. The result is their join, or `same` if this node's own record is that join. A prepare repeats
- * nothing and waits for nobody, because its run does (run.ts).
+ * nothing and waits for nobody, because its proposal does (leader-proposal.ts).
  *
  * The leader must write a record of an earlier term again, which a full replica would refuse. So if one
  * is full, the prepare asks all replicas. If they have the same record, the result is `unanimous`, and its

@@ -31,7 +31,7 @@ function restart({ sim }: SimClient, node: SimNode): void {
   sim.pass(2000)
 }
 
-test('Run: a record that misses its majority fails only its own requests, and the term goes on', () => {
+test('LeaderProposal: a record that misses its majority fails only its own requests, and the term goes on', () => {
   const { sim, client, leader, second, third } = simCluster('fails alone')
   const term = termAt(leader)
   const accept = refuseRecords(a, second, third)
@@ -47,7 +47,7 @@ test('Run: a record that misses its majority fails only its own requests, and th
   assert.deepEqual(sim.nodes.map(termAt), [term, term, term])
 })
 
-test('Run: a read or a repeat responds only once a majority has the record that it saw', () => {
+test('LeaderProposal: a read or a repeat responds only once a majority has the record that it saw', () => {
   for (const request of ['read', 'repeat']) {
     const { client, leader, second, third, accept, identity } = withStranded(request, 'old')
     // From now on, only the leader can bring the record to the others.
@@ -65,7 +65,7 @@ test('Run: a read or a repeat responds only once a majority has the record that 
   }
 })
 
-test('Run: a transaction commits only once a majority has the records that it read', () => {
+test('LeaderProposal: a transaction commits only once a majority has the records that it read', () => {
   const { sim, client, leader, second, third, accept } = withStranded('confirmed first', 'old')
   // The intent would reach a majority. It holds only the key that the transaction changes.
   const term = termAt(leader)
@@ -80,7 +80,7 @@ test('Run: a transaction commits only once a majority has the records that it re
   assert.deepEqual([client.values(second, a), client.values(third, b)], [['old'], []])
 })
 
-test('Run: a write waits for a running transaction, and a transaction for a running write', () => {
+test('LeaderProposal: a write waits for a running transaction, and a transaction for a running write', () => {
   for (const isWriteFirst of [false, true]) {
     const { sim, client, leader, second, third } = simCluster('no overlap')
     for (const name of [a, b]) client.put(leader, name, 'old')
@@ -109,7 +109,7 @@ test('Run: a write waits for a running transaction, and a transaction for a runn
   }
 })
 
-test('Run: single reads see no key of a transaction before the others', () => {
+test('LeaderProposal: single reads see no key of a transaction before the others', () => {
   const { sim, client, leader, second, third } = simCluster('half written')
   for (const name of [a, b]) client.put(leader, name, 'old')
   // The followers read each other, and get the new value of `b` late.
@@ -123,7 +123,7 @@ test('Run: single reads see no key of a transaction before the others', () => {
   assert.deepEqual([client.values(second, a), client.values(second, b)], [['new'], ['new']])
 })
 
-test('Run: a record that all replicas have is not read while an intent will replace it', () => {
+test('LeaderProposal: a record that all replicas have is not read while an intent will replace it', () => {
   const { sim, client, leader, second, third, accept } = withStranded('open intent', undefined)
   // The next leader finds the key absent. Its transaction gets no further than the intent.
   leader.kill()
@@ -153,7 +153,7 @@ test('Run: a record that all replicas have is not read while an intent will repl
   assert.deepEqual([client.values(leader, a), client.values(leader, b)], [['created'], ['new']])
 })
 
-test('Run: with full replicas, a new leader reads keys without writing them again', () => {
+test('LeaderProposal: with full replicas, a new leader reads keys without writing them again', () => {
   for (const areAllFull of [false, true]) {
     const { sim, client, leader, second, third } = simCluster('unanimous')
     transact(client, leader, put(a, 'a'), put(b, 'b'))
@@ -171,7 +171,7 @@ test('Run: with full replicas, a new leader reads keys without writing them agai
   }
 })
 
-test('Run: with full replicas, a record is written again if a replica that may have a later one is silent', () => {
+test('LeaderProposal: with full replicas, a record is written again if a replica that may have a later one is silent', () => {
   for (const isDown of [false, true]) {
     const { sim, client, leader, second, third, accept } = withStranded('not unanimous', 'old')
     if (isDown) leader.kill()
@@ -187,7 +187,7 @@ test('Run: with full replicas, a record is written again if a replica that may h
   }
 })
 
-test('Run: with full replicas, a record is written again if a former replica may have a later one', () => {
+test('LeaderProposal: with full replicas, a record is written again if a former replica may have a later one', () => {
   const { sim, client, leader, second, third } = simCluster('former replica', { nodes: 4 })
   const other = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
   const moved = (state: PartitionState, partition: number): PartitionState =>

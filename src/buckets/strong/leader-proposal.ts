@@ -1,5 +1,5 @@
 /**
- * A **run** serves some requests of a leader, or begins its term. It takes one or more **steps**:
+ * A **proposal** serves some requests of a leader, or begins its term. It takes one or more **steps**:
  *
  * 1. The shard runs the requests on its records, and assigns dots and ballots to the new ones
  *    (buckets/strong/apply.ts). If a key has no record of this term, the shard runs nothing. Then a
@@ -13,7 +13,7 @@
  *
  * While a partition moves, that means a majority of the old replicas and a majority of the new.
  *
- * **Requests fail alone.** If a record misses its majority, only the requests of its run fail, and the
+ * **Requests fail alone.** If a record misses its majority, only the requests of its proposal fail, and the
  * term goes on. The key is then **unconfirmed**, and its next step writes it again. So a request gets a
  * response only when a majority has accepted, in this term, the records that it wrote or saw. The term
  * does end if the shard fails, or in the middle of a transaction.
@@ -72,32 +72,32 @@ export type Queue = {
   separatesUntilMs: number
 }
 
-export type RunParts = CoordinatorParts & {
+export type ProposalParts = CoordinatorParts & {
   readonly localShards: Service
   readonly prepares: Pick<Prepares, 'prepare'>
   readonly replications: Pick<Replications, 'replicate'>
   readonly terms: Terms
   /** A moving average of the time that majorities take. */
   readonly rounds: { averageMs: number }
-  /** Calls `send` once the bucket's window has space for the records of a run. */
-  readonly enterWindow: (run: Run, bytes: number, send: () => void) => void
-  readonly leaveWindow: (run: Run) => void
-  /** Called when a run has ended. `failure` also concerns the requests that wait. */
-  readonly ended: (run: Run, failure: SunwiseError | undefined) => void
+  /** Calls `send` once the bucket's window has space for the records of a proposal. */
+  readonly enterWindow: (run: LeaderProposal, bytes: number, send: () => void) => void
+  readonly leaveWindow: (run: LeaderProposal) => void
+  /** Called when a proposal has ended. `failure` also concerns the requests that wait. */
+  readonly ended: (run: LeaderProposal, failure: SunwiseError | undefined) => void
 }
 
 /** Records that exceed their requests by at most this need no window. */
 const smallRecordsBytesMax = 16 * 1024
 /**
- * If a run waits longer than this for the leader's disk, it fails, so that another replica can
+ * If a proposal waits longer than this for the leader's disk, it fails, so that another replica can
  * lead. This applies only if the other replicas can form a majority.
  */
 const diskMsMax = 2000
-/** A lost message would hold up the run. So calls are repeated after this time, or later under load. */
+/** A lost message would hold up the proposal. So calls are repeated after this time, or later under load. */
 const resendMsMin = 300
 
 /**
- * What a run waits for: this node's own promise, the shard, the records of a majority, space in its
+ * What a proposal waits for: this node's own promise, the shard, the records of a majority, space in its
  * bucket's window (leader.ts), or the acks of a majority.
  */
 type Phase = 'new' | 'promising' | 'stepping' | 'preparing' | 'windowed' | 'accepting'
@@ -116,13 +116,13 @@ const done = new Result().create(0, 0)
 const span = new Span()
 const nameOf = (bucketId: number, key: Uint8Array): string => `${bucketId} ${keyText(key)}`
 
-export class Run extends Operation {
-  readonly #parts: RunParts
+export class LeaderProposal extends Operation {
+  readonly #parts: ProposalParts
   queue!: Queue
   term!: Term
-  /** The requests that have no response yet. None if the run begins the term. */
+  /** The requests that have no response yet. None if the proposal begins the term. */
   requests = noRequests
-  /** The requests that the run leaves to a later one. */
+  /** The requests that the proposal leaves to a later one. */
   followers: LedRequest[] | undefined = undefined
   bytesMax = 0
   /** The hash of its key, unless it has the partition to itself. */
@@ -131,19 +131,19 @@ export class Run extends Operation {
   #kind: number = StepKind.run
   #phase: Phase = 'new'
   #deadlineMs = 0
-  /** The shard may have written records for this run, so a failure has an unknown outcome. */
+  /** The shard may have written records for this proposal, so a failure has an unknown outcome. */
   #mayHaveWritten = false
-  /** Since when the run waits for this node's disk. The clock excludes pauses, which say nothing about the disk. */
+  /** Since when the proposal waits for this node's disk. The clock excludes pauses, which say nothing about the disk. */
   #diskSinceMs = 0
   /** The result of the step that ran the requests, and that of a later step. */
   readonly #ran = new Result()
   readonly #other = new Result()
   readonly #receipt = new Result()
-  /** While preparing: the keys, unless the run has a single one, the groups, and the newer records of other replicas. */
+  /** While preparing: the keys, unless the proposal has a single one, the groups, and the newer records of other replicas. */
   #keys: readonly Uint8Array[] | undefined = undefined
   #groups: readonly number[] = []
   readonly #known = new FrameWriter()
-  /** The calls to majorities that the run waits for. */
+  /** The calls to majorities that the proposal waits for. */
   readonly #hasResponded: boolean[] = []
   #callCount = 0
   #callsLeft = 0
@@ -152,7 +152,7 @@ export class Run extends Operation {
   readonly #frames = new FrameReader()
   readonly #response = new Result()
 
-  constructor(parts: RunParts) {
+  constructor(parts: ProposalParts) {
     super()
     this.#parts = parts
   }
@@ -192,7 +192,7 @@ export class Run extends Operation {
   }
 
   #enter(phase: Phase): void {
-    assert(phasesAfter[this.#phase].includes(phase), 'A run must take its phases in order')
+    assert(phasesAfter[this.#phase].includes(phase), 'A proposal must take its phases in order')
     this.#phase = phase
   }
 
@@ -209,11 +209,11 @@ export class Run extends Operation {
       case 'accepting':
         return this.#onAccepted(response, index)
       case 'new':
-        assert(false, 'A run must make no call before its first phase')
+        assert(false, 'A proposal must make no call before its first phase')
     }
   }
 
-  /** Fails the run after an error, or if this node's own replica has promised a later term. */
+  /** Fails the proposal after an error, or if this node's own replica has promised a later term. */
   #succeeded(response: Result | SunwiseError): response is Result {
     return this.#continues(response instanceof Result ? undefined : response)
   }
@@ -444,7 +444,7 @@ export class Run extends Operation {
     }
   }
 
-  /** Repeats overdue calls. Fails the run if it cannot succeed, so that its requests can go to another replica. */
+  /** Repeats overdue calls. Fails the proposal if it cannot succeed, so that its requests can go to another replica. */
   protected override tick(nowMs: number): void {
     const phase = this.#phase
     if (phase !== 'promising' && phase !== 'stepping') this.#diskSinceMs = this.#parts.pauses.awakeMs
@@ -463,13 +463,13 @@ export class Run extends Operation {
       this.term.hasHung = true
       return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
     }
-    // A run waits for no suspect. Its requests do, and may go to another leader meanwhile.
+    // A proposal waits for no suspect. Its requests do, and may go to another leader meanwhile.
     const health = healthOf(routing(), nodes)
     if (planQuorum(groups, quorumLevel, health, suspectWaitMs, this.#deadlineMs - nowMs) === 'proceed') return undefined
     return routes.notMet(nodes, groups, quorumLevel, health.up, 'none')
   }
 
-  /** Returns whether the run goes on. Fails it after an error, or if its term is over. */
+  /** Returns whether the proposal goes on. Fails it after an error, or if its term is over. */
   #continues(error: SunwiseError | undefined): boolean {
     const { terms, promises } = this.#parts
     const { partition } = this.queue
@@ -483,7 +483,7 @@ export class Run extends Operation {
 
   #fail(error: SunwiseError): void {
     const { queue, term } = this
-    // A run may only have confirmed the keys of a request. That request must not start it again.
+    // A proposal may only have confirmed the keys of a request. That request must not start it again.
     const hasOnlyConfirmed = this.#kind === StepKind.run && this.requests.length === 0
     const requests = hasOnlyConfirmed ? this.followers!.splice(0, 1) : this.requests
     const { terms, clock, leaveWindow, ended } = this.#parts
@@ -492,7 +492,7 @@ export class Run extends Operation {
     if (error.code === 'NOT_LEADER' || (this.#mayHaveWritten && !failsAlone)) term.hasEnded = true
     else if (failsAlone) for (const name of this.#namesOfRecords()) terms.markUnconfirmed(term, name)
     const outcome = this.#mayHaveWritten && !hasOnlyConfirmed ? 'unknown' : 'none'
-    // A request that needs no space must not fail because it shared its run with one that does.
+    // A request that needs no space must not fail because it shared its proposal with one that does.
     const isShared = (lacksCapacity(error.code) || error.extra?.['refusals'] !== undefined) && requests.some(mayGrow)
     if (isShared) queue.separatesUntilMs = clock.monotonicMs() + separatesMs
     this.end()
