@@ -29,7 +29,7 @@ export type Clock = {
   /** Wall-clock milliseconds since 1970, for expiry. Never use them to order events. */
   epochMs(): EpochMs
   /** How far a time of this clock is ahead of the time for clients (cluster/time/). Default: 0. */
-  leadMsAt?(epochMs: number): number
+  storeTimeOffsetMsAt?(epochMs: number): number
 }
 
 /** Random numbers: unpredictable in production, derived from the seed in the simulator. */

@@ -140,16 +140,16 @@ format('epoch sync messages', epochSyncCodec, [
   { type: 'response', round: 1, epoch: 4, applied: 4 },
 ])
 
-const era = { sinceMs: 7, jumpMs: -3_600_000, leads: [{ sinceMs: 7, leadMs: 3_600_000 }] }
+const generation = { sinceMs: 7, jumpMs: -3_600_000, offsets: [{ sinceMs: 7, offsetMs: 3_600_000 }] }
 
 format(
   'clock messages',
   clockCodec,
   [
-    { type: 'request', sentMs: 1_700_000_000_000, era },
-    { type: 'response', sentMs: 5, report: { era, isConfirmed: true, storeMs: 9, deviationMs: -2, floorMs: 8 } },
+    { type: 'request', sentMs: 1_700_000_000_000, generation },
+    { type: 'response', sentMs: 5, report: { generation, isConfirmed: true, storeMs: 9, deviationMs: -2, floorMs: 8 } },
   ],
-  [{ type: 'request', sentMs: 2 ** 64, era }],
+  [{ type: 'request', sentMs: 2 ** 64, generation }],
 )
 
 const nonce = new Uint8Array(16).fill(9)

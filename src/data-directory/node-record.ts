@@ -25,7 +25,7 @@
  *   lost          partitions that may lack data: replication/repair/resync-list.ts
  *   runs          this node's latest runs: replication/repair/run-history.ts
  *   progress      what it has seen of other members: replication/repair/peer-progress.ts
- *   time          the store time and its lead: cluster/time/time-agreement.ts
+ *   time          the store time and its offset: cluster/time/time-agreement.ts
  *   topology/     the topology log of a member: cluster/topology/topology-log-store.ts
  */
 
@@ -42,7 +42,7 @@ import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
  * Format version of data directories. Raise it with any format on disk, so that data of another
  * version is refused before anything reads or changes it.
  */
-export const directoryFormatVersion = 16
+export const directoryFormatVersion = 17
 
 export type Identity = {
   readonly format: number

@@ -145,12 +145,20 @@ export function runCommandSequence(
   operand: Uint8Array,
   nowMs: number,
   contentOf: (key: string) => Content | undefined,
-  leadMs = 0,
+  storeTimeOffsetMs = 0,
 ): CommandSequenceOutput | undefined {
   const commandSequence = decodeCommandSequence(operand)
   if (commandSequence === undefined) return undefined
   const { version, seed, valueBytesMax, ttlMs, isHeavy } = commandSequence
-  const keyspace = new Keyspace({ nowMs, leadMs, valueBytesMax, ttlMs, seed, contentOf, unitsMax: unitsMaxOf(isHeavy) })
+  const keyspace = new Keyspace({
+    nowMs,
+    storeTimeOffsetMs,
+    valueBytesMax,
+    ttlMs,
+    seed,
+    contentOf,
+    unitsMax: unitsMaxOf(isHeavy),
+  })
   const replies = runCommands(keyspace, commandSequence)
   writer.clear(writerBytesKept)
   for (const reply of replies) {

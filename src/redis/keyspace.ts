@@ -20,7 +20,7 @@ export type KeyspaceOptions = {
    */
   readonly nowMs: number
   /** How far `nowMs` and the expiries of keys are ahead of the times in commands. Default: 0. */
-  readonly leadMs?: number
+  readonly storeTimeOffsetMs?: number
   readonly valueBytesMax: number
   /** The default time to live of the bucket, if it has one. */
   readonly ttlMs?: number | undefined
@@ -44,7 +44,7 @@ const notEncoded = new Uint8Array(0)
 
 export class Keyspace {
   readonly nowMs: number
-  readonly leadMs: number
+  readonly storeTimeOffsetMs: number
   readonly valueBytesMax: number
   /** The expiry of a key that a command creates or replaces without giving one. 0 means never. */
   readonly defaultExpiryMs: number
@@ -66,7 +66,7 @@ export class Keyspace {
   constructor(options: KeyspaceOptions) {
     this.#options = options
     this.nowMs = options.nowMs
-    this.leadMs = options.leadMs ?? 0
+    this.storeTimeOffsetMs = options.storeTimeOffsetMs ?? 0
     this.valueBytesMax = options.valueBytesMax
     this.defaultExpiryMs = options.ttlMs === undefined ? 0 : Math.floor(options.nowMs) + options.ttlMs
     this.work = new WorkMeter(options.unitsMax)

@@ -24,7 +24,7 @@ import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Result, ResultFlag } from '../../batch/result.ts'
 import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
-import { leadMsOf } from '../../cluster/time/store-clock.ts'
+import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import { runCommandSequence } from '../../redis/command-sequence.ts'
 import type { Applier } from '../../shard/entry-writer.ts'
@@ -323,7 +323,7 @@ export class StrongApplier implements Applier {
   /** A command sequence works on a copy of its keys. So the shard can go on after a bug in it. */
   readonly #tryCommandSequence: NonNullable<StepInput['commandSequence']> = (operand, nowMs, contentOf) => {
     try {
-      return runCommandSequence(operand, nowMs, contentOf, leadMsOf(this.#writer.clock))
+      return runCommandSequence(operand, nowMs, contentOf, storeTimeOffsetMsOf(this.#writer.clock))
     } catch (thrown) {
       this.#commandFailed(thrown)
       return undefined

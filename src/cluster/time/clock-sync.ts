@@ -4,7 +4,7 @@
  *
  * A round queries all members at once. Samples of different rounds are never mixed, because clocks
  * that were wrong one after another would look like a majority. A node sends one query per second on
- * average. It begins a round at once when its clock jumps or the era changes.
+ * average. It begins a round at once when its clock jumps or the generation changes.
  *
  * The object has no thread or socket of its own: `receive` and `tick` drive it.
  */
@@ -12,8 +12,8 @@ import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { flag, integer, list, uint } from '../../base/shape.ts'
 import { ClusterLimits } from '../../config.ts'
-import { leadsMax } from './store-clock.ts'
-import { type ClockSample, compareEras, type TimeAgreement } from './time-agreement.ts'
+import { offsetsMax } from './store-clock.ts'
+import { type ClockSample, compareGenerations, type TimeAgreement } from './time-agreement.ts'
 
 const queryIntervalMs = 1000
 /** A round ends after this time. Later responses are too uncertain. */
@@ -24,18 +24,18 @@ const retryMs = 100
 const clocksMax = 63
 
 const signed = integer(-Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER)
-const era = v.object({
+const generation = v.object({
   sinceMs: uint,
   jumpMs: signed,
-  leads: list(v.object({ sinceMs: uint, leadMs: uint }), leadsMax),
+  offsets: list(v.object({ sinceMs: uint, offsetMs: uint }), offsetsMax),
 })
-const report = v.object({ era, isConfirmed: flag, storeMs: signed, deviationMs: signed, floorMs: uint })
+const report = v.object({ generation, isConfirmed: flag, storeMs: signed, deviationMs: signed, floorMs: uint })
 
 /** `sentMs` is the monotonic time of the querying node, which the peer copies. */
 export const clockCodec = new Codec(
-  3,
+  4,
   v.variant('type', [
-    v.object({ type: v.literal('request'), sentMs: uint, era }),
+    v.object({ type: v.literal('request'), sentMs: uint, generation }),
     v.object({ type: v.literal('response'), sentMs: uint, report }),
   ]),
 )
@@ -92,7 +92,7 @@ export class ClockSync {
   admits(nodeId: string): boolean {
     const { clock } = this.#options.time
     const isAdmitted = this.#hasCompared || clock.isConfirmed
-    // A node whose clock jumped while it was cut off may have missed an era.
+    // A node whose clock jumped while it was cut off may have missed a generation.
     const lacksSample = this.#round !== undefined && this.isSkewed && !this.#round.samples.has(nodeId)
     if (isAdmitted && !lacksSample) return true
     const isDue = clock.monotonicMs() >= (this.#queriedMs.get(nodeId) ?? -retryMs) + retryMs
@@ -108,7 +108,7 @@ export class ClockSync {
     const { sentMs } = message
     if (time.clock.absorbJump()) this.#beginRound()
     if (message.type === 'request') {
-      if (compareEras(message.era, time.era) > 0 && this.#peers.includes(from)) this.#query(from)
+      if (compareGenerations(message.generation, time.generation) > 0 && this.#peers.includes(from)) this.#query(from)
       else this.admits(from)
       send(from, clockCodec.encode({ type: 'response', sentMs, report: time.report() }))
       return
@@ -121,7 +121,8 @@ export class ClockSync {
       round.samples.set(from, sample)
       if (round.samples.size === this.#peers.length) this.#endRound()
       else this.#agree([...round.samples.values()], false)
-    } else if (!time.clock.isConfirmed || compareEras(sample.era, time.era) > 0) this.#agree([sample], false)
+    } else if (!time.clock.isConfirmed || compareGenerations(sample.generation, time.generation) > 0)
+      this.#agree([sample], false)
     this.#hasCompared = true
   }
 
@@ -158,27 +159,27 @@ export class ClockSync {
     if (time.clock.monotonicMs() > beganMs + 2 * roundMs) return
     this.#agree(samples, true)
     const ranges = samples
-      .filter((sample) => sample.isConfirmed && compareEras(sample.era, time.era) === 0)
+      .filter((sample) => sample.isConfirmed && compareGenerations(sample.generation, time.generation) === 0)
       .map((sample) => time.rangeOf(sample))
     this.#peersAheadMs = medianOffset(ranges.map(({ least, most }) => Math.min(Math.max(0, least), most)))
   }
 
   #agree(samples: readonly ClockSample[], isFinal: boolean): void {
     const { time } = this.#options
-    const { era: before } = time
+    const { generation: before } = time
     const wasConfirmed = time.clock.isConfirmed
     const quorum = ((this.#peers.length + Number(this.#counts)) >>> 1) + 1
     time.agree(samples, quorum, this.#counts, isFinal)
-    // Begin a round to announce a new era. After a start with a skewed clock, the round also finds
-    // out whether a new era is due.
-    if (time.era !== before || (time.clock.isConfirmed && !wasConfirmed && this.isSkewed)) this.#beginRound()
+    // Begin a round to announce a new generation. After a start with a skewed clock, the round also finds
+    // out whether a new generation is due.
+    if (time.generation !== before || (time.clock.isConfirmed && !wasConfirmed && this.isSkewed)) this.#beginRound()
   }
 
   #query(nodeId: string): void {
     const { time, send } = this.#options
     const sentMs = Math.floor(time.clock.monotonicMs())
     this.#queriedMs.set(nodeId, sentMs)
-    send(nodeId, clockCodec.encode({ type: 'request', sentMs, era: time.era }))
+    send(nodeId, clockCodec.encode({ type: 'request', sentMs, generation: time.generation }))
   }
 }
 

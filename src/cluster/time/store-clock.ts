@@ -3,7 +3,7 @@
  *
  * - **Machine time** is the wall clock of the host. It can jump in both directions.
  * - **Wall time** is the time that a majority of the machines show. Clients send and receive it.
- * - **Store time** is the wall time plus a **lead**. When the wall time is set back, the lead grows
+ * - **Store time** is the wall time plus an **offset**. When the wall time is set back, the offset grows
  *   by the same amount. So no expired value returns, and nothing stored lies in the future.
  *
  * Store time follows the machine time while that keeps pace with the monotonic clock. After a jump
@@ -16,11 +16,11 @@ import type { EpochMs, MonotonicMs } from '../../base/ids.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 
-/** The lead of all store times from `sinceMs` on. */
-export type Lead = { readonly sinceMs: number; readonly leadMs: number }
+/** The offset of all store times from `sinceMs` on. */
+export type StoreTimeOffset = { readonly sinceMs: number; readonly offsetMs: number }
 
-/** Maximum number of leads kept. Times before the oldest are shown without a lead. */
-export const leadsMax = 16
+/** Maximum number of offsets kept. Times before the oldest are shown without an offset. */
+export const offsetsMax = 16
 
 /** `machineOffset` and `monotonicOffset` each give the store time when added to their clock. */
 const Word = {
@@ -29,8 +29,8 @@ const Word = {
   isConfirmed: 2,
   isAlone: 3,
   horizon: 4,
-  leadCount: 5,
-  leads: 6,
+  offsetCount: 5,
+  offsets: 6,
 } as const
 
 /** Two clocks that are read further apart than this cannot be compared: the thread was paused. */
@@ -46,7 +46,7 @@ export class StoreClock implements Clock {
   /** Without `memory`, creates the first clock of a node, which starts at the machine time. */
   constructor(machine: Clock, memory?: SharedArrayBuffer) {
     this.#machine = machine
-    this.memory = memory ?? new SharedArrayBuffer(8 * (Word.leads + 2 * leadsMax))
+    this.memory = memory ?? new SharedArrayBuffer(8 * (Word.offsets + 2 * offsetsMax))
     this.#words = new Float64Array(this.memory)
     if (memory === undefined) this.#words[Word.monotonicOffset] = machine.epochMs() - machine.monotonicMs()
   }
@@ -77,9 +77,9 @@ export class StoreClock implements Clock {
     return this.isConfirmed ? this.epochMs() : 0
   }
 
-  leadMsAt(storeMs: number): number {
+  storeTimeOffsetMsAt(storeMs: number): number {
     const words = this.#words
-    for (let at = Word.leads + 2 * ((words[Word.leadCount]! | 0) - 1); at >= Word.leads; at -= 2) {
+    for (let at = Word.offsets + 2 * ((words[Word.offsetCount]! | 0) - 1); at >= Word.offsets; at -= 2) {
       if (words[at]! <= storeMs) return words[at + 1]!
     }
     return 0
@@ -92,7 +92,7 @@ export class StoreClock implements Clock {
 
   /** How far the machine time was ahead of the wall time at the last `absorbJump`. */
   get deviationMs(): number {
-    return leadMsOf(this) - this.#words[Word.machineOffset]!
+    return storeTimeOffsetMsOf(this) - this.#words[Word.machineOffset]!
   }
 
   /** Whether the time has been checked against the cluster since the node started. */
@@ -140,27 +140,30 @@ export class StoreClock implements Clock {
     this.#words[Word.machineOffset]! += byMs
   }
 
-  /** `leads` has the oldest first. */
-  setLeads(leads: readonly Lead[]): void {
+  /** `offsets` has the oldest first. */
+  setOffsets(offsets: readonly StoreTimeOffset[]): void {
     this.#words.set(
-      leads.flatMap(({ sinceMs, leadMs }) => [sinceMs, leadMs]),
-      Word.leads,
+      offsets.flatMap(({ sinceMs, offsetMs }) => [sinceMs, offsetMs]),
+      Word.offsets,
     )
-    this.#words[Word.leadCount] = leads.length
+    this.#words[Word.offsetCount] = offsets.length
   }
 }
 
 /** Returns how far the store time is ahead of the wall time now. */
-export function leadMsOf(clock: Pick<Clock, 'leadMsAt'>): number {
-  return clock.leadMsAt?.(Number.POSITIVE_INFINITY) ?? 0
+export function storeTimeOffsetMsOf(clock: Pick<Clock, 'storeTimeOffsetMsAt'>): number {
+  return clock.storeTimeOffsetMsAt?.(Number.POSITIVE_INFINITY) ?? 0
 }
 
 /** Converts a store time for a client. 0 means that there is no such time. */
 export function wallMsOf(clock: Clock, storeMs: number | undefined): number | undefined {
-  return storeMs ? storeMs - (clock.leadMsAt?.(storeMs) ?? 0) : undefined
+  return storeMs ? storeMs - (clock.storeTimeOffsetMsAt?.(storeMs) ?? 0) : undefined
 }
 
 /** Returns a clock that shows the wall time, for code that talks to clients and operators. */
 export function wallClockOf(clock: Clock): Clock {
-  return { monotonicMs: () => clock.monotonicMs(), epochMs: () => (clock.epochMs() - leadMsOf(clock)) as EpochMs }
+  return {
+    monotonicMs: () => clock.monotonicMs(),
+    epochMs: () => (clock.epochMs() - storeTimeOffsetMsOf(clock)) as EpochMs,
+  }
 }

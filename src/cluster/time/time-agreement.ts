@@ -2,27 +2,27 @@
  * Sets a node's store clock from the clocks of the members. docs/design/time.md has the reasons.
  *
  * The wall time changes only when a majority of the machines differ from it in the same direction.
- * The first node to see that begins a new **era**, and the others adopt the latest era. A single node
- * is its own majority. Within an era, a node only corrects its own error.
+ * The first node to see that begins a new **generation**, and the others adopt the latest generation. A single node
+ * is its own majority. Within a generation, a node only corrects its own error.
  *
- * The catalog row `time` is JSON, because a single node does not load the codec: { era, timeMs }.
+ * The catalog row `time` is JSON, because a single node does not load the codec: { generation, timeMs }.
  */
 import { badRow } from '../../base/errors.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { Catalog, Logger } from '../../env.ts'
-import { type Lead, leadMsOf, leadsMax, type StoreClock } from './store-clock.ts'
+import { offsetsMax, type StoreClock, type StoreTimeOffset, storeTimeOffsetMsOf } from './store-clock.ts'
 
-export type Era = {
-  /** The store time at which the era began. It orders eras. */
+export type ClockGeneration = {
+  /** The store time at which the generation began. It orders generations. */
   readonly sinceMs: number
-  /** How far the wall time was set forward when the era began. Negative if it was set back. */
+  /** How far the wall time was set forward when the generation began. Negative if it was set back. */
   readonly jumpMs: number
-  readonly leads: readonly Lead[]
+  readonly offsets: readonly StoreTimeOffset[]
 }
 
 /** What a node reports about its clock. */
 export type ClockReport = {
-  readonly era: Era
+  readonly generation: ClockGeneration
   readonly isConfirmed: boolean
   readonly storeMs: number
   /** How far the node's machine time is ahead of its wall time. */
@@ -38,7 +38,7 @@ export type ClockSample = ClockReport & { readonly sentMs: number; readonly rece
 type Range = { readonly least: number; readonly most: number }
 
 export const timeRowKey = 'time'
-const firstEra: Era = { sinceMs: 0, jumpMs: 0, leads: [] }
+const firstGeneration: ClockGeneration = { sinceMs: 0, jumpMs: 0, offsets: [] }
 const toleranceMs = ClusterLimits.clockOffsetMsMax
 const saveIntervalMs = 10_000
 /** Maximum time for which the previous run may have continued after it last saved the time. */
@@ -50,7 +50,7 @@ export class TimeAgreement {
   readonly clock: StoreClock
   readonly #catalog: Catalog
   readonly #logger: Logger
-  #era = firstEra
+  #generation = firstGeneration
   /** The last saved time of the previous run, minus the monotonic time at the start of this one. */
   #floorOffsetMs = Number.NEGATIVE_INFINITY
   #nextSaveMs = 0
@@ -64,18 +64,21 @@ export class TimeAgreement {
     const row = catalog.get(timeRowKey)
     if (row === undefined) return
     try {
-      const { era, timeMs } = JSON.parse(new TextDecoder().decode(row)) as { era: Era; timeMs: number }
-      this.#era = era
+      const { generation, timeMs } = JSON.parse(new TextDecoder().decode(row)) as {
+        generation: ClockGeneration
+        timeMs: number
+      }
+      this.#generation = generation
       this.#floorOffsetMs = timeMs - clock.monotonicMs()
-      clock.setLeads(era.leads)
+      clock.setOffsets(generation.offsets)
     } catch (cause) {
       throw badRow(timeRowKey, cause)
     }
     clock.shift(Math.max(clock.deviationMs, this.#floorMs - clock.steadyMs))
   }
 
-  get era(): Era {
-    return this.#era
+  get generation(): ClockGeneration {
+    return this.#generation
   }
 
   /**
@@ -83,7 +86,7 @@ export class TimeAgreement {
    * changed.
    */
   get recentJumpMs(): number {
-    return this.clock.steadyMs - this.#era.sinceMs < noticeMs ? this.#era.jumpMs : 0
+    return this.clock.steadyMs - this.#generation.sinceMs < noticeMs ? this.#generation.jumpMs : 0
   }
 
   get #floorMs(): number {
@@ -92,14 +95,14 @@ export class TimeAgreement {
 
   report(): ClockReport {
     const { isConfirmed, steadyMs, deviationMs } = this.clock
-    return { era: this.#era, isConfirmed, storeMs: steadyMs, deviationMs, floorMs: this.#floorMs }
+    return { generation: this.#generation, isConfirmed, storeMs: steadyMs, deviationMs, floorMs: this.#floorMs }
   }
 
-  /** Forgets the time of earlier runs. A joining node must not bring its own era into the cluster. */
+  /** Forgets the time of earlier runs. A joining node must not bring its own generation into the cluster. */
   reset(): void {
-    this.#era = firstEra
+    this.#generation = firstGeneration
     this.#floorOffsetMs = Number.NEGATIVE_INFINITY
-    this.clock.setLeads([])
+    this.clock.setOffsets([])
     this.clock.shift(this.clock.deviationMs)
   }
 
@@ -118,7 +121,9 @@ export class TimeAgreement {
   save(done?: () => void): void {
     if (!this.clock.isConfirmed) return done?.()
     this.#nextSaveMs = this.clock.monotonicMs() + saveIntervalMs
-    const value = new TextEncoder().encode(JSON.stringify({ era: this.#era, timeMs: this.clock.epochMs() }))
+    const value = new TextEncoder().encode(
+      JSON.stringify({ generation: this.#generation, timeMs: this.clock.epochMs() }),
+    )
     this.#savesPending++
     this.#catalog.commit([{ op: 'put', key: timeRowKey, value }], () => {
       this.#savesPending--
@@ -132,8 +137,10 @@ export class TimeAgreement {
    */
   agree(peers: readonly ClockSample[], quorum: number, counts: boolean, isFinal: boolean): void {
     const { clock } = this
-    for (const peer of peers) if (compareEras(peer.era, this.#era) > 0) this.#adopt(peer)
-    const current = peers.filter(({ era, isConfirmed }) => isConfirmed && compareEras(era, this.#era) === 0)
+    for (const peer of peers) if (compareGenerations(peer.generation, this.#generation) > 0) this.#adopt(peer)
+    const current = peers.filter(
+      ({ generation, isConfirmed }) => isConfirmed && compareGenerations(generation, this.#generation) === 0,
+    )
     const withOwn = (samples: readonly ClockSample[]): readonly ClockSample[] => {
       const sentMs = clock.monotonicMs()
       return counts ? [...samples, { ...this.report(), sentMs, receivedMs: clock.monotonicMs() }] : samples
@@ -148,7 +155,7 @@ export class TimeAgreement {
     const behindMs = clock.horizonMs - clock.steadyMs
     if (behindMs > toleranceMs) {
       clock.shift(behindMs)
-      this.#beginEra(-behindMs, 0)
+      this.#beginGeneration(-behindMs, 0)
     } else if (current.length + Number(counts) >= quorum) this.#follow(withOwn(current), quorum)
   }
 
@@ -165,7 +172,7 @@ export class TimeAgreement {
   #majorityRange(samples: readonly ClockSample[], quorum: number): Range {
     const ranges = samples.map((sample) => {
       const { least, most } = this.rangeOf(sample)
-      const byMs = sample.deviationMs - leadOf(sample.era) + leadOf(this.#era)
+      const byMs = sample.deviationMs - offsetOf(sample.generation) + offsetOf(this.#generation)
       return { least: least + byMs, most: most + byMs }
     })
     return {
@@ -175,7 +182,7 @@ export class TimeAgreement {
   }
 
   #adopt(peer: ClockSample): void {
-    this.#setEra(peer.era)
+    this.#setGeneration(peer.generation)
     if (peer.isConfirmed) this.#copyTime(peer)
     else this.clock.shift(Math.max(0, peer.floorMs - this.clock.steadyMs))
     this.save()
@@ -215,39 +222,44 @@ export class TimeAgreement {
     const byMs = Math.abs(ownMs - nearestMs) <= toleranceMs ? ownMs : nearestMs
     const votes = samples.filter(({ deviationMs }) => Math.sign(byMs) * deviationMs > toleranceMs).length
     if (votes < quorum) clock.shift(byMs)
-    else this.#beginEra(byMs, Math.max(0, ...samples.map((sample) => this.rangeOf(sample).least)))
+    else this.#beginGeneration(byMs, Math.max(0, ...samples.map((sample) => this.rangeOf(sample).least)))
   }
 
   /** Moves the wall time by `jumpMs`. The store time moves forward by at least `aheadMs`. */
-  #beginEra(jumpMs: number, aheadMs: number): void {
+  #beginGeneration(jumpMs: number, aheadMs: number): void {
     const { clock } = this
-    const beforeMs = leadMsOf(clock)
+    const beforeMs = storeTimeOffsetMsOf(clock)
     const neededMs = beforeMs - jumpMs + aheadMs
-    const leadMs = neededMs > toleranceMs ? neededMs : 0
-    clock.shift(jumpMs + leadMs - beforeMs)
-    const sinceMs = Math.max(clock.steadyMs, this.#era.sinceMs + 1)
-    const leads = leadMs === beforeMs ? this.#era.leads : [...this.#era.leads, { sinceMs, leadMs }].slice(-leadsMax)
-    this.#setEra({ sinceMs, jumpMs, leads })
+    const offsetMs = neededMs > toleranceMs ? neededMs : 0
+    clock.shift(jumpMs + offsetMs - beforeMs)
+    const sinceMs = Math.max(clock.steadyMs, this.#generation.sinceMs + 1)
+    const offsets =
+      offsetMs === beforeMs
+        ? this.#generation.offsets
+        : [...this.#generation.offsets, { sinceMs, offsetMs }].slice(-offsetsMax)
+    this.#setGeneration({ sinceMs, jumpMs, offsets })
     this.save()
   }
 
-  #setEra(era: Era): void {
-    // Several nodes may begin an era for the same jump.
-    const isKnown = era.sinceMs - this.#era.sinceMs <= 2 * toleranceMs && era.jumpMs * this.#era.jumpMs > 0
-    this.#era = era
-    this.clock.setLeads(era.leads)
+  #setGeneration(generation: ClockGeneration): void {
+    // Several nodes may begin a generation for the same jump.
+    const isKnown =
+      generation.sinceMs - this.#generation.sinceMs <= 2 * toleranceMs &&
+      generation.jumpMs * this.#generation.jumpMs > 0
+    this.#generation = generation
+    this.clock.setOffsets(generation.offsets)
     if (isKnown || !this.clock.isConfirmed) return
-    const seconds = Math.round(Math.abs(era.jumpMs) / 1000)
-    this.#logger.emit(era.jumpMs > 0 ? 'clock.setForward' : 'clock.setBack', { seconds })
+    const seconds = Math.round(Math.abs(generation.jumpMs) / 1000)
+    this.#logger.emit(generation.jumpMs > 0 ? 'clock.setForward' : 'clock.setBack', { seconds })
   }
 }
 
-function leadOf({ leads }: Era): number {
-  return leads.at(-1)?.leadMs ?? 0
+function offsetOf({ offsets }: ClockGeneration): number {
+  return offsets.at(-1)?.offsetMs ?? 0
 }
 
-export function compareEras(a: Era, b: Era): number {
-  return a.sinceMs - b.sinceMs || leadOf(a) - leadOf(b)
+export function compareGenerations(a: ClockGeneration, b: ClockGeneration): number {
+  return a.sinceMs - b.sinceMs || offsetOf(a) - offsetOf(b)
 }
 
 /** Whether a time is in a range, give or take `ClusterLimits.clockOffsetMsMax`. */

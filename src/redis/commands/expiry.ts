@@ -25,9 +25,9 @@ export function isTimeForm(option: string): option is TimeForm {
 const invalidTime = (args: Args): Refusal =>
   new Refusal(`ERR invalid expire time in '${args[0]!.toLowerCase()}' command`)
 
-function expiryOf({ nowMs, leadMs }: Keyspace, args: Args, form: TimeForm, time: bigint): number {
+function expiryOf({ nowMs, storeTimeOffsetMs }: Keyspace, args: Args, form: TimeForm, time: bigint): number {
   const { unitMs, isRelative } = timeForms[form]
-  const atMs = Number(time) * unitMs + (isRelative ? nowMs : leadMs)
+  const atMs = Number(time) * unitMs + (isRelative ? nowMs : storeTimeOffsetMs)
   if (atMs > nowMs ? !isExpiryMs(atMs) : !isInRange(time * BigInt(unitMs))) throw invalidTime(args)
   // Return at least 1, because an expiry of 0 means that the key never expires.
   return Math.max(atMs, 1)
@@ -78,7 +78,9 @@ function timeOf(keyspace: Keyspace, key: string, form: TimeForm): number {
   if (current === undefined) return -2
   if (current.expiresAtMs === 0) return -1
   const { unitMs, isRelative } = timeForms[form]
-  return Math.round(Math.max(0, current.expiresAtMs - (isRelative ? keyspace.nowMs : keyspace.leadMs)) / unitMs)
+  return Math.round(
+    Math.max(0, current.expiresAtMs - (isRelative ? keyspace.nowMs : keyspace.storeTimeOffsetMs)) / unitMs,
+  )
 }
 
 const setter = (name: string, form: TimeForm, time: string, summary: string): CommandEntry => ({

@@ -2,7 +2,7 @@
 
 import { noBytes } from '../../base/bytes.ts'
 import type { SipHash } from '../../base/siphash.ts'
-import { leadMsOf } from '../../cluster/time/store-clock.ts'
+import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import type { Clock, Random } from '../../env.ts'
 import { bareMutation, type Condition, type Mutation } from '../../versions/mutation.ts'
 import { idOfHash, type Stamp } from '../../versions/stamp.ts'
@@ -28,10 +28,10 @@ export type MutationsOptions = {
 /** Every hash of a write's id starts with this word: 'WRID'. */
 const idDomain = 0x44495257
 /**
- * A retry uses the clock's lead from this long ago, which predates the first attempt. The time is
+ * A retry uses the clock's offset from this long ago, which predates the first attempt. The time is
  * far longer than a client may retry a write (`Limits.repeatMsMax`).
  */
-const earlierLeadAgeMs = 600_000
+const earlierOffsetAgeMs = 600_000
 
 export const noWriteOptions: WriteRequestOptions = {}
 
@@ -67,10 +67,10 @@ export class Mutations {
     const { clock } = this.#options
     // A retry must never get a later time than its first attempt, whatever the nodes' clocks show.
     // A key that has evicted the first attempt from its reply cache then refuses the retry. The
-    // clock's lead may have grown since the first attempt, so a retry uses the earlier lead.
-    const earlierLeadMs = isRepeat ? clock.leadMsAt?.(nowMs - earlierLeadAgeMs) : undefined
-    const leadMs = Math.min(leadMsOf(clock), earlierLeadMs ?? Number.POSITIVE_INFINITY)
-    const issuedAtMs = Math.min(clientMs === undefined ? nowMs : clientMs + leadMs, timeMsMax / 2)
+    // clock's offset may have grown since the first attempt, so a retry uses the earlier offset.
+    const earlierOffsetMs = isRepeat ? clock.storeTimeOffsetMsAt?.(nowMs - earlierOffsetAgeMs) : undefined
+    const offsetMs = Math.min(storeTimeOffsetMsOf(clock), earlierOffsetMs ?? Number.POSITIVE_INFINITY)
+    const issuedAtMs = Math.min(clientMs === undefined ? nowMs : clientMs + offsetMs, timeMsMax / 2)
     return isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
   }
 
@@ -118,7 +118,7 @@ export class Mutations {
 
   /** Returns when a value that is written now expires, in store time. 0: never. */
   #expiryOf({ expiresAtMs, ttlMs: ownTtlMs }: WriteRequestOptions, bucket: ResolvedBucket): number {
-    if (expiresAtMs !== undefined) return expiresAtMs + leadMsOf(this.#options.clock)
+    if (expiresAtMs !== undefined) return expiresAtMs + storeTimeOffsetMsOf(this.#options.clock)
     const ttlMs = ownTtlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
     return ttlMs === Number.POSITIVE_INFINITY ? 0 : this.#options.clock.epochMs() + Math.ceil(ttlMs)
   }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { ClockSync, clockCodec } from '../../../src/cluster/time/clock-sync.ts'
-import { leadsMax, StoreClock, wallClockOf, wallMsOf } from '../../../src/cluster/time/store-clock.ts'
+import { offsetsMax, StoreClock, wallClockOf, wallMsOf } from '../../../src/cluster/time/store-clock.ts'
 import { TimeAgreement } from '../../../src/cluster/time/time-agreement.ts'
 import { EventQueue } from '../../sim/cluster/event-queue.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
@@ -203,16 +203,16 @@ test('Clocks: a single node follows a jump forward before its next tick', () => 
   assert.deepEqual(clocks.store, [3600])
 })
 
-test('Clocks: times from before a jump are shown unchanged, and the number of leads is limited', () => {
+test('Clocks: times from before a jump are shown unchanged, and the number of offsets is limited', () => {
   const clocks = new Clocks([0])
   const { time } = clocks.members[0]!
   const beforeMs = time.clock.epochMs()
-  for (let hours = 1; hours < 2 * leadsMax; hours++) {
+  for (let hours = 1; hours < 2 * offsetsMax; hours++) {
     clocks.set([-hours * hourMs])
     clocks.pass(tickMs)
     assert.deepEqual([wallMsOf(time.clock, beforeMs), clocks.wall], [beforeMs, [-3600 * hours]])
   }
-  assert.equal(time.era.leads.length, leadsMax)
+  assert.equal(time.generation.offsets.length, offsetsMax)
 })
 
 test('Clocks: the store time catches up with a horizon that is later than the saved time', () => {
@@ -274,7 +274,7 @@ test('Clocks: a slow network does not make a correct clock look wrong', () => {
 test('Clocks: responses of strangers and malformed messages are ignored', () => {
   const clocks = new Clocks([0, 0])
   const { sync, time } = clocks.members[0]!
-  const report = { ...time.report(), storeMs: 9e12, era: { sinceMs: 9e12, jumpMs: 1, leads: [] } }
+  const report = { ...time.report(), storeMs: 9e12, generation: { sinceMs: 9e12, jumpMs: 1, offsets: [] } }
   sync.receive('stranger', clockCodec.encode({ type: 'response', sentMs: 77, report }))
   sync.receive('1', Uint8Array.of(1, 2, 3))
   assert.deepEqual(clocks.store, [0, 0])

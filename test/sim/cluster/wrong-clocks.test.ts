@@ -80,7 +80,7 @@ test('Wrong clocks: after all were wrong, values expire on time, none returns, a
       sim.pass(1100)
       assert.deepEqual(client.values(second, '{key}brief'), [])
 
-      // A jump forward would only shrink the lead, so these minutes must really pass.
+      // A jump forward would only shrink the offset, so these minutes must really pass.
       if (!restarts) {
         sim.pass(240_000)
         assert.ok(client.recycleUntil(() => client.held(first, '{key}deleted') === undefined))
