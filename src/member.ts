@@ -67,7 +67,7 @@ import { Routes } from './replication/replica/routes.ts'
 import type { SharedRouting } from './replication/replica/shared-routing.ts'
 import { TopologyRouting } from './replication/replica/topology-routing.ts'
 import type { ResolvedBucket } from './replication/requests.ts'
-import { MemberNotices } from './replication/watch/member-notices.ts'
+import { MemberNotifications } from './replication/watch/member-notifications.ts'
 import type { ActorId } from './storage/log/log-control.ts'
 import type { Allocate } from './storage/record.ts'
 import type { KeyReader } from './storage/shard-reader.ts'
@@ -151,7 +151,7 @@ export class ClusterMember {
   /** Runs requests on this thread, without waiting for the node to catch up. */
   readonly router: Router
   readonly inspector: KeyInspector
-  readonly notices: MemberNotices
+  readonly notifications: MemberNotifications
   readonly repair: Repair
   readonly repairBudget: RepairBudget
   /** Collects the reports of all members. */
@@ -294,12 +294,12 @@ export class ClusterMember {
     this.#lists = new QuorumList({ self, clock, routing, replicas, clusterKey })
     this.inspector = new KeyInspector({ clock, routing, replicas, actors: this.coordinator.parts.actors })
     this.router = new Router({ ...options, member: self, localShards, service: this.coordinator, lists: this.#lists })
-    this.notices = new MemberNotices({
+    this.notifications = new MemberNotifications({
       ...options,
       self,
       routing,
       readScopeOf: (id) => this.coordinator.readScopeOf(id),
-      send: (to, bytes) => network.send(to, Channel.notices, bytes),
+      send: (to, bytes) => network.send(to, Channel.notifications, bytes),
     })
     this.#server = new ReplicaServer({
       routing,
@@ -350,9 +350,9 @@ export class ClusterMember {
       [Channel.reports]: (from, message) => {
         if (this.#routing !== undefined) this.reports.receive(network.remember(from), message.subarray(1))
       },
-      [Channel.notices]: (from, message) => {
+      [Channel.notifications]: (from, message) => {
         if (this.#routing === undefined) return
-        if (!this.notices.receive(network.remember(from), message.subarray(1))) this.malformed++
+        if (!this.notifications.receive(network.remember(from), message.subarray(1))) this.malformed++
       },
     }
     if ((this.topologyLog.topology ?? options.founds) === undefined) options.time.reset()
@@ -613,7 +613,7 @@ export class ClusterMember {
 
   /** Handles a response of a shard. */
   receiveResponse(u8: Uint8Array, i32: Int32Array, start: number): void {
-    if (u8[start] === FrameKind.notice) this.notices.receiveFrame(u8, start)
+    if (u8[start] === FrameKind.notification) this.notifications.receiveFrame(u8, start)
     else this.localShards.receive(u8, i32, start)
   }
 
@@ -639,7 +639,7 @@ export class ClusterMember {
     this.localShards.tick()
     this.coordinator.tick()
     this.#lists.tick()
-    this.notices.tick()
+    this.notifications.tick()
     this.peers.batches.tick()
     this.peers.calls.tick()
     this.repair.tick(nowMs)
@@ -674,7 +674,7 @@ export class ClusterMember {
     this.repair.replicaManager.adopt(topology)
     this.repair.transfers.adopt(topology)
     this.#publishRouting()
-    this.notices.adopt(topology, before)
+    this.notifications.adopt(topology, before)
     for (const { nodeId } of before?.members ?? []) {
       if (!network.members.has(nodeId) && nodeId !== this.#options.nodeId) membership.forget(nodeId)
     }

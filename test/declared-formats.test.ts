@@ -19,7 +19,11 @@ import { digestOf, encodeDelta, encodeTopology } from '../src/cluster/topology/t
 import { topologyLogCodec } from '../src/cluster/topology/topology-log-messages.ts'
 import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/topology-log-store.ts'
 import { ClusterLimits, Limits } from '../src/config.ts'
-import { decodeNoticeMessage, encodeNoticeMessage, ItemKind } from '../src/notices/notice-messages.ts'
+import {
+  decodeNotificationMessage,
+  encodeNotificationMessage,
+  ItemKind,
+} from '../src/notifications/notification-messages.ts'
 import { incarnationCodec } from '../src/replication/cluster-peers.ts'
 import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
 import { type NodeReport, reportCodec } from '../src/replication/repair/reports.ts'
@@ -350,8 +354,8 @@ test('Format of partition messages: an unknown error code is decoded as INTERNAL
 
 const noticeHead = { session: 0xfeed_0001, sequence: 2, number: 3 }
 format(
-  'notices',
-  { encode: encodeNoticeMessage, decode: decodeNoticeMessage },
+  'notifications',
+  { encode: encodeNotificationMessage, decode: decodeNotificationMessage },
   [
     { type: 'subscribe', ...noticeHead, items: [{ kind: ItemKind.prefix, id: 7, bucketId: 1, key: 'flags/' }] },
     { type: 'notice', ...noticeHead, items: [{ kind: ItemKind.changed, id: 7, bucketId: 0, key: 'flags/\xff' }] },

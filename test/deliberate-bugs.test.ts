@@ -58,7 +58,7 @@ const sampleNames = [
   'ignores If-Match',
   'keeps no hint for a site',
   'counts each duplicate of an increment',
-  'overlooks a lost notice',
+  'overlooks a lost notification',
   'commits a script without a condition',
   'reuses dots after a power cut',
   'does not read a key at its first use in a term',

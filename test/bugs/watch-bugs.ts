@@ -2,16 +2,19 @@
 import type { Bug } from './bug.ts'
 
 const patchOf = (file: string) => (find: string, replace: string) => ({ file: `src/${file}`, find, replace })
-const inSubscriber = patchOf('notices/subscriber.ts')
+const inSubscriber = patchOf('notifications/subscriber.ts')
 const inWatcher = patchOf('replication/watch/watcher.ts')
-const subscriberTest = (name: string) => ({ file: 'test/notices/subscriber.test.ts', name: `Subscriber: ${name}` })
+const subscriberTest = (name: string) => ({
+  file: 'test/notifications/subscriber.test.ts',
+  name: `Subscriber: ${name}`,
+})
 const watchersTest = (name: string) => ({ file: 'test/replication/watch/watchers.test.ts', name: `Watchers${name}` })
 const lossy = subscriberTest('every change is followed by its notice or by a reset, whatever the links lose')
 const converge = watchersTest(' converge, and never go back, through slow reads, pauses, failures, expiry and resets')
 
 export const bugs: readonly Bug[] = [
   {
-    name: 'overlooks a lost notice',
+    name: 'overlooks a lost notification',
     patch: inSubscriber('number !== session.number + 1', 'number === 0'),
     test: lossy,
   },
@@ -26,7 +29,7 @@ export const bugs: readonly Bug[] = [
     test: subscriberTest('a publisher that falls silent causes one reset, and another when it returns'),
   },
   {
-    name: 'drops a notice during the read of its key',
+    name: 'drops a notification during the read of its key',
     patch: inWatcher('if (this.#bucket.isInternal(key)) return', '$&\nif (this.#reading.includes(key)) return'),
     test: converge,
   },
@@ -60,7 +63,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'subscribes only at its own node',
-    patch: patchOf('replication/watch/member-notices.ts')('[...new Set(groups.flat(2))]', '[this.#options.self]'),
+    patch: patchOf('replication/watch/member-notifications.ts')('[...new Set(groups.flat(2))]', '[this.#options.self]'),
     test: {
       file: 'test/sim/cluster/watch-sim.test.ts',
       name: 'Watchers show what a list shows once the faults have ended',

@@ -181,8 +181,8 @@ class Scenario {
         return this.#members()
       case 'place':
         return this.#place(first)
-      case 'notice':
-        this.#cluster.passUntilNoticed()
+      case 'notification':
+        this.#cluster.passUntilNotificationd()
         return []
       case 'wait':
         this.#cluster.pass(Number(first))

@@ -78,7 +78,7 @@ test('Command: frame kinds and header sizes have fixed values', () => {
       dropHint: 10,
     },
     ...{ list: 16, track: 17, compare: 18, drop: 19, subscribe: 20, request: 29, cancel: 30, broadcast: 31 },
-    ...{ result: 128, failure: 129, notice: 131 },
+    ...{ result: 128, failure: 129, notification: 131 },
   })
 })
 

@@ -282,7 +282,7 @@ export class MemberRunner {
     links.handle(
       (caller, u8, i32, start) =>
         u8[start] === FrameKind.subscribe
-          ? this.#runtime.notices.receive(caller, u8, start)
+          ? this.#runtime.notifications.receive(caller, u8, start)
           : server.receive(caller, u8, i32, start),
       (u8, i32, start) => this.#member?.receiveResponse(u8, i32, start),
       this.#loop.publishSoon,
@@ -588,7 +588,7 @@ export class MemberRunner {
       logger: node.logger,
       forked: (epoch, nodeId) => this.#onFork(epoch, nodeId),
     })
-    this.#runtime.notices.publish(this.#member.notices.source)
+    this.#runtime.notifications.publish(this.#member.notifications.source)
     this.#loop.schedule()
   }
 

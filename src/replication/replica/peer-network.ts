@@ -16,7 +16,7 @@
  *  12 pong         no body; the response to a ping
  *  13 broadcast    threads/thread-broadcasts.ts
  *  14 diskStall    no body; cluster/membership/stalled-disks.ts
- *  15 notices      notices/notice-messages.ts
+ *  15 notices      notifications/notification-messages.ts
  *
  * In a data message, the sender's progress (replication/repair/run-history.ts) precedes the body:
  *
@@ -57,7 +57,7 @@ export const Channel = {
   pong: 12,
   broadcast: 13,
   diskStall: 14,
-  notices: 15,
+  notifications: 15,
 } as const
 /** Offset of the body in a data message. */
 export const dataBodyStart = 13

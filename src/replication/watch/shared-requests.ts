@@ -4,7 +4,7 @@
  *
  * Each watcher has few requests here, so the limit on watchers bounds the queue.
  */
-import type { Later } from '../../notices/topic.ts'
+import type { Later } from '../../notifications/topic.ts'
 import type { Callback } from '../requests.ts'
 
 type Waiting<Response> = { readonly start: (done: Callback<Response>) => void; readonly callers: Callback<Response>[] }

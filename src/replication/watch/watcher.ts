@@ -1,9 +1,9 @@
 /**
- * Turns the notices of a topic into events with the state of its keys. Every such event is a read at the
+ * Turns the notifications of a topic into events with the state of its keys. Every such event is a read at the
  * bucket's level, and a key has one read at a time. So events of a key never go back if its reads do not.
  *
  * The watcher subscribes first. At each reset it lists the topic and reads each key, while it goes on with
- * the keys of notices. A notice during the read of its key causes another read.
+ * the keys of notifications. A notification during the read of its key causes another read.
  *
  * It keeps keys, and no values. While its consumer is paused, it collects the changed keys. If they are too
  * many, it forgets them and resets.
@@ -14,7 +14,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { keyStateOf } from '../../base/key-state.ts'
 import { Limits, ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { NoticeListener, Topic } from '../../notices/topic.ts'
+import type { NotificationListener, Topic } from '../../notifications/topic.ts'
 import type { Callback, ListPage, ReadResponse } from '../requests.ts'
 import { KeyTable } from './key-table.ts'
 
@@ -68,7 +68,7 @@ type Listing = {
 const readsMax = 32
 /** The pause after a list is this long, or twice the time of the list. Moves cause many resets. */
 const resetPauseMsMin = 2000
-/** Each replica sends a notice of a write. Versions are remembered this long, to leave out the repeats. */
+/** Each replica sends a notification of a write. Versions are remembered this long, to leave out the repeats. */
 const recentMs = 2000
 const recentKeysMax = 1024
 const retryMs = 100
@@ -76,7 +76,7 @@ const never = Number.POSITIVE_INFINITY
 /** Stands for the list among the failed keys. No key is empty. */
 const listKey = ''
 
-export class Watcher implements NoticeListener {
+export class Watcher implements NotificationListener {
   readonly topic: Topic
   readonly #bucket: WatchedBucket
   readonly #consumer: WatchConsumer

@@ -12,7 +12,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { ThreadLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { Later, NoticeSource } from '../../notices/topic.ts'
+import type { Later, NotificationSource } from '../../notifications/topic.ts'
 import { bytesOf } from '../../redis/binary-text.ts'
 import { checkList, checkRead } from '../checks.ts'
 import type { DataRequests, ListPage, ReadResponse, ResolvedBucket } from '../requests.ts'
@@ -22,7 +22,7 @@ import { type WatchConsumer, type WatchedBucket, Watcher } from './watcher.ts'
 export type WatchersOptions = {
   readonly clock: Clock
   readonly later: Later
-  readonly notices: NoticeSource
+  readonly notifications: NotificationSource
   readonly router: () => Pick<DataRequests, 'get' | 'list'>
   /** Returns the present properties of a bucket, or undefined if it was deleted. */
   readonly current: (bucket: ResolvedBucket) => ResolvedBucket | undefined
@@ -85,7 +85,7 @@ export class Watchers {
     this.#options.later(() => {
       if (!watched.watchers.has(watcher)) return
       watched.watchers.set(watcher, true)
-      this.#options.notices.subscribe(watcher.topic, watcher)
+      this.#options.notifications.subscribe(watcher.topic, watcher)
     })
     return watcher
   }
@@ -110,7 +110,7 @@ export class Watchers {
   }
 
   #open(bucket: ResolvedBucket): BucketWatchers {
-    const { notices, checkInternalKey } = this.#options
+    const { notifications, checkInternalKey } = this.#options
     const router = this.#options.router()
     const { id } = bucket
     const watched: BucketWatchers = {
@@ -133,7 +133,7 @@ export class Watchers {
       woke: (watcher) => this.#awake.add(watcher),
       closed: (watcher) => {
         this.#awake.delete(watcher)
-        if (watched.watchers.get(watcher) === true) notices.unsubscribe(watcher.topic, watcher)
+        if (watched.watchers.get(watcher) === true) notifications.unsubscribe(watcher.topic, watcher)
         watched.watchers.delete(watcher)
         if (watched.watchers.size === 0) this.#buckets.delete(id)
         this.#budgets.watchers.leave(watcherBytes + watcher.topic.key.length)

@@ -8,7 +8,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { checkInternalKey } from '../../../src/buckets/router.ts'
 import { bucketInForce, newBucketProperties } from '../../../src/cluster/topology/buckets.ts'
 import { ThreadLimits } from '../../../src/config.ts'
-import { TopicTable } from '../../../src/notices/topic-table.ts'
+import { TopicTable } from '../../../src/notifications/topic-table.ts'
 import type { Callback, ReadResponse } from '../../../src/replication/requests.ts'
 import { Watchers } from '../../../src/replication/watch/watchers.ts'
 import { EventQueue } from '../../sim/cluster/event-queue.ts'
@@ -38,7 +38,7 @@ class Fixture {
       checkInternalKey,
       clock: { monotonicMs: () => events.nowMs as MonotonicMs, epochMs: () => events.nowMs as EpochMs },
       later: (run) => events.after(0, run),
-      notices: this.table,
+      notifications: this.table,
       current: () => (this.isDeleted ? undefined : bucket),
       bytesMax,
       router: () => ({
@@ -85,11 +85,11 @@ class Fixture {
     return { values, etag: version?.toString(), context: undefined, receipt: this.#receipt }
   }
 
-  /** Without `isNoticed`, the change is like one that a transfer brings. */
-  write(key: string, { ttlMs = Infinity, isNoticed = true } = {}): void {
+  /** Without `isNotificationd`, the change is like one that a transfer brings. */
+  write(key: string, { ttlMs = Infinity, isNotificationd = true } = {}): void {
     const expiresAtMs = ttlMs === Infinity ? undefined : this.events.nowMs + ttlMs
     this.stored.set(key, { version: ++this.#version, expiresAtMs })
-    if (isNoticed) this.table.changed(1, bytesOf(key), 0, key.length)
+    if (isNotificationd) this.table.changed(1, bytesOf(key), 0, key.length)
   }
 
   pass(durationMs: number): void {
@@ -138,10 +138,10 @@ test('Watchers converge, and never go back, through slow reads, pauses, failures
     const clients = ['', 'a', 'a'].map((prefix) => fixture.watch(prefix))
     for (const client of clients) client.takesMore = () => !random.chance(1, 10)
     for (let step = 0; step < 80; step++) {
-      const isNoticed = !random.chance(1, 15)
+      const isNotificationd = !random.chance(1, 15)
       const key = random.pick(['a', 'b']) + random.below(random.pick([2, 40]))
-      fixture.write(key, { ttlMs: random.pick([0, 500, 9000, Infinity, Infinity]), isNoticed })
-      if (!isNoticed) fixture.table.reset()
+      fixture.write(key, { ttlMs: random.pick([0, 500, 9000, Infinity, Infinity]), isNotificationd })
+      if (!isNotificationd) fixture.table.reset()
       random.pick(clients).resume()
       fixture.pass(random.pick([0, 1, 10, 300]))
     }
@@ -163,13 +163,13 @@ test('Watchers: a read from before a reset does not bring back a key that is gon
   fixture.delayMs = () => delays.shift() ?? 1
   fixture.write('a')
   fixture.pass(10)
-  fixture.write('a', { ttlMs: 0, isNoticed: false })
+  fixture.write('a', { ttlMs: 0, isNotificationd: false })
   fixture.table.reset()
   fixture.pass(3000)
   assert.deepEqual(client.lines, ['reset', 'ready', 'put a', 'reset', 'ready'])
 })
 
-test('Watchers of one key share a read, and the notices of three replicas give one event', () => {
+test('Watchers of one key share a read, and the notifications of three replicas give one event', () => {
   const fixture = new Fixture()
   const clients = Array.from({ length: 100 }, () => fixture.watch('a'))
   fixture.pass(100)
@@ -210,7 +210,7 @@ test('Watchers: a degraded list reports no deletes, and a reset follows when the
   const client = fixture.watch('')
   fixture.pass(3000)
   fixture.isDegraded = true
-  fixture.write('a', { ttlMs: 0, isNoticed: false })
+  fixture.write('a', { ttlMs: 0, isNotificationd: false })
   fixture.write('b')
   fixture.table.reset()
   fixture.pass(20_000)

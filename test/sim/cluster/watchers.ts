@@ -23,7 +23,7 @@ import type { SimNode } from './sim-node.ts'
 type Connection = { readonly at: SimNode; readonly member: ClusterMember; watch: Watch | undefined }
 
 const tickMs = 100
-/** A lost notice is found within seconds, and a reset may have to wait for the one before. */
+/** A lost notification is found within seconds, and a reset may have to wait for the one before. */
 const convergeMs = 60_000
 const decoder = new TextDecoder()
 
@@ -174,7 +174,7 @@ export class SimWatchers {
         checkInternalKey,
         clock: at.runClock,
         later: (run) => this.#sim.events.after(0, () => at.act((now) => now === member && run())),
-        notices: member.notices.source,
+        notifications: member.notifications.source,
         router: () => member.router,
         current: ({ id }) => member.bucket(id),
         bytesMax: this.#bytesMax,

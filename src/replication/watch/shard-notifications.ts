@@ -1,19 +1,19 @@
-/** The notices of this node's shards (notices/topic.ts). A key, or a prefix with a whole tag, needs only one shard. */
+/** The notifications of this node's shards (notifications/topic.ts). A key, or a prefix with a whole tag, needs only one shard. */
 import { FrameKind } from '../../batch/frame.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey, slotOfTag } from '../../cluster/slots.ts'
 import type { Shards } from '../../env.ts'
-import { frameBytesOf, writeNoticeFrame } from '../../notices/notice-messages.ts'
-import { NoticeSubscriber, type NoticeSubscriberOptions } from '../../notices/subscriber.ts'
+import { frameBytesOf, writeNotificationFrame } from '../../notifications/notification-messages.ts'
+import { NotificationSubscriber, type NotificationSubscriberOptions } from '../../notifications/subscriber.ts'
 import { bytesOf } from '../../redis/binary-text.ts'
 
-/** Pass it the shards' frames of the kind `notice`. */
+/** Pass it the shards' frames of the kind `notification`. */
 export function subscriberOfShards(
   shards: Shards,
-  options: Pick<NoticeSubscriberOptions<number>, 'clock' | 'random' | 'later'>,
-): NoticeSubscriber<number> {
+  options: Pick<NotificationSubscriberOptions<number>, 'clock' | 'random' | 'later'>,
+): NotificationSubscriber<number> {
   const all = Array.from({ length: shards.count }, (_, shard) => shard)
   const single = all.map((shard) => [shard])
-  return new NoticeSubscriber({
+  return new NotificationSubscriber({
     ...options,
     peersOf: ({ key, isPrefix }) => {
       const slot = (isPrefix ? slotOfTag : slotOfKey)(bytesOf(key), 0, key.length)
@@ -23,7 +23,7 @@ export function subscriberOfShards(
     send: (shard, message) => {
       const target = shards.isUp(shard) ? shards.begin(shard, frameBytesOf(message)) : undefined
       if (target === undefined) return
-      writeNoticeFrame(target, FrameKind.subscribe, message)
+      writeNotificationFrame(target, FrameKind.subscribe, message)
       shards.commit(shard)
     },
   })

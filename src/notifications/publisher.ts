@@ -1,21 +1,21 @@
 /**
- * Sends the notices of a source to subscribers in other threads or on other nodes (subscriber.ts).
+ * Sends the notifications of a source to subscribers in other threads or on other nodes (subscriber.ts).
  *
  * It queues nothing. A message that cannot be sent is dropped, and the subscriber notices the gap in the
  * numbers. A session ends unless its subscriber renews it.
  */
 import {
   bytesOfItem,
-  encodeNoticeMessage,
+  encodeNotificationMessage,
   ItemKind,
   messageBytesFull,
-  type NoticeItem,
-  type NoticeMessage,
-} from './notice-messages.ts'
-import type { Later, NoticeListener, NoticeSource, Topic } from './topic.ts'
+  type NotificationItem,
+  type NotificationMessage,
+} from './notification-messages.ts'
+import type { Later, NotificationListener, NotificationSource, Topic } from './topic.ts'
 
-export type NoticePublisherOptions<Peer> = {
-  readonly source: NoticeSource
+export type NotificationPublisherOptions<Peer> = {
+  readonly source: NotificationSource
   readonly clock: { monotonicMs(): number }
   readonly later: Later
   readonly send: (to: Peer, message: Uint8Array) => void
@@ -31,8 +31,8 @@ class Session<Peer> {
   number = 0
   renewedMs = 0
   readonly subscriptions = new Map<number, Subscription>()
-  /** The items of the next notice, and their size. */
-  items: NoticeItem[] = []
+  /** The items of the next notification, and their size. */
+  items: NotificationItem[] = []
   bytes = 0
 
   constructor(peer: Peer, id: number) {
@@ -41,12 +41,12 @@ class Session<Peer> {
   }
 }
 
-class Subscription implements NoticeListener {
+class Subscription implements NotificationListener {
   readonly topic: Topic
   readonly #id: number
-  readonly #add: (item: NoticeItem) => void
+  readonly #add: (item: NotificationItem) => void
 
-  constructor({ kind, id, bucketId, key }: NoticeItem, add: (item: NoticeItem) => void) {
+  constructor({ kind, id, bucketId, key }: NotificationItem, add: (item: NotificationItem) => void) {
     this.topic = { bucketId, key, isPrefix: kind === ItemKind.prefix }
     this.#id = id
     this.#add = add
@@ -61,18 +61,18 @@ class Subscription implements NoticeListener {
   }
 }
 
-export class NoticePublisher<Peer> {
-  readonly #options: NoticePublisherOptions<Peer>
+export class NotificationPublisher<Peer> {
+  readonly #options: NotificationPublisherOptions<Peer>
   readonly #sessions = new Map<Peer, Session<Peer>>()
-  /** The sessions that have to get a notice. */
+  /** The sessions that have to get a notification. */
   readonly #due = new Set<Session<Peer>>()
 
-  constructor(options: NoticePublisherOptions<Peer>) {
+  constructor(options: NotificationPublisherOptions<Peer>) {
     this.#options = options
   }
 
   /** Handles a subscribe message. */
-  receive(from: Peer, { session: id, sequence, items }: NoticeMessage): void {
+  receive(from: Peer, { session: id, sequence, items }: NotificationMessage): void {
     if (sequence === 0 && this.#sessions.get(from)?.id !== id) {
       this.#end(from)
       // A subscriber without topics ends its session in this way.
@@ -83,7 +83,7 @@ export class NoticePublisher<Peer> {
     if (session?.id !== id || sequence > session.sequence + 1)
       return this.#options.send(
         from,
-        encodeNoticeMessage({ type: 'notice', session: id, sequence, number: 0, items: [] }),
+        encodeNotificationMessage({ type: 'notification', session: id, sequence, number: 0, items: [] }),
       )
     session.renewedMs = this.#options.clock.monotonicMs()
     this.#setDue(session)
@@ -110,7 +110,7 @@ export class NoticePublisher<Peer> {
     for (const { peer, renewedMs } of this.#sessions.values()) if (nowMs - renewedMs > sessionMsMax) this.#end(peer)
   }
 
-  #add(session: Session<Peer>, item: NoticeItem): void {
+  #add(session: Session<Peer>, item: NotificationItem): void {
     session.items.push(item)
     session.bytes += bytesOfItem(item)
     if (session.bytes >= messageBytesFull) this.#send(session)
@@ -128,7 +128,10 @@ export class NoticePublisher<Peer> {
     session.items = []
     session.bytes = 0
     const number = ++session.number
-    this.#options.send(session.peer, encodeNoticeMessage({ type: 'notice', session: id, sequence, number, items }))
+    this.#options.send(
+      session.peer,
+      encodeNotificationMessage({ type: 'notification', session: id, sequence, number, items }),
+    )
   }
 
   #remove({ subscriptions }: Session<Peer>, id: number): void {

@@ -1,9 +1,9 @@
 /**
- * Gets the notices of topics from several publishers (publisher.ts). It has one session with each, and the
+ * Gets the notifications of topics from several publishers (publisher.ts). It has one session with each, and the
  * listeners of one topic share a subscription.
  *
- * A session has one subscribe message in flight, and repeats it until a notice confirms it. It sends one
- * at least every second. So a lost notice shows as a gap in the numbers within that time. The session then
+ * A session has one subscribe message in flight, and repeats it until a notification confirms it. It sends one
+ * at least every second. So a lost notification shows as a gap in the numbers within that time. The session then
  * starts over, and the publisher resets each topic as it does for any new one.
  *
  * Listeners also get a reset when a publisher falls silent, so that they find out whether they can still
@@ -12,15 +12,15 @@
 import type { Random } from '../env.ts'
 import {
   bytesOfItem,
-  encodeNoticeMessage,
+  encodeNotificationMessage,
   ItemKind,
   messageBytesFull,
-  type NoticeItem,
-  type NoticeMessage,
-} from './notice-messages.ts'
-import type { Later, NoticeListener, NoticeSource, Topic } from './topic.ts'
+  type NotificationItem,
+  type NotificationMessage,
+} from './notification-messages.ts'
+import type { Later, NotificationListener, NotificationSource, Topic } from './topic.ts'
 
-export type NoticeSubscriberOptions<Peer> = {
+export type NotificationSubscriberOptions<Peer> = {
   readonly clock: { monotonicMs(): number }
   readonly random: Pick<Random, 'u32'>
   readonly later: Later
@@ -41,7 +41,7 @@ const never = Number.POSITIVE_INFINITY
 type Shared<Peer> = {
   readonly id: number
   readonly topic: Topic
-  readonly listeners: Set<NoticeListener>
+  readonly listeners: Set<NotificationListener>
   peers: readonly Peer[]
   /** Whether the listeners have had their first reset. */
   isInForce: boolean
@@ -70,8 +70,8 @@ class Session<Peer> {
 
 const nameOf = ({ bucketId, key, isPrefix }: Topic): string => `${bucketId}${isPrefix ? '*' : '='}${key}`
 
-export class NoticeSubscriber<Peer> implements NoticeSource {
-  readonly #options: NoticeSubscriberOptions<Peer>
+export class NotificationSubscriber<Peer> implements NotificationSource {
+  readonly #options: NotificationSubscriberOptions<Peer>
   readonly #byName = new Map<string, Shared<Peer>>()
   readonly #byId = new Map<number, Shared<Peer>>()
   readonly #sessions = new Map<Peer, Session<Peer>>()
@@ -80,11 +80,11 @@ export class NoticeSubscriber<Peer> implements NoticeSource {
   #lastId = 0
   #isFlushDue = false
 
-  constructor(options: NoticeSubscriberOptions<Peer>) {
+  constructor(options: NotificationSubscriberOptions<Peer>) {
     this.#options = options
   }
 
-  subscribe(topic: Topic, listener: NoticeListener): void {
+  subscribe(topic: Topic, listener: NotificationListener): void {
     const present = this.#byName.get(nameOf(topic))
     present?.listeners.add(listener)
     if (present !== undefined) return present.isInForce ? listener.reset() : undefined
@@ -97,7 +97,7 @@ export class NoticeSubscriber<Peer> implements NoticeSource {
     if (!this.#isAwaited(shared)) this.#reset(shared)
   }
 
-  unsubscribe(topic: Topic, listener: NoticeListener): void {
+  unsubscribe(topic: Topic, listener: NotificationListener): void {
     const shared = this.#byName.get(nameOf(topic))!
     shared.listeners.delete(listener)
     if (shared.listeners.size > 0) return
@@ -115,8 +115,8 @@ export class NoticeSubscriber<Peer> implements NoticeSource {
     }
   }
 
-  /** Handles a notice. */
-  receive({ session: id, sequence, number, items }: NoticeMessage): void {
+  /** Handles a notification. */
+  receive({ session: id, sequence, number, items }: NotificationMessage): void {
     const session = this.#sessions.values().find((each) => each.id === id)
     if (session === undefined) return
     if (number !== session.number + 1) return this.#start(session)
@@ -214,7 +214,7 @@ export class NoticeSubscriber<Peer> implements NoticeSource {
   }
 
   #send(session: Session<Peer>): void {
-    session.inFlight ??= encodeNoticeMessage({
+    session.inFlight ??= encodeNotificationMessage({
       type: 'subscribe',
       session: session.id,
       sequence: ++session.sequence,
@@ -247,8 +247,8 @@ export class NoticeSubscriber<Peer> implements NoticeSource {
 }
 
 /** Takes the changes of a session's topics that fit into a message. Removals come first, because an id may return. */
-function takeItems<Peer>({ removed, unsent }: Session<Peer>): NoticeItem[] {
-  const items: NoticeItem[] = removed.splice(0).map((id) => ({ kind: ItemKind.remove, id, bucketId: 0, key: '' }))
+function takeItems<Peer>({ removed, unsent }: Session<Peer>): NotificationItem[] {
+  const items: NotificationItem[] = removed.splice(0).map((id) => ({ kind: ItemKind.remove, id, bucketId: 0, key: '' }))
   let bytes = 0
   for (const shared of unsent) {
     if (bytes >= messageBytesFull) break

@@ -1,18 +1,18 @@
 /**
- * The notices of a whole cluster, on the node thread of a member (notices/topic.ts). It subscribes to a
+ * The notifications of a whole cluster, on the node thread of a member (notifications/topic.ts). It subscribes to a
  * topic at every node that a read of the bucket may use, and serves such subscriptions from its own shards.
  */
 import type { Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random, Shards } from '../../env.ts'
-import { decodeNoticeMessage, messageInFrame } from '../../notices/notice-messages.ts'
-import { NoticePublisher } from '../../notices/publisher.ts'
-import { NoticeSubscriber } from '../../notices/subscriber.ts'
-import type { Later, NoticeSource, Topic } from '../../notices/topic.ts'
+import { decodeNotificationMessage, messageInFrame } from '../../notifications/notification-messages.ts'
+import { NotificationPublisher } from '../../notifications/publisher.ts'
+import { NotificationSubscriber } from '../../notifications/subscriber.ts'
+import type { Later, NotificationSource, Topic } from '../../notifications/topic.ts'
 import type { Routing, ScopeKind } from '../replica/routing.ts'
-import { subscriberOfShards } from './shard-notices.ts'
+import { subscriberOfShards } from './shard-notifications.ts'
 
-export type MemberNoticesOptions = {
+export type MemberNotificationsOptions = {
   readonly self: string
   readonly clock: Clock
   readonly random: Random
@@ -24,23 +24,23 @@ export type MemberNoticesOptions = {
   readonly send: (nodeId: string, message: Uint8Array) => void
 }
 
-export class MemberNotices {
-  readonly #options: MemberNoticesOptions
-  readonly #shards: NoticeSubscriber<number>
-  readonly #publisher: NoticePublisher<string>
-  readonly #nodes: NoticeSubscriber<string>
+export class MemberNotifications {
+  readonly #options: MemberNotificationsOptions
+  readonly #shards: NotificationSubscriber<number>
+  readonly #publisher: NotificationPublisher<string>
+  readonly #nodes: NotificationSubscriber<string>
   /** The replicas of all partitions, in the current topology. */
   readonly #replicas = new Map<ScopeKind, readonly string[]>()
 
-  constructor(options: MemberNoticesOptions) {
+  constructor(options: MemberNotificationsOptions) {
     const { self, clock, random, defer: later } = options
     this.#options = options
     const send = (nodeId: string, message: Uint8Array): void =>
       nodeId === self ? void this.receive(self, message) : options.send(nodeId, message)
     this.#shards = subscriberOfShards(options.shards, { clock, random, later })
-    this.#publisher = new NoticePublisher({ source: this.#shards, clock, later, send })
+    this.#publisher = new NotificationPublisher({ source: this.#shards, clock, later, send })
     const isAlive = (nodeId: string): boolean => options.routing().isAlive(nodeId)
-    this.#nodes = new NoticeSubscriber({
+    this.#nodes = new NotificationSubscriber({
       clock,
       random,
       later,
@@ -50,19 +50,19 @@ export class MemberNotices {
     })
   }
 
-  get source(): NoticeSource {
+  get source(): NotificationSource {
     return this.#nodes
   }
 
   /** Handles a message of a node. Returns false if it is malformed. */
   receive(from: string, bytes: Uint8Array): boolean {
-    const message = decodeNoticeMessage(bytes)
+    const message = decodeNotificationMessage(bytes)
     if (message?.type === 'subscribe') this.#publisher.receive(from, message)
     else if (message !== undefined) this.#nodes.receive(message)
     return message !== undefined
   }
 
-  /** Handles a notice of a shard. */
+  /** Handles a notification of a shard. */
   receiveFrame(u8: Uint8Array, start: number): void {
     this.#shards.receive(messageInFrame(u8, start)!)
   }

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { decodeNoticeMessage } from '../../src/notices/notice-messages.ts'
-import { NoticePublisher } from '../../src/notices/publisher.ts'
-import { NoticeSubscriber } from '../../src/notices/subscriber.ts'
-import type { NoticeListener, Topic } from '../../src/notices/topic.ts'
-import { TopicTable } from '../../src/notices/topic-table.ts'
+import { decodeNotificationMessage } from '../../src/notifications/notification-messages.ts'
+import { NotificationPublisher } from '../../src/notifications/publisher.ts'
+import { NotificationSubscriber } from '../../src/notifications/subscriber.ts'
+import type { NotificationListener, Topic } from '../../src/notifications/topic.ts'
+import { TopicTable } from '../../src/notifications/topic-table.ts'
 import { EventQueue } from '../sim/cluster/event-queue.ts'
 import { bytesOf } from '../support/bytes.ts'
 
@@ -14,11 +14,11 @@ class Fixture {
   readonly events = new EventQueue()
   readonly random: SeededRandom
   readonly tables: TopicTable[] = []
-  readonly subscriber: NoticeSubscriber<number>
+  readonly subscriber: NotificationSubscriber<number>
   readonly cut = new Set<number>()
   isLossy = false
   ticksSubscriber = true
-  readonly #publishers: NoticePublisher<string>[] = []
+  readonly #publishers: NotificationPublisher<string>[] = []
   readonly #common = {
     clock: { monotonicMs: () => this.events.nowMs },
     later: (run: () => void) => this.events.after(0, run),
@@ -26,13 +26,13 @@ class Fixture {
 
   constructor(seed: string) {
     this.random = new SeededRandom(seed)
-    this.subscriber = new NoticeSubscriber({
+    this.subscriber = new NotificationSubscriber({
       ...this.#common,
       random: this.random,
       peersOf: () => [0, 1],
       isAlive: () => true,
       send: (peer, bytes) =>
-        this.#send(peer, () => this.#publishers[peer]!.receive('one', decodeNoticeMessage(bytes)!)),
+        this.#send(peer, () => this.#publishers[peer]!.receive('one', decodeNotificationMessage(bytes)!)),
     })
     for (const peer of [0, 1]) this.restart(peer)
   }
@@ -40,10 +40,10 @@ class Fixture {
   restart(peer: number): void {
     const source = new TopicTable()
     this.tables[peer] = source
-    this.#publishers[peer] = new NoticePublisher({
+    this.#publishers[peer] = new NotificationPublisher({
       ...this.#common,
       source,
-      send: (_to, bytes) => this.#send(peer, () => this.subscriber.receive(decodeNoticeMessage(bytes)!)),
+      send: (_to, bytes) => this.#send(peer, () => this.subscriber.receive(decodeNotificationMessage(bytes)!)),
     })
   }
 
@@ -67,7 +67,7 @@ class Fixture {
   listen(key: string) {
     const topic: Topic = { bucketId: 1, key, isPrefix: true }
     const calls: string[] = []
-    const listener: NoticeListener = { changed: (each) => calls.push(each), reset: () => calls.push('reset') }
+    const listener: NotificationListener = { changed: (each) => calls.push(each), reset: () => calls.push('reset') }
     this.subscriber.subscribe(topic, listener)
     return { key, calls, stop: () => this.subscriber.unsubscribe(topic, listener) }
   }
@@ -77,9 +77,9 @@ class Fixture {
   }
 }
 
-test('Subscriber: every change is followed by its notice or by a reset, whatever the links lose', () => {
+test('Subscriber: every change is followed by its notification or by a reset, whatever the links lose', () => {
   for (let seed = 0; seed < 100; seed++) {
-    const fixture = new Fixture(`notices ${seed}`)
+    const fixture = new Fixture(`notifications ${seed}`)
     const { random } = fixture
     const listeners: (ReturnType<Fixture['listen']> & { owed: Set<string> })[] = []
     const settle = (): void => {

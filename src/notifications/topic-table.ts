@@ -6,9 +6,9 @@
  */
 import { hasTextAt, keyText } from '../base/bytes.ts'
 import { Limits } from '../config.ts'
-import type { NoticeListener, NoticeSource, Topic } from './topic.ts'
+import type { NotificationListener, NotificationSource, Topic } from './topic.ts'
 
-type Subscription = { readonly topic: Topic; readonly listener: NoticeListener }
+type Subscription = { readonly topic: Topic; readonly listener: NotificationListener }
 
 /** One step of FNV-1a. */
 const mix = (hash: number, byte: number): number => Math.imul(hash ^ byte, 0x01000193)
@@ -21,7 +21,7 @@ function slotOfTopic({ bucketId, key }: Topic): number {
   return slotOf(hash)
 }
 
-export class TopicTable implements NoticeSource {
+export class TopicTable implements NotificationSource {
   readonly #bySlot = new Map<number, Subscription[]>()
   /** The number of subscriptions by the length of their key. */
   readonly #lengths = new Uint32Array(Limits.keyBytesMax + 1)
@@ -30,14 +30,14 @@ export class TopicTable implements NoticeSource {
     return this.#bySlot.size === 0
   }
 
-  subscribe(topic: Topic, listener: NoticeListener): void {
+  subscribe(topic: Topic, listener: NotificationListener): void {
     const slot = slotOfTopic(topic)
     this.#bySlot.set(slot, (this.#bySlot.get(slot) ?? []).concat({ topic, listener }))
     this.#lengths[topic.key.length]!++
     listener.reset()
   }
 
-  unsubscribe(topic: Topic, listener: NoticeListener): void {
+  unsubscribe(topic: Topic, listener: NotificationListener): void {
     const slot = slotOfTopic(topic)
     const others = this.#bySlot.get(slot)!.filter((each) => each.listener !== listener)
     if (others.length === 0) this.#bySlot.delete(slot)
@@ -59,7 +59,7 @@ export class TopicTable implements NoticeSource {
     }
   }
 
-  /** Tells all listeners that keys have changed without a notice. */
+  /** Tells all listeners that keys have changed without a notification. */
   reset(): void {
     for (const subscriptions of this.#bySlot.values()) for (const { listener } of subscriptions) listener.reset()
   }

@@ -6,7 +6,7 @@
  *     item:  u8 ItemKind   u32 id of the topic   u32 bucket   u16 bytes of the key   the key
  *
  *   subscribe   `sequence` counts the subscriber's messages from 0, which starts the session. Its items
- *               add and remove topics. Each one renews the session, and gets a notice in response.
+ *               add and remove topics. Each one renews the session, and gets a notification in response.
  *   notice      `number` counts the publisher's messages from 1. The number 0 says that it does not know
  *               the session. `sequence` is that of the latest subscribe message that it has applied.
  *
@@ -17,30 +17,35 @@ import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 
 const version = 1
-const types = ['subscribe', 'notice'] as const
+const types = ['subscribe', 'notification'] as const
 const itemHeadBytes = 11
 const frameHeadBytes = 8
 
 /** A message is sent once its items have this size. */
 export const messageBytesFull = 32 * 1024
 
-/** The first three are for a subscribe message, the others for a notice. */
+/** The first three are for a subscribe message, the others for a notification. */
 export const ItemKind = { key: 1, prefix: 2, remove: 3, changed: 4, reset: 5 } as const
 
 /** Fields that a kind does not need are 0 or empty. */
-export type NoticeItem = { readonly kind: number; readonly id: number; readonly bucketId: number; readonly key: string }
+export type NotificationItem = {
+  readonly kind: number
+  readonly id: number
+  readonly bucketId: number
+  readonly key: string
+}
 
-export type NoticeMessage = {
+export type NotificationMessage = {
   readonly type: (typeof types)[number]
   readonly session: number
   readonly sequence: number
   readonly number: number
-  readonly items: readonly NoticeItem[]
+  readonly items: readonly NotificationItem[]
 }
 
-export const bytesOfItem = ({ key }: NoticeItem): number => itemHeadBytes + key.length
+export const bytesOfItem = ({ key }: NotificationItem): number => itemHeadBytes + key.length
 
-export function encodeNoticeMessage({ type, session, sequence, number, items }: NoticeMessage): Uint8Array {
+export function encodeNotificationMessage({ type, session, sequence, number, items }: NotificationMessage): Uint8Array {
   const writer = new ByteWriter()
   writer.u8(version)
   writer.u8(types.indexOf(type))
@@ -56,11 +61,11 @@ export function encodeNoticeMessage({ type, session, sequence, number, items }: 
 }
 
 /** Returns undefined for a message that is malformed, or has another version. */
-export function decodeNoticeMessage(bytes: Uint8Array): NoticeMessage | undefined {
+export function decodeNotificationMessage(bytes: Uint8Array): NotificationMessage | undefined {
   const reader = new ByteReader(bytes)
   const type = reader.u8() === version ? types[reader.u8()] : undefined
   const head = { session: reader.u32(), sequence: reader.u32(), number: reader.u32() }
-  const items: NoticeItem[] = []
+  const items: NotificationItem[] = []
   for (let count = reader.u32(); count > 0 && !reader.failed; count--) {
     const item = {
       kind: reader.u8(),
@@ -77,13 +82,13 @@ export function decodeNoticeMessage(bytes: Uint8Array): NoticeMessage | undefine
 /** Returns the size of the frame for a message. */
 export const frameBytesOf = (message: Uint8Array): number => pad4(frameHeadBytes + message.length)
 
-export function writeNoticeFrame({ u8, start }: FrameTarget, kind: number, message: Uint8Array): void {
+export function writeNotificationFrame({ u8, start }: FrameTarget, kind: number, message: Uint8Array): void {
   putU32(u8, start, kind)
   putU32(u8, start + 4, message.length)
   u8.set(message, start + frameHeadBytes)
 }
 
-export function messageInFrame(u8: Uint8Array, start: number): NoticeMessage | undefined {
+export function messageInFrame(u8: Uint8Array, start: number): NotificationMessage | undefined {
   const from = start + frameHeadBytes
-  return decodeNoticeMessage(u8.subarray(from, from + u32At(u8, start + 4)))
+  return decodeNotificationMessage(u8.subarray(from, from + u32At(u8, start + 4)))
 }

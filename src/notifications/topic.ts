@@ -1,28 +1,28 @@
 /**
- * How code learns which keys have changed. A **topic** is a key or a prefix in a bucket. A **notice** names
+ * How code learns which keys have changed. A **topic** is a key or a prefix in a bucket. A **notification** names
  * changed keys of topics, without their values. Notices travel in up to three hops:
  *
  *     shard -> node thread of the replica -> node thread of the watcher -> thread of the watcher
  *
  * The shard finds them (topic-table.ts). Each hop has a publisher at its start (publisher.ts), and a
- * subscriber at its end (subscriber.ts). Both the table and a subscriber are a `NoticeSource`.
+ * subscriber at its end (subscriber.ts). Both the table and a subscriber are a `NotificationSource`.
  *
  * Keys are binary text here, with one character for each byte (`keyText`).
  */
 
 export type Topic = { readonly bucketId: number; readonly key: string; readonly isPrefix: boolean }
 
-export type NoticeListener = {
+export type NotificationListener = {
   /** A replica has stored a new record of the key. Its value may be the same as before. */
   changed(key: string): void
-  /** Any key may have changed without a notice. The first call says that the subscription is in force. */
+  /** Any key may have changed without a notification. The first call says that the subscription is in force. */
   reset(): void
 }
 
 /** It may call a listener before `subscribe` returns. A listener has one topic, and subscribes once. */
-export type NoticeSource = {
-  subscribe(topic: Topic, listener: NoticeListener): void
-  unsubscribe(topic: Topic, listener: NoticeListener): void
+export type NotificationSource = {
+  subscribe(topic: Topic, listener: NotificationListener): void
+  unsubscribe(topic: Topic, listener: NotificationListener): void
 }
 
 /** Calls `run` soon, after the running code. What happens until then shares a message. */

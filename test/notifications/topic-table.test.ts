@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { NoticeListener, Topic } from '../../src/notices/topic.ts'
-import { TopicTable } from '../../src/notices/topic-table.ts'
+import type { NotificationListener, Topic } from '../../src/notifications/topic.ts'
+import { TopicTable } from '../../src/notifications/topic-table.ts'
 
 test('TopicTable tells exactly the listeners whose topic has the key', () => {
   const random = new SeededRandom('topics')
   const text = (least: number): string =>
     Array.from({ length: random.between(least, 4) }, () => random.pick(['a', 'b', '\xff'])).join('')
   const table = new TopicTable()
-  const subscribed: { topic: Topic; listener: NoticeListener; keys: string[] }[] = []
+  const subscribed: { topic: Topic; listener: NotificationListener; keys: string[] }[] = []
   let matches = 0
   for (let step = 0; step < 2000; step++) {
     const keys: string[] = []
