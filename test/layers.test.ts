@@ -134,7 +134,7 @@ test('Layers: the subfolders of a folder do not import each other in circles', (
 })
 
 test('Layers: replication/ and shard/ do not ask for the kind of a bucket', () => {
-  const asks = /(?<!ResultFlag|this)\.(consistency|conflict)\b|\b(consistency|conflict)(, \w+)* \}|\bforKind\b/
+  const asks = /(?<!ResponseFlag|this)\.(consistency|conflict)\b|\b(consistency|conflict)(, \w+)* \}|\bforKind\b/
   const askers = files.filter((file) => asks.test(codeOf(readFileSync(join(root, file), 'utf8'))))
   assert.ok(askers.includes('buckets/kind.ts'))
   assert.deepEqual(

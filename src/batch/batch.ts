@@ -1,6 +1,6 @@
 /**
  * A **batch** is what one node sends to another in one turn of its event loop: entries (entry.ts) and
- * results (result.ts) for any buckets and partitions, in one buffer. Between threads, the ring buffer
+ * results (response-frame.ts) for any buckets and partitions, in one buffer. Between threads, the ring buffer
  * is that buffer, and publishing it ends the batch. Version 6, little-endian:
  *
  *     0 u32 version   4 u32 epoch of the sender
@@ -16,7 +16,7 @@ import { isU53 } from '../storage/portable-record.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import { entryHeaderBytes, KeyEntry, peerFlags } from './entry.ts'
 import { Frame, FrameKind, isResponseKind } from './frame.ts'
-import { Result, resultHeaderBytes } from './result.ts'
+import { ResponseFrame, responseHeaderBytes } from './response-frame.ts'
 
 export const batchVersion = 7
 export const batchHeaderBytes = 20
@@ -76,7 +76,7 @@ export class FrameWriter {
 /** Steps through entries and results that follow each other. */
 export class FrameReader {
   readonly #entry = new KeyEntry()
-  readonly #result = new Result()
+  readonly #result = new ResponseFrame()
   #at = 0
   #end = 0
 
@@ -94,9 +94,9 @@ export class FrameReader {
   }
 
   /** Returns the next frame, which is valid until the next call. Undefined at the end, or at a wrong length. */
-  next(): KeyEntry | Result | undefined {
+  next(): KeyEntry | ResponseFrame | undefined {
     const left = this.#end - this.#at
-    if (left < resultHeaderBytes) return undefined
+    if (left < responseHeaderBytes) return undefined
     const frame = isResponseKind(this.#entry.u8[this.#at]!) ? this.#result : this.#entry
     frame.start = this.#at
     if (frame.bodyBytes < 0 || frame.bodyBytes > left || frame.bytes > left) return undefined
@@ -174,6 +174,6 @@ function isPeerEntry(entry: KeyEntry): boolean {
   )
 }
 
-function isResult(result: Result): boolean {
+function isResult(result: ResponseFrame): boolean {
   return result.kind <= FrameKind.failure && isU53(result.closedMs) && isU53(result.term)
 }

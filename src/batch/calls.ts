@@ -5,7 +5,7 @@
  */
 import type { SunwiseError } from '../base/errors.ts'
 import type { Handler } from './entry.ts'
-import type { Result } from './result.ts'
+import type { ResponseFrame } from './response-frame.ts'
 
 const idMask = 0x3fff_ffff
 const slotsMin = 64
@@ -66,7 +66,7 @@ export class Calls {
   }
 
   /** Passes a result to the handler of its call, unless the call has ended. */
-  end(id: number, result: Result | SunwiseError): void {
+  end(id: number, result: ResponseFrame | SunwiseError): void {
     if (this.targetOf(id) === undefined) return
     const slot = id & (this.#handlers.length - 1)
     const handler = this.#handlers[slot]!

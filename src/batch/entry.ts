@@ -35,7 +35,7 @@ import type { FrameTarget } from '../env.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { Span } from '../storage/record-cursor.ts'
 import { Frame, FrameKind } from './frame.ts'
-import type { Result } from './result.ts'
+import type { ResponseFrame } from './response-frame.ts'
 
 export const entryHeaderBytes = 60
 export const digestBytes = 12
@@ -88,8 +88,8 @@ export const peerFlags = EntryFlag.repeat - 1
 
 /** Gets the result of an entry. */
 export type Handler = {
-  /** Called once for each entry, possibly before `submit` returns. A `Result` is valid until this returns. */
-  onResult(result: Result | SunwiseError, token: number): void
+  /** Called once for each entry, possibly before `submit` returns. A `ResponseFrame` is valid until this returns. */
+  onResult(result: ResponseFrame | SunwiseError, token: number): void
   /** Whether the client of the entry has gone. */
   isAborted?(token: number): boolean
 }

@@ -10,7 +10,7 @@ import { assert } from '../base/assert.ts'
 import type { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
 import { type Handler, KeyEntry, type Service } from './entry.ts'
-import type { Result } from './result.ts'
+import type { ResponseFrame } from './response-frame.ts'
 
 /** A token has the index of a call in its low bits, and the attempt of the operation above them. */
 const indexBits = 10
@@ -34,7 +34,7 @@ export abstract class Operation implements Handler {
   /** Resets the state, and makes the first calls. */
   protected abstract begin(): void
   /** Handles the result of a call of the current attempt. */
-  protected abstract receive(result: Result | SunwiseError, index: number): void
+  protected abstract receive(result: ResponseFrame | SunwiseError, index: number): void
   /** Handles deadlines, hedges and retries. */
   protected tick(_nowMs: number): void {}
   /** Releases the buffers and references of the subclass. */
@@ -65,7 +65,7 @@ export abstract class Operation implements Handler {
     this.#leave()
   }
 
-  onResult(result: Result | SunwiseError, token: number): void {
+  onResult(result: ResponseFrame | SunwiseError, token: number): void {
     this.#calls--
     this.#depth++
     if (token >>> indexBits === this.#attempt) this.receive(result, token & ((1 << indexBits) - 1))
@@ -116,7 +116,7 @@ export abstract class Operation implements Handler {
   }
 
   /** Passes the result to the handler. The operation goes on. */
-  protected respond(result: Result | SunwiseError): void {
+  protected respond(result: ResponseFrame | SunwiseError): void {
     const handler = this.#handler
     assert(handler !== undefined, 'An operation must respond once')
     this.#handler = undefined
@@ -124,7 +124,7 @@ export abstract class Operation implements Handler {
   }
 
   /** Ends the operation, and responds. */
-  protected finish(result: Result | SunwiseError): void {
+  protected finish(result: ResponseFrame | SunwiseError): void {
     this.end()
     this.respond(result)
   }
@@ -209,6 +209,6 @@ export class OperationPool<Type extends Operation> {
 export const nobody: Handler = { onResult: () => {} }
 
 /** Returns a handler that calls `done`. It allocates, so it is for calls off the hot path. */
-export function handlerOf(done: (result: Result | SunwiseError) => void): Handler {
+export function handlerOf(done: (result: ResponseFrame | SunwiseError) => void): Handler {
   return { onResult: done }
 }

@@ -23,13 +23,13 @@ import {
   type Version,
 } from '../versions/version-set.ts'
 import type { KeyEntry } from './entry.ts'
-import type { Result } from './result.ts'
+import type { ResponseFrame } from './response-frame.ts'
 
 export const SummaryAt = { siblings: 0, digest: 4, expiresAtMs: 12, modifiedAtMs: 20, context: 28 } as const
 const sum = new DigestSum()
 
 function write(
-  result: Result,
+  result: ResponseFrame,
   entry: KeyEntry,
   seen: Seen,
   actors: ActorTable,
@@ -48,7 +48,12 @@ function write(
 }
 
 /** Writes the summary of a common record that a write has made. */
-export function summarizeRecord(result: Result, entry: KeyEntry, record: RecordCursor, isLive: boolean): Result {
+export function summarizeRecord(
+  result: ResponseFrame,
+  entry: KeyEntry,
+  record: RecordCursor,
+  isLive: boolean,
+): ResponseFrame {
   record.digest(sum, false)
   const word = write(result, entry, record.seen, record, isLive ? 1 : 0, sum)
   const modifiedAtMs = record.isTombstone || !record.hasStamp ? 0 : Math.floor(record.stamp.timeUs / 1000)
@@ -58,13 +63,13 @@ export function summarizeRecord(result: Result, entry: KeyEntry, record: RecordC
 
 /** Writes the summary of any set. `returned` is from `returnedToWriter`, and `live` is what a read returns. */
 export function summarizeSet(
-  result: Result,
+  result: ResponseFrame,
   entry: KeyEntry,
   returned: ReturnedSet,
   actors: ActorTable,
   live: readonly Version[],
   written: Version | undefined,
-): Result {
+): ResponseFrame {
   const seen = { ...returned, vector: contextVectorOf(returned) }
   const word = write(result, entry, seen, actors, live.length, digest(returned, actors))
   const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0

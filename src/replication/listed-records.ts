@@ -4,7 +4,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { decodedSet, KeyRecord } from '../batch/key-record.ts'
-import { Result } from '../batch/result.ts'
+import { ResponseFrame } from '../batch/response-frame.ts'
 import { encodeSet } from '../storage/portable-record.ts'
 import { ActorRegistry } from '../versions/actor-registry.ts'
 import { DigestSum, emptyVersionSet, isSameDigest, join, type VersionSet } from '../versions/version-set.ts'
@@ -19,7 +19,7 @@ export class ListedRecords {
   /** The record that was loaded last. */
   readonly record = new KeyRecord(this.#actors)
   /** A cursor needs aligned memory, and the records of a page are not aligned. */
-  readonly #aligned = new Result()
+  readonly #aligned = new ResponseFrame()
 
   /** Loads a portable record. Returns INTERNAL if it is malformed. */
   load(bytes: Uint8Array): SunwiseError | undefined {

@@ -1,5 +1,5 @@
 /**
- * The receipt of a result (batch/result.ts) says which replicas confirmed it:
+ * The receipt of a result (batch/response-frame.ts) says which replicas confirmed it:
  *
  *     0 u32 hash of the rest   4 u32 epoch   8 u8 replicas   9 u8 repaired   10 u8 degraded   11 u8 count
  *    12 count x { u8 flags: 1 fallback, 2 durable | u32 length, node } padded

@@ -11,7 +11,7 @@ import { ByteBudget } from '../base/byte-budget.ts'
 import type { SunwiseError } from '../base/errors.ts'
 import { EntryFlag, type KeyEntry, type Service } from '../batch/entry.ts'
 import { handlerOf, nobody, Operation, OperationPool } from '../batch/operation.ts'
-import { Result, ResultFlag } from '../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../batch/response-frame.ts'
 import { RepairLimits } from '../config.ts'
 import type { Clock } from '../env.ts'
 import { preferQuorumLevel } from './quorum.ts'
@@ -56,8 +56,8 @@ class CrossSiteWrite extends Operation {
     this.#isSent = false
   }
 
-  protected receive(result: Result | SunwiseError): void {
-    if (result instanceof Result && !result.has(ResultFlag.degraded)) return this.end()
+  protected receive(result: ResponseFrame | SunwiseError): void {
+    if (result instanceof ResponseFrame && !result.has(ResponseFlag.degraded)) return this.end()
     if (result instanceof CallError && result.reason === 'refused')
       this.#options.routes.avoidRelay(this.site, this.relay)
     this.#giveUp()
@@ -88,7 +88,7 @@ function storeHint(options: SiteLinksOptions, entry: KeyEntry, target: string, h
   hint.deadline = clock.monotonicMs() + responseTimeoutMs
   replicas.of(holder).submit(
     hint,
-    handlerOf((result) => (result instanceof Result ? undefined : keepHere())),
+    handlerOf((result) => (result instanceof ResponseFrame ? undefined : keepHere())),
     0,
   )
   hint.release()

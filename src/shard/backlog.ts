@@ -19,7 +19,7 @@
 import { hashWord, KeyEntry } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
 import { ConnectionLimits } from '../config.ts'
-import type { ShardClock } from './shard-results.ts'
+import type { ShardClock } from './shard-responses.ts'
 import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
 
 /** Work that small commands may cause a shard before other users get their turn (shard/backlog.ts). */

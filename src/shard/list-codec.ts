@@ -16,7 +16,7 @@
 import { ByteReader, ByteWriter, copyBytes, copyOf, noBytes, u16At } from '../base/bytes.ts'
 import { KeyEntry } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
-import type { Result } from '../batch/result.ts'
+import type { ResponseFrame } from '../batch/response-frame.ts'
 import { Limits } from '../config.ts'
 import type { KeySelection } from './key-range.ts'
 
@@ -136,7 +136,7 @@ export function pageBytes(parts: readonly Uint8Array[], end: Uint8Array | undefi
 
 /** Fills the body of a result, which has `pageBytes`. */
 export function writePage(
-  { u8, i32, bodyStart }: Result,
+  { u8, i32, bodyStart }: ResponseFrame,
   parts: readonly Uint8Array[],
   { covered, end = noBytes, checksum = 0 }: Omit<ShardPage, 'entries'>,
 ): void {
@@ -150,7 +150,7 @@ export function writePage(
 }
 
 /** The page shares no memory with the result. A malformed one covers no partition. */
-export function decodePage({ u8, i32, bodyStart, bodyBytes }: Result): ShardPage {
+export function decodePage({ u8, i32, bodyStart, bodyBytes }: ResponseFrame): ShardPage {
   const endBytes = bodyBytes < pageHeadBytes ? Number.POSITIVE_INFINITY : u16At(u8, bodyStart + 2)
   if (pageHeadBytes + endBytes > bodyBytes) return { entries: noBytes, covered: 0, end: undefined }
   const start = bodyStart + pageHeadBytes + endBytes

@@ -1,17 +1,17 @@
 /** Applies the shard commands that act on whole partitions: track, drop and compare. */
 import { SunwiseError } from '../base/errors.ts'
-import { Result } from '../batch/result.ts'
+import { ResponseFrame } from '../batch/response-frame.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { compareCommandBytes } from './command.ts'
 import { readPartitions } from './command-codec.ts'
 import { PartitionCompare } from './partition-compare.ts'
-import type { ShardResults } from './shard-results.ts'
+import type { ShardResponses } from './shard-responses.ts'
 
 type Refuse = (thread: number, requestId: number, error: SunwiseError) => void
 
 export class PartitionCommands {
   readonly #store: ShardStore
-  readonly #responses: ShardResults
+  readonly #responses: ShardResponses
   readonly #refuse: Refuse
   readonly #compare: PartitionCompare
   /** Track commands that wait until their dot sets are in the log. */
@@ -21,7 +21,7 @@ export class PartitionCommands {
     readonly partitions: readonly number[]
   }[] = []
 
-  constructor(store: ShardStore, responses: ShardResults, epochMs: () => number, refuse: Refuse) {
+  constructor(store: ShardStore, responses: ShardResponses, epochMs: () => number, refuse: Refuse) {
     this.#store = store
     this.#responses = responses
     this.#refuse = refuse
@@ -53,7 +53,7 @@ export class PartitionCommands {
   }
 
   #respond(thread: number, requestId: number, isDone: boolean): void {
-    if (isDone) return this.#responses.whenPublished(thread, requestId, new Result().create(0, 0), false)
+    if (isDone) return this.#responses.whenPublished(thread, requestId, new ResponseFrame().create(0, 0), false)
     const refusal =
       this.#store.failure ?? new SunwiseError('OVERLOADED', 'The commit log has not caught up yet; try again')
     this.#refuse(thread, requestId, refusal)
@@ -66,7 +66,7 @@ export class PartitionCommands {
     const payloadStart = start + compareCommandBytes
     const payload = u8.slice(payloadStart, payloadStart + (i32[word + 2]! >>> 0))
     this.#compare.query(u8[start + 1]!, partition, payload, (error, result) => {
-      if (error === undefined) this.#responses.send(thread, requestId, new Result().createWith(0, result))
+      if (error === undefined) this.#responses.send(thread, requestId, new ResponseFrame().createWith(0, result))
       else this.#refuse(thread, requestId, error)
     })
   }

@@ -8,7 +8,7 @@
 import { noBytes, pad4 } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { EntryFlag } from '../batch/entry.ts'
-import { ResultFlag } from '../batch/result.ts'
+import { ResponseFlag } from '../batch/response-frame.ts'
 import { decodeSet, encodeSet, portableBytesAt } from '../storage/portable-record.ts'
 import { recordBytesOf, recordHeaderBytes } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
@@ -91,7 +91,7 @@ export class RecordMerges {
     const next = merged === local ? local : writer.withoutOldIds(merged)
     const knowsMore = entry.has(EntryFlag.checked) && !agreesWith(next, sent)
     const causalContext = knowsMore ? encodeSet(withoutContent(next), store.actors) : undefined
-    const flags = knowsMore && hasValue(local, writer.time.epochMs()) ? ResultFlag.hadValue : 0
+    const flags = knowsMore && hasValue(local, writer.time.epochMs()) ? ResponseFlag.hadValue : 0
     // A set with dedup ids is stored even if it has no versions. Otherwise a repeated delete would
     // remove newer values.
     const isEmpty = store.found.bytes === 0 && next.versions.length === 0 && next.dedupIds.length === 0

@@ -16,7 +16,7 @@ import type { ShardStore } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/loaded-blocks.ts'
 import { slotLockAt } from '../versions/strong/request-codec.ts'
 import { SlotLocks, slotLockKeyOf } from '../versions/strong/slot-locks.ts'
-import type { ShardClock } from './shard-results.ts'
+import type { ShardClock } from './shard-responses.ts'
 
 /**
  * Size of the requests that wait for slot locks in the shard of a single node. Further ones are

@@ -20,7 +20,7 @@ import { Calls } from '../batch/calls.ts'
 import { EntryFlag, type Handler, KeyEntry, type Service } from '../batch/entry.ts'
 import { FrameKind } from '../batch/frame.ts'
 import { handlerOf } from '../batch/operation.ts'
-import { Result, resultHeaderBytes } from '../batch/result.ts'
+import { ResponseFrame, responseHeaderBytes } from '../batch/response-frame.ts'
 import type { ClusterRequest } from '../cluster/admin-requests.ts'
 import { Limits, ThreadLimits } from '../config.ts'
 import type { Clock, FrameTarget } from '../env.ts'
@@ -53,7 +53,7 @@ export class RequestLink implements NodeThread {
   readonly #calls = new Calls()
   /** The ids of the waiting entries that were cancelled. */
   #cancelled: readonly number[] = []
-  readonly #received = new Result()
+  readonly #received = new ResponseFrame()
 
   constructor(links: Pick<ThreadLinks, 'beginTo' | 'commitTo'>, clock: Clock) {
     this.#links = links
@@ -79,7 +79,7 @@ export class RequestLink implements NodeThread {
     if (target instanceof SunwiseError) return done(target, undefined)
     const handler = handlerOf((result) => {
       const response =
-        result instanceof Result
+        result instanceof ResponseFrame
           ? decodeMessage(result.u8, result.bodyStart, result.bodyStart + result.bodyBytes)
           : result
       if (response instanceof SunwiseError) done(response, undefined)
@@ -161,7 +161,7 @@ class Caller implements Handler {
   readonly #cancelled = new Set<number>()
   readonly #caller: number
   readonly #options: RequestServerOptions
-  readonly #failure = new Result()
+  readonly #failure = new ResponseFrame()
 
   constructor(caller: number, options: RequestServerOptions) {
     this.#caller = caller
@@ -182,11 +182,11 @@ class Caller implements Handler {
     return this.#cancelled.has(id)
   }
 
-  onResult(response: Result | SunwiseError, id: number): void {
+  onResult(response: ResponseFrame | SunwiseError, id: number): void {
     const links = this.#options.links()
     this.forget(id)
-    const error = response instanceof Result ? undefined : this.#options.explain(response)
-    const result = error === undefined ? (response as Result) : this.#failure.createFailure(error, error.message)
+    const error = response instanceof ResponseFrame ? undefined : this.#options.explain(response)
+    const result = error === undefined ? (response as ResponseFrame) : this.#failure.createFailure(error, error.message)
     const target = links.beginResponse(this.#caller, result.bytes)
     result.id = id
     if (target !== undefined) result.copyTo(target)
@@ -214,9 +214,9 @@ export class RequestServer implements NodeThread, Handler {
     this.#run(entry, this, this.#calls.start(handler, token, nodeThread, 0, false))
   }
 
-  onResult(result: Result | SunwiseError, id: number): void {
+  onResult(result: ResponseFrame | SunwiseError, id: number): void {
     try {
-      this.#calls.end(id, result instanceof Result ? result : this.#options.explain(result))
+      this.#calls.end(id, result instanceof ResponseFrame ? result : this.#options.explain(result))
     } catch (thrown) {
       errorOf(thrown, this.#options.log)
     }
@@ -269,9 +269,9 @@ export class RequestServer implements NodeThread, Handler {
     const links = this.#options.links()
     const respond: Callback<unknown> = (error, response) => {
       const message = encodeMessage(error ?? response)
-      const target = links.beginResponse(caller, resultHeaderBytes + pad4(message.length))
+      const target = links.beginResponse(caller, responseHeaderBytes + pad4(message.length))
       if (target === undefined) return
-      const result = new Result().moveTo(target.u8, target.i32, target.start).init(0, message.length)
+      const result = new ResponseFrame().moveTo(target.u8, target.i32, target.start).init(0, message.length)
       result.id = id
       result.u8.set(message, result.bodyStart)
       links.commitResponse(caller)

@@ -29,7 +29,7 @@ import { FrameKind, isResponseKind } from '../batch/frame.ts'
 import { ThreadLimits } from '../config.ts'
 import type { FrameTarget, Shards } from '../env.ts'
 import { performance } from '../os/real-time.ts'
-import type { Responses } from '../shard/shard-results.ts'
+import type { Responses } from '../shard/shard-responses.ts'
 import { MutationKinds } from '../versions/mutation.ts'
 import { isSingleRequest, RequestAt } from '../versions/strong/request-codec.ts'
 import type { Doorbell } from './doorbell.ts'
@@ -161,7 +161,7 @@ export class ThreadLinks implements Shards, Responses {
           bytes <= quickBytesMax &&
           (kind === FrameKind.apply
             ? isQuickRequest(u8, i32, start)
-            : kind < FrameKind.step || kind === FrameKind.result)
+            : kind < FrameKind.step || kind === FrameKind.response)
         return !isQuick && performance.now() >= this.#endMs ? stopDrain : undefined
       },
       isDirty: false,

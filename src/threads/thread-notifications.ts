@@ -15,7 +15,7 @@ import { NotificationSubscriber } from '../notifications/subscriber.ts'
 import type { NotificationSource } from '../notifications/topic.ts'
 import { queueMicrotask } from '../os/real-time.ts'
 import { subscriberOfShards } from '../replication/watch/shard-notifications.ts'
-import { sendNotification } from '../shard/shard-results.ts'
+import { sendNotification } from '../shard/shard-responses.ts'
 import { nodeThread } from './request-link.ts'
 import type { ThreadLinks } from './thread-links.ts'
 

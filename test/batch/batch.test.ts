@@ -5,7 +5,7 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { batchHeaderBytes, FrameWriter, ReceivedBatch } from '../../src/batch/batch.ts'
 import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
-import { Result, ResultFlag } from '../../src/batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../src/batch/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../src/batch/write-summary.ts'
 import { hintBucketId, Limits } from '../../src/config.ts'
 import { encodeReceipt, ReceiptCache, ReceiptUse } from '../../src/replication/receipts.ts'
@@ -54,13 +54,15 @@ const receipt = encodeReceipt(4, 3, 1, true, [
   { node: 'n1', isFallback: false, isDurable: true },
   { node: 'n2', isFallback: true, isDurable: false },
 ])
-const result = new Result().createWith(ResultFlag.durable | ResultFlag.conflict, bytesOf('abc')).setReceipt(receipt)
+const result = new ResponseFrame()
+  .createWith(ResponseFlag.durable | ResponseFlag.conflict, bytesOf('abc'))
+  .setReceipt(receipt)
 Object.assign(result, { id: 2, closedMs: 2 ** 40 + 4, term: 5, bootId: 6 })
 const error = new SunwiseError('NOT_LEADER', 'ä', { outcome: 'none', extra: { term: 5 } })
-const failure = new Result().createFailure(error, error.message)
+const failure = new ResponseFrame().createFailure(error, error.message)
 const writer = writerOf({ id: 0x71, sequence: 0x73, openFrom: 0x72, timeMs: 0x74 })
 
-const golden: readonly (readonly [KeyEntry | Result, string])[] = [
+const golden: readonly (readonly [KeyEntry | ResponseFrame, string])[] = [
   [
     entryOf(FrameKind.read, key, bytesOf('low.highepoc'), { ...fields, flags: EntryFlag.hasDigest | EntryFlag.inTerm }),
     `${head('01', '05c00000', '0c')} 6c6f772e 68696768 65706f63`,
@@ -105,17 +107,17 @@ const golden: readonly (readonly [KeyEntry | Result, string])[] = [
   ],
 ]
 
-function batchOf(...frames: readonly (KeyEntry | Result)[]): Uint8Array {
+function batchOf(...frames: readonly (KeyEntry | ResponseFrame)[]): Uint8Array {
   const batch = new FrameWriter()
   batch.begin(8, 2 ** 40 + 0.5, 0x11)
   for (const frame of frames) frame.copyTo(batch.append(frame.bytes))
   return batch.written.slice()
 }
 
-function framesOf(batch: ReceivedBatch): (KeyEntry | Result)[] {
-  const frames: (KeyEntry | Result)[] = []
+function framesOf(batch: ReceivedBatch): (KeyEntry | ResponseFrame)[] {
+  const frames: (KeyEntry | ResponseFrame)[] = []
   for (let frame = batch.next(); frame !== undefined; frame = batch.next()) {
-    frames.push(frame instanceof KeyEntry ? new KeyEntry().copy(frame) : new Result().copy(frame))
+    frames.push(frame instanceof KeyEntry ? new KeyEntry().copy(frame) : new ResponseFrame().copy(frame))
   }
   return frames
 }
@@ -126,7 +128,7 @@ test('Batch: every kind of frame between nodes has a fixed encoding', () => {
   for (const [frame, bytes] of golden) assert.equal(toHex(bytesOfFrame(frame)), hex(bytes))
   assert.equal(toHex(whole), hex('07000000 08000000 0000000000010000 11000000', ...golden.map(([, bytes]) => bytes)))
   const flags = (names: string) => Object.fromEntries(names.split(' ').map((name, bit) => [name, 1 << bit]))
-  assert.partialDeepStrictEqual(ResultFlag, flags('durable hadValue resyncing same conflict response mayHaveApplied'))
+  assert.partialDeepStrictEqual(ResponseFlag, flags('durable hadValue resyncing same conflict response mayHaveApplied'))
 })
 
 test('ReceivedBatch: returns the header and the frames that were written', () => {
@@ -135,7 +137,7 @@ test('ReceivedBatch: returns the header and the frames that were written', () =>
   assert.deepEqual([batch.epoch, batch.beganAtMs, batch.hasEntries, batch.hasResults], [8, 2 ** 40, true, true])
   const frames = framesOf(batch)
   assert.deepEqual(batchOf(...frames), whole)
-  const [entry, acked, failed] = [frames[0], frames.at(-2), frames.at(-1)] as [KeyEntry, Result, Result]
+  const [entry, acked, failed] = [frames[0], frames.at(-2), frames.at(-1)] as [KeyEntry, ResponseFrame, ResponseFrame]
   const { began, ...others } = fields
   for (const [name, value] of Object.entries({ ...others, durability: 2, key }))
     assert.deepEqual(entry[name as 'id'], value, name)
@@ -161,7 +163,7 @@ test('ReceivedBatch: refuses a batch with a frame that no peer may send', () => 
     'a short header': whole.subarray(0, batchHeaderBytes - 1),
     'a step': batchOf(changed({ kind: FrameKind.step })),
     'no kind': batchOf(changed({ kind: 0 })),
-    'a notice': batchOf(Object.assign(new Result().create(0, 0), { kind: FrameKind.notice })),
+    'a notice': batchOf(Object.assign(new ResponseFrame().create(0, 0), { kind: FrameKind.notice })),
     'the slot of another key': batchOf(changed({ slot: 1 })),
     'a list in no slot': batchOf(changed({ kind: FrameKind.list, slot: Limits.slots })),
     'a flag of the node': batchOf(changed({ flags: EntryFlag.repeat })),
@@ -175,8 +177,8 @@ test('ReceivedBatch: refuses a batch with a frame that no peer may send', () => 
   assert.ok(new ReceivedBatch().load(batchOf(changed({}, new Uint8Array(Limits.keyBytesMax)))))
 })
 
-test('Result: a failure that this release does not know is INTERNAL, with an unknown outcome', () => {
-  const unknown = new Result()
+test('ResponseFrame: a failure that this release does not know is INTERNAL, with an unknown outcome', () => {
+  const unknown = new ResponseFrame()
     .createFailure({ code: 'toString', outcome: 'newer', extra: undefined } as never)
     .orError()
   assert.ok(unknown instanceof SunwiseError)
@@ -194,8 +196,11 @@ test('Write summary: has a fixed encoding, which is the same for a cursor and fo
   )
   const entry = new KeyEntry().create(FrameKind.write, 1, Uint8Array.of(0x6b), 0)
   entry.slot = 14 * (Limits.slots / Limits.partitions)
-  assert.equal(toHex(summarizeRecord(new Result(), entry, cursor, true).body), expected)
-  assert.equal(toHex(summarizeSet(new Result(), entry, set, actors, set.versions, set.versions[0]).body), expected)
+  assert.equal(toHex(summarizeRecord(new ResponseFrame(), entry, cursor, true).body), expected)
+  assert.equal(
+    toHex(summarizeSet(new ResponseFrame(), entry, set, actors, set.versions, set.versions[0]).body),
+    expected,
+  )
 })
 
 fuzz('a batch of any bytes is refused, or has frames, failures and receipts that can be read', () => {

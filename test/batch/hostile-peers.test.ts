@@ -10,7 +10,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { batchHeaderBytes } from '../../src/batch/batch.ts'
 import { KeyEntry, peerFlags } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
-import { Result } from '../../src/batch/result.ts'
+import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import type { Router } from '../../src/buckets/router.ts'
 import { Channel, dataBodyStart } from '../../src/replication/replica/peer-network.ts'
 import type { Callback, ResolvedBucket } from '../../src/replication/requests.ts'
@@ -45,7 +45,7 @@ class Tamperer {
     return new Uint8Array(Buffer.concat([message.subarray(0, dataBodyStart + batchHeaderBytes), ...changed]))
   }
 
-  #changed(frame: KeyEntry | Result): KeyEntry | Result {
+  #changed(frame: KeyEntry | ResponseFrame): KeyEntry | ResponseFrame {
     const random = this.#random
     this.changes++
     const draw = random.below(10)
@@ -60,7 +60,11 @@ class Tamperer {
         extraNames.filter(() => random.chance(1, 2)).map((name) => [name, random.pick(extras)]),
       )
       const code = random.pick(Object.keys(ErrorTable) as (keyof typeof ErrorTable)[])
-      const failure = new Result().createFailure({ code, outcome: random.pick(['none', 'partial', 'unknown']), extra })
+      const failure = new ResponseFrame().createFailure({
+        code,
+        outcome: random.pick(['none', 'partial', 'unknown']),
+        extra,
+      })
       return Object.assign(failure, { id: frame.id })
     }
     return frame
@@ -75,14 +79,14 @@ class Tamperer {
   }
 }
 
-function withBody(frame: KeyEntry | Result, body: Uint8Array): KeyEntry | Result {
+function withBody(frame: KeyEntry | ResponseFrame, body: Uint8Array): KeyEntry | ResponseFrame {
   if (frame instanceof KeyEntry) {
     const entry = new KeyEntry().derive(frame, frame.kind, frame.flags, body.length)
     entry.u8.set(body, entry.bodyStart)
     return entry
   }
   const { kind, id, term, closedMs } = frame
-  const result = new Result().createWith(frame.flags, body).setReceipt(frame.receiptIn(new Span()))
+  const result = new ResponseFrame().createWith(frame.flags, body).setReceipt(frame.receiptIn(new Span()))
   return Object.assign(result, { kind, id, term, closedMs })
 }
 

@@ -6,7 +6,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Handler, Service } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { Operation, OperationPool } from '../../src/batch/operation.ts'
-import { Result } from '../../src/batch/result.ts'
+import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { entryOf } from '../support/entries.ts'
 import { scale, seed } from '../tier.ts'
@@ -64,7 +64,7 @@ class World {
   deliver(): void {
     const [call] = this.calls.splice(this.random.below(this.calls.length || 1), 1)
     if (call === undefined) return
-    const result = new Result().create(0, 0)
+    const result = new ResponseFrame().create(0, 0)
     result.id = call.id
     call.request.calls--
     call.handler.onResult(result, call.token)
@@ -99,8 +99,11 @@ class RandomOperation extends Operation {
     this.#act()
   }
 
-  protected receive(result: Result | SunwiseError, index: number): void {
-    assert.ok(result instanceof Result && this.#request!.wanted.delete(result.id), 'A late result must be ignored')
+  protected receive(result: ResponseFrame | SunwiseError, index: number): void {
+    assert.ok(
+      result instanceof ResponseFrame && this.#request!.wanted.delete(result.id),
+      'A late result must be ignored',
+    )
     assert.equal(index, result.id % 1024)
     this.#act()
   }

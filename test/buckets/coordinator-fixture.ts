@@ -7,7 +7,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { EntryFlag, type Handler, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { KeyRecord } from '../../src/batch/key-record.ts'
-import { Result, ResultFlag } from '../../src/batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Coordinator } from '../../src/buckets/coordinator.ts'
 import { Router } from '../../src/buckets/router.ts'
 import type { LocalShards } from '../../src/replication/replica/local-shards.ts'
@@ -27,14 +27,14 @@ import { bucketOf } from '../support/bucket.ts'
 export const failure = (code: ErrorCode, outcome: Outcome = 'none'): SunwiseError =>
   new SunwiseError(code, 'Failed', { outcome })
 
-export const resultOf = (flags: number, body: Uint8Array = new Uint8Array(0)): Result =>
-  new Result().createWith(flags, body)
-export const ack = resultOf(ResultFlag.durable)
+export const resultOf = (flags: number, body: Uint8Array = new Uint8Array(0)): ResponseFrame =>
+  new ResponseFrame().createWith(flags, body)
+export const ack = resultOf(ResponseFlag.durable)
 /** The ack of a replica that knows more of the key. */
-export const conflict = resultOf(ResultFlag.durable, emptyRecord)
+export const conflict = resultOf(ResponseFlag.durable, emptyRecord)
 
 /** Returns the result of a replica that was asked only for the digest of its record. */
-export function digestResultOf(result: Result, isInTerm = false): Result {
+export function digestResultOf(result: ResponseFrame, isInTerm = false): ResponseFrame {
   const [record, sum] = [new KeyRecord(), new DigestSum()]
   assert.equal(record.loadBody(result), undefined)
   record.readDigest(sum, isInTerm)
@@ -50,7 +50,7 @@ type Asked = { readonly node: string; readonly entry: KeyEntry; readonly handler
 export class AskedEntries {
   readonly waiting: Asked[] = []
   /** The records of replicas that have sent only a digest. They respond at once if they are asked for more. */
-  readonly #records = new Map<string, Result>()
+  readonly #records = new Map<string, ResponseFrame>()
 
   get nodes(): string[] {
     return this.waiting.map(({ node }) => node)
@@ -69,9 +69,9 @@ export class AskedEntries {
     return this.waiting.splice(this.nodes.indexOf(node), 1)[0]!
   }
 
-  respond(node: string, result: Result | SunwiseError): void {
+  respond(node: string, result: ResponseFrame | SunwiseError): void {
     const { entry, handler, token } = this.take(node)
-    if (!(result instanceof Result && entry.has(EntryFlag.digestOnly))) return handler.onResult(result, token)
+    if (!(result instanceof ResponseFrame && entry.has(EntryFlag.digestOnly))) return handler.onResult(result, token)
     this.#records.set(node, result)
     handler.onResult(digestResultOf(result, entry.has(EntryFlag.inTerm)), token)
   }
@@ -179,7 +179,7 @@ export class CoordinatorFixture {
     const { timeUs } = mutation.stamp!
     const set = timeUs < 1000 * closedMs ? emptyVersionSet : apply(emptyVersionSet, mutation, dot, this.actors)
     assert.ok(typeof set !== 'string')
-    const result = resultOf(ResultFlag.durable, encodeSet(set, this.actors))
+    const result = resultOf(ResponseFlag.durable, encodeSet(set, this.actors))
     result.closedMs = reportedMs
     handler.onResult(result, token)
     result.release()

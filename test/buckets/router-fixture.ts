@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
 import { KeyEntry } from '../../src/batch/entry.ts'
-import { Result, ResultFlag } from '../../src/batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../src/batch/response-frame.ts'
 import { summarizeSet } from '../../src/batch/write-summary.ts'
 import type { Router } from '../../src/buckets/router.ts'
 import type { FrameTarget } from '../../src/env.ts'
@@ -26,7 +26,7 @@ export class RouterFixture {
   readonly down = new Set<number>()
   isQueueFull = false
   published = 0
-  /** Result of every read of memory. */
+  /** ResponseFrame of every read of memory. */
   readResult: number = ReadResult.absent
   #reserved: SentFrame | undefined
 
@@ -71,27 +71,27 @@ export class RouterFixture {
     this.router = this.front.router
   }
 
-  #respond({ i32 }: Pick<SentFrame, 'i32'>, result: Result): void {
+  #respond({ i32 }: Pick<SentFrame, 'i32'>, result: ResponseFrame): void {
     result.id = i32[1]!
     this.front.receive(result.u8, result.i32, 0)
   }
 
   fail(frame: SentFrame, code: ErrorCode, outcome: Outcome = 'none'): void {
-    this.#respond(frame, new Result().createFailure(new SunwiseError(code, 'Failed', { outcome })))
+    this.#respond(frame, new ResponseFrame().createFailure(new SunwiseError(code, 'Failed', { outcome })))
   }
 
   /** Responds that the key has seen the counter 9 of one actor. */
   respondToWrite(frame: SentFrame, isDurable = true): void {
     const entry = new KeyEntry().moveTo(frame.u8, frame.i32, 0)
     const set = { ...emptyVersionSet, vector: [{ actor: 0, counter: 9 }] }
-    const result = summarizeSet(new Result(), entry, set, actors, [], undefined)
-    result.flags = isDurable ? ResultFlag.durable : 0
+    const result = summarizeSet(new ResponseFrame(), entry, set, actors, [], undefined)
+    result.flags = isDurable ? ResponseFlag.durable : 0
     this.#respond(frame, result)
   }
 
   /** Responds that the key is absent. */
   respondToRead(frame: SentFrame): void {
-    this.#respond(frame, new Result().createWith(0, emptyRecord))
+    this.#respond(frame, new ResponseFrame().createWith(0, emptyRecord))
   }
 
   /** Responds that `covered` partitions have no keys. */

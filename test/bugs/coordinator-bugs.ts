@@ -6,7 +6,7 @@ import type { Service } from '../../src/batch/entry.ts'
 import { EntryFlag } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
-import { Result } from '../../src/batch/result.ts'
+import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Writes } from '../../src/buckets/available/writes.ts'
 import { Router } from '../../src/buckets/router.ts'
 import { LeaderRequests } from '../../src/buckets/strong/leader-requests.ts'
@@ -194,11 +194,11 @@ export const bugs: readonly Bug[] = [
     name: 'does not fetch the last write of a client before the next one',
     plant: () =>
       withArguments(Writes, (parts, reads, replications) => {
-        const empty = new Result().createWith(0, emptyRecord)
+        const empty = new ResponseFrame().createWith(0, emptyRecord)
         const submit: Service['submit'] = (entry, handler, token) =>
           reads.submit(
             entry,
-            handlerOf((found) => handler.onResult(found instanceof Result ? empty : found, token)),
+            handlerOf((found) => handler.onResult(found instanceof ResponseFrame ? empty : found, token)),
             0,
           )
         return [parts, { submit }, replications]

@@ -6,7 +6,7 @@
 import { EntryFlag } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { KeyRecord } from '../../src/batch/key-record.ts'
-import { Result, ResultFlag } from '../../src/batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../src/batch/response-frame.ts'
 import { StepKind } from '../../src/buckets/strong/apply.ts'
 import { Prepares } from '../../src/buckets/strong/prepare.ts'
 import { Promises } from '../../src/buckets/strong/promises.ts'
@@ -63,7 +63,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
       wrap(Prepares, 'prepare', (original, entry, group, handler, token) =>
         isReservedKey(entry.key)
           ? original(entry, group, handler, token)
-          : handler.onResult(new Result().create(ResultFlag.same, 0), token),
+          : handler.onResult(new ResponseFrame().create(ResponseFlag.same, 0), token),
       ),
     foundBySeed: 16,
   },
@@ -128,7 +128,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
     plant: () =>
       wrap(Replications, 'replicate', (original, entry, record, holder, flags, stampUs, handler, token) => {
         if (record.length > emptyRecord.length) return original(entry, record, holder, flags, stampUs, handler, token)
-        handler.onResult(new Result().create(0, 0).setReceipt(encodeReceipt(1, 1, 0, false, [])), token)
+        handler.onResult(new ResponseFrame().create(0, 0).setReceipt(encodeReceipt(1, 1, 0, false, [])), token)
       }),
     foundBySeed: 48,
   },

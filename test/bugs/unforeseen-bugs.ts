@@ -5,7 +5,7 @@
 import type { Handler } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf, nobody } from '../../src/batch/operation.ts'
-import { Result } from '../../src/batch/result.ts'
+import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Replications } from '../../src/replication/coordinator/replications.ts'
 import { apply, seenIn } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
@@ -25,13 +25,14 @@ export const bugs: readonly Bug[] = [
   {
     name: 'acknowledges a second pass with the acks of the first',
     plant() {
-      const firstPasses = new WeakMap<Handler, { readonly write: string; readonly acks: Result }>()
+      const firstPasses = new WeakMap<Handler, { readonly write: string; readonly acks: ResponseFrame }>()
       wrap(Replications, 'replicate', (original, entry, record, holder, flags, stampUs, handler, token) => {
         const write = `${decodeMutation(entry.body)?.stamp?.id} ${entry.deadline}`
         const first = firstPasses.get(handler)
         const isSecond = entry.kind === FrameKind.write && first?.write === write
         const keep = handlerOf((result) => {
-          if (result instanceof Result) firstPasses.set(handler, { write, acks: new Result().copy(result) })
+          if (result instanceof ResponseFrame)
+            firstPasses.set(handler, { write, acks: new ResponseFrame().copy(result) })
           handler.onResult(result, token)
         })
         original(entry, record, holder, flags, stampUs, isSecond ? nobody : keep, token)

@@ -3,7 +3,7 @@
  * must find those with a seed. The others need rare coincidences, so a directed test catches them.
  */
 
-import { Result } from '../../src/batch/result.ts'
+import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Writes } from '../../src/buckets/available/writes.ts'
 import { ClusterMember } from '../../src/member.ts'
 import { holdsBack } from '../../src/replication/pause-guard.ts'
@@ -120,9 +120,9 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     name: 'takes the first ack of a batch for all its entries',
     plant() {
       const receiving = during(ClusterMember, 'receive')
-      const firsts = new WeakMap<object, Result>()
+      const firsts = new WeakMap<object, ResponseFrame>()
       wrap(PeerBatches, 'receive', (original, node, result) => {
-        const first = firsts.get(receiving()!) ?? new Result().copy(result)
+        const first = firsts.get(receiving()!) ?? new ResponseFrame().copy(result)
         firsts.set(receiving()!, first)
         first.id = result.id
         original(node, first.bodyBytes === 0 ? first : result)

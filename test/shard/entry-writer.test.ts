@@ -6,7 +6,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { FrameReader } from '../../src/batch/batch.ts'
 import { EntryFlag, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
-import type { Result } from '../../src/batch/result.ts'
+import type { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { BucketLimits, Limits } from '../../src/config.ts'
 import { emptyRecord } from '../../src/storage/portable-record.ts'
@@ -29,7 +29,7 @@ const strong = { bucketId: strongBucket.id, durability: 'sync' } as const
 const noBytes = new Uint8Array(0)
 
 /** Returns the bytes of a result, without its id and the header fields that a leader fills in. */
-function hexOf(result: Result, isStep: boolean): string {
+function hexOf(result: ResponseFrame, isStep: boolean): string {
   const frames = new FrameReader().open(result, result.bodyStart, isStep ? result.receiptStart : result.bodyStart)
   for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
     if (frame instanceof KeyEntry)

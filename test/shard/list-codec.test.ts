@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Result } from '../../src/batch/result.ts'
+import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { Limits } from '../../src/config.ts'
 import {
   decodeList,
@@ -64,5 +64,5 @@ test('decodePage() reverses the encoding, and a page that ends within its head c
   const result = pageResultOf(page)
   assert.deepEqual(decodePage(result), page)
   for (let bytes = 0; bytes < 9; bytes++)
-    assert.equal(decodePage(new Result().createWith(0, result.body.subarray(0, bytes))).covered, 0)
+    assert.equal(decodePage(new ResponseFrame().createWith(0, result.body.subarray(0, bytes))).covered, 0)
 })

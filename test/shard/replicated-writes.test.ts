@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { EntryFlag, type KeyEntry } from '../../src/batch/entry.ts'
-import type { Result } from '../../src/batch/result.ts'
+import type { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { BucketLimits, Limits } from '../../src/config.ts'
 import { CompareVerb } from '../../src/shard/command.ts'
@@ -67,17 +67,17 @@ class Replica {
     return set
   }
 
-  #run(entry: KeyEntry): Result {
+  #run(entry: KeyEntry): ResponseFrame {
     const { error, response } = this.fixture.run(entry)
     assert.ifError(error)
     return response!
   }
 
-  write(parts: Partial<Mutation>): Result {
+  write(parts: Partial<Mutation>): ResponseFrame {
     return this.#run(writeEntry(key, this.clock.epochMs(), parts))
   }
 
-  merge(set: VersionSet, isChecked = true): Result {
+  merge(set: VersionSet, isChecked = true): ResponseFrame {
     const flags = isChecked ? EntryFlag.checked : 0
     return this.#run(mergeEntry(key, encodeSet(set, this.#actors), { flags, durability: 'sync' }))
   }

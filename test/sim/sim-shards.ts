@@ -16,7 +16,7 @@
 import assert from 'node:assert/strict'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
-import type { Responses } from '../../src/shard/shard-results.ts'
+import type { Responses } from '../../src/shard/shard-responses.ts'
 
 export type SimShardsOptions = {
   readonly shards: number

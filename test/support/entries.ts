@@ -2,7 +2,7 @@
 import { EntryFlag, KeyEntry, type Service } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
-import { Result } from '../../src/batch/result.ts'
+import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { type Durability, DurabilityNumber } from '../../src/config.ts'
 import type { Clock } from '../../src/env.ts'
 import type { Callback } from '../../src/replication/requests.ts'
@@ -69,19 +69,20 @@ export function applyEntry(request: StepRequest, fields: EntryFields = {}): KeyE
 }
 
 /** Returns a view of all bytes of a frame. */
-export const bytesOfFrame = ({ u8, start, bytes }: KeyEntry | Result): Uint8Array => u8.subarray(start, start + bytes)
+export const bytesOfFrame = ({ u8, start, bytes }: KeyEntry | ResponseFrame): Uint8Array =>
+  u8.subarray(start, start + bytes)
 
 /** Sets the deadline of an entry and submits it. `done` gets a copy of the result. */
 export function submit(
   service: Service,
   clock: Clock,
   entry: KeyEntry,
-  done: Callback<Result>,
+  done: Callback<ResponseFrame>,
   timeoutMs = 1000,
 ): void {
   entry.deadline = Math.ceil(clock.monotonicMs() + timeoutMs)
   const handler = handlerOf((result) =>
-    result instanceof Result ? done(undefined, new Result().copy(result)) : done(result, undefined),
+    result instanceof ResponseFrame ? done(undefined, new ResponseFrame().copy(result)) : done(result, undefined),
   )
   service.submit(entry, handler, 0)
 }

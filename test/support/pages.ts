@@ -1,9 +1,9 @@
-import { Result } from '../../src/batch/result.ts'
+import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { pageBytes, type ShardPage, writePage } from '../../src/shard/list-codec.ts'
 
 /** Returns the result of a `list` entry. */
-export function pageResultOf(page: ShardPage, flags = 0): Result {
-  const result = new Result().create(flags, pageBytes([page.entries], page.end))
+export function pageResultOf(page: ShardPage, flags = 0): ResponseFrame {
+  const result = new ResponseFrame().create(flags, pageBytes([page.entries], page.end))
   writePage(result, [page.entries], page)
   return result
 }

@@ -9,7 +9,7 @@ import type { SunwiseError } from '../../src/base/errors.ts'
 import { bucketIdOf } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { KeyEntry } from '../../src/batch/entry.ts'
-import type { Result as EntryResult } from '../../src/batch/result.ts'
+import type { ResponseFrame as EntryResult } from '../../src/batch/response-frame.ts'
 import { appliersOf } from '../../src/buckets/appliers.ts'
 import type { Router } from '../../src/buckets/router.ts'
 import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
@@ -109,7 +109,7 @@ export type ShardFixtureOptions = {
 type Frame = { readonly thread: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
 /** The result of a request. Empty until it gets a response. */
-export type Result<Response> = { error: SunwiseError | undefined; response: Response | undefined; calls: number }
+export type ResponseFrame<Response> = { error: SunwiseError | undefined; response: Response | undefined; calls: number }
 
 /** The links between threads use the same batch size. */
 const framesPerPortion = 64
@@ -408,7 +408,7 @@ export class ShardFixture {
 
   // Requests that run iterations until they get responses.
 
-  run(entry: KeyEntry): Result<EntryResult> {
+  run(entry: KeyEntry): ResponseFrame<EntryResult> {
     return this.wait((done) => this.submit(entry, done))
   }
 
@@ -417,11 +417,11 @@ export class ShardFixture {
     value: Uint8Array,
     options: WriteRequestOptions = {},
     bucket = bucketOf(),
-  ): Result<WriteResponse> {
+  ): ResponseFrame<WriteResponse> {
     return this.wait((done) => this.router.mutate(bucket, { op: 'put', key, value, options }, done))
   }
 
-  delete(key: Uint8Array, options: WriteRequestOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
+  delete(key: Uint8Array, options: WriteRequestOptions = {}, bucket = bucketOf()): ResponseFrame<WriteResponse> {
     return this.wait((done) => this.router.mutate(bucket, { op: 'delete', key, options }, done))
   }
 
@@ -434,7 +434,7 @@ export class ShardFixture {
   /** Starts a request and runs iterations until it gets a response. */
   wait<Response>(
     start: (done: (error: SunwiseError | undefined, response: Response | undefined) => void) => void,
-  ): Result<Response> {
+  ): ResponseFrame<Response> {
     const result = send(start)
     this.settle()
     assert.equal(result.calls, 1, 'The callback runs once')
@@ -445,8 +445,8 @@ export class ShardFixture {
 /** Starts a request. The result is filled in when the response arrives. */
 export function send<Response>(
   start: (done: (error: SunwiseError | undefined, response: Response | undefined) => void) => void,
-): Result<Response> {
-  const result: Result<Response> = { error: undefined, response: undefined, calls: 0 }
+): ResponseFrame<Response> {
+  const result: ResponseFrame<Response> = { error: undefined, response: undefined, calls: 0 }
   start((error, response) => {
     result.calls++
     assert.equal(result.calls, 1, 'The callback runs once')

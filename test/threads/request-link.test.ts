@@ -7,7 +7,7 @@ import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
 import { EntryFlag, type Handler, KeyEntry } from '../../src/batch/entry.ts'
 import { FrameKind } from '../../src/batch/frame.ts'
 import { handlerOf } from '../../src/batch/operation.ts'
-import { Result } from '../../src/batch/result.ts'
+import { ResponseFrame } from '../../src/batch/response-frame.ts'
 import { ThreadLimits } from '../../src/config.ts'
 import type { FrameTarget } from '../../src/env.ts'
 import type { Callback, ListRequestOptions } from '../../src/replication/requests.ts'
@@ -67,14 +67,14 @@ class Fixture {
   submit(kind: number, signal = { aborted: false }, flags = 0): KeyEntry {
     const entry = entryOf(kind, key, key, { flags, deadline: Math.ceil(this.nowMs + 100) })
     const { onResult } = handlerOf((result) =>
-      this.responses.push(result instanceof Result ? [...result.body] : result),
+      this.responses.push(result instanceof ResponseFrame ? [...result.body] : result),
     )
     this.link.submit(entry, { onResult, isAborted: () => signal.aborted }, 0)
     return entry
   }
 
   /** Responds to the oldest entry. */
-  respond(result: Result | SunwiseError = new Result().create(0, 0)): void {
+  respond(result: ResponseFrame | SunwiseError = new ResponseFrame().create(0, 0)): void {
     const { handler, token } = this.entries.shift()!
     handler.onResult(result, token)
   }
@@ -127,7 +127,7 @@ test('RequestLink carries entries, their results and errors', () => {
   const sent = fixture.submit(FrameKind.write)
   assert.deepEqual(bytesOfFrame(fixture.entries[0]!.entry), bytesOfFrame(sent), 'It keeps its deadline, too')
   fixture.submit(FrameKind.read)
-  fixture.respond(new Result().createWith(0, key))
+  fixture.respond(new ResponseFrame().createWith(0, key))
   fixture.respond(error)
   fixture.request(list())
   fixture.requested.pop()!.done(error, undefined)

@@ -73,7 +73,7 @@ function send(end: End, payload: number, bytes = 16, kind: number = FrameKind.wr
 function respond(end: End, thread: number, payload: number): boolean {
   const target = end.links.beginResponse(thread, 16)
   if (target === undefined) return false
-  target.i32[target.start >>> 2] = FrameKind.result
+  target.i32[target.start >>> 2] = FrameKind.response
   target.i32[(target.start >>> 2) + 1] = payload
   end.links.commitResponse(thread)
   return true

@@ -8,7 +8,7 @@
 import { type ErrorCode, messageOf, SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag } from '../../batch/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
 import { BucketLimits } from '../../config.ts'
 import type { Applier } from '../../shard/entry-writer.ts'
@@ -110,7 +110,7 @@ export class AvailableApplier implements Applier {
       result.create(0, record.portableBytes).closedMs = closedMs
       record.storePortable(result.u8, result.i32, result.bodyStart)
     } else summarizeRecord(result, entry, record, record.isLive(nowMs))
-    return writer.respond((hadValue ? ResultFlag.hadValue : 0) | writer.resyncingFlag, sync, true)
+    return writer.respond((hadValue ? ResponseFlag.hadValue : 0) | writer.resyncingFlag, sync, true)
   }
 
   #writeDecoded(nowMs: number): BlockReason {
@@ -139,7 +139,7 @@ export class AvailableApplier implements Applier {
       ? set
       : apply(set, mutation, dot, store.actors, { timeUs: 1000 * Math.floor(nowMs), id: noId })
     if (next === 'OVERLOADED') return noActorIndex()
-    const flags = (isDelete && hasValue(set, nowMs) ? ResultFlag.hadValue : 0) | writer.resyncingFlag
+    const flags = (isDelete && hasValue(set, nowMs) ? ResponseFlag.hadValue : 0) | writer.resyncingFlag
     const actor = hasApplied(set, mutation) ? actorOfWrite(set, mutation) : dot.actor
     // Other replicas may have a value, so a replicated delete always leaves a tombstone. Expired
     // versions count as values: they would reappear if the clock were set back.

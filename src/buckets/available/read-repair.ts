@@ -13,7 +13,7 @@ import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { DurabilityNumber } from '../../config.ts'
 import { QuorumCall } from '../../replication/coordinator/quorum-call.ts'
 import { bitOf, countOf, hasPosition, nodesIn, positionsIn } from '../../replication/masks.ts'
@@ -49,7 +49,7 @@ export class ReadRepair extends QuorumCall {
   /** The replicas that have no space for the record, and the error of the last one. */
   #full = 0
   #fullCode = ''
-  readonly #result = new Result()
+  readonly #result = new ResponseFrame()
 
   /** Repairs what the `read` entry has found. The result is that of the read. */
   repair(divergence: Divergence, read: KeyEntry, handler: Handler, token: number): void {
@@ -71,7 +71,7 @@ export class ReadRepair extends QuorumCall {
     this.open(nowMs, false)
     this.select(route, groups, this.entry.level)
     for (const position of positionsIn(current))
-      this.recordAck(position, hasPosition(durable, position) ? ResultFlag.durable : 0)
+      this.recordAck(position, hasPosition(durable, position) ? ResponseFlag.durable : 0)
     this.refresh()
     this.callReplicas(nowMs, stale)
   }
@@ -86,8 +86,8 @@ export class ReadRepair extends QuorumCall {
     return slowMs
   }
 
-  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
-    if (response instanceof Result) return undefined
+  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
+    if (response instanceof ResponseFrame) return undefined
     if (lacksCapacity(response.code)) {
       this.#full |= bitOf(position)
       this.#fullCode = response.code

@@ -3,7 +3,7 @@ import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Result } from '../../batch/result.ts'
+import { ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
 import { ReceiptUse } from '../../replication/receipts.ts'
@@ -64,8 +64,8 @@ class KeyWrite extends ClientEntry<WriteResponse> {
     this.entry.release()
   }
 
-  onResult(result: Result | SunwiseError): void {
-    if (!(result instanceof Result)) return this.deliver(result, undefined)
+  onResult(result: ResponseFrame | SunwiseError): void {
+    if (!(result instanceof ResponseFrame)) return this.deliver(result, undefined)
     const { responses, sharedRouting, onDegraded } = this.parts
     const { id } = this.bucket
     if (result.receiptBytes === 0 && !this.#needsResponse) return this.deliver(undefined, undefined)

@@ -1,6 +1,6 @@
 /** Turns the result of a put or a delete into its response. */
 import { u32At, u64At } from '../../base/bytes.ts'
-import { type Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, type ResponseFrame } from '../../batch/response-frame.ts'
 import { SummaryAt } from '../../batch/write-summary.ts'
 import { type Confirmation, ReceiptUse } from '../../replication/receipts.ts'
 import type { ETag, Receipt, WriteResponse } from '../../replication/requests.ts'
@@ -32,7 +32,7 @@ export class SummaryResponse implements WriteResponse {
     responses: ResponseBuilder,
     bucketId: number,
     keyBytes: number,
-    result: Result,
+    result: ResponseFrame,
     confirmation: Confirmation,
     isDelete: boolean,
     isBorrowed: boolean,
@@ -41,7 +41,7 @@ export class SummaryResponse implements WriteResponse {
     const bytes = responses.bytesFor(bodyBytes, isBorrowed)
     for (let at = 0; at < bodyBytes; at++) bytes[at] = result.u8[bodyStart + at]!
     this.siblings = bodyBytes === 0 ? 0 : u32At(bytes, SummaryAt.siblings)
-    this.existed = isDelete ? result.has(ResultFlag.hadValue) : undefined
+    this.existed = isDelete ? result.has(ResponseFlag.hadValue) : undefined
     this.receipt = confirmation.receiptFor(ReceiptUse.write, this.siblings)
     this.#responses = responses
     this.#bucketId = bucketId

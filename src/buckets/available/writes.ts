@@ -21,7 +21,7 @@ import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import type { OperationPool } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../batch/write-summary.ts'
 import { BucketLimits } from '../../config.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
@@ -60,7 +60,7 @@ class Write extends ReplicatedWrite {
 
   /** The set of a first pass that has not replaced all other versions. */
   #incomplete: VersionSet | undefined = undefined
-  readonly #summary = new Result()
+  readonly #summary = new ResponseFrame()
 
   constructor(writes: Writes, parts: CoordinatorParts) {
     super(writes, parts)
@@ -110,8 +110,8 @@ class Write extends ReplicatedWrite {
   }
 
   #readSet(deadlineMs: number, done: (set: VersionSet | SunwiseError) => void): void {
-    const decode = (found: Result | SunwiseError): void =>
-      done(found instanceof Result ? decodedSet(found.body, this.parts.actors) : found)
+    const decode = (found: ResponseFrame | SunwiseError): void =>
+      done(found instanceof ResponseFrame ? decodedSet(found.body, this.parts.actors) : found)
     // The value that a context names may not have left another site yet.
     if (this.entry.level >= eachLevel) this.readAt(eachLevel, deadlineMs, decode)
     else this.read(deadlineMs, decode)
@@ -119,11 +119,11 @@ class Write extends ReplicatedWrite {
 
   // The dot.
 
-  protected onDotAssigned(result: Result, replica: string): void {
+  protected onDotAssigned(result: ResponseFrame, replica: string): void {
     const { entry } = this
     const { record, span } = this.#writes
     const { clock } = this.parts
-    this.#hadValue ??= result.has(ResultFlag.hadValue)
+    this.#hadValue ??= result.has(ResponseFlag.hadValue)
     // The stamp is the last part of a first pass.
     const stampWord = (entry.bodyStart + entry.bodyBytes - stampBytes) >>> 2
     const isAlone =
@@ -140,7 +140,7 @@ class Write extends ReplicatedWrite {
     this.replicate(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
   }
 
-  #onDecodedDot(result: Result, replica: string): void {
+  #onDecodedDot(result: ResponseFrame, replica: string): void {
     const { actors } = this.parts
     const mutation = this.#mutation
     const { stamp, isBlind, context } = mutation
@@ -233,17 +233,17 @@ class Write extends ReplicatedWrite {
     summarizeSet(this.#summary, this.entry, returned, actors, live, live.find(isOwn) ?? written)
   }
 
-  protected onReplicated(result: Result): void {
+  protected onReplicated(result: ResponseFrame): void {
     // Every conflict counts. After a move, the replicas that agree may have responded while still empty.
-    if (result.has(ResultFlag.conflict)) {
+    if (result.has(ResponseFlag.conflict)) {
       const seen = decodedSet(result.body, this.parts.actors)
       // Replicas that know more have seen writes that the first replica has missed.
-      if (!result.has(ResultFlag.same)) this.#hadValue = result.has(ResultFlag.hadValue)
+      if (!result.has(ResponseFlag.same)) this.#hadValue = result.has(ResponseFlag.hadValue)
       return seen instanceof SunwiseError ? this.fail(seen) : this.#stampAgain(seen, result.closedMs)
     }
     if (this.#incomplete !== undefined) return this.#stampAgain(this.#incomplete, 0)
     const isDelete = this.entry.u8[this.entry.bodyStart + MutationAt.kind] === MutationKinds.delete.code
-    this.#summary.flags = isDelete && this.#hadValue === true ? ResultFlag.hadValue : 0
+    this.#summary.flags = isDelete && this.#hadValue === true ? ResponseFlag.hadValue : 0
     this.finish(this.#summary.setReceipt(result.receiptIn(this.#writes.span)))
   }
 }

@@ -21,7 +21,7 @@ import { keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import type { OperationPool } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { BucketLimits } from '../../config.ts'
 import { ReplicatedWrite, type WriteServices } from '../../replication/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
@@ -78,7 +78,7 @@ class EditBatch extends ReplicatedWrite {
   #number: WriteNumber | undefined = undefined
   #flags = 0
   /** The result of the replica that assigned the dot. */
-  readonly #assigned = new Result()
+  readonly #assigned = new ResponseFrame()
 
   constructor(edits: Edits, parts: CoordinatorParts) {
     super(edits, parts)
@@ -94,8 +94,8 @@ class EditBatch extends ReplicatedWrite {
     this.#number = undefined
     this.#flags = 0
     this.read(this.deadlineMs, (found) => {
-      if (!(found instanceof Result)) return this.fail(found)
-      this.#flags = found.flags & ResultFlag.degraded
+      if (!(found instanceof ResponseFrame)) return this.fail(found)
+      this.#flags = found.flags & ResponseFlag.degraded
       this.hold(this.#assigned.copy(found).capacity)
       this.#send()
     })
@@ -146,9 +146,9 @@ class EditBatch extends ReplicatedWrite {
     return firstPosition(nearest & ~this.health.stalled || nearest)
   }
 
-  protected onDotAssigned(result: Result, replica: string): void {
+  protected onDotAssigned(result: ResponseFrame, replica: string): void {
     if (this.outcome !== 'none') {
-      this.#flags |= ResultFlag.hedged
+      this.#flags |= ResponseFlag.hedged
       this.#number?.retireId()
     }
     const { u8, i32, bodyStart, bodyBytes } = this.#assigned.copy(result)
@@ -164,7 +164,7 @@ class EditBatch extends ReplicatedWrite {
     this.replicate(record, replica, result.flags, 0)
   }
 
-  protected onReplicated(replicated: Result | undefined): void {
+  protected onReplicated(replicated: ResponseFrame | undefined): void {
     const { u8, bodyStart } = this.#assigned
     const { result, span } = this.#edits
     let start = bodyStart
@@ -177,7 +177,7 @@ class EditBatch extends ReplicatedWrite {
     this.finish(result)
   }
 
-  protected override finish(result: Result | SunwiseError): void {
+  protected override finish(result: ResponseFrame | SunwiseError): void {
     if (result instanceof SunwiseError) {
       if (result.outcome === 'unknown') this.#number?.retireId()
       for (const request of this.queue.sent) this.#edits.respond(request, result)
@@ -201,7 +201,7 @@ export class Edits implements Service, WriteServices {
   readonly reads: WriteServices['reads']
   readonly replications: WriteServices['replications']
   readonly times = new ResponseTimes()
-  readonly result = new Result()
+  readonly result = new ResponseFrame()
   readonly span = new Span()
   readonly numbers: WriteNumbers
   readonly #parts: CoordinatorParts
@@ -257,7 +257,7 @@ export class Edits implements Service, WriteServices {
   }
 
   /** For `EditBatch` only. Does nothing if the request has its response already. */
-  respond(request: Request, result: Result | SunwiseError): void {
+  respond(request: Request, result: ResponseFrame | SunwiseError): void {
     const { handler, entry } = request
     if (handler === undefined) return
     request.handler = undefined

@@ -1,7 +1,7 @@
 /** Turns the requests to a merging bucket into entries, and their results into responses. */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { BucketLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
@@ -87,14 +87,14 @@ class KeyEdit extends ClientEntry<WriteResponse> {
     this.run(bucket, options, done)
   }
 
-  onResult(result: Result | SunwiseError): void {
-    if (!(result instanceof Result)) {
+  onResult(result: ResponseFrame | SunwiseError): void {
+    if (!(result instanceof ResponseFrame)) {
       const { code, outcome } = result
       const error = code === 'VERSION_SET_TOO_LARGE' ? new SunwiseError(code, recordTooLarge, { outcome }) : result
       return this.deliver(error, undefined)
     }
     const { responses, sharedRouting, onDegraded } = this.parts
-    const isHedged = result.has(ResultFlag.hedged)
+    const isHedged = result.has(ResponseFlag.hedged)
     const outcome = decodeOutcome(result.u8, result.bodyStart, result.bodyStart + result.bodyBytes)
     if (typeof outcome !== 'object') return this.deliver(this.#errorOf(outcome, isHedged), undefined)
     if (outcome.isPartial && isHedged) return this.deliver(new SunwiseError('TIMEOUT', unevenHedge), undefined)
@@ -102,7 +102,7 @@ class KeyEdit extends ClientEntry<WriteResponse> {
     const siblings = exists ? 1 : 0
     const confirmation = responses.confirmationOf(result, sharedRouting.at(this.entry.partition))
     const ofWrite = confirmation.receiptFor(ReceiptUse.write, siblings)
-    const receipt = result.has(ResultFlag.degraded) ? { ...ofWrite, degraded: true } : ofWrite
+    const receipt = result.has(ResponseFlag.degraded) ? { ...ofWrite, degraded: true } : ofWrite
     if (receipt.degraded) onDegraded?.('write')
     const counters = this.#counters
     this.deliver(undefined, {

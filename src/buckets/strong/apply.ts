@@ -22,7 +22,7 @@ import { KeyHash } from '../../base/key-hash.ts'
 import { FrameReader, FrameWriter } from '../../batch/batch.ts'
 import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
 import { storeTimeOffsetMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
@@ -113,7 +113,7 @@ export class StrongApplier implements Applier {
   readonly #common = new CommonRequest()
   /** The body of the result of a step with a term, and cursors for its frames. */
   readonly #frames = new FrameWriter()
-  readonly #response = new Result()
+  readonly #response = new ResponseFrame()
   readonly #record = new KeyEntry()
   readonly #span = new Span()
   /** The highest term of a step, by partition. */
@@ -182,7 +182,7 @@ export class StrongApplier implements Applier {
     if (!writer.stage(record, bytes, grows ? bytes - writer.oldMemoryBytes : 0, !grows && !isNew, true)) return 'space'
     store.useCounter(partition, counter)
     const { response } = this.#common
-    const result = (term > 0 ? this.#response : writer.result).create(ResultFlag.response, response.length)
+    const result = (term > 0 ? this.#response : writer.result).create(ResponseFlag.response, response.length)
     response.copyTo(result.i32, result.bodyStart >>> 2)
     if (term === 0) return writer.respond(0, true, true)
     result.copyTo(this.#frames.append(result.bytes))
@@ -194,7 +194,7 @@ export class StrongApplier implements Applier {
 
   #askToPrepare(): undefined {
     const { parts, thread, entry, result } = this.#writer
-    parts.results.send(thread, entry.id, result.create(ResultFlag.needsPrepare, 0))
+    parts.results.send(thread, entry.id, result.create(ResponseFlag.needsPrepare, 0))
     return undefined
   }
 
@@ -202,7 +202,7 @@ export class StrongApplier implements Applier {
     const { parts, thread, entry, result } = this.#writer
     const { u8, i32, length } = this.#frames
     this.#span.set(u8, i32, 0, length)
-    this.#span.copyTo(result.create(flags | ResultFlag.durable, length).i32, result.bodyStart >>> 2)
+    this.#span.copyTo(result.create(flags | ResponseFlag.durable, length).i32, result.bodyStart >>> 2)
     this.#frames.clear()
     this.#response.release()
     this.#record.release()
@@ -384,12 +384,12 @@ export class StrongApplier implements Applier {
   #respond({ term, bucketId }: Step, { responses, writes }: StepOutput, sets: readonly VersionSet[]): undefined {
     const { parts, thread, entry, result } = this.#writer
     if (term === 0) {
-      result.createWith(ResultFlag.response | ResultFlag.durable, responses[0]!)
+      result.createWith(ResponseFlag.response | ResponseFlag.durable, responses[0]!)
       parts.results.whenPublished(thread, entry.id, result, sets.length > 0)
       return undefined
     }
     for (const response of responses) {
-      this.#response.createWith(ResultFlag.response, response).copyTo(this.#frames.append(this.#response.bytes))
+      this.#response.createWith(ResponseFlag.response, response).copyTo(this.#frames.append(this.#response.bytes))
     }
     for (const [index, set] of sets.entries()) {
       const record = encodeSet(set, this.#store.actors)
@@ -399,7 +399,7 @@ export class StrongApplier implements Applier {
       next.copyTo(this.#frames.append(next.bytes))
     }
     const hasIntent = writes.length === 1 && isReservedKey(writes[0]!.key) && writes[0]!.content !== undefined
-    return this.#respondWithFrames(hasIntent ? ResultFlag.hasIntent : 0, sets.length > 0)
+    return this.#respondWithFrames(hasIntent ? ResponseFlag.hasIntent : 0, sets.length > 0)
   }
 }
 

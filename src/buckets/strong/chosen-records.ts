@@ -25,7 +25,7 @@ import { digestBytes, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { type Dots, KeyRecord } from '../../batch/key-record.ts'
 import { handlerOf } from '../../batch/operation.ts'
-import { Result } from '../../batch/result.ts'
+import { ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ResolvedBucket } from '../../replication/requests.ts'
@@ -113,7 +113,7 @@ export class ChosenRecords {
     const entry = this.#entry.create(FrameKind.read, bucketId, intentKeyOf(partition), digestBytes)
     entry.deadline = Math.ceil(clock.monotonicMs() + Limits.timeoutMsDefault)
     const handler = handlerOf((result) => {
-      if (result instanceof Result && this.#intent.loadBody(result) === undefined) done(this.#intent)
+      if (result instanceof ResponseFrame && this.#intent.loadBody(result) === undefined) done(this.#intent)
     })
     localShards.submit(entry, handler, 0)
   }

@@ -38,7 +38,7 @@ import { FrameReader, FrameWriter } from '../../batch/batch.ts'
 import { EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { Operation } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { DurabilityNumber, Limits } from '../../config.ts'
 import type { Replications } from '../../replication/coordinator/replications.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
@@ -112,7 +112,7 @@ const phasesAfter: Readonly<Record<Phase, readonly Phase[]>> = {
 }
 
 const noRequests: readonly LedRequest[] = []
-const done = new Result().create(0, 0)
+const done = new ResponseFrame().create(0, 0)
 const span = new Span()
 const nameOf = (bucketId: number, key: Uint8Array): string => `${bucketId} ${keyText(key)}`
 
@@ -136,9 +136,9 @@ export class LeaderProposal extends Operation {
   /** Since when the proposal waits for this node's disk. The clock excludes pauses, which say nothing about the disk. */
   #diskSinceMs = 0
   /** The result of the step that ran the requests, and that of a later step. */
-  readonly #ran = new Result()
-  readonly #other = new Result()
-  readonly #receipt = new Result()
+  readonly #ran = new ResponseFrame()
+  readonly #other = new ResponseFrame()
+  readonly #receipt = new ResponseFrame()
   /** While preparing: the keys, unless the proposal has a single one, the groups, and the newer records of other replicas. */
   #keys: readonly Uint8Array[] | undefined = undefined
   #groups: readonly number[] = []
@@ -150,7 +150,7 @@ export class LeaderProposal extends Operation {
   #roundBeganMs = 0
   #resendAtMs = 0
   readonly #frames = new FrameReader()
-  readonly #response = new Result()
+  readonly #response = new ResponseFrame()
 
   constructor(parts: ProposalParts) {
     super()
@@ -196,7 +196,7 @@ export class LeaderProposal extends Operation {
     this.#phase = phase
   }
 
-  protected receive(response: Result | SunwiseError, index: number): void {
+  protected receive(response: ResponseFrame | SunwiseError, index: number): void {
     switch (this.#phase) {
       case 'promising':
         return this.#succeeded(response) ? this.#step(StepKind.claimIntent, false) : undefined
@@ -214,8 +214,8 @@ export class LeaderProposal extends Operation {
   }
 
   /** Fails the proposal after an error, or if this node's own replica has promised a later term. */
-  #succeeded(response: Result | SunwiseError): response is Result {
-    return this.#continues(response instanceof Result ? undefined : response)
+  #succeeded(response: ResponseFrame | SunwiseError): response is ResponseFrame {
+    return this.#continues(response instanceof ResponseFrame ? undefined : response)
   }
 
   /** Whether the step writes the keys of an intent, or deletes it. An earlier step has then stored that intent. */
@@ -283,20 +283,21 @@ export class LeaderProposal extends Operation {
   }
 
   /** The result of the current step. */
-  get #stepped(): Result {
+  get #stepped(): ResponseFrame {
     return this.#kind === StepKind.run ? this.#ran : this.#other
   }
 
   /** Returns a reader of the results and the records of a step. */
-  #framesOf(result: Result): FrameReader {
+  #framesOf(result: ResponseFrame): FrameReader {
     return this.#frames.open(result, result.bodyStart, result.bodyStart + result.bodyBytes)
   }
 
-  #onStepped(result: Result | SunwiseError): void {
-    const hasWrittenNothing = result instanceof Result ? result.has(ResultFlag.needsPrepare) : result.outcome === 'none'
+  #onStepped(result: ResponseFrame | SunwiseError): void {
+    const hasWrittenNothing =
+      result instanceof ResponseFrame ? result.has(ResponseFlag.needsPrepare) : result.outcome === 'none'
     if (hasWrittenNothing && !this.#followsIntent) this.#mayHaveWritten = false
     if (!this.#succeeded(result)) return
-    if (result.has(ResultFlag.needsPrepare)) {
+    if (result.has(ResponseFlag.needsPrepare)) {
       assert(!this.#followsIntent, 'The keys of an intent must need no prepare')
       this.#keys = this.#single === undefined ? this.#keysOfStep() : undefined
       this.#groups = this.#parts.routes.of(this.queue.partition, 'strong').groups
@@ -308,7 +309,7 @@ export class LeaderProposal extends Operation {
     let excessBytes = 0
     const frames = this.#framesOf(this.#stepped)
     for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
-      if (frame instanceof Result) excessBytes -= 2 * this.requests[responses++]!.entry.bodyBytes
+      if (frame instanceof ResponseFrame) excessBytes -= 2 * this.requests[responses++]!.entry.bodyBytes
       else {
         records++
         excessBytes += frame.bodyBytes
@@ -358,10 +359,10 @@ export class LeaderProposal extends Operation {
     const frames = this.#framesOf(this.#stepped)
     for (let index = 0; index < this.#callCount && this.attempt === attempt; index++) {
       let record = frames.next()
-      while (record instanceof Result) record = frames.next()
+      while (record instanceof ResponseFrame) record = frames.next()
       if (this.#hasResponded[index]) continue
       record = this.#inTerm(record ?? this.#noRecord())
-      replications.replicate(record, record.bodyIn(span), self, ResultFlag.durable, 0, this, this.tokenFor(index))
+      replications.replicate(record, record.bodyIn(span), self, ResponseFlag.durable, 0, this, this.tokenFor(index))
     }
   }
 
@@ -382,12 +383,12 @@ export class LeaderProposal extends Operation {
     return this.#inTerm(entry)
   }
 
-  #onPrepared(result: Result | SunwiseError, index: number): void {
+  #onPrepared(result: ResponseFrame | SunwiseError, index: number): void {
     // A call that was repeated has two responses.
     if (this.#hasResponded[index] || !this.#succeeded(result)) return
-    if (result.has(ResultFlag.unanimous) || !result.has(ResultFlag.same)) {
+    if (result.has(ResponseFlag.unanimous) || !result.has(ResponseFlag.same)) {
       const known = this.#prepareEntry(index).resizeBody(result.bodyBytes)
-      if (!result.has(ResultFlag.unanimous)) known.kind = FrameKind.replicate
+      if (!result.has(ResponseFlag.unanimous)) known.kind = FrameKind.replicate
       result.bodyIn(span).copyTo(known.i32, known.bodyStart >>> 2)
       known.copyTo(this.#known.append(known.bytes))
       this.hold(known.bytes)
@@ -395,7 +396,7 @@ export class LeaderProposal extends Operation {
     if (this.#endsRound(index)) this.#step(this.#kind, true)
   }
 
-  #onAccepted(result: Result | SunwiseError, index: number): void {
+  #onAccepted(result: ResponseFrame | SunwiseError, index: number): void {
     if (this.#hasResponded[index] || !this.#succeeded(result)) return
     if (this.#kind === StepKind.run && index === 0) this.#receipt.copy(result)
     if (this.#endsRound(index)) this.#endStep()
@@ -417,7 +418,7 @@ export class LeaderProposal extends Operation {
     this.#parts.leaveWindow(this)
     if (term.unconfirmed.size > 0) for (const name of this.#namesOfRecords()) this.#parts.terms.confirm(term, name)
     if (kind === StepKind.claimIntent) queue.openIn = term
-    if (this.#stepped.has(ResultFlag.hasIntent)) return this.#step(StepKind.installIntent, true)
+    if (this.#stepped.has(ResponseFlag.hasIntent)) return this.#step(StepKind.installIntent, true)
     if (this.requests.length > 0) this.#respond()
     if (kind === StepKind.installIntent) return this.#step(StepKind.deleteIntent, true)
     this.end()
@@ -439,7 +440,7 @@ export class LeaderProposal extends Operation {
     assert(this.#phase === 'accepting' && this.#callsLeft === 0, 'A response must wait for a majority')
     this.requests = noRequests
     for (let index = 0; index < requests.length; index++) {
-      const response = this.#response.copy(frames.next() as Result).setReceipt(this.#receipt.receiptIn(span))
+      const response = this.#response.copy(frames.next() as ResponseFrame).setReceipt(this.#receipt.receiptIn(span))
       requests[index]!.onResult(response, requests[index]!.token)
     }
   }
@@ -488,7 +489,7 @@ export class LeaderProposal extends Operation {
     const requests = hasOnlyConfirmed ? this.followers!.splice(0, 1) : this.requests
     const { terms, clock, leaveWindow, ended } = this.#parts
     const hasRecords = this.#phase === 'accepting' || this.#phase === 'windowed'
-    const failsAlone = hasRecords && this.#kind === StepKind.run && !this.#ran.has(ResultFlag.hasIntent)
+    const failsAlone = hasRecords && this.#kind === StepKind.run && !this.#ran.has(ResponseFlag.hasIntent)
     if (error.code === 'NOT_LEADER' || (this.#mayHaveWritten && !failsAlone)) term.hasEnded = true
     else if (failsAlone) for (const name of this.#namesOfRecords()) terms.markUnconfirmed(term, name)
     const outcome = this.#mayHaveWritten && !hasOnlyConfirmed ? 'unknown' : 'none'

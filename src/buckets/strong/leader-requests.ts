@@ -18,7 +18,7 @@ import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { Operation, type OperationPool } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../replication/masks.ts'
@@ -217,11 +217,11 @@ class LeaderRequest extends Operation {
     else if (this.#retryAtMs <= nowMs || isOvertaken) this.#send(nowMs)
   }
 
-  protected receive(result: Result | SunwiseError, attempt: number): void {
+  protected receive(result: ResponseFrame | SunwiseError, attempt: number): void {
     const { entry } = this
-    if (result instanceof Result || result.outcome === 'none') this.#unknown--
+    if (result instanceof ResponseFrame || result.outcome === 'none') this.#unknown--
     assert(this.#unknown >= 0, 'Only an attempt that was sent can end')
-    if (result instanceof Result) return this.#onResponse(result)
+    if (result instanceof ResponseFrame) return this.#onResponse(result)
     const nowMs = this.#parts.pauses.poll()
     this.#refresh()
     if (attempt !== this.#attempt) return
@@ -241,7 +241,7 @@ class LeaderRequest extends Operation {
     } else this.#fail(result)
   }
 
-  #onResponse(result: Result): void {
+  #onResponse(result: ResponseFrame): void {
     const { u8, i32, bodyStart } = this.entry
     const mayHaveApplied = this.entry.has(EntryFlag.changes) && this.#unknown > 0
     // Only a failure starts with another byte.
@@ -263,7 +263,7 @@ class LeaderRequest extends Operation {
       this.#askedMs = this.#startedMs
       return this.#send(this.#parts.pauses.poll())
     }
-    result.flags = ResultFlag.response | (mayHaveApplied ? ResultFlag.mayHaveApplied : 0)
+    result.flags = ResponseFlag.response | (mayHaveApplied ? ResponseFlag.mayHaveApplied : 0)
     this.#finish(result)
   }
 
@@ -307,7 +307,7 @@ class LeaderRequest extends Operation {
     this.#finish(withOutcome(error, this.entry.has(EntryFlag.changes) && this.#unknown > 0 ? 'unknown' : 'none'))
   }
 
-  #finish(result: Result | SunwiseError): void {
+  #finish(result: ResponseFrame | SunwiseError): void {
     if (this.#isWriter) this.#number.close()
     this.finish(result)
   }

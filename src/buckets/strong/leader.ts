@@ -19,7 +19,7 @@ import { IntMap } from '../../base/int-map.ts'
 import type { Handler, KeyEntry, Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { nobody, Operation, OperationPool } from '../../batch/operation.ts'
-import type { Result } from '../../batch/result.ts'
+import type { ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
@@ -78,7 +78,7 @@ class Request extends Operation implements LedRequest {
     this.keys = undefined
   }
 
-  protected receive(result: Result | SunwiseError): void {
+  protected receive(result: ResponseFrame | SunwiseError): void {
     this.#leader.busy[this.entry.partition]!--
     this.finish(result)
   }

@@ -12,7 +12,7 @@ import { ExponentialBackoff } from '../../base/backoff.ts'
 import { type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
-import { Result } from '../../batch/result.ts'
+import { ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf, firstPosition } from '../../replication/masks.ts'
@@ -156,7 +156,7 @@ export class Leadership {
     const handler = handlerOf((result) => {
       const preferred = this.#preferredOf(node, nowMs)
       this.#transfers.delete(partition)
-      if (result instanceof Result) {
+      if (result instanceof ResponseFrame) {
         // The term is stored, so that this node does not count itself as the leader after a restart.
         promises.promise(partition, result.term, () => {})
         preferred.returnedMs = clock.monotonicMs()
@@ -176,7 +176,7 @@ export class Leadership {
     const { number } = this.#terms.current(partition)!
     // The old leader must not learn of a term that this node could forget.
     promises.promise(partition, number, (error) => {
-      const result = new Result().create(0, 0)
+      const result = new ResponseFrame().create(0, 0)
       result.term = number
       handler.onResult(error ?? result, token)
     })

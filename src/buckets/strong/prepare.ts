@@ -12,7 +12,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag, type Handler, type KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import type { OperationPool } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { firstPosition } from '../../replication/masks.ts'
@@ -44,8 +44,8 @@ class Prepare extends QuorumRead {
     return false
   }
 
-  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
-    if (response instanceof Result && response.has(ResultFlag.full)) this.#hasFullReplica = true
+  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
+    if (response instanceof ResponseFrame && response.has(ResponseFlag.full)) this.#hasFullReplica = true
     return super.interpret(response, position)
   }
 
@@ -57,12 +57,12 @@ class Prepare extends QuorumRead {
       this.hedgeAtMs = this.parts.clock.monotonicMs() + slowMs
       return void this.askAll(silent & ~this.waiting)
     }
-    const result = this.result.create(ResultFlag.same | ResultFlag.unanimous, 8)
+    const result = this.result.create(ResponseFlag.same | ResponseFlag.unanimous, 8)
     result.i32.set(this.digestAt(firstPosition(acks)), result.bodyStart >>> 2)
     this.finish(result)
   }
 
-  #mayBeUnanimous(agreed: Result, silent: number): boolean {
+  #mayBeUnanimous(agreed: ResponseFrame, silent: number): boolean {
     if (!this.#hasFullReplica || (silent & ~(this.waiting | this.askable)) !== 0) return false
     const { record } = this.parts
     record.loadBody(agreed)
@@ -76,8 +76,8 @@ class Prepare extends QuorumRead {
   }
 
   /** `holders` are the replicas that have `latest`. */
-  #respond(holders: number, latest: Result): void {
-    this.finish((holders & this.route.self) === 0 ? latest : this.result.create(ResultFlag.same, 0))
+  #respond(holders: number, latest: ResponseFrame): void {
+    this.finish((holders & this.route.self) === 0 ? latest : this.result.create(ResponseFlag.same, 0))
   }
 }
 

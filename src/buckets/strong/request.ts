@@ -8,7 +8,7 @@ import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Result } from '../../batch/result.ts'
+import { ResponseFrame } from '../../batch/response-frame.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { QuorumList } from '../../replication/coordinator/quorum-list.ts'
 import type { FoundPage } from '../../replication/found.ts'
@@ -117,8 +117,8 @@ class StrongRequest extends ClientEntry<unknown> {
     this.isSingle = this.neverGrows = false
   }
 
-  onResult(result: Result | SunwiseError): void {
-    if (!(result instanceof Result)) return this.deliver(result, undefined)
+  onResult(result: ResponseFrame | SunwiseError): void {
+    if (!(result instanceof ResponseFrame)) return this.deliver(result, undefined)
     const { responses, sharedRouting } = this.parts
     const setsExpiry = this.#expiries !== none
     // Only a failure starts with another byte.

@@ -1,6 +1,6 @@
 /** Decodes the result of an `apply` entry, and turns a failure in it into an error for the client. */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
-import { type Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, type ResponseFrame } from '../../batch/response-frame.ts'
 import type { Condition } from '../../versions/mutation.ts'
 import { etagText } from '../../versions/strong/key-metadata.ts'
 import {
@@ -35,7 +35,7 @@ const single = [new ResultCursor()] as const
  * would mislead, as within a batch. `conditions` are those of the operations.
  */
 export function resultsIn(
-  result: Result,
+  result: ResponseFrame,
   isRepeat: boolean,
   isSingle: boolean,
   conditions?: readonly (Condition | undefined)[],
@@ -64,6 +64,6 @@ export function resultsIn(
     const message = 'The key no longer remembers whether this write was applied; read it to find out'
     return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })
   }
-  const outcome = isRepeat || result.has(ResultFlag.mayHaveApplied) ? 'unknown' : 'none'
+  const outcome = isRepeat || result.has(ResponseFlag.mayHaveApplied) ? 'unknown' : 'none'
   return new SunwiseError(code, refusalTexts[code] ?? messageOf(code), { outcome })
 }

@@ -5,7 +5,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, EntryFlag, type KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { quorumLevel } from '../../replication/quorum.ts'
 import { isSoleHolder } from '../../replication/replica/shared-routing.ts'
 import type { RouterParts } from '../../replication/router/client-entry.ts'
@@ -44,8 +44,8 @@ export class StrongGet extends KeyRead {
     super.begin()
   }
 
-  override onResult(result: Result | SunwiseError): void {
-    if (!(result instanceof Result && result.has(ResultFlag.response))) return super.onResult(result)
+  override onResult(result: ResponseFrame | SunwiseError): void {
+    if (!(result instanceof ResponseFrame && result.has(ResponseFlag.response))) return super.onResult(result)
     const { responses } = this.parts
     const results = resultsIn(result, false, true)
     if (results instanceof SunwiseError) return this.deliver(results, undefined)
@@ -55,7 +55,7 @@ export class StrongGet extends KeyRead {
     this.deliver(undefined, strongReadResponse(responses, results[0]!, confirmation, this.options))
   }
 
-  protected override onRecord(result: Result): void {
+  protected override onRecord(result: ResponseFrame): void {
     const { service, clock } = this.parts
     // With a receipt, the coordinator has checked the record.
     const isChecked = !this.entry.has(EntryFlag.inTerm) || result.receiptBytes > 0

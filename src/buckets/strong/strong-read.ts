@@ -8,7 +8,7 @@
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, type Service } from '../../batch/entry.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { QuorumRead } from '../../replication/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../replication/coordinator-parts.ts'
 import { bitOf } from '../../replication/masks.ts'
@@ -67,11 +67,11 @@ export class StrongRead extends QuorumRead {
     this.#promisedMax = this.parts.promises.of(this.entry.partition)
   }
 
-  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
-    if (response instanceof Result) {
+  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
+    if (response instanceof ResponseFrame) {
       // A replica that is asked again may return another record, for which its first proof does not hold.
       this.#chosen &= ~bitOf(position)
-      if (response.has(ResultFlag.chosen)) this.#chosen |= bitOf(position)
+      if (response.has(ResponseFlag.chosen)) this.#chosen |= bitOf(position)
       this.#promisedMax = Math.max(this.#promisedMax, response.term)
     }
     return super.interpret(response, position)

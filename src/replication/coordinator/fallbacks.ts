@@ -8,7 +8,7 @@
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { KeyEntry } from '../../batch/entry.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { hintEntryOf } from '../replica/replica.ts'
 import { type Routing, stalledLast } from '../replica/routing.ts'
 import type { ReceiptNode } from '../requests.ts'
@@ -60,11 +60,11 @@ export class Fallbacks {
   }
 
   /** Records a response. If the fallback has failed and `triesNext` is set, asks the next one. */
-  receive(response: Result | SunwiseError, index: number, triesNext: boolean): void {
+  receive(response: ResponseFrame | SunwiseError, index: number, triesNext: boolean): void {
     const { fallback, replica } = this.#calls[index]!
     this.waiting--
-    if (response instanceof Result) {
-      this.holders.push({ node: fallback, isFallback: true, isDurable: response.has(ResultFlag.durable) })
+    if (response instanceof ResponseFrame) {
+      this.holders.push({ node: fallback, isFallback: true, isDurable: response.has(ResponseFlag.durable) })
       this.covered.push(replica)
     } else if (triesNext) this.#askFor(replica)
   }

@@ -20,7 +20,7 @@
 import { assert } from '../../base/assert.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Operation } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
 import {
@@ -264,7 +264,7 @@ export abstract class QuorumCall extends Operation {
 
   // The responses.
 
-  protected receive(response: Result | SunwiseError, position: number): void {
+  protected receive(response: ResponseFrame | SunwiseError, position: number): void {
     const { attempt } = this
     assert(
       this.#phase === 'calling' && hasPosition(this.waiting, position),
@@ -275,7 +275,7 @@ export abstract class QuorumCall extends Operation {
     if (this.attempt !== attempt) return
     if (failure !== undefined) this.#recordFailure(failure, position)
     else {
-      this.recordAck(position, response instanceof Result ? response.flags : 0)
+      this.recordAck(position, response instanceof ResponseFrame ? response.flags : 0)
       if (hasPosition(this.route.near & ~this.route.self, position))
         this.#times?.sample(this.#askedMs[position]!, this.parts.clock)
     }
@@ -283,8 +283,8 @@ export abstract class QuorumCall extends Operation {
   }
 
   /** Reads a response. Returns undefined if it is an ack. */
-  protected interpret(response: Result | SunwiseError, _position: number): SunwiseError | undefined {
-    return response instanceof Result ? undefined : response
+  protected interpret(response: ResponseFrame | SunwiseError, _position: number): SunwiseError | undefined {
+    return response instanceof ResponseFrame ? undefined : response
   }
 
   /** Counts a replica, also one that was not asked. `flags` are those of a result. */
@@ -293,8 +293,8 @@ export abstract class QuorumCall extends Operation {
     assert(((this.waiting | this.refused) & bit) === 0, 'A replica must not both acknowledge and wait or refuse')
     this.asked |= bit
     this.acks |= bit
-    this.durable = flags & ResultFlag.durable ? this.durable | bit : this.durable & ~bit
-    this.health.resyncing = flags & ResultFlag.resyncing ? this.health.resyncing | bit : this.health.resyncing & ~bit
+    this.durable = flags & ResponseFlag.durable ? this.durable | bit : this.durable & ~bit
+    this.health.resyncing = flags & ResponseFlag.resyncing ? this.health.resyncing | bit : this.health.resyncing & ~bit
   }
 
   /** Whether a replica that refused will probably accept the same entry in a moment. */

@@ -13,7 +13,7 @@ import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, EntryFlag } from '../../batch/entry.ts'
 import { decodedSet } from '../../batch/key-record.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { encodeSet } from '../../storage/portable-record.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import { DigestSum, emptyVersionSet, isSameDigest, join, readDigest } from '../../versions/version-set.ts'
@@ -41,7 +41,7 @@ export abstract class QuorumRead extends QuorumCall {
   protected readonly usesDigests: boolean = true
   /** Whether this node's response is the record that the router holds. */
   protected isPreRead = false
-  protected readonly result = new Result()
+  protected readonly result = new ResponseFrame()
   #calledMs = 0
   /** The replicas that were sent a digest. */
   #compared = 0
@@ -50,7 +50,7 @@ export abstract class QuorumRead extends QuorumCall {
   #isFirstCall = false
   /** The replicas whose records are in `#records`. Of each other ack, only the digest is known. */
   #held = 0
-  readonly #records: Result[] = []
+  readonly #records: ResponseFrame[] = []
   readonly #digests = new Int32Array(2 * positionsMax)
 
   constructor(parts: CoordinatorParts) {
@@ -99,7 +99,7 @@ export abstract class QuorumRead extends QuorumCall {
       const position = firstPosition(route.self)
       this.#digests[2 * position] = entry.i32[word]!
       this.#digests[2 * position + 1] = entry.i32[word + 1]!
-      this.recordAck(position, entry.has(EntryFlag.durable) ? ResultFlag.durable : 0)
+      this.recordAck(position, entry.has(EntryFlag.durable) ? ResponseFlag.durable : 0)
       this.onPreRead()
     }
     this.#isFirstCall = true
@@ -132,9 +132,9 @@ export abstract class QuorumRead extends QuorumCall {
     return isTransientForRead(failure) || super.mayRetry(failure)
   }
 
-  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
-    if (!(response instanceof Result)) return response
-    if (hasPosition(this.#compared, position) && response.has(ResultFlag.same)) return undefined
+  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
+    if (!(response instanceof ResponseFrame)) return response
+    if (hasPosition(this.#compared, position) && response.has(ResponseFlag.same)) return undefined
     if (hasPosition(this.#digestsOnly, position)) {
       if (response.bodyBytes !== 8) return new SunwiseError('INTERNAL', 'Cannot read the digest that a replica sent')
       this.#digests[2 * position] = response.i32[response.bodyStart >>> 2]!
@@ -147,7 +147,7 @@ export abstract class QuorumRead extends QuorumCall {
     record.readDigest(sum, this.entry.has(EntryFlag.inTerm))
     this.#digests[2 * position] = sum.low
     this.#digests[2 * position + 1] = sum.high
-    this.#records[position] ??= new Result()
+    this.#records[position] ??= new ResponseFrame()
     // A record is kept even if it exceeds the memory limit, which only refuses new requests.
     const heldBytes = this.#records[position].capacity
     this.hold(this.#records[position].copy(response).capacity - heldBytes)
@@ -186,12 +186,12 @@ export abstract class QuorumRead extends QuorumCall {
   }
 
   /** Returns the record that these replicas agree on, or undefined if the router has already read it. */
-  protected agreedBy(acks: number): Result | undefined {
+  protected agreedBy(acks: number): ResponseFrame | undefined {
     return this.isPreRead ? undefined : this.#records[firstPosition(this.#held & acks)]
   }
 
   /** Returns the record of a replica, which may have responded only that it has the same as another. */
-  protected recordAt(position: number): Result {
+  protected recordAt(position: number): ResponseFrame {
     const holder = hasPosition(this.#held, position) ? position : firstPosition(this.#held & this.#sameAs(position))
     return this.#records[holder]!
   }
@@ -202,9 +202,9 @@ export abstract class QuorumRead extends QuorumCall {
   }
 
   /** Responds to a client. Without a `record`, the one that the router has is right. */
-  protected respondWith(record: Result | undefined, acks: number): void {
+  protected respondWith(record: ResponseFrame | undefined, acks: number): void {
     const receipt = this.route.receiptOf(this.route.readers, acks, this.durable, this.isDegraded(acks))
-    this.finish((record ?? this.result.create(ResultFlag.same, 0)).setReceipt(receipt))
+    this.finish((record ?? this.result.create(ResponseFlag.same, 0)).setReceipt(receipt))
   }
 
   // Records that differ.

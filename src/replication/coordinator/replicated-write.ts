@@ -18,7 +18,7 @@ import { assert } from '../../base/assert.ts'
 import { type Outcome, SunwiseError, withOutcome } from '../../base/errors.ts'
 import { KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Result } from '../../batch/result.ts'
+import { ResponseFrame } from '../../batch/response-frame.ts'
 import { versionSetBytesMax } from '../../config.ts'
 import type { Span } from '../../storage/record-cursor.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
@@ -41,7 +41,7 @@ export type WriteServices = {
   readonly times: ResponseTimes
 }
 
-type Found = (result: Result | SunwiseError) => void
+type Found = (result: ResponseFrame | SunwiseError) => void
 
 /** If this node's own shard is slow, the node is usually just busy, and more requests would not help. */
 const ownHedgeMs = 1000
@@ -62,7 +62,7 @@ export abstract class ReplicatedWrite extends QuorumCall {
   /** The only group while a dot is assigned. One ack meets its level. */
   readonly #assigners = [0]
   /** The result of the replica that has assigned the dot, and that replica. A second pass prefers it. */
-  #assigned: Result | undefined = undefined
+  #assigned: ResponseFrame | undefined = undefined
   #primary: string | undefined = undefined
 
   constructor(services: WriteServices, parts: CoordinatorParts) {
@@ -72,8 +72,8 @@ export abstract class ReplicatedWrite extends QuorumCall {
 
   /** Called when enough replicas can be reached. It may read the key, and must then call `assignDot`. */
   protected abstract run(nowMs: number): void
-  protected abstract onDotAssigned(result: Result, replica: string): void
-  protected abstract onReplicated(result: Result): void
+  protected abstract onDotAssigned(result: ResponseFrame, replica: string): void
+  protected abstract onReplicated(result: ResponseFrame): void
 
   protected begin(): void {
     const nowMs = this.parts.pauses.poll()
@@ -112,13 +112,13 @@ export abstract class ReplicatedWrite extends QuorumCall {
     return false
   }
 
-  protected override receive(response: Result | SunwiseError, position: number): void {
+  protected override receive(response: ResponseFrame | SunwiseError, position: number): void {
     const step = this.#step
     if (step === 'assigning') return super.receive(response, position)
     assert(step !== 'preparing', 'A write must make no call before it may run')
     this.#step = 'preparing'
     if (step === 'reading') this.#afterReading!(response)
-    else if (response instanceof Result) this.onReplicated(response)
+    else if (response instanceof ResponseFrame) this.onReplicated(response)
     else this.fail(response)
   }
 
@@ -204,8 +204,8 @@ export abstract class ReplicatedWrite extends QuorumCall {
     this.assignDot(nowMs)
   }
 
-  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
-    if (response instanceof Result) {
+  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
+    if (response instanceof ResponseFrame) {
       this.#assigned = response
       return undefined
     }

@@ -17,7 +17,7 @@ import { EntryFlag, type Handler, type KeyEntry, type Service } from '../../batc
 import { FrameKind } from '../../batch/frame.ts'
 import { decodedSet } from '../../batch/key-record.ts'
 import type { OperationPool } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { RepairLimits } from '../../config.ts'
 import { emptyRecord, encodeSet } from '../../storage/portable-record.ts'
 import type { Span } from '../../storage/record-cursor.ts'
@@ -62,7 +62,7 @@ class Replication extends QuorumCall {
   #refusals: ReplicaRefusal[] | undefined = undefined
   #fallbacks: Fallbacks | undefined = undefined
   #fallbacksUntilMs = 0
-  readonly #result = new Result()
+  readonly #result = new ResponseFrame()
 
   constructor(parts: CoordinatorParts, scope: RouteScope | undefined) {
     super(parts)
@@ -116,14 +116,14 @@ class Replication extends QuorumCall {
     return firstPosition(mask)
   }
 
-  protected override receive(response: Result | SunwiseError, index: number): void {
+  protected override receive(response: ResponseFrame | SunwiseError, index: number): void {
     if (index < positionsMax) return super.receive(response, index)
     this.#fallbacks!.receive(response, index - positionsMax, !this.hasResponded)
     this.advance()
   }
 
-  protected override interpret(response: Result | SunwiseError, position: number): SunwiseError | undefined {
-    if (!(response instanceof Result)) {
+  protected override interpret(response: ResponseFrame | SunwiseError, position: number): SunwiseError | undefined {
+    if (!(response instanceof ResponseFrame)) {
       const { code } = response
       if (lacksCapacity(code)) this.#refusals = [...(this.#refusals ?? []), { node: this.nodes[position]!, code }]
       return response
@@ -131,7 +131,7 @@ class Replication extends QuorumCall {
     if (this.entry.has(EntryFlag.checked) && (response.bodyBytes > 0 || this.stampUs < 1000 * response.closedMs)) {
       this.#conflict ??= { contexts: [], hadValue: false, closedMs: 0 }
       this.#conflict.closedMs = Math.max(this.#conflict.closedMs, response.closedMs)
-      this.#conflict.hadValue ||= response.has(ResultFlag.hadValue)
+      this.#conflict.hadValue ||= response.has(ResponseFlag.hadValue)
       if (response.bodyBytes > 0) this.#conflict.contexts.push(response.body.slice())
     }
     return undefined
@@ -168,9 +168,9 @@ class Replication extends QuorumCall {
     // A fallback may fail before the call to it returns, and the write has then responded already.
     if (isDegraded && (this.#askFallbacks() === 'waits' || this.hasResponded)) return
     const isRelay = this.#scope === 'relay'
-    const flags = isDegraded && isRelay ? ResultFlag.degraded : 0
+    const flags = isDegraded && isRelay ? ResponseFlag.degraded : 0
     const result = this.#conflict === undefined ? this.#result.create(flags, 0) : this.#resultOf(this.#conflict)
-    if (result instanceof Result && !isRelay) result.setReceipt(this.#receipt(isDegraded))
+    if (result instanceof ResponseFrame && !isRelay) result.setReceipt(this.#receipt(isDegraded))
     this.respond(result)
     // The request has ended, but the operation still takes its place in the budget.
     this.count()
@@ -204,7 +204,7 @@ class Replication extends QuorumCall {
     this.advance()
   }
 
-  #resultOf({ contexts, hadValue, closedMs }: Conflict): Result | SunwiseError {
+  #resultOf({ contexts, hadValue, closedMs }: Conflict): ResponseFrame | SunwiseError {
     const { actors } = this.parts
     let seen: VersionSet = emptyVersionSet
     for (const bytes of [this.entry.body, ...contexts]) {
@@ -217,7 +217,7 @@ class Replication extends QuorumCall {
       }
     }
     const flags =
-      ResultFlag.conflict | (contexts.length === 0 ? ResultFlag.same : 0) | (hadValue ? ResultFlag.hadValue : 0)
+      ResponseFlag.conflict | (contexts.length === 0 ? ResponseFlag.same : 0) | (hadValue ? ResponseFlag.hadValue : 0)
     this.#result.createWith(flags, encodeSet(seen, actors)).closedMs = closedMs
     return this.#result
   }

@@ -4,7 +4,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { EntryFlag, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits, StorageLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -52,7 +52,7 @@ export class LocalHints {
     timeoutMs: number,
     done: Callback<{ readonly isDurable: boolean }>,
   ): void {
-    const decode = (result: Result) => ({ isDurable: result.has(ResultFlag.durable) })
+    const decode = (result: ResponseFrame) => ({ isDurable: result.has(ResponseFlag.durable) })
     this.#submit(FrameKind.keepHint, hint, set ?? noBytes, durability, timeoutMs, decode, done)
   }
 
@@ -88,7 +88,7 @@ export class LocalHints {
     value: Uint8Array,
     durability: Durability,
     timeoutMs: number,
-    decode: (result: Result) => Response,
+    decode: (result: ResponseFrame) => Response,
     done: Callback<Response>,
   ): void {
     const entry = new KeyEntry().create(kind, hintBucketId, encodeHintKey(hint), value.length)
@@ -103,19 +103,19 @@ export class LocalHints {
   #send<Response>(
     entry: KeyEntry,
     timeoutMs: number,
-    decode: (result: Result) => Response,
+    decode: (result: ResponseFrame) => Response,
     done: Callback<Response>,
   ): void {
     entry.deadline = Math.ceil(this.#clock.monotonicMs() + timeoutMs)
     const handler = handlerOf((result) =>
-      result instanceof Result ? done(undefined, decode(result)) : done(result, undefined),
+      result instanceof ResponseFrame ? done(undefined, decode(result)) : done(result, undefined),
     )
     this.#shards.submit(entry, handler, 0)
     entry.release()
   }
 }
 
-function hintIn({ u8, i32, bodyStart }: Result): StoredHint | undefined {
+function hintIn({ u8, i32, bodyStart }: ResponseFrame): StoredHint | undefined {
   const version = decodeRecord(u8, i32, bodyStart).versions[0]
   if (version === undefined || version.tombstone) return undefined
   return { set: version.value.length === 0 ? undefined : version.value }

@@ -8,7 +8,7 @@ import type { Handler } from '../../batch/entry.ts'
 import { EntryFlag, type KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf, nobody, Operation, OperationPool } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { Clock, Crc32 } from '../../env.ts'
 import { decodeList, isWithinLimits, pageBytes, writePage } from '../../shard/list-codec.ts'
@@ -49,7 +49,7 @@ export type EntryServerOptions = {
   readonly isRetiredBucket: (id: number) => boolean
 }
 
-const ignored = new Result().create(ResultFlag.durable, 0)
+const ignored = new ResponseFrame().create(ResponseFlag.durable, 0)
 
 /** A `replicate` entry of a peer. Its bytes stay in the batch, so they are valid only in `begin`. */
 class PeerMerge extends Operation {
@@ -78,7 +78,7 @@ class PeerMerge extends Operation {
     else this.call(entry.has(EntryFlag.relay) ? relays : replicas.own, entry)
   }
 
-  #whyNotMerged(): Result | SunwiseError | undefined {
+  #whyNotMerged(): ResponseFrame | SunwiseError | undefined {
     const { entry } = this
     const { replicas, routes, repairFirst } = this.#options
     const partition = this.#partition
@@ -106,8 +106,8 @@ class PeerMerge extends Operation {
     )
   }
 
-  protected receive(result: Result | SunwiseError): void {
-    if (!(result instanceof Result)) {
+  protected receive(result: ResponseFrame | SunwiseError): void {
+    if (!(result instanceof ResponseFrame)) {
       if (result.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.record(this.#partition)
       return this.#send(result)
     }
@@ -116,7 +116,7 @@ class PeerMerge extends Operation {
     this.#send((this.#term > 0 ? this.#whyNotAccepted() : undefined) ?? result)
   }
 
-  #send(result: Result | SunwiseError): void {
+  #send(result: ResponseFrame | SunwiseError): void {
     this.end()
     this.#options.batches.respond(this.peer, this.#id, result)
   }
@@ -162,8 +162,8 @@ export class EntryServer {
     const { replicas, server } = this.#options
     const { id, partition } = entry
     const handler = handlerOf((found) => {
-      if (!(found instanceof Result)) return responder.onResult(found, id)
-      const result = new Result().copy(found)
+      if (!(found instanceof ResponseFrame)) return responder.onResult(found, id)
+      const result = new ResponseFrame().copy(found)
       server.bootIdOf(partition, timeoutMs, (error, bootId = 0) => {
         result.bootId = bootId
         responder.onResult(error ?? result, id)
@@ -193,8 +193,8 @@ export class EntryServer {
         if (page === undefined) return responder.onResult(error!, id)
         const { entries, isDurable } = page
         const isCongested = isChunk && congestion.recordChunk(clock.monotonicMs())
-        const flags = (isDurable ? ResultFlag.durable : 0) | (isCongested ? ResultFlag.congested : 0)
-        const result = new Result().create(flags, pageBytes([entries], page.end))
+        const flags = (isDurable ? ResponseFlag.durable : 0) | (isCongested ? ResponseFlag.congested : 0)
+        const result = new ResponseFrame().create(flags, pageBytes([entries], page.end))
         writePage(result, [entries], { ...page, checksum: isChunk ? crc32(entries, 0, entries.length) : 0 })
         responder.onResult(result, id)
         result.release()

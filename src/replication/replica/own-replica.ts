@@ -3,7 +3,7 @@ import { keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { EntryFlag, type Handler, KeyEntry } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { DurabilityNumber } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
@@ -85,7 +85,7 @@ export class OwnReplica extends Replica {
       body.slice(0, end),
       level,
       (error, isDurable) =>
-        handler.onResult(error ?? new Result().create(isDurable ? ResultFlag.durable : 0, 0), token),
+        handler.onResult(error ?? new ResponseFrame().create(isDurable ? ResponseFlag.durable : 0, 0), token),
     )
   }
 

@@ -8,7 +8,7 @@ import { batchHeaderBytes, FrameReader, FrameWriter, type ReceivedBatch } from '
 import { Calls } from '../../batch/calls.ts'
 import { EntryFlag, type Handler, KeyEntry, peerFlags } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
-import { Result } from '../../batch/result.ts'
+import { ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { partitionsOfList } from '../../shard/list-codec.ts'
@@ -66,8 +66,8 @@ export class PeerBatches {
   readonly #peers: Peer[] = []
   #isFlushDue = false
   readonly #entry = new KeyEntry()
-  readonly #result = new Result()
-  readonly #failure = new Result()
+  readonly #result = new ResponseFrame()
+  readonly #failure = new ResponseFrame()
 
   constructor(options: PeerBatchesOptions) {
     this.#options = options
@@ -124,9 +124,9 @@ export class PeerBatches {
   }
 
   /** Sends the result of a node's entry `id`. */
-  respond(node: string, id: number, response: Result | SunwiseError): void {
+  respond(node: string, id: number, response: ResponseFrame | SunwiseError): void {
     const peer = this.#peerOf(node)
-    const result = response instanceof Result ? response : this.#failureOf(response)
+    const result = response instanceof ResponseFrame ? response : this.#failureOf(response)
     const { u8, i32, start } = this.#append(peer, result.bytes)
     const copy = this.#result.moveTo(u8, i32, start)
     result.copyTo(copy)
@@ -135,7 +135,7 @@ export class PeerBatches {
   }
 
   /** Leaves out the message and most details, because they may name the files of this node. */
-  #failureOf({ code, outcome, extra }: SunwiseError): Result {
+  #failureOf({ code, outcome, extra }: SunwiseError): ResponseFrame {
     const isForPeers = extra !== undefined && ('term' in extra || 'needed' in extra)
     return this.#failure.createFailure({ code, outcome, extra: isForPeers ? extra : undefined })
   }
@@ -201,7 +201,7 @@ export class PeerBatches {
   }
 
   /** Handles a result that a node has sent. */
-  receive(node: string, result: Result): void {
+  receive(node: string, result: ResponseFrame): void {
     const peer = this.#peerOf(node)
     const { id } = result
     if (this.#calls.targetOf(id) !== peer.index) return
@@ -211,7 +211,7 @@ export class PeerBatches {
       this.#options.congestion.recordLatency(nowMs - peer.timed.splice(at, 1)[0]!.sentMs, nowMs)
     }
     const response = result.orError()
-    if (response instanceof Result) return this.#calls.end(id, response)
+    if (response instanceof ResponseFrame) return this.#calls.end(id, response)
     const { term, partition } = response.extra ?? {}
     const isTerm = Number.isInteger(term) && isU53(term as number) && Number.isInteger(partition)
     if (isTerm && (partition as number) >>> 0 < Limits.partitions)

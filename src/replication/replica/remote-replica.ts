@@ -4,7 +4,7 @@
  * Every error is a `CallError` (peer-calls.ts).
  */
 import type { Handler, KeyEntry } from '../../batch/entry.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ReplicaListRequest } from '../../shard/list-codec.ts'
@@ -45,12 +45,12 @@ export class RemoteReplica extends Replica {
 
   page(request: ReplicaListRequest, call: ReplicaCall, done: Callback<StoredPage>): void {
     this.call(encodeList(request), call, (result) => {
-      if (!(result instanceof Result)) return done(result, undefined)
+      if (!(result instanceof ResponseFrame)) return done(result, undefined)
       const page = decodePage(result)
       if ((page.end?.length ?? 0) > Limits.keyBytesMax)
         return done(refusedBy(this.#node, { code: 'INTERNAL', outcome: 'none' }), undefined)
-      const isDurable = result.has(ResultFlag.durable)
-      done(undefined, { ...page, isDurable, isCongested: result.has(ResultFlag.congested) })
+      const isDurable = result.has(ResponseFlag.durable)
+      done(undefined, { ...page, isDurable, isCongested: result.has(ResponseFlag.congested) })
     })
   }
 

@@ -13,7 +13,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, EntryFlag, type Handler, KeyEntry, type Service } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { handlerOf } from '../../batch/operation.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { type Durability, DurabilityNumber } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ReplicaListRequest } from '../../shard/list-codec.ts'
@@ -55,10 +55,10 @@ export abstract class Replica implements Service {
     const entry = new KeyEntry().create(FrameKind.read, bucketId, key, digestBytes)
     entry.u8.fill(0, entry.bodyStart, entry.bytes)
     this.call(entry, call, (result) => {
-      if (!(result instanceof Result)) return done(result, undefined)
+      if (!(result instanceof ResponseFrame)) return done(result, undefined)
       done(undefined, {
         set: pooledCopyOf(result.body),
-        isDurable: result.has(ResultFlag.durable),
+        isDurable: result.has(ResponseFlag.durable),
         bootId: result.bootId,
       })
     })
@@ -80,17 +80,17 @@ export abstract class Replica implements Service {
     entry.u8.set(set, entry.bodyStart)
     entry.u8.set(dotSet, entry.bodyStart + set.length)
     this.call(entry, call, (result) =>
-      result instanceof Result
-        ? done(undefined, { isDegraded: result.has(ResultFlag.degraded) })
+      result instanceof ResponseFrame
+        ? done(undefined, { isDegraded: result.has(ResponseFlag.degraded) })
         : done(result, undefined),
     )
   }
 
   /** Submits an entry, and releases it. */
-  protected call(entry: KeyEntry, call: ReplicaCall, done: (result: Result | SunwiseError) => void): void {
+  protected call(entry: KeyEntry, call: ReplicaCall, done: (result: ResponseFrame | SunwiseError) => void): void {
     const throttle = this.isRemote ? call.throttle : undefined
     const handler = handlerOf((result) => {
-      if (result instanceof Result) throttle?.charge(result.bytes)
+      if (result instanceof ResponseFrame) throttle?.charge(result.bytes)
       done(result)
     })
     const send = (): void => {
@@ -149,7 +149,7 @@ export type ReplicaReadResponse = {
   /** A portable record (storage/portable-record.ts). */
   readonly set: Uint8Array
   readonly isDurable: boolean
-  /** See `Result`. */
+  /** See `ResponseFrame`. */
   readonly bootId: number
 }
 
@@ -160,7 +160,7 @@ export type MergeRequest = ReplicaKey & {
   readonly isRelayed?: boolean
 }
 
-/** See `Result`. */
+/** See `ResponseFrame`. */
 export type MergeResponse = { readonly isDegraded: boolean }
 
 /** Keeps hints for an unreachable replica or site (routing.ts), and delivers them when it responds again. */

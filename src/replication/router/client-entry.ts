@@ -3,7 +3,7 @@ import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import type { Handler } from '../../batch/entry.ts'
 import { EntryFlag, KeyEntry, type Service } from '../../batch/entry.ts'
-import type { Result } from '../../batch/result.ts'
+import type { ResponseFrame } from '../../batch/response-frame.ts'
 import { type Durability, DurabilityNumber, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import type { Mutation } from '../../versions/mutation.ts'
@@ -81,7 +81,7 @@ export abstract class ClientEntry<Response> implements Handler {
     this.parts = parts
   }
 
-  abstract onResult(result: Result | SunwiseError): void
+  abstract onResult(result: ResponseFrame | SunwiseError): void
 
   /** Fills the rest of the entry's header, and starts the request. */
   protected run(

@@ -8,7 +8,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { digestBytes, EntryFlag } from '../../batch/entry.ts'
 import { FrameKind } from '../../batch/frame.ts'
 import { KeyRecord } from '../../batch/key-record.ts'
-import { Result, ResultFlag } from '../../batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../batch/response-frame.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { DigestSum } from '../../versions/version-set.ts'
 import { checkLevel, levelCodeOf } from '../quorum.ts'
@@ -34,7 +34,7 @@ export class KeyRead extends ClientEntry<ReadResponse> {
   /** Whether this thread reads the only replica that is needed. */
   protected isLocal = false
   /** This node's record, if the entry has its digest. */
-  readonly #own = new Result()
+  readonly #own = new ResponseFrame()
 
   constructor(parts: RouterParts, reads: KeyReads) {
     super(parts)
@@ -81,9 +81,9 @@ export class KeyRead extends ClientEntry<ReadResponse> {
     this.#own.release()
   }
 
-  onResult(result: Result | SunwiseError): void {
+  onResult(result: ResponseFrame | SunwiseError): void {
     const { sharedRouting, member } = this.parts
-    const isResult = result instanceof Result
+    const isResult = result instanceof ResponseFrame
     if (
       this.isLocal &&
       member !== undefined &&
@@ -92,13 +92,13 @@ export class KeyRead extends ClientEntry<ReadResponse> {
       this.isLocal = false
       return this.parts.service.submit(this.entry, this, 0)
     }
-    const failure = isResult ? this.reads.record.loadBody(result.has(ResultFlag.same) ? this.#own : result) : result
-    if (failure === undefined) this.onRecord(result as Result)
+    const failure = isResult ? this.reads.record.loadBody(result.has(ResponseFlag.same) ? this.#own : result) : result
+    if (failure === undefined) this.onRecord(result as ResponseFrame)
     else this.deliver(failure, undefined)
   }
 
   /** Called when the shared record has what `result` has found. */
-  protected onRecord(result: Result): void {
+  protected onRecord(result: ResponseFrame): void {
     const { responses, onDegraded } = this.parts
     const { record, format } = this.reads
     const { u8, keyStart, keyBytes, partition } = this.entry

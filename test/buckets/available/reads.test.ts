@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { EntryFlag } from '../../../src/batch/entry.ts'
-import { type Result, ResultFlag } from '../../../src/batch/result.ts'
+import { ResponseFlag, type ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { retryDelayMs } from '../../../src/replication/quorum.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
@@ -10,15 +10,15 @@ import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { ack, CoordinatorFixture, digestResultOf, failure, nodesIn, resultOf } from '../coordinator-fixture.ts'
 
 /** Returns the result of a replica that has the write with this counter. */
-function recordOf(counter: number, valueBytes = 1): Result {
+function recordOf(counter: number, valueBytes = 1): ResponseFrame {
   const actors = new ActorRegistry()
   const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: new Uint8Array(valueBytes) }
   const version = { actor: actors.indexOf(1, 1), counter, stamp: undefined, isBlind: false, ...value }
-  return resultOf(ResultFlag.durable, encodeSet(add(emptyVersionSet, version), actors))
+  return resultOf(ResponseFlag.durable, encodeSet(add(emptyVersionSet, version), actors))
 }
 
 const [older, newer] = [recordOf(1), recordOf(2)]
-const same = resultOf(ResultFlag.durable | ResultFlag.same)
+const same = resultOf(ResponseFlag.durable | ResponseFlag.same)
 
 /** Starts a read that has found the newer record on a, and the older one on b. */
 function divergedRead(): CoordinatorFixture {
@@ -29,7 +29,7 @@ function divergedRead(): CoordinatorFixture {
 }
 
 /** Responds without the help of the fixture. Returns which of the two flags about digests the entry had. */
-function respondTo({ reads }: CoordinatorFixture, node: string, result: Result): number {
+function respondTo({ reads }: CoordinatorFixture, node: string, result: ResponseFrame): number {
   const { entry, handler, token } = reads.take(node)
   handler.onResult(result, token)
   return entry.flags & (EntryFlag.hasDigest | EntryFlag.digestOnly)
@@ -220,12 +220,12 @@ test('Reads: a failed read has the outcome none, whatever a replica reports', ()
 })
 
 /** Returns the result of a replica that has one write, which is `ageMs` old. */
-function blindOf({ clock }: CoordinatorFixture, ageMs: number, isBlind = true): Result {
+function blindOf({ clock }: CoordinatorFixture, ageMs: number, isBlind = true): ResponseFrame {
   const actors = new ActorRegistry()
   const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: Uint8Array.of(ageMs) }
   const stamp = { timeUs: 1000 * Math.floor(clock.epochMs() - ageMs), id: ageMs }
   const version = { actor: actors.indexOf(ageMs, 1), counter: 1, stamp, isBlind, ...value }
-  return resultOf(ResultFlag.durable, encodeSet(add(emptyVersionSet, version), actors))
+  return resultOf(ResponseFlag.durable, encodeSet(add(emptyVersionSet, version), actors))
 }
 
 /** Starts a read, to which a, b and c respond in turn with writes of these ages. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodedSet } from '../../../src/batch/key-record.ts'
-import { ResultFlag } from '../../../src/batch/result.ts'
+import { ResponseFlag } from '../../../src/batch/response-frame.ts'
 import { retryDelayMs } from '../../../src/replication/quorum.ts'
 import { emptyRecord } from '../../../src/storage/portable-record.ts'
 import type { VersionSet } from '../../../src/versions/version-set.ts'
@@ -86,7 +86,7 @@ test('Writes stamps a write again above the closed time of its replica', () => {
   fixture.assignDot('a', closedMs)
   assert.deepEqual(fixture.merges.nodes, [])
   assert.ok(fixture.assignDot('a', closedMs) > 1000 * closedMs)
-  fixture.merges.respond('b', Object.assign(resultOf(ResultFlag.durable), { closedMs }))
+  fixture.merges.respond('b', Object.assign(resultOf(ResponseFlag.durable), { closedMs }))
   assert.deepEqual(fixture.results, ['ab'])
 })
 

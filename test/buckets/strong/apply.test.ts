@@ -7,7 +7,7 @@ import { SipHash } from '../../../src/base/siphash.ts'
 import { FrameReader } from '../../../src/batch/batch.ts'
 import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
-import { ResultFlag } from '../../../src/batch/result.ts'
+import { ResponseFlag } from '../../../src/batch/response-frame.ts'
 import { StepKind } from '../../../src/buckets/strong/apply.ts'
 import { recordKeyOf } from '../../../src/buckets/strong/idempotency.ts'
 import { partitionOfKey, partitionOfSlot, shardOfPartition } from '../../../src/cluster/slots.ts'
@@ -335,7 +335,7 @@ class Replica extends Run {
         : entryOf(FrameKind.step, intentKeyOf(partition), Buffer.concat(parts.map(bytesOfFrame)), fields),
     )
     const stepped: Stepped = {
-      code: response?.has(ResultFlag.needsPrepare) ? 'needsPrepare' : error?.code,
+      code: response?.has(ResponseFlag.needsPrepare) ? 'needsPrepare' : error?.code,
       responses: [],
       written: [],
     }
@@ -361,7 +361,7 @@ class Replica extends Run {
   merge(records: readonly KeyedSet[]): string[] {
     return records.map(({ key, set }) => {
       const { error, response } = this.fixture.run(mergeEntry(key, set, { bucketId: strongBucket.id }))
-      return error?.code ?? (response!.has(ResultFlag.durable) ? 'synced' : 'not synced')
+      return error?.code ?? (response!.has(ResponseFlag.durable) ? 'synced' : 'not synced')
     })
   }
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BucketId } from '../../../src/base/ids.ts'
-import { Result } from '../../../src/batch/result.ts'
+import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { ChosenRecords } from '../../../src/buckets/strong/chosen-records.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
@@ -23,7 +23,7 @@ class Fixture {
       submit: ({ bucketId }, handler, token) => {
         this.intentReads++
         const record = encodeSet(this.#intents.get(bucketId) ?? emptyVersionSet, this.#actors)
-        handler.onResult(new Result().createWith(0, record), token)
+        handler.onResult(new ResponseFrame().createWith(0, record), token)
       },
     },
   })

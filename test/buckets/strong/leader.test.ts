@@ -9,7 +9,7 @@ import { FrameWriter } from '../../../src/batch/batch.ts'
 import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
-import { Result } from '../../../src/batch/result.ts'
+import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { StepKind } from '../../../src/buckets/strong/apply.ts'
 import { Leader } from '../../../src/buckets/strong/leader.ts'
 import { Routes } from '../../../src/replication/replica/routes.ts'
@@ -23,14 +23,14 @@ import { bucketOf } from '../../support/bucket.ts'
 import { bytesOf } from '../../support/bytes.ts'
 
 const record = new Uint8Array(1024 * 1024)
-const ack = new Result().create(0, 0)
+const ack = new ResponseFrame().create(0, 0)
 
 /** Returns the result of a step. A request gets a response, and writes `record`. */
-function stepped({ stepKind, bucketId, key }: KeyEntry): Result {
+function stepped({ stepKind, bucketId, key }: KeyEntry): ResponseFrame {
   const frames = new FrameWriter()
   const written = new KeyEntry().create(FrameKind.replicate, bucketId, key, record.length)
   for (const frame of stepKind === StepKind.run ? [ack, written] : []) frame.copyTo(frames.append(frame.bytes))
-  return new Result().createWith(0, frames.written)
+  return new ResponseFrame().createWith(0, frames.written)
 }
 
 /** `sent` has the calls that acknowledge the records in flight. */
@@ -81,7 +81,7 @@ function leaderFixture() {
   )
   let responses = 0
   const handler = handlerOf((result) => {
-    assert.ifError(result instanceof Result ? undefined : result)
+    assert.ifError(result instanceof ResponseFrame ? undefined : result)
     responses++
   })
   const write = (bucket: ResolvedBucket, name: string, value: Uint8Array, ...others: string[]): void => {

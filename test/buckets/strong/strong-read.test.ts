@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { digestBytes, EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
-import type { Result } from '../../../src/batch/result.ts'
-import { ResultFlag } from '../../../src/batch/result.ts'
+import type { ResponseFrame } from '../../../src/batch/response-frame.ts'
+import { ResponseFlag } from '../../../src/batch/response-frame.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
 import { encodeSet } from '../../../src/storage/portable-record.ts'
 import { putTwoWords } from '../../../src/storage/record.ts'
@@ -13,7 +13,7 @@ import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { CoordinatorFixture, failure, resultOf } from '../coordinator-fixture.ts'
 
 const [early, late, ofNextStage] = [nextTerm(firstTerm(1), 0), nextTerm(firstTerm(1) + 16, 1), firstTerm(2)]
-const strongOf = (counter: number, term: number, flags = 0): Result => {
+const strongOf = (counter: number, term: number, flags = 0): ResponseFrame => {
   const actors = new ActorRegistry()
   const value = { tombstone: false, expiresAtMs: 0, contentType: 'text/plain', value: new Uint8Array(1) }
   const version = {
@@ -26,7 +26,7 @@ const strongOf = (counter: number, term: number, flags = 0): Result => {
   const metadata = encodeKeyMetadata(emptyKeyMetadata)
   return Object.assign(resultOf(flags, encodeSet({ ...add(emptyVersionSet, version), metadata }, actors)), { term })
 }
-const { chosen } = ResultFlag
+const { chosen } = ResponseFlag
 
 test('Reads: a strong record of an earlier term needs the proof of an agreeing replica, and no later stage', () => {
   const cases = [
@@ -68,7 +68,7 @@ test('Reads: the proof of a replica does not hold for another record that it ret
   entry.i32.set([11, 12, 1], entry.bodyStart >>> 2)
   putTwoWords(entry.i32, (entry.bodyStart + digestBytes) >>> 2, early)
   fixture.coordinator.submit(entry, { onResult: () => results.push('responded') }, 0)
-  reads.respond('b', Object.assign(resultOf(ResultFlag.same | chosen), { term: late }))
+  reads.respond('b', Object.assign(resultOf(ResponseFlag.same | chosen), { term: late }))
   for (const node of ['c', 'a', 'b']) reads.respond(node, strongOf(2, late))
   assert.deepEqual([results, fixture.coordinator.parts.settledReads.leader], [[], 1])
 })

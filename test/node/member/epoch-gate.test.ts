@@ -4,7 +4,7 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
-import { Result } from '../../../src/batch/result.ts'
+import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { catchUpMs } from '../../../src/cluster/topology/epoch-sync.ts'
 import { ThreadLimits } from '../../../src/config.ts'
 import type { Clock } from '../../../src/env.ts'
@@ -25,7 +25,7 @@ function gateOf(state: Learned): EpochGate {
     coordinator: {
       submit: ({ key }: KeyEntry, handler: Handler, token: number) => {
         assert.deepEqual([key[0], handler.isAborted?.(token)], [1, true], 'The copy has the key and the signal')
-        handler.onResult(new Result(), token)
+        handler.onResult(new ResponseFrame(), token)
       },
     },
     router: { list: (_bucket: unknown, _options: unknown, done: () => void) => done() },

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
-import { Result, ResultFlag } from '../../../src/batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { Replications } from '../../../src/replication/coordinator/replications.ts'
 import { allLevel, preferQuorumLevel, quorumLevel, retryDelayMs } from '../../../src/replication/quorum.ts'
 import { ReceiptCache, ReceiptUse } from '../../../src/replication/receipts.ts'
@@ -12,12 +12,12 @@ import { Span } from '../../../src/storage/record-cursor.ts'
 import { ack, CoordinatorFixture, conflict, failure, nodesIn, resultOf } from '../../buckets/coordinator-fixture.ts'
 import { textOf } from '../../support/bytes.ts'
 
-const resyncing = resultOf(ResultFlag.durable | ResultFlag.resyncing)
+const resyncing = resultOf(ResponseFlag.durable | ResponseFlag.resyncing)
 const receipts = new ReceiptCache()
 
-function describe(result: Result): string {
+function describe(result: ResponseFrame): string {
   const receipt = receipts.of(result.receiptIn(new Span())).receiptFor(ReceiptUse.write, 1)
-  return `${nodesIn(receipt)}${receipt.degraded ? ' degraded' : ''}${receipt.durable ? '' : ' unsynced'}${result.has(ResultFlag.conflict) ? ' in conflict' : ''}`
+  return `${nodesIn(receipt)}${receipt.degraded ? ' degraded' : ''}${receipt.durable ? '' : ' unsynced'}${result.has(ResponseFlag.conflict) ? ' in conflict' : ''}`
 }
 
 class Fixture extends CoordinatorFixture {
@@ -33,7 +33,7 @@ class Fixture extends CoordinatorFixture {
       deadline: this.clock.monotonicMs() + 5000,
     })
     const handler = handlerOf((result) =>
-      this.results.push(result instanceof Result ? describe(result) : `${result.code} ${result.outcome}`),
+      this.results.push(result instanceof ResponseFrame ? describe(result) : `${result.code} ${result.outcome}`),
     )
     const record = resultOf(0, emptyRecord).bodyIn(new Span())
     this.#replications.replicate(entry, record, 'a', holderFlags, isChecked ? 1_000_000 : 0, handler, 0)
@@ -204,7 +204,7 @@ test('Replications: each record has its own acks, conflict, durability and resyn
 test('Replications reports a conflict if a replica may have forgotten a later delete', () => {
   for (const closedMs of [1000, 1001]) {
     const { results, merges } = new Fixture().start({ isChecked: true })
-    merges.respond('b', Object.assign(resultOf(ResultFlag.durable), { closedMs }))
+    merges.respond('b', Object.assign(resultOf(ResponseFlag.durable), { closedMs }))
     assert.deepEqual(results, [closedMs === 1000 ? 'ab' : 'ab in conflict'])
   }
 })

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { ByteReader, ByteWriter, noBytes } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
-import { Result, ResultFlag } from '../../../src/batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { ReplicaExchange } from '../../../src/replication/repair/exchange.ts'
 import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import type { Replica } from '../../../src/replication/replica/replica.ts'
@@ -50,8 +50,8 @@ function childrenOf(tree: HashTree, numbers: Uint8Array): Uint8Array {
   return new Uint8Array(tree.children(nodes).slice().buffer)
 }
 
-const absent = new Result().createWith(ResultFlag.durable, emptyRecord)
-const ack = new Result().create(ResultFlag.durable, 0)
+const absent = new ResponseFrame().createWith(ResponseFlag.durable, emptyRecord)
+const ack = new ResponseFrame().create(ResponseFlag.durable, 0)
 const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'submit'> = {
   isResyncing: () => false,
   compare: (verb, _partition, payload, _timeoutMs, done) => {
@@ -191,7 +191,7 @@ test('Exchange: sends a record without versions if its vector replaces a version
   const dot = { actor: actors.indexOf(1, 2), counter: 4 }
   const replaced = { ...emptyVersionSet, vector: [dot] }
   const version = { ...dot, tombstone: false, expiresAtMs: 0, stamp: undefined, isBlind: false }
-  const held = new Result().createWith(ResultFlag.durable, encodeSet(replaced, actors))
+  const held = new ResponseFrame().createWith(ResponseFlag.durable, encodeSet(replaced, actors))
   const fixture = new Fixture()
   fixture.keys = 1
   fixture.theirs = encodeSet({ ...replaced, versions: [{ ...version, contentType: 'a/b', value: noBytes }] }, actors)

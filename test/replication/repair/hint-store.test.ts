@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { KeyEntry } from '../../../src/batch/entry.ts'
-import { Result, ResultFlag } from '../../../src/batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { HintStore } from '../../../src/replication/repair/hint-store.ts'
@@ -182,7 +182,7 @@ class HintFixture {
 
   /** Handles a hint as its target. Does not run what follows. */
   receive({ to, entry }: Sent, code?: 'OVERLOADED' | 'WRONG_EPOCH'): void {
-    const result = new Result().create(ResultFlag.durable, 0)
+    const result = new ResponseFrame().create(ResponseFlag.durable, 0)
     if (code !== undefined) result.createFailure(new SunwiseError(code, 'Refused', { outcome: 'none' }))
     this.batches.receive(to, Object.assign(result, { id: entry.id }))
   }

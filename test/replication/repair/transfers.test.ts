@@ -5,7 +5,7 @@ import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { Calls } from '../../../src/batch/calls.ts'
 import type { Handler, KeyEntry } from '../../../src/batch/entry.ts'
-import type { Result } from '../../../src/batch/result.ts'
+import type { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
 import { Limits, RepairLimits } from '../../../src/config.ts'
@@ -156,7 +156,7 @@ class Fixture {
     if (!this.silent.has(to)) this.#responses.push(() => this.#calls.end(id, this.#responseOf(to, request)))
   }
 
-  #responseOf(to: string, { after, limit }: ReplicaListRequest): Result | SunwiseError {
+  #responseOf(to: string, { after, limit }: ReplicaListRequest): ResponseFrame | SunwiseError {
     if (this.failing.has(to)) return refusedBy(to, { code: 'NOT_READY', outcome: 'none' })
     const first = after === undefined ? 0 : keys.findIndex((key) => key > `${Buffer.from(after)}`)
     const page = first < 0 ? [] : keys.slice(first, first + limit)

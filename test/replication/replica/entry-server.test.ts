@@ -5,7 +5,7 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import { FrameWriter, ReceivedBatch } from '../../../src/batch/batch.ts'
 import { EntryFlag, type KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
-import { Result } from '../../../src/batch/result.ts'
+import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { firstTerm, nextTerm } from '../../../src/buckets/strong/term.ts'
 import { ClusterLimits } from '../../../src/config.ts'
 import { EntryServer } from '../../../src/replication/replica/entry-server.ts'
@@ -82,8 +82,8 @@ class Fixture {
     isRetiredBucket: (id) => id === 9,
   })
 
-  #record(result: Result | SunwiseError): void {
-    this.results.push(result instanceof Result ? result.term || 'ack' : result.code)
+  #record(result: ResponseFrame | SunwiseError): void {
+    this.results.push(result instanceof ResponseFrame ? result.term || 'ack' : result.code)
   }
 
   /** Receives an entry of epoch 1 that was sent `ageMs` ago, with a timeout of a second. */
@@ -110,7 +110,7 @@ class Fixture {
   settle(): typeof this.results {
     this.catalog.drain()
     for (const command of this.commands.splice(0)) {
-      const result = new Result().createWith(0, emptyRecord)
+      const result = new ResponseFrame().createWith(0, emptyRecord)
       result.id = command[1]!
       this.#shards.receive(result.u8, result.i32, 0)
     }

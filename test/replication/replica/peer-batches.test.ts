@@ -6,7 +6,7 @@ import { ReceivedBatch } from '../../../src/batch/batch.ts'
 import { EntryFlag, type KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
-import { Result } from '../../../src/batch/result.ts'
+import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { notLeader } from '../../../src/buckets/strong/promises.ts'
 import { PeerBatches } from '../../../src/replication/replica/peer-batches.ts'
 import type { CallError } from '../../../src/replication/replica/peer-calls.ts'
@@ -15,14 +15,18 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { type EntryFields, entryOf } from '../../support/entries.ts'
 
-const ack = new Result().create(0, 0)
+const ack = new ResponseFrame().create(0, 0)
 
 class Fixture {
   readonly clock = new SimClock()
   epoch = 1
   /** The send queues refuse longer messages. */
   freeBytes = Number.POSITIVE_INFINITY
-  readonly sent: { readonly node: string; readonly batch: ReceivedBatch; readonly frames: (KeyEntry | Result)[] }[] = []
+  readonly sent: {
+    readonly node: string
+    readonly batch: ReceivedBatch
+    readonly frames: (KeyEntry | ResponseFrame)[]
+  }[] = []
   /** 'ack', or the reason and the outcome of a failure. */
   readonly results: string[] = []
   readonly learned: number[][] = []
@@ -49,7 +53,7 @@ class Fixture {
     const deadline = this.clock.monotonicMs() + 100
     const entry = entryOf(kind, bytesOf(`key${this.#keys++}`), new Uint8Array(bodyBytes), { deadline, ...fields })
     const handler = handlerOf((result) =>
-      this.results.push(result instanceof Result ? 'ack' : `${(result as CallError).reason} ${result.outcome}`),
+      this.results.push(result instanceof ResponseFrame ? 'ack' : `${(result as CallError).reason} ${result.outcome}`),
     )
     this.batches.submit(node, entry, handler, 0)
     entry.u8.fill(0xdd)
@@ -91,7 +95,7 @@ test('PeerBatches sends a batch at once when it has reached 256 KiB', () => {
   const fixture = new Fixture()
   for (let count = 0; count < 5; count++) fixture.submit('b', FrameKind.replicate, {}, 64 * 1024)
   assert.deepEqual(fixture.sizes, ['b 4'])
-  fixture.batches.respond('b', 1, new Result().create(0, 192 * 1024))
+  fixture.batches.respond('b', 1, new ResponseFrame().create(0, 192 * 1024))
   assert.deepEqual(fixture.sizes, ['b 4', 'b 2'])
   assert.deepEqual(fixture.endTurn().sizes, ['b 4', 'b 2'])
 })
@@ -147,12 +151,12 @@ test('PeerBatches: a full send queue fails the entries of a batch, and its resul
   const fixture = new Fixture()
   fixture.freeBytes = 1000
   fixture.batches.respond('b', 1, ack)
-  fixture.batches.respond('b', 2, new Result().create(0, 2000))
+  fixture.batches.respond('b', 2, new ResponseFrame().create(0, 2000))
   fixture.submit('b', FrameKind.replicate, {}, 256 * 1024)
   assert.deepEqual(fixture.results, [], 'No handler runs while an entry is submitted')
   fixture.submit('b').endTurn()
   assert.deepEqual([fixture.results, fixture.batches.pendingCount], [['unreachable none'], 1])
-  const results = fixture.sent.flatMap(({ frames }) => frames.filter((frame) => frame instanceof Result))
+  const results = fixture.sent.flatMap(({ frames }) => frames.filter((frame) => frame instanceof ResponseFrame))
   assert.deepEqual(
     results.map((result) => [result.id, (result.orError() as SunwiseError).code]),
     [
@@ -170,7 +174,7 @@ test('PeerBatches tells a peer a later term and a missed quorum, but nothing abo
     new SunwiseError('TABLE_CORRUPT', 'Cannot read /secret', { extra: { path: '/secret' } }),
   ]
   for (const error of errors) fixture.batches.respond('b', 1, error)
-  const received = fixture.endTurn().sent[0]!.frames.map((frame) => (frame as Result).orError() as SunwiseError)
+  const received = fixture.endTurn().sent[0]!.frames.map((frame) => (frame as ResponseFrame).orError() as SunwiseError)
   assert.deepEqual(
     received.map(({ extra }) => extra),
     [errors[0]!.extra, errors[1]!.extra, undefined],
@@ -183,7 +187,7 @@ test('PeerBatches learns the term in a refusal, unless it is invalid', () => {
   const fixture = new Fixture()
   for (const _ of errors) fixture.submit('b')
   for (const [index, error] of errors.entries())
-    fixture.endTurn().respond('b', index, new Result().createFailure(error))
+    fixture.endTurn().respond('b', index, new ResponseFrame().createFailure(error))
   assert.deepEqual([fixture.learned, fixture.results.length], [[[3, 77]], errors.length])
 })
 

@@ -6,7 +6,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { EntryFlag } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
 import { handlerOf } from '../../../src/batch/operation.ts'
-import { Result, ResultFlag } from '../../../src/batch/result.ts'
+import { ResponseFlag, ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { Limits } from '../../../src/config.ts'
 import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { digestResultOf } from '../../buckets/coordinator-fixture.ts'
@@ -24,8 +24,8 @@ for (const keyBytes of [1, 176, 177, Limits.keyBytesMax]) {
     }).open()
     const key = new Uint8Array(keyBytes).fill(7)
     fixture.put(key, new Uint8Array(3000).fill(9), { ttlMs: 1000, contentType: `text/${'x'.repeat(200)}` })
-    const read = (flags: number, digest: Uint8Array = new Uint8Array(8)): Result => {
-      const copy = new Result()
+    const read = (flags: number, digest: Uint8Array = new Uint8Array(8)): ResponseFrame => {
+      const copy = new ResponseFrame()
       const handler = handlerOf((result) => (result instanceof SunwiseError ? assert.fail(result) : copy.copy(result)))
       fixture.replica.submit(entryOf(FrameKind.read, key, digest, { bucketId: bucketOf().id, flags }), handler, 0)
       return copy
@@ -37,7 +37,7 @@ for (const keyBytes of [1, 176, 177, Limits.keyBytesMax]) {
     const { mock } = t.mock.method(MemtableReader.prototype, 'readRecord')
     const digest = read(EntryFlag.digestOnly).body
     assert.deepEqual(digest, digestResultOf(whole).body)
-    assert.ok(read(EntryFlag.hasDigest, digest).has(ResultFlag.same))
+    assert.ok(read(EntryFlag.hasDigest, digest).has(ResponseFlag.same))
     const hasSpaceForValue = mock.calls.map((call) => call.arguments[6].byteLength > 3000)
     assert.deepEqual(hasSpaceForValue, [keyBytes > 176, keyBytes > 176])
   })

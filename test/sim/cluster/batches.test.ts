@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { EntryFlag, KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
-import { type Result, ResultFlag } from '../../../src/batch/result.ts'
+import { ResponseFlag, type ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { nextTerm } from '../../../src/buckets/strong/term.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { ReadOptions, ReadResponse, WriteRequestOptions } from '../../../src/replication/requests.ts'
@@ -18,7 +18,7 @@ const keys = Array.from({ length: 40 }, (_, index) => `key${index}`)
 const keyOf = ({ key }: KeyEntry): string => Buffer.from(key).toString()
 const textOf = ({ values }: ReadResponse): string => values.map(({ value }) => Buffer.from(value).toString()).join()
 
-type Batch = { readonly to: string; readonly bytes: number; readonly frames: readonly (KeyEntry | Result)[] }
+type Batch = { readonly to: string; readonly bytes: number; readonly frames: readonly (KeyEntry | ResponseFrame)[] }
 
 /** A cluster without exchanges, in which every replica has every key with the value `old`. */
 class Fixture {
@@ -89,10 +89,10 @@ class Fixture {
   /** The keys of which a replica returned its record to a read. */
   get returnedKeys(): string[] {
     const results = this.batches.flatMap(({ frames }) =>
-      frames.filter((frame): frame is Result => !(frame instanceof KeyEntry)),
+      frames.filter((frame): frame is ResponseFrame => !(frame instanceof KeyEntry)),
     )
     const isReturned = ({ id }: KeyEntry): boolean =>
-      results.some((each) => each.id === id && !each.has(ResultFlag.same))
+      results.some((each) => each.id === id && !each.has(ResponseFlag.same))
     return [...new Set(this.entriesOf(FrameKind.read).filter(isReturned).map(keyOf))].sort()
   }
 

@@ -329,7 +329,7 @@ test('ClusterSim: a restarted node ignores late responses to its previous proces
   let lostWrites = 0
   tap(sim, ({ from, to, channel, body }) => {
     const [frame] = channel === Channel.data ? framesIn(body) : []
-    if (first!.starts === 1 && from === second!.name && frame?.kind === FrameKind.result) {
+    if (first!.starts === 1 && from === second!.name && frame?.kind === FrameKind.response) {
       lateResponses.set(frame.id, body)
       return false
     }

@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import type { ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
 import { FrameWriter } from '../../../src/batch/batch.ts'
 import { EntryFlag } from '../../../src/batch/entry.ts'
-import type { Result } from '../../../src/batch/result.ts'
+import type { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import type { StoredPage } from '../../../src/replication/replica/local-shards.ts'
@@ -266,14 +266,14 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
   const { sim } = client
   const [first, second] = sim.nodes
   client.put(first!, 'key7', 'key7!', { w: 'all' })
-  const responses: Result[] = []
-  let change = (_page: ShardPage): boolean | ErrorCode | Result => true
+  const responses: ResponseFrame[] = []
+  let change = (_page: ShardPage): boolean | ErrorCode | ResponseFrame => true
   tapData(sim, ({ type, result }) => {
     if (result === undefined || (type !== 'listResult' && result.id !== 5)) return true
     responses.push(result)
     return change(decodePage(result))
   })
-  const request = (epoch: number, limit = 10): Result | SunwiseError => {
+  const request = (epoch: number, limit = 10): ResponseFrame | SunwiseError => {
     const partitions = [partitionOfKey(Buffer.from('key7'))]
     const range = { partitions, bucketId: 1, prefix: new Uint8Array(0), after: undefined }
     const entry = encodeList({ ...range, withValues: true, limit, bytesMax: 1000 })
@@ -287,7 +287,7 @@ test('Lists: an epoch mismatch is retried, and malformed responses of replicas a
   }
   assert.equal((request(0) as SunwiseError).code, 'WRONG_EPOCH')
   assert.equal((request(1, 0) as SunwiseError).code, 'UNPROCESSABLE')
-  const reported = decodePage(request(1) as Result)
+  const reported = decodePage(request(1) as ResponseFrame)
   assert.equal(reported.end, undefined)
   assert.ok(reported.entries.length > 0)
 

@@ -6,7 +6,7 @@ import type { ErrorCode } from '../../../src/base/errors.ts'
 import { batchHeaderBytes } from '../../../src/batch/batch.ts'
 import { KeyEntry } from '../../../src/batch/entry.ts'
 import { FrameKind } from '../../../src/batch/frame.ts'
-import { Result } from '../../../src/batch/result.ts'
+import { ResponseFrame } from '../../../src/batch/response-frame.ts'
 import { decodePartitionMessage, type PartitionMessage } from '../../../src/replication/replica/partition-messages.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import { framesIn } from './batches.ts'
@@ -44,9 +44,9 @@ export type DataItem = {
   readonly from: string
   readonly to: string
   /** The type of a result is `result` if its entry arrived before the tap was there. */
-  readonly type: EntryType | `${EntryType}Result` | PartitionMessage['type']
+  readonly type: EntryType | `${EntryType}ResponseFrame` | PartitionMessage['type']
   readonly entry?: KeyEntry
-  readonly result?: Result
+  readonly result?: ResponseFrame
   readonly message?: PartitionMessage
 }
 
@@ -57,19 +57,21 @@ const entryTypes = new Map(Object.entries(FrameKind).map(([type, kind]) => [kind
  * were dropped. If `observe` returns an error code for a result, that failure arrives in its place,
  * and so does another result.
  */
-export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | ErrorCode | Result): () => void {
+export function tapData(sim: ClusterSim, observe: (item: DataItem) => boolean | ErrorCode | ResponseFrame): () => void {
   const { deliver } = sim.network
   const resultTypes = new Map<string, DataItem['type']>()
-  const pass = (from: string, to: string, frame: KeyEntry | Result): Uint8Array[] => {
+  const pass = (from: string, to: string, frame: KeyEntry | ResponseFrame): Uint8Array[] => {
     if (frame instanceof KeyEntry) {
       const type = entryTypes.get(frame.kind)!
-      resultTypes.set(`${to} ${from} ${frame.id}`, `${type}Result`)
+      resultTypes.set(`${to} ${from} ${frame.id}`, `${type}ResponseFrame`)
       return observe({ from, to, type, entry: frame }) ? [frame.u8] : []
     }
     const fate = observe({ from, to, type: resultTypes.get(`${from} ${to} ${frame.id}`) ?? 'result', result: frame })
     if (typeof fate === 'boolean') return fate ? [frame.u8] : []
     const other =
-      fate instanceof Result ? fate : new Result().createFailure({ code: fate, outcome: 'none', extra: undefined })
+      fate instanceof ResponseFrame
+        ? fate
+        : new ResponseFrame().createFailure({ code: fate, outcome: 'none', extra: undefined })
     other.id = frame.id
     return [other.u8.subarray(0, other.bytes)]
   }

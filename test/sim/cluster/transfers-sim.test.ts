@@ -43,7 +43,7 @@ class Fixture {
     this.client = new SimClient(sim).start()
     for (const key of keys) this.client.put(sim.nodes[0]!, key, paddedOf(key).slice(0, valueBytes), { w: 'all' })
     tapData(sim, ({ from, type, result }) => {
-      const page = type === 'listResult' && result!.kind === FrameKind.result ? decodePage(result!) : undefined
+      const page = type === 'listResult' && result!.kind === FrameKind.response ? decodePage(result!) : undefined
       if (page === undefined || page.entries.length === 0) return true
       this.chunks.push({ from, entries: page.entries, atMs: sim.events.nowMs })
       this.onChunk(page.entries)

@@ -1,19 +1,19 @@
 /**
- * Sends the results of a shard (batch/result.ts). A result waits until the records that it reflects
+ * Sends the results of a shard (batch/response-frame.ts). A result waits until the records that it reflects
  * are published, because a crash must not undo what a client has seen.
  */
 import { copyWords } from '../base/bytes.ts'
 import { messageOf, type SunwiseError } from '../base/errors.ts'
 import { FrameWriter } from '../batch/batch.ts'
 import { FrameKind } from '../batch/frame.ts'
-import { Result } from '../batch/result.ts'
+import { ResponseFrame } from '../batch/response-frame.ts'
 import type { FrameTarget } from '../env.ts'
 import { frameBytesOf, writeNotificationFrame } from '../notifications/notification-messages.ts'
 import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { ShardStore } from '../storage/store.ts'
 
 /** Results of a shard that wait for a sync. At the limit, the shard stops reading its ring buffers. */
-const shardResultBytesMax = 16 * 1024 * 1024
+const waitingBytesMax = 16 * 1024 * 1024
 
 /** Destination of a shard's responses: ring buffers in a real node, arrays in the simulator. */
 export type Responses = {
@@ -52,13 +52,13 @@ export type ShardClock = {
  */
 const waitingHeadBytes = 16
 
-export class ShardResults {
+export class ShardResponses {
   readonly #store: ShardStore
   readonly #responses: Responses
   /** The results that wait, in the order of their entries. */
   readonly #waiting = new FrameWriter()
-  readonly #cursor = new Result()
-  readonly #scratch = new Result()
+  readonly #cursor = new ResponseFrame()
+  readonly #scratch = new ResponseFrame()
 
   constructor(store: ShardStore, responses: Responses) {
     this.#store = store
@@ -72,7 +72,7 @@ export class ShardResults {
 
   /** Whether the waiting results have reached their limit. The shard then accepts no more entries. */
   get isFull(): boolean {
-    return this.#waiting.length >= shardResultBytesMax
+    return this.#waiting.length >= waitingBytesMax
   }
 
   /** Returns the size of the results that wait for publication, and of the queue to a thread. */
@@ -81,13 +81,13 @@ export class ShardResults {
   }
 
   /** Sends a result at once, and releases its buffer. */
-  send(thread: number, id: number, result: Result): void {
+  send(thread: number, id: number, result: ResponseFrame): void {
     result.id = id
     this.#copy(thread, result)
     result.release()
   }
 
-  #copy(thread: number, result: Result): void {
+  #copy(thread: number, result: ResponseFrame): void {
     const target = this.#responses.beginResponse(thread, result.bytes)
     if (target === undefined) return
     result.copyTo(target)
@@ -95,7 +95,7 @@ export class ShardResults {
   }
 
   /** Like `send`, once everything staged so far is published. `hasStaged`: by the entry itself. */
-  whenPublished(thread: number, id: number, result: Result, hasStaged: boolean): void {
+  whenPublished(thread: number, id: number, result: ResponseFrame, hasStaged: boolean): void {
     if (this.isEmpty && this.#store.isPublished) return this.send(thread, id, result)
     result.id = id
     const { i32, start } = this.#waiting.append(waitingHeadBytes + result.bytes)

@@ -2,7 +2,7 @@
  * The response to an entry (entry.ts) or a command, with the same bytes between threads and nodes.
  * Each entry has its own, so entries fail alone, and a slow one delays no other.
  *
- *      0 u8 FrameKind   2 u16 ResultFlag   4 u32 id   8 u32 bodyBytes
+ *      0 u8 FrameKind   2 u16 ResponseFlag   4 u32 id   8 u32 bodyBytes
  *     12 u32 receiptBytes   16 u64 closedMs   24 u64 term   32 u32 bootId
  *     36 body padded | receipt (replication/receipts.ts)
  *
@@ -15,9 +15,9 @@ import { putTwoWords, twoWordsAt } from '../storage/record.ts'
 import type { Span } from '../storage/record-cursor.ts'
 import { Frame, FrameKind } from './frame.ts'
 
-export const resultHeaderBytes = 36
+export const responseHeaderBytes = 36
 
-export const ResultFlag = {
+export const ResponseFlag = {
   /** The key's record is on stable storage. */
   durable: 1 << 0,
   /** The key had a live value before. Only deletes, and merges that report a conflict, find that out. */
@@ -55,7 +55,7 @@ const outcomes: readonly unknown[] = ['none', 'partial', 'unknown']
 const failureBytesMax = 16 * 1024
 const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
 
-export class Result extends Frame {
+export class ResponseFrame extends Frame {
   get flags(): number {
     return this.i32[this.start >>> 2]! >>> 16
   }
@@ -99,7 +99,7 @@ export class Result extends Frame {
   }
 
   get bodyStart(): number {
-    return this.start + resultHeaderBytes
+    return this.start + responseHeaderBytes
   }
 
   get bodyBytes(): number {
@@ -116,7 +116,7 @@ export class Result extends Frame {
 
   /** Size of the whole frame. */
   get bytes(): number {
-    return resultHeaderBytes + pad4(this.bodyBytes) + pad4(this.receiptBytes)
+    return responseHeaderBytes + pad4(this.bodyBytes) + pad4(this.receiptBytes)
   }
 
   /** A view of the body, for code that may allocate. */
@@ -128,8 +128,8 @@ export class Result extends Frame {
   init(flags: number, bodyBytes: number): this {
     const { i32 } = this
     const word = this.start >>> 2
-    for (let at = 1; at < resultHeaderBytes / 4; at++) i32[word + at] = 0
-    i32[word] = FrameKind.result | (flags << 16)
+    for (let at = 1; at < responseHeaderBytes / 4; at++) i32[word + at] = 0
+    i32[word] = FrameKind.response | (flags << 16)
     i32[word + 2] = bodyBytes
     // The padding must not show what the memory held before.
     if (bodyBytes & 3) i32[(this.bodyStart + bodyBytes) >>> 2] = 0
@@ -138,7 +138,7 @@ export class Result extends Frame {
 
   /** Like `init`, in an own buffer. */
   create(flags: number, bodyBytes: number): this {
-    return this.allocate(resultHeaderBytes + pad4(bodyBytes)).init(flags, bodyBytes)
+    return this.allocate(responseHeaderBytes + pad4(bodyBytes)).init(flags, bodyBytes)
   }
 
   /** Like `create`, with a copy of `body`. */
@@ -168,7 +168,7 @@ export class Result extends Frame {
   }
 
   /** Copies another result into an own buffer. */
-  copy(from: Result): this {
+  copy(from: ResponseFrame): this {
     from.copyTo(this.allocate(from.bytes))
     return this
   }
